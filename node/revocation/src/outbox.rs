@@ -177,7 +177,9 @@ impl Delivery {
                     (*key, *revoke, index, delivery_outcome)
                 });
                 let decided: Vec<_> = decided.collect();
-                self.outbox.view.hold(self.rows.iter().copied());
+                // The others may not be saved, so the audit log's writer adds them.
+                let accepted = decided.iter().filter(|(.., it)| *it == DeliveryOutcome::Held);
+                self.outbox.view.hold(accepted.map(|(key, revoke, ..)| (*key, *revoke)));
                 if let Some(index) = last_cut(&decided) {
                     self.applied = self.is_applied(index).await;
                 }
@@ -222,12 +224,9 @@ impl Delivery {
     /// Cancels the delivery because the request could not be recorded. Revocations that the
     /// federation has already accepted remain in force.
     pub fn abandon(mut self) {
-        if let Some(decided) = self.decided.take() {
-            let (taken, left): (Vec<_>, Vec<_>) = decided
-                .into_iter()
-                .partition(|(.., delivery_outcome)| *delivery_outcome == DeliveryOutcome::Held);
-            self.outbox.view.retract(left.into_iter().map(|(key, revoke, ..)| (key, revoke)));
-            self.outbox.notify(Notice::Decided(taken));
+        if let Some(mut decided) = self.decided.take() {
+            decided.retain(|(.., it)| *it == DeliveryOutcome::Held);
+            self.outbox.notify(Notice::Decided(decided));
         }
         self.rows.clear();
     }
@@ -260,6 +259,12 @@ impl Drop for Delivery {
 }
 
 impl Outbox {
+    /// Applies and sends rows that were saved although their request has failed.
+    pub fn resume(&self, rows: Vec<(OutboxKey, Revoke)>) {
+        self.view.hold(rows.iter().copied());
+        self.notify(Notice::Left(rows));
+    }
+
     /// Sends a notice to the sender. A lost notice only costs time: the lease of its rows expires,
     /// and they are sent again.
     fn notify(&self, notice: Notice) {

@@ -13,7 +13,7 @@ use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_exchange::revocation::{
     PendingRevocations, Revocation, RevocationView, past, present,
 };
-use exequatur_ledger::{KeyThumbprint, LedgerPosition, Revoke, Target};
+use exequatur_ledger::{KeyThumbprint, LedgerPosition, Revoke};
 use exequatur_platform::{failpoint, sync::lock};
 use exequatur_store::OutboxKey;
 use tokio::sync::watch;
@@ -112,14 +112,6 @@ impl SharedView {
         });
     }
 
-    /// Removes the revocations of rows that were not saved after all. Single tokens stay marked:
-    /// another request may have revoked the same token, and both share one entry.
-    pub fn retract(&self, rows: impl IntoIterator<Item = (OutboxKey, Revoke)>) {
-        let cuts =
-            rows.into_iter().filter(|(_, revoke)| !matches!(revoke.target, Target::Status(_)));
-        self.release(cuts.map(|(key, _)| key));
-    }
-
     /// Keeps the revocation of a row that the federation refused, for tokens that were issued
     /// before `at`.
     pub fn refuse(&self, key: OutboxKey, at: LedgerPosition) {
@@ -190,10 +182,6 @@ impl SharedView {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use exequatur_core::fixed::Fixed;
-    use exequatur_ledger::{Mode, StatusTarget};
-    use exequatur_verify::status_list::ListId;
-
     use super::*;
 
     const NOW: u64 = 1_800_000_000;
@@ -219,23 +207,6 @@ pub(super) mod tests {
         assert_eq!(view.ledger().load().ledger.time(), at(YEAR_2100));
         assert_eq!(view.deletable_before(at(NOW + 10)), None);
         assert_eq!(view.past(at(NOW + 10)), at(NOW + 10 - 600));
-    }
-
-    #[test]
-    fn a_row_that_was_not_saved_leaves_no_request_undecided() {
-        let view = view_after([NOW; 4]);
-        let row = |position, target| {
-            let (owner, expires_at) = (RegionNumber::new(1).unwrap(), at(YEAR_2100));
-            let revoke = Revoke { owner, target, mode: Mode::Cutoff, expires_at };
-            (OutboxKey { receipt: [7; 16], position }, revoke)
-        };
-        let token = StatusTarget { list: ListId::new(1), index: 2 };
-        let rows = [row(0, Target::Subject(Fixed([3; 16]))), row(1, Target::Status(token))];
-        view.hold(rows);
-        assert_eq!(view.local.load().len(), 2);
-        view.retract(rows);
-        assert_eq!(view.local.load().len(), 1, "the token may have been revoked by others too");
-        assert!(!view.holds(&rows[0].0) && view.holds(&rows[1].0));
     }
 
     #[test]

@@ -55,7 +55,7 @@ pub struct AuditWriter {
     frontier: Frontier,
     meters: Option<(AuditMeters, Arc<dyn Clock>)>,
     on_revoked: Option<OnRevoked>,
-    on_unsaved: Option<OnRevoked>,
+    on_found: Option<OnRevoked>,
     /// The revocations of a transaction whose outcome is unknown, with the leaves of their records.
     uncertain: Vec<([u8; 32], Vec<OutboxRow>)>,
 }
@@ -63,8 +63,7 @@ pub struct AuditWriter {
 /// The keys that encrypt the personal data of records.
 pub type PersonalKeys = Versions<ReaderKey>;
 
-/// A callback for revocations that are durable, or may be. Each call receives the revocations of
-/// one transaction.
+/// A callback for revocations that are durable. Each call receives those of one transaction.
 pub type OnRevoked = Box<dyn Fn(Vec<OutboxRow>) + Send + Sync>;
 
 /// The error that ends the writer while the node still runs.
@@ -90,7 +89,7 @@ pub async fn open_log(
         frontier,
         meters: None,
         on_revoked: None,
-        on_unsaved: None,
+        on_found: None,
         uncertain: Vec::new(),
     };
     Ok((AuditLog::new(sender, watched), writer))
@@ -103,17 +102,18 @@ impl AuditWriter {
         Self { meters: Some((meters, clock)), ..self }
     }
 
-    /// Adds a callback for revocations. The writer calls it as soon as a revocation is durable, and
-    /// also if the outcome is unknown, because the caller may no longer be waiting.
+    /// Adds a callback for revocations. The writer calls it as soon as a revocation is durable,
+    /// because the caller may no longer be waiting.
     #[must_use]
     pub fn telling(self, on_revoked: OnRevoked) -> Self {
         Self { on_revoked: Some(on_revoked), ..self }
     }
 
-    /// Adds a callback for revocations whose outcome was unknown, and that were not saved.
+    /// Adds a callback for revocations whose outcome was unknown, and that were saved. They must not
+    /// apply earlier: if they were not saved, their tokens would become active again.
     #[must_use]
-    pub fn retracting(self, on_unsaved: OnRevoked) -> Self {
-        Self { on_unsaved: Some(on_unsaved), ..self }
+    pub fn finding(self, on_found: OnRevoked) -> Self {
+        Self { on_found: Some(on_found), ..self }
     }
 
     /// Saves records until all handles are dropped.
@@ -173,7 +173,7 @@ impl AuditWriter {
                 self.measure(started, &appended.outcomes);
                 let saved = revoked.into_iter().zip(&appended.outcomes);
                 let saved = saved.filter(|(_, o)| matches!(o, AppendOutcome::Saved { .. }));
-                self.tell(saved.flat_map(|(rows, _)| rows));
+                notify(self.on_revoked.as_ref(), saved.flat_map(|(rows, _)| rows));
                 self.advance(appended.frontier);
                 for (answer, outcome) in answers.into_iter().zip(appended.outcomes) {
                     reply(
@@ -189,24 +189,13 @@ impl AuditWriter {
             }
             Err(trouble) => {
                 if !saved_nothing(&trouble) {
-                    let some = leaves.into_iter().zip(&revoked).filter(|(_, r)| !r.is_empty());
-                    let uncertain = some.filter_map(|(leaf, r)| Some((leaf?, r.clone())));
-                    self.uncertain.extend(uncertain);
-                    self.tell(revoked.into_iter().flatten());
+                    let some = leaves.into_iter().zip(revoked).filter(|(_, r)| !r.is_empty());
+                    self.uncertain.extend(some.filter_map(|(leaf, r)| Some((leaf?, r))));
                 }
                 for answer in answers {
                     reply(answer, Err(RecordError::from(&trouble)));
                 }
                 Err(trouble)
-            }
-        }
-    }
-
-    fn tell(&self, revoked: impl Iterator<Item = OutboxRow>) {
-        if let Some(on_revoked) = &self.on_revoked {
-            let all: Vec<OutboxRow> = revoked.collect();
-            if !all.is_empty() {
-                on_revoked(all);
             }
         }
     }
@@ -291,19 +280,11 @@ impl AuditWriter {
         };
         let (appended, saved) =
             within(WAIT_MAX, probing).await.map_err(|_| Trouble::Deadline)??;
-        self.retract(&saved);
+        let uncertain = std::mem::take(&mut self.uncertain).into_iter();
+        let found = uncertain.filter(|(leaf, _)| saved.contains(leaf));
+        notify(self.on_found.as_ref(), found.flat_map(|(_, rows)| rows));
         self.advance(appended.frontier);
         Ok(())
-    }
-
-    /// Reports the uncertain revocations whose records are not among these leaves.
-    fn retract(&mut self, saved: &[[u8; 32]]) {
-        let uncertain = std::mem::take(&mut self.uncertain).into_iter();
-        let unsaved = uncertain.filter(|(leaf, _)| !saved.contains(leaf));
-        let unsaved: Vec<OutboxRow> = unsaved.flat_map(|(_, revoked)| revoked).collect();
-        if let Some(on_unsaved) = self.on_unsaved.as_ref().filter(|_| !unsaved.is_empty()) {
-            on_unsaved(unsaved);
-        }
     }
 
     fn advance(&mut self, frontier: Frontier) {
@@ -323,6 +304,14 @@ impl AuditWriter {
         let error = self.state.borrow().trouble.as_ref().map(RecordError::from);
         reply(job.answer, Err(error.unwrap_or(RecordError::Unavailable)));
         true
+    }
+}
+
+/// Calls a callback, unless there are no revocations.
+fn notify(callback: Option<&OnRevoked>, revoked: impl Iterator<Item = OutboxRow>) {
+    let all: Vec<OutboxRow> = revoked.collect();
+    if let Some(callback) = callback.filter(|_| !all.is_empty()) {
+        callback(all);
     }
 }
 

@@ -123,22 +123,16 @@ async fn a_revocation_is_notified_even_if_its_caller_is_gone() {
 }
 
 #[tokio::test]
-async fn only_a_revocation_that_was_not_saved_is_retracted() {
-    let positions =
-        |rows: &[OutboxRow]| -> Vec<u32> { rows.iter().map(|row| row.key.position).collect() };
+async fn a_revocation_with_an_unknown_outcome_is_notified_only_if_it_was_saved() {
     let notified = Arc::new(Mutex::new(Vec::new()));
-    let retracted = Arc::new(Mutex::new(Vec::new()));
     let revoking = |n: u32| item(n).leaving(vec![revoking(n)]);
     let store = FaultyStore::new().await;
     let (log, writer) = log(&store).await;
-    let (told, unsaved) = (Arc::clone(&notified), Arc::clone(&retracted));
-    let writer = writer
-        .telling(Box::new(move |rows: Vec<OutboxRow>| {
-            told.lock().unwrap().extend(positions(&rows));
-        }))
-        .retracting(Box::new(move |rows: Vec<OutboxRow>| {
-            unsaved.lock().unwrap().extend(positions(&rows));
-        }));
+    let positions = Arc::clone(&notified);
+    let writer = writer.telling(Box::new(|rows| panic!("{} rows apply too early", rows.len())));
+    let writer = writer.finding(Box::new(move |rows: Vec<OutboxRow>| {
+        positions.lock().unwrap().extend(rows.iter().map(|row| row.key.position));
+    }));
     beside(writer, async {
         store.expect([Fault::Forgets(unavailable())]);
         assert_eq!(log.record(revoking(7)).await, Err(RecordError::Unavailable));
@@ -146,8 +140,7 @@ async fn only_a_revocation_that_was_not_saved_is_retracted() {
         store.expect([Fault::Fails(unavailable())]);
         assert_eq!(log.record(revoking(8)).await, Err(RecordError::Unavailable));
         until_well(&log).await;
-        assert_eq!(*notified.lock().unwrap(), [7, 8], "both may have been saved");
-        assert_eq!(*retracted.lock().unwrap(), [8]);
+        assert_eq!(*notified.lock().unwrap(), [7]);
     })
     .await;
 }

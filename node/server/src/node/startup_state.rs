@@ -76,13 +76,6 @@ impl Opened {
     ) -> Result<Self, StartError> {
         let (audit, writer) = open_log(Arc::clone(store), Arc::clone(&seams.entropy), keys).await?;
         let revocations = Arc::new(SharedView::new(consensus.own().region, consensus.shared()));
-        let view = Arc::clone(&revocations);
-        let revokes = |rows: Vec<OutboxRow>| rows.into_iter().map(|row| (row.key, row.revoke));
-        let writer = writer
-            .metered(metrics.audit.clone(), Arc::clone(&seams.clock))
-            .telling(Box::new(move |rows| view.hold(revokes(rows))));
-        let view = Arc::clone(&revocations);
-        let writer = writer.retracting(Box::new(move |rows| view.retract(revokes(rows))));
         let (outbox, sender) = OutboxSender::open(OutboxParts {
             consensus: Arc::clone(consensus),
             view: Arc::clone(&revocations),
@@ -93,6 +86,12 @@ impl Opened {
             rejected: metrics.revocations_rejected.clone(),
         })
         .await?;
+        let (view, resumed) = (Arc::clone(&revocations), outbox.clone());
+        let revokes = |rows: Vec<OutboxRow>| rows.into_iter().map(|row| (row.key, row.revoke));
+        let writer = writer
+            .metered(metrics.audit.clone(), Arc::clone(&seams.clock))
+            .telling(Box::new(move |rows| view.hold(revokes(rows))))
+            .finding(Box::new(move |rows| resumed.resume(revokes(rows).collect())));
         let anchoring = Anchoring::open(consensus, signers, store, &audit, seams).await?;
         let list = draw_list(store.as_ref(), seams).await?;
         Ok(Self { audit, writer, revocations, outbox, sender, anchoring, list })
