@@ -61,6 +61,12 @@ impl Ledger {
         times.get(times.len() / 2).copied().unwrap_or_default().max(self.time())
     }
 
+    /// Returns whether one region alone sets replicated time, because no other one is active.
+    #[must_use]
+    pub fn has_one_clock(&self) -> bool {
+        self.state.active().nth(1).is_none()
+    }
+
     /// Returns whether the federation has nodes in exactly one other region.
     fn has_one_other(&self, region: RegionNumber) -> bool {
         let of_others = || self.members().map(|(_, row)| row.region).filter(|of| *of != region);

@@ -10,6 +10,7 @@ mod agreement;
 mod batch;
 mod clocks;
 mod command;
+mod database_clock;
 mod drift;
 mod entry;
 pub mod envelope;
@@ -40,6 +41,7 @@ pub use command::{
     RegionEntry, RegionState, RetireKey, Revoke, RevokeKey, RevokeRegion, STAND_INS_MAX,
     SetRegionState, StatusTarget, Target, Tick, TreeHead,
 };
+pub use database_clock::DatabaseClock;
 pub use drift::Drift;
 pub use entry::{
     CONFIGURATIONS_MAX, EntryPayload, LogEntry, LogId, LogState, Member, Membership, NODES_MAX,

@@ -64,9 +64,10 @@ pub enum Objection {
 /// The reason why a leader does not add a proposal to the log. Rejections are not replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
-    /// The clocks of the proposing node and the leader are too far apart.
+    /// The clock of the proposing node is too far from that of the leader or of its database.
     #[error(
-        "the clocks of the proposing node and the leader differ by {seconds} s: correct the clock that is wrong"
+        "the clock of the proposing node differs by {seconds} s from that of the leader or of its \
+         database: correct the clock that is wrong"
     )]
     ClocksApart {
         /// The difference in seconds.

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use exequatur_ledger::{
-    Batch, BatchBuilder, Bearer, Proposal, Rejection, admit,
+    Batch, BatchBuilder, Bearer, DatabaseClock, Proposal, Rejection, admit,
     membership::{Certified, NodeId},
 };
 use exequatur_platform::{clock::Clock, failpoint};
@@ -76,9 +76,14 @@ impl Leader {
             // The leader writes the genesis first. Proposals wait for it and are not rejected.
             return Err(SubmitError::Again);
         }
+        let database = self.second_clock();
+        if database == DatabaseClock::Unread {
+            // The node reads the clock before it serves its first request.
+            return Err(SubmitError::Again);
+        }
         let room = self.admission.enter(bearer.region, batch.len(), batch.sealed().len());
         let _room = room.map_err(SubmitError::Later)?;
-        let (mut answers, taken) = self.judge(batch, bearer);
+        let (mut answers, taken) = self.judge(batch, bearer, database);
         if taken.is_empty() {
             return Ok(answers.into_iter().flatten().collect());
         }
@@ -111,13 +116,28 @@ impl Leader {
         }
     }
 
+    /// Returns the clock of the database, unless several regions keep replicated time correct.
+    fn second_clock(&self) -> DatabaseClock {
+        if self.ledger.load().ledger.has_one_clock() {
+            self.ledger.database_clock()
+        } else {
+            DatabaseClock::Absent
+        }
+    }
+
     /// Returns the answers to rejected proposals, and a batch with the others.
-    fn judge(&self, batch: &Batch, bearer: Bearer) -> (Vec<Option<Answer>>, Batch) {
-        let now = self.clock.now();
+    fn judge(
+        &self,
+        batch: &Batch,
+        bearer: Bearer,
+        database: DatabaseClock,
+    ) -> (Vec<Option<Answer>>, Batch) {
+        let (now, uptime) = (self.clock.now(), self.clock.moment().boottime);
         let view = self.ledger.load();
         let mut checks = view.ledger.checks();
         let mut rejected = |proposal: &Proposal| {
             let judged = admit(proposal, bearer, now)
+                .and_then(|()| database.admit(proposal.header.proposed_at, uptime))
                 .and_then(|()| checks.check(proposal).map_err(Rejection::Objection));
             judged.err().map(Answer::Rejected)
         };

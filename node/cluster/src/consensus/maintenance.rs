@@ -237,8 +237,8 @@ impl Maintenance {
 fn clock_problem(answer: &Answer) -> Option<String> {
     let Answer::Rejected(Rejection::ClocksApart { seconds }) = answer else { return None };
     Some(format!(
-        "the clock of this node is {seconds} s apart from that of the leader, which refuses its \
-         proposals: synchronise both clocks"
+        "the clock of this node is {seconds} s apart from that of the leader or of its database, so \
+         the leader refuses its proposals: synchronise the clocks"
     ))
 }
 

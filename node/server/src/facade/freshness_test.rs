@@ -627,12 +627,13 @@ async fn a_node_whose_clock_is_apart_from_the_database_issues_nothing() {
     let ledger = SharedLedger::telling([now; 4]);
     lab.facade.issuance_gate = lab.gate(ledger.clone());
     lab.confirm();
-    assert!(!ledger.compare_clock(now, now.plus(Ttl::from_seconds(31)), now));
+    let moment = lab.clock.moment();
+    assert!(!ledger.compare_clock(moment, now.plus(Ttl::from_seconds(31)), moment));
     let apart = (503, "clock_apart".to_owned());
     assert_eq!(lab.exchange(ORDERS).await.error(), apart);
     let early = now.minus(Ttl::from_seconds(600));
     assert_eq!(lab.introspect_by_assertion(early).await.error(), apart);
-    assert!(ledger.compare_clock(now, now, now));
+    assert!(ledger.compare_clock(moment, now, moment));
     let waits = (503, "signing_key_waits".to_owned());
     assert_eq!(lab.exchange(ORDERS).await.error(), waits, "the ledger has no key of the region");
 }

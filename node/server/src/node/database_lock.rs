@@ -84,8 +84,7 @@ async fn confirm(
     let asked = age.now();
     let database = Box::pin(hold.confirm(store.log(), store.writer_epoch())).await?;
     age.held(asked);
-    let (before, after) = (asked.unix_time(), age.now().unix_time());
-    let agrees = consensus.shared().compare_clock(before, database, after);
+    let agrees = consensus.shared().compare_clock(asked, database, age.now());
     consensus.report(CLOCK, (!agrees).then(|| IssuanceBlocked::DatabaseClock.to_string()));
     Ok(())
 }

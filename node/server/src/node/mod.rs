@@ -200,7 +200,8 @@ impl<M: Machine> Node<M> {
         let hold = machine.hold_database(&location, sharing).await?;
         Box::pin(next_epoch::follow(&configured, &keys, &machine, &metrics)).await?;
         let listeners = listen::bind(settings, directory, machine.as_ref(), &metrics).await?;
-        let cluster = ClusterPart::start(&configured, &keys, &machine, &metrics).await?;
+        let cluster =
+            ClusterPart::start(&configured, &keys, &machine, &metrics, hold.is_some()).await?;
         let admin = match listen::admin(settings, directory, machine.as_ref(), &metrics).await {
             Ok(admin) => admin,
             Err(error) => {

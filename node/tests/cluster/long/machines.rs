@@ -193,14 +193,14 @@ fn a_machine_whose_clock_is_wrong_reports_it_and_issues_nothing() {
     clocks::give(&mut world.lab, machine, "+0s");
     world.lab.start(machine);
     world.lab.status_when(0, "another machine", |status| status.learners.len() == 1);
-    let reports = |world: &World| {
+    let reports = |world: &World, machine: usize| {
         let said = world.lab.sites[machine].exequatur(&["cluster", "status"]).out;
         said.contains("apart from that of the leader")
     };
     clocks::set(&world.lab, machine, "+600s");
-    wait_until("a report of the wrong clock", || reports(&world));
+    wait_until("a report of the wrong clock", || reports(&world, machine));
     clocks::set(&world.lab, machine, "+0s");
-    wait_until("no report of the right clock", || !reports(&world));
+    wait_until("no report of the right clock", || !reports(&world, machine));
 
     // The first machine leads. Its clock is not the one that decides.
     for (wrong, right) in [(machine, 0), (0, machine)] {
@@ -214,5 +214,17 @@ fn a_machine_whose_clock_is_wrong_reports_it_and_issues_nothing() {
         clocks::set(&world.lab, wrong, "+0s");
         world.exchange(wrong, "grace");
     }
+
+    // The ledger would purge the revocation if it took the time of this leader.
+    let revoked = world.exchange(0, "joan");
+    assert_eq!(world.revoke_for_sure(0, &revoked.token).status, 200);
+    wait_until("no report of the right clock", || !reports(&world, 0));
+    clocks::set(&world.lab, 0, "+7200s");
+    wait_until("a leader that refuses its own time", || reports(&world, 0));
+    let status = world.lab.sites[0].exequatur(&["--output", "json", "cluster", "status"]).out;
+    let status: serde_json::Value = serde_json::from_str(&status).unwrap();
+    assert!(status["replicated_time"].as_u64().unwrap() < wall_seconds() + 3_600, "{status}");
+    clocks::set(&world.lab, 0, "+0s");
+    assert!(!world.is_active(0, &revoked));
     world.lab.finish();
 }

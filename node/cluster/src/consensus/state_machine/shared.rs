@@ -2,17 +2,21 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
 use arc_swap::ArcSwap;
-use exequatur_core::{fixed::Digest, region::RegionNumber, time::UnixTime};
+use exequatur_core::{
+    fixed::Digest,
+    region::RegionNumber,
+    time::{Moment, UnixTime},
+};
 use exequatur_exchange::revocation::PendingRevocations;
-use exequatur_ledger::{Ledger, LogId, Membership, Revoke, clocks_agree};
-use exequatur_platform::failpoint;
+use exequatur_ledger::{DatabaseClock, Ledger, LogId, Membership, Revoke, clocks_agree};
+use exequatur_platform::{failpoint, sync::lock};
 use tokio::sync::watch;
 
 use super::recent::Recent;
@@ -99,13 +103,19 @@ pub struct SharedLedger {
     applied: Arc<watch::Sender<Option<LogId>>>,
     /// True while this node's clock disagrees with that of the region's database.
     clock_apart: Arc<AtomicBool>,
+    database_clock: Arc<Mutex<DatabaseClock>>,
 }
 
 impl SharedLedger {
     pub(super) fn new(view: LedgerView) -> Self {
         let applied = Arc::new(watch::Sender::new(view.applied));
-        let (recent, clock_apart) = (Arc::default(), Arc::default());
-        Self { view: Arc::new(ArcSwap::from_pointee(view)), recent, applied, clock_apart }
+        Self {
+            view: Arc::new(ArcSwap::from_pointee(view)),
+            recent: Arc::default(),
+            applied,
+            clock_apart: Arc::default(),
+            database_clock: Arc::default(),
+        }
     }
 
     /// Returns a ledger without any entry.
@@ -171,11 +181,23 @@ impl SharedLedger {
         self.view.load_full()
     }
 
+    /// Notes that the region's database has a clock. Call it before the node accepts a proposal.
+    pub fn expect_database_clock(&self) {
+        *lock(&self.database_clock) = DatabaseClock::Unread;
+    }
+
+    /// Returns the clock of the region's database, as of the last comparison.
+    pub(crate) fn database_clock(&self) -> DatabaseClock {
+        *lock(&self.database_clock)
+    }
+
     /// Compares this node's clock with that of the region's database, which all machines of the
     /// region share. The node's clock showed `before` when it asked for the time `database`, and
     /// `after` when it had the answer. Returns whether both agree.
-    pub fn compare_clock(&self, before: UnixTime, database: UnixTime, after: UnixTime) -> bool {
-        let apart = !clocks_agree(before, database, after);
+    pub fn compare_clock(&self, before: Moment, database: UnixTime, after: Moment) -> bool {
+        *lock(&self.database_clock) =
+            DatabaseClock::Read { time: database, boottime: after.boottime };
+        let apart = !clocks_agree(before.unix_time(), database, after.unix_time());
         if self.clock_apart.swap(apart, Ordering::Relaxed) != apart {
             // The conditions for issuing tokens are checked again.
             self.applied.send_modify(|_| {});

@@ -186,12 +186,13 @@ struct PeerPort<L> {
 
 impl ClusterPart {
     /// Starts consensus, and listens for connections of other nodes if the region has
-    /// `listen.peer`.
+    /// `listen.peer`. `database_has_clock` is true if the database is on a server.
     pub(super) async fn start<M: Machine>(
         configured: &Configured,
         keys: &Arc<dyn KeyStore>,
         machine: &Arc<M>,
         metrics: &Arc<Metrics>,
+        database_has_clock: bool,
     ) -> Result<Self, ClusterError> {
         let peer = configured.compiled.settings.listen.peer;
         let runtime = machine.consensus_runtime().map_err(ClusterError::Thread)?;
@@ -219,7 +220,12 @@ impl ClusterPart {
             None => started.await,
         };
         match started {
-            Ok((port, assembled)) => Ok(Self::run::<M>(assembled, port, runtime, &seams, metrics)),
+            Ok((port, assembled)) => {
+                if database_has_clock {
+                    assembled.running.consensus.shared().expect_database_clock();
+                }
+                Ok(Self::run::<M>(assembled, port, runtime, &seams, metrics))
+            }
             Err(error) => {
                 if let Some(runtime) = runtime {
                     runtime.shutdown_background();
