@@ -41,7 +41,7 @@ pub use command::{
     RegionEntry, RegionState, RetireKey, Revoke, RevokeKey, RevokeRegion, STAND_INS_MAX,
     SetRegionState, StatusTarget, Target, Tick, TreeHead,
 };
-pub use database_clock::DatabaseClock;
+pub use database_clock::{AgreeingClocks, DatabaseClock};
 pub use drift::Drift;
 pub use entry::{
     CONFIGURATIONS_MAX, EntryPayload, LogEntry, LogId, LogState, Member, Membership, NODES_MAX,

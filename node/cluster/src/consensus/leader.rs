@@ -1,13 +1,18 @@
 //! Sends a batch of proposals to the leader, which may be this node. The leader checks the
 //! proposals with `exequatur_ledger` before it writes to the log.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
+use exequatur_core::time::UnixTime;
 use exequatur_ledger::{
-    Batch, BatchBuilder, Bearer, DatabaseClock, Proposal, Rejection, admit,
+    AgreeingClocks, Batch, BatchBuilder, Bearer, DatabaseClock, Proposal, Rejection, admit,
     membership::{Certified, NodeId},
 };
-use exequatur_platform::{clock::Clock, failpoint};
+use exequatur_platform::{clock::Clock, failpoint, sync::lock};
 use openraft::{
     alias::WatchReceiverOf,
     async_runtime::WatchReceiver,
@@ -35,6 +40,7 @@ pub(crate) struct Leader {
     admission: Admission,
     space: DiskSpace,
     clock: Arc<dyn Clock>,
+    agreeing: Mutex<AgreeingClocks>,
 }
 
 /// Sends the batches of this node to the leader.
@@ -53,7 +59,8 @@ impl Leader {
         space: DiskSpace,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        Self { raft, ledger, admission: Admission::new(Arc::clone(&clock)), space, clock }
+        let admission = Admission::new(Arc::clone(&clock));
+        Self { raft, ledger, admission, space, clock, agreeing: Mutex::default() }
     }
 
     /// Returns the leader, according to this node.
@@ -105,6 +112,11 @@ impl Leader {
     /// Does the same as [`Self::take`] for a batch from another node.
     pub(crate) async fn take_from(&self, from: Certified, batch: &Batch) -> Forwarded {
         let bearer = Bearer { region: from.region, node: from.node };
+        if let Some(database) = self.disputed_time()
+            && let Some(own) = batch.proposals().find(|it| it.header.node == from.node)
+        {
+            lock(&self.agreeing).note(from.node, own.header.proposed_at, database);
+        }
         match self.take(batch, bearer).await {
             Ok(answers) => Forwarded::Answered(answers),
             Err(SubmitError::Later(ComeAgain(retry_after))) => {
@@ -114,6 +126,20 @@ impl Leader {
                 Forwarded::NotLeader { leader: self.current() }
             }
         }
+    }
+
+    /// Returns the voters that show this node's clock to be wrong, and not that of the database.
+    pub(crate) fn voters_with_database(&self, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let majority = |database| lock(&self.agreeing).majority(voters, database);
+        self.disputed_time().map(majority).unwrap_or_default()
+    }
+
+    /// Returns the time of the database while this node's clock disagrees with it.
+    fn disputed_time(&self) -> Option<UnixTime> {
+        if self.ledger.agrees_with_database() {
+            return None;
+        }
+        self.ledger.database_clock().at(self.clock.moment().boottime)
     }
 
     /// Returns the clock of the database, unless several regions keep replicated time correct.

@@ -148,12 +148,16 @@ impl Maintenance {
     /// A leader refuses proposals whose time differs too much from its own, so a leader with a
     /// wrong clock refuses regions with correct clocks. It hands leadership to a region whose clock
     /// agrees with another one. If only two clocks disagree, it is impossible to tell which one is
-    /// wrong.
+    /// wrong. So a leader that disagrees only with its database stays, unless most voters agree
+    /// with the database.
     async fn hand_over_with_a_wrong_clock(&self) {
         let (consensus, ledger) = (&self.consensus, self.consensus.ledger());
-        let mut voters = consensus.members.voters().unwrap_or_default();
-        voters.retain(|node| tells_time(&ledger, *node));
-        let Some(successor) = consensus.successor(&voters) else { return };
+        let voters = consensus.members.voters().unwrap_or_default();
+        let mut right = consensus.leader.voters_with_database(&voters);
+        if !ledger.is_in_step(consensus.own.region, consensus.clock.now()) {
+            right.extend(voters.into_iter().filter(|node| tells_time(&ledger, *node)));
+        }
+        let Some(successor) = consensus.successor(&right) else { return };
         match consensus.hand_over_from_here(Some(successor)).await {
             Ok(()) => tracing::warn!("the clock of this node is wrong: it handed over leadership"),
             Err(error) => {

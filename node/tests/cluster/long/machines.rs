@@ -228,3 +228,26 @@ fn a_machine_whose_clock_is_wrong_reports_it_and_issues_nothing() {
     assert!(!world.is_active(0, &revoked));
     world.lab.finish();
 }
+
+#[test]
+fn a_leader_with_a_wrong_clock_gives_way_to_machines_that_agree_with_the_database() {
+    let url = database("leader_clock");
+    let mut world = World::of_one_region(&url);
+    clocks::give(&mut world.lab, 0, "+0s");
+    world.lab.start(0);
+    world.exchange(0, "ada");
+    for _ in 0..2 {
+        let machine = world.lab.add_machine(&url);
+        clocks::give(&mut world.lab, machine, "+0s");
+        world.lab.start(machine);
+    }
+    for machine in 0..3 {
+        world.lab.status_when(machine, "three voters", |status| status.voters.len() == 3);
+    }
+    let wrong = world.lab.leader();
+    clocks::set(&world.lab, wrong, "+600s");
+    wait_until("another leader", || world.lab.leader() != wrong);
+    clocks::set(&world.lab, wrong, "+0s");
+    world.exchange(wrong, "grace");
+    world.lab.finish();
+}
