@@ -22,7 +22,7 @@ use super::super::{
     init::lock,
     keys::key_store,
     review,
-    run::runtime,
+    run::{runtime, system_seams},
 };
 
 #[derive(Debug, Args)]
@@ -80,7 +80,8 @@ impl Admit {
         let configured = sources.clone().follow()?;
         let keys = key_store(&configured)?;
         let request = self.read()?;
-        let examined = examine_request(&configured, keys.as_ref(), request);
+        let now = system_seams().clock.now();
+        let examined = examine_request(&configured, keys.as_ref(), request, now);
         let examined = runtime()?.block_on(examined)?;
         let Admission { applicant, before, after, policy, is_in_force } = examined;
         let fingerprint = fingerprint(&applicant.identity);

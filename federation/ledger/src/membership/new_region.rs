@@ -43,8 +43,9 @@ pub struct NewRegion {
 pub struct RegionInvitation {
     /// The invited region.
     pub region: NewRegion,
-    /// The inviting region's signature of `region` for its ledger. The request returns it, so that
-    /// the invited region cannot choose another jurisdiction or other users.
+    /// The inviting region's signature of `region` and `expires_at` for its ledger. The request
+    /// returns it, so that the invited region cannot choose another jurisdiction, other users or a
+    /// later end.
     pub approval: Signature,
     /// The identity key of the region that invites.
     pub identity: IdentityKey,
@@ -54,7 +55,7 @@ pub struct RegionInvitation {
     pub rules: String,
     /// The nodes of the federation with their addresses.
     pub nodes: Vec<Registration>,
-    /// The time until which the invited region may begin to join.
+    /// The time until which the invited region may be admitted.
     pub expires_at: UnixTime,
 }
 
@@ -72,8 +73,10 @@ pub struct RegionInvite {
 pub struct Applicant {
     /// The region.
     pub region: NewRegion,
-    /// The signature of `region` in the invite.
+    /// The signature of `region` and `expires_at` in the invite.
     pub approval: Signature,
+    /// The end of the invite.
+    pub expires_at: UnixTime,
     /// The identity key of the region.
     pub identity: IdentityKey,
     /// The first node of the region, and the ledger and the policy that it has pinned.
@@ -130,6 +133,12 @@ pub enum RegionRequestError {
          in its region file, run `exequatur init` there, and copy the new request"
     )]
     Address { region: String, address: String, node: NodeId },
+    #[error(
+        "the invite of `{region}` expired {seconds} s ago. Write another invite with `exequatur \
+         region invite`. In `{region}`, remove federation.toml, and run `exequatur init region \
+         --invite FILE` and `exequatur init` again"
+    )]
+    Expired { region: String, seconds: u64 },
 }
 
 /// The federation that a region asks to join, as one of its nodes knows it.
@@ -145,6 +154,8 @@ pub struct Host<'a> {
     pub identities: &'a BTreeMap<RegionNumber, IdentityKey>,
     /// The nodes with their addresses.
     pub nodes: &'a [Registration],
+    /// The present time.
+    pub now: UnixTime,
 }
 
 /// Returns a short text that identifies an identity key, for people who compare it.
@@ -164,8 +175,8 @@ pub fn fingerprint(identity: &IdentityKey) -> String {
 impl NewRegion {
     /// Returns the bytes that the inviting region's identity key signs to approve the region.
     #[must_use]
-    pub fn approval_bytes(&self, ledger: LedgerId) -> Vec<u8> {
-        envelope::signing_bytes(APPROVAL_DOMAIN, &(ledger.cluster, ledger.epoch, self))
+    pub fn approval_bytes(&self, ledger: LedgerId, expires_at: UnixTime) -> Vec<u8> {
+        envelope::signing_bytes(APPROVAL_DOMAIN, &(ledger.cluster, ledger.epoch, self, expires_at))
     }
 }
 
@@ -202,10 +213,11 @@ impl Applicant {
 }
 
 impl RegionRequest {
-    /// Checks whether the request is unchanged and fits the federation. The names in it are
-    /// compared with `federation.toml` when the region is added there.
+    /// Checks whether the request is unchanged, fits the federation and, last, has not expired. The
+    /// names in it are compared with `federation.toml` when the region is added there.
     pub fn check(&self, host: &Host<'_>) -> Result<(), RegionRequestError> {
-        let Applicant { region, approval, identity, node: registration } = &self.applicant;
+        let Applicant { region, approval, expires_at, identity, node: registration } =
+            &self.applicant;
         let RegisteredNode { ticket, address, .. } = &registration.node;
         let is_signed = identity.verify(&self.applicant.signing_bytes(), &self.signature)
             && registration.verify(identity)
@@ -218,7 +230,7 @@ impl RegionRequest {
         if (asked, registration.node.genesis) != ((host.federation, host.ledger), host.genesis) {
             return Err(RegionRequestError::OtherFederation { region: name() });
         }
-        let approved = region.approval_bytes(host.ledger);
+        let approved = region.approval_bytes(host.ledger, *expires_at);
         if !host.identities.values().any(|member| member.verify(&approved, approval)) {
             return Err(RegionRequestError::NotInvited { region: name() });
         }
@@ -233,6 +245,10 @@ impl RegionRequest {
                 address: address.clone(),
                 node: other.id(),
             }),
+            None if *expires_at <= host.now => Err(RegionRequestError::Expired {
+                region: name(),
+                seconds: host.now.since(*expires_at),
+            }),
             None => Ok(()),
         }
     }
@@ -242,6 +258,8 @@ impl RegionRequest {
 mod tests {
     use super::*;
     use crate::membership::registration::testing::Region;
+
+    const END: UnixTime = UnixTime::from_seconds(100);
 
     fn new_region(number: u16) -> NewRegion {
         NewRegion {
@@ -256,7 +274,7 @@ mod tests {
     /// Returns the signature with which a region invites another one.
     fn approval(by: &Region, region: &NewRegion) -> Signature {
         let ledger = LedgerId { cluster: Fixed([2; 16]), epoch: 0 };
-        by.sign(&region.approval_bytes(ledger))
+        by.sign(&region.approval_bytes(ledger, END))
     }
 
     fn invite(region: &Region) -> RegionInvite {
@@ -267,7 +285,7 @@ mod tests {
             federation: "[federation]".to_owned(),
             rules: String::new(),
             nodes: vec![region.registers(1, 0, "192.0.2.1:8445")],
-            expires_at: UnixTime::from_seconds(100),
+            expires_at: END,
         };
         RegionInvite { signature: region.sign(&invitation.signing_bytes()), invitation }
     }
@@ -309,10 +327,12 @@ mod tests {
             genesis: node.node.genesis,
             identities: &identities,
             nodes: &nodes,
+            now: UnixTime::from_seconds(99),
         };
         let applicant = Applicant {
             region: new_region(2),
             approval: approval(&host, &new_region(2)),
+            expires_at: END,
             identity: region.identity(),
             node,
         };
@@ -322,6 +342,11 @@ mod tests {
 
         let name = || "us-east".to_owned();
         let with = |node| request(&region, Applicant { node, ..applicant.clone() });
+        let expired = Err(RegionRequestError::Expired { region: name(), seconds: 0 });
+        assert_eq!(right.check(&Host { now: END, ..facts }), expired);
+        let longer = Applicant { expires_at: UnixTime::from_seconds(200), ..applicant.clone() };
+        let refused = Err(RegionRequestError::NotInvited { region: name() });
+        assert_eq!(request(&region, longer).check(&facts), refused);
         let later = LedgerId { epoch: 1, ..facts.ledger };
         let strange = Err(RegionRequestError::OtherFederation { region: name() });
         for facts in [
@@ -335,7 +360,6 @@ mod tests {
         let changed = NewRegion { jurisdiction: "EU".to_owned(), ..new_region(2) };
         for approval in [applicant.approval, approval(&region, &changed)] {
             let changed = Applicant { region: changed.clone(), approval, ..applicant.clone() };
-            let refused = Err(RegionRequestError::NotInvited { region: name() });
             assert_eq!(request(&region, changed).check(&facts), refused);
         }
         let silent = with(region.registers(2, 0, ""));

@@ -196,14 +196,15 @@ pub async fn invite_region(
     }
     let identities = own.configured.compiled.federation.identities();
     let signer = own.open.region.as_ref();
+    let expires_at = seams.clock.now().plus(INVITE_TTL);
     let invitation = RegionInvitation {
-        approval: sign_for_ledger(signer, &region.approval_bytes(pin.ledger)).await?,
+        approval: sign_for_ledger(signer, &region.approval_bytes(pin.ledger, expires_at)).await?,
         region,
         identity: *identities.get(&own.number).ok_or(NewRegionFault::NotPinned)?,
         federation,
         rules: shared_rules(&own.configured.region_text),
         nodes,
-        expires_at: seams.clock.now().plus(INVITE_TTL),
+        expires_at,
     };
     let signature = sign_for_ledger(signer, &invitation.signing_bytes()).await?;
     let invite = RegionInvite { invitation, signature };
@@ -219,18 +220,25 @@ pub async fn examine_request(
     configured: &Configured,
     keys: &dyn KeyStore,
     request: RegionRequest,
+    now: UnixTime,
 ) -> Result<Admission, NewRegionFault> {
     let own = Own::open(configured, keys).await?;
     let pin = own.open.pin.ok_or(NewRegionFault::NotPinned)?;
-    request.check(&Host {
+    let checked = request.check(&Host {
         federation: federation_digest(&own.configured.compiled.federation.name),
         ledger: pin.ledger,
         genesis: pin.genesis,
         identities: &own.configured.compiled.federation.identities(),
         nodes: &own.nodes,
-    })?;
+        now,
+    });
     let applicant = request.applicant;
-    if let Some(policy) = admitted_by(&own.in_force, &applicant) {
+    let admitted = admitted_by(&own.in_force, &applicant);
+    // An admission that has taken effect can be repeated at any time.
+    if admitted.is_none() || !matches!(checked, Err(RegionRequestError::Expired { .. })) {
+        checked?;
+    }
+    if let Some(policy) = admitted {
         let (before, after) = (own.in_force.clone(), own.in_force);
         return Ok(Admission { applicant, before, after, policy, is_in_force: true });
     }
@@ -320,8 +328,8 @@ pub(super) async fn ask_to_join(
     let registered = registered.await;
     store.close().await;
     let (signer, key) = membership.region_key(keys)?;
-    let RegionInvitation { region, approval, .. } = invitation;
-    let applicant = Applicant { region, approval, identity: key, node: registered? };
+    let RegionInvitation { region, approval, expires_at, .. } = invitation;
+    let applicant = Applicant { region, approval, expires_at, identity: key, node: registered? };
     let signature = sign_for_ledger(signer.as_ref(), &applicant.signing_bytes()).await?;
     Ok(RegionRequest { applicant, signature })
 }
