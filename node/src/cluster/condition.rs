@@ -1,6 +1,8 @@
 //! The degraded conditions of a federation, for which `cluster status` exits with code 4.
 
-use exequatur_cluster::consensus::control::{ClusterStatus, NodeState, StandInStatus, ViewState};
+use exequatur_cluster::consensus::control::{
+    ClusterStatus, NodeState, Stage, StandInStatus, ViewState,
+};
 use exequatur_core::time::UnixTime;
 use serde::Serialize;
 
@@ -16,6 +18,8 @@ pub(super) enum Condition {
     NoLeader,
     /// The federation survives less than it could at its size.
     ReducedSurvival,
+    /// One of two regions does not report its time, so replicated time stands still.
+    SilentRegion,
     /// The leader does not receive responses from every voter.
     SilentVoter,
     /// The node's data is old.
@@ -32,13 +36,18 @@ impl Condition {
         let leaderless = status.leader.is_none() || status.state == NodeState::Shutdown;
         let stale = now.since(status.replicated_time) > BEHIND_SECONDS_MAX;
         let stale_view = status.view.is_some_and(|view| view.state != ViewState::Fresh);
+        // Of two regions in service, the slower one sets the time, even on an up-to-date node.
+        let of_two = matches!(status.stage(), Some(Stage::TwoRegions(_)))
+            && status.regions.iter().all(|region| region.serves);
+        let cause =
+            if of_two && !leaderless && !stale_view { Self::SilentRegion } else { Self::Stale };
         let unready = [Some(StandInStatus::Outdated), Some(StandInStatus::Unready)];
         let stand_in = status.regions.iter().any(|region| unready.contains(&region.stand_in));
         let found = [
             leaderless.then_some(Self::NoLeader),
             status.stage().is_none().then_some(Self::ReducedSurvival),
             (status.silent_voters() > 0).then_some(Self::SilentVoter),
-            stale.then_some(Self::Stale),
+            stale.then_some(cause),
             stale_view.then_some(Self::StaleView),
             stand_in.then_some(Self::StandIn),
         ];
@@ -50,6 +59,11 @@ impl Condition {
         match self {
             Self::NoLeader => "no leader: revocations and other proposals wait",
             Self::ReducedSurvival => "the loss of one region or machine can stop the federation",
+            Self::SilentRegion => {
+                "one of the two regions has reported no time for over 2 minutes, so new keys wait and \
+                 nothing is purged: start its node or correct its clock, or, if it is lost, run \
+                 `exequatur cluster set-region REGION evacuated`"
+            }
             Self::SilentVoter => "the leader does not hear every voter: see SEEN",
             Self::Stale => {
                 "the newest time in the ledger is over 2 minutes old: the node receives nothing new, or \
@@ -67,7 +81,7 @@ impl Condition {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_cluster::consensus::control::{NodeStatus, RegionStatus, Stage, ViewStatus};
+    use exequatur_cluster::consensus::control::{NodeStatus, RegionStatus, ViewStatus};
     use exequatur_core::fixed::Fixed;
     use exequatur_ledger::membership::NodeId;
 
@@ -171,6 +185,20 @@ mod tests {
         }
         let all = of(|s| (s.leader, s.survives_any_region) = (None, false), 9_999);
         assert_eq!(all, [Condition::NoLeader, Condition::ReducedSurvival, Condition::Stale]);
+    }
+
+    #[test]
+    fn time_that_stands_still_in_two_regions_is_due_to_the_silent_one() {
+        let of = |change: fn(&mut ClusterStatus)| {
+            let second = NodeStatus { voter: false, ..in_region("2", voter(2, None)) };
+            let nodes = vec![in_region("1", voter(1, None)), second];
+            let mut status = ClusterStatus { regions: regions(2), nodes, ..well() };
+            change(&mut status);
+            Condition::of(&status, UnixTime::from_seconds(1_121))
+        };
+        assert_eq!(of(|_| {}), [Condition::SilentRegion]);
+        assert_eq!(of(|s| s.regions[1].serves = false), [Condition::Stale]);
+        assert_eq!(of(|s| s.leader = None), [Condition::NoLeader, Condition::Stale]);
     }
 
     #[test]
