@@ -11,7 +11,7 @@ use exequatur_ledger::{
     PolicyVersion,
     membership::{NewRegion, RegionRequest, fingerprint},
 };
-use exequatur_policy::permissions::Difference;
+use exequatur_policy::{config::compile_federation, permissions::Difference};
 use exequatur_server::node::{Admission, Configured, StoredPolicies, examine_request, resolve};
 use serde::Serialize;
 
@@ -58,6 +58,9 @@ struct Shown {
     state: State,
     /// True if `federation.toml` has this policy.
     installed: bool,
+    /// True if the policy has two regions.
+    #[serde(skip)]
+    is_second: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
@@ -96,7 +99,8 @@ impl Admit {
         let installed =
             state == State::Admitted && install(&files.federation_file(), &after.text).is_ok();
         let (region, version) = (applicant.region, policy.version);
-        let shown = Shown { region, fingerprint, difference, version, state, installed };
+        let is_second = compile_federation(&after).is_ok_and(|it| it.regions.len() == 2);
+        let shown = Shown { region, fingerprint, difference, version, state, installed, is_second };
         output.result(&shown, |out| shown.tell(&self.request, out))?;
         if state == State::Accepted {
             let text = format_args!(
@@ -179,6 +183,12 @@ impl Shown {
         writeln!(out, "region {number}: {name} in {jurisdiction}, issuer {issuer}")?;
         writeln!(out, "fingerprint: {fingerprint}")?;
         review::tell(&self.difference, out)?;
+        if self.is_second {
+            writeln!(
+                out,
+                "of two regions, the first one decides: {name} may be lost, but depends on it"
+            )?;
+        }
         match self.state {
             State::Examined => {
                 writeln!(out, "nothing was changed yet. If {name} has this fingerprint, run:")?;

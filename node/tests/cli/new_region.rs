@@ -133,6 +133,7 @@ fn both_regions_compute_the_same_policy_and_repeating_a_step_changes_nothing() {
     let shown = region.run(&["region", "admit", &request.path]).done();
     assert!(shown.contains(&format!("fingerprint: {}\n", request.fingerprint)), "{shown}");
     assert!(shown.contains("nothing was changed yet"), "{shown}");
+    assert!(shown.contains("of two regions, the first one decides"), "{shown}");
     assert_eq!(fs::read_to_string(region.path("federation.toml")).unwrap(), before);
     let other = Request { fingerprint: "0000-0000".to_owned(), path: request.path.clone() };
     let refused = admit(&region, &other);
