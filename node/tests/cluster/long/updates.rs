@@ -60,7 +60,8 @@ fn an_update_of_one_machine_after_the_other_refuses_no_client() {
     let (_haproxy, proxy) = haproxy(certificates.path(), &nodes.collect::<Vec<_>>());
     let subject = world.sign(&world.claims("joan", "eu-central", 60));
     let (served, over) = (AtomicUsize::new(0), AtomicBool::new(false));
-    let clients = Clients::start(Region { proxy, authority, subject, served, over });
+    let deferred = AtomicUsize::new(0);
+    let clients = Clients::start(Region { proxy, authority, subject, served, deferred, over });
 
     for machine in 0..MACHINES.len() {
         clients.are_served();
@@ -112,6 +113,8 @@ struct Region {
     subject: String,
     /// The number of tokens that were found to be active.
     served: AtomicUsize,
+    /// The number of answers with status 503 and `Retry-After`.
+    deferred: AtomicUsize,
     over: AtomicBool,
 }
 
@@ -135,10 +138,15 @@ impl Clients {
         });
     }
 
-    /// Ends the clients, and fails the test if one of them was refused.
+    /// Ends the clients, and fails the test if one of them was refused. Prints how often they were
+    /// asked to repeat a request.
+    #[expect(clippy::print_stdout, reason = "a figure to read, not a condition")]
     fn stop(mut self) {
         self.region.over.store(true, Ordering::Relaxed);
         self.callers.drain(..).for_each(|caller| caller.join().unwrap());
+        let [served, deferred] =
+            [&self.region.served, &self.region.deferred].map(|it| it.load(Ordering::Relaxed));
+        println!("{deferred} answers were 503 with Retry-After, and {served} were active tokens");
     }
 }
 
@@ -180,6 +188,7 @@ impl Region {
             match outcome[..] {
                 ["200", "0", _] => answers.push(serde_json::from_str(answer[0]).unwrap()),
                 ["503", _, seconds] if !seconds.is_empty() => {
+                    self.deferred.fetch_add(1, Ordering::Relaxed);
                     park_timeout(Duration::from_secs(seconds.parse().unwrap()));
                 }
                 _ => panic!("{path}: {said}{errors}"),
