@@ -61,7 +61,7 @@ catalogue! {
         "Add the grant to `grants` of the client in the region file.";
     CLIENT_AUTHENTICATION_MISSING = "client_authentication_missing", 401 InvalidClient,
         "The client did not authenticate.",
-        "Use the authentication method that is registered for the client. With a certificate, connect to the address in `mtls_endpoint_aliases` and send `client_id`.";
+        "Use the authentication method that is registered for the client. At `/verify`, the client is the gateway, which sends its secret in `Proxy-Authorization`. With a certificate, connect to the address in `mtls_endpoint_aliases` and send `client_id`.";
     INTROSPECTION_UNAUTHENTICATED = "introspection_unauthenticated", 400 InvalidRequest,
         "The introspection request carries no client authentication.",
         "Authenticate the client, as RFC 9701 section 4 requires.";
@@ -262,7 +262,7 @@ catalogue! {
         "Ask for scopes that `scopes` of the resource lists. For a border grant, `scopes` of the `[[transfer]]` lists them.";
     SCOPE_NOT_ALLOWED = "scope_not_allowed", 400 InvalidScope,
         "The target has the requested scope, but the subject token or the client's policy does not allow it.",
-        "Ask for scopes that the subject token carries. Over a border, `scopes` of the `[[transfer]]` there and of the `[[import]]` here must list them too. The node's log names the scope.";
+        "Ask for scopes that the subject token carries. If the provider's tokens have other scopes, set `scopes` of its `[[upstream]]`. Over a border, `scopes` of the `[[transfer]]` there and of the `[[import]]` here must list them too. The node's log names the scope.";
     AUTHENTICATION_INSUFFICIENT = "authentication_insufficient", 400 InsufficientUserAuthentication,
         "The user's authentication is too weak or too old for the target.",
         "Have the user authenticate again with `acr_values` and `max_age` of this answer. A border grant names only `limits.acr` of its `[[transfer]]`: where that is weaker, no login helps.";

@@ -136,7 +136,7 @@ pub(super) static CLIENT: Shape = Shape {
         required(
             "grants",
             Kind::List(&Kind::Choice(&["token-exchange", "jwt-bearer", "client-credentials"])),
-            "Grants that the client may use. Without any, it can only introspect tokens.",
+            "Grants that the client may use. With `[]`, it can only introspect tokens.",
         ),
         optional("resources", TEXTS, "Resources that it may request tokens for. None by default."),
         optional(
