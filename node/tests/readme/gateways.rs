@@ -47,9 +47,20 @@ fn the_steps_on_the_page_protect_a_service_behind_nginx() {
     let text = fs::read_to_string(&file).unwrap();
     assert!(text.contains("\"Basic "), "{text}");
     fs::write(&file, text.replace("\"Basic ", "\"Basic x")).unwrap();
-    let _nginx = start_nginx(directory, gateway);
+    let nginx = start_nginx(directory, gateway);
     let answer = HttpRequest::new("GET", "/").send(gateway);
     assert_eq!((answer.status, answer.header("retry-after")), (503, "3"), "{answer:?}");
+    drop(nginx);
+
+    // Only another `server` has the first line, so the service would answer the question.
+    let file = directory.join("orders.conf");
+    let line = "include verify.server;";
+    let text = fs::read_to_string(&file).unwrap();
+    let other = format!("server {{ listen {gateway}; server_name other.example; {line} }}\n");
+    fs::write(&file, text.replace(line, "") + &other).unwrap();
+    service.put("/_verify", &json!({}));
+    let _nginx = start_nginx(directory, gateway);
+    assert_eq!(HttpRequest::new("GET", "/").send(gateway).status, 503);
     assert_eq!(service.asked("/"), 1);
 }
 
