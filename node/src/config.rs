@@ -22,7 +22,9 @@ pub(super) enum Config {
     #[command(after_help = "\
 The files that the configuration names, such as keys and certificates, are checked if they exist on
 this machine. On the node's machine, --on-node also finds those that are missing, and checks whether
-the node can use its database.
+the node can use its database. If the files have no faults, it then loads keys and secrets as `run`
+does. This changes nothing, and is possible while the node runs. It logs in to the HSM, so a wrong
+PIN uses up one try.
 
 Examples:
   exequatur config check --config eu-central.toml

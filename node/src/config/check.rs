@@ -23,8 +23,9 @@ use super::super::{
 pub(in super::super) struct Check {
     #[command(flatten)]
     files: Files,
-    /// Also find missing files, and check the database and the place of the operators' socket. Use
-    /// this on the machine of the node, as the node's user.
+    /// Also find missing files, and check the key store, the database and the place of the
+    /// operators' socket. Use this on the machine of the node, as the node's user. A wrong PIN uses
+    /// up one of the tries that the HSM allows.
     #[arg(long)]
     on_node: bool,
     /// The file of another region with the same federation file. No client id may be in both files.
@@ -119,11 +120,12 @@ impl Check {
             check_file_access(configured)?;
             findings.extend(regions_fault(sources, &configured.compiled));
         }
-        let now = system_seams().clock.now();
+        let seams = system_seams();
         let runtime = runtime()?;
-        let mut faults = runtime.block_on(check_files(configured, now));
+        let mut faults = runtime.block_on(check_files(configured, seams.clock.now()));
         if self.on_node {
-            faults.extend(runtime.block_on(check_machine(configured)));
+            let found = runtime.block_on(check_machine(configured, &faults, seams));
+            faults.extend(found);
         }
         let is_error = |fault: &FileFault| self.on_node || fault.kind == FileFaultKind::Unusable;
         let (errors, missing): (Vec<_>, Vec<_>) = faults.into_iter().partition(is_error);

@@ -11,6 +11,9 @@ use crate::harness::{
 };
 use crate::region::{REGION, Region};
 
+/// A service whose tokens need a key of their own.
+const SERVICE_WITH_RSA: &str = "\n[[resource]]\nid = \"urn:example:rsa\"\nalgorithm = \"RS256\"\n";
+
 #[test]
 fn a_sound_configuration_is_summed_up() {
     let region = Region::new();
@@ -156,6 +159,35 @@ fn a_machine_that_cannot_run_the_node_is_an_error_on_that_machine() {
     assert_eq!(answer.failed(1), "error: the configuration cannot be used: 1 error\n");
     assert!(answer.out.contains("at most 90 fit"), "{}", answer.out);
     assert!(answer.out.contains("(listen.admin)"), "{}", answer.out);
+}
+
+#[test]
+fn keys_and_secrets_that_the_node_would_refuse_are_errors_on_its_machine() {
+    let introspection = "introspection = { endpoint = \"https://login.example.com/introspect\", \
+                         client_id = \"eu\", secret_file = \"secret\" }\n";
+    let preset = "preset = \"keycloak\"\n";
+    let region = Region::new();
+    region.run(&["init"]).done();
+    let refused = |parts: [&str; 2]| {
+        let answer = region.run(&["config", "check", "--on-node"]);
+        assert_eq!(answer.failed(1), "error: the configuration cannot be used: 1 error\n");
+        assert!(parts.iter().all(|part| answer.out.contains(part)), "{}", answer.out);
+    };
+    let keys = fs::read(region.path("keys.sealed")).unwrap();
+    region.file("region.toml", &format!("{REGION}{SERVICE_WITH_RSA}"));
+    refused(["the key store has no RS256 key", "(keys.provider)"]);
+    assert_eq!(fs::read(region.path("keys.sealed")).unwrap(), keys, "the check creates no key");
+
+    region.file("region.toml", &REGION.replacen(preset, introspection, 1));
+    let secret = region.file("secret", "");
+    fs::set_permissions(secret, fs::Permissions::from_mode(0o600)).unwrap();
+    refused(["cannot read the secret", "introspection.secret_file)"]);
+
+    region.file("region.toml", REGION);
+    fs::remove_file(region.path("passphrase")).unwrap();
+    let passphrase = region.file("passphrase", &"x".repeat(43));
+    fs::set_permissions(passphrase, fs::Permissions::from_mode(0o600)).unwrap();
+    refused(["passphrase", "(keys.provider)"]);
 }
 
 #[test]

@@ -93,11 +93,16 @@ fn a_region_that_seals_for_another_does_not_start_without_the_key() {
     let path = federation.path(0, "region.toml");
     let text = fs::read_to_string(&path).unwrap();
     let resource = "\n[[resource]]\nid = \"urn:example:orders\"\nintrospect_in = [\"us-east\"]\n";
-    fs::write(&path, text + resource).unwrap();
+    // `config check` loads the keys only if all named files exist.
+    let text: Vec<&str> = text.lines().filter(|line| !line.contains("peer.pem")).collect();
+    fs::write(&path, text.join("\n") + resource).unwrap();
     let message = federation.run(0, &["run", "--log-level", "off"]).failed(1).to_owned();
     assert!(message.contains("names `us-east`, but the key store has no key"), "{message}");
     assert!(message.contains("run `exequatur keys offer` there"), "{message}");
+    let check = || federation.run(0, &["config", "check", "--on-node"]).out;
+    assert!(check().contains("but the key store has no key"), "{}", check());
     shared(&federation);
+    assert!(!check().contains("but the key store has no key"), "{}", check());
     // It gets further: the node has pinned no federation.
     let message = federation.run(0, &["run", "--log-level", "off"]).failed(1).to_owned();
     assert!(!message.contains("introspect_in"), "{message}");
@@ -132,6 +137,7 @@ fn a_change_is_done_once_the_running_node_has_noticed_it() {
     assert!(message.contains("no node runs at `127.0.0.1:"), "{message}");
 
     let _node = region.serve();
+    region.run(&["config", "check", "--on-node"]).done();
     let message = region.run(&["keys", "rotate", "access_token"]).done();
     assert!(message.ends_with("the previous one signs within 15 minutes\n"), "{message}");
     let kid = message.lines().next().unwrap().rsplit(' ').next().unwrap();

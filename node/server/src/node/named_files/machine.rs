@@ -1,18 +1,29 @@
-//! Finds faults of the machine that would prevent the node from starting: in its database, and at
-//! the place of its socket for operators.
+//! Finds faults of the machine that would prevent the node from starting: in its key store and
+//! secrets, in its database, and at the place of its socket for operators.
+
+use std::sync::Arc;
 
 use exequatur_operator::check_socket_path;
-use exequatur_platform::error_chain::with_causes;
-use exequatur_policy::config::{AdminAddress, ConfigFile, StoreEngine};
+use exequatur_platform::{error_chain::with_causes, telemetry::metrics::Metrics};
+use exequatur_policy::config::{AdminAddress, ConfigFile, KeyProvider, StoreEngine};
 use exequatur_store::{Access, Binding, LogId, OpenError, open};
 
 use super::{
-    super::{Configured, location, log_binding, node_id, resolve},
-    FileFault, FileFaultKind,
+    super::{
+        Configured, Host, Machine as _, Seams, StartError, facade::Prepared, location, log_binding,
+        node_id, resolve,
+    },
+    FileFault, FileFaultKind, named_files,
 };
 
-/// Finds the faults of this machine. Call this only on the machine of the node.
-pub async fn check_machine(configured: &Configured) -> Vec<FileFault> {
+/// Finds the faults of this machine. Call this only on the machine of the node. `files` are the
+/// faults of the named files. If there are any, keys and secrets are not loaded, because that would
+/// report the same faults again.
+pub async fn check_machine(
+    configured: &Configured,
+    files: &[FileFault],
+    seams: Seams,
+) -> Vec<FileFault> {
     let settings = &configured.compiled.settings;
     let fault = |key, value, message| FileFault {
         named_in: ConfigFile::Region,
@@ -22,6 +33,12 @@ pub async fn check_machine(configured: &Configured) -> Vec<FileFault> {
         message,
     };
     let mut faults = Vec::new();
+    if files.is_empty()
+        && let Err(error) = load_keys(configured, seams)
+    {
+        let (key, value) = setting_of(configured, &error);
+        faults.push(fault(key, value.to_owned(), with_causes(&error)));
+    }
     if let AdminAddress::Unix(path) = &settings.listen.admin
         && let Err(error) = check_socket_path(&resolve(&configured.directory, path))
     {
@@ -35,6 +52,23 @@ pub async fn check_machine(configured: &Configured) -> Vec<FileFault> {
         faults.push(fault("url", url, with_causes(&error)));
     }
     faults
+}
+
+/// Loads keys and secrets as a node does at its start. This changes nothing and takes no lock.
+fn load_keys(configured: &Configured, seams: Seams) -> Result<(), StartError> {
+    let host = Host::new(seams);
+    let keys = host.open_keys(configured)?;
+    Prepared::new(configured, keys.as_ref(), &Arc::new(Metrics::new()), &host).map(drop)
+}
+
+/// Returns the key and the value in the region file at which an error of [`load_keys`] is shown.
+fn setting_of<'c>(configured: &'c Configured, error: &StartError) -> (&'static str, &'c str) {
+    let secret = named_files(configured).into_iter().find(|file| file.key == "secret_file");
+    match (secret, &configured.compiled.settings.keys.provider) {
+        (Some(file), _) if matches!(error, StartError::Introspector(_)) => (file.key, file.path),
+        (_, KeyProvider::Pkcs11 { .. }) => ("provider", "pkcs11"),
+        (_, KeyProvider::Software { .. }) => ("provider", "software"),
+    }
 }
 
 /// Opens the region's database for reading, which is possible while the node runs, and closes it.
