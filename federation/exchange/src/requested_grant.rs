@@ -211,11 +211,7 @@ fn exchange<'policy>(
     client: &AuthenticatedClient<'policy>,
     request: &ExchangeRequest,
 ) -> Result<AskedExchange<'policy>, Refusal> {
-    if request.subject_token_type.is_empty() {
-        return Err(refusal::PARAMETER_MISSING.of_parameter("subject_token_type"));
-    }
-    let subject_type = TokenType::from_urn(&request.subject_token_type)
-        .ok_or(refusal::SUBJECT_TOKEN_TYPE_UNSUPPORTED)?;
+    let subject_type = request.subject_type()?;
     let actor_type = match request.actor_token_type.as_deref().map(TokenType::from_urn) {
         None => None,
         Some(Some(kind @ (TokenType::AccessToken | TokenType::Jwt))) => Some(kind),

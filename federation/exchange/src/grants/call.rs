@@ -152,8 +152,7 @@ pub(crate) fn precheck<'policy>(
     request: &ExchangeRequest,
     subject: &RegionalSubject,
 ) -> Result<AskedCall<'policy>, Refusal> {
-    let kind = TokenType::from_urn(&request.subject_token_type)
-        .ok_or(refusal::SUBJECT_TOKEN_TYPE_UNSUPPORTED)?;
+    let kind = request.subject_type()?;
     if request.actor_token_type.is_some() {
         return Err(refusal::ACTOR_TOKEN_TYPE_UNSUPPORTED.into());
     }

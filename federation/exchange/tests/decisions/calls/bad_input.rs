@@ -214,6 +214,9 @@ const ROWS: &[Row] = &[
         let kind = TokenType::IdToken.urn().to_owned();
         refused_by("orders-api", r, |ask| ask.request.subject_token_type = kind)
     }),
+    ("37 a token without a declared type", "parameter_missing", |r| {
+        refused_by("orders-api", r, |ask| ask.request.subject_token_type.clear())
+    }),
     ("39 a view that is too old", "view_stale", |r| {
         refused_by("orders-api", r, |ask| ask.view = aged(600))
     }),
