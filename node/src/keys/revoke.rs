@@ -23,9 +23,9 @@ key, which services already know, and a new spare is created. Then every region 
 of the revoked key at once. Services that verify tokens offline reject them when they fetch the
 JWK set again, by its HTTP headers within five minutes. Clients must exchange their tokens again.
 
-The command asks the running node, which records the revocation in the ledger. Without --region, it
-then checks at `listen.operations` that the node no longer publishes the key, and exits with code 4
-if it does.
+The command asks the running node, which records the revocation in the ledger. For a key of the
+region of the region file, it then checks at `listen.operations` that the node no longer publishes
+the key, and exits with code 4 if it does.
 
 To revoke a key of another region, two regions other than that one must run this command with
 --region. The first one exits with code 4. The other region then creates a new key, and issues no
@@ -56,10 +56,13 @@ impl Revoke {
             let reason = self.why.reason.as_deref();
             ask(output, &Revocation { reason, ..cutoff(target) }, &self.change)
         };
-        if let Some(region) = &self.region {
+        // The key of another region can be revoked from a machine without a region file.
+        let configured = self.change.files().load();
+        let own = configured.as_ref().ok().map(|own| own.compiled.policy.region.as_str());
+        if let Some(region) = self.region.as_deref().filter(|region| Some(*region) != own) {
             return revoke(region);
         }
-        let configured = self.change.files().load()?;
+        let configured = configured?;
         revoke(configured.compiled.policy.region.as_str())?;
         let node = configured.compiled.settings.listen.operations;
         observe(node, KeyChange::Revoked(&base64url(self.kid.bytes())))?.require(node)

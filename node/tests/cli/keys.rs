@@ -238,4 +238,24 @@ mod long {
         assert!(message.contains("restart the node"), "{message}");
         assert_eq!(answer.json()["node"], "outdated");
     }
+
+    #[test]
+    fn a_node_that_still_publishes_a_revoked_key_must_be_restarted() {
+        let (pages, operations) = (Pages::start(), free_port().unwrap());
+        let region = region(operations);
+        let _node = region.serve();
+        // With this file the node records the revocation, and `pages` shows its JWK set.
+        let text = fs::read_to_string(region.path("region.toml")).unwrap();
+        let text = text.replace(&format!("\"{operations}\""), &format!("\"{}\"", pages.address));
+        let config = region.file("outdated.toml", &text);
+        for named in [&[][..], &["--region", "eu-central"]] {
+            let made = region.run(&["keys", "rotate", "access_token", "--output", "json"]).json();
+            let kid = made["kid"].as_str().unwrap();
+            pages.put("/jwks", &json!({"keys": [{"kid": kid}]}));
+            let answer =
+                exequatur(["keys", "revoke", kid, "--config", &config].iter().chain(named));
+            let message = answer.failed(4);
+            assert!(message.contains("has not noticed the change"), "{named:?}: {message}");
+        }
+    }
 }
