@@ -100,6 +100,15 @@ fn complaints(tables: &str) -> Vec<String> {
     found.into_iter().map(|d| d.message).collect()
 }
 
+/// A file with this key must not start a node that sends nothing.
+#[test]
+fn audit_export_is_an_error() {
+    let text = format!("{REGION_FILE}{UPSTREAM}[audit]\nexport = \"https://siem.example\"\n");
+    let found = compiled_with(&text, FEDERATION).err().unwrap();
+    let is_refused = |d: &Diagnostic| d.severity == Severity::Error && d.path == "audit.export";
+    assert!(found.iter().any(is_refused), "{}", rendered(&found));
+}
+
 #[test]
 fn a_short_file_gets_sensible_defaults() {
     let Compiled { policy, settings, warnings, .. } = compiled("");
