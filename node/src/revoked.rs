@@ -95,7 +95,8 @@ fn write(
             out,
             "`{upstream}` may send tokens without the time of the login (`auth_time`). Then it can take a minute until \
              new logins are accepted, and tokens refreshed from an old login are accepted too. End the session at \
-             the provider as well, or use --mode block"
+             the provider as well, or use --mode block. If all its tokens have `auth_time`, add \
+             `{{ at = \"/auth_time\", present = true }}` to `required_claims` of the `[[upstream]]`"
         )?;
     }
     Ok(())
@@ -310,7 +311,7 @@ mod tests {
             |service| said(Format::Text, person(service), CUT, effect(1, true, &[]), true, true).0;
         let text = of(false);
         assert!(text.contains("`global` may send tokens without the time of the login"), "{text}");
-        assert!(text.contains("--mode block"), "{text}");
+        assert!(text.contains("--mode block") && text.contains("`required_claims`"), "{text}");
         assert!(of(true).contains("its own credentials: use --mode block"));
     }
 

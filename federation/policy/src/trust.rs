@@ -80,6 +80,13 @@ impl Upstream {
     pub fn unmet(&self, payload: &Map<String, Value>) -> Option<&Marker> {
         self.required_claims.iter().find(|condition| !condition.holds(payload))
     }
+
+    /// Returns whether `required_claims` accepts only tokens with the time of the login.
+    #[must_use]
+    pub fn requires_login_time(&self) -> bool {
+        let requires = |m: &Marker| matches!(m, Marker::Present(at) if at.as_str() == "/auth_time");
+        self.required_claims.iter().any(requires)
+    }
 }
 
 /// The locations of data in a provider's tokens. Every pointer is a JSON Pointer into the payload.

@@ -354,7 +354,7 @@ mod long {
             assert!(world.is_active(0, &barbara));
         }
         let said = world.operate(0, "barbara", &OF_PERSON).done();
-        assert!(!said.contains("`auth_time`"), "every token had the time of its login: {said}");
+        assert!(said.contains("`auth_time`"), "the next token may lack the time of login: {said}");
         assert!(!world.is_active(0, &barbara), "what was issued is dead");
         assert!(world.is_active(0, &grace));
         let again = world.try_exchange(0, "barbara", 60);
@@ -370,12 +370,6 @@ mod long {
         world.operate(0, "grace", &lift).lifted();
         assert!(!world.is_active(0, &grace), "a lifted block leaves a cut-off");
         assert_eq!(world.try_exchange(0, "grace", 60).error_id(), "login_revoked");
-
-        let mut untimed = world.claims("alan", "eu-central", 0);
-        untimed.as_object_mut().unwrap().remove("auth_time");
-        world.exchange_token(0, &world.sign(&untimed));
-        let said = world.operate(0, "alan", &OF_PERSON).done();
-        assert!(said.contains("`auth_time`") && said.contains("--mode block"), "{said}");
 
         // The id of a user matches no service, and the tokens of other users stay valid.
         world.operate(0, "barbara", &[&OF_PERSON[..], &["--service"]].concat()).refused(4);

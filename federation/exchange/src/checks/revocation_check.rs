@@ -109,8 +109,10 @@ fn login(context: &IssueContext<'_>, here: RegionNumber, party: &Admitted<'_>) -
     let time = |name| party.token.claims().members().get(name).and_then(numeric_date);
     let authenticated = time("auth_time");
     let untimed = authenticated.is_none() && party.session().is_none();
-    // If the time of the login is unknown, the token's age is used instead.
-    let authenticated = authenticated.or_else(|| time("iat")).unwrap_or_default();
+    // If the time of the login is unknown, the token's age is used instead. Where the time is
+    // required, an unreadable one counts as older than every cut-off.
+    let issued = || time("iat").filter(|_| !party.upstream.requires_login_time());
+    let authenticated = authenticated.or_else(issued).unwrap_or_default();
     let identity = Identity::of(party);
     let asked = context.sealing.keys.digest.all().map(|key| {
         let (subject, session) = digests(key, here, &identity);

@@ -20,7 +20,7 @@ pub use order::{
     TOKENS_CUTOFF_LIFETIME, order,
 };
 pub use pending::PendingRevocations;
-pub use reach::{LoginTimes, homes, may_return};
+pub use reach::{homes, may_return};
 pub use revocable::{
     Login, OwnedDigest, PERSON_CUTOFF_LIFETIME, Revocable, RevocationStatus, ended_at,
 };

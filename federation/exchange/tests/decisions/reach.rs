@@ -4,18 +4,18 @@
 use exequatur_core::time::Ttl;
 use exequatur_exchange::{
     revocation::{
-        LoginTimes, OrderError, Party, PendingRevocations, RevocationMode, RevocationTarget,
-        RevocationView, homes, may_return, order,
+        OrderError, Party, PendingRevocations, RevocationMode, RevocationTarget, RevocationView,
+        homes, may_return, order,
     },
     seal::{DigestKey, KeyVersion, SealKeys, Versions},
 };
 use exequatur_ledger::{Mode, Revoke};
 use exequatur_verify::status_list::ListId;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{
     sealed::{numbered, numbered_federation},
-    world::{NOW, REGION, World, ada, exchanged, seal_keys, with},
+    world::{NOW, REGION, World, ada, seal_keys, with},
 };
 
 fn party(upstream: &'static str, service: bool) -> Party<'static> {
@@ -67,56 +67,49 @@ fn possible_homes_are_those_that_the_federation_names() {
     }
 }
 
+/// Returns a region that accepts only tokens of `global` with the time of the login.
+fn timed() -> World {
+    let preset = "preset = \"keycloak\"\n";
+    let required =
+        format!("{preset}required_claims = [{{ at = \"/auth_time\", present = true }}]\n");
+    World::of(&REGION.replacen(preset, &required, 1), &numbered_federation())
+}
+
 /// The provider renews the token of an old login. The result must match that of an exchange.
 #[test]
-fn a_login_may_return_exactly_if_its_renewed_token_is_exchanged() {
-    let mut world = numbered();
+fn a_login_may_return_exactly_if_a_renewed_token_is_exchanged() {
     let person = RevocationTarget::Subject(party("global", false));
-    for (claims, expected) in [
-        (json!({}), true),
-        (json!({"sid": "s-1"}), true),
-        (json!({"auth_time": NOW - 1_000}), false),
-        (json!({"auth_time": NOW - 1_000, "sid": "s-1"}), false),
-        (json!({"auth_time": "yesterday"}), true),
-    ] {
-        let token = with(&ada(), &claims);
-        world.revocations = RevocationView::default();
-        let before = world.ask(&token).decide().unwrap();
-        let times = LoginTimes::default().after(&exchanged(&before).subject_token);
+    let renewed = [
+        json!({}),
+        json!({"sid": "s-1"}),
+        json!({"auth_time": NOW - 1_000}),
+        json!({"auth_time": NOW - 1_000, "sid": "s-1"}),
+        json!({"auth_time": "yesterday"}),
+    ];
+    for (mut world, expected) in [(numbered(), true), (timed(), false)] {
         world.revocations = agreed(&world, person, RevocationMode::Cutoff, NOW - 500);
-        assert_eq!(world.ask(&token).decide().is_ok(), expected, "{claims}");
-        assert_eq!(may_return(&person, RevocationMode::Cutoff, times), expected, "{claims}");
+        let is_exchanged = |claims: &Value| world.ask(&with(&ada(), claims)).decide().is_ok();
+        assert_eq!(renewed.iter().any(is_exchanged), expected);
+        assert_eq!(may_return(&world.policy, &person, RevocationMode::Cutoff), expected);
+        assert!(is_exchanged(&json!({"auth_time": NOW - 100})), "a new login is accepted");
     }
 }
 
 #[test]
-fn what_is_not_known_of_a_provider_is_not_promised() {
-    let world = numbered();
-    let token = |claims| {
-        let authorization = world.ask(&with(&ada(), &claims)).decide().unwrap();
-        exchanged(&authorization).subject_token.clone()
-    };
-    let (timed, untimed) = (token(json!({"auth_time": NOW - 100})), token(json!({})));
-    let mixed = LoginTimes::default().after(&timed).after(&untimed).after(&timed);
-    let person = RevocationTarget::Subject(party("global", false));
-    let service = RevocationTarget::Subject(party("global", true));
-    let session = RevocationTarget::Session(party("global", false));
+fn only_subjects_may_return_and_only_after_a_cutoff() {
+    let world = timed();
+    let of = |upstream, service| RevocationTarget::Subject(party(upstream, service));
+    let session = RevocationTarget::Session(party("partner", false));
     let month = RevocationMode::Block(Ttl::from_seconds(30 * 86_400));
-    for (named, measure, times, expected) in [
-        (person, RevocationMode::Cutoff, LoginTimes::Unknown, true),
-        (person, RevocationMode::Cutoff, mixed, true),
-        (person, RevocationMode::Cutoff, LoginTimes::default().after(&timed), false),
-        (person, month, LoginTimes::Unknown, false),
-        (service, RevocationMode::Cutoff, LoginTimes::Always, true),
-        (service, month, LoginTimes::Always, false),
-        (session, RevocationMode::Cutoff, LoginTimes::Unknown, false),
+    for (named, measure, expected) in [
+        (of("partner", false), RevocationMode::Cutoff, true),
+        (of("partner", false), month, false),
+        (of("global", true), RevocationMode::Cutoff, true),
+        (of("global", true), month, false),
+        (session, RevocationMode::Cutoff, false),
     ] {
-        assert_eq!(
-            may_return(&named, measure, times),
-            expected,
-            "{} {measure:?} {times:?}",
-            named.kind()
-        );
+        let found = may_return(&world.policy, &named, measure);
+        assert_eq!(found, expected, "{:?} {measure:?}", named.party());
     }
 }
 

@@ -26,7 +26,6 @@ mod interrupted_test;
 mod introspect;
 #[cfg(test)]
 mod junk_test;
-mod logins;
 mod logout;
 mod metadata;
 mod neighbours;
@@ -77,7 +76,7 @@ use exequatur_revocation::{
 use exequatur_store::Store;
 
 use self::{
-    cache::TokenCache, forwarded_logouts::ForwardedLogouts, logins::SeenLogins, outages::Outages,
+    cache::TokenCache, forwarded_logouts::ForwardedLogouts, outages::Outages,
     refusal_log::RefusalLog, refused_logouts::RefusedLogouts, stand_in::ServedClients,
     swapped_tokens::SwappedTokens, used_proofs::UsedProofs,
 };
@@ -114,8 +113,6 @@ pub struct Facade {
     swapped: SwappedTokens,
     /// The proofs of possession in requests to services.
     proofs: UsedProofs,
-    /// The login times in the providers' tokens.
-    logins: SeenLogins,
     /// The logout tokens that were forwarded to other regions.
     forwarded_logouts: ForwardedLogouts,
     /// The faults that refuse requests now.
@@ -213,7 +210,6 @@ impl Facade {
             foreign: TokenCache::new(metrics.cache("foreign_tokens")),
             swapped: SwappedTokens::new(metrics.cache("swapped_tokens")),
             proofs: UsedProofs::default(),
-            logins: SeenLogins::default(),
             forwarded_logouts: ForwardedLogouts::default(),
             outages: Outages::default(),
             refusal_log: RefusalLog::default(),

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use exequatur_cluster::consensus::control::ControlError;
 use exequatur_exchange::{
     audit::{AuditRecord, Event},
-    revocation::{self, LoginTimes, OrderError, RevocationMode, RevocationTarget, RevocationView},
+    revocation::{self, OrderError, RevocationMode, RevocationTarget, RevocationView},
 };
 use exequatur_issuance::audit::{AuditItem, AuditLog};
 use exequatur_ledger::Revoke;
@@ -89,12 +89,7 @@ impl Facade {
         let item = AuditItem::of(&record)?.leaving(draft.rows());
         let agreed = deliver(outbox, &draft, &shared.audit, item).await?;
         shared.metrics.revocations.inc();
-        let times = if let RevocationTarget::Subject(party) = named {
-            facade.logins.of(party.upstream)
-        } else {
-            LoginTimes::default()
-        };
-        let may_return = revocation::may_return(&named, measure, times);
+        let may_return = revocation::may_return(&facade.policy, &named, measure);
         let effect = if is_lift || matches!(named, RevocationTarget::Rule(_)) {
             None
         } else {
