@@ -188,6 +188,8 @@ pub struct Exchanged {
     pub subject_token: Arc<VerifiedToken>,
     /// Name of the upstream that issued the subject token.
     pub upstream: String,
+    /// True if the subject token names its login session.
+    pub names_session: bool,
     /// The subject's value at the upstream. It belongs to the personal part of the record.
     pub party: Party,
     /// The actor, if the request had an actor token.
@@ -314,6 +316,7 @@ impl Origin {
     ) -> Self {
         Self::Exchange(Box::new(Exchanged {
             upstream: subject.upstream.name.clone(),
+            names_session: subject.session().is_some(),
             party: subject.party,
             actor: actor.map(|actor| Actor { token: actor.token, party: actor.party }),
             subject_token: subject.token,

@@ -134,6 +134,17 @@ mod long {
         assert_eq!(tell(&world, &logout(&world, 0, &json!({}))).status, 200);
         assert!(!world.is_active(0, &issued));
         assert!(!shows_fault());
+
+        // A logout token without `sub` is a fault only if global tokens name no session.
+        let warns = |changes: Value| {
+            assert_eq!(tell(&world, &logout(&world, 0, &changes)).status, 200);
+            node.readiness().body.contains("may end nothing: it has `sid` but no `sub`")
+        };
+        assert!(!warns(json!({"jti": "2", "sub": null, "sid": "second"})));
+        let unnamed = with(&world.claims("grace", REGIONS[0].name, 0), &json!({"sid": null}));
+        world.exchange_token(0, &world.sign(&unnamed));
+        assert!(warns(json!({"jti": "3", "sub": null, "sid": "third"})));
+        assert!(!warns(json!({"jti": "4", "sid": "fourth"})));
         world.lab.finish();
     }
 

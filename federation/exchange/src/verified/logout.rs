@@ -63,6 +63,12 @@ impl<'policy> Logout<'policy> {
         }
     }
 
+    /// Returns whether the logout names a session, but not its user.
+    #[must_use]
+    pub const fn names_only_session(&self) -> bool {
+        matches!(self.ended, Ended::Session(_, None))
+    }
+
     /// Returns the provider.
     #[must_use]
     pub const fn upstream(&self) -> &'policy Upstream {
@@ -135,6 +141,13 @@ pub enum LogoutFault {
          raise `clock_slack` of the `[[upstream]]`"
     )]
     NotYetValid,
+    /// The logout token is accepted, but it cannot end all tokens of its login.
+    #[error(
+        "it has `sid` but no `sub` that `profile` of the `[[upstream]]` reads, and other tokens of \
+         the provider name no session: configure the provider to send `sub` in logout tokens, or \
+         `sid` in access tokens"
+    )]
+    SessionOnly,
     #[error("it is valid for longer than `lifetime_max` of the `[[upstream]]`: raise it")]
     TooLong,
     #[error("`typ` of its header is not `logout+jwt`: correct it at the provider")]

@@ -11,7 +11,7 @@ use exequatur_core::{
 use exequatur_exchange::{
     audit::{AuditRecord, Event},
     revocation::{self, RevocationMode},
-    verified::{Presented, RefusedLogout, logged_out, takes_logouts},
+    verified::{LogoutFault, Presented, RefusedLogout, logged_out, takes_logouts},
 };
 use exequatur_issuance::audit::{AuditItem, RecordError};
 use exequatur_ledger::Revoke;
@@ -71,6 +71,10 @@ pub(super) async fn answer(call: &Call<'_>, form: &Form) -> Result<Answer, Refus
     let forward = forward(call, onward, token, logout.replay.key);
     // Save the record first: a repeated token must not cause another proposal.
     match shared.audit.record(item.leaving(draft.rows()).once(logout.replay)).await {
+        Ok(_) if facade.logins.may_escape(&logout) => {
+            shared.refused_logouts.clear(logout.upstream());
+            shared.refused_logouts.add(logout.upstream(), LogoutFault::SessionOnly);
+        }
         Ok(_) => shared.refused_logouts.clear(logout.upstream()),
         // The provider did not receive the first response, or another region did not receive the
         // token.

@@ -26,6 +26,7 @@ mod interrupted_test;
 mod introspect;
 #[cfg(test)]
 mod junk_test;
+mod logins;
 mod logout;
 mod metadata;
 mod neighbours;
@@ -76,7 +77,7 @@ use exequatur_revocation::{
 use exequatur_store::Store;
 
 use self::{
-    cache::TokenCache, forwarded_logouts::ForwardedLogouts, outages::Outages,
+    cache::TokenCache, forwarded_logouts::ForwardedLogouts, logins::SeenLogins, outages::Outages,
     refusal_log::RefusalLog, refused_logouts::RefusedLogouts, stand_in::ServedClients,
     swapped_tokens::SwappedTokens, used_proofs::UsedProofs,
 };
@@ -113,6 +114,8 @@ pub struct Facade {
     swapped: SwappedTokens,
     /// The proofs of possession in requests to services.
     proofs: UsedProofs,
+    /// The providers whose tokens name no session.
+    logins: SeenLogins,
     /// The logout tokens that were forwarded to other regions.
     forwarded_logouts: ForwardedLogouts,
     /// The faults that refuse requests now.
@@ -210,6 +213,7 @@ impl Facade {
             foreign: TokenCache::new(metrics.cache("foreign_tokens")),
             swapped: SwappedTokens::new(metrics.cache("swapped_tokens")),
             proofs: UsedProofs::default(),
+            logins: SeenLogins::default(),
             forwarded_logouts: ForwardedLogouts::default(),
             outages: Outages::default(),
             refusal_log: RefusalLog::default(),

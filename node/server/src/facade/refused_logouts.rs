@@ -27,12 +27,16 @@ impl RefusedLogouts {
         faults.show();
     }
 
-    /// Adds the fault of a refused logout token. The log contains each fault of a provider once.
+    /// Adds the fault of a logout token. The log contains each fault of a provider once.
     pub(super) fn add(&self, upstream: &Upstream, fault: LogoutFault) {
         let issuer = upstream.issuer.as_str();
         let mut faults = lock(&self.0);
         if faults.seen.insert((issuer.to_owned(), fault), true).is_none() {
-            tracing::warn!(issuer, %fault, "refused a logout token: the login continues");
+            if fault == LogoutFault::SessionOnly {
+                tracing::warn!(issuer, %fault, "accepted a logout token: the login may continue");
+            } else {
+                tracing::warn!(issuer, %fault, "refused a logout token: the login continues");
+            }
         }
         faults.show();
     }
@@ -50,9 +54,12 @@ impl Faults {
     fn show(&self) {
         let Some(condition) = &self.condition else { return };
         let current = self.seen.iter().filter(|(_, is_current)| **is_current);
-        let reasons: Vec<String> = current
-            .map(|((issuer, fault), _)| format!("logout tokens of {issuer} are refused: {fault}"))
-            .collect();
+        let reason = |((issuer, fault), _): (&(String, LogoutFault), &bool)| {
+            let is_accepted = *fault == LogoutFault::SessionOnly;
+            let outcome = if is_accepted { "may end nothing" } else { "are refused" };
+            format!("logout tokens of {issuer} {outcome}: {fault}")
+        };
+        let reasons: Vec<String> = current.map(reason).collect();
         condition.show((!reasons.is_empty()).then(|| reasons.join("; ")));
     }
 }

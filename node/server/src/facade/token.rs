@@ -171,6 +171,7 @@ fn signing_key(facade: &Facade, asked: &Asked<'_>) -> Result<(KeyId, Algorithm),
 fn note(facade: &Facade, origin: &Origin, first_seen: bool) {
     match origin {
         Origin::Exchange(exchanged) => {
+            facade.logins.note(exchanged);
             if first_seen {
                 let token = &exchanged.subject_token;
                 facade.subjects.keep(token.digest(), token);
