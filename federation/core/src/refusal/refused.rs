@@ -85,6 +85,12 @@ impl RefusalCause {
         self
     }
 
+    /// Returns the text. A fixed text is not copied.
+    #[must_use]
+    pub fn to_text(&self) -> Cow<'static, str> {
+        self.text.clone()
+    }
+
     /// Returns the members whose values led to the refusal.
     #[must_use]
     pub fn members(&self) -> &[String] {

@@ -6,10 +6,11 @@
 //! the request.
 
 use std::{
+    borrow::Cow,
     collections::BTreeMap,
     sync::{
         Mutex,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -39,16 +40,16 @@ pub(super) struct RefusedRequest<'a> {
 /// The causes that were logged in the last minute.
 #[derive(Default)]
 pub(super) struct RefusalLog {
-    /// True if there are any. Other requests then need no lock.
-    any: AtomicBool,
+    /// The second at which the minute ends, or 0 if there are no causes. Requests that are not
+    /// refused take the lock only at that time.
+    ends: AtomicU64,
     window: Mutex<Window>,
 }
 
 #[derive(Default)]
 struct Window {
-    began: Duration,
     /// The number of lines by client and cause. The configuration limits the number of causes.
-    lines: BTreeMap<(Option<ClientId>, RefusalId, String), u32>,
+    lines: BTreeMap<(Option<ClientId>, RefusalId, Cow<'static, str>), u32>,
     /// The number of lines for requests without a valid authentication.
     strangers: u32,
     /// The number of refusals without a line.
@@ -63,10 +64,10 @@ impl RefusalLog {
         let RefusedRequest { id: request_id, trace_id, endpoint, client } = request;
         let has_line = {
             let mut window = lock(&self.window);
-            if !self.any.swap(true, Ordering::Relaxed) {
-                window.began = now;
+            if self.ends.load(Ordering::Relaxed) == 0 {
+                self.ends.store(now.saturating_add(WINDOW).as_secs(), Ordering::Relaxed);
             }
-            window.reserve_line(client, refusal.id, cause.to_string())
+            window.reserve_line(client, refusal.id, cause.to_text())
         };
         if has_line {
             let client = client.map(ClientId::as_str);
@@ -80,15 +81,16 @@ impl RefusalLog {
 
     /// Logs the number of refusals without a line, if a minute has passed since the first one.
     pub(super) fn report(&self, now: Duration) {
-        if !self.any.load(Ordering::Relaxed) {
+        let has_ended = || (1..=now.as_secs()).contains(&self.ends.load(Ordering::Relaxed));
+        if !has_ended() {
             return;
         }
         let ended = {
             let mut window = lock(&self.window);
-            if now.saturating_sub(window.began) < WINDOW {
+            if !has_ended() {
                 return;
             }
-            self.any.store(false, Ordering::Relaxed);
+            self.ends.store(0, Ordering::Relaxed);
             std::mem::take(&mut *window)
         };
         for ((client, id), count) in ended.unlogged {
@@ -100,7 +102,12 @@ impl RefusalLog {
 
 impl Window {
     /// Returns whether a refusal gets a line of its own, and otherwise counts it.
-    fn reserve_line(&mut self, client: Option<&ClientId>, id: RefusalId, cause: String) -> bool {
+    fn reserve_line(
+        &mut self,
+        client: Option<&ClientId>,
+        id: RefusalId,
+        cause: Cow<'static, str>,
+    ) -> bool {
         let lines = self.lines.entry((client.cloned(), id, cause)).or_default();
         let is_stranger = client.is_none();
         if *lines >= LINES_MAX || (is_stranger && self.strangers >= STRANGERS_LINES_MAX) {
