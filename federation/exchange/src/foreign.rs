@@ -19,6 +19,10 @@ use crate::{revocation::Revocable, seal::SealKeys, token::RegionalToken};
 /// The maximum difference between the clocks of two regions. The leader's clock is between them.
 const CLOCKS_APART_MAX: u64 = 2 * CLOCK_SECONDS_APART_MAX;
 
+/// The cause for a token whose key the ledger has, but no longer accepts.
+pub(crate) const KEY_ENDED: &str =
+    "the key in `kid` is revoked or retired, or its region is revoked";
+
 /// A token of another region whose signature was checked. It can be kept and presented again: every
 /// use checks again that the region still trusts the key.
 #[derive(Clone)]
@@ -37,9 +41,10 @@ pub enum NotForeign {
         "this node knows no published key of the issuing region that matches the token's `kid`"
     )]
     KeyUnknown,
-    /// The token was not issued by another region of the federation, or cannot be valid.
-    #[error("the token was not issued by another region of the federation")]
-    NoToken,
+    /// The token was not issued by another region of the federation, or cannot be valid. The text
+    /// is the cause, for the log.
+    #[error("{0}")]
+    NoToken(&'static str),
 }
 
 impl ForeignToken {
@@ -71,20 +76,23 @@ impl ForeignToken {
         ledger: &Ledger,
         now: UnixTime,
     ) -> Result<Self, NotForeign> {
-        let (source, issuer) = source(jws, policy).ok_or(NotForeign::NoToken)?;
+        let invalid = NotForeign::NoToken;
+        let source = source(jws, policy);
+        let (source, issuer) =
+            source.ok_or(invalid("`iss` is not another region of the federation"))?;
         let kid = jws.kid().and_then(from_base64url).and_then(|kid| kid.try_into().ok());
-        let kid = Fixed(kid.ok_or(NotForeign::NoToken)?);
+        let kid = Fixed(kid.ok_or(invalid("`kid` is missing or is not the thumbprint of a key"))?);
         if ledger.key(source, kid).is_none() {
             let may_be_new = may_have_new_key(jws, policy, now);
-            return Err(if may_be_new { NotForeign::KeyUnknown } else { NotForeign::NoToken });
+            let unknown = invalid("`kid` is not a key of the issuing region");
+            return Err(if may_be_new { NotForeign::KeyUnknown } else { unknown });
         }
-        let row = ledger.verifying_key(source, kid, now).ok_or(NotForeign::NoToken)?;
+        let row = ledger.verifying_key(source, kid, now).ok_or(invalid(KEY_ENDED))?;
         if !purposes.contains(&row.purpose) {
-            return Err(NotForeign::NoToken);
+            return Err(invalid("the key in `kid` signs another kind of token"));
         }
-        let key = row.key.to_public().map_err(|_| NotForeign::NoToken)?;
-        let token = RegionalToken::verify_with(jws, &key, typs, issuer);
-        let token = token.ok_or(NotForeign::NoToken)?;
+        let key = row.key.to_public().map_err(|_| invalid("the key in `kid` cannot be read"))?;
+        let token = RegionalToken::verify_with(jws, &key, typs, issuer).map_err(invalid)?;
         Ok(Self { token, source, kid })
     }
 

@@ -119,8 +119,8 @@ impl<'policy> Conditions<'policy> {
         token: &Introspection,
         presented: &Presentation<'_>,
     ) -> Result<Option<Replay>, Refusal> {
-        if !token.is_active() {
-            return Err(refusal::ACCESS_TOKEN_INVALID.because("the token is not active"));
+        if let Some(refusal) = token.refusal() {
+            return Err(refusal);
         }
         // An `[[import]]` limits only the scopes of another region's token, and a gateway need not
         // require any.
@@ -137,10 +137,12 @@ impl<'policy> Conditions<'policy> {
         let granted = token.text("scope");
         if self.scopes.iter().any(|scope| !scope::is_named(scope, granted)) {
             let hint = Some(Hint::Scope(self.scope()));
-            return Err(Refusal { hint, ..refusal::ACCESS_TOKEN_SCOPE.into() });
+            let text = "`scope` of the token lacks a scope that the gateway requires";
+            return Err(Refusal { hint, ..refusal::ACCESS_TOKEN_SCOPE.because(text) });
         }
         if self.roles.iter().any(|role| token.roles().all(|has| has != role)) {
-            return Err(refusal::ACCESS_TOKEN_ROLE.into());
+            let text = "`roles` of the token lacks a role that the gateway requires";
+            return Err(refusal::ACCESS_TOKEN_ROLE.because(text));
         }
         Ok(replay)
     }
@@ -174,7 +176,14 @@ fn check_binding(
             }
             Ok(proved.and_then(|key| key.replay))
         }
-        (Bound::To(_) | Bound::Otherwise, _) => Err(refusal::ACCESS_TOKEN_BOUND.into()),
+        (Bound::To(Confirmation::Key(_)), Presentation::Bearer) => {
+            let text = "the token is bound to a key, but it was sent as `Bearer`";
+            Err(refusal::ACCESS_TOKEN_BOUND.because(text))
+        }
+        (Bound::To(Confirmation::Certificate(_)) | Bound::Otherwise, _) => {
+            let text = "the token is bound to a certificate, or in a way that is not supported";
+            Err(refusal::ACCESS_TOKEN_BOUND.because(text))
+        }
     }
 }
 

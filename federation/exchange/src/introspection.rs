@@ -2,7 +2,8 @@
 //! 9701).
 
 use exequatur_core::{
-    refusal::{self, RefusalId},
+    oauth::TYPS_ACCESS_TOKEN,
+    refusal::{self, Refusal, RefusalCause, RefusalId},
     time::UnixTime,
 };
 use exequatur_ledger::Ledger;
@@ -20,10 +21,10 @@ use crate::{
     authenticate::AuthenticatedClient,
     binding::{Bound, token_type},
     checks::revocation_check::has_registered_clients,
-    foreign::ForeignToken,
+    foreign::{ForeignToken, KEY_ENDED},
     grants::border_redemption::carried,
-    revocation::RevocationView,
-    token::{HOME_CLAIM, RegionalToken},
+    revocation::{Revocable, RevocationView},
+    token::{HOME_CLAIM, OpaqueToken, OpaqueUse, RegionalToken},
 };
 
 /// Returns whether a token's member appears in the response. The status reference is omitted,
@@ -35,11 +36,22 @@ fn is_answered(name: &str) -> bool {
 /// Members of another region's token that a response contains unchanged.
 const ANSWERED_ABROAD: [&str; 6] = ["iss", "aud", "exp", "iat", "client_id", "cnf"];
 
+/// The cause for a token that has expired by this node's clock.
+const EXPIRED: &str = "`exp` has passed";
+/// The cause for a token that the caller may not ask about.
+const OTHER_AUDIENCE: &str = "`aud` is not a `[[resource]]` whose tokens the client may introspect";
+/// The cause for a token that a revocation covers.
+const REVOKED: &str = "the token is revoked, or its login, its client or a token before it";
+/// The cause for a token whose revocations cannot be checked.
+const UNSEALED: &str = "the token has no sealed data that this region can read";
+
 /// An introspection response. For an inactive token, `active` is its only member (RFC 9701 section
 /// 5).
 #[derive(Clone, PartialEq)]
 pub struct Introspection {
     members: Map<String, Value>,
+    /// The reason why the token is not active. It is not part of the response.
+    cause: Option<&'static str>,
 }
 
 impl Introspection {
@@ -88,8 +100,20 @@ impl Introspection {
         })
     }
 
-    fn inactive() -> Self {
-        Self { members: Map::from_iter([("active".to_owned(), Value::Bool(false))]) }
+    /// Returns the response for a token that is not active. `cause` is for the log.
+    #[must_use]
+    pub fn inactive(cause: &'static str) -> Self {
+        let members = Map::from_iter([("active".to_owned(), Value::Bool(false))]);
+        Self { members, cause: Some(cause) }
+    }
+
+    /// Returns the refusal of a token that is not active. Its cause is for the log, and the caller
+    /// must not learn it (RFC 7662 section 2.2).
+    #[must_use]
+    pub fn refusal(&self) -> Option<Refusal> {
+        let text = self.cause?;
+        let cause = RefusalCause::from(text).at((text == EXPIRED).then_some("/exp"));
+        Some(refusal::ACCESS_TOKEN_INVALID.because(cause))
     }
 }
 
@@ -109,22 +133,23 @@ pub fn introspect(
     revocations: &RevocationView,
     now: UnixTime,
 ) -> Introspection {
-    let Some(token) = token else { return Introspection::inactive() };
+    let Some(token) = token else { return Introspection::inactive("the token is not known") };
     let resource = policy.resources.get(token.audience());
-    let named = resource.is_some_and(|resource| may_ask(caller.client(), resource));
-    // Tokens of a removed client are not active, nor are those that were derived from them.
-    let client_stands = has_registered_clients(policy, token);
-    let alive = token.expires() > now && !revocations.is_revoked(&token.revocable(), now);
-    // Without the trailer, revocations of the user, the session and the client cannot be checked.
-    let known = token.sealed().is_ok();
-    if !(named && client_stands && alive && known) {
-        return Introspection::inactive();
+    if !resource.is_some_and(|resource| may_ask(caller.client(), resource)) {
+        return Introspection::inactive(OTHER_AUDIENCE);
+    }
+    if !has_registered_clients(policy, token) {
+        let cause = "the client that got the token, or one before it, is no longer registered";
+        return Introspection::inactive(cause);
+    }
+    if let Some(cause) = ended(token, &token.revocable(), revocations, now) {
+        return Introspection::inactive(cause);
     }
     let mut members = token.payload().clone();
     members.retain(|name, _| is_answered(name));
     members.insert("active".to_owned(), Value::Bool(true));
     members.insert("token_type".to_owned(), json!(token_type(Bound::of(&members).to())));
-    Introspection { members }
+    Introspection { members, cause: None }
 }
 
 /// Decides on the response to `caller` about a token of another region. It contains only protocol
@@ -142,13 +167,13 @@ pub fn introspect_foreign(
     let whole = token.token();
     let resource = policy.resources.get(whole.audience());
     let Some(resource) = resource.filter(|resource| may_ask(caller.client(), resource)) else {
-        return Introspection::inactive();
+        return Introspection::inactive(OTHER_AUDIENCE);
     };
-    // Without a block for this region, revocations cannot be checked.
-    let known = whole.sealed().is_ok() && token.is_vouched_for(ledger, now);
-    let alive = whole.expires() > now && !revocations.is_revoked(&token.revocable(), now);
-    if !(known && alive) {
-        return Introspection::inactive();
+    if !token.is_vouched_for(ledger, now) {
+        return Introspection::inactive(KEY_ENDED);
+    }
+    if let Some(cause) = ended(whole, &token.revocable(), revocations, now) {
+        return Introspection::inactive(cause);
     }
     let mut members = whole.payload().clone();
     members.retain(|name, _| ANSWERED_ABROAD.contains(&name.as_str()));
@@ -158,7 +183,51 @@ pub fn introspect_foreign(
     }
     members.insert("active".to_owned(), Value::Bool(true));
     members.insert("token_type".to_owned(), json!(token_type(Bound::of(&members).to())));
-    Introspection { members }
+    Introspection { members, cause: None }
+}
+
+/// Returns the response about a text that is not a valid token of this region. `read` is the parsed
+/// text. `is_key` returns whether a `kid` is that of a valid key for this region's access tokens.
+#[must_use]
+pub fn introspect_unknown(
+    policy: &RegionPolicy,
+    text: &str,
+    read: Option<&UnverifiedJws>,
+    is_key: impl FnOnce(&str) -> bool,
+) -> Introspection {
+    let Some(jws) = read else {
+        return Introspection::inactive(if OpaqueToken::is_one(OpaqueUse::Access, text) {
+            "this region stores no such opaque token: it has expired, or was not issued here"
+        } else {
+            "the text is neither a JWT nor an opaque access token"
+        });
+    };
+    Introspection::inactive(if jws.issuer() != Some(policy.issuer.as_str()) {
+        "`iss` is not this region"
+    } else if jws.typ().is_none_or(|typ| !TYPS_ACCESS_TOKEN.contains(&typ)) {
+        "`typ` is not that of an access token"
+    } else if jws.kid().is_some_and(is_key) {
+        "the signature does not verify, or the token has expired and its stored claims are deleted"
+    } else {
+        "`kid` is not a valid key of this region for access tokens: it may be revoked or retired"
+    })
+}
+
+/// Returns the cause if a token has ended, or may have.
+fn ended(
+    token: &RegionalToken,
+    revocable: &Revocable<'_>,
+    revocations: &RevocationView,
+    now: UnixTime,
+) -> Option<&'static str> {
+    if token.expires() <= now {
+        Some(EXPIRED)
+    } else if token.sealed().is_err() {
+        // Without the trailer, revocations of user, session and client cannot be checked.
+        Some(UNSEALED)
+    } else {
+        revocations.is_revoked(revocable, now).then_some(REVOKED)
+    }
 }
 
 /// Returns the scopes of another region's token that are valid in this region: scopes of the

@@ -263,14 +263,22 @@ impl RegionalToken {
     }
 
     /// Verifies a token with a given key, under any algorithm that fits the key. `typs` contains the
-    /// accepted values of `typ`, and `issuer` is the expected one.
+    /// accepted values of `typ`, and `issuer` is the expected one. The error is for the log.
     pub(crate) fn verify_with(
         jws: &UnverifiedJws,
         key: &PublicKey,
         typs: &[&str],
         issuer: &str,
-    ) -> Option<Self> {
-        Self::verified(jws, key, jws.claimed_algorithm(), typs, issuer)
+    ) -> Result<Self, &'static str> {
+        if jws.typ().is_none_or(|typ| !typs.contains(&typ)) {
+            return Err("`typ` is missing or is that of another kind of token");
+        }
+        let read = Self::read(jws, typs, issuer);
+        let read =
+            read.ok_or("a claim that all tokens of regions have is missing or is not valid")?;
+        let verified = jws.verify(key, jws.claimed_algorithm());
+        verified.map_err(|_| "the signature does not verify under the key in `kid`")?;
+        Ok(read)
     }
 
     fn verified(

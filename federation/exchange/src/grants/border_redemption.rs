@@ -5,7 +5,7 @@
 //! grant contains the rest in sealed form.
 
 use exequatur_core::{
-    refusal::{self, Refusal, RefusalId},
+    refusal::{self, Refusal},
     region::RegionId,
     time::{Ttl, UnixTime},
 };
@@ -80,7 +80,7 @@ pub(crate) fn accept<'a>(
     let token = verified.map_err(|error| {
         let id = match error {
             NotForeign::KeyUnknown => refusal::REGION_KEY_UNKNOWN,
-            NotForeign::NoToken => unacceptable,
+            NotForeign::NoToken(_) => unacceptable,
         };
         id.because(error.to_string())
     })?;
@@ -145,9 +145,10 @@ fn source<'policy>(
 }
 
 /// Returns the refusal for a sealed block that does not open.
-const fn unopened(error: OpenError) -> RefusalId {
+fn unopened(error: OpenError) -> Refusal {
     let waits = matches!(error, OpenError::KeyUnknown { .. });
-    if waits { refusal::SEAL_KEY_MISSING } else { refusal::GRANT_UNACCEPTABLE }
+    let id = if waits { refusal::SEAL_KEY_MISSING } else { refusal::GRANT_UNACCEPTABLE };
+    id.because(error.to_string())
 }
 
 /// Reads the home region's part of a grant that another region issued. The import rules for both
@@ -160,16 +161,22 @@ fn home<'a>(
     let IssueContext { policy, sealing, revocations, .. } = *context;
     let text = |name: &str| claim.get(name).and_then(Value::as_str);
     let name = text("iss").zip(text("jti")).map(|(issuer, id)| TokenName { issuer, id });
-    let name = name.ok_or(refusal::GRANT_UNACCEPTABLE)?;
+    let invalid =
+        |why: &str| refusal::GRANT_UNACCEPTABLE.because(format!("`{ORIGIN_CLAIM}` {why}"));
+    let name = name.ok_or_else(|| invalid("has no `iss` or no `jti`"))?;
     let mut others = policy.region_issuers.iter().filter(|(region, _)| **region != policy.region);
     let region = others.find(|(_, issuer)| *issuer == name.issuer).map(|(region, _)| region);
     let number = region.and_then(|region| policy.region_numbers.get(region));
-    let (region, number) = region.zip(number).ok_or(refusal::GRANT_UNACCEPTABLE)?;
+    let (region, number) =
+        region.zip(number).ok_or_else(|| invalid("does not name another region"))?;
     let rule = policy.imports.get(region).filter(|rule| rule.purposes.contains(&purpose.name));
     let rule = rule.ok_or(refusal::IMPORT_NOT_ALLOWED)?;
     let said = sealing.keys.open_from(*number, name, claim.get(SEALED_CLAIM)).map_err(unopened)?;
-    if said.home != Some(*number) || !revocations.serves(*number) {
-        return Err(refusal::GRANT_UNACCEPTABLE.into());
+    if said.home != Some(*number) {
+        return Err(invalid("names a region that is not the subject's home"));
+    }
+    if !revocations.serves(*number) {
+        return Err(invalid("names a region that is out of service"));
     }
     Ok((rule, said))
 }

@@ -506,6 +506,32 @@ fn what_is_no_grant_of_another_region_is_refused() {
 }
 
 #[test]
+fn each_fault_of_a_grant_has_its_own_cause() {
+    let regions = Regions::new();
+    let claims = Value::Object(payload(&regions.ask().decide().unwrap()));
+    let typ = json!({"typ": "authorization-grant+jwt"});
+    let changed = |change: Value| signed_by(ISSUER, &typ, &with(&claims, &change));
+    let (grant, other) = (changed(json!({})), changed(json!({"sub": "other"})));
+    let (signed, _) = grant.rsplit_once('.').unwrap();
+    let (_, signature) = other.rsplit_once('.').unwrap();
+    for (grant, part) in [
+        (format!("{signed}.{signature}"), "the signature does not verify"),
+        (signed_by(ISSUER, &json!({"typ": "at+jwt"}), &claims), "`typ`"),
+        (changed(json!({"iss": GLOBAL})), "`iss` is not another region"),
+        (changed(json!({"status": null})), "a claim"),
+        (changed(json!({"jti": "another"})), "trailer"),
+        (changed(json!({"exq_origin": {}})), "has no `iss`"),
+        (
+            changed(json!({"exq_origin": {"iss": GLOBAL, "jti": "1"}})),
+            "does not name another region",
+        ),
+    ] {
+        let cause = regions.redeem(&grant).unwrap_err().cause.unwrap().to_string();
+        assert!(cause.contains(part), "{part} is missing: {cause}");
+    }
+}
+
+#[test]
 fn a_key_for_access_tokens_signs_no_grant() {
     let mut regions = Regions::new();
     regions.ledger = ledger::World::new(3, 1);

@@ -193,6 +193,6 @@ fn a_token_with_an_unknown_key_is_invalid_unless_the_key_may_be_new() {
     }
     // The key may have been deleted from the ledger since, and a stranger can make up any `kid`.
     for issued in [NOW - 200, NOW - 172_800, NOW + 200] {
-        assert_eq!(found(issued), NotForeign::NoToken, "{issued}");
+        assert!(matches!(found(issued), NotForeign::NoToken(_)), "{issued}");
     }
 }

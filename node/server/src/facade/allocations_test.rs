@@ -21,7 +21,7 @@ const LIMITS: [(&str, u64); 6] = [
     ("exchange for an opaque token", 140),
     ("refused exchange", 47),
     ("introspection", 63),
-    ("introspection of a malformed token", 28),
+    ("introspection of a malformed token", 29),
 ];
 
 /// Requests of each kind. The smallest count is compared, because maps and queues sometimes grow.

@@ -9,7 +9,7 @@ use exequatur_issuance::audit::Counted;
 use exequatur_platform::{
     clock::Clock as _,
     net::listener::{Origin, Remote},
-    telemetry::metrics::Endpoint,
+    telemetry::{logs::testing::LogLines, metrics::Endpoint},
 };
 use exequatur_policy::client::ClientId;
 use exequatur_verify::{
@@ -174,6 +174,40 @@ async fn requests_of_strangers_are_counted_and_a_stale_view_is_not_their_fault()
     let reason = "access_token_invalid";
     let kind = Counted::Refusal(ClientId::new("gateway"), "verify", reason);
     assert_eq!(lab.facade.shared.counted.take(&kind).map(|row| row.count), Some(95));
+}
+
+#[tokio::test]
+async fn only_the_log_says_why_a_token_is_not_active() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    let expired = lab.token(ORDERS).await;
+    lab.pass(300);
+    lab.confirm();
+    let revoked = lab.token(ORDERS).await;
+    let issuer = &lab.facade.policy.issuer;
+    let status = StatusReference::from_claim(&payload(&revoked)["status"], issuer).unwrap();
+    let expires = lab.clock.now().plus(lab.facade.policy.access_token_ttl);
+    lab.facade.shared.revocations.mark([Revocation { status, expires }]);
+    let (signed, _) = revoked.rsplit_once('.').unwrap();
+    let forged = format!("{signed}.{}", expired.rsplit_once('.').unwrap().1);
+    let lines = LogLines::default();
+    let _listening = lines.listen();
+    for (token, cause) in [
+        (expired, "`exp` has passed"),
+        (revoked, "the token is revoked"),
+        (forged, "the signature does not verify"),
+        (lab.provider_token("1"), "`iss` is not"),
+        ("x".to_owned(), "neither a JWT nor an opaque access token"),
+    ] {
+        let is_logged = || lines.take_with_fields().concat().contains(cause);
+        assert_eq!(lab.introspect(&token).await.json(), json!({"active": false}));
+        assert!(is_logged(), "/introspect: {cause}");
+        let question = question(&format!("resource={ORDERS}"), &format!("Bearer {token}"));
+        let answer = ask(&lab, question).await;
+        assert_eq!(answer.error(), (401, "access_token_invalid".to_owned()));
+        assert!(!answer.json().to_string().contains(cause), "the caller learns: {cause}");
+        assert!(is_logged(), "/verify: {cause}");
+    }
 }
 
 /// Signs a proof of possession.

@@ -10,7 +10,9 @@ use exequatur_exchange::{
     authenticate::AuthenticatedClient,
     foreign::{ForeignToken, NotForeign},
     grants::StoredLogin,
-    introspection::{Introspection, introspect, introspect_foreign, judge_view},
+    introspection::{
+        Introspection, introspect, introspect_foreign, introspect_unknown, judge_view,
+    },
     seal::OpenError,
     stored_subject::StoredSubject,
     token::{OpaqueToken, OpaqueUse, RegionalToken},
@@ -44,6 +46,9 @@ pub(super) async fn answer(
     call.save_replay(client).await?;
     let found = TokenLookup::of(call.facade, text).await?;
     let (answer, as_of) = found.judge(call, client, text)?;
+    if let Some(refusal) = answer.refusal() {
+        call.log(Some(&client.client().id), &refusal);
+    }
     let (media, body) = if wants_signed(headers) {
         (SIGNED, signed(call, client, &answer, as_of).await?)
     } else {
@@ -104,19 +109,22 @@ impl TokenLookup {
         // Only a token of another region needs the ledger's keys. The endpoints that serve another
         // region's users do not have them.
         let judges_others = call.policy().home_elsewhere().is_none();
-        let read = self.read.as_ref().filter(|_| judges_others);
+        let is_own = |read: &UnverifiedJws| read.issuer() == Some(call.policy().issuer.as_str());
+        let read = self.read.as_ref().filter(|read| judges_others && !is_own(read));
         let ledger = shared.revocations.ledger().load();
         let foreign =
             read.map(|read| find_foreign(call, text, read, &ledger.ledger)).transpose()?;
         let revocations = shared.revocations.current();
-        let answer = match foreign.flatten() {
-            Some(foreign) => {
-                let (policy, ledger) = (call.policy(), &ledger.ledger);
+        let (policy, ledger) = (call.policy(), &ledger.ledger);
+        let answer = match (self.token.as_deref(), foreign) {
+            (token @ Some(_), _) => introspect(policy, client, token, &revocations, call.now),
+            (None, Some(Ok(foreign))) => {
                 introspect_foreign(policy, client, &foreign, ledger, &revocations, call.now)
             }
-            None => {
-                introspect(call.policy(), client, self.token.as_deref(), &revocations, call.now)
-            }
+            (None, Some(Err(cause))) => Introspection::inactive(cause),
+            (None, None) => introspect_unknown(policy, text, self.read.as_ref(), |kid| {
+                call.facade.issuer.keys().verifying_token(kid).is_some()
+            }),
         };
         Ok((answer, as_of))
     }
@@ -265,13 +273,13 @@ fn find_grant(facade: &Facade, text: &str) -> Option<Arc<RegionalToken>> {
 }
 
 /// Finds a token of another region. Its signature must verify, or have been verified before, with a
-/// key that the ledger has for that region.
+/// key that the ledger has for that region. The inner error is the reason why the token is invalid.
 fn find_foreign(
     call: &Call<'_>,
     text: &str,
     read: &UnverifiedJws,
     ledger: &Ledger,
-) -> Result<Option<Arc<ForeignToken>>, Refused> {
+) -> Result<Result<Arc<ForeignToken>, &'static str>, Refused> {
     let facade = call.facade;
     let digest = sha256(text.as_bytes());
     let found = match facade.foreign.find(&digest) {
@@ -282,12 +290,12 @@ fn find_foreign(
                 facade.foreign.keep(&digest, &token);
                 token
             }
-            Err(NotForeign::NoToken) => return Ok(None),
+            Err(NotForeign::NoToken(cause)) => return Ok(Err(cause)),
             Err(NotForeign::KeyUnknown) => return Err(refusal::REGION_KEY_UNKNOWN.into()),
         },
     };
     refuse_unreadable(Some(found.token()))?;
-    Ok(Some(found))
+    Ok(Ok(found))
 }
 
 /// Refuses the request if the token's trailer is encrypted with a key that this node does not have.

@@ -394,7 +394,7 @@ impl<'f> Call<'f> {
     }
 
     /// Logs the cause of a refusal. `client` is the client that has authenticated.
-    fn log(&self, client: Option<&ClientId>, refusal: &Refusal) {
+    pub(super) fn log(&self, client: Option<&ClientId>, refusal: &Refusal) {
         let trace = TraceParent::current();
         let request = RefusedRequest {
             id: &self.request_id,

@@ -61,6 +61,9 @@ const CLAIMS: HeaderName = HeaderName::from_static("exequatur-claims");
 /// service would then get the one that the client has sent.
 const NOTHING: &str = "\"\"";
 
+/// The cause for a token that cannot be part of a header.
+const NOT_ASCII: &str = "the token contains characters that are not visible ASCII";
+
 /// The token of the request that the gateway asks about.
 struct SentToken<'r> {
     text: &'r str,
@@ -128,7 +131,7 @@ fn in_header(parts: &Parts) -> Result<SentToken<'_>, Refusal> {
         let text = "the request has several `Authorization` headers";
         return Err(refusal::ACCESS_TOKEN_INVALID.because(text));
     };
-    let text = value.to_str().map_err(|_| refusal::ACCESS_TOKEN_INVALID)?;
+    let text = value.to_str().map_err(|_| refusal::ACCESS_TOKEN_INVALID.because(NOT_ASCII))?;
     let (scheme, text) = text.split_once(' ').ok_or(refusal::ACCESS_TOKEN_MISSING)?;
     let is_dpop = scheme.eq_ignore_ascii_case("dpop");
     if !is_dpop && !scheme.eq_ignore_ascii_case("bearer") {
@@ -147,7 +150,7 @@ fn in_form<'r>(parts: &Parts, form: &'r Form) -> Result<SentToken<'r>, Refusal> 
 
 fn authorization(scheme: &str, token: &str) -> Result<HeaderValue, Refusal> {
     let value = HeaderValue::try_from(format!("{scheme} {token}"));
-    Ok(value.map_err(|_| refusal::ACCESS_TOKEN_INVALID)?)
+    value.map_err(|_| refusal::ACCESS_TOKEN_INVALID.because(NOT_ASCII))
 }
 
 fn judge(
