@@ -8,7 +8,7 @@ use std::fmt;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use exequatur_core::{
-    refusal::{self, Refusal},
+    refusal::{self, Refusal, RefusalCause},
     time::{Ttl, UnixTime},
 };
 use exequatur_verify::jose::{KeyId, Proof, ProofRequest, base64url, from_base64url};
@@ -112,8 +112,10 @@ pub(crate) fn prove_to_service(
 ) -> Result<Option<ProvedKey>, Refusal> {
     let Some(proof) = read(proofs)? else { return Ok(None) };
     let checked = proof.check(request, SERVICE_CLOCK_SLACK);
-    let (jti, issued) =
-        checked.map_err(|fault| refusal::PROOF_INVALID.because(fault.to_string()))?;
+    let (jti, issued) = checked.map_err(|fault| {
+        let time = (fault.member == "`iat`").then_some("/iat");
+        refusal::PROOF_INVALID.because(RefusalCause::from(fault.to_string()).at(time))
+    })?;
     Ok(Some(proved(&proof.key, jti, issued.plus(SERVICE_CLOCK_SLACK))))
 }
 

@@ -461,7 +461,7 @@ impl Lab {
     }
 
     /// Returns the conditions of a ledger for issuing tokens. It does not have the region's keys.
-    fn gate(&self, ledger: SharedLedger) -> IssuanceGate {
+    pub(super) fn gate(&self, ledger: SharedLedger) -> IssuanceGate {
         let time: Arc<dyn Clock> = Arc::<HandClock>::clone(&self.clock);
         let metrics = Arc::clone(&self.facade.shared.metrics);
         let drills = Arc::new(Drills::new(Arc::clone(&time), metrics));

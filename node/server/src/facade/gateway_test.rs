@@ -3,7 +3,11 @@
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use axum::extract::Request;
-use exequatur_core::oauth::{GRANT_TOKEN_EXCHANGE, TokenType};
+use exequatur_cluster::consensus::SharedLedger;
+use exequatur_core::{
+    oauth::{GRANT_TOKEN_EXCHANGE, TokenType},
+    time::Ttl,
+};
 use exequatur_exchange::revocation::Revocation;
 use exequatur_issuance::audit::Counted;
 use exequatur_platform::{
@@ -220,11 +224,8 @@ fn proof(key: &Ed25519KeyPair, claims: &Value) -> String {
     format!("{input}.{}", base64url(key.sign(input.as_bytes()).as_ref()))
 }
 
-#[tokio::test]
-async fn a_bound_token_needs_a_proof_for_the_request_that_the_gateway_received() {
-    let lab = Lab::start().await;
-    lab.confirm();
-    let key = Ed25519KeyPair::from_seed_unchecked(&[5; 32]).unwrap();
+/// Returns a token for orders that is bound to a key.
+async fn bound_token(lab: &Lab, key: &Ed25519KeyPair) -> String {
     let now = lab.clock.now().seconds();
     let claims = json!({
         "jti": "0", "htm": "POST", "htu": lab.facade.policy.token_endpoint(), "iat": now,
@@ -237,9 +238,18 @@ async fn a_bound_token_needs_a_proof_for_the_request_that_the_gateway_received()
         ("subject_token_type", TokenType::AccessToken.urn()),
         ("resource", ORDERS),
     ];
-    let request = by_gateway().header("dpop", proof(&key, &claims));
+    let request = by_gateway().header("dpop", proof(key, &claims));
     let issued = lab.send(Endpoint::Token, &form, request).await.json();
-    let token = issued["access_token"].as_str().unwrap();
+    issued["access_token"].as_str().unwrap().to_owned()
+}
+
+#[tokio::test]
+async fn a_bound_token_needs_a_proof_for_the_request_that_the_gateway_received() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    let key = Ed25519KeyPair::from_seed_unchecked(&[5; 32]).unwrap();
+    let now = lab.clock.now().seconds();
+    let token = bound_token(&lab, &key).await;
 
     let query = format!("resource={ORDERS}");
     let send = async |scheme: &str, jti: &str, host: Option<&str>| {
@@ -270,5 +280,42 @@ async fn a_bound_token_needs_a_proof_for_the_request_that_the_gateway_received()
         let answer = send(scheme, jti, host).await;
         assert_eq!(answer.error(), (status, id.to_owned()));
         assert_eq!(answer.header("www-authenticate").starts_with("DPoP "), status == 401, "{id}");
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_knows_that_its_clock_is_wrong_does_not_blame_the_caller_of_a_service() {
+    let mut lab = Lab::start().await;
+    lab.confirm();
+    let key = Ed25519KeyPair::from_seed_unchecked(&[5; 32]).unwrap();
+    let token = bound_token(&lab, &key).await;
+    let issued = lab.clock.now().seconds();
+    let send = async |lab: &Lab, method: &str| {
+        let claims = json!({
+            "jti": "1", "htm": method, "htu": "https://shop.example/", "iat": issued,
+            "ath": base64url(&sha256(token.as_bytes())),
+        });
+        let question = question(&format!("resource={ORDERS}"), &format!("DPoP {token}"))
+            .header("dpop", proof(&key, &claims))
+            .header("x-forwarded-method", "GET")
+            .header("x-forwarded-proto", "https")
+            .header("x-forwarded-host", "shop.example")
+            .header("x-forwarded-uri", "/");
+        ask(lab, question).await.error()
+    };
+    // First the proof is too old, then the token has expired too.
+    for (seconds, id) in [(100, "proof_invalid"), (200, "access_token_invalid")] {
+        lab.pass(seconds);
+        lab.confirm();
+        let now = lab.clock.now();
+        let ledger = SharedLedger::telling([now; 4]);
+        lab.facade.issuance_gate = lab.gate(ledger.clone());
+        assert_eq!(send(&lab, "GET").await, (401, id.to_owned()));
+        let moment = lab.clock.moment();
+        assert!(!ledger.compare_clock(moment, now.minus(Ttl::from_seconds(100)), moment));
+        assert_eq!(send(&lab, "GET").await, (503, "clock_apart".to_owned()));
+        if id == "proof_invalid" {
+            assert_eq!(send(&lab, "PUT").await, (401, id.to_owned()), "not a fault of time");
+        }
     }
 }

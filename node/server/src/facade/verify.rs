@@ -10,7 +10,7 @@ use exequatur_core::{
 };
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
-    gateway::{Conditions, Denial, Presentation, is_of_region, reusable_until},
+    gateway::{Conditions, Denial, Presentation, depends_on_clock, is_of_region, reusable_until},
     introspection::Introspection,
 };
 use exequatur_policy::region_policy::RegionPolicy;
@@ -267,8 +267,11 @@ fn check(
     sent: &SentToken<'_>,
     headers: &HeaderMap,
 ) -> Result<(), Refused> {
+    let by_clock = |refusal: Refusal| {
+        if depends_on_clock(&refusal) { call.judged_by_clock(refusal) } else { refusal }
+    };
     if !sent.is_dpop {
-        conditions.check(token, &Presentation::Bearer)?;
+        conditions.check(token, &Presentation::Bearer).map_err(by_clock)?;
         return Ok(());
     }
     let forwarded = |name: HeaderName| {
@@ -284,7 +287,7 @@ fn check(
         now: call.now,
     };
     let presented = Presentation::Dpop { proofs: &proofs(headers)?, request };
-    match conditions.check(token, &presented)? {
+    match conditions.check(token, &presented).map_err(by_clock)? {
         Some(proof) if !call.facade.proofs.use_up(&proof) => Err(proof.refused().into()),
         Some(_) | None => Ok(()),
     }
