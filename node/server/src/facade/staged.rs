@@ -19,6 +19,13 @@ use exequatur_policy::region_policy::RegionPolicy;
 use super::pipeline::Call;
 use crate::rules::{Decided, Selection};
 
+/// A request that one of the versions permits, as far as [`precheck`] can judge it.
+pub(super) struct Prechecked<'p> {
+    pub(super) asked: Asked<'p>,
+    /// The refusal of the installed version, if only the other one permits the request.
+    pub(super) refusal: Option<Refusal>,
+}
+
 /// Checks what can be checked without a token, as [`precheck`] does. The subject is not known yet,
 /// so one of the versions must permit the request. `other` is the version that is not installed.
 pub(super) fn precheck_staged<'p>(
@@ -27,10 +34,15 @@ pub(super) fn precheck_staged<'p>(
     client: &AuthenticatedClient<'p>,
     request: &ExchangeRequest,
     subject: Option<&RegionalSubject>,
-) -> Result<Asked<'p>, Refusal> {
-    let installed = precheck(call.policy(), client, request, subject);
-    let Some(other) = other.filter(|_| installed.is_err()) else { return installed };
-    precheck(other, client, request, subject).or(installed)
+) -> Result<Prechecked<'p>, Refusal> {
+    let refusal = match precheck(call.policy(), client, request, subject) {
+        Ok(asked) => return Ok(Prechecked { asked, refusal: None }),
+        Err(refusal) => refusal,
+    };
+    match other.map(|other| precheck(other, client, request, subject)) {
+        Some(Ok(asked)) => Ok(Prechecked { asked, refusal: Some(refusal) }),
+        Some(Err(_)) | None => Err(refusal),
+    }
 }
 
 /// Selects the version of the rules for the subject of a request.
@@ -48,18 +60,19 @@ pub(super) fn select(
 }
 
 /// Decides a request by the selected version. If there is another version, it decides the same
-/// request, and the differences are counted.
+/// request, and the differences are counted. `asked` is the result of the selected version's
+/// [`precheck`].
 pub(super) fn decide_staged(
     call: &Call<'_>,
     selection: &Selection,
     request: &ExchangeRequest,
-    asked: Asked<'_>,
+    asked: Result<Asked<'_>, Refusal>,
     evidence: Evidence<'_>,
     context: IssueContext<'_>,
 ) -> Result<Authorization, Refusal> {
-    let Some(other) = &selection.compared else { return decide(asked, evidence, context) };
+    let Some(other) = &selection.compared else { return decide(asked?, evidence, context) };
     let repeated = evidence.clone();
-    let (mut decided, took) = timed(call, || decide(asked, evidence, context));
+    let (mut decided, took) = timed(call, || decide(asked?, evidence, context));
     let (compared, other_took) =
         timed(call, || decide_by(&other.policy, request, repeated, context));
     if selection.is_new

@@ -1,11 +1,52 @@
 //! Tests of token requests during a roll-out of rules.
 
-use exequatur_policy::calls::{Call, Callee};
+use exequatur_policy::{
+    calls::{Call, Callee},
+    region_policy::RegionPolicy,
+};
 
 use super::freshness_test::{Lab, ORDERS, RELAY, policy};
 
 /// A service to which the installed rules permit no call.
 const BANK: &str = "https://api.eu.example/bank";
+
+/// Returns a version of the rules in which [`RELAY`] calls only this service.
+fn calling(service: &str) -> RegionPolicy {
+    let mut next = policy();
+    let call = Call { to: Callee::Resource(service.to_owned()), scopes: Default::default() };
+    next.resources.get_mut(RELAY).unwrap().calls = vec![call];
+    next.rules_digest = [1; 32];
+    next
+}
+
+#[tokio::test]
+async fn a_call_that_only_the_next_version_permits_is_compared_and_refused() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    let token = lab.token(RELAY).await;
+    lab.facade.rules.show_compared(calling(BANK));
+    let refused = (400, "call_not_allowed".to_owned());
+    assert_eq!(lab.exchange_token(&token, BANK).await.error(), refused);
+    let found = lab.facade.rules.differences();
+    let permitted = format!("would get a token for {BANK}, now refused: call_not_allowed");
+    assert!(matches!(&found[..], [only] if only.contains(&permitted)), "{found:?}");
+    // The next version would answer `view_stale`.
+    lab.pass(10);
+    assert_eq!(lab.exchange_token(&token, BANK).await.error(), refused);
+}
+
+#[tokio::test]
+async fn a_call_that_the_new_version_no_longer_permits_is_compared() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    let token = lab.token(RELAY).await;
+    lab.facade.rules.show_complete(calling(BANK));
+    let refused = lab.exchange_token(&token, ORDERS).await;
+    assert_eq!(refused.error(), (400, "call_not_allowed".to_owned()));
+    let found = lab.facade.rules.differences();
+    let refused = format!("would get no token for {ORDERS}: call_not_allowed");
+    assert!(matches!(&found[..], [only] if only.contains(&refused)), "{found:?}");
+}
 
 #[tokio::test]
 async fn the_next_version_can_permit_a_call_that_the_installed_one_refuses() {
@@ -14,11 +55,7 @@ async fn the_next_version_can_permit_a_call_that_the_installed_one_refuses() {
     let token = lab.token(RELAY).await;
     let refused = lab.exchange_token(&token, BANK).await;
     assert_eq!(refused.error(), (400, "call_not_allowed".to_owned()));
-    let mut next = policy();
-    let call = Call { to: Callee::Resource(BANK.to_owned()), scopes: Default::default() };
-    next.resources.get_mut(RELAY).unwrap().calls.push(call);
-    next.rules_digest = [1; 32];
-    lab.facade.rules.show_complete(next);
+    lab.facade.rules.show_complete(calling(BANK));
     assert_eq!(lab.exchange_token(&token, BANK).await.status, 200);
     lab.pass(10);
     let stale = lab.exchange_token(&token, BANK).await;

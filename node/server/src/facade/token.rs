@@ -7,7 +7,7 @@ use exequatur_exchange::{
     audit::{AuditRecord, Event},
     authenticate::{AuthenticatedClient, Replay},
     binding::{ProofFacts, ProvedKey, prove},
-    decision::{Authorization, Origin},
+    decision::{Authorization, ExchangeRequest, Origin},
     grants::{Continuation, Drawn},
     issue::IssueContext,
     requested_grant::{Asked, precheck},
@@ -30,7 +30,7 @@ use super::{
     form::Form,
     pipeline::{Answer, Call, PROOF, Refused, unrecorded, unsigned},
     revoke::end_reused,
-    staged::{decide_staged, permit_to_leave, precheck_staged, select},
+    staged::{Prechecked, decide_staged, permit_to_leave, precheck_staged, select},
     token_message::{parse, render},
 };
 use crate::rules::Selection;
@@ -86,11 +86,28 @@ async fn issue(
     let request = parse(form)?;
     let subject = SubjectToken::read(call, client, form, &request.grant_type).await?;
     let regional = subject.as_ref().and_then(SubjectToken::regional);
-    let (facade, shared) = (call.facade, call.shared);
-    let other = facade.rules.other();
+    let rules = &call.facade.rules;
+    let next = rules.next();
+    let checked = precheck_staged(call, next.as_deref(), client, &request, regional)?;
+    // A version that is only compared must not change the answer, not even its error.
+    let refusal = checked.refusal.as_ref().filter(|_| rules.other().is_none());
+    let issued = issue_checked(call, client, headers, form, &request, subject, &checked).await;
+    issued.map_err(|refused| refusal.cloned().map_or(refused, Refused::from))
+}
+
+/// Issues a token for a request that one version of the rules may permit.
+async fn issue_checked(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    headers: Option<&HeaderMap>,
+    form: &Form,
+    request: &ExchangeRequest,
+    subject: Option<SubjectToken>,
+    checked: &Prechecked<'_>,
+) -> Result<Issued, Refused> {
+    let (facade, shared, asked) = (call.facade, call.shared, checked.asked);
     // Refuse the request if the view cannot be used, before a provider's keys are fetched. This may
     // take long, so the decision judges a newer view.
-    let asked = precheck_staged(call, other.as_deref(), client, &request, regional)?;
     asked.freshness(call.policy(), &call.view()).permit()?;
     if let Some(refusal) = facade.issuance_gate.refusal(asked.key_purpose()) {
         facade.count_unserved(&client.client().id, &asked, form.optional("assertion")?);
@@ -108,11 +125,13 @@ async fn issue(
     let ledger = shared.revocations.ledger().load();
     let evidence = sent.evidence(&ledger.ledger);
     let rules = select(call, client, &evidence)?;
-    let asked = if rules.is_installed && other.is_none() {
-        asked
+    let selected = if rules.is_installed {
+        checked.refusal.clone().map_or(Ok(asked), Err)
     } else {
-        precheck(&rules.policy, client, &request, evidence.regional().as_ref())?
+        precheck(&rules.policy, client, request, evidence.regional().as_ref())
     };
+    // If the selected version refuses the request, the other one still decides it for comparison.
+    let asked = *selected.as_ref().unwrap_or(&asked);
     let signed_by = asked.key_purpose();
     let (key, algorithm) = signing_key(facade, &asked)?;
     let status = shared.indexes.reserve().map_err(|_| refusal::INTERNAL_FAULT)?;
@@ -138,7 +157,8 @@ async fn issue(
         sealing: Sealing { keys: &facade.seal, position },
         revocations: &revocations,
     };
-    let authorization = Box::new(decide_staged(call, &rules, &request, asked, evidence, context)?);
+    let authorization =
+        Box::new(decide_staged(call, &rules, request, selected, evidence, context)?);
     if let Some(refusal) = facade.issuance_gate.refusal_unasked() {
         return Err(refusal.into());
     }

@@ -177,6 +177,11 @@ impl RuleVersions {
         self.view.load().revision
     }
 
+    /// Returns the version that is not installed, even if it is only compared.
+    pub(crate) fn next(&self) -> Option<Arc<RegionPolicy>> {
+        self.view.load().next.as_ref().map(|next| Arc::clone(&next.policy))
+    }
+
     /// Returns the version that is not installed, if it may apply to some subjects.
     pub(crate) fn other(&self) -> Option<Arc<RegionPolicy>> {
         let view = self.view.load();

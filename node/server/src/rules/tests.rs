@@ -58,6 +58,18 @@ impl RuleVersions {
         self.show(View { next: Some(next), rollout, revision, agreed: true, ..View::default() });
     }
 
+    /// Shows that these rules are only compared.
+    pub(crate) fn show_compared(&self, next: RegionPolicy) {
+        let next = Some(Version::new(Arc::new(next)));
+        self.show(View { next, revision: self.revision() + 1, agreed: true, ..View::default() });
+    }
+
+    /// Returns the differences between both versions in words.
+    pub(crate) fn differences(&self) -> Vec<String> {
+        let found = self.measurement().tally.comparison().differences;
+        found.iter().map(|counted| counted.difference.to_string()).collect()
+    }
+
     /// Shows that the node does not know which rules apply.
     pub(crate) fn show_unknown(&self) {
         let revision = self.revision() + 1;
