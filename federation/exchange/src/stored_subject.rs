@@ -6,8 +6,13 @@
 
 use std::fmt;
 
-use exequatur_core::time::UnixTime;
-use exequatur_policy::{claims::RegionalClaims, region_policy::RegionPolicy};
+use exequatur_core::{
+    refusal::{self, Refusal},
+    time::UnixTime,
+};
+use exequatur_policy::{
+    claims::RegionalClaims, region_policy::RegionPolicy, rollout::RulesVersion,
+};
 use serde_json::{Map, Value, json};
 
 use crate::{
@@ -42,6 +47,8 @@ pub struct StoredSubject {
     pub(crate) calls: u8,
     /// The chain of calls (`txn`).
     pub(crate) txn: TokenId,
+    /// The version of the rules that issued the token, if it was the new one of a roll-out.
+    pub rolled_out: Option<RulesVersion>,
 }
 
 impl StoredSubject {
@@ -59,6 +66,7 @@ impl StoredSubject {
             methods: None,
             calls: 0,
             txn: token_id.chain(),
+            rolled_out: None,
         }
     }
 
@@ -82,6 +90,26 @@ impl StoredSubject {
         }
     }
 
+    /// Checks that the rules that issued the token were not withdrawn, because the next token would
+    /// inherit their claims and scopes. `applying` are the rules for the subject now. If they are
+    /// the new ones of a roll-out, `base` is the version before them.
+    ///
+    /// # Errors
+    /// The token was issued by the new version of a roll-out, which is neither of the two.
+    pub fn check_rules(
+        &self,
+        applying: &RegionPolicy,
+        base: Option<&RulesVersion>,
+    ) -> Result<(), Refusal> {
+        let Some(version) = &self.rolled_out else { return Ok(()) };
+        if base == Some(version) || *version == RulesVersion::of(applying) {
+            return Ok(());
+        }
+        Err(refusal::SUBJECT_TOKEN_REVOKED.because(format!(
+            "the token was issued in a roll-out of the rules {version}, which no longer apply"
+        )))
+    }
+
     /// Returns the data to store.
     #[must_use]
     pub fn to_stored(&self) -> Map<String, Value> {
@@ -97,6 +125,7 @@ impl StoredSubject {
             methods,
             calls,
             txn,
+            rolled_out,
         } = self;
         let mut members = json!({
             "party": party.to_stored(),
@@ -111,7 +140,11 @@ impl StoredSubject {
             "calls": calls,
             "txn": txn.as_str(),
         });
-        members.as_object_mut().map(std::mem::take).unwrap_or_default()
+        let mut members = members.as_object_mut().map(std::mem::take).unwrap_or_default();
+        if let Some(version) = rolled_out {
+            members.insert("rolled_out".to_owned(), version.as_str().into());
+        }
+        members
     }
 
     /// Reads stored data; `None` if it does not describe a subject.
@@ -136,6 +169,12 @@ impl StoredSubject {
             methods,
             calls: number("calls")?.try_into().ok()?,
             txn: TokenId::parse(&text("txn")?)?,
+            rolled_out: stored
+                .get("rolled_out")
+                .cloned()
+                .map(serde_json::from_value)
+                .transpose()
+                .ok()?,
         })
     }
 }

@@ -14,7 +14,7 @@ use exequatur_exchange::{
 };
 use exequatur_issuance::issuer::Issued;
 use exequatur_ledger::KeyPurpose;
-use exequatur_policy::region_policy::RegionPolicy;
+use exequatur_policy::{region_policy::RegionPolicy, rollout::RulesVersion};
 
 use super::pipeline::Call;
 use crate::rules::{Decided, Selection};
@@ -45,7 +45,8 @@ pub(super) fn precheck_staged<'p>(
     }
 }
 
-/// Selects the version of the rules for the subject of a request.
+/// Selects the version of the rules for the subject of a request. Refuses a token that a withdrawn
+/// version has issued.
 pub(super) fn select(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
@@ -56,7 +57,19 @@ pub(super) fn select(
     let selected = facade
         .rules
         .select(now, |version| place(call.policy(), client, evidence, &facade.pairwise, version));
-    Ok(selected?)
+    let selected = selected?;
+    if let Evidence::Call { subject: Some(subject), .. } = evidence {
+        let base = selected.compared.as_ref().filter(|_| selected.is_new);
+        subject.check_rules(&selected.policy, base.map(|base| &base.id))?;
+    }
+    Ok(selected)
+}
+
+/// Notes in the stored subject of a token whether a revert can withdraw the rules that issued it.
+pub(super) fn note_rules(selection: &Selection, authorization: &mut Authorization) {
+    if let Some(subject) = &mut authorization.stored {
+        subject.rolled_out = selection.is_new.then(|| RulesVersion::of(&selection.policy));
+    }
 }
 
 /// Decides a request by the selected version. If there is another version, it decides the same

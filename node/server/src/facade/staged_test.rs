@@ -1,11 +1,14 @@
 //! Tests of token requests during a roll-out of rules.
 
+use std::sync::Arc;
+
 use exequatur_policy::{
     calls::{Call, Callee},
     region_policy::RegionPolicy,
 };
 
 use super::freshness_test::{Lab, ORDERS, RELAY, policy};
+use crate::rules::RuleVersions;
 
 /// A service to which the installed rules permit no call.
 const BANK: &str = "https://api.eu.example/bank";
@@ -72,4 +75,31 @@ async fn a_node_that_lacks_the_rules_of_its_region_issues_nothing() {
     next.rules_digest = [1; 32];
     lab.facade.rules.show_missing(&next);
     assert_eq!(lab.exchange(ORDERS).await.error(), (503, "rules_missing".to_owned()));
+}
+
+#[tokio::test]
+async fn a_revert_ends_the_chains_of_the_new_version_and_no_others() {
+    let mut lab = Lab::start().await;
+    lab.confirm();
+    let version = |digest: u8| {
+        let mut version = policy();
+        version.rules_digest = [digest; 32];
+        version
+    };
+    let old = lab.token(RELAY).await;
+    lab.facade.rules.show_complete(version(1));
+    let new = lab.token(RELAY).await;
+    let refusals = async |lab: &Lab| {
+        let of_old = lab.exchange_token(&old, ORDERS).await.error().1;
+        [of_old, lab.exchange_token(&new, ORDERS).await.error().1]
+    };
+    assert_eq!(refusals(&lab).await, ["", ""]);
+    lab.facade.rules.show_share(version(1), 0);
+    assert_eq!(refusals(&lab).await, ["", "subject_token_revoked"]);
+    // The node restarts with the new version, and the next roll-out begins.
+    lab.facade.policy = Arc::new(version(1));
+    lab.facade.rules = Arc::new(RuleVersions::new(Arc::clone(&lab.facade.policy)));
+    assert_eq!(refusals(&lab).await, ["", ""]);
+    lab.facade.rules.show_complete(version(2));
+    assert_eq!(refusals(&lab).await, ["", ""]);
 }

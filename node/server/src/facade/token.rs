@@ -30,7 +30,7 @@ use super::{
     form::Form,
     pipeline::{Answer, Call, PROOF, Refused, unrecorded, unsigned},
     revoke::end_reused,
-    staged::{Prechecked, decide_staged, permit_to_leave, precheck_staged, select},
+    staged::{Prechecked, decide_staged, note_rules, permit_to_leave, precheck_staged, select},
     token_message::{parse, render},
 };
 use crate::rules::Selection;
@@ -157,8 +157,9 @@ async fn issue_checked(
         sealing: Sealing { keys: &facade.seal, position },
         revocations: &revocations,
     };
-    let authorization =
+    let mut authorization =
         Box::new(decide_staged(call, &rules, request, selected, evidence, context)?);
+    note_rules(&rules, &mut authorization);
     if let Some(refusal) = facade.issuance_gate.refusal_unasked() {
         return Err(refusal.into());
     }
