@@ -71,7 +71,7 @@ pub(crate) fn restrict(
     };
     let applying = conditions.applying(&facts);
     let applying =
-        applying.map_err(|fault| refusal::CONDITION_NOT_MET.because(fault.to_string()))?;
+        applying.map_err(|fault| refusal::CONDITION_NOT_MET.because_of_error(fault.to_string()))?;
     if let Some(policy) = applying.iter().find(|policy| policy.effect.refuses()) {
         let text = format!("the policy `{}` refuses the request", policy.name);
         return Err(refusal::CONDITION_NOT_MET.because(text));

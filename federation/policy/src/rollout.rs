@@ -8,7 +8,7 @@
 
 use std::{fmt, time::Duration};
 
-use exequatur_core::fixed::Fixed;
+use exequatur_core::{fixed::Fixed, refusal::Refusal};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -80,6 +80,9 @@ pub struct Rollout {
 pub struct StopLimits {
     /// The maximum share of requests that only the new version refuses, in hundredths of a percent.
     pub refusals: u16,
+    /// The same for requests that it refuses because a condition cannot be evaluated. They do not
+    /// count as refusals.
+    pub errors: u16,
     /// The maximum additional time of a decision, in microseconds.
     pub delay_us: u32,
 }
@@ -102,8 +105,10 @@ pub struct Measured {
     pub compared: u64,
     /// The number of requests that the old version permitted.
     pub permitted: u64,
-    /// The number of these that the new version refused.
+    /// The number of these that the new version refused by a rule.
     pub newly_refused: u64,
+    /// The number of these for which the new version could not evaluate a condition.
+    pub newly_failed: u64,
     /// The total time of the old version's decisions in microseconds.
     pub old_us: u64,
     /// The total time of the new version's decisions in microseconds.
@@ -151,12 +156,13 @@ impl Rollout {
 }
 
 impl Measured {
-    /// Adds a request that both versions have decided in these times.
+    /// Adds a request that both versions have decided in these times. `new_refusal` is `None` if
+    /// the new version permits it.
     pub fn add(
         &mut self,
         limits: &StopLimits,
         old_permits: bool,
-        new_permits: bool,
+        new_refusal: Option<&Refusal>,
         old: Duration,
         new: Duration,
     ) {
@@ -164,13 +170,16 @@ impl Measured {
         let counted =
             |took: Duration| u64::try_from(took.as_micros()).unwrap_or(u64::MAX).min(longest);
         if self.compared >= COMPARED_MAX {
-            let Self { compared, permitted, newly_refused, old_us, new_us } = self;
-            let all = [compared, permitted, newly_refused, old_us, new_us];
+            let Self { compared, permitted, newly_refused, newly_failed, old_us, new_us } = self;
+            let all = [compared, permitted, newly_refused, newly_failed, old_us, new_us];
             all.into_iter().for_each(|sum| *sum /= 2);
         }
         self.compared += 1;
         self.permitted += u64::from(old_permits);
-        self.newly_refused += u64::from(old_permits && !new_permits);
+        if let Some(refusal) = new_refusal.filter(|_| old_permits) {
+            self.newly_refused += u64::from(!refusal.is_error());
+            self.newly_failed += u64::from(refusal.is_error());
+        }
         self.old_us = self.old_us.saturating_add(counted(old));
         self.new_us = self.new_us.saturating_add(counted(new));
     }
@@ -180,10 +189,20 @@ impl StopLimits {
     /// Returns the reason to withdraw the new version, if a limit is exceeded.
     #[must_use]
     pub fn exceeded(&self, measured: &Measured) -> Option<String> {
-        let Measured { compared, permitted, newly_refused, old_us, new_us } = *measured;
+        let Measured { compared, permitted, newly_refused, newly_failed, old_us, new_us } =
+            *measured;
         // Requests that both versions refuse, such as those with expired tokens, do not count.
-        let limit = permitted.saturating_mul(self.refusals.into());
-        if permitted >= COMPARED_MIN && newly_refused.saturating_mul(PLACES.into()) > limit {
+        let exceeds = |count: u64, share: u16| {
+            let limit = permitted.saturating_mul(share.into());
+            permitted >= COMPARED_MIN && count.saturating_mul(PLACES.into()) > limit
+        };
+        if exceeds(newly_failed, self.errors) {
+            return Some(format!(
+                "the new version cannot evaluate a condition for {newly_failed} of {permitted} \
+                 requests"
+            ));
+        }
+        if exceeds(newly_refused, self.refusals) {
             return Some(format!(
                 "only the new version refuses {newly_refused} of {permitted} requests"
             ));
@@ -262,6 +281,7 @@ impl RegionPolicy {
 
 #[cfg(test)]
 mod tests {
+    use exequatur_core::refusal::CONDITION_NOT_MET;
     use proptest::prelude::*;
 
     use super::*;
@@ -284,7 +304,7 @@ mod tests {
             version: version("b"),
             share: before,
             changing: (before, before),
-            limits: StopLimits { refusals: 100, delay_us: 1_000 },
+            limits: StopLimits { refusals: 100, errors: 10, delay_us: 1_000 },
             withdrawn: None,
             is_over: false,
         };
@@ -311,10 +331,17 @@ mod tests {
 
     #[test]
     fn limits_apply_after_enough_requests() {
-        let limits = StopLimits { refusals: 100, delay_us: 1_000 };
+        let limits = StopLimits { refusals: 100, errors: 10, delay_us: 1_000 };
         let measured = |compared, newly_refused, new_us| {
             let permitted = compared;
-            let measured = Measured { compared, permitted, newly_refused, old_us: 1_000, new_us };
+            let measured = Measured {
+                compared,
+                permitted,
+                newly_refused,
+                newly_failed: 0,
+                old_us: 1_000,
+                new_us,
+            };
             limits.exceeded(&measured).is_some()
         };
         assert!(!measured(99, 99, 0));
@@ -326,23 +353,44 @@ mod tests {
 
     #[test]
     fn requests_that_both_versions_refuse_hide_no_refusals() {
-        let limits = StopLimits { refusals: 100, delay_us: 1_000 };
+        let limits = StopLimits { refusals: 100, errors: 10, delay_us: 1_000 };
         let mut measured = Measured::default();
         for request in 0..2_000 {
             let old_permits = request % 20 == 0;
             let new_permits = old_permits && request % 400 != 0;
-            measured.add(&limits, old_permits, new_permits, Duration::ZERO, Duration::ZERO);
+            let refusal = (!new_permits).then(|| Refusal::from(CONDITION_NOT_MET));
+            measured.add(&limits, old_permits, refusal.as_ref(), Duration::ZERO, Duration::ZERO);
         }
         let why = limits.exceeded(&measured);
         assert_eq!(why.as_deref(), Some("only the new version refuses 5 of 100 requests"));
     }
 
     #[test]
+    fn errors_and_refusals_have_separate_limits() {
+        let refusal = CONDITION_NOT_MET.because("a policy applies");
+        let error = CONDITION_NOT_MET.because_of_error("an attribute is missing".to_owned());
+        for (refusals, errors, found, ends) in [
+            (PLACES, 10, &refusal, false),
+            (PLACES, 10, &error, true),
+            (10, PLACES, &refusal, true),
+            (10, PLACES, &error, false),
+        ] {
+            let limits = StopLimits { refusals, errors, delay_us: 1_000 };
+            let mut measured = Measured::default();
+            for _ in 0..COMPARED_MIN {
+                measured.add(&limits, true, Some(found), Duration::ZERO, Duration::ZERO);
+            }
+            assert_eq!(limits.exceeded(&measured).is_some(), ends, "{limits:?} {found:?}");
+        }
+    }
+
+    #[test]
     fn a_fault_that_begins_later_ends_the_roll_out_soon() {
-        let limits = StopLimits { refusals: 100, delay_us: 1_000 };
+        let limits = StopLimits { refusals: 100, errors: 10, delay_us: 1_000 };
         let mut measured = Measured::default();
-        let mut ends_after = |new_permits| {
-            measured.add(&limits, true, new_permits, Duration::ZERO, Duration::ZERO);
+        let mut ends_after = |new_permits: bool| {
+            let refusal = (!new_permits).then(|| Refusal::from(CONDITION_NOT_MET));
+            measured.add(&limits, true, refusal.as_ref(), Duration::ZERO, Duration::ZERO);
             limits.exceeded(&measured).is_some()
         };
         assert!(!(0..1_000_000).any(|_| ends_after(true)));
@@ -351,12 +399,12 @@ mod tests {
 
     #[test]
     fn a_few_pauses_of_the_machine_end_no_roll_out() {
-        let limits = StopLimits { refusals: 100, delay_us: 1_000 };
+        let limits = StopLimits { refusals: 100, errors: 10, delay_us: 1_000 };
         let ends = |pauses: u64| {
             let mut measured = Measured::default();
             for request in 0..100 {
                 let new = Duration::from_secs(if request < pauses { 5 } else { 0 });
-                measured.add(&limits, true, true, Duration::ZERO, new);
+                measured.add(&limits, true, None, Duration::ZERO, new);
             }
             limits.exceeded(&measured).is_some()
         };

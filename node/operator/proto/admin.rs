@@ -150,6 +150,9 @@ pub struct RollOut {
     pub refusals_max: u32,
     #[prost(uint32, tag = "4")]
     pub delay_us_max: u32,
+    /// The limit for requests for which it cannot evaluate a condition, in hundredths of a percent.
+    #[prost(uint32, tag = "5")]
+    pub errors_max: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Revert {

@@ -273,7 +273,7 @@ fn promote(promotion: wire::Promotion) -> Result<Order, Unmet> {
 }
 
 fn roll_out(message: wire::RollOut) -> Result<Order, Unmet> {
-    let wire::RollOut { version, share, refusals_max, delay_us_max } = message;
+    let wire::RollOut { version, share, refusals_max, delay_us_max, errors_max } = message;
     let hundredths = |number: u32| {
         let number = u16::try_from(number).ok().filter(|number| *number <= PLACES);
         number.ok_or_else(|| malformed("a share is at most 100 %"))
@@ -281,7 +281,11 @@ fn roll_out(message: wire::RollOut) -> Result<Order, Unmet> {
     if version.len() != 16 || !version.bytes().all(|b| b.is_ascii_hexdigit()) {
         return Err(malformed("a version of the rules has 16 hexadecimal digits"));
     }
-    let limits = StopLimits { refusals: hundredths(refusals_max)?, delay_us: delay_us_max };
+    let limits = StopLimits {
+        refusals: hundredths(refusals_max)?,
+        errors: hundredths(errors_max)?,
+        delay_us: delay_us_max,
+    };
     Ok(Order::RollOut { version, share: hundredths(share)?, limits })
 }
 

@@ -253,6 +253,7 @@ impl AdminClient {
             share: share.into(),
             refusals_max: limits.refusals.into(),
             delay_us_max: limits.delay_us,
+            errors_max: limits.errors.into(),
         };
         self.done(id, Action::RollOut(message)).await
     }

@@ -73,6 +73,10 @@ pub(super) struct RollOut {
     /// one permits.
     #[arg(long, value_name = "PERCENT", value_parser = percent, default_value = "1%")]
     max_refusals: u16,
+    /// Withdraw the version if it cannot evaluate a condition for more than this share of these
+    /// requests. They do not count as refusals.
+    #[arg(long, value_name = "PERCENT", value_parser = percent, default_value = "0.1%")]
+    max_errors: u16,
     /// Withdraw the version if its decisions take longer by this time on average, in microseconds.
     #[arg(long, value_name = "MICROSECONDS", default_value_t = 1_000)]
     max_delay: u32,
@@ -177,7 +181,11 @@ fn differences(comparison: &Comparison, out: &mut dyn std::io::Write) -> std::io
 
 impl RollOut {
     fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let limits = StopLimits { refusals: self.max_refusals, delay_us: self.max_delay };
+        let limits = StopLimits {
+            refusals: self.max_refusals,
+            errors: self.max_errors,
+            delay_us: self.max_delay,
+        };
         let (version, share) = (&self.version, self.to);
         let done =
             self.change.ask(async |node, id| node.roll_out(id, version, share, limits).await)?;

@@ -42,9 +42,17 @@ pub enum Hint {
 pub struct RefusalCause {
     text: Cow<'static, str>,
     members: Vec<String>,
+    /// True if a rule could not be evaluated.
+    is_error: bool,
 }
 
 impl Refusal {
+    /// Returns whether the request was refused because a rule could not be evaluated.
+    #[must_use]
+    pub fn is_error(&self) -> bool {
+        self.cause.as_ref().is_some_and(|cause| cause.is_error)
+    }
+
     /// Puts the name of the configured party that the refusal concerns in front of the cause.
     #[must_use]
     pub fn about(mut self, party: &str) -> Self {
@@ -66,6 +74,12 @@ impl RefusalId {
     #[must_use]
     pub fn because(self, cause: impl Into<RefusalCause>) -> Refusal {
         Refusal { cause: Some(Box::new(cause.into())), ..self.into() }
+    }
+
+    /// Returns the refusal of a request for which a rule could not be evaluated.
+    #[must_use]
+    pub fn because_of_error(self, error: String) -> Refusal {
+        self.because(RefusalCause { is_error: true, ..RefusalCause::from(error) })
     }
 
     /// Returns the refusal of a request with a missing or repeated parameter.
@@ -100,13 +114,13 @@ impl RefusalCause {
 
 impl From<&'static str> for RefusalCause {
     fn from(text: &'static str) -> Self {
-        Self { text: text.into(), members: Vec::new() }
+        Self { text: text.into(), members: Vec::new(), is_error: false }
     }
 }
 
 impl From<String> for RefusalCause {
     fn from(text: String) -> Self {
-        Self { text: text.into(), members: Vec::new() }
+        Self { text: text.into(), members: Vec::new(), is_error: false }
     }
 }
 

@@ -44,7 +44,7 @@ async fn call(client: &mut AdminClient, action: Action) -> Option<Cause> {
         Action::AcknowledgeLoss => client.acknowledge_loss(id(), node(3)).await.map(drop),
         Action::Rules => client.rules(true).await.map(|report| assert_eq!(report, b"true")),
         Action::RollOut => {
-            let limits = StopLimits { refusals: 100, delay_us: 5_000 };
+            let limits = StopLimits { refusals: 100, errors: 10, delay_us: 5_000 };
             client.roll_out(id(), "0123456789abcdef", 500, limits).await.map(drop)
         }
         Action::RevertRules => client.revert_rules(id(), None).await.map(drop),

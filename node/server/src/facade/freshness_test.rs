@@ -66,7 +66,7 @@ use super::{
     ClientAuthorities, ClientRateLimiter, Documents, Facade, Served, SharedState, pipeline::serve,
 };
 
-const FEDERATION: &str = include_str!("../../../../region-configs/federation.toml");
+pub(super) const FEDERATION: &str = include_str!("../../../../region-configs/federation.toml");
 const GLOBAL: &str = "https://login.example.com/realms/global";
 pub(super) const ORDERS: &str = "https://api.eu.example/orders";
 const BANK: &str = "https://api.eu.example/bank";
@@ -242,13 +242,21 @@ pub(super) fn policy() -> RegionPolicy {
     policy_of(REGION)
 }
 
+/// Completes a region file in which the secret's hash is missing.
+pub(super) fn completed(region: &str) -> String {
+    region.replace("SECRET_HASH", &secret_hash_text(&SecretHash::of([1; 16], SECRET)))
+}
+
+/// Returns the file with the keys of the client `signer`.
+pub(super) fn signer_jwks() -> String {
+    json!({"keys": [client_key().1.to_jwk(Algorithm::EdDsa)]}).to_string()
+}
+
 /// Returns the policy of a region file in which the secret's hash is missing.
 pub(super) fn policy_of(region: &str) -> RegionPolicy {
-    let hash = secret_hash_text(&SecretHash::of([1; 16], SECRET));
     let source = |text: String| SourceFile { name: "x.toml".to_owned(), text };
-    let region = source(region.replace("SECRET_HASH", &hash));
-    let jwks = json!({"keys": [client_key().1.to_jwk(Algorithm::EdDsa)]});
-    let read = |_: &str| Ok(jwks.to_string().into_bytes());
+    let region = source(completed(region));
+    let read = |_: &str| Ok(signer_jwks().into_bytes());
     compile(&region, &source(FEDERATION.to_owned()), &read).unwrap().policy
 }
 

@@ -1,14 +1,19 @@
 //! Tests of token requests during a roll-out of rules.
 
-use std::sync::Arc;
+use std::{fs, sync::Arc, time::Duration};
 
+use exequatur_platform::{blocking::BlockingPool, telemetry::health::Health};
 use exequatur_policy::{
     calls::{Call, Callee},
     region_policy::RegionPolicy,
+    rollout::{PLACES, StopLimits},
 };
+use tokio::{sync::Notify, task::JoinSet};
 
-use super::freshness_test::{Lab, ORDERS, RELAY, policy};
-use crate::rules::RuleVersions;
+use super::freshness_test::{
+    FEDERATION, Lab, ORDERS, REGION, RELAY, completed, policy, signer_jwks,
+};
+use crate::rules::{RuleVersions, RulesControl, RulesFile, RulesReport, RulesWatch, WatchParts};
 
 /// A service to which the installed rules permit no call.
 const BANK: &str = "https://api.eu.example/bank";
@@ -102,4 +107,72 @@ async fn a_revert_ends_the_chains_of_the_new_version_and_no_others() {
     assert_eq!(refusals(&lab).await, ["", ""]);
     lab.facade.rules.show_complete(version(2));
     assert_eq!(refusals(&lab).await, ["", ""]);
+}
+
+/// Lets the lab follow the next version of a region file, and the state in its database.
+fn watch(lab: &Lab, file: RulesFile, tasks: &mut JoinSet<()>) -> RulesControl {
+    let (shared, changed) = (&lab.facade.shared, Arc::<Notify>::default());
+    let (store, clock) = (Arc::clone(&shared.store), Arc::clone(&shared.clock));
+    let watch = RulesWatch::new(WatchParts {
+        versions: lab.facade.rules(),
+        file,
+        federation: FEDERATION.to_owned(),
+        store: Arc::clone(&store),
+        audit: shared.audit.clone(),
+        clock: Arc::clone(&clock),
+        blocking: Arc::new(BlockingPool),
+        condition: Health::new().condition("rules"),
+        changed: Arc::clone(&changed),
+    });
+    tasks.spawn(async move { match watch.run().await {} });
+    RulesControl { versions: lab.facade.rules(), store, clock, changed }
+}
+
+/// Waits until `find` finds something in the node's report.
+async fn reported<T>(control: &RulesControl, find: impl Fn(RulesReport) -> Option<T>) -> T {
+    let finding = async {
+        loop {
+            if let Some(found) = find(control.report(false)) {
+                return found;
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let found = tokio::time::timeout(Duration::from_secs(60), finding).await;
+    found.unwrap_or_else(|_| panic!("{:?}", control.report(false)))
+}
+
+#[tokio::test]
+async fn refused_requests_withdraw_the_new_version() {
+    // The provider's token does not name the methods of the login.
+    let failing = "context.authentication.methods.contains(\"sms\")";
+    for (condition, refusals, reason) in [
+        ("context.time.unix > 0", 100, "refuses 100 of 100 requests"),
+        (failing, PLACES, "cannot evaluate a condition for 100 of 100 requests"),
+    ] {
+        let lab = Lab::start().await;
+        lab.confirm();
+        let directory = tempfile::tempdir().unwrap();
+        let file = RulesFile { path: directory.path().join("region.toml"), reports_drift: false };
+        let next = format!(
+            "{REGION}[[condition]]\nid = \"c\"\npolicies = '''\n\
+             forbid (principal, action, resource) when {{ {condition} }};\n'''\n"
+        );
+        fs::write(file.next(), completed(&next)).unwrap();
+        fs::write(directory.path().join("signer.jwks"), signer_jwks()).unwrap();
+        let mut tasks = JoinSet::new();
+        let control = watch(&lab, file, &mut tasks);
+        let version = reported(&control, |report| report.next).await;
+        let limits = StopLimits { refusals, errors: 10, delay_us: 1_000 };
+        control.roll_out(version.as_str(), PLACES, limits).await.unwrap();
+        let token = lab.provider_token("1");
+        for _ in 0..100 {
+            let refused = lab.exchange_token(&token, ORDERS).await;
+            assert_eq!(refused.error(), (400, "condition_not_met".to_owned()));
+        }
+        let why = reported(&control, |report| report.rollout.filter(|of| of.is_over)?.withdrawn);
+        let why = why.await;
+        assert!(why.ends_with(reason), "{why}");
+        assert_eq!(lab.exchange_token(&token, ORDERS).await.status, 200);
+    }
 }

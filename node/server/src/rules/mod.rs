@@ -220,9 +220,9 @@ impl RuleVersions {
         let mut measurement = self.measurement();
         measurement.tally.add(request_id, found);
         if let Some(limits) = limits {
-            let [old_permits, new_permits] = [installed, next].map(|of| of.outcome.is_ok());
+            let (old_permits, new_refusal) = (installed.outcome.is_ok(), next.outcome.err());
             let (old, new) = (installed.took, next.took);
-            measurement.measured.add(&limits, old_permits, new_permits, old, new);
+            measurement.measured.add(&limits, old_permits, new_refusal, old, new);
         }
     }
 

@@ -26,7 +26,7 @@ use super::{
 const FEDERATION: &str = include_str!("../../../../region-configs/federation.toml");
 const REGION: &str = include_str!("../../../../region-configs/eu-central.toml");
 const JWKS: &str = include_str!("../../../../region-configs/clients/orders-api.jwks");
-const LIMITS: StopLimits = StopLimits { refusals: 100, delay_us: 1_000 };
+const LIMITS: StopLimits = StopLimits { refusals: 100, errors: 10, delay_us: 1_000 };
 /// The deadline of a condition that should hold soon.
 const SOON: Duration = Duration::from_secs(60);
 
