@@ -120,10 +120,9 @@ impl PairwiseKey {
     /// so that the same people are not always the first.
     #[must_use]
     pub fn place(&self, version: &RulesVersion, subject: &Subject<'_>) -> u16 {
-        let [high, low, ..] = self.rollout_digest(version.as_str(), subject);
-        // 65,536 is not a multiple of the number of places, which favours some by 15 %. No rule
-        // depends on it.
-        u16::from_be_bytes([high, low]) % PLACES
+        let [a, b, c, d, ..] = self.rollout_digest(version.as_str(), subject);
+        // Two bytes would make the lower places more likely by a sixth.
+        u16::try_from(u32::from_be_bytes([a, b, c, d]) % u32::from(PLACES)).unwrap_or_default()
     }
 }
 
@@ -450,9 +449,9 @@ mod tests {
             let subject = Subject { issuer: "https://login.example.com", tenant: None, value };
             key.place(&RulesVersion(version.to_owned()), &subject)
         };
-        let names: Vec<String> = (0..2_000).map(|n| n.to_string()).collect();
-        let first = names.iter().filter(|name| place("a", name) < 500).count();
-        assert!((50..200).contains(&first), "{first} of 2000 are in the first 5 %");
+        let names: Vec<String> = (0..10_000).map(|n| n.to_string()).collect();
+        let first = names.iter().filter(|name| place("a", name) < 5_000).count();
+        assert!((4_820..5_180).contains(&first), "{first} of 10000 are in the first half");
         assert_eq!(place("a", "ada"), place("a", "ada"));
         assert!(names.iter().any(|name| place("a", name) != place("b", name)));
     }
