@@ -9,7 +9,7 @@ use exequatur_exchange::policy_tests::Cases;
 use exequatur_policy::{
     config::SourceFile,
     permissions::{Difference, Permissions},
-    rollout::RulesVersion,
+    rollout::{Rollout, RulesVersion},
 };
 use serde::Serialize;
 
@@ -121,6 +121,14 @@ impl Diff {
         let version = RulesVersion::of(&policy);
         let permissions = running.permissions.unwrap_or_default();
         show(&permissions.difference(&Permissions::of(&policy)), output)?;
+        let rollout = running.rollout.iter().filter(|rollout| !rollout.is_over);
+        if let Some(other) = rollout.flat_map(Rollout::applied).find(|other| **other != version) {
+            let text = format!(
+                "a roll-out applies the rules {other}, and the file has {version}: complete the \
+                 roll-out, or run `exequatur policy revert`"
+            );
+            return Err(CliError::new(Exit::Degraded, text));
+        }
         if running.installed_sha256 == Fixed(policy.own_digest).to_string() {
             return Ok(());
         }
@@ -130,8 +138,8 @@ impl Diff {
                 .to_owned()
         } else {
             format!(
-                "the node applies the rules {}, and the file has {version}: install the file and \
-                 restart the node, or correct the file",
+                "the node has the rules {} installed, and the file has {version}: install the file \
+                 and restart the node, or correct the file",
                 running.installed
             )
         };

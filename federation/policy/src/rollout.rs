@@ -147,6 +147,12 @@ impl Rollout {
         Self { share, changing, withdrawn, is_over: false, ..self.clone() }
     }
 
+    /// Returns the versions that apply to some subjects, the new one first.
+    pub fn applied(&self) -> impl Iterator<Item = &RulesVersion> {
+        let version = self.is_active().then_some(&self.version);
+        version.into_iter().chain((self.share < PLACES).then_some(&self.base))
+    }
+
     /// Returns whether the new version applies to any subject.
     #[must_use]
     pub const fn is_active(&self) -> bool {

@@ -46,18 +46,21 @@ fn a_next_version_is_compared_rolled_out_and_reverted() {
     assert_eq!(text, format!("{version} applies to 5.00 % of the subjects\n"));
     let text = answered(&region, &["policy", "compare"]).done();
     assert!(text.contains("applies to 5.00 % of the subjects"), "{text}");
-    let text = answered(&region, &["policy", "revert", "--reason", "too strict"]).done();
-    assert_eq!(text, "the installed version applies to everyone again\n");
-    let text = answered(&region, &["policy", "compare"]).done();
-    assert!(text.contains(&format!("{version} was withdrawn: too strict")), "{text}");
-    assert!(answered(&region, &["policy", "revert"]).failed(3).contains("no version"));
-
     let compared = |file: &str| {
         wait_for("an answer of the node", || {
             let answer = exequatur(["config", "diff", file, "--running"]);
             Some(answer).filter(|answer| answer.code != Some(2))
         })
     };
+    let drift = compared(&region.config());
+    let applied = format!("a roll-out applies the rules {version}");
+    assert!(drift.failed(4).contains(&applied), "{}", drift.err);
+    let text = answered(&region, &["policy", "revert", "--reason", "too strict"]).done();
+    assert_eq!(text, "the installed version applies to everyone again\n");
+    let text = answered(&region, &["policy", "compare"]).done();
+    assert!(text.contains(&format!("{version} was withdrawn: too strict")), "{text}");
+    assert!(answered(&region, &["policy", "revert"]).failed(3).contains("no version"));
+
     let same = compared(&region.config()).done();
     assert_eq!(same, "the change neither permits nor forbids anything\n");
     let other = compared(&next);

@@ -584,6 +584,9 @@ async fn files_that_cannot_be_used_are_reported_and_change_nothing() {
         ("region.next.toml", REGION.to_owned(), ""),
         ("region.toml", next(), "but the node applies"),
         ("region.toml", REGION.to_owned(), ""),
+        // One fault does not hide the other.
+        ("region.next.toml", "[region".to_owned(), "region.next.toml` has errors"),
+        ("region.toml", next(), "but the node applies"),
     ] {
         region.write(name, &text);
         region.clock.pass(Duration::from_secs(3));

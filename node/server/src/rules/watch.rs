@@ -293,19 +293,16 @@ impl RulesWatch {
         let View { next_fault, nodes, .. } = &self.view;
         let installed = &self.parts.versions.installed.id;
         let open = self.view.open_rollout();
-        let lacks = open.and_then(|rollout| {
-            let version = rollout.is_active().then_some(&rollout.version);
-            let base = (rollout.share < PLACES).then_some(&rollout.base);
-            [version, base].into_iter().flatten().find(|version| !self.has(version))
-        });
+        let lacks = open.and_then(|rollout| rollout.applied().find(|version| !self.has(version)));
+        let faults: Vec<&str> = next_fault.iter().chain(&self.drift).map(String::as_str).collect();
         let differs = nodes.iter().find(|node| open.is_none() && node.installed != *installed);
         if let Some(version) = lacks {
             self.parts.condition.not_ready(format!(
                 "this node has no file with the rules {version}, which the region applies: install \
                  it, or run `exequatur policy revert`"
             ));
-        } else if let Some(reason) = next_fault.as_ref().or(self.drift.as_ref()) {
-            self.parts.condition.degraded(reason.clone());
+        } else if !faults.is_empty() {
+            self.parts.condition.degraded(faults.join("; "));
         } else if let Some(node) = differs {
             self.parts.condition.degraded(format!(
                 "node {} has the rules {}, and this one has {installed}",
