@@ -1,9 +1,11 @@
 //! Decides recorded tokens again by another version of a region's rules.
 //!
 //! A record contains the client, the target, the names of the claims, the scopes and the time, and
-//! no value of a claim. So a replay knows which claims and scopes the target would get, and applies
-//! the conditions that read only these facts. It [names](Replay::skipped) the others. Refused
-//! requests cannot be decided again, because their records do not say what they asked for.
+//! no value of a claim. So a replay knows which claims the target would gain or lose, which scopes
+//! it would lose, and whether the token would end earlier. It applies the conditions that read only
+//! these facts. It names the [others](Replay::skipped), and the [keys](Replay::unjudged) whose
+//! change it cannot judge. Refused requests cannot be decided again, because their records do not
+//! say what they asked for.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +15,7 @@ use exequatur_policy::{
     client::{Client, ClientId},
     conditions::{Authentication, Conditions, Effect, Facts, Principal, RequestedTarget},
     region_policy::{RegionPolicy, Resource},
-    residency::{Action, ClaimRule},
+    residency::{Action, ClaimRule, TransferRule},
 };
 use serde::Deserialize;
 
@@ -115,6 +117,29 @@ impl<'p> Replay<'p> {
     #[must_use]
     pub fn skipped(&self) -> &[String] {
         &self.skipped
+    }
+
+    /// Returns the changed keys of services, transfers and imports that a record is not sufficient
+    /// for. It lacks the login, the client's key and the requested scopes, for example.
+    #[must_use]
+    pub fn unjudged(&self) -> Vec<String> {
+        let (old, new) = (self.old, self.new);
+        let mut found = Vec::new();
+        for (id, had) in &old.resources {
+            let Some(has) = new.resources.get(id) else { continue };
+            let is_longer =
+                has.ttl.unwrap_or(new.access_token_ttl) > had.ttl.unwrap_or(old.access_token_ttl);
+            let keys = unjudged_of_resource(had, has).chain(is_longer.then_some("ttl"));
+            found.extend(keys.map(|key| format!("`{key}` of {id}")));
+        }
+        for (id, had) in &old.transfers {
+            let Some(has) = new.transfers.get(id) else { continue };
+            let keys = unjudged_of_transfer(had, has);
+            found.extend(keys.map(|key| format!("`{key}` of the transfer `{id}`")));
+        }
+        let imports = old.imports.iter().filter(|(from, had)| new.imports.get(*from) != Some(*had));
+        found.extend(imports.map(|(from, _)| format!("the import from `{from}`")));
+        found
     }
 
     /// Returns what the new version would decide differently.
@@ -262,6 +287,55 @@ fn permitted<'p>(policy: &'p RegionPolicy, token: &RecordedToken) -> Result<Perm
     Ok(Permitted { claims, scopes, lifetime })
 }
 
+/// Returns the changed keys of a service that a replay cannot judge.
+fn unjudged_of_resource(had: &Resource, has: &Resource) -> impl Iterator<Item = &'static str> {
+    changed([
+        ("acr", had.acr != has.acr),
+        ("algorithm", had.algorithm != has.algorithm),
+        ("audience", had.audience != has.audience),
+        ("auth_age_max", had.auth_age_max != has.auth_age_max),
+        ("authorization_details", had.details != has.details),
+        ("calls", adds(&had.calls, &has.calls)),
+        ("max_staleness", had.freshness.max_staleness != has.freshness.max_staleness),
+        ("on_stale", had.freshness.on_stale != has.freshness.on_stale),
+        (
+            "require_sender_constraint",
+            had.require_sender_constraint != has.require_sender_constraint,
+        ),
+        ("scopes", adds(&had.scopes, &has.scopes)),
+        ("sector", had.sector != has.sector),
+        ("subject", had.subject != has.subject),
+        ("tenant", had.tenant != has.tenant),
+        ("token", had.form != has.form),
+        ("typ", had.typ != has.typ),
+    ])
+}
+
+/// Returns the changed keys of a transfer that a replay cannot judge.
+fn unjudged_of_transfer(
+    had: &TransferRule,
+    has: &TransferRule,
+) -> impl Iterator<Item = &'static str> {
+    changed([
+        ("clients", had.clients != has.clients),
+        ("limits.acr", had.limits.acr != has.limits.acr),
+        ("limits.expires", had.limits.expires != has.limits.expires),
+        ("limits.ttl", had.limits.ttl != has.limits.ttl),
+        ("onward", had.onward != has.onward),
+        ("purposes", had.purposes != has.purposes),
+        ("scopes", adds(&had.scopes, &has.scopes)),
+        ("to", had.to != has.to),
+    ])
+}
+
+fn changed<const N: usize>(keys: [(&'static str, bool); N]) -> impl Iterator<Item = &'static str> {
+    keys.into_iter().filter_map(|(key, is_changed)| is_changed.then_some(key))
+}
+
+fn adds<T: PartialEq>(had: &[T], has: &[T]) -> bool {
+    has.iter().any(|item| !had.contains(item))
+}
+
 /// Returns whether a service that the client represents may call this one.
 fn is_called(policy: &RegionPolicy, client: &Client, resource: &Resource) -> bool {
     let mut callers = policy.resources.values().filter(|of| of.exchange_as.contains(&client.id));
@@ -391,6 +465,24 @@ mod tests {
         assert_eq!(replayed(&new, &json!({"at": 1_782_086_400, "expires": 1_782_086_700})), []);
         let (old, new) = (policy(REGION), policy(&new));
         assert_eq!(Replay::new(&old, &new).skipped(), ["c/vpn", "c/mfa"]);
+    }
+
+    #[test]
+    fn changed_keys_that_no_record_is_sufficient_for_are_named() {
+        let (old, orders) = (policy(REGION), "https://api.eu.example/orders");
+        assert_eq!(Replay::new(&old, &old).unjudged(), Vec::<String>::new());
+        let mut new = policy(REGION);
+        let service = new.resources.get_mut(orders).unwrap();
+        service.acr = Some("urn:example:other".to_owned());
+        service.auth_age_max = Some(Ttl::from_seconds(7));
+        service.require_sender_constraint = !service.require_sender_constraint;
+        service.scopes.push("orders:other".to_owned());
+        service.ttl = Some(Ttl::from_seconds(3_600));
+        let keys = ["acr", "auth_age_max", "require_sender_constraint", "scopes", "ttl"];
+        let named = keys.map(|key| format!("`{key}` of {orders}"));
+        assert_eq!(Replay::new(&old, &new).unjudged(), named);
+        // A replay finds fewer scopes and a shorter lifetime.
+        assert_eq!(Replay::new(&new, &old).unjudged(), named[..3]);
     }
 
     #[test]

@@ -22,10 +22,11 @@ use super::{
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The audit log contains the names of claims and no values. So a replay shows which claims and scopes
-would be released or withheld, and applies the conditions that need only the client, the target,
-the scopes, the purpose and the time. It counts and names the others. Refused requests are not
-decided again: their records do not say what they asked for.
+The audit log contains the names of claims and no values. So a replay shows which claims would be
+released or withheld, which scopes would be removed, and which tokens would end earlier. It applies
+the conditions that need only the client, the target, the scopes, the purpose and the time. It names
+the others, and the changed keys that it cannot judge, such as `acr` or added scopes. Refused
+requests are not decided again: their records do not say what they asked for.
 
 Example:
   exequatur policy replay region.next.toml --since 7d")]
@@ -49,11 +50,13 @@ impl Replay {
         let since = system_seams().clock.now().minus(self.since);
         let tally = self.log.read(async |store| replay(store, &versions, since).await)?;
         let (comparison, skipped) = (tally.comparison(), versions.skipped());
+        let unjudged = versions.unjudged();
         let conditions = new.compiled.policy.conditions.policies().len();
         let replayed = json!({
             "comparison": comparison,
             "conditions": conditions,
             "skipped_conditions": skipped,
+            "unjudged_changes": unjudged,
         });
         output.result(&replayed, |out| {
             if !skipped.is_empty() {
@@ -63,6 +66,9 @@ impl Replay {
                     "conditions not applied, because the log lacks the facts for them: {count} of \
                      {conditions} (`{names}`)"
                 )?;
+            }
+            for change in &unjudged {
+                writeln!(out, "change not judged, because the log lacks the facts: {change}")?;
             }
             differences(&comparison, out)
         })
