@@ -1,9 +1,9 @@
 //! The audit records of one chain of calls, as a tree: each token below the one that it was issued
 //! for.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, iter::successors};
 
-use exequatur_store::StoredRecord;
+use exequatur_store::{LogId, StoredRecord};
 use serde::Deserialize;
 
 /// The part of a record that says where a token belongs.
@@ -20,24 +20,29 @@ pub(super) fn is_of(record: &StoredRecord, txn: &str) -> bool {
 }
 
 /// Sorts the records of a chain so that each follows the one that it belongs to, and adds their
-/// depths. A token whose parent is not in this log has the depth 0.
-pub(super) fn tree(records: Vec<StoredRecord>) -> Vec<(usize, StoredRecord)> {
-    // The path of a token: the numbers of the records that lead to it. A parent always has a lower
-    // number than the tokens that are issued for it.
-    let mut paths: BTreeMap<String, Vec<u64>> = BTreeMap::new();
-    let mut placed: Vec<(Vec<u64>, StoredRecord)> = Vec::new();
-    for record in records {
-        let link = link(&record);
-        let parent = link.as_ref().and_then(|link| link.parent_token_id.as_ref());
-        let mut path = parent.and_then(|parent| paths.get(parent)).cloned().unwrap_or_default();
-        path.push(record.seq);
-        if let Some(id) = link.and_then(|link| link.token_id) {
-            paths.insert(id, path.clone());
-        }
-        placed.push((path, record));
+/// depths. A token whose parent is not among the records has the depth 0.
+pub(super) fn tree(mut records: Vec<(LogId, StoredRecord)>) -> Vec<(usize, LogId, StoredRecord)> {
+    // The clocks of nodes differ, so a parent can still come after the tokens issued for it.
+    records.sort_by_key(|(log, record)| (record.recorded_at, *log, record.seq));
+    let links: Vec<Option<Link>> = records.iter().map(|(_, record)| link(record)).collect();
+    let ids = links.iter().enumerate();
+    let positions: BTreeMap<&str, usize> =
+        ids.filter_map(|(at, link)| Some((link.as_ref()?.token_id.as_deref()?, at))).collect();
+    let parent = |at: &usize| {
+        let id = links.get(*at)?.as_ref()?.parent_token_id.as_deref()?;
+        positions.get(id).copied()
+    };
+    // The path of a token: the positions of the records that lead to it.
+    let mut placed: Vec<(Vec<usize>, LogId, StoredRecord)> = Vec::new();
+    for (at, (log, record)) in records.into_iter().enumerate() {
+        // Altered records could form a cycle.
+        let mut path: Vec<usize> = successors(Some(at), parent).take(links.len()).collect();
+        path.reverse();
+        placed.push((path, log, record));
     }
-    placed.sort_by(|(one, _), (other, _)| one.cmp(other));
-    placed.into_iter().map(|(path, record)| (path.len().saturating_sub(1), record)).collect()
+    placed.sort_by(|(one, ..), (other, ..)| one.cmp(other));
+    let placed = placed.into_iter();
+    placed.map(|(path, log, record)| (path.len().saturating_sub(1), log, record)).collect()
 }
 
 fn link(record: &StoredRecord) -> Option<Link> {
@@ -67,13 +72,13 @@ mod tests {
     #[test]
     fn each_token_is_below_the_one_that_it_was_issued_for() {
         let records = vec![
-            record(3, "orders", None, "t"),
-            record(5, "billing", Some("orders"), "t"),
-            record(6, "stock", Some("orders"), "t"),
-            record(8, "bank", Some("billing"), "t"),
-            record(9, "elsewhere", Some("in another log"), "t"),
+            (LogId(1), record(5, "billing", Some("orders"), "t")),
+            (LogId(1), record(6, "stock", Some("orders"), "t")),
+            (LogId(2), record(3, "orders", None, "t")),
+            (LogId(2), record(8, "bank", Some("billing"), "t")),
+            (LogId(2), record(9, "elsewhere", Some("in another log"), "t")),
         ];
-        let placed = tree(records).into_iter().map(|(depth, record)| (depth, record.seq));
+        let placed = tree(records).into_iter().map(|(depth, _, record)| (depth, record.seq));
         assert_eq!(placed.collect::<Vec<_>>(), [(0, 3), (1, 5), (2, 8), (1, 6), (0, 9)]);
     }
 

@@ -48,7 +48,7 @@ pub(super) enum Audit {
 The text form shows the time, the event, and who did what. --output json shows whole records.
 
 With --txn, each token of a chain of calls is indented below the one that a service exchanged for
-it. Other nodes have other logs: see --log.
+it. The logs of all nodes of the region are searched, unless --log selects one.
 
 Examples:
   exequatur audit show --last 5
@@ -68,7 +68,8 @@ Examples:
 pub(super) struct Log {
     #[command(flatten)]
     files: Files,
-    /// Id of a log, as listed by `exequatur audit logs`. The default is this node's log.
+    /// Id of a log, as listed by `exequatur audit logs`. The default is this node's log, and all
+    /// logs of the region for `audit show --txn` and `policy replay`.
     #[arg(long, value_name = "LOG", value_parser = log_id)]
     log: Option<LogId>,
 }
@@ -118,6 +119,23 @@ impl Log {
             store.close().await;
             outcome
         })
+    }
+
+    /// Lets `then` read each log of the region, this node's first, or only the selected one.
+    pub(super) fn read_each(
+        &self,
+        mut then: impl AsyncFnMut(&dyn Store) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        let (first, logs) = self.read(async |store| {
+            then(store).await?;
+            let logs = if self.log.is_some() { Vec::new() } else { store.audit_logs().await? };
+            Ok((store.log(), logs))
+        })?;
+        for stored in logs.iter().filter(|stored| stored.log != first) {
+            let other = Self { files: self.files.clone(), log: Some(stored.log) };
+            other.read(async |store| then(store).await)?;
+        }
+        Ok(())
     }
 }
 

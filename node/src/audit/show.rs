@@ -6,7 +6,7 @@ use clap::Args;
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_issuance::audit::PersonalKeys;
 use exequatur_server::node::rfc3339;
-use exequatur_store::{PAGE_RECORDS_MAX, Store, StoredRecord};
+use exequatur_store::{LogId, PAGE_RECORDS_MAX, Store, StoredRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -97,6 +97,9 @@ struct Shown {
     /// The number of tokens above this one in its chain of calls. Absent without `--txn`.
     #[serde(skip_serializing_if = "Option::is_none")]
     depth: Option<usize>,
+    /// The log to which `seq` refers. Absent without `--txn`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    log: Option<String>,
     record: Value,
     /// The personal data. Absent without `--personal`; null if there is none or it was erased.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -105,22 +108,25 @@ struct Shown {
 
 impl Show {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let records = self.log.read(async |store| self.records(store).await)?;
-        let keys = self.personal.then(|| self.log.personal_keys()).transpose()?;
-        let records: Vec<(Option<usize>, StoredRecord)> = match &self.txn {
-            Some(_) => {
-                let tree = chain::tree(records).into_iter();
-                tree.map(|(depth, record)| (Some(depth), record)).collect()
+        let records: Vec<(Option<(usize, LogId)>, StoredRecord)> = match &self.txn {
+            Some(txn) => {
+                let tree = chain::tree(self.records_of_chain(txn)?).into_iter();
+                tree.map(|(depth, log, record)| (Some((depth, log)), record)).collect()
             }
-            None => records.into_iter().map(|record| (None, record)).collect(),
+            None => {
+                let records = self.log.read(async |store| self.records(store).await)?;
+                records.into_iter().map(|record| (None, record)).collect()
+            }
         };
-        let shown = records.iter().map(|(depth, record)| shown(record, *depth, keys.as_ref()));
+        let keys = self.personal.then(|| self.log.personal_keys()).transpose()?;
+        let shown = records.iter().map(|(place, record)| shown(record, *place, keys.as_ref()));
         let records = shown.collect::<Result<Vec<_>, _>>()?;
         let page = Page { records };
         output.result(&page, |out| {
             for shown in &page.records {
                 let indent = "  ".repeat(shown.depth.unwrap_or_default());
-                writeln!(out, "{:>6}  {indent}{}", shown.seq, line(&shown.record))?;
+                let log = shown.log.as_ref().map(|log| format!("  log={log}")).unwrap_or_default();
+                writeln!(out, "{:>6}  {indent}{}{log}", shown.seq, line(&shown.record))?;
                 if let Some(personal) = &shown.personal {
                     writeln!(out, "        {indent}{personal}")?;
                 }
@@ -132,8 +138,7 @@ impl Show {
                          also names requests that were refused before authentication"
                     }
                     (None, Some(_)) => {
-                        "this log has no token of the chain: see `exequatur audit logs` for the \
-                         logs of other nodes"
+                        "no token of the chain was found: in another region, it has another `txn`"
                     }
                     (None, None) => "no records in this range",
                 };
@@ -148,17 +153,27 @@ impl Show {
             return range(store, from, count).await;
         }
         let tail = store.audit_tail().await?;
-        match (&self.request_id, &self.txn) {
-            (Some(id), _) => {
+        match &self.request_id {
+            Some(id) => {
                 let is_of = |record: &StoredRecord| is_of_request(record, id);
-                search(store, tail.size(), REQUEST_MAX, is_of).await
+                search(store, tail.size(), REQUEST_MAX, None, is_of).await
             }
-            (None, Some(txn)) => {
-                let is_of = |record: &StoredRecord| chain::is_of(record, txn);
-                search(store, tail.size(), CHAIN_MAX, is_of).await
-            }
-            (None, None) => range(store, tail.size().saturating_sub(self.last), self.last).await,
+            None => range(store, tail.size().saturating_sub(self.last), self.last).await,
         }
+    }
+
+    /// Returns the records of a chain of calls. Each node may have issued some of its tokens.
+    fn records_of_chain(&self, txn: &str) -> Result<Vec<(LogId, StoredRecord)>, CliError> {
+        let mut found: Vec<(LogId, StoredRecord)> = Vec::new();
+        self.log.read_each(async |store| {
+            let known = found.last().map(|(_, record)| record.recorded_at);
+            let size = store.audit_tail().await?.size();
+            let is_of = |record: &StoredRecord| chain::is_of(record, txn);
+            let records = search(store, size, CHAIN_MAX, known, is_of).await?;
+            found.extend(records.into_iter().map(|record| (store.log(), record)));
+            Ok(())
+        })?;
+        Ok(found)
     }
 }
 
@@ -188,11 +203,13 @@ fn is_of_request(record: &StoredRecord, id: &str) -> bool {
 }
 
 /// Returns the records that belong together by `is_meant`. The search begins at the end of the log,
-/// and stops at records that are older than the last one by more than `span`.
+/// and stops at records that are older than the last one by more than `span`. `known` is the time
+/// of one that another log has.
 async fn search(
     store: &dyn Store,
     mut end: u64,
     span: Ttl,
+    known: Option<UnixTime>,
     is_meant: impl Fn(&StoredRecord) -> bool,
 ) -> Result<Vec<StoredRecord>, CliError> {
     let mut found: Vec<StoredRecord> = Vec::new();
@@ -203,7 +220,8 @@ async fn search(
         page.retain(&is_meant);
         page.append(&mut found);
         found = page;
-        let begun = found.last().map(|record| record.recorded_at.minus(span));
+        let begun =
+            found.last().map(|record| record.recorded_at).or(known).map(|at| at.minus(span));
         if begun.is_some() && oldest < begun {
             break;
         }
@@ -232,10 +250,10 @@ fn line(record: &Value) -> String {
 }
 
 /// Reads a stored record, and fails if it does not match its leaf. With `keys`, the personal data
-/// is decrypted.
+/// is decrypted. `place` is its depth in a chain of calls, and its log.
 fn shown(
     stored: &StoredRecord,
-    depth: Option<usize>,
+    place: Option<(usize, LogId)>,
     keys: Option<&PersonalKeys>,
 ) -> Result<Shown, CliError> {
     let changed = |what: &dyn Display| {
@@ -257,7 +275,8 @@ fn shown(
     };
     Ok(Shown {
         seq: stored.seq,
-        depth,
+        depth: place.map(|(depth, _)| depth),
+        log: place.map(|(_, log)| log.to_string()),
         record: json(&stored.sealed.record)?,
         personal: keys.map(open).transpose()?,
     })

@@ -48,7 +48,8 @@ impl Replay {
         let (old, new) = (self.log.files().load()?, new.load()?);
         let versions = Versions::new(&old.compiled.policy, &new.compiled.policy);
         let since = system_seams().clock.now().minus(self.since);
-        let tally = self.log.read(async |store| replay(store, &versions, since).await)?;
+        let mut tally = Tally::default();
+        self.log.read_each(async |store| replay(store, &versions, since, &mut tally).await)?;
         let (comparison, skipped) = (tally.comparison(), versions.skipped());
         let unjudged = versions.unjudged();
         let conditions = new.compiled.policy.conditions.policies().len();
@@ -75,12 +76,13 @@ impl Replay {
     }
 }
 
-/// Decides all tokens again that were recorded since a time.
+/// Decides all tokens again that one log has recorded since a time.
 async fn replay(
     store: &dyn Store,
     versions: &Versions<'_>,
     since: UnixTime,
-) -> Result<Tally, CliError> {
+    tally: &mut Tally,
+) -> Result<(), CliError> {
     let size = store.audit_tail().await?.size();
     let page = u64::from(PAGE_RECORDS_MAX);
     let mut from = size;
@@ -91,7 +93,6 @@ async fn replay(
             break;
         }
     }
-    let mut tally = Tally::default();
     while from < size {
         let records = range(store, from, page).await?;
         let Some(last) = records.last() else { break };
@@ -103,7 +104,7 @@ async fn replay(
             }
         }
     }
-    Ok(tally)
+    Ok(())
 }
 
 /// Reads the record of a token, and fails if it was changed.

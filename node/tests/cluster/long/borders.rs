@@ -72,6 +72,22 @@ scopes   = ["orders:read"]
     });
 }
 
+/// Lets the orders service call a billing service; `more` is the rest of the latter's table.
+pub(super) fn let_orders_call(lab: &Lab, node: usize, more: &str) {
+    let billing = "https://billing.example";
+    let readers = format!("introspect_as = [\"{CLIENT}\"]\n");
+    let tables = format!(
+        r#"{readers}exchange_as = ["{CLIENT}"]
+calls = [{{ to = "{billing}", scopes = {{ "orders:read" = ["invoices:read"] }} }}]
+
+[[resource]]
+id     = "{billing}"
+scopes = ["invoices:read"]
+{readers}{more}"#
+    );
+    lab.edit(node, |text| text.replacen(&readers, &tables, 1));
+}
+
 fn issuer(node: usize) -> String {
     format!("https://{}.id.example", REGIONS[node].name)
 }

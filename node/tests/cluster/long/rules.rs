@@ -1,4 +1,4 @@
-//! A next version of a region's rules on two nodes that share one database.
+//! Two nodes that share one database: a next version of the region's rules, and their audit logs.
 
 use std::fs;
 
@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::super::{
     lab::{Plan, site::Said, wait_for, wait_until},
+    long::borders::let_orders_call,
     revocation::World,
 };
 use crate::harness::{postgres::database, requests::jwt::payload_of};
@@ -87,5 +88,51 @@ fn one_person_has_the_same_rules_on_every_node_and_a_return_reaches_them_all() {
     for node in [0, second] {
         assert_eq!(released(&world, node), [true; PEOPLE], "no trace of the new rules");
     }
+    world.lab.finish();
+}
+
+#[test]
+fn a_chain_and_a_replay_cover_the_logs_of_all_nodes() {
+    let url = database("chain_in_two_logs");
+    let mut world = World::form_with(Plan::PRODUCT, |lab| {
+        lab.sites[0].set_store(&url);
+        lab.sites[0].exequatur(&["init"]).done();
+    });
+    let second = world.lab.add_node(0);
+    world.lab.settle();
+    for node in [0, second] {
+        world.lab.kill(node);
+        let_orders_call(&world.lab, node, "");
+    }
+    for node in [0, second] {
+        world.lab.start(node);
+    }
+    world.lab.settle();
+    let first = world.exchange(second, "ada").token;
+    let next = world.exchange_token(0, &first).token;
+    let [first, next] = [&first, &next].map(|token| payload_of(token));
+
+    let site = &world.lab.sites[0];
+    let json = |words: &[&str]| -> Value {
+        let said = site.exequatur(&[words, &["--output", "json"]].concat()).done();
+        serde_json::from_str(&said).unwrap()
+    };
+    let shown = json(&["audit", "show", "--txn", first["txn"].as_str().unwrap()]);
+    let records = shown["records"].as_array().unwrap();
+    let [parent, child] = [&first, &next].map(|token| {
+        let record = records.iter().find(|shown| shown["record"]["token_id"] == token["jti"]);
+        record.unwrap_or_else(|| panic!("{shown}"))
+    });
+    assert_eq!([parent, child].map(|shown| shown["depth"].as_u64()), [Some(0), Some(1)]);
+
+    let file = site.path("region.toml").display().to_string();
+    let replayed = |words: &[&str]| {
+        let replayed = json(&[&["policy", "replay", file.as_str()], words].concat());
+        replayed["comparison"]["compared"].as_u64().unwrap()
+    };
+    let [there, here] =
+        [parent, child].map(|shown| replayed(&["--log", shown["log"].as_str().unwrap()]));
+    assert!(there > 0 && here > 0, "{there} {here}");
+    assert_eq!(replayed(&[]), there + here);
     world.lab.finish();
 }
