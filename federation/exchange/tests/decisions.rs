@@ -18,6 +18,7 @@ mod decisions {
     mod cached_subject;
     mod calls;
     mod client_authentication;
+    mod comparison;
     mod conditions;
     mod exchange_actors;
     mod exchange_home_region;
