@@ -1,20 +1,53 @@
 //! Tokens that services exchange for the next service: one request for each refusal that only they
 //! get. The tests of the decision have every case.
 
+use serde_json::json;
+
 use crate::lab::{
     Lab,
     case::{granted, refused},
     http::Answer,
-    jwt::payload_of,
-    region::{INVOICES, MAIL, SECRET, STOCK, Variation},
+    jwt::{Jwt, payload_of},
+    keys::Key,
+    region::{INVOICES, ISSUER, MAIL, SECRET, STOCK, Variation},
     request::OAuthRequest,
 };
+
+/// Returns the token for a request that proves a key.
+fn bound(lab: &Lab, request: &OAuthRequest, key: &Key) -> String {
+    let proving = |nonce: &str| {
+        let proof = Jwt {
+            header: json!({"alg": "ES256", "typ": "dpop+jwt", "jwk": key.jwk()}),
+            payload: json!({"htm": "POST", "htu": format!("{ISSUER}/token"), "jti": lab.jti(),
+                            "iat": lab.clock.seconds(), "nonce": nonce}),
+        };
+        request.clone().header("DPoP", &proof.sign(key))
+    };
+    let asked = lab.send(&proving(""));
+    assert_eq!(asked.error_id(), "proof_nonce_needed");
+    lab.issued_by(&proving(asked.header("dpop-nonce")))
+}
+
+/// The service `signer` authenticates with a key, and proves another one than its caller.
+fn a_bound_token_leads_to_one_with_the_key_of_the_service(lab: &Lab) {
+    let (of_gateway, of_service) = (Key::ec(), Key::ec());
+    let first = lab.exchange(&lab.subject_token());
+    let parent = bound(lab, &first, &of_gateway);
+    let assertion = lab.assertion().header("kid", "signer-es").sign(&lab.keys.signer_es);
+    let call = lab.exchange(&parent).remove("audience").set("resource", INVOICES);
+    let child = bound(lab, &call.assertion(&assertion), &of_service);
+    let [parent, child, expected] =
+        [parent, child, bound(lab, &first, &of_service)].map(|token| payload_of(&token));
+    assert!(child["cnf"]["jkt"].is_string() && child["cnf"] != parent["cnf"]);
+    assert_eq!((&child["cnf"], &child["txn"]), (&expected["cnf"], &parent["txn"]));
+}
 
 #[test]
 fn a_service_gets_a_token_for_the_next_one_and_each_refusal_names_its_cause() {
     let mut lab = Lab::start();
     let from_before = lab.issued();
     lab.restart(Variation { calls: true, ..Variation::default() });
+    a_bound_token_leads_to_one_with_the_key_of_the_service(&lab);
     let [token, revoked] = [lab.issued(), lab.issued()];
     assert_eq!(lab.send(&lab.revoke(&revoked)).status, 200);
     let call = |client: &str, token: &str, target: &str| -> OAuthRequest {

@@ -89,7 +89,7 @@ auth   = { secret_sha256 = ["SECRET_HASH"] }
 grants = ["token-exchange"]
 "#;
 const CALLS_OF_ORDERS: &str = r#"
-exchange_as   = ["orders-api"]
+exchange_as   = ["orders-api", "signer"]
 calls         = [{ to = "https://api.example/invoices" }]"#;
 
 /// What differs between labs.
