@@ -213,12 +213,30 @@ fn a_person_crosses_a_border_and_home_ends_what_came_of_it() {
 /// The ledger has no digest of the session that the other region could read.
 #[test]
 fn a_logout_at_home_ends_what_another_region_issued() {
-    let world = World::form_after(open_the_border);
+    let world = World::form_after(|lab| {
+        open_the_border(lab);
+        let to = REGIONS[ABROAD].name;
+        let calls = format!(
+            "exchange_as = [\"{CLIENT}\"]\n\
+             calls = [{{ to = \"{to}\", scopes = {{ \"invoices:read\" = [\"orders:read\"] }} }}]\n"
+        );
+        let_orders_call(lab, HOME, &calls);
+    });
+    // A chain of calls: two services at home, and a third one abroad.
+    let orders = world.exchange(HOME, "ada");
+    let billing = world.exchange_token(HOME, &orders.token);
+    let call_abroad = || world.grant(HOME, ABROAD, &billing.token, TokenType::AccessToken);
+    let third = world.redeem(ABROAD, &text(&call_abroad().json, "access_token"));
+    let third = text(&third.json, "access_token");
     let [(_, token), (_, other)] = ["ada", "grace"].map(|person| world.cross(person));
     let is_active = |token: &str| world.introspected(token)["active"] == json!(true);
-    assert!(is_active(&token) && is_active(&other));
+    assert!(is_active(&token) && is_active(&other) && is_active(&third));
+    assert!(world.is_active(HOME, &orders) && world.is_active(HOME, &billing));
     assert_eq!(tell(&world, &logout(&world, HOME, &json!({}))).status, 200);
+    assert!(!world.is_active(HOME, &orders) && !world.is_active(HOME, &billing));
+    assert_eq!(call_abroad().error_id(), "login_revoked");
     world.dies(&token);
+    world.dies(&third);
     assert!(is_active(&other));
     world.lab.finish();
 }
