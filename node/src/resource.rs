@@ -18,6 +18,12 @@ use super::{CliError, Exit, Files, Output, fetcher::fetcher, run::runtime};
 
 /// The well-known part of the document's address (RFC 9728 section 3).
 const WELL_KNOWN: &str = "/.well-known/oauth-protected-resource";
+/// The members that [`metadata`] omits if they would be empty or false.
+const OPTIONAL: [&str; 3] = [
+    "authorization_details_types_supported",
+    "dpop_bound_access_tokens_required",
+    "scopes_supported",
+];
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Resource {
@@ -171,8 +177,8 @@ fn challenge(
     format!("{scheme} {}resource_metadata=\"{address}\"", scope.unwrap_or_default())
 }
 
-/// Returns the expected members that a document lacks or has otherwise. A service may accept tokens
-/// of other authorization servers too.
+/// Returns the expected members that a document lacks or has otherwise, and those that it should no
+/// longer have. A service may accept tokens of other authorization servers too.
 fn differences(expected: &Map<String, Value>, found: &Map<String, Value>) -> Vec<String> {
     let is_in = |all: Option<&Value>, one: &Value| {
         all.and_then(Value::as_array).is_some_and(|all| all.contains(one))
@@ -191,7 +197,15 @@ fn differences(expected: &Map<String, Value>, found: &Map<String, Value>) -> Vec
         None => format!("`{name}` is missing; it should be {value}"),
         Some(other) => format!("`{name}` is {}, not {value}", shown(&other.to_string())),
     });
-    others.collect()
+    let omitted = OPTIONAL.into_iter().filter(|name| !expected.contains_key(*name));
+    let outdated = omitted.filter_map(|name| {
+        let value = found.get(name)?;
+        let is_empty =
+            value.as_bool() == Some(false) || value.as_array().is_some_and(Vec::is_empty);
+        (!is_empty)
+            .then(|| format!("`{name}` is {}; it should be omitted", shown(&value.to_string())))
+    });
+    others.chain(outdated).collect()
 }
 
 #[cfg(test)]
@@ -246,5 +260,21 @@ mod tests {
         );
         let missing = "`resource` is missing; it should be \"urn:x:a\"";
         assert!(compared(json!({})).contains(&missing.to_owned()));
+    }
+
+    #[test]
+    fn a_member_that_is_no_longer_expected_is_a_difference() {
+        for (name, outdated, empty) in [
+            ("dpop_bound_access_tokens_required", json!(true), json!(false)),
+            ("scopes_supported", json!(["a"]), json!([])),
+            ("authorization_details_types_supported", json!(["a"]), json!([])),
+        ] {
+            let compared = |value: Value| {
+                differences(&Map::new(), &Map::from_iter([(name.to_owned(), value)]))
+            };
+            let expected = format!("`{name}` is {outdated}; it should be omitted");
+            assert_eq!(compared(outdated), [expected]);
+            assert_eq!(compared(empty), Vec::<String>::new());
+        }
     }
 }
