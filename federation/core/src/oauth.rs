@@ -22,7 +22,7 @@ pub const TYP_ACCESS_TOKEN: &str = "at+jwt";
 pub const TYP_JWT: &str = "JWT";
 /// Every `typ` of a region's access tokens. A region signs nothing else as [`TYP_JWT`].
 pub const TYPS_ACCESS_TOKEN: [&str; 2] = [TYP_ACCESS_TOKEN, TYP_JWT];
-/// `typ` of a border grant (OAuth Identity and Authorization Chaining, RFC 10092 section 2.4).
+/// `typ` of a border grant (RFC 10070, which updates RFC 7523).
 pub const TYP_BORDER_GRANT: &str = "authorization-grant+jwt";
 /// `typ` of an identity assertion (draft-ietf-oauth-identity-assertion-authz-grant).
 pub const TYP_IDENTITY_ASSERTION: &str = "oauth-id-jag+jwt";

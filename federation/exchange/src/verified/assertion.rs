@@ -1,5 +1,6 @@
 //! Identity assertions of global providers: a grant that a provider issues to one client for one
-//! authorization server (draft-ietf-oauth-identity-assertion-authz-grant, April 2026).
+//! authorization server (draft-ietf-oauth-identity-assertion-authz-grant). This follows the text of
+//! April 2026, not the changes up to draft -06.
 
 use exequatur_core::{
     oauth::{TYP_IDENTITY_ASSERTION, TokenType},
