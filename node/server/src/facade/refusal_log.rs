@@ -57,17 +57,24 @@ struct Window {
 }
 
 impl RefusalLog {
-    /// Logs the cause of a refusal, if it has one.
+    /// Logs the cause of a refusal. Without one, the description of its id is the cause, if the
+    /// request of an authenticated client is at fault. Faults of the node are logged elsewhere.
     pub(super) fn add(&self, request: RefusedRequest<'_>, refusal: &Refusal, now: Duration) {
-        let Some(cause) = &refusal.cause else { return };
-        self.report(now);
         let RefusedRequest { id: request_id, trace_id, endpoint, client } = request;
+        let cause = match &refusal.cause {
+            Some(cause) => cause.to_text(),
+            None if client.is_some() && refusal.id.status() < 500 => {
+                refusal.id.description().into()
+            }
+            None => return,
+        };
+        self.report(now);
         let has_line = {
             let mut window = lock(&self.window);
             if self.ends.load(Ordering::Relaxed) == 0 {
                 self.ends.store(now.saturating_add(WINDOW).as_secs(), Ordering::Relaxed);
             }
-            window.reserve_line(client, refusal.id, cause.to_text())
+            window.reserve_line(client, refusal.id, cause.clone())
         };
         if has_line {
             let client = client.map(ClientId::as_str);
@@ -123,7 +130,8 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use exequatur_core::refusal::{
-        CLIENT_AUTHENTICATION_FAILED, PARAMETER_MISSING, SUBJECT_TOKEN_EXPIRED,
+        CLIENT_AUTHENTICATION_FAILED, LOGIN_REVOKED, PARAMETER_MISSING, SUBJECT_TOKEN_EXPIRED,
+        VIEW_STALE,
     };
     use exequatur_platform::telemetry::logs::testing::LogLines;
 
@@ -152,9 +160,8 @@ mod tests {
                 assert!(line.contains(part), "{part} is missing: {line}");
             }
         }
-        // Another cause has its own lines, and a refusal without a cause has none.
+        // Another cause has its own lines.
         log.add(by("other", Some(&gateway)), &SUBJECT_TOKEN_EXPIRED.because("other"), START);
-        log.add(by("none", Some(&gateway)), &PARAMETER_MISSING.into(), START);
         assert_eq!(lines.take(), ["refused a request"]);
         log.report(START + WINDOW / 2);
         assert_eq!(lines.take(), [""; 0]);
@@ -163,6 +170,18 @@ mod tests {
         assert!(counted.len() == 1 && counted[0].contains("count=97"), "{counted:?}");
         log.add(by("next", Some(&gateway)), &expired, START + WINDOW);
         assert_eq!(lines.take(), ["refused a request"], "the next minute has lines again");
+    }
+
+    #[test]
+    fn a_refusal_without_a_cause_has_a_line_if_a_client_is_at_fault() {
+        let (log, lines) = (RefusalLog::default(), LogLines::default());
+        let _listening = lines.listen();
+        let gateway = ClientId::new("gateway");
+        log.add(by("stranger", None), &PARAMETER_MISSING.into(), START);
+        log.add(by("node", Some(&gateway)), &VIEW_STALE.into(), START);
+        log.add(by("client", Some(&gateway)), &LOGIN_REVOKED.into(), START);
+        let logged = lines.take_with_fields();
+        assert!(logged.len() == 1 && logged[0].contains(LOGIN_REVOKED.description()), "{logged:?}");
     }
 
     #[test]
