@@ -77,9 +77,13 @@ impl ForeignToken {
         now: UnixTime,
     ) -> Result<Self, NotForeign> {
         let invalid = NotForeign::NoToken;
-        let source = source(jws, policy);
-        let (source, issuer) =
-            source.ok_or(invalid("`iss` is not another region of the federation"))?;
+        let (source, issuer) = source(jws, policy).ok_or_else(|| {
+            invalid(if jws.issuer().is_some_and(|issuer| policy.upstreams.contains_key(issuer)) {
+                "`iss` is an `[[upstream]]`: exchange the token first, or set `swap=true` at `/verify`"
+            } else {
+                "`iss` is not another region of the federation"
+            })
+        })?;
         let kid = jws.kid().and_then(from_base64url).and_then(|kid| kid.try_into().ok());
         let kid = Fixed(kid.ok_or(invalid("`kid` is missing or is not the thumbprint of a key"))?);
         if ledger.key(source, kid).is_none() {

@@ -517,7 +517,7 @@ fn each_fault_of_a_grant_has_its_own_cause() {
     for (grant, part) in [
         (format!("{signed}.{signature}"), "the signature does not verify"),
         (signed_by(ISSUER, &json!({"typ": "at+jwt"}), &claims), "`typ`"),
-        (changed(json!({"iss": GLOBAL})), "`iss` is not another region"),
+        (changed(json!({"iss": GLOBAL})), "`iss` is an `[[upstream]]`"),
         (changed(json!({"status": null})), "a claim"),
         (changed(json!({"jti": "another"})), "trailer"),
         (changed(json!({"exq_origin": {}})), "has no `iss`"),

@@ -200,7 +200,7 @@ async fn only_the_log_says_why_a_token_is_not_active() {
         (expired, "`exp` has passed"),
         (revoked, "the token is revoked"),
         (forged, "the signature does not verify"),
-        (lab.provider_token("1"), "`iss` is not"),
+        (lab.provider_token("1"), "set `swap=true`"),
         ("x".to_owned(), "neither a JWT nor an opaque access token"),
     ] {
         let is_logged = || lines.take_with_fields().concat().contains(cause);
