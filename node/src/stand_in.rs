@@ -48,7 +48,7 @@ pub(super) enum StandIn {
 This command asks the node over its Unix socket (`listen.admin` of the region file). With
 --subject-token it also simulates an exchange for every client of the other region that exchanges
 tokens. It needs a global token of a user of that region. The simulation works offline and does
-not check the token's signature. The node repeats the other checks every minute: `/readyz` and
+not check the token's signature. The node repeats the other checks every second: `/readyz` and
 `exequatur cluster status` report what is missing.
 
 As a final test, let a client of the other region send a request to the issuer in

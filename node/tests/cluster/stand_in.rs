@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{
     lab::{
-        Lab,
+        Lab, Plan,
         files::REGIONS,
         http::{Answer, CLIENT, SECRET, exchange_of},
         wait_for, wait_until,
@@ -99,6 +99,15 @@ impl World {
             .map(|mut program| programs::run(&mut program)[person][&resource].clone())
     }
 
+    /// Waits until `stand-in check` succeeds with this state.
+    fn is_checked_as(&self, state: &str) {
+        let home = REGIONS[HOME].name;
+        wait_until(state, || {
+            let said = self.lab.sites[OTHER].exequatur(&["stand-in", "check", home]);
+            said.code == Some(0) && said.out.starts_with(&format!("{home}: {state}\n"))
+        });
+    }
+
     fn is_active_there(&self, path: &str, token: &str) -> bool {
         let reply = self.ask(OTHER, &format!("{path}/introspect"), &[("token", token)]).unwrap();
         assert_eq!(reply.status, 200, "{reply:?}");
@@ -153,8 +162,7 @@ mod long {
         assert_eq!(world.in_service(OTHER, PATH), (503, "stand_in_not_asked".to_owned()));
         assert_eq!(world.in_service(HOME, ""), (204, String::new()));
         assert_eq!(world.ask_there("ada", "us-east").error_id(), "home_region_elsewhere");
-        let check = |world: &World| world.lab.sites[OTHER].exequatur(&["stand-in", "check", home]);
-        assert!(check(&world).done().starts_with("eu-central: ready\n"));
+        world.is_checked_as("ready");
         world.exchange(HOME, "grace");
         let block = [&OF_PERSON[..], &["--mode", "block", "--for", "30d"]].concat();
         world.operate(HOME, "grace", &block).done();
@@ -169,7 +177,7 @@ mod long {
             Some(world.ask_there("ada", home)).filter(|reply| reply.status == 200)
         });
         assert_eq!(world.in_service(OTHER, PATH), (204, String::new()));
-        assert!(check(&world).done().starts_with("eu-central: serving its users\n"));
+        world.is_checked_as("serving its users");
         let token = reply.json["access_token"].as_str().unwrap();
         let there = payload_of(token);
         assert_eq!((&there["sub"], &there["aud"]), (&before["sub"], &before["aud"]));
@@ -209,6 +217,37 @@ mod long {
         wait_until("the end of the stand-in", || {
             world.ask_there("edsger", home).error_id() == "stand_in_not_asked"
         });
+        world.lab.finish();
+    }
+
+    #[test]
+    fn a_stand_in_that_issues_no_tokens_is_not_ready() {
+        let mut world = World::form_with(Plan::PRODUCT, prepare);
+        let node = world.lab.addresses(OTHER);
+        let reason = || {
+            let readiness = node.readiness().json;
+            let mut conditions = readiness["conditions"].as_array().unwrap().iter();
+            let own = conditions.find(|condition| condition["name"] == "stand_ins")?;
+            Some(own["reason"].as_str().unwrap_or_default().to_owned())
+        };
+        let run = |words: &[&str]| world.lab.sites[OTHER].exequatur(words);
+        world.is_checked_as("ready");
+        wait_until("a condition that holds", || reason().is_some_and(|it| it.is_empty()));
+
+        let evacuation = ["drill", "start", "evacuation", "--for", "1h"];
+        wait_until("room for the drill", || run(&evacuation).code == Some(0));
+        let cause = "issues no tokens (`exequatur explain region_out_of_service`)";
+        wait_until("a check that fails", || {
+            let said = run(&["stand-in", "check", REGIONS[HOME].name]);
+            said.code == Some(4) && said.err.contains(cause)
+        });
+        let status = run(&["cluster", "status"]);
+        assert!(status.code == Some(4) && status.out.contains("NOT READY"), "{status:?}");
+        wait_until("a degraded condition", || reason().is_some_and(|it| it.contains(cause)));
+
+        run(&["drill", "stop"]).done();
+        world.is_checked_as("ready");
+        wait_until("a condition that holds again", || reason().is_some_and(|it| it.is_empty()));
         world.lab.finish();
     }
 

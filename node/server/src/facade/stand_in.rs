@@ -26,8 +26,9 @@ use exequatur_verify::jose::UnverifiedJws;
 
 use super::Facade;
 
-/// The interval at which the region checks itself.
-const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The interval at which the region checks itself. It is short, because no node can issue tokens in
+/// the first moments after its start.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns why users or clients of a region would get no token here. `unusable` are the providers
 /// and the addresses of clients' keys for which this region has no keys.
@@ -188,9 +189,14 @@ impl Facade {
     /// Returns why this issuer does not serve its users now: the refusal that every token request
     /// would get.
     pub(crate) fn out_of_service(&self) -> Option<RefusalId> {
-        let (gate, view) = (&self.issuance_gate, self.shared.view_age.facts());
+        self.blocked().or_else(|| self.issuance_gate.refusal_unasked())
+    }
+
+    /// Returns why this node cannot issue tokens now, even if it is asked to stand in.
+    fn blocked(&self) -> Option<RefusalId> {
+        let view = self.shared.view_age.facts();
         let stale = judge(&self.policy.freshness, Traffic::Resident, &view).permit().err();
-        stale.or_else(|| gate.refusal(KeyPurpose::AccessToken)).or_else(|| gate.refusal_unasked())
+        stale.or_else(|| self.issuance_gate.refusal(KeyPurpose::AccessToken))
     }
 
     /// Returns why users or clients of the other region would get no token here.
@@ -199,16 +205,20 @@ impl Facade {
         let unusable = status.filter(|status| !status.usable).map(|status| status.issuer).collect();
         let mut found = faults(&self.policy, &unusable);
         found.extend(self.introspector.as_ref().and_then(|introspector| introspector.fault()));
+        found.extend(self.blocked().map(|refusal| {
+            let id = refusal.as_str();
+            format!("this node issues no tokens (`exequatur explain {id}`)")
+        }));
         found
     }
 
     /// Returns whether this region can serve the users of the other one.
     pub(crate) fn stand_in_status(&self) -> StandInStatus {
         match self.issuance_gate.check_asked() {
-            Ok(()) => StandInStatus::Serving,
+            Ok(()) if self.blocked().is_none() => StandInStatus::Serving,
             Err(NoStandIn::Outdated) => StandInStatus::Outdated,
             Err(NoStandIn::NotAsked) if self.stand_in_faults().is_empty() => StandInStatus::Ready,
-            Err(NoStandIn::NotAsked) => StandInStatus::Unready,
+            Ok(()) | Err(NoStandIn::NotAsked) => StandInStatus::Unready,
         }
     }
 
