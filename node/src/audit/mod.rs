@@ -143,7 +143,7 @@ impl Log {
 pub(super) fn newest<T>(
     files: &Files,
     since: UnixTime,
-    find: impl Fn(&StoredRecord) -> Option<T>,
+    mut find: impl FnMut(&StoredRecord) -> Option<T>,
 ) -> Result<Option<T>, CliError> {
     let own = Log { files: files.clone(), log: None };
     own.read(async |store| {
@@ -152,7 +152,7 @@ pub(super) fn newest<T>(
             let start = end.saturating_sub(PAGE_RECORDS_MAX.into());
             let page = show::range(store, start, end.saturating_sub(start)).await?;
             let mut recent = page.iter().rev().take_while(|record| record.recorded_at >= since);
-            if let Some(found) = recent.find_map(&find) {
+            if let Some(found) = recent.find_map(&mut find) {
                 return Ok(Some(found));
             }
             if page.first().is_none_or(|first| first.recorded_at < since) {

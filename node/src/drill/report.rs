@@ -6,9 +6,14 @@ use std::{
 };
 
 use clap::Args;
-use exequatur_core::{fixed::Fixed, region::RegionId, time::Ttl};
+use exequatur_core::{
+    fixed::Fixed,
+    region::RegionId,
+    time::{Ttl, UnixTime},
+};
 use exequatur_drill_report::{Figures, Observation, Verdict};
-use exequatur_store::StoredRecord;
+use exequatur_policy::{event_kind::EventKind, operator::Action};
+use exequatur_server::node::rfc3339;
 use exequatur_verify::jose::sha256;
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +29,8 @@ const AGE_MAX: Ttl = Ttl::from_seconds(7 * 86_400);
 #[command(after_help = "\
 Run this command where the drill was started, within seven days. The figures come from the node's
 audit log. A region that stayed in service records the digest of `report.json` and signs it
-(`report.jwt`). Every region can verify the signature.
+(`report.jwt`). Every region can verify the signature. There is no report until the last drill has
+ended and the region has returned.
 
 A line of a clients' file is a request that a client sent:
   {\"client\": \"orders-gateway\", \"at\": 1800000000.5, \"served\": true}
@@ -53,24 +59,70 @@ pub(crate) struct Report {
 #[derive(Serialize)]
 struct Written {
     drill: String,
+    began_at: String,
     verdict: Verdict,
     signed_by: String,
 }
 
-/// The part of a record that contains the figures of a drill.
+/// The parts of an audit record that concern drills.
 #[derive(Deserialize)]
-struct Ended {
-    figures: Figures,
+struct Record {
+    at: UnixTime,
+    event: String,
+    action: Option<String>,
+    outcome: Option<String>,
+    figures: Option<Figures>,
+}
+
+/// The search for the last drill in the audit log, from the newest record to the oldest.
+#[derive(Default)]
+struct Search {
+    /// The figures in the records so far.
+    figures: Vec<Figures>,
+    /// True if a command to begin a drill has succeeded. Its first record is still to be found.
+    is_begun: bool,
+}
+
+impl Search {
+    /// Reads a record. Returns the time of the command that began the last drill, if this is its
+    /// first record. The record of its outcome can follow the figures of a short drill.
+    fn read(&mut self, record: &[u8]) -> Option<UnixTime> {
+        let record: Record = serde_json::from_slice(record).ok()?;
+        self.figures.extend(record.figures);
+        if record.action.as_deref() != Some(Action::BeginDrill.as_str()) {
+            return None;
+        }
+        self.is_begun |= record.outcome.as_deref() == Some("done");
+        (self.is_begun && record.event == EventKind::OperatorActing.as_str()).then_some(record.at)
+    }
+
+    /// Returns the figures of the drill that was `commanded` at this time. Those of the drill
+    /// before it can be recorded after the command.
+    fn finish(self, commanded: Option<UnixTime>) -> Result<Figures, CliError> {
+        let is_last = |figures: &Figures| commanded.is_none_or(|at| figures.began_at >= at);
+        self.figures.into_iter().find(is_last).ok_or_else(|| {
+            let text = match commanded {
+                Some(at) => format!(
+                    "the drill that began at {} has no figures: wait until it has ended \
+                     (`exequatur drill status`) and the region has returned. If the node was \
+                     stopped or killed meanwhile, repeat the drill",
+                    rfc3339(at)
+                ),
+                None => "this node's audit log has no figures of a drill of the last 7 days: run \
+                         the command where the drill was started"
+                    .to_owned(),
+            };
+            CliError::new(Exit::Local, text)
+        })
+    }
 }
 
 impl Report {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let since = system_seams().clock.now().minus(AGE_MAX);
-        let Some(mut figures) = audit::newest(&self.files, since, figures_of)? else {
-            let text = "this node's audit log has no figures of a drill of the last 7 days: run \
-                        the command where the drill was started";
-            return Err(CliError::new(Exit::Local, text));
-        };
+        let mut search = Search::default();
+        let commanded = audit::newest(&self.files, since, |it| search.read(&it.sealed.record))?;
+        let mut figures = search.finish(commanded)?;
         figures.add(&self.observations()?);
         let change = Change::local(&self.files);
         let signed_by = self.signer(&figures, &change)?;
@@ -86,10 +138,12 @@ impl Report {
         })?;
         fs::write(&written.statement, statement).map_err(|error| unwritten(&self.out, &error))?;
         let (verdict, folder) = (report.verdict, self.out.display());
-        let written = Written { drill: report.drill, verdict, signed_by: signed_by.to_string() };
+        let (began_at, signed_by) = (rfc3339(figures.began_at), signed_by.to_string());
+        let written = Written { drill: report.drill, began_at, verdict, signed_by };
         output.result(&written, |out| {
-            let Written { drill, signed_by, .. } = &written;
+            let Written { drill, began_at, signed_by, .. } = &written;
             writeln!(out, "{drill}: {}", verdict.word())?;
+            writeln!(out, "the drill began at {began_at}")?;
             writeln!(out, "the report is in `{folder}`, signed by {signed_by}")
         })
     }
@@ -133,12 +187,48 @@ impl Report {
     }
 }
 
-/// Returns the figures of a drill, if the record contains them.
-fn figures_of(record: &StoredRecord) -> Option<Figures> {
-    serde_json::from_slice::<Ended>(&record.sealed.record).ok().map(|ended| ended.figures)
-}
-
 fn unwritten(folder: &Path, error: &io::Error) -> CliError {
     let text = format_args!("the report in `{}` cannot be written: {error}", folder.display());
     CliError::new(Exit::Local, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn acting(at: u64) -> Value {
+        json!({"at": at, "event": "operator_acting", "action": "begin_drill"})
+    }
+
+    fn acted(outcome: &str) -> Value {
+        json!({"at": 99, "event": "operator_acted", "action": "begin_drill", "outcome": outcome})
+    }
+
+    fn ended(began_at: u64) -> Value {
+        let figures = Figures { began_at: UnixTime::from_seconds(began_at), ..Figures::default() };
+        json!({"at": 99, "event": "drill_ended", "figures": figures})
+    }
+
+    #[test]
+    fn only_the_figures_of_the_last_drill_that_began_are_reported() {
+        for (later, expected) in [
+            (vec![ended(10)], Some(10)),
+            (vec![ended(10), acting(20), acted("obstacle")], Some(10)),
+            (vec![acting(20), acted("obstacle"), ended(10)], Some(10)),
+            (vec![ended(10), acting(20), acted("done"), ended(20)], Some(20)),
+            (vec![ended(10), acting(20), ended(20), acted("done")], Some(20)),
+            (vec![], None),
+            (vec![ended(10), acting(10), acted("done")], None),
+            (vec![acting(20), acted("done"), ended(10)], None),
+            (vec![ended(10), acting(20), acted("done"), acting(30), acted("obstacle")], None),
+        ] {
+            let log: Vec<Value> = [acting(10), acted("done")].into_iter().chain(later).collect();
+            let mut search = Search::default();
+            let commanded = log.iter().rev().find_map(|it| search.read(it.to_string().as_bytes()));
+            let found = search.finish(commanded).ok().map(|figures| figures.began_at.seconds());
+            assert_eq!(found, expected, "{log:?}");
+        }
+    }
 }
