@@ -65,8 +65,10 @@ pub struct Figures {
     pub interrupted: Vec<Interrupted>,
     /// The number of revocations that the region acknowledged during the drill.
     pub revocations: u64,
-    /// The number of those that the federation refused afterwards.
-    pub revocations_lost: u64,
+    /// The number of the region's revocations during the drill that did not reach the ledger.
+    /// `None` if the region's database did not answer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revocations_lost: Option<u64>,
     /// The largest age of the revocation view with which the stand-in served.
     pub view_age_s: f64,
     /// The largest age with which it may serve.
@@ -191,10 +193,11 @@ impl Figures {
             let shown = value.unwrap_or_else(|| self.planned_s.into());
             Criterion::number(name, shown, limit, value.is_some_and(|value| value <= limit))
         };
-        let lost = self.revocations_lost as f64;
+        let lost = self.revocations_lost.unwrap_or_default() as f64;
         let mut found = vec![
             Criterion::holds("ended_as_planned", PLANNED.contains(&self.why.as_str())),
             Criterion::number("acknowledged_revocations_lost", lost, 0.0, lost == 0.0),
+            Criterion::holds("revocations_counted", self.revocations_lost.is_some()),
         ];
         if self.stand_in.is_some() {
             found.extend([
@@ -276,7 +279,8 @@ impl Figures {
             elected_s: self.elected_s.into_iter().collect(),
             recovery_s: self.served_after().into_iter().chain(self.back_after_s).collect(),
             lost: Lost {
-                revocations: usize::try_from(self.revocations_lost).unwrap_or(usize::MAX),
+                revocations: usize::try_from(self.revocations_lost.unwrap_or_default())
+                    .unwrap_or(usize::MAX),
                 seconds: 0.0,
             },
             visible_ms: None,
@@ -346,18 +350,21 @@ fn limits(clients: &[ClientFigures]) -> String {
     let observed = clients.iter().filter(|client| client.observed_s.is_some());
     let observed: Vec<&str> = observed.map(|client| client.client.as_str()).collect();
     let source = if observed.is_empty() {
-        "All figures come from the metrics of the nodes, and none from clients.".to_owned()
+        "All figures come from the nodes, and none from clients.".to_owned()
     } else {
         let observed = observed.join(", ");
         format!(
             "`observed_s` comes from the clients {observed}. All other figures come from the \
-             metrics of the nodes."
+             nodes."
         )
     };
     format!(
         "{source} The requests to the region in the drill are those to the node that ran it. The \
          region's machines kept running, so their loss, and that of their network, was not tested. \
-         Requests that reached no node are not counted."
+         Requests that reached no node are not counted. Lost revocations are those that the region \
+         in the drill stored from its beginning until the return, and that its database then shows \
+         as refused by the federation, or as still pending after 10 s. Revocations in other \
+         regions, including the stand-in, are not counted."
     )
 }
 
@@ -395,6 +402,7 @@ mod tests {
             back_after_s: Some(0.8),
             clients: vec![client("orders", Some(1.5), 40), client("nightly", None, 0)],
             requests: vec![requests("eu-central", 100, 10), requests("us-east", 400, 0)],
+            revocations_lost: Some(0),
             view_age_s: 0.4,
             view_age_max_s: 10,
             every_s: 3,
@@ -421,7 +429,11 @@ mod tests {
         assert_eq!(failing(|_| {}), (Verdict::Pass, vec![]));
         let fails = |name| (Verdict::Fail, vec![name]);
         assert_eq!(failing(|f| f.why = "stand_in_silent".to_owned()), fails("ended_as_planned"));
-        assert_eq!(failing(|f| f.revocations_lost = 1), fails("acknowledged_revocations_lost"));
+        assert_eq!(
+            failing(|f| f.revocations_lost = Some(1)),
+            fails("acknowledged_revocations_lost")
+        );
+        assert_eq!(failing(|f| f.revocations_lost = None), fails("revocations_counted"));
         assert_eq!(failing(|f| f.clients[0].waited_s = Some(31.0)), fails("served_again_s"));
         assert_eq!(failing(|f| f.clients[0].observed_s = Some(31.0)), fails("served_again_s"));
         assert_eq!(failing(|f| f.back_after_s = None), fails("back_s"));
@@ -440,6 +452,7 @@ mod tests {
                     back_after_s: Some(0.8),
                     elected_s: Some(1.2),
                     elected_max_s: 5.0,
+                    revocations_lost: Some(0),
                     ..Figures::default()
                 };
                 change(figures);
@@ -450,7 +463,7 @@ mod tests {
         assert_eq!(with(|f| f.elected_s = Some(5.1)), fails("elected_s"));
         assert_eq!(with(|f| f.elected_s = None), fails("elected_s"));
         assert_eq!(with(|f| f.back_after_s = None), fails("back_s"));
-        assert_eq!(with(|f| f.revocations_lost = 1), fails("acknowledged_revocations_lost"));
+        assert_eq!(with(|f| f.revocations_lost = Some(1)), fails("acknowledged_revocations_lost"));
         let report = Figures { elected_s: Some(1.2), ..Figures::default() }.report();
         assert!(report.markdown().contains(" s. A new leader was elected within 1.2 s. Clients"));
     }

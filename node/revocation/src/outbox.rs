@@ -317,6 +317,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_key_has_the_time_of_its_request() {
+        let receipt = receipt(Duration::from_micros(1_800_000_000_999_999), [u8::MAX; 16]);
+        assert_eq!(OutboxKey { receipt, position: 0 }.requested_at().seconds(), 1_800_000_000);
+    }
+
+    #[test]
     fn receipts_of_the_same_second_keep_their_order() {
         let at = |micros: u64| Duration::from_micros(1_800_000_000_000_000 + micros);
         let all = [at(0), at(1), at(999_999), at(1_000_000)];

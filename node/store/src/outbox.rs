@@ -106,6 +106,15 @@ pub struct Claim {
     pub limit: u32,
 }
 
+impl OutboxKey {
+    /// Returns the time of the request, with which the receipt begins.
+    #[must_use]
+    pub fn requested_at(&self) -> UnixTime {
+        let [a, b, c, d, ..] = self.receipt;
+        UnixTime::from_seconds(u32::from_be_bytes([a, b, c, d]).into())
+    }
+}
+
 impl Claim {
     /// Returns the latest end of a lease. A later one was made by a node whose clock is ahead. The
     /// ledger refuses the proposals of such a node, so another one must send its rows.

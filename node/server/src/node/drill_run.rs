@@ -2,6 +2,7 @@
 //! for stop conditions, brings the region back, and records the figures for the report.
 
 mod leader_loss;
+mod lost;
 mod seen;
 
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
@@ -224,13 +225,17 @@ impl DrillRunner {
             interrupted,
             ..drill.seen.figures(plan, policy, counts, took)
         };
-        self.record(plan.drill, why, &figures).await;
-        if returned.is_none() {
-            back.await;
-        }
+        let late_return = async {
+            if returned.is_none() {
+                back.await;
+            }
+        };
+        tokio::join!(self.record(plan.drill, why, figures), late_return);
     }
 
-    async fn record(&self, drill: Drill, why: &'static str, figures: &Figures) {
+    /// Adds the lost revocations to the figures, and writes them to the audit log.
+    async fn record(&self, drill: Drill, why: &'static str, mut figures: Figures) {
+        figures.revocations_lost = self.lost_since(figures.began_at).await;
         let figures = serde_json::to_value(figures).unwrap_or_default();
         let event = Event::DrillEnded { drill: drill.as_str(), why, figures };
         let record = AuditRecord::new(self.clock.now(), None, event);

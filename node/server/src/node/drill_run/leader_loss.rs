@@ -60,7 +60,7 @@ impl DrillRunner {
             revocations: 0,
             ..seen.figures(plan, policy, Counts::of(&self.metrics), length)
         };
-        self.record(plan.drill, "over", &figures).await;
+        self.record(plan.drill, "over", figures).await;
     }
 
     /// Waits until this node follows a leader, or leads, and knows the revocations of all regions.

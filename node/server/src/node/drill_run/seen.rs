@@ -31,8 +31,6 @@ const COUNTED: [(Endpoint, Class); 3] = [
 pub(super) struct Counts {
     requests: [Tally; COUNTED.len()],
     revocations: u64,
-    /// The number of revocations that the federation refused.
-    rejected: u64,
 }
 
 impl Counts {
@@ -40,7 +38,6 @@ impl Counts {
         Self {
             requests: COUNTED.map(|(endpoint, _)| metrics.requests.tally(endpoint)),
             revocations: metrics.revocations.get(),
-            rejected: metrics.revocations_rejected.get(),
         }
     }
 
@@ -50,11 +47,7 @@ impl Counts {
             now.served = now.served.saturating_sub(before.served);
             now.failed = now.failed.saturating_sub(before.failed);
         }
-        Self {
-            requests,
-            revocations: self.revocations.saturating_sub(before.revocations),
-            rejected: self.rejected.saturating_sub(before.rejected),
-        }
+        Self { requests, revocations: self.revocations.saturating_sub(before.revocations) }
     }
 }
 
@@ -206,7 +199,6 @@ impl Seen {
             planned_s: plan.length.seconds(),
             requests: at_home.chain(there).collect(),
             revocations: counts.revocations,
-            revocations_lost: counts.rejected,
             view_age_s: seconds(self.view_age),
             view_age_max_s: policy.freshness.max_staleness.seconds(),
             every_s: self.every,
