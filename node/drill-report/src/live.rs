@@ -11,11 +11,13 @@ use super::{
     Verdict, rounded,
 };
 
+/// The name of the drill in which a region only introspects and revokes tokens.
+const EVACUATION: &str = "evacuation";
 /// The name of the drill in which the leader's node stops.
 const LEADER_LOSS: &str = "leader-loss";
 /// The promise of each drill with real clients.
 pub const PROMISES: [(&str, &str); 3] = [
-    ("evacuation", "An evacuated region introspects and revokes tokens, and issues none."),
+    (EVACUATION, "An evacuated region introspects and revokes tokens, and issues none."),
     (LEADER_LOSS, "Another node becomes leader in time, and no acknowledged revocation is lost."),
     ("region-loss", "The stand-in serves clients of a lost region, and they return by themselves."),
 ];
@@ -212,6 +214,12 @@ impl Figures {
                 within("back_s", self.back_after_s, BACK_WITHIN),
             ]);
         }
+        if self.drill == EVACUATION {
+            let promised = self.requests.iter().filter(|of| of.class != Class::Issue);
+            let failed: u64 = promised.map(|of| of.failed).sum();
+            let name = "introspections_and_revocations_failed";
+            found.push(Criterion::number(name, failed as f64, 0.0, failed == 0));
+        }
         found
     }
 
@@ -232,6 +240,14 @@ impl Figures {
         if self.stand_in.is_some() {
             let served = self.clients.iter().any(|client| client.tokens > 0);
             found.push(Control::new("a client uses the stand-in", served));
+        }
+        if self.drill == EVACUATION {
+            // A criterion checks that the answers were no failures.
+            let has = |class| self.requests.iter().any(|of| of.class == class && of.answered > 0);
+            found.extend([
+                Control::new("a client introspects a token", has(Class::Introspect)),
+                Control::new("a client revokes a token", has(Class::Revoke)),
+            ]);
         }
         found
     }
@@ -466,6 +482,33 @@ mod tests {
         assert_eq!(with(|f| f.revocations_lost = Some(1)), fails("acknowledged_revocations_lost"));
         let report = Figures { elected_s: Some(1.2), ..Figures::default() }.report();
         assert!(report.markdown().contains(" s. A new leader was elected within 1.2 s. Clients"));
+    }
+
+    #[test]
+    fn an_evacuated_region_must_have_introspected_and_revoked_tokens() {
+        let with = |introspections: (u64, u64), revocations: (u64, u64)| {
+            let requests = |class, (answered, failed)| RequestFigures {
+                region: "eu-central".to_owned(),
+                class,
+                answered,
+                failed,
+            };
+            failing(|figures| {
+                figures.drill = EVACUATION.to_owned();
+                figures.stand_in = None;
+                figures.requests = vec![
+                    requests(Class::Issue, (7, 7)),
+                    requests(Class::Introspect, introspections),
+                    requests(Class::Revoke, revocations),
+                ];
+            })
+        };
+        assert_eq!(with((5, 0), (1, 0)), (Verdict::Pass, vec![]));
+        assert_eq!(with((0, 0), (1, 0)).0, Verdict::Invalid);
+        assert_eq!(with((5, 0), (0, 0)).0, Verdict::Invalid);
+        let fails = (Verdict::Fail, vec!["introspections_and_revocations_failed"]);
+        assert_eq!(with((5, 1), (1, 0)), fails);
+        assert_eq!(with((5, 0), (1, 1)), fails);
     }
 
     #[test]
