@@ -274,6 +274,60 @@ mod long {
         world.lab.finish();
     }
 
+    /// Writes the report of a drill that an operator has stopped. A region that stayed signs it,
+    /// and every region can verify it.
+    fn file_report(world: &World) {
+        let drill = |words: &[&str]| world.lab.sites[HOME].exequatur(&[&["drill"], words].concat());
+        let folder = world.lab.sites[HOME].path("drills");
+        let file = |name: &str| folder.join(name).display().to_string();
+        wait_until("the report", || {
+            let said = drill(&["report", "--out", &folder.display().to_string()]);
+            said.out.contains("signed by us-east")
+        });
+        let [statement, json] = ["report.jwt", "report.json"].map(file);
+        let check = ["audit", "check", &statement, "--file", &json];
+        let checked = world.lab.sites[THIRD].exequatur(&check).done();
+        assert!(checked.contains("requested_by: \"eu-central\""), "{checked}");
+        let own =
+            ["report", "--out", &folder.display().to_string(), "--signed-by", REGIONS[HOME].name];
+        assert!(drill(&own).refused(1).contains("was in the drill"));
+        let report = std::fs::read(folder.join("report.json")).unwrap();
+        let report: Value = serde_json::from_slice(&report).unwrap();
+        let clients = report["live"]["clients"].as_array().unwrap();
+        let own = clients.iter().find(|client| client["client"] == CLIENT).unwrap();
+        assert!(own["tokens"].as_u64() > Some(0), "{own}");
+        let mut history = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+        let history = history.args(["drill", "history"]).arg(&folder).output().unwrap();
+        assert_eq!(history.status.code(), Some(4), "no evacuation was tested: {history:?}");
+        let table = String::from_utf8(history.stdout).unwrap();
+        assert!(table.contains("| region-loss eu-central |"), "{table}");
+
+        // The criteria in seconds depend on the speed of the machine.
+        let mut criteria = report["criteria"].as_array().unwrap().iter();
+        let mut failed = criteria.clone().filter(|it| it["ok"] != true);
+        assert!(failed.all(|it| it["name"].as_str().unwrap().ends_with("_s")), "{report:#}");
+        let verdict = if criteria.all(|it| it["ok"] == true) { "pass" } else { "fail" };
+        assert_eq!(report["verdict"], verdict, "{report:#}");
+        assert_eq!(report["live"]["ended_because"], "stopped", "{report:#}");
+
+        let began = report["live"]["began_at"].as_f64().unwrap();
+        let seen = |after: f64, served: bool| {
+            let at = began + after;
+            json!({"client": CLIENT, "at": at, "served": served})
+        };
+        let (observed, out) = (file("observed.jsonl"), file("confirmed"));
+        let confirm = ["report", "--out", &out, "--clients", &observed];
+        std::fs::write(&observed, format!("{}\n{{}}\n", seen(0.5, false))).unwrap();
+        assert!(drill(&confirm).refused(1).contains("observed.jsonl`, line 2: "));
+        std::fs::write(&observed, format!("{}\n\n{}\n", seen(0.5, false), seen(45.5, true)))
+            .unwrap();
+        let said = drill(&confirm).done();
+        assert!(said.starts_with("region-loss: fail\nthe drill began at 2"), "{said}");
+        let report = std::fs::read(folder.join("confirmed/report.json")).unwrap();
+        let report: Value = serde_json::from_slice(&report).unwrap();
+        assert_eq!(report["live"]["clients"][0]["observed_s"], 45.0, "{report:#}");
+    }
+
     #[test]
     fn a_region_that_is_lost_in_a_drill_comes_back_by_itself() {
         let home = REGIONS[HOME].name;
@@ -309,29 +363,7 @@ mod long {
         drill(&world, &["stop"]).done();
         wait_until("the end of the drill", || is_back(&world));
 
-        // A region that stayed signs the report, and every region can verify it.
-        let folder = world.lab.sites[HOME].path("drills");
-        let file = |name: &str| folder.join(name).display().to_string();
-        wait_until("the report", || {
-            let said = drill(&world, &["report", "--out", &folder.display().to_string()]);
-            said.out.contains("signed by us-east")
-        });
-        let [statement, json] = ["report.jwt", "report.json"].map(file);
-        let check = ["audit", "check", &statement, "--file", &json];
-        let checked = world.lab.sites[THIRD].exequatur(&check).done();
-        assert!(checked.contains("requested_by: \"eu-central\""), "{checked}");
-        let own = ["report", "--out", &folder.display().to_string(), "--signed-by", home];
-        assert!(drill(&world, &own).refused(1).contains("was in the drill"));
-        let report = std::fs::read(folder.join("report.json")).unwrap();
-        let report: Value = serde_json::from_slice(&report).unwrap();
-        let clients = report["live"]["clients"].as_array().unwrap();
-        let own = clients.iter().find(|client| client["client"] == CLIENT).unwrap();
-        assert!(own["tokens"].as_u64() > Some(0), "{own}");
-        let mut history = Command::new(env!("CARGO_BIN_EXE_exequatur"));
-        let history = history.args(["drill", "history"]).arg(&folder).output().unwrap();
-        assert_eq!(history.status.code(), Some(4), "no evacuation was tested: {history:?}");
-        let table = String::from_utf8(history.stdout).unwrap();
-        assert!(table.contains("| region-loss eu-central |"), "{table}");
+        file_report(&world);
 
         begin(&world);
         world.lab.kill(OTHER);
@@ -343,6 +375,8 @@ mod long {
         world.lab.kill(HOME);
         world.lab.start(HOME);
         wait_until("the end of a drill without its node", || is_back(&world));
+        let said = drill(&world, &["report", "--out", "killed"]).refused(1);
+        assert!(said.contains("has no figures: wait until"), "{said}");
         world.lab.settle();
         world.lab.finish();
     }

@@ -3,11 +3,19 @@
 use serde_json::Value;
 
 use super::super::{
-    lab::{Lab, Plan, wait_for, wait_until},
+    lab::{Lab, Plan, site::Site, wait_for, wait_until},
     revocation::World,
 };
 
 const HOME: usize = 0;
+
+/// Waits until the report of a node's last drill is signed, and returns it.
+fn signed_report(site: &Site) -> Value {
+    let folder = site.path("drill");
+    let report = ["drill", "report", "--out", &folder.display().to_string()];
+    wait_until("the report", || site.exequatur(&report).out.contains("signed by"));
+    serde_json::from_slice(&std::fs::read(folder.join("report.json")).unwrap()).unwrap()
+}
 
 #[test]
 fn a_region_issues_nothing_while_a_drill_lasts_and_no_longer() {
@@ -34,21 +42,30 @@ fn a_region_issues_nothing_while_a_drill_lasts_and_no_longer() {
     begin(&world, "1h");
     let refused = world.try_exchange(HOME, "ada", 60);
     assert_eq!((refused.status, refused.error_id()), (503, "region_out_of_service"));
-    assert!(world.is_active(HOME, &before), "issued tokens stay valid");
     wait_until("tokens of another region", || world.try_exchange(1, "ada", 60).status == 200);
     let said = drill(&world, &["start", "evacuation"]).refused(3);
     assert!(said.contains("a drill is in progress"), "{said}");
     let said = drill(&world, &["status"]).done();
     assert!(said.starts_with("evacuation: 35"), "{said}");
+    assert!(world.is_active(HOME, &before), "issued tokens stay valid");
+    assert_eq!(world.revoke_for_sure(HOME, &before.token).status, 200);
     drill(&world, &["stop"]).done();
     assert!(issues(&world));
     drill(&world, &["stop"]).refused(3);
+    let report = signed_report(&world.lab.sites[HOME]);
+    assert_eq!(report["drill"], "evacuation", "{report:#}");
+    // A pause of the machine can make a request fail.
+    assert_ne!(report["verdict"], "invalid", "{report:#}");
+    assert_eq!(report["lost"]["revocations"], 0, "{report:#}");
 
     begin(&world, "1s");
     wait_for("the end of the drill", || recorded(&world, "over"));
     assert!(issues(&world));
+    assert_eq!(signed_report(&world.lab.sites[HOME])["verdict"], "invalid", "there was no request");
 
     begin(&world, "1h");
+    let said = drill(&world, &["report", "--out", "early"]).refused(1);
+    assert!(said.contains("has no figures: wait until"), "{said}");
     world.lab.kill(1);
     world.lab.kill(2);
     wait_for("the end of a drill that the federation no longer tolerates", || {
@@ -91,11 +108,7 @@ fn a_leader_is_gone_while_a_drill_lasts_and_comes_back_by_itself() {
     assert_eq!(lab.node(leader).pid(), process);
 
     // A region that stayed signs the report, which says how long there was no leader.
-    let folder = lab.sites[leader].path("drill");
-    let report = ["drill", "report", "--out", &folder.display().to_string()];
-    wait_until("the report", || lab.sites[leader].exequatur(&report).out.contains("signed by"));
-    let report = std::fs::read(folder.join("report.json")).unwrap();
-    let report: Value = serde_json::from_slice(&report).unwrap();
+    let report = signed_report(&lab.sites[leader]);
     assert_eq!(report["drill"], "leader-loss", "{report}");
     assert_eq!(report["elected_s"].as_array().map(Vec::len), Some(1), "{report}");
     assert_eq!(report["lost"]["revocations"], 0, "{report}");
