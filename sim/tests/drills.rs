@@ -174,6 +174,11 @@ mod long {
     }
 
     #[test]
+    fn the_client_libraries_follow_a_lost_region_to_its_stand_in_and_back() {
+        require("failover", &["libraries_move_and_return"]);
+    }
+
+    #[test]
     fn an_interrupted_drill_leaves_an_invalid_report_and_no_process() {
         let folder = tempfile::tempdir().unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur-sim"));

@@ -16,14 +16,17 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::{
-    error::RunError, issuer::SCOPE, load, program::output_of, report::rounded, request::get,
+    error::RunError,
+    issuer::SCOPE,
+    load,
+    program::{REPOSITORY, output_of},
+    report::rounded,
+    request::get,
     rows::Server,
 };
 
 /// Number of rounds. Other processes disturb the fastest round least, so only that one counts.
 const ROUNDS: usize = 30;
-/// The top folder of the repository, where `.ci/install.sh` installs the packages.
-const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// The cost of a token in a service, divided by that of a bare verification.
 #[derive(Clone, Copy, Debug, Serialize)]

@@ -12,6 +12,8 @@ use std::{
 
 use super::{activity::Activity, load, network::Network};
 
+/// The top folder of the repository, where `.ci/install.sh` installs the packages.
+pub(crate) const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// Maximum time of a start. A start takes a few hundred milliseconds, but may take far longer on a
 /// loaded machine.
 const READY_WITHIN: Duration = Duration::from_secs(60);

@@ -30,6 +30,7 @@ const ASSERTION_LIFETIME: Ttl = Ttl::from_seconds(240);
 #[derive(Clone)]
 pub(crate) struct SecretClient {
     id: &'static str,
+    secret: String,
     authorization: String,
     hash: SecretHash,
 }
@@ -41,12 +42,18 @@ impl SecretClient {
         let secret = new_secret(&entropy).map_err(|_| KeyError)?;
         let salt = draw(&entropy).map_err(|_| KeyError)?;
         let authorization = format!("Basic {}", STANDARD.encode(format!("{id}:{}", *secret)));
-        Ok(Self { id, authorization, hash: SecretHash::of(salt, &secret) })
+        let hash = SecretHash::of(salt, &secret);
+        Ok(Self { id, secret: secret.as_str().to_owned(), authorization, hash })
     }
 
     /// Returns the `client_id`.
     pub(crate) const fn id(&self) -> &'static str {
         self.id
+    }
+
+    /// Returns the secret.
+    pub(crate) fn secret(&self) -> &str {
+        &self.secret
     }
 
     /// Returns the hash of the secret, as the server stores it.

@@ -103,13 +103,34 @@ impl Wan {
     /// Makes an address in the machine's network reachable from another network, at the same
     /// address.
     pub(crate) fn lead_out(&self, network: &Network, address: SocketAddr) -> io::Result<()> {
-        let listener = network.listen(address)?;
-        let way = Way { one_way: Duration::ZERO, quality: None };
+        self.keep_open(network.listen(address)?, (Network::default(), address), Duration::ZERO);
+        Ok(())
+    }
+
+    /// Lets clients in the network of one region reach a place in another, with the round trip of
+    /// the route. Returns the address for the clients.
+    pub(crate) fn lead_across(
+        &self,
+        route: Route,
+        from: &Network,
+        to: Place,
+    ) -> io::Result<SocketAddr> {
+        let link = (route.0.min(route.1), route.0.max(route.1));
+        let round_trip = ROUND_TRIPS_MS.into_iter().find(|(of, _)| *of == link);
+        let one_way = Duration::from_millis(round_trip.map_or(0, |(_, time)| time)) / 2;
+        let listener = from.listen((RELAYS, 0).into())?;
+        let address = listener.local_addr()?;
+        self.keep_open(listener, to, one_way);
+        Ok(address)
+    }
+
+    /// Starts a relay that is never cut, and loses nothing.
+    fn keep_open(&self, listener: StdListener, to: Place, one_way: Duration) {
+        let way = Way { one_way, quality: None };
         let open = || watch::Sender::new(true).subscribe();
         if let Some(runtime) = &self.runtime {
-            runtime.spawn(relay(listener, Network::default(), address, way, open(), open()));
+            runtime.spawn(relay(listener, to.0, to.1, way, open(), open()));
         }
-        Ok(())
     }
 
     /// Lets traffic pass from one node to another, or blocks it. Blocked traffic is delayed, not

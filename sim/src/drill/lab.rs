@@ -121,11 +121,17 @@ impl Lab {
         Ok(lab)
     }
 
-    pub(super) fn start(&mut self, node: usize) -> Result<(), LabError> {
-        let inside = self.network(node).command(&self.program);
+    /// Returns a command that runs a program in a node's network, and no longer than this process.
+    pub(super) fn inside(&self, node: usize, program: &Path) -> Command {
+        let inside = self.network(node).command(program);
         let mut command = Command::new("setpriv");
-        // The kernel kills the node when this process ends, for whatever reason.
+        // The kernel kills the program when this process ends, for whatever reason.
         command.args(["--pdeathsig", "KILL"]).arg(inside.get_program()).args(inside.get_args());
+        command
+    }
+
+    pub(super) fn start(&mut self, node: usize) -> Result<(), LabError> {
+        let mut command = self.inside(node, &self.program);
         command.arg("run");
         if let Some(clock) = self.clocks.get(&node) {
             command.env("LD_PRELOAD", clock).env("FAKETIME_TIMESTAMP_FILE", self.clock_file(node));

@@ -2,6 +2,7 @@
 //! guarantees held.
 
 mod lab;
+mod libraries;
 mod name;
 mod records;
 mod report;

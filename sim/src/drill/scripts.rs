@@ -3,13 +3,17 @@
 use std::{fs, sync::Arc, time::Duration};
 
 use exequatur_drill_report::{Class, Control, Criterion, files};
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
 
 use crate::bench::federation::{MAX_RTT_MS, STAND_IN};
 
 use super::{
     Name, Pace,
     lab::{Lab, LabError},
+    libraries::Libraries,
     stage::{GIVEN_UP_AFTER, SERVED_AGAIN_WITHIN, SERVED_MIN, Stage},
     workload::{Operation, STALE_AFTER},
 };
@@ -334,6 +338,7 @@ impl Stage<'_> {
             tokio::task::block_in_place(|| lab.command(other, &["stand-in", verb, name], None))
         };
         run(self.lab, "check")?;
+        let libraries = Libraries::start(self.lab).await?;
         self.begins(format!("{name} loses its power"));
         let lost = self.now();
         self.lab.kill(region);
@@ -341,27 +346,37 @@ impl Stage<'_> {
         let is_gone = self.is_gone(region, lost);
         self.ends();
         self.begins(format!("{in_its_stead} stands in for {name}"));
-        let commanded = self.now();
+        Libraries::log_in_again(self.lab)?;
+        let commanded = Instant::now();
         run(self.lab, "start")?;
         self.clients.move_to_stand_in(region, true);
-        self.until_acknowledged(region).await;
-        let moved = self.now() - commanded;
+        let moved = async {
+            self.until_acknowledged(region).await;
+            commanded.elapsed()
+        };
+        let (moved, [python, typescript]) = tokio::join!(moved, libraries.until_moved(commanded));
         let served_from = self.now();
         sleep(self.pace.loss(20, 300)).await;
         let until = self.now();
         self.lab.start(region)?;
         self.lab.ready(region).await?;
+        Libraries::log_in_again(self.lab)?;
         let returns = self.now();
         run(self.lab, "stop")?;
         self.clients.move_to_stand_in(region, false);
         self.until_acknowledged(region).await;
         let back = self.now() - returns;
         self.ends();
+        let follow = python.and(typescript).is_some() && libraries.are_at_home().await;
+        let [python, typescript] = [python, typescript].map(|it| it.unwrap_or(GIVEN_UP_AFTER));
         let served = self.served(served_from..until, |o| o.region == region);
         let elsewhere = self.served(lost + failover_bound()..until, |o| o.region != region);
         self.observed.recovery.extend([moved, back]);
         self.observed.criteria.extend([
             Criterion::at_most("moved_s", moved, MOVED_WITHIN),
+            Criterion::at_most("python_moved_s", python, MOVED_WITHIN),
+            Criterion::at_most("typescript_moved_s", typescript, MOVED_WITHIN),
+            Criterion::holds("libraries_move_and_return", follow),
             Criterion::at_least("served_by_stand_in", served, SERVED_MIN),
             Criterion::at_least("served_elsewhere", elsewhere, SERVED_MIN),
             Criterion::at_most("served_again_s", back, CATCHES_UP),

@@ -19,7 +19,7 @@ use super::{
 /// Maximum time to wait for a condition. It is longer than every limit of a drill.
 pub(super) const GIVEN_UP_AFTER: Duration = Duration::from_secs(45);
 /// Interval between two attempts while waiting for recovery.
-const TRY_EVERY: Duration = Duration::from_millis(50);
+pub(super) const TRY_EVERY: Duration = Duration::from_millis(50);
 /// Minimum share of requests that must be served, of those that a fault does not affect.
 pub(super) const SERVED_MIN: f64 = 0.999;
 /// Maximum time until a region stops issuing tokens. `SERVED_AGAIN_WITHIN` is the maximum time

@@ -5,12 +5,16 @@ regions), `people` (their global tokens), `resources` to ask for, and `nodes`: w
 nothing resolves its name. Every token is bound to a key.
 
 Prints one JSON object: for each person and resource the issuer of the token, or the id of the error.
+
+With `repeat` in the plan, the first person asks for a new token for the first resource until the program is killed.
+A line is printed whenever the issuer or the error changes. The person's global token is read again each time.
 """
 
 import base64
 import json
 import pathlib
 import sys
+import time
 
 from joserfc.jwk import ECKey
 from requests.adapters import HTTPAdapter
@@ -31,14 +35,29 @@ def lead(nodes):
     HTTPAdapter.send = sent
 
 
-def issuer(client, global_token, resource):
+def read_plan():
+    return json.loads(pathlib.Path(sys.argv[1]).read_text())
+
+
+def ask(client, global_token, resource, refused=None):
+    """Returns the issuer and the token, or the id of the error and no token."""
     try:
-        token = client.token_for(resource, global_token)
+        token = client.token_for(resource, global_token, refused=refused)
     except ExequaturError as error:
-        return error.id
+        return error.id, None
     claims = json.loads(base64.urlsafe_b64decode(token.text.split(".")[1] + "=="))
     assert "jkt" in claims["cnf"], claims
-    return claims["iss"]
+    return claims["iss"], token
+
+
+def repeat(client, resource):
+    last, token = "", None
+    while True:
+        outcome, token = ask(client, next(iter(read_plan()["people"].values())), resource, token)
+        if outcome != last:
+            print(outcome, flush=True)
+        last = outcome
+        time.sleep(0.2)
 
 
 def main(plan):
@@ -46,9 +65,11 @@ def main(plan):
     credentials = {region: (plan["client"], plan["secret"]) for region in plan["federation"]["regions"]}
     key = ECKey.generate_key("P-256").as_dict(private=True) | {"alg": "ES256"}
     client = Client(plan["federation"], credentials, plan["services"], key)
+    if plan.get("repeat"):
+        repeat(client, plan["resources"][0])
     people = plan["people"].items()
-    return {name: {at: issuer(client, token, at) for at in plan["resources"]} for name, token in people}
+    return {name: {at: ask(client, token, at)[0] for at in plan["resources"]} for name, token in people}
 
 
 if __name__ == "__main__":
-    print(json.dumps(main(json.loads(pathlib.Path(sys.argv[1]).read_text()))))
+    print(json.dumps(main(read_plan())))

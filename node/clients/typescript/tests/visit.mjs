@@ -5,13 +5,18 @@
 // nothing resolves its name. Every token is bound to a key.
 //
 // Prints one JSON object: for each person and resource the issuer of the token, or the id of the error.
+//
+// With `repeat` in the plan, the first person asks for a new token for the first resource until the program is killed.
+// A line is printed whenever the issuer or the error changes. The person's global token is read again each time.
 
 import assert from 'node:assert/strict';
 import { readFile } from 'node:fs/promises';
+import { setTimeout } from 'node:timers/promises';
 import * as oauth from 'oauth4webapi';
 import { Client, ExequaturError } from '../dist/index.js';
 
-const plan = JSON.parse(await readFile(process.argv[2], 'utf8'));
+const readPlan = async () => JSON.parse(await readFile(process.argv[2], 'utf8'));
+const plan = await readPlan();
 
 const connect = globalThis.fetch;
 globalThis.fetch = (address, options) => {
@@ -19,15 +24,16 @@ globalThis.fetch = (address, options) => {
   return connect(plan.nodes?.[host] ? new URL(pathname, plan.nodes[host]) : address, options);
 };
 
-async function issuer(globalToken, resource) {
+/** Returns the issuer and the token, or the id of the error and no token. */
+async function ask(globalToken, resource, refused) {
   try {
-    const { access_token } = await client.tokenFor(resource, globalToken);
-    const claims = JSON.parse(Buffer.from(access_token.split('.')[1], 'base64url'));
+    const token = await client.tokenFor(resource, globalToken, { refused });
+    const claims = JSON.parse(Buffer.from(token.access_token.split('.')[1], 'base64url'));
     assert.ok(claims.cnf.jkt);
-    return claims.iss;
+    return [claims.iss, token];
   } catch (error) {
     if (!(error instanceof ExequaturError)) throw error;
-    return error.id;
+    return [error.id];
   }
 }
 
@@ -36,9 +42,15 @@ const credentials = Object.fromEntries(Object.keys(plan.federation.regions).map(
 const dpop = oauth.DPoP({ client_id: plan.client }, await oauth.generateKeyPair('ES256'));
 const client = new Client(plan.federation, credentials, { services: plan.services, dpop });
 
+for (let last = '', outcome, token; plan.repeat; last = outcome) {
+  [outcome, token] = await ask(Object.values((await readPlan()).people)[0], plan.resources[0], token);
+  if (outcome !== last) console.log(outcome);
+  await setTimeout(200);
+}
+
 const found = {};
 for (const [name, token] of Object.entries(plan.people)) {
   found[name] = {};
-  for (const resource of plan.resources) found[name][resource] = await issuer(token, resource);
+  for (const resource of plan.resources) [found[name][resource]] = await ask(token, resource);
 }
 console.log(JSON.stringify(found));
