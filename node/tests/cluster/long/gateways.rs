@@ -1,5 +1,5 @@
 //! The configurations of `node/docs/gateways.md`: nginx, Caddy, HAProxy and Envoy each protect a
-//! service that knows nothing of tokens.
+//! service that knows nothing of tokens. They ask the region over TLS.
 
 use std::{
     fs,
@@ -9,24 +9,31 @@ use std::{
 };
 
 use exequatur_platform::net::loopback::free_port;
+use exequatur_verify::jose::{base64url, sha256};
+use rcgen::SanType;
 use serde_json::{Value, json};
 
 use super::super::{
     lab::{
         Lab, Plan,
         files::REGIONS,
-        http::{Answer, CLIENT, SECRET},
+        http::{Answer, CLIENT, SECRET, exchange_of, wall_seconds},
         wait_until,
     },
     revocation::{OF_PERSON, World},
 };
 use crate::harness::{
+    certificate::Authority,
     http::{HttpRequest, basic},
     pages::Pages,
     process::Process,
     programs,
+    proxy::{self, HOST},
     repository::root,
-    requests::jwt::{payload_of, with},
+    requests::{
+        jwt::{Jwt, payload_of, with},
+        keys::Key,
+    },
     wait::retry,
 };
 
@@ -36,6 +43,11 @@ const HOME: usize = 0;
 const QUERY: &str = "resource=orders&scope=orders:read";
 const SERVICE: &str = "127.0.0.1:8080";
 const ISSUER: &str = "https://eu.id.example";
+/// The host of the region on the page, and the file of certificate authorities.
+const SHOWN_HOST: &str = "eu.id.example";
+const AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
+/// The URL of the service in the requests of clients, without the query.
+const ORDERS: &str = "http://localhost/orders";
 /// What a client may send to pass for another.
 const FORGED: [&str; 7] = [
     "Exequatur-Subject",
@@ -47,20 +59,80 @@ const FORGED: [&str; 7] = [
     "Exequatur_Subject",
 ];
 
-/// Lets the region refuse when it is cut off, and gives its service a second scope.
+/// Gives the region a certificate, lets it refuse when it is cut off, and gives its service a
+/// second scope.
 fn configure(lab: &Lab) {
+    let (region, authority) = (Region::of(lab), Authority::new("one test"));
+    // Caddy and HAProxy get an address for the region's host, because no DNS has its name. HAProxy
+    // compares it with DNS names only.
+    let certified = authority.sign_after(HOST, |params| {
+        let address = region.address.ip();
+        let name = SanType::DnsName(address.to_string().try_into().unwrap());
+        params.subject_alt_names.extend([SanType::IpAddress(address), name]);
+    });
+    certified.write(lab.sites[HOME].directory(), "tls");
+    fs::write(&region.authority, &authority.pem).unwrap();
     lab.edit(HOME, |text| {
+        let tls = "tls = { certificate = \"tls.pem\", private_key = \"tls.key\" }";
+        let text = text.replacen("plain_http = true", tls, 1);
         let scopes = "scopes = [\"orders:read\"]";
         let text = text.replacen(scopes, "scopes = [\"orders:read\", \"orders:write\"]", 1);
         format!("{text}\n[revocation]\nmax_staleness = \"3s\"\non_stale = \"refuse\"\n")
     });
 }
 
+/// The region that the gateways ask, as its clients reach it.
+struct Region {
+    address: SocketAddr,
+    /// The file with the certificate of its authority.
+    authority: String,
+}
+
+impl Region {
+    fn of(lab: &Lab) -> Self {
+        let site = &lab.sites[HOME];
+        let authority = site.path("ca.pem").display().to_string();
+        Self { address: site.public().parse().unwrap(), authority }
+    }
+
+    /// Sends a form until the answer is 200. With a key, the request has a proof.
+    fn post(&self, path: &str, form: &[(&str, &str)], key: Option<&Key>) -> Answer {
+        let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
+        let mut nonce = String::new();
+        retry(path, || {
+            let arguments = ["--http1.1", "--include", "--data-raw", &form];
+            let mut curl = proxy::request(self.address, &self.authority, path, &arguments);
+            if let Some(key) = key {
+                let proof = proof(key, &format!("https://{HOST}{path}"), &json!({"nonce": nonce}));
+                curl.args(["--header", &format!("DPoP: {proof}")]);
+            }
+            let output = curl.output().unwrap();
+            let answer = Answer::read(&output.stdout).ok_or_else(|| format!("{output:?}"))?;
+            answer.header("dpop-nonce").clone_into(&mut nonce);
+            if answer.status == 200 { Ok(answer) } else { Err(format!("{answer:?}")) }
+        })
+    }
+
+    /// Exchanges a global token. With a key, the new token is bound to it.
+    fn exchange(&self, global: &str, key: Option<&Key>) -> String {
+        self.post("/token", &exchange_of(global), key).member("access_token").to_owned()
+    }
+}
+
+/// Returns a new proof of possession for a `POST` request, with further claims.
+fn proof(key: &Key, url: &str, claims: &Value) -> String {
+    let mut id = [0; 16];
+    aws_lc_rs::rand::fill(&mut id).unwrap();
+    let header = json!({"alg": "ES256", "typ": "dpop+jwt", "jwk": key.jwk()});
+    let payload = json!({"jti": base64url(&id), "htm": "POST", "htu": url, "iat": wall_seconds()});
+    Jwt { header, payload }.with(claims).sign(key)
+}
+
 /// The files of the page, and what stands for the addresses in them.
 struct Page<'a> {
     text: String,
     directory: &'a Path,
-    region: String,
+    region: &'a Region,
     service: SocketAddr,
     credentials: String,
 }
@@ -90,9 +162,12 @@ impl Page<'_> {
     }
 
     fn nginx(&self, address: SocketAddr) -> Command {
-        let region = format!("server {};", self.region);
+        let region = format!("server {};", self.region.address);
         let region = self.write("verify.conf", &[("server eu.id.example:443;", region)]);
-        self.write("verify.server", &[("https://region/", "http://region/".to_owned())]);
+        self.write(
+            "verify.server",
+            &[(SHOWN_HOST, HOST.to_owned()), (AUTHORITIES, self.region.authority.clone())],
+        );
         self.write("verify.location", &[]);
         let server = self.write(
             "orders.conf",
@@ -122,24 +197,27 @@ impl Page<'_> {
             &[
                 // The host must be that of the test's requests.
                 ("orders.example.com", format!("http://localhost:{}", address.port())),
-                (ISSUER, format!("http://{}", self.region)),
+                (ISSUER, format!("https://{}", self.region.address)),
             ],
         );
         let text = fs::read_to_string(&file).unwrap();
         fs::write(&file, format!("{{\n\tadmin off\n}}\n{text}")).unwrap();
         let mut command = Command::new(programs::of_python("caddy"));
         command.args(["run", "--adapter", "caddyfile", "--config", &file]);
+        command.env("SSL_CERT_FILE", &self.region.authority);
         command.env("XDG_DATA_HOME", self.directory).env("XDG_CONFIG_HOME", self.directory);
         command
     }
 
     fn haproxy(&self, address: SocketAddr) -> Command {
         self.write("exequatur.lua", &[]);
+        let authority = &self.region.authority;
         let file = self.write(
             "haproxy.cfg",
             &[
                 ("bind :80", format!("bind {address}")),
-                (ISSUER, format!("http://{}", self.region)),
+                (ISSUER, format!("https://{}", self.region.address)),
+                ("global\n", format!("global\n    httpclient.ssl.ca-file {authority}\n")),
                 ("/etc/haproxy", self.directory.display().to_string()),
             ],
         );
@@ -158,13 +236,11 @@ impl Page<'_> {
             &[
                 ("address: 0.0.0.0, port_value: 80 ", at(&address.to_string())),
                 ("address: 127.0.0.1, port_value: 8080 ", at(&self.service.to_string())),
-                ("address: eu.id.example, port_value: 443 ", at(&self.region)),
+                ("address: eu.id.example, port_value: 443 ", at(&self.region.address.to_string())),
+                (SHOWN_HOST, HOST.to_owned()),
+                (AUTHORITIES, self.region.authority.clone()),
             ],
         );
-        let text = fs::read_to_string(&file).unwrap();
-        let (plain, _tls) =
-            text.split_once("    # Leave this out for a region with plain HTTP").unwrap();
-        fs::write(&file, plain).unwrap();
         let mut command = Command::new(programs::of_python("envoy"));
         command.args(["-c", &file, "--concurrency", "1", "--log-level", "warn"]);
         command.arg("--use-dynamic-base-id");
@@ -210,6 +286,40 @@ impl Gateway {
         HttpRequest { body: b"an order".into(), ..request }.send(self.address)
     }
 
+    /// Asserts that a bound token passes only with a proof for the client's request, even if the
+    /// client names another request in `X-Forwarded-Uri`.
+    fn requires_proof(&self, token: &str, key: &Key, service: &Pages) {
+        let claims = json!({"ath": base64url(&sha256(token.as_bytes()))});
+        let ask = |scheme: &str, url: Option<&str>| {
+            retry(self.name, || {
+                let mut request = HttpRequest::new("POST", "/orders?x=1")
+                    .header("Authorization", &format!("{scheme} {token}"))
+                    .header("X-Forwarded-Uri", "/other");
+                if let Some(url) = url {
+                    request = request.header("DPoP", &proof(key, url, &claims));
+                }
+                let answer = HttpRequest { body: b"an order".into(), ..request }.send(self.address);
+                // HAProxy repeats a question after a pause of the machine.
+                let is_again = answer.header("www-authenticate").contains("proof_replayed");
+                if answer.status > 500 || is_again { Err(Box::new(answer)) } else { Ok(answer) }
+            })
+        };
+        let served = ask("DPoP", Some(ORDERS));
+        assert_eq!(served.status, 200, "{}: {served:?}", self.name);
+        let (head, _) = service.posted();
+        assert!(head.contains(&format!(": DPoP {token}\r\n")), "{}: {head}", self.name);
+        for (scheme, url, refusal) in [
+            ("DPoP", Some("http://localhost/other"), "proof_invalid"),
+            ("DPoP", None, "access_token_bound"),
+            ("Bearer", None, "access_token_bound"),
+        ] {
+            let answer = ask(scheme, url);
+            let given = answer.header("www-authenticate");
+            let is_named = given.starts_with("DPoP ") && given.contains(refusal);
+            assert!(answer.status == 401 && is_named, "{}: {scheme}: {answer:?}", self.name);
+        }
+    }
+
     /// Asserts that a request is refused, and that the client learns why. After a pause of the
     /// machine, the region first has to learn what was revoked meanwhile.
     fn refuses(&self, token: &str, status: u16, challenge: &str) {
@@ -253,20 +363,24 @@ fn a_service_behind_each_gateway_gets_only_valid_requests_and_learns_who_sent_th
     service.put("/orders?x=1", &json!({"orders": []}));
     let directory = tempfile::tempdir().unwrap();
     let credentials = basic(CLIENT, SECRET).strip_prefix("Basic ").unwrap().to_owned();
+    let region = Region::of(&world.lab);
     let page = Page {
         text: fs::read_to_string(root().join("node/docs/gateways.md")).unwrap(),
         directory: directory.path(),
-        region: world.lab.sites[HOME].public(),
+        region: &region,
         service: service.address,
         credentials,
     };
     let gateways = ["nginx", "caddy", "haproxy", "envoy"].map(|name| Gateway::start(name, &page));
 
-    let (revoked, kept) = (world.exchange(HOME, "ada"), world.exchange(HOME, "grace"));
+    let login = |person: &str| world.sign(&world.claims(person, REGIONS[HOME].name, 60));
+    let [revoked, kept] = ["ada", "grace"].map(|person| region.exchange(&login(person), None));
+    let key = Key::ec();
+    let bound = region.exchange(&login("edsger"), Some(&key));
     let global = world.claims("ada", REGIONS[HOME].name, 60);
     let other_scope = with(&global, &json!({"scope": "openid orders:write"}));
     let global = world.sign(&global);
-    let other_scope = world.exchange_token(HOME, &world.sign(&other_scope));
+    let other_scope = region.exchange(&world.sign(&other_scope), None);
     // People of another region, of an unknown one, and of none.
     let homes = [
         (json!(REGIONS[HOME + 1].name), "home_region_elsewhere"),
@@ -277,44 +391,45 @@ fn a_service_behind_each_gateway_gets_only_valid_requests_and_learns_who_sent_th
         (world.sign(&with(&world.claims("eve", "", 60), &json!({ "region": home }))), refusal)
     });
     for gateway in &gateways {
-        let (token, subject) = gateway.serves(&revoked.token, &service);
-        assert_eq!(token, revoked.token, "{}", gateway.name);
+        let (token, subject) = gateway.serves(&revoked, &service);
+        assert_eq!(token, revoked, "{}", gateway.name);
         assert_eq!(subject, payload_of(&token)["sub"], "{}", gateway.name);
         let (swapped, same) = gateway.serves(&global, &service);
         assert_eq!(payload_of(&swapped)["aud"], payload_of(&token)["aud"], "{}", gateway.name);
         assert_eq!(same, subject, "{}", gateway.name);
+        gateway.requires_proof(&bound, &key, &service);
         gateway.refuses("", 401, "realm=");
         gateway.refuses("no token", 401, "invalid_token");
-        gateway.refuses(&other_scope.token, 403, "insufficient_scope");
+        gateway.refuses(&other_scope, 403, "insufficient_scope");
         for (token, refusal) in &homes {
             gateway.refuses(token, 403, refusal);
         }
     }
 
-    assert_eq!(world.revoke_for_sure(HOME, &revoked.token).status, 200);
+    region.post("/revoke", &[("token", &revoked)], None);
     world.operate(HOME, "ada", &OF_PERSON).done();
     for gateway in &gateways {
-        gateway.refuses(&revoked.token, 401, "invalid_token");
+        gateway.refuses(&revoked, 401, "invalid_token");
         gateway.refuses(&global, 401, "insufficient_user_authentication");
-        gateway.serves(&kept.token, &service);
+        gateway.serves(&kept, &service);
     }
 
     // The earlier tokens may expire on a slow machine.
-    let kept = world.exchange(HOME, "grace");
+    let kept = region.exchange(&login("grace"), None);
     let others = world.lab.others(HOME);
     for other in &others {
         world.lab.node(*other).pause();
     }
     for gateway in &gateways {
-        wait_until(gateway.name, || gateway.ask(&kept.token).status == 503);
-        let later = gateway.ask(&kept.token);
+        wait_until(gateway.name, || gateway.ask(&kept).status == 503);
+        let later = gateway.ask(&kept);
         assert!(!later.header("retry-after").is_empty(), "{}: {later:?}", gateway.name);
     }
     for other in &others {
         world.lab.node(*other).resume();
     }
     for gateway in &gateways {
-        gateway.serves(&kept.token, &service);
+        gateway.serves(&kept, &service);
     }
     world.lab.finish();
 }
