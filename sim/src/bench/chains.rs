@@ -32,7 +32,7 @@ use super::{
     load::{self, Requests},
     report::{median, number},
     request::Target,
-    rows::{Generator, Method, Series, Server, TOKEN_ANSWER, WINDOWS, window},
+    rows::{Generator, Method, PAIRS, Server, TOKEN_ANSWER, window},
 };
 
 /// The services of a chain. Each calls the next one.
@@ -55,23 +55,24 @@ const LIST: ListId = ListId::new(1);
 impl Generator<'_> {
     /// Measures windows with new global tokens, and with new tokens of the first service, in turn.
     /// All are exchanged for tokens of services that call others, so the region stores the same data
-    /// for each.
-    pub(crate) async fn calls(&self, node: &Server<'_>) -> Result<(Series, Series), RunError> {
+    /// for each. Returns the cost of a call over that of an exchange of a global token.
+    pub(crate) async fn calls(&self, node: &Server<'_>) -> Result<f64, RunError> {
         const ROW: &str = "call";
         let [first, ..] = SERVICES.map(|resource| Target { resource, ..node.target });
-        let (mut globals, mut calls) = (Series::default(), Series::default());
-        let mut count = self.needed(self.ceiling);
-        for _ in 0..WINDOWS {
-            let requests = Requests::Once(self.fresh(Method::Secret, &first, count)?);
-            let load = self.load(node, requests, TOKEN_ANSWER);
-            let global = window(ROW, node, &load).await?;
-            count = self.needed(global.measured.per_second);
-            globals.push("global token", global);
-            let requests = Requests::Once(self.received(node, count).await?);
-            let load = self.load(node, requests, TOKEN_ANSWER);
-            calls.push(ROW, window(ROW, node, &load).await?);
+        let (mut ratios, mut fastest) = (Vec::new(), None);
+        for _ in 0..PAIRS {
+            // Prepare both windows first, so that they follow each other at once.
+            let count = self.needed(fastest.map_or(self.ceiling, |rate: u64| rate + rate / 4));
+            let calls =
+                self.load(node, Requests::Once(self.received(node, count).await?), TOKEN_ANSWER);
+            let globals = Requests::Once(self.fresh(Method::Secret, &first, count)?);
+            let globals = self.load(node, globals, TOKEN_ANSWER);
+            let global = window(ROW, node, &globals).await?.shown("global token");
+            let call = window(ROW, node, &calls).await?.shown(ROW);
+            fastest = fastest.max(Some(global.max(call)));
+            ratios.push(number(global) / number(call.max(1)));
         }
-        Ok((globals, calls))
+        Ok(median(ratios))
     }
 
     /// Gets tokens for the first service, each of another user, and returns its requests for tokens
@@ -112,11 +113,6 @@ impl Generator<'_> {
         let [chains, singles] = [chains, singles].map(|times| median(times).as_secs_f64());
         Ok(chains / singles)
     }
-}
-
-/// Returns the cost of a call over that of an exchange of a global token.
-pub(crate) fn cost((globals, calls): &(Series, Series)) -> f64 {
-    number(globals.per_second()) / number(calls.per_second().max(1))
 }
 
 fn token_in(answer: &[u8]) -> String {

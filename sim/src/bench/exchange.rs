@@ -158,8 +158,7 @@ impl Run<'_> {
             self.report.cached_subject_per_s = Some(series.per_second());
         }
         if self.wants(Row::Chain) {
-            let cost = chains::cost(&generator.calls(&node).await?);
-            self.report.chain_ratio = Some(rounded(cost));
+            self.report.chain_ratio = Some(rounded(generator.short().calls(&node).await?));
             self.report.chain_of_five_ratio = Some(rounded(generator.chain_of_five(&node).await?));
             let took = chains::revoke_chains(region.directory()).await?;
             self.report.chains_revoked_ms = Some(rounded(took.as_secs_f64() * 1_000.0));

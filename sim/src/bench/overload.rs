@@ -22,12 +22,10 @@ use super::{
     region::{Keys, Parties},
     report::{median, number, rounded},
     request::get,
-    rows::{Generator, Server},
+    rows::{Generator, PAIRS, Server},
     site::{warn_if_busy, write_region},
 };
 
-/// Pairs of windows for each path and kind of misuse. Odd, so that the median is one of them.
-const ROUNDS: usize = 5;
 /// Number of connections that send the head of a request, but no body.
 const HEADS: u32 = 2_000;
 /// The time after which a connection is replaced by a new one: as long as the node waits for a
@@ -85,7 +83,7 @@ async fn measure(plan: &Plan) -> Result<Report, RunError> {
     program.ready(region.operations()).await?;
 
     let node = Server::node(&region, &program);
-    let introspect = Generator::without_floor(plan, &parties).introspections(&node).await?;
+    let introspect = Generator::without_floor(plan, &parties).short().introspections(&node).await?;
     let introspect = Load { counts_refusals: true, ..introspect };
     let key_set = Requests::Cycle([get(node.target.host, "/jwks")].into());
     let jwks = Load { requests: key_set, expected: "\"keys\":", ..introspect.clone() };
@@ -120,7 +118,7 @@ impl Stage<'_> {
         for (path, load) in &self.loads {
             let failed = |cause| RunError::window(path, cause, self.node.program);
             let mut ratios = Vec::new();
-            for _ in 0..ROUNDS {
+            for _ in 0..PAIRS {
                 let quiet = load::run(load).await.map_err(failed)?.per_second;
                 let measured = self.during(misuse, load).await.map_err(failed)?;
                 let Measured { per_second, refused, .. } = measured;

@@ -1,5 +1,5 @@
-//! The cost of conditions, of a next version of the rules, and of a replay. Three nodes of the same
-//! region file run on one core: one without conditions, one with them, and one that also decides
+//! The cost of conditions, of a next version of the rules, and of a replay. Four nodes of the same
+//! region file run on one core: one without conditions, two with them, and one that also decides
 //! every request by another version. Their windows alternate.
 
 use std::{fmt::Write as _, path::Path};
@@ -14,14 +14,23 @@ use super::{
     program::{self, Program},
     region::{Keys, Parties, Region},
     report::{Report, median, number, rounded},
-    rows::{Generator, Server},
+    rows::{Generator, PAIRS, Server},
     site::write_region,
 };
 
-/// Number of windows of each node. Odd, so that the median is one of them.
-const ROUNDS: usize = 5;
 /// Number of policies.
 const POLICIES: usize = 20;
+/// A claim that all users of the run have in common, and one that differs for each.
+const COMMON: &str = "roles";
+const UNIQUE: &str = "user";
+/// The rule that releases [`UNIQUE`].
+const UNIQUE_RULE: &str = r#"
+[[claim]]
+from   = "/preferred_username"
+class  = "identity"
+action = "pseudonymise"
+to     = "user"
+"#;
 
 /// The part of a replay's result that this benchmark reads.
 #[derive(Deserialize)]
@@ -43,33 +52,42 @@ pub(crate) async fn measure(
     report: &mut Report,
 ) -> Result<(), RunError> {
     let region = |name| write_region(directory, name, Keys::Software, parties);
-    let (plain, bound, compared) = (region("plain")?, region("conditions")?, region("shadow")?);
-    let file = std::fs::read_to_string(bound.file())?;
-    std::fs::write(bound.file(), file + &conditions())?;
+    let (plain, compared) = (region("plain")?, region("shadow")?);
+    let (bound, unique) = (region("conditions")?, region("unique")?);
+    for (region, added) in
+        [(&bound, conditions(COMMON)), (&unique, conditions(UNIQUE) + UNIQUE_RULE)]
+    {
+        std::fs::write(region.file(), std::fs::read_to_string(region.file())? + &added)?;
+    }
     stage(&compared)?;
     let programs = [
         start(binaries, &plain).await?,
         start(binaries, &bound).await?,
+        start(binaries, &unique).await?,
         start(binaries, &compared).await?,
     ];
-    let [first, second, third] = &programs;
-    let nodes = [
-        ("without policies", Server::node(&plain, first)),
-        ("twenty policies", Server::node(&bound, second)),
-        ("shadow", Server::node(&compared, third)),
+    let [first, second, third, fourth] = &programs;
+    let (without, generator) = (Server::node(&plain, first), generator.short());
+    let mut nodes = [
+        ("twenty policies", Server::node(&bound, second), Vec::new()),
+        ("unique facts", Server::node(&unique, third), Vec::new()),
+        ("shadow", Server::node(&compared, fourth), Vec::new()),
     ];
-    let (mut policies, mut shadow) = (Vec::new(), Vec::new());
-    for _ in 0..ROUNDS {
-        let mut rates = [1.0; 3];
-        for ((row, node), rate) in nodes.iter().zip(&mut rates) {
-            *rate = number(generator.rate(row, node).await?.max(1));
+    for _ in 0..PAIRS {
+        let base = number(generator.rate("without policies", &without).await?.max(1));
+        for (row, node, ratios) in &mut nodes {
+            ratios.push(number(generator.rate(row, node).await?) / base);
         }
-        let [without, with, beside] = rates;
-        policies.push(with / without);
-        shadow.push(beside / without);
+        // Each node is measured equally often right after the one without policies.
+        nodes.rotate_left(1);
     }
-    report.policy_ratio = Some(rounded(median(policies)));
-    report.shadow_ratio = Some(rounded(median(shadow)));
+    let ratio = |name| {
+        let node = nodes.iter().find(|(row, ..)| *row == name);
+        node.map(|(.., ratios)| rounded(median(ratios.iter().copied())))
+    };
+    report.policy_ratio = ratio("twenty policies");
+    report.policy_unique_ratio = ratio("unique facts");
+    report.shadow_ratio = ratio("shadow");
     report.replay_per_s = Some(replayed(binaries, &plain)?);
     Ok(())
 }
@@ -105,15 +123,16 @@ fn replayed(binaries: &Binaries, region: &Region) -> Result<u64, RunError> {
     Ok(u64::try_from(per_second).unwrap_or(u64::MAX))
 }
 
-/// Returns policies that read each kind of fact and apply to no request of the run.
-fn conditions() -> String {
+/// Returns policies that read each kind of fact and apply to no request of the run. Some of
+/// them read `claim`.
+fn conditions(claim: &str) -> String {
     let mut text = "\n[[condition]]\nid = \"bench\"\npolicies = '''\n".to_owned();
     let has_scope = format!("context.scopes.contains(Scope::\"{SCOPE}\")");
     for number in 0..POLICIES {
         let condition = match number % 5 {
             0 => format!("context.time.hour > {}", 24 + number),
             1 => format!("context.network.isInRange(ip(\"192.0.2.{number}/32\"))"),
-            2 => format!("principal has roles && principal.roles.contains(\"role-{number}\")"),
+            2 => format!("principal has {claim} && principal.{claim}.contains(\"role-{number}\")"),
             3 => format!("{has_scope} && context.time.unix < {number}"),
             _ => format!("principal has email_domain && principal.email_domain == \"{number}\""),
         };
@@ -137,12 +156,14 @@ mod tests {
         let region = Region::write(directory.path(), Keys::Software, &parties).unwrap();
         let read = |name: &str| std::fs::read_to_string(directory.path().join(name)).unwrap();
         let source = |name: &str, text| SourceFile { name: name.to_owned(), text };
-        let text = read("region.toml") + &conditions();
         let load = |path: &str| std::fs::read(path).map_err(|error| error.to_string());
         let federation = source("federation.toml", read("federation.toml"));
-        let Compiled { policy, warnings, .. } =
-            compile(&source("region.toml", text), &federation, &load).unwrap();
-        assert_eq!((policy.conditions.policies().len(), warnings), (POLICIES, Vec::new()));
+        for added in [conditions(COMMON), conditions(UNIQUE) + UNIQUE_RULE] {
+            let text = read("region.toml") + &added;
+            let Compiled { policy, warnings, .. } =
+                compile(&source("region.toml", text), &federation, &load).unwrap();
+            assert_eq!((policy.conditions.policies().len(), warnings), (POLICIES, Vec::new()));
+        }
         stage(&region).unwrap();
         assert!(read("region.next.toml").contains("years = 21"));
     }

@@ -59,6 +59,8 @@ pub(crate) struct Report {
     pub(crate) ready_ms: Option<f64>,
     /// Exchanges per second with twenty policies, divided by those without any.
     pub(crate) policy_ratio: Option<f64>,
+    /// The same if the policies read a claim that differs in every request.
+    pub(crate) policy_unique_ratio: Option<f64>,
     /// Exchanges per second with a next version of the rules, divided by those without one.
     pub(crate) shadow_ratio: Option<f64>,
     /// Recorded tokens that are decided again per second.
@@ -154,6 +156,7 @@ impl Report {
             row("idle_rss_mib", self.idle_rss_mib, Target::AtMost(IDLE_TARGET_MIB)),
             row("ready_ms", self.ready_ms, Target::AtMost(READY_TARGET_MS)),
             row("policy_ratio", self.policy_ratio, Target::AtLeast(POLICY_TARGET)),
+            row("policy_unique_ratio", self.policy_unique_ratio, Target::None),
             row("shadow_ratio", self.shadow_ratio, Target::AtLeast(SHADOW_TARGET)),
             row("replay_per_s", count(self.replay_per_s), Target::AtLeast(REPLAY_TARGET)),
             row("chain_ratio", self.chain_ratio, Target::AtMost(CHAIN_RATIO_TARGET)),
@@ -223,6 +226,7 @@ mod tests {
             "idle_rss_mib",
             "ready_ms",
             "policy_ratio",
+            "policy_unique_ratio",
             "shadow_ratio",
             "replay_per_s",
             "chain_ratio",

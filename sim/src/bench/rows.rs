@@ -22,6 +22,9 @@ use super::{
 
 /// Number of windows of one row. Odd, so that the median is one of them.
 pub(super) const WINDOWS: usize = 3;
+/// Number of short windows of each side of a ratio. The speed of a shared machine changes within
+/// seconds, so the median of many pairs is more exact than that of a few long ones.
+pub(super) const PAIRS: usize = 15;
 /// Duration of the warm-up, in which caches fill, threads start, and the database's log grows to
 /// its working size.
 const WARM_UP: Duration = Duration::from_millis(500);
@@ -65,6 +68,14 @@ pub(super) struct Window {
     core_us: u64,
 }
 
+impl Window {
+    /// Writes the measurements to standard error, and returns the responses per second.
+    pub(super) fn shown(&self, row: &str) -> u64 {
+        eprintln!("{row}: {}/s, core {} µs", self.measured.per_second, self.core_us);
+        self.measured.per_second
+    }
+}
+
 /// The windows of one row.
 #[derive(Debug, Default)]
 pub(crate) struct Series(Vec<Window>);
@@ -102,6 +113,8 @@ pub(crate) struct Generator<'a> {
     pub(super) plan: &'a Plan,
     pub(super) parties: &'a Parties,
     clock: SystemClock,
+    /// The length of a window.
+    seconds: u16,
     /// Approximate upper limit of exchanges per second in all rows: the rate of the floor.
     pub(super) ceiling: u64,
 }
@@ -125,7 +138,12 @@ impl<'a> Generator<'a> {
     /// Returns a generator for repeated requests. It does not know how many different requests a
     /// window needs.
     pub(crate) fn without_floor(plan: &'a Plan, parties: &'a Parties) -> Self {
-        Self { plan, parties, clock: SystemClock::start(), ceiling: 0 }
+        Self { plan, parties, clock: SystemClock::start(), seconds: plan.seconds, ceiling: 0 }
+    }
+
+    /// Returns a generator whose windows are a third as long, for [`PAIRS`] of them.
+    pub(super) fn short(&self) -> Self {
+        Self { clock: SystemClock::start(), seconds: self.seconds.div_ceil(3), ..*self }
     }
 
     /// Measures windows of the floor and of the node in turn, with new subject tokens for the node.
@@ -171,9 +189,7 @@ impl<'a> Generator<'a> {
 
     /// Measures one window with new subject tokens, and returns the exchanges per second.
     pub(crate) async fn rate(&self, row: &'static str, node: &Server<'_>) -> Result<u64, RunError> {
-        let Window { measured, core_us } = self.window_of_new(row, node).await?;
-        eprintln!("{row}: {}/s, core {core_us} µs", measured.per_second);
-        Ok(measured.per_second)
+        Ok(self.window_of_new(row, node).await?.shown(row))
     }
 
     async fn window_of_new(
@@ -279,14 +295,14 @@ impl<'a> Generator<'a> {
             requests,
             expected,
             warm_up: WARM_UP,
-            window: Duration::from_secs(self.plan.seconds.into()),
+            window: Duration::from_secs(self.seconds.into()),
             counts_refusals: false,
         }
     }
 
     /// Returns the number of requests that one window needs at a given rate, and a fifth more.
     pub(super) fn needed(&self, per_second: u64) -> u64 {
-        let milliseconds = u64::from(self.plan.seconds) * 1_000 + 500;
+        let milliseconds = u64::from(self.seconds) * 1_000 + 500;
         per_second * milliseconds / 1_000 * 6 / 5 + 1
     }
 

@@ -12,12 +12,9 @@ use super::{
     load,
     region::{Keys, Parties},
     report::{median, number, rounded},
-    rows::{Generator, Server},
+    rows::{Generator, PAIRS, Server},
     site::{warn_if_busy, write_region},
 };
-
-/// Number of windows of each kind. Odd, so that the median is one of them.
-const ROUNDS: usize = 5;
 
 /// The results of a run, in the order of the JSON members.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -47,14 +44,14 @@ async fn measure(plan: &Plan) -> Result<Report, RunError> {
     program.ready(region.operations()).await?;
 
     let node = Server::node(&region, &program);
-    let generator = Generator::without_floor(plan, &parties);
+    let generator = Generator::without_floor(plan, &parties).short();
     let loads = [
         ("introspect", generator.introspections(&node).await?),
         ("verify", generator.verifications(&node, false).await?),
         ("swap", generator.verifications(&node, true).await?),
     ];
     let (mut to_introspect, mut to_verify) = (Vec::new(), Vec::new());
-    for _ in 0..ROUNDS {
+    for _ in 0..PAIRS {
         let mut rates = [1.0; 3];
         for ((kind, load), rate) in loads.iter().zip(&mut rates) {
             let measured = load::run(load).await;
