@@ -157,12 +157,13 @@ CREATE TABLE issued_token_search (
 CREATE INDEX issued_token_search_key ON issued_token_search (search_key);
 
 -- Data that tokens do not contain: all of an opaque token, the personal claims of a wrapped one. The
--- node encrypts it, and finds it by a digest.
+-- node encrypts it, and finds it by a digest. The table has row ids, so that its large rows are
+-- appended, and only the small entries of the index are inserted at random places.
 CREATE TABLE stored_token (
     id BLOB NOT NULL PRIMARY KEY,
     expires_at INTEGER NOT NULL,
     sealed BLOB NOT NULL
-) STRICT, WITHOUT ROWID;
+) STRICT;
 
 CREATE INDEX stored_token_expires_at ON stored_token (expires_at);
 

@@ -49,6 +49,14 @@ const MODE_SHARED: u32 = 0o077;
 /// grow.
 const JOURNAL_BYTES: &str = "67108864";
 
+/// The size of the writer's page cache; a negative number is in KiB. Tokens are found by random
+/// keys, so a transaction touches pages all over their indexes.
+const WRITER_CACHE: &str = "-16384";
+
+/// The number of pages in the write-ahead log after which they are copied to the database. A page
+/// that many transactions have changed is copied once.
+const CHECKPOINT_PAGES: &str = "4000";
+
 /// A lock on `<database>.lock`, which the operating system releases whenever the process ends. The
 /// database file itself is not locked, because closing it would release SQLite's own locks.
 pub(crate) struct FileLock(#[expect(dead_code, reason = "held, never read")] File);
@@ -201,7 +209,10 @@ fn missing(path: &Path) -> OpenError {
 /// Returns the options of a connection that writes. A backup may be in another journal mode, which a
 /// connection that only reads cannot change.
 fn writing(path: &Path) -> SqliteConnectOptions {
-    options(path).journal_mode(SqliteJournalMode::Wal)
+    options(path)
+        .journal_mode(SqliteJournalMode::Wal)
+        .pragma("cache_size", WRITER_CACHE)
+        .pragma("wal_autocheckpoint", CHECKPOINT_PAGES)
 }
 
 fn options(path: &Path) -> SqliteConnectOptions {
