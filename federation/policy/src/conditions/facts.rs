@@ -6,6 +6,8 @@ use cedar_policy::{
     Context, Entities, Entity, EntityId, EntityTypeName, EntityUid, Request, RestrictedExpression,
 };
 use exequatur_core::time::UnixTime;
+use exequatur_verify::jose::sha256;
+use serde_json::Value;
 
 use super::{Vocabulary, reads::Reads};
 use crate::claims::RegionalClaims;
@@ -87,6 +89,71 @@ pub(super) struct Names {
     issue: EntityUid,
 }
 
+/// The part of a request's facts that a set of policies reads. The result depends on nothing else.
+pub(super) struct ReadFacts<'a> {
+    /// The facts, with the same value in place of each that is not read. `claims` is complete.
+    facts: Facts<'a>,
+    reads: &'a Reads,
+}
+
+impl<'a> ReadFacts<'a> {
+    pub(super) fn new(facts: &Facts<'a>, reads: &'a Reads) -> Self {
+        let text = |name, text| if reads.contains(name) { text } else { "" };
+        let (Authentication { class, age, methods }, now) =
+            (facts.authentication, facts.now.seconds());
+        let has_login = reads.contains("authentication");
+        let facts = Facts {
+            client: text("client", facts.client),
+            scope: text("scopes", facts.scope),
+            purpose: facts.purpose.filter(|_| reads.contains("purpose")),
+            authentication: Authentication {
+                class: class.filter(|_| has_login),
+                age: age.filter(|_| reads.has_login_age()),
+                methods: methods.filter(|_| has_login),
+            },
+            now: UnixTime::from_seconds(reads.time_step().map_or(0, |step| now - now % step)),
+            network: facts.network.filter(|_| reads.contains("network")),
+            view_age: facts.view_age.filter(|_| reads.contains("view_age")),
+            ..*facts
+        };
+        Self { facts, reads }
+    }
+
+    fn claims(&self) -> impl Iterator<Item = (&'a String, &'a Value)> {
+        self.facts.claims.members().iter().filter(|(name, _)| self.reads.contains(name))
+    }
+
+    /// Returns a digest that is equal only for equal facts. `None` never occurs.
+    pub(super) fn digest(&self) -> Option<[u8; 32]> {
+        let Facts {
+            principal,
+            claims: _,
+            client,
+            target,
+            scope,
+            purpose,
+            authentication: Authentication { class, age, methods },
+            now,
+            network,
+            view_age,
+        } = self.facts;
+        let principal = match principal {
+            Principal::Client(id) => ("client", id),
+            Principal::Person => ("person", ""),
+            Principal::Workload => ("workload", ""),
+        };
+        let target = match target {
+            RequestedTarget::Destination(name) => ("destination", name),
+            RequestedTarget::Resource(id) => ("resource", id),
+        };
+        let claims: Vec<_> = self.claims().collect();
+        let (login, network) = ((class, age, methods), network.map(|address| address.0));
+        let all =
+            (principal, claims, client, target, scope, purpose, login, now, network, view_age);
+        serde_json::to_vec(&all).ok().map(|text| sha256(&text))
+    }
+}
+
 impl CallerAddress {
     /// Creates the address. An IPv4 address that is written as an IPv6 address becomes an IPv4
     /// address again.
@@ -125,14 +192,13 @@ impl Names {
         ["Person", "Workload"].contains(&entity.type_name().basename())
     }
 
-    /// Converts facts to a request. It contains only what the policies read. Returns `None` if the
-    /// facts have no form in Cedar.
+    /// Converts facts to a request. Returns `None` if they have no form in Cedar.
     pub(super) fn request(
         &self,
-        facts: &Facts<'_>,
+        read: &ReadFacts<'_>,
         vocabulary: &Vocabulary,
-        reads: &Reads,
     ) -> Option<(Request, Entities)> {
+        let ReadFacts { facts, reads } = read;
         let principal = match facts.principal {
             Principal::Client(id) => entity(&self.client, id),
             Principal::Person => self.person.clone(),
@@ -142,8 +208,7 @@ impl Names {
             RequestedTarget::Destination(name) => entity(&self.destination, name),
             RequestedTarget::Resource(id) => entity(&self.resource, id),
         };
-        let claims = facts.claims.members().iter().filter(|(name, _)| reads.contains(name));
-        let known = claims.filter_map(|(name, value)| {
+        let known = read.claims().filter_map(|(name, value)| {
             let of = vocabulary.attributes.get(name)?;
             Some(of.read(value).map(|value| (name.clone(), value)))
         });

@@ -14,6 +14,7 @@ mod facts;
 mod policies;
 mod quick;
 mod reads;
+mod results;
 mod vocabulary;
 
 pub use effect::Effect;

@@ -13,8 +13,12 @@ use miette::Diagnostic;
 use serde_json::Value;
 
 use super::{
-    CallerAddress, Effect, Facts, Vocabulary, effect::Mistake, facts::Names, quick::any_of,
+    CallerAddress, Effect, Facts, Vocabulary,
+    effect::Mistake,
+    facts::{Names, ReadFacts},
+    quick::any_of,
     reads::Reads,
+    results::Results,
 };
 use crate::config::is_name;
 
@@ -22,16 +26,6 @@ use crate::config::is_name;
 const DEPTH_MAX: usize = 64;
 /// The maximum number of policies of a region. Each costs time in every request.
 const POLICIES_MAX: usize = 200;
-/// The facts that follow from the time, and the seconds for which their values stay the same.
-const CONSTANT_SECONDS: [(&str, u64); 7] = [
-    ("age", 1),
-    ("authentication", 1),
-    ("time", 1),
-    ("unix", 1),
-    ("minute", 60),
-    ("hour", 3_600),
-    ("weekday", 86_400),
-];
 
 /// The conditions of a region.
 #[derive(Clone, Default)]
@@ -92,6 +86,7 @@ struct Evaluation {
     all: PolicySet,
     /// A policy that applies if any of the others does.
     any: Option<PolicySet>,
+    results: Results,
 }
 
 /// Collects parsed policies and findings.
@@ -136,8 +131,23 @@ impl Conditions {
     /// computes a number that is too large.
     pub fn applying(&self, facts: &Facts<'_>) -> Result<Vec<&ConditionPolicy>, NotEvaluated> {
         let Some(evaluation) = &self.evaluation else { return Ok(Vec::new()) };
-        let Evaluation { names, reads, all, any } = evaluation;
-        let request = |reads: &Reads| names.request(facts, &self.vocabulary, reads);
+        let evaluated = || self.evaluate(evaluation, facts);
+        let applying = match ReadFacts::new(facts, &evaluation.reads).digest() {
+            Some(digest) => evaluation.results.of(digest, evaluated),
+            None => evaluated(),
+        };
+        Ok(applying?.into_iter().filter_map(|at| self.policies.get(at)).collect())
+    }
+
+    /// Returns the positions of the policies that apply.
+    fn evaluate(
+        &self,
+        evaluation: &Evaluation,
+        facts: &Facts<'_>,
+    ) -> Result<Vec<usize>, NotEvaluated> {
+        let Evaluation { names, reads, all, any, .. } = evaluation;
+        let request =
+            |reads: &Reads| names.request(&ReadFacts::new(facts, reads), &self.vocabulary);
         let (request, entities) = request(reads).ok_or_else(|| {
             let is_cause = |policy: &&ConditionPolicy| {
                 let reads = evaluation.reads_of(policy);
@@ -155,7 +165,8 @@ impl Conditions {
             return Ok(Vec::new());
         }
         let applying = evaluate(all, &request, &entities)?;
-        Ok(self.policies.iter().filter(|policy| applying.contains(&policy.name)).collect())
+        let policies = self.policies.iter().enumerate();
+        Ok(policies.filter(|(_, it)| applying.contains(&it.name)).map(|(at, _)| at).collect())
     }
 
     /// Returns the SHA-256 digest of the texts, also of those in files of their own.
@@ -192,9 +203,9 @@ impl Conditions {
         view_age: Option<u64>,
     ) -> String {
         let Some(Evaluation { reads, .. }) = &self.evaluation else { return String::new() };
-        let used = CONSTANT_SECONDS.iter().filter(|(name, _)| reads.uses(name));
-        let of_logins = self.policies.iter().filter(|policy| policy.effect.max_age.is_some());
-        let constant = used.map(|(_, seconds)| *seconds).chain(of_logins.map(|_| 1)).min();
+        let limits_age = self.policies.iter().any(|policy| policy.effect.max_age.is_some());
+        let constant =
+            if limits_age || reads.has_login_age() { Some(1) } else { reads.time_step() };
         let time = constant.map(|seconds| now.seconds() / seconds);
         let network = network.filter(|_| reads.contains("network")).map(|address| address.0);
         let view_age = view_age.filter(|_| reads.contains("view_age"));
@@ -249,7 +260,13 @@ impl Evaluation {
         let mut reads = Reads::default();
         forms.iter().for_each(|form| reads.add(form));
         let all = PolicySet::from_policies(policies).ok()?;
-        Some(Self { names: Names::new()?, reads, all, any: any_of(&forms) })
+        Some(Self {
+            names: Names::new()?,
+            reads,
+            all,
+            any: any_of(&forms),
+            results: Results::default(),
+        })
     }
 
     /// Returns what one of the policies reads.

@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
+/// The members that follow from the time, and the seconds for which their values stay the same.
+const CONSTANT_SECONDS: [(&str, u64); 5] =
+    [("time", 1), ("unix", 1), ("minute", 60), ("hour", 3_600), ("weekday", 86_400)];
+
 /// The names of attributes and context members that policies read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Reads {
@@ -24,8 +28,19 @@ impl Reads {
         self.whole_context || self.names.contains_key(name)
     }
 
-    /// Returns whether a policy uses the value of such a member, and not only a member of it.
-    pub(super) fn uses(&self, name: &str) -> bool {
+    /// Returns the seconds for which policies see the same time, or `None` if they do not read it.
+    pub(super) fn time_step(&self) -> Option<u64> {
+        let used = CONSTANT_SECONDS.iter().filter(|(name, _)| self.uses(name));
+        used.map(|(_, seconds)| *seconds).min()
+    }
+
+    /// Returns whether a policy reads the age of the login.
+    pub(super) fn has_login_age(&self) -> bool {
+        self.contains("age") || self.uses("authentication")
+    }
+
+    /// Returns whether a policy uses the value of a member, and not only a member of it.
+    fn uses(&self, name: &str) -> bool {
         self.whole_context || self.names.get(name) == Some(&true)
     }
 

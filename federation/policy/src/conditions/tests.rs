@@ -101,6 +101,50 @@ fn a_policy_sees_each_fact_of_a_request() {
 }
 
 #[test]
+fn a_request_never_gets_the_result_of_one_with_other_facts() {
+    let (reader, editor) =
+        (claims(&json!({"roles": ["reader"]})), claims(&json!({"roles": ["editor"]})));
+    let (usual, otp) = (facts(&reader), ["otp".to_owned()]);
+    let at = |later| Facts { now: UnixTime::from_seconds(SATURDAY + later), ..usual };
+    let (login, with) = (usual.authentication, |authentication| Facts { authentication, ..usual });
+    let client = |id| Facts { principal: Principal::Client(id), ..usual };
+    for (condition, other) in [
+        ("principal is Workload", Facts { principal: Principal::Workload, ..usual }),
+        ("principal == Client::\"orders-gateway\"", client("orders-gateway")),
+        ("principal has roles && principal.roles.contains(\"editor\")", facts(&editor)),
+        ("context.client == Client::\"orders-api\"", Facts { client: "orders-api", ..usual }),
+        (
+            "resource is Destination",
+            Facts { target: RequestedTarget::Destination(ORDERS), ..usual },
+        ),
+        ("context.scopes.isEmpty()", Facts { scope: "", ..usual }),
+        ("context has purpose", Facts { purpose: Some("support"), ..usual }),
+        ("!(context.authentication has class)", with(Authentication { class: None, ..login })),
+        ("context.authentication.age > 600", with(Authentication { age: Some(601), ..login })),
+        ("!(context.authentication has age)", with(Authentication { age: None, ..login })),
+        (
+            "context.authentication.methods.contains(\"otp\")",
+            with(Authentication { methods: Some(&otp), ..login }),
+        ),
+        ("context.time.unix > 1781994600", at(1)),
+        ("context.time.minute == 31", at(60)),
+        ("context.time.hour == 23", at(1_800)),
+        ("context.time.weekday == 7", at(5_400)),
+        (
+            "context.network.isLoopback()",
+            Facts { network: Some(CallerAddress::new([127, 0, 0, 1].into())), ..usual },
+        ),
+        ("context.view_age > 2", Facts { view_age: Some(3), ..usual }),
+    ] {
+        let policy = format!("forbid (principal, action, resource) when {{ {condition} }};");
+        let conditions = conditions(&policy).conditions;
+        let found = [usual, other, client("orders-api"), usual, other];
+        let found = found.map(|facts| conditions.applying(&facts).map(|all| all.len()));
+        assert_eq!(found, [0, 1, 0, 0, 1].map(Ok), "{condition}");
+    }
+}
+
+#[test]
 fn the_scope_of_a_policy_limits_it() {
     for (scope, expected) in [
         ("principal, action, resource", true),
