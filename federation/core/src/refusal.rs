@@ -178,7 +178,7 @@ catalogue! {
         "The subject token's `may_act` claim must match the actor token, or the client if there is no actor token.";
     REQUESTER_NOT_ALLOWED = "requester_not_allowed", 400 InvalidRequest,
         "The token was not issued to this client.",
-        "Add the token's `aud` or `azp` to the client's `upstream_ids` for this provider. An ID token with several audiences is checked by `azp`. A token of this region is exchanged only by a client in `exchange_as` of the service that the token is for.";
+        "Add the token's `aud`, `azp` or `client_id` to the client's `upstream_ids` for this provider. An ID token with several audiences is checked by `azp`. A token of this region is exchanged only by a client in `exchange_as` of the service that the token is for.";
     HOME_REGION_ELSEWHERE = "home_region_elsewhere", 400 InvalidRequest,
         "The home region of the token's subject is another region.",
         "Exchange the token at its home region. `home_issuer` names it: compare it with your own configuration first. To use a service of this region, get a border grant there.";
