@@ -186,7 +186,8 @@ pub(super) fn runtime() -> Result<tokio::runtime::Runtime, CliError> {
     })
 }
 
-/// Resolves at the first SIGTERM or SIGINT.
+/// Resolves at the first SIGTERM or SIGINT. SIGHUP only causes a warning: it makes other servers read
+/// their files again, and would end this one without a shutdown.
 pub(super) fn told_to_stop() -> Result<impl Future<Output = ()> + Send, CliError> {
     let listen = |kind| {
         signal(kind).map_err(|e| {
@@ -195,10 +196,16 @@ pub(super) fn told_to_stop() -> Result<impl Future<Output = ()> + Send, CliError
     };
     let (mut terminate, mut interrupt) =
         (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
+    let mut hangup = listen(SignalKind::hangup())?;
     Ok(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
+        loop {
+            tokio::select! {
+                _ = terminate.recv() => return,
+                _ = interrupt.recv() => return,
+                Some(()) = hangup.recv() => tracing::warn!(
+                    "SIGHUP has no effect: restart the node to apply a changed region file"
+                ),
+            }
         }
     })
 }

@@ -44,6 +44,8 @@ fn the_log_is_shown_and_verified_beside_a_running_node_and_a_changed_record_is_n
     assert!(root.len() == 64 && root.bytes().all(|b| b"0123456789abcdef".contains(&b)), "{root}");
     assert_eq!(verified["without_personal"], verified["records"]);
 
+    node.signal(rustix::process::Signal::HUP);
+    node.says("SIGHUP has no effect");
     assert_eq!(node.terminate().code(), Some(0), "a node that is stopped exits with 0");
     let text = region.run(&["audit", "verify"]).done();
     assert!(text.starts_with("ok: no record was changed\nrecords           "), "{text}");

@@ -84,7 +84,8 @@ impl Process {
         wait_for("the end of a program", || self.child.try_wait().unwrap())
     }
 
-    fn signal(&self, signal: Signal) {
+    /// Sends a signal to the process.
+    pub(crate) fn signal(&self, signal: Signal) {
         // Not collected yet, so the id is still this child's.
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
