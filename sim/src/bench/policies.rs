@@ -1,6 +1,7 @@
 //! The cost of conditions, of a next version of the rules, and of a replay. Four nodes of the same
 //! region file run on one core: one without conditions, two with them, and one that also decides
-//! every request by another version. Their windows alternate.
+//! every request by another version. They are measured at the same time, so that a change of
+//! the machine's speed affects all of them alike.
 
 use std::{fmt::Write as _, path::Path};
 
@@ -14,10 +15,12 @@ use super::{
     program::{self, Program},
     region::{Keys, Parties, Region},
     report::{Report, median, number, rounded},
-    rows::{Generator, PAIRS, Server},
+    rows::{Generator, Server},
     site::write_region,
 };
 
+/// Number of windows. Odd, so that the median is one of them.
+const ROUNDS: usize = 9;
 /// Number of policies.
 const POLICIES: usize = 20;
 /// A claim that all users of the run have in common, and one that differs for each.
@@ -67,27 +70,21 @@ pub(crate) async fn measure(
         start(binaries, &compared).await?,
     ];
     let [first, second, third, fourth] = &programs;
-    let (without, generator) = (Server::node(&plain, first), generator.short());
-    let mut nodes = [
-        ("twenty policies", Server::node(&bound, second), Vec::new()),
-        ("unique facts", Server::node(&unique, third), Vec::new()),
-        ("shadow", Server::node(&compared, fourth), Vec::new()),
+    let nodes = [
+        ("without policies", Server::node(&plain, first)),
+        ("twenty policies", Server::node(&bound, second)),
+        ("unique facts", Server::node(&unique, third)),
+        ("shadow", Server::node(&compared, fourth)),
     ];
-    for _ in 0..PAIRS {
-        let base = number(generator.rate("without policies", &without).await?.max(1));
-        for (row, node, ratios) in &mut nodes {
-            ratios.push(number(generator.rate(row, node).await?) / base);
-        }
-        // Each node is measured equally often right after the one without policies.
-        nodes.rotate_left(1);
+    let mut rounds = Vec::new();
+    for _ in 0..ROUNDS {
+        rounds.push(generator.core_us_together(&nodes).await?);
     }
-    let ratio = |name| {
-        let node = nodes.iter().find(|(row, ..)| *row == name);
-        node.map(|(.., ratios)| rounded(median(ratios.iter().copied())))
+    let ratio = |node: usize| {
+        let ratio = |costs: &Vec<u64>| Some(number(*costs.first()?) / number(*costs.get(node)?));
+        Some(rounded(median(rounds.iter().filter_map(ratio))))
     };
-    report.policy_ratio = ratio("twenty policies");
-    report.policy_unique_ratio = ratio("unique facts");
-    report.shadow_ratio = ratio("shadow");
+    [report.policy_ratio, report.policy_unique_ratio, report.shadow_ratio] = [1, 2, 3].map(ratio);
     report.replay_per_s = Some(replayed(binaries, &plain)?);
     Ok(())
 }

@@ -57,11 +57,11 @@ pub(crate) struct Report {
     /// Time from the start of the process until `/readyz` answers 200: the shortest of several
     /// starts.
     pub(crate) ready_ms: Option<f64>,
-    /// Exchanges per second with twenty policies, divided by those without any.
+    /// Exchanges per second of CPU time with twenty policies, divided by those without any.
     pub(crate) policy_ratio: Option<f64>,
     /// The same if the policies read a claim that differs in every request.
     pub(crate) policy_unique_ratio: Option<f64>,
-    /// Exchanges per second with a next version of the rules, divided by those without one.
+    /// The same with a next version of the rules.
     pub(crate) shadow_ratio: Option<f64>,
     /// Recorded tokens that are decided again per second.
     pub(crate) replay_per_s: Option<u64>,

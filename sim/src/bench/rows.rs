@@ -5,6 +5,7 @@ use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 use exequatur_core::time::UnixTime;
 use exequatur_platform::clock::{Clock as _, SystemClock};
+use futures_util::future::try_join_all;
 use serde_json::Value;
 
 use super::{
@@ -190,6 +191,27 @@ impl<'a> Generator<'a> {
     /// Measures one window with new subject tokens, and returns the exchanges per second.
     pub(crate) async fn rate(&self, row: &'static str, node: &Server<'_>) -> Result<u64, RunError> {
         Ok(self.window_of_new(row, node).await?.shown(row))
+    }
+
+    /// Measures one window of all nodes at the same time, with new subject tokens. Returns the CPU
+    /// time that each needs for an exchange, in microseconds.
+    pub(super) async fn core_us_together(
+        &self,
+        nodes: &[(&'static str, Server<'_>)],
+    ) -> Result<Vec<u64>, RunError> {
+        // The nodes share a core, so none gets half of what the floor gets alone.
+        let count = self.needed(self.ceiling / 2);
+        let mut loads = Vec::new();
+        for (_, node) in nodes {
+            let requests = Requests::Once(self.fresh(Method::Secret, &node.target, count)?);
+            loads.push(self.load(node, requests, TOKEN_ANSWER));
+        }
+        let measured = nodes.iter().zip(&loads).map(async |((row, node), load)| {
+            let window = window(row, node, load).await?;
+            window.shown(row);
+            Ok(window.core_us.max(1))
+        });
+        try_join_all(measured).await
     }
 
     async fn window_of_new(
