@@ -7,9 +7,24 @@ use std::sync::Arc;
 
 use rustls_pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use crate::telemetry::address::TruncatedAddress;
+
+/// The number of connections that may wait to be accepted; Linux limits it to `somaxconn`. With the
+/// default of 128, a burst makes the kernel drop further ones, and their clients wait for a second.
+const BACKLOG: u32 = 4_096;
+
+/// Listens at an address, with room for a burst of connections.
+///
+/// # Errors
+/// The address is in use, or is not one of this machine.
+pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
 
 /// A source of connections: the machine's TCP stack or the simulator's.
 pub trait Listener: Send {
@@ -86,5 +101,16 @@ mod tests {
         let network = Origin::Network("192.0.2.77:443".parse().unwrap());
         assert_eq!(network.to_string(), "192.0.2.0/24");
         assert_eq!(Origin::Local { uid: 7 }.to_string(), "user 7");
+    }
+
+    #[tokio::test]
+    async fn a_burst_of_connections_waits_to_be_accepted() {
+        let listener = bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let mut waiting = Vec::new();
+        for _ in 0..300 {
+            let connected = TcpStream::connect(listener.local_addr().unwrap());
+            let connected = tokio::time::timeout(std::time::Duration::from_secs(60), connected);
+            waiting.push(connected.await.unwrap().unwrap());
+        }
     }
 }

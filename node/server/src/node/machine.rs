@@ -19,7 +19,10 @@ use exequatur_cluster::{
 use exequatur_keystore::KeyStore;
 use exequatur_operator::{AdminEndpoint, AdminListenError, AdminListener};
 use exequatur_platform::{
-    net::{certificate::POLL_INTERVAL, listener::Listener},
+    net::{
+        certificate::POLL_INTERVAL,
+        listener::{self, Listener},
+    },
     telemetry::metrics::Metrics,
 };
 use exequatur_providers::{Fetch, FetchLimits, HttpFetcher, RootsError, TrustRoots};
@@ -143,7 +146,7 @@ impl Machine for Host {
     }
 
     async fn listen(&self, address: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
-        let listener = TcpListener::bind(address).await?;
+        let listener = listener::bind(address)?;
         let address = listener.local_addr()?;
         Ok((listener, address))
     }
