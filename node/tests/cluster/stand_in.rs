@@ -321,7 +321,10 @@ mod long {
         assert!(drill(&confirm).refused(1).contains("observed.jsonl`, line 2: "));
         std::fs::write(&observed, format!("{}\n\n{}\n", seen(0.5, false), seen(45.5, true)))
             .unwrap();
-        let said = drill(&confirm).done();
+        let said = wait_for("the next signature", || {
+            let said = drill(&confirm);
+            (!said.err.contains("a region signs one report of another in")).then(|| said.done())
+        });
         assert!(said.starts_with("region-loss: fail\nthe drill began at 2"), "{said}");
         let report = std::fs::read(folder.join("confirmed/report.json")).unwrap();
         let report: Value = serde_json::from_slice(&report).unwrap();

@@ -82,7 +82,10 @@ impl Neighbours {
             return Err(refused("the audit log of the region that was asked is halted"));
         }
         if !self.may_sign(from, clock.monotonic()) {
-            return Err(ControlError::Overloaded);
+            return Err(refused(&format!(
+                "a region signs one report of another in {} s: repeat the command after that time",
+                SIGNED_INTERVAL.as_secs()
+            )));
         }
         let failed = |error: &dyn std::fmt::Display| ControlError::Local(error.to_string());
         let now = clock.now();
