@@ -28,7 +28,8 @@ const REQUIREMENTS: [(&str, &str); 4] = [
 /// A part of the file name of NSS softokn, which reports every key as made outside.
 const NSS: &str = "softokn";
 /// A part of the file name of `tpm2-pkcs11`. After a process has destroyed the first object of the
-/// slot, version 1.9 gives its new objects the handles of existing ones.
+/// slot, version 1.9 gives its new objects the handles of existing ones. It also leaves keys loaded in
+/// the TPM when they are destroyed, so a process can create only some 14 pairs.
 const TPM: &str = "tpm2_pkcs11";
 
 /// Returns the requirements of a library, if it is known.
@@ -44,6 +45,11 @@ pub(super) fn reports_origin(library: &Path) -> bool {
 
 /// Returns whether the first object of a slot must be one that is never destroyed.
 pub(super) fn needs_first_object(library: &Path) -> bool {
+    is_named(library, TPM)
+}
+
+/// Returns whether only a restart of the library frees the memory of destroyed keys.
+pub(super) fn leaks_keys(library: &Path) -> bool {
     is_named(library, TPM)
 }
 

@@ -223,34 +223,7 @@ impl Pkcs11KeyStore {
         signer
     }
 
-    fn refuse_unsupported(&self, label: &str, algorithm: Algorithm) -> Result<(), KeyStoreError> {
-        let known = self.slot.mechanisms();
-        let known = known.map_err(|error| error.concerning(label, self.slot.label()))?;
-        let mut needed = mechanisms::needed(algorithm).into_iter();
-        let Some(missing) = needed.find(|mechanism| !known.contains(mechanism)) else {
-            return Ok(());
-        };
-        let detail = format!("slot `{}` does not list {missing}", self.slot.label());
-        Err(KeyStoreError::Unsupported { algorithm: algorithm.as_str(), detail })
-    }
-}
-
-impl KeyStore for Pkcs11KeyStore {
-    fn held(&self, purpose: Purpose) -> Result<Vec<HeldKey>, KeyStoreError> {
-        let family = self.family(purpose);
-        self.in_session(&family, Access::Read, |session| self.held_in(session, &family))
-    }
-
-    fn revision(&self) -> Result<Option<Revision>, KeyStoreError> {
-        let region = self.region.as_str();
-        self.in_session(region, Access::Read, |session| {
-            let names = revision::names(session);
-            names.map_err(|error| error.concerning(region, self.slot.label()))
-        })
-        .map(|names| Some(Revision(names)))
-    }
-
-    fn create(
+    fn create_once(
         &self,
         purpose: Purpose,
         algorithm: Algorithm,
@@ -288,6 +261,49 @@ impl KeyStore for Pkcs11KeyStore {
                 made => made,
             }
         })
+    }
+
+    fn refuse_unsupported(&self, label: &str, algorithm: Algorithm) -> Result<(), KeyStoreError> {
+        let known = self.slot.mechanisms();
+        let known = known.map_err(|error| error.concerning(label, self.slot.label()))?;
+        let mut needed = mechanisms::needed(algorithm).into_iter();
+        let Some(missing) = needed.find(|mechanism| !known.contains(mechanism)) else {
+            return Ok(());
+        };
+        let detail = format!("slot `{}` does not list {missing}", self.slot.label());
+        Err(KeyStoreError::Unsupported { algorithm: algorithm.as_str(), detail })
+    }
+}
+
+impl KeyStore for Pkcs11KeyStore {
+    fn held(&self, purpose: Purpose) -> Result<Vec<HeldKey>, KeyStoreError> {
+        let family = self.family(purpose);
+        self.in_session(&family, Access::Read, |session| self.held_in(session, &family))
+    }
+
+    fn revision(&self) -> Result<Option<Revision>, KeyStoreError> {
+        let region = self.region.as_str();
+        self.in_session(region, Access::Read, |session| {
+            let names = revision::names(session);
+            names.map_err(|error| error.concerning(region, self.slot.label()))
+        })
+        .map(|names| Some(Revision(names)))
+    }
+
+    fn create(
+        &self,
+        purpose: Purpose,
+        algorithm: Algorithm,
+        now: UnixTime,
+    ) -> Result<Arc<dyn Signer>, KeyStoreError> {
+        match self.create_once(purpose, algorithm, now) {
+            Err(KeyStoreError::Unavailable { .. })
+                if libraries::leaks_keys(&self.library) && self.slot.free_memory() =>
+            {
+                self.create_once(purpose, algorithm, now)
+            }
+            outcome => outcome,
+        }
     }
 
     fn destroy(&self, key: &KeyId) -> Result<(), KeyStoreError> {

@@ -29,6 +29,9 @@ const RESTART_PAUSE: Duration = Duration::from_secs(1);
 /// The maximum time between two restarts because no new session signs. A restart interrupts every
 /// session, and does not repair a damaged key.
 const RESTART_PAUSE_MAX: Duration = Duration::from_secs(300);
+/// The number of attempts to restart a library that leaks memory, and the pause between them.
+const FREE_ATTEMPTS: u32 = 100;
+const FREE_PAUSE: Duration = Duration::from_millis(20);
 
 /// A slot of a library.
 pub(super) struct OpenSlot {
@@ -49,6 +52,8 @@ enum Cause {
     SlotLost,
     /// The slot answers, but new sessions do not sign.
     NothingSigned,
+    /// The library creates no key, and is known to leak the memory of the device.
+    NothingCreated,
 }
 
 /// The restarts of the library for a slot.
@@ -141,6 +146,19 @@ impl OpenSlot {
         }
     }
 
+    /// Restarts the library to free the memory that it holds in the device. Returns false if other
+    /// threads were inside the library at each attempt.
+    #[expect(clippy::disallowed_methods, reason = "the caller's thread may block")]
+    pub(super) fn free_memory(&self) -> bool {
+        let life = self.module.enter().life();
+        (0..FREE_ATTEMPTS).any(|attempt| {
+            if attempt > 0 {
+                std::thread::sleep(FREE_PAUSE);
+            }
+            self.begins_another_life(life, Cause::NothingCreated)
+        })
+    }
+
     pub(super) fn mechanisms(&self) -> Result<Vec<MechanismType>, DeviceError> {
         let entered = self.module.enter();
         Ok(entered.get_mechanism_list(self.number(&entered)?)?)
@@ -197,6 +215,7 @@ impl Cause {
         match self {
             Self::SlotLost => "it has lost its slot",
             Self::NothingSigned => "new sessions do not sign",
+            Self::NothingCreated => "it creates no key",
         }
     }
 }
@@ -205,7 +224,7 @@ impl Restarts {
     /// Returns whether the library may restart at `now`.
     fn are_due(&self, now: Duration, cause: Cause) -> bool {
         let pause = match cause {
-            Cause::SlotLost => RESTART_PAUSE,
+            Cause::SlotLost | Cause::NothingCreated => RESTART_PAUSE,
             Cause::NothingSigned => self.pause,
         };
         self.last.is_none_or(|last| now.saturating_sub(last) >= pause)
