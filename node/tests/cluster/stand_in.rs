@@ -377,6 +377,7 @@ mod long {
         begin(&world);
         world.lab.kill(HOME);
         world.lab.start(HOME);
+        wait_until("the start of the node", || world.ask_openly(HOME, "/in-service").is_ok());
         wait_until("the end of a drill without its node", || is_back(&world));
         let said = drill(&world, &["report", "--out", "killed"]).refused(1);
         assert!(said.contains("has no figures: wait until"), "{said}");
