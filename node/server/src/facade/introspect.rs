@@ -262,7 +262,27 @@ pub(super) async fn find_revocable(
     facade: &Facade,
     text: &str,
 ) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
-    Ok(find(facade, text, Sender::Client).await?.or_else(|| find_grant(facade, text)))
+    match find(facade, text, Sender::Client).await?.or_else(|| find_grant(facade, text)) {
+        None => find_exchangeable(facade, text).await,
+        found => Ok(found),
+    }
+}
+
+/// Finds a token that services could exchange, although its key has ended. The tokens that they got
+/// for it may still be valid. Its stored subject proves that this region issued exactly this content.
+async fn find_exchangeable(
+    facade: &Facade,
+    text: &str,
+) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
+    let (issuer, keys) = (&facade.policy.issuer, facade.issuer.keys());
+    let jws = UnverifiedJws::parse(text).ok().filter(|jws| {
+        jws.issuer() == Some(issuer)
+            && jws.kid().is_some_and(|kid| keys.verifying_token(kid).is_none())
+    });
+    let Some(jws) = jws else { return Ok(None) };
+    let token =
+        find_subject(facade, text).await?.and(RegionalToken::of_stored(jws.payload(), issuer));
+    Ok(token.map(|token| Arc::new(token.open(&facade.seal))))
 }
 
 fn find_grant(facade: &Facade, text: &str) -> Option<Arc<RegionalToken>> {

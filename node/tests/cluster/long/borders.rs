@@ -210,18 +210,37 @@ fn a_person_crosses_a_border_and_home_ends_what_came_of_it() {
     world.lab.finish();
 }
 
+/// Lets the orders service call a billing service, and that one a service of the other region.
+fn let_calls_cross(lab: &Lab) {
+    open_the_border(lab);
+    let to = REGIONS[ABROAD].name;
+    let calls = format!(
+        "exchange_as = [\"{CLIENT}\"]\n\
+         calls = [{{ to = \"{to}\", scopes = {{ \"invoices:read\" = [\"orders:read\"] }} }}]\n"
+    );
+    let_orders_call(lab, HOME, &calls);
+}
+
+#[test]
+fn a_token_whose_key_is_revoked_can_still_be_revoked_with_its_chain() {
+    let world = World::form_after(let_calls_cross);
+    let billing = world.exchange_token(HOME, &world.exchange(HOME, "ada").token);
+    let grant = world.grant(HOME, ABROAD, &billing.token, TokenType::AccessToken);
+    let third = world.redeem(ABROAD, &text(&grant.json, "access_token"));
+    let third = text(&third.json, "access_token");
+    let kid = text(&header_of(&billing.token), "kid");
+    world.lab.sites[HOME].exequatur(&["keys", "revoke", "--", &kid]).done();
+    assert!(!world.is_active(HOME, &billing));
+    assert_eq!(world.introspected(&third)["active"], true, "the key did not sign this token");
+    assert_eq!(world.revoke_for_sure(HOME, &billing.token).status, 200);
+    world.dies(&third);
+    world.lab.finish();
+}
+
 /// The ledger has no digest of the session that the other region could read.
 #[test]
 fn a_logout_at_home_ends_what_another_region_issued() {
-    let world = World::form_after(|lab| {
-        open_the_border(lab);
-        let to = REGIONS[ABROAD].name;
-        let calls = format!(
-            "exchange_as = [\"{CLIENT}\"]\n\
-             calls = [{{ to = \"{to}\", scopes = {{ \"invoices:read\" = [\"orders:read\"] }} }}]\n"
-        );
-        let_orders_call(lab, HOME, &calls);
-    });
+    let world = World::form_after(let_calls_cross);
     // A chain of calls: two services at home, and a third one abroad.
     let orders = world.exchange(HOME, "ada");
     let billing = world.exchange_token(HOME, &orders.token);
