@@ -155,10 +155,12 @@ impl Charts<'_> {
     fn close(&self, svg: &mut String, high: f64) {
         for part in 0..=5 {
             let at = self.seconds * f64::from(part) / 5.0;
-            let x = self.across(at) - if part == 5 { 28.0 } else { 0.0 };
-            let y = high + 15.0;
-            let _written =
-                writeln!(svg, "<text class=\"soft\" x=\"{x:.0}\" y=\"{y:.0}\">{at:.0} s</text>");
+            let (x, y) = (self.across(at), high + 15.0);
+            let anchor = if part == 5 { "end" } else { "start" };
+            let _written = writeln!(
+                svg,
+                "<text class=\"soft\" text-anchor=\"{anchor}\" x=\"{x:.0}\" y=\"{y:.0}\">{at:.0} s</text>"
+            );
         }
         svg.push_str("</svg>\n");
     }
