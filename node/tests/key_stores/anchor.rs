@@ -98,21 +98,31 @@ softhsm_test!(a_vote_needs_no_hsm_and_a_start_does, |lab| {
         let voted = DirectoryFacts { vote, ..facts(1, 9) };
         anchors.remember(&voted, Change::Vote).unwrap();
         assert_eq!(file.read().unwrap().unwrap().vote, vote);
-        anchors.examine(&DirectoryState::Present(voted)).unwrap();
-        vote
+        voted
+    };
+    let examine = |voted| anchors.examine(&DirectoryState::Present(voted)).unwrap();
+    // Another thread writes the vote. The slot must not be read while it replaces the record, and
+    // the process must not exit while it is in SoftHSM2.
+    let until_behind = |is_behind: bool| {
+        while anchors.behind().is_some() != is_behind {
+            thread::yield_now();
+        }
     };
     lab.break_calls("C_CreateObject return=CKR_DEVICE_ERROR");
-    cast(2);
+    let second = cast(2);
+    until_behind(true);
+    examine(second);
     lab.break_calls("");
     let third = cast(3);
-    while slot().read().unwrap().unwrap().vote != third {
-        thread::yield_now();
-    }
+    let saved = third.vote;
+    until_behind(false);
+    examine(third);
     lab.break_calls("C_CreateObject delay_ms=300000");
-    cast(4);
-    assert_eq!(slot().read().unwrap().unwrap().vote, third, "it is behind");
+    examine(cast(4));
+    assert_eq!(slot().read().unwrap().unwrap().vote, saved, "it is behind");
     lab.break_calls("C_CreateObject return=CKR_DEVICE_ERROR");
     anchors.remember(&facts(2, 9), Change::Promise).unwrap_err();
+    until_behind(true);
 });
 
 softhsm_test!(a_slot_without_the_anchor_is_no_slot_of_the_node, |lab| {
