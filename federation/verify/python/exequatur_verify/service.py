@@ -235,15 +235,10 @@ def _token(signed: Jws, issuer: Issuer, key: PublishedKey) -> Token:
     """Reads a verified token. Raises KeyError, TypeError or ValueError if a claim is missing or malformed."""
     claims = signed.claims
     scope, roles = claims.get("scope"), claims.get("roles")
-    access = Access(
-        subject=string(claims["sub"]),
-        client=string(claims["client_id"]),
-        scopes=frozenset(scope.split() if isinstance(scope, str) else ()),
-        roles=tuple(role for role in roles if isinstance(role, str)) if isinstance(roles, list) else (),
-        expires=seconds(claims["exp"]),
-        payload=signed.payload,
-        home=issuer.home,
-    )
+    subject, client = string(claims["sub"]), string(claims["client_id"])
+    scopes = frozenset(scope.split() if isinstance(scope, str) else ())
+    roles = tuple([role for role in roles if isinstance(role, str)]) if isinstance(roles, list) else ()
+    access = Access(subject, client, scopes, roles, seconds(claims["exp"]), signed.payload, issuer.home)
     begins = seconds(claims["iat"])
     if "nbf" in claims:
         begins = max(begins, seconds(claims["nbf"]))

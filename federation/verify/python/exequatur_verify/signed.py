@@ -18,6 +18,8 @@ class _Registry(jws.JWSRegistry):
     # The header of a proof contains its key. `Jws` limits the length of the whole text.
     max_header_length = 2048
     max_payload_length = 1 << 24
+    # The callers check the other parameters that they read, and no other has an effect.
+    default_header_registry = {"alg": jws.JWSRegistry.default_header_registry["alg"]}
     # Regions use the older name of the algorithm, of which joserfc warns (RFC 9864).
     algorithms = jws.JWSRegistry.algorithms | {"EdDSA": jws.JWSRegistry.algorithms["Ed25519"]}
 
