@@ -13,10 +13,7 @@ use exequatur_exchange::{
     token::{OpaqueToken, OpaqueUse, RegionalToken},
     verified::{IssuerKeys, Presented},
 };
-use exequatur_issuance::{
-    audit::RecordError,
-    stored_tokens::{self, StoredTokenError},
-};
+use exequatur_issuance::{audit::RecordError, stored_tokens::StoredTokenError};
 use exequatur_ledger::Ledger;
 use exequatur_platform::{failpoint, telemetry::metrics::Endpoint};
 use exequatur_policy::trust::Upstream;
@@ -60,7 +57,7 @@ impl SubjectToken {
             *token = if let Presented::Read(Ok(jws)) = &presented {
                 find_parsed(call.facade, jws)
             } else {
-                find(call.facade, text, stored_tokens::Sender::Client).await?
+                find(call.facade, text).await?
             };
             refuse_unreadable(token.as_deref())?;
         }

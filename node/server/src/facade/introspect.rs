@@ -71,13 +71,18 @@ pub(super) struct TokenLookup {
 impl TokenLookup {
     /// Looks a text up.
     pub(super) async fn of(facade: &Facade, text: &str) -> Result<Self, Refused> {
-        let token = match find(facade, text, Sender::Stranger).await? {
+        let (found, read) = if OpaqueToken::is_one(OpaqueUse::Access, text) {
+            (find_opaque(facade, text, Sender::Stranger).await?, None)
+        } else {
+            find_signed(facade, text)
+        };
+        let token = match found {
             Some(token) => completed(facade, text, token).await?,
             None => None,
         };
         refuse_unreadable(token.as_deref())?;
-        let read = token.is_none().then(|| UnverifiedJws::parse(text).ok()).flatten();
-        Ok(Self { token, read })
+        let read = token.is_none().then(|| read.or_else(|| UnverifiedJws::parse(text).ok()));
+        Ok(Self { token, read: read.flatten() })
     }
 
     /// Returns the result for a token that was found before. Its key may have been revoked since.
@@ -154,17 +159,25 @@ impl From<StoredTokenError> for Refused {
     }
 }
 
-/// Finds a token of this region. A signed token must have been signed by this node, or its
+/// Finds a token of this region that a client has sent. A signed token must have been signed by this node, or its
 /// signature must verify or have been verified before; its key must still be valid. An opaque token
 /// must have been issued in this region.
 pub(super) async fn find(
     facade: &Facade,
     text: &str,
+) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
+    if OpaqueToken::is_one(OpaqueUse::Access, text) {
+        find_opaque(facade, text, Sender::Client).await
+    } else {
+        Ok(find_signed(facade, text).0)
+    }
+}
+
+async fn find_opaque(
+    facade: &Facade,
+    text: &str,
     sender: Sender,
 ) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
-    if !OpaqueToken::is_one(OpaqueUse::Access, text) {
-        return Ok(find_signed(facade, text));
-    }
     let digest = sha256(text.as_bytes());
     if let Some(known) = facade.tokens.find(&digest) {
         return Ok(Some(known));
@@ -222,12 +235,14 @@ pub(super) async fn held(
     facade.shared.held.find(id, past, sender).await
 }
 
-fn find_signed(facade: &Facade, text: &str) -> Option<Arc<RegionalToken>> {
+/// Returns the token, and the parsed text unless the cache had the token.
+fn find_signed(facade: &Facade, text: &str) -> (Option<Arc<RegionalToken>>, Option<UnverifiedJws>) {
     let digest = sha256(text.as_bytes());
-    match facade.tokens.find(&digest) {
-        Some(known) => with_valid_key(facade, known),
-        None => verify(facade, &UnverifiedJws::parse(text).ok()?, &digest),
+    if let Some(known) = facade.tokens.find(&digest) {
+        return (with_valid_key(facade, known), None);
     }
+    let read = UnverifiedJws::parse(text).ok();
+    (read.as_ref().and_then(|jws| verify(facade, jws, &digest)), read)
 }
 
 /// Finds a signed token of this region as [`find`] does, after its text was parsed.
@@ -262,7 +277,7 @@ pub(super) async fn find_revocable(
     facade: &Facade,
     text: &str,
 ) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
-    match find(facade, text, Sender::Client).await?.or_else(|| find_grant(facade, text)) {
+    match find(facade, text).await?.or_else(|| find_grant(facade, text)) {
         None => find_exchangeable(facade, text).await,
         found => Ok(found),
     }
