@@ -13,13 +13,13 @@ use std::{
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::token::RegionalToken;
 use exequatur_platform::{sync::lock, telemetry::metrics::CacheMeters};
-use http::HeaderValue;
+use http::HeaderMap;
 use lru::LruCache;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard as AsyncMutexGuard};
 
 use super::pipeline::Refused;
 
-/// The maximum number of cached tokens. With about 6 KiB for each, they use 48 MiB.
+/// The maximum number of cached tokens. With about 8 KiB for each, they use 64 MiB.
 const TOKENS_MAX: NonZeroUsize = NonZeroUsize::new(8_192).unwrap();
 /// The maximum number of requests that wait for exchanges. This is half of the requests that the
 /// node serves simultaneously, so a provider that does not respond leaves capacity for others.
@@ -28,8 +28,8 @@ const WAITING_MAX: usize = 512;
 /// A regional token for a global one.
 pub(super) struct SwappedToken {
     pub(super) token: Arc<RegionalToken>,
-    /// The header `Authorization` with the token.
-    pub(super) authorization: HeaderValue,
+    /// The headers that pass the token and its claims to a service.
+    pub(super) headers: HeaderMap,
     /// The time from which a new token is needed.
     pub(super) until: UnixTime,
 }

@@ -77,8 +77,8 @@ struct Judged {
     token: Introspection,
     /// The time up to which all revocations are known.
     as_of: UnixTime,
-    /// The header with which the service gets the token.
-    authorization: HeaderValue,
+    /// The headers for the service, except the time.
+    headers: HeaderMap,
 }
 
 pub(super) async fn answer(
@@ -103,7 +103,9 @@ pub(super) async fn answer(
     };
     check(call, &conditions, &judged.token, &sent, &parts.headers)?;
     call.save_replay(client).await?;
-    Ok(Answer::Allowed(headers(&judged)?))
+    let Judged { as_of, mut headers, .. } = judged;
+    headers.insert(AS_OF, HeaderValue::from(as_of.seconds()));
+    Ok(Answer::Allowed(headers))
 }
 
 fn conditions<'p>(
@@ -160,7 +162,8 @@ fn judge(
     found: &TokenLookup,
 ) -> Result<Judged, Refused> {
     let (token, as_of) = found.judge(call, client, sent.text)?;
-    Ok(Judged { token, as_of, authorization: sent.authorization.clone() })
+    let headers = headers(&token, sent.authorization.clone())?;
+    Ok(Judged { token, as_of, headers })
 }
 
 /// Returns the regional token for a global one. A regional token passes unchanged.
@@ -219,8 +222,7 @@ fn cached(
     let Some(known) = call.facade.swapped.find(key, call.now) else { return Ok(None) };
     let found = TokenLookup::again(call.facade, &known.token);
     let (token, as_of) = found.judge(call, client, "")?;
-    let authorization = known.authorization.clone();
-    Ok(token.is_active().then_some(Judged { token, as_of, authorization }))
+    Ok(token.is_active().then(|| Judged { token, as_of, headers: known.headers.clone() }))
 }
 
 async fn exchange(
@@ -248,16 +250,16 @@ async fn exchange(
     let text = issued.token.as_str();
     let found = TokenLookup::of(call.facade, text).await?;
     let (token, as_of) = found.judge(call, client, text)?;
-    let authorization = authorization("Bearer", text)?;
-    if let Some(regional) = found.token() {
+    let headers = headers(&token, authorization("Bearer", text)?)?;
+    if let Some(regional) = found.token().filter(|_| token.is_active()) {
         let swapped = SwappedToken {
             token: Arc::clone(regional),
-            authorization: authorization.clone(),
+            headers: headers.clone(),
             until: reusable_until(&issued.authorization),
         };
         call.facade.swapped.keep(key, swapped);
     }
-    Ok(Judged { token, as_of, authorization })
+    Ok(Judged { token, as_of, headers })
 }
 
 fn check(
@@ -294,8 +296,7 @@ fn check(
 }
 
 /// Returns the headers for the service. Each request has all of them, and none is empty.
-fn headers(judged: &Judged) -> Result<HeaderMap, RefusalId> {
-    let token = &judged.token;
+fn headers(token: &Introspection, authorization: HeaderValue) -> Result<HeaderMap, RefusalId> {
     let claims = serde_json::to_vec(token.members()).map_err(|_| refusal::INTERNAL_FAULT)?;
     let roles: Vec<String> = token.roles().map(escaped).collect();
     let texts = [
@@ -310,10 +311,9 @@ fn headers(judged: &Judged) -> Result<HeaderMap, RefusalId> {
         let text = if text.is_empty() { NOTHING.to_owned() } else { text };
         headers.insert(name, HeaderValue::try_from(text).map_err(|_| refusal::INTERNAL_FAULT)?);
     }
-    headers.insert(AUTHORIZATION, judged.authorization.clone());
+    headers.insert(AUTHORIZATION, authorization);
     // Neither logs nor the compression of HTTP/2 may remember them.
     headers.values_mut().for_each(|value| value.set_sensitive(true));
-    headers.insert(AS_OF, HeaderValue::from(judged.as_of.seconds()));
     Ok(headers)
 }
 
