@@ -99,7 +99,7 @@ struct ExchangeArguments {
 
 #[derive(clap::Args)]
 struct WindowArguments {
-    /// Length of one window, in seconds. A run has up to 40 windows.
+    /// Length of one window, in seconds. Ratios are measured in many windows of a twelfth of it.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=SECONDS_MAX))]
     seconds: u16,
     /// Keep the region's files under target/bench.

@@ -24,8 +24,8 @@ use super::{
 /// Number of windows of one row. Odd, so that the median is one of them.
 pub(super) const WINDOWS: usize = 3;
 /// Number of short windows of each side of a ratio. The speed of a shared machine changes within
-/// seconds, so the median of many pairs is more exact than that of a few long ones.
-pub(super) const PAIRS: usize = 15;
+/// a second, so the median of many pairs is more exact than that of a few long ones.
+pub(super) const PAIRS: usize = 61;
 /// Duration of the warm-up, in which caches fill, threads start, and the database's log grows to
 /// its working size.
 const WARM_UP: Duration = Duration::from_millis(500);
@@ -114,8 +114,8 @@ pub(crate) struct Generator<'a> {
     pub(super) plan: &'a Plan,
     pub(super) parties: &'a Parties,
     clock: SystemClock,
-    /// The length of a window.
-    seconds: u16,
+    warm_up: Duration,
+    window: Duration,
     /// Approximate upper limit of exchanges per second in all rows: the rate of the floor.
     pub(super) ceiling: u64,
 }
@@ -139,12 +139,14 @@ impl<'a> Generator<'a> {
     /// Returns a generator for repeated requests. It does not know how many different requests a
     /// window needs.
     pub(crate) fn without_floor(plan: &'a Plan, parties: &'a Parties) -> Self {
-        Self { plan, parties, clock: SystemClock::start(), seconds: plan.seconds, ceiling: 0 }
+        let window = Duration::from_secs(plan.seconds.into());
+        Self { plan, parties, clock: SystemClock::start(), warm_up: WARM_UP, window, ceiling: 0 }
     }
 
-    /// Returns a generator whose windows are a third as long, for [`PAIRS`] of them.
+    /// Returns a generator whose windows are a twelfth as long, for [`PAIRS`] of them.
     pub(super) fn short(&self) -> Self {
-        Self { clock: SystemClock::start(), seconds: self.seconds.div_ceil(3), ..*self }
+        let (warm_up, window) = (self.warm_up / 4, self.window / 12);
+        Self { clock: SystemClock::start(), warm_up, window, ..*self }
     }
 
     /// Measures windows of the floor and of the node in turn, with new subject tokens for the node.
@@ -316,15 +318,15 @@ impl<'a> Generator<'a> {
             connections: self.plan.connections.into(),
             requests,
             expected,
-            warm_up: WARM_UP,
-            window: Duration::from_secs(self.seconds.into()),
+            warm_up: self.warm_up,
+            window: self.window,
             counts_refusals: false,
         }
     }
 
     /// Returns the number of requests that one window needs at a given rate, and a fifth more.
     pub(super) fn needed(&self, per_second: u64) -> u64 {
-        let milliseconds = u64::from(self.seconds) * 1_000 + 500;
+        let milliseconds = u64::try_from((self.warm_up + self.window).as_millis()).unwrap_or(0);
         per_second * milliseconds / 1_000 * 6 / 5 + 1
     }
 
