@@ -44,7 +44,7 @@ pub(crate) const SERVICES: [&str; 5] = [
     "https://api.eu.example/chain/5",
 ];
 /// Number of chains whose latency is measured.
-const ROUNDS: usize = 101;
+const ROUNDS: usize = 301;
 /// Number of chains that one revocation ends.
 const CHAINS: u32 = 10_000;
 /// Number of chains that are saved at once.
@@ -88,18 +88,18 @@ impl Generator<'_> {
         Ok(answers.iter().map(|answer| service.exchange(&second, &token_in(answer))).collect())
     }
 
-    /// Measures chains of five tokens, each in turn with five exchanges of global tokens, one
-    /// request after the other. Returns the time of the chains over that of the others.
+    /// Measures chains of five hops, each in turn with five chains of one hop, one request after the
+    /// other. Returns the time of the long chains over that of the others.
     pub(crate) async fn chain_of_five(&self, node: &Server<'_>) -> Result<f64, RunError> {
         let (mut chains, mut singles) = (Vec::new(), Vec::new());
+        let [first, rest @ ..] = SERVICES.map(|resource| Target { resource, ..node.target });
         for _ in 0..ROUNDS {
-            let requests = self.fresh(Method::Secret, &node.target, 5)?;
+            let requests = self.fresh(Method::Secret, &first, 5)?;
             let started = Instant::now();
             for request in requests.iter() {
                 load::ask(node.address, request).await?;
             }
             singles.push(started.elapsed());
-            let [first, rest @ ..] = SERVICES.map(|resource| Target { resource, ..node.target });
             let begins = self.fresh(Method::Secret, &first, 1)?;
             let begins = begins.first().map(Vec::as_slice).unwrap_or_default();
             let started = Instant::now();
