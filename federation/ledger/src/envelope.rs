@@ -223,6 +223,13 @@ pub fn seal_into(out: &mut Vec<u8>, kind: Kind, body: &[u8]) {
     out.extend_from_slice(&checksum.to_be_bytes());
 }
 
+/// Returns the size of the frame that begins with these bytes, as its unverified head states it.
+pub(crate) fn stated_size(bytes: &[u8]) -> Result<usize, EnvelopeError> {
+    let [.., l0, l1, l2, l3] =
+        *bytes.first_chunk::<HEAD_BYTES>().ok_or(EnvelopeError::Truncated)?;
+    Ok(FRAME_BYTES.saturating_add(u32::from_be_bytes([l0, l1, l2, l3]) as usize))
+}
+
 /// Reads the first frame of `bytes`, and returns it with the remaining bytes.
 ///
 /// # Errors

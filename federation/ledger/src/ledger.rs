@@ -4,7 +4,7 @@
 //! applied the same entries are equal, and so are their snapshots, even if one was restored from a
 //! snapshot.
 
-use std::sync::Arc;
+use std::{convert::Infallible, sync::Arc};
 
 use exequatur_core::{
     fixed::{Digest, Fixed},
@@ -119,8 +119,25 @@ impl Ledger {
     /// Returns a snapshot of the ledger in canonical form.
     #[must_use]
     pub fn snapshot(&self, head: &SnapshotHead) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let Ok(()) = self.snapshot_in_parts(head, |part| {
+            bytes.extend_from_slice(part);
+            Ok::<(), Infallible>(())
+        });
+        bytes
+    }
+
+    /// Passes the bytes of [`snapshot`](Self::snapshot) to `write`, one table at a time.
+    ///
+    /// # Errors
+    /// Returns the first error of `write`.
+    pub fn snapshot_in_parts<E>(
+        &self,
+        head: &SnapshotHead,
+        write: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
         let begin = Begin { head: head.clone(), genesis: self.genesis, digest: self.digest };
-        snapshot::seal(&begin, &self.state)
+        snapshot::seal(&begin, &self.state, write)
     }
 
     /// Restores a ledger from the bytes that [`snapshot`](Self::snapshot) returned.
@@ -129,7 +146,24 @@ impl Ledger {
     /// Returns an error if the bytes are damaged or not in canonical form, or if they belong to
     /// another federation or a later release.
     pub fn restore(bytes: &[u8], genesis: Digest) -> Result<(SnapshotHead, Self), SnapshotError> {
-        let (begin, state) = snapshot::open(bytes, genesis)?;
+        let read = |offset: u64, size: usize| {
+            let rest = usize::try_from(offset).ok().and_then(|offset| bytes.get(offset..));
+            rest.and_then(|rest| rest.get(..size)).map(<[u8]>::to_vec).ok_or(snapshot::TRUNCATED)
+        };
+        Self::restore_in_parts(bytes.len() as u64, read, genesis)
+    }
+
+    /// Restores a ledger from a snapshot of `length` bytes, one table at a time. `read` gets an
+    /// offset and a size within this length, and returns these bytes.
+    ///
+    /// # Errors
+    /// Returns the first error of `read`, or an error of [`restore`](Self::restore).
+    pub fn restore_in_parts<E: From<SnapshotError>>(
+        length: u64,
+        read: impl FnMut(u64, usize) -> Result<Vec<u8>, E>,
+        genesis: Digest,
+    ) -> Result<(SnapshotHead, Self), E> {
+        let (begin, state) = snapshot::open(length, read, genesis)?;
         Ok((begin.head, Self { genesis, digest: begin.digest, state }))
     }
 

@@ -8,13 +8,13 @@
 //! - one [`Kind::SnapshotEnd`] with the SHA-256 of all bytes before it.
 //!
 //! A reader encodes each decoded table again and compares the bytes, so it accepts only what this
-//! module writes. It needs memory for one table more than the state has: the revocations of a
-//! region with three million users take some 20 MB.
+//! module writes. Writer and reader handle one frame at a time, so the whole snapshot is never in
+//! memory. The revocations of a region with three million users take some 20 MB.
 
 use std::sync::Arc;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use exequatur_core::{fixed::Digest, region::RegionNumber, replicable, replicable::Replicable};
-use exequatur_verify::jose::sha256;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
@@ -29,6 +29,12 @@ use crate::membership::LEVELS;
 /// the logs. It has 1.7 GB if 64 regions have the maximum number of logs and every head is cosigned
 /// by all other regions.
 pub const TABLE_BYTES_MAX: usize = u32::MAX as usize;
+
+/// The size of the last frame.
+const END_BYTES: usize = envelope::FRAME_BYTES + 32;
+
+/// The error for bytes that end within a frame.
+pub(super) const TRUNCATED: SnapshotError = SnapshotError::Envelope(EnvelopeError::Truncated);
 
 replicable! {
     /// The consensus metadata of a snapshot.
@@ -93,107 +99,141 @@ pub(super) struct Begin {
     pub digest: Digest,
 }
 
-/// Writes a snapshot.
-pub(super) fn seal(begin: &Begin, state: &State) -> Vec<u8> {
-    let mut out = envelope::seal_value(Kind::SnapshotHead, begin);
-    table(&mut out, Number::Federation, &state.federation);
-    table(&mut out, Number::Regions, &state.regions);
-    table(&mut out, Number::Gone, &state.gone);
-    table(&mut out, Number::Members, &state.members);
-    table(&mut out, Number::Tombstones, &state.tombstones);
-    table(&mut out, Number::Windows, &state.windows);
-    table(&mut out, Number::Keys, &state.keys);
-    table(&mut out, Number::Logs, &state.logs);
-    table(&mut out, Number::Configs, &state.configs);
-    table(&mut out, Number::Pending, &state.pending);
-    table(&mut out, Number::Epochs, &state.epochs);
+/// Passes the frames of a snapshot to `write`, in their order.
+pub(super) fn seal<E>(
+    begin: &Begin,
+    state: &State,
+    mut write: impl FnMut(&[u8]) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut digest = Context::new(&SHA256);
+    let mut put = |frame: Vec<u8>| {
+        digest.update(&frame);
+        write(&frame)
+    };
+    put(envelope::seal_value(Kind::SnapshotHead, begin))?;
+    put(table(Number::Federation, &state.federation))?;
+    put(table(Number::Regions, &state.regions))?;
+    put(table(Number::Gone, &state.gone))?;
+    put(table(Number::Members, &state.members))?;
+    put(table(Number::Tombstones, &state.tombstones))?;
+    put(table(Number::Windows, &state.windows))?;
+    put(table(Number::Keys, &state.keys))?;
+    put(table(Number::Logs, &state.logs))?;
+    put(table(Number::Configs, &state.configs))?;
+    put(table(Number::Pending, &state.pending))?;
+    put(table(Number::Epochs, &state.epochs))?;
     for (region, owner) in state.revocations.iter() {
-        table(&mut out, Number::Revocations, &(*region, Arc::clone(owner)));
+        put(table(Number::Revocations, &(*region, Arc::clone(owner))))?;
     }
-    let digest = sha256(&out);
-    envelope::seal_into(&mut out, Kind::SnapshotEnd, &digest);
-    out
+    write(&envelope::seal(Kind::SnapshotEnd, digest.finish().as_ref()))
 }
 
-/// Reads a snapshot of the ledger that `genesis` pins.
-pub(super) fn open(bytes: &[u8], genesis: Digest) -> Result<(Begin, State), SnapshotError> {
-    let body = whole(bytes)?;
-    let (frame, rest) = envelope::open(body, BODY_BYTES_MAX)?;
-    if frame.kind != Kind::SnapshotHead {
-        return Err(EnvelopeError::Kind { got: frame.kind.number() }.into());
-    }
-    let begin: Begin = only(frame.body)?;
-    if begin.genesis != genesis {
-        return Err(SnapshotError::Genesis { expected: genesis, got: begin.genesis });
-    }
-    let mut tables = Tables { rest };
+/// Reads a snapshot of the ledger that `genesis` pins. `read` returns the bytes at an offset.
+pub(super) fn open<E: From<SnapshotError>>(
+    length: u64,
+    mut read: impl FnMut(u64, usize) -> Result<Vec<u8>, E>,
+    genesis: Digest,
+) -> Result<(Begin, State), E> {
+    let end = length.checked_sub(END_BYTES as u64).ok_or(TRUNCATED)?;
+    let last = read(end, END_BYTES)?;
+    let digest = envelope::open_only(&last, Kind::SnapshotEnd, 32).map_err(SnapshotError::from)?;
+    let mut frames = Frames { read: &mut read, at: 0, end, digest: Context::new(&SHA256) };
+    let begin = begin_of(&frames.frame()?, genesis)?;
     let state = State {
-        federation: tables.next(Number::Federation)?,
-        regions: tables.next(Number::Regions)?,
-        gone: tables.next(Number::Gone)?,
-        members: tables.next(Number::Members)?,
-        tombstones: tables.next(Number::Tombstones)?,
-        windows: tables.next(Number::Windows)?,
-        keys: tables.next(Number::Keys)?,
-        logs: tables.next(Number::Logs)?,
-        configs: tables.next(Number::Configs)?,
-        pending: tables.next(Number::Pending)?,
-        epochs: tables.next(Number::Epochs)?,
-        revocations: tables.owners()?,
+        federation: frames.table(Number::Federation)?,
+        regions: frames.table(Number::Regions)?,
+        gone: frames.table(Number::Gone)?,
+        members: frames.table(Number::Members)?,
+        tombstones: frames.table(Number::Tombstones)?,
+        windows: frames.table(Number::Windows)?,
+        keys: frames.table(Number::Keys)?,
+        logs: frames.table(Number::Logs)?,
+        configs: frames.table(Number::Configs)?,
+        pending: frames.table(Number::Pending)?,
+        epochs: frames.table(Number::Epochs)?,
+        revocations: frames.owners()?,
     };
+    if frames.digest.finish().as_ref() != digest {
+        return Err(SnapshotError::Digest.into());
+    }
     if let Some(federation) = &state.federation
         && !LEVELS.contains(federation.level)
     {
-        return Err(SnapshotError::Level { got: federation.level });
+        return Err(SnapshotError::Level { got: federation.level }.into());
     }
     Ok((begin, state))
 }
 
-/// Returns the bytes before the last frame, if that frame contains their digest.
-fn whole(bytes: &[u8]) -> Result<&[u8], SnapshotError> {
-    const END_BYTES: usize = envelope::FRAME_BYTES + 32;
-    let at = bytes.len().checked_sub(END_BYTES).ok_or(EnvelopeError::Truncated)?;
-    let (body, end) = bytes.split_at_checked(at).ok_or(EnvelopeError::Truncated)?;
-    let digest = envelope::open_only(end, Kind::SnapshotEnd, 32)?;
-    if digest != sha256(body) {
-        return Err(SnapshotError::Digest);
-    }
-    Ok(body)
-}
-
-fn table<T: Serialize + Replicable>(out: &mut Vec<u8>, number: Number, rows: &T) {
+/// Returns the frame of a table.
+fn table<T: Serialize + Replicable>(number: Number, rows: &T) -> Vec<u8> {
     let mut body = (number as u16).to_be_bytes().to_vec();
     write(&mut body, rows);
-    envelope::seal_into(out, Kind::SnapshotTable, &body);
+    envelope::seal(Kind::SnapshotTable, &body)
 }
 
-struct Tables<'a> {
-    rest: &'a [u8],
+/// Reads the first frame of a snapshot of the ledger that `genesis` pins.
+fn begin_of(frame: &[u8], genesis: Digest) -> Result<Begin, SnapshotError> {
+    let begin: Begin = only(envelope::open_only(frame, Kind::SnapshotHead, BODY_BYTES_MAX)?)?;
+    if begin.genesis != genesis {
+        return Err(SnapshotError::Genesis { expected: genesis, got: begin.genesis });
+    }
+    Ok(begin)
 }
 
-impl Tables<'_> {
-    fn next<T: Serialize + DeserializeOwned>(
-        &mut self,
-        number: Number,
-    ) -> Result<T, SnapshotError> {
-        let (frame, rest) = envelope::open(self.rest, TABLE_BYTES_MAX)?;
-        if frame.kind != Kind::SnapshotTable {
-            return Err(EnvelopeError::Kind { got: frame.kind.number() }.into());
+/// Reads the frame of the table with this number.
+fn rows_of<T: Serialize + DeserializeOwned>(
+    frame: &[u8],
+    number: Number,
+) -> Result<T, SnapshotError> {
+    let body = envelope::open_only(frame, Kind::SnapshotTable, TABLE_BYTES_MAX)?;
+    let (got, rows) = body.split_first_chunk::<2>().ok_or(SnapshotError::Form)?;
+    if *got != (number as u16).to_be_bytes() {
+        return Err(SnapshotError::Form);
+    }
+    only(rows)
+}
+
+/// The frames of a snapshot before the last one.
+struct Frames<'a, E> {
+    read: &'a mut dyn FnMut(u64, usize) -> Result<Vec<u8>, E>,
+    /// The offset of the next frame.
+    at: u64,
+    /// The offset of the last frame.
+    end: u64,
+    /// The digest of the frames before `at`.
+    digest: Context,
+}
+
+impl<E: From<SnapshotError>> Frames<'_, E> {
+    /// Returns the next bytes, and stays before them.
+    fn peek(&mut self, size: usize) -> Result<Vec<u8>, E> {
+        if size as u64 > self.end - self.at {
+            return Err(TRUNCATED.into());
         }
-        let (got, rows) = frame.body.split_first_chunk::<2>().ok_or(SnapshotError::Form)?;
-        if *got != (number as u16).to_be_bytes() {
-            return Err(SnapshotError::Form);
-        }
-        self.rest = rest;
-        only(rows)
+        (self.read)(self.at, size)
     }
 
-    fn owners(&mut self) -> Result<super::state::Table<RegionNumber, Arc<Owner>>, SnapshotError> {
+    /// Returns the next frame, which is not verified yet.
+    fn frame(&mut self) -> Result<Vec<u8>, E> {
+        let head = self.peek(envelope::FRAME_BYTES)?;
+        let size = envelope::stated_size(&head).map_err(SnapshotError::from)?;
+        let frame = self.peek(size)?;
+        self.at += size as u64;
+        self.digest.update(&frame);
+        Ok(frame)
+    }
+
+    fn table<T: Serialize + DeserializeOwned>(&mut self, number: Number) -> Result<T, E> {
+        let frame = self.frame()?;
+        rows_of(&frame, number).map_err(E::from)
+    }
+
+    fn owners(&mut self) -> Result<super::state::Table<RegionNumber, Arc<Owner>>, E> {
         let mut owners = std::collections::BTreeMap::new();
-        while !self.rest.is_empty() {
-            let (region, owner): (RegionNumber, Owner) = self.next(Number::Revocations)?;
+        while self.at < self.end {
+            let (region, owner): (RegionNumber, Owner) = self.table(Number::Revocations)?;
             if owners.last_key_value().is_some_and(|(last, _)| *last >= region) {
-                return Err(SnapshotError::Form);
+                return Err(SnapshotError::Form.into());
             }
             owners.insert(region, Arc::new(owner.counted()));
         }

@@ -68,6 +68,7 @@ spec:
             timeoutSeconds: 5
           resources:
             requests: { cpu: 100m, memory: 128Mi }
+            # A federation with millions of logouts a day needs more: add twice the size of its ledger.
             limits: { memory: 512Mi }
           securityContext: *restricted
           volumeMounts: *files

@@ -100,6 +100,29 @@ fn what_is_restored_is_the_same_and_goes_on_the_same() {
 }
 
 #[test]
+fn a_snapshot_is_written_and_read_one_table_at_a_time() {
+    let ledger = busy().ledger;
+    let mut parts: Vec<Vec<u8>> = Vec::new();
+    let written = ledger.snapshot_in_parts(&head(), |part| {
+        parts.push(part.to_vec());
+        Ok::<(), SnapshotError>(())
+    });
+    written.unwrap();
+    let bytes = parts.concat();
+    assert_eq!(parts.len(), frames(&bytes).len() + 1);
+
+    let mut largest = 0;
+    let read = |offset: u64, size: usize| {
+        largest = size.max(largest);
+        let offset = usize::try_from(offset).unwrap();
+        Ok::<_, SnapshotError>(bytes[offset..offset + size].to_vec())
+    };
+    let restored = Ledger::restore_in_parts(bytes.len() as u64, read, ledger.genesis());
+    assert_eq!(restored.unwrap(), (head(), ledger));
+    assert_eq!(Some(largest), parts.iter().map(Vec::len).max());
+}
+
+#[test]
 fn a_copy_keeps_what_it_held_while_the_ledger_goes_on() {
     let mut world = busy();
     let copy = world.ledger.clone();

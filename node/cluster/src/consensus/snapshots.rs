@@ -4,6 +4,7 @@
 //! A snapshot is written to a temporary name, synced and renamed, and then its directory is synced.
 //! It carries its own checksums; a snapshot with a wrong checksum is ignored. The ledger defines
 //! the content. All reads and writes run on a separate thread, because a snapshot may be large.
+//! For the same reason, only one table of a snapshot is in memory at a time.
 
 use std::{
     io,
@@ -15,7 +16,7 @@ use std::{
 
 use bytes::Bytes;
 use exequatur_core::fixed::Digest;
-use exequatur_ledger::{Ledger, LogId, SnapshotHead};
+use exequatur_ledger::{Ledger, LogId, SnapshotError, SnapshotHead};
 use exequatur_platform::{failpoint, sync::lock};
 use tokio::sync::{oneshot, watch};
 
@@ -142,23 +143,27 @@ impl Snapshots {
     /// The disk fails.
     pub(crate) fn find(&self) -> io::Result<Found> {
         let mut found = Found::default();
-        let mut kept = Vec::new();
-        for (covered, name) in self.shared.names()?.into_iter().rev() {
+        let mut kept: Vec<Kept> = Vec::new();
+        for (covered, name) in self.shared.names()? {
+            // The older ledger is dropped first, so that only one is in memory.
+            found = Found::default();
             match self.shared.read(covered, &name) {
                 Ok(valid) => {
                     kept.push(Kept { head: valid.head.clone(), digest: valid.ledger.digest() });
-                    found.valid.get_or_insert(valid);
+                    found.valid = Some(valid);
                 }
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                     tracing::warn!(snapshot = %name, %error, "a snapshot is damaged");
-                    if found.valid.is_none() && found.damaged.is_none() {
-                        found.damaged = Some((covered, error.to_string()));
-                    }
+                    found.damaged = Some((covered, error.to_string()));
                 }
                 Err(error) => return Err(error),
             }
         }
-        kept.reverse();
+        if found.valid.is_none()
+            && let Some(covered) = kept.last().map(Kept::covered)
+        {
+            found.valid = Some(self.shared.read(covered, &name_of(covered))?);
+        }
         *lock(&self.shared.kept) = kept;
         self.shared.publish();
         Ok(found)
@@ -170,14 +175,9 @@ impl Snapshots {
     /// The disk is full or fails.
     pub async fn save(&self, head: SnapshotHead, ledger: Ledger) -> io::Result<SnapshotFile> {
         let (shared, digest) = (Arc::clone(&self.shared), ledger.digest());
-        let written = self.on_disk(move || {
-            let bytes = ledger.snapshot(&head);
-            shared.save(Kept { head, digest }, &bytes)?;
-            Ok(bytes)
-        });
-        let bytes = written.await?;
-        let (length, snapshots) = (bytes.len() as u64, self.clone());
-        Ok(SnapshotFile { snapshots, bytes: Arc::new(bytes), length, digest, received: None })
+        let written = self.on_disk(move || shared.save(head, &ledger));
+        let ((length, bytes), snapshots) = (written.await?, self.clone());
+        Ok(SnapshotFile { snapshots, bytes, length, digest, received: None })
     }
 
     /// Returns the newest snapshot, to send it to another node.
@@ -231,16 +231,14 @@ impl Snapshots {
     pub(crate) async fn accept(
         &self,
         name: Arc<str>,
-        read: impl FnOnce(&[u8]) -> Result<(SnapshotHead, Ledger), String> + Send + 'static,
+        read: impl FnOnce(&dyn SnapshotBytes) -> io::Result<(SnapshotHead, Ledger)> + Send + 'static,
     ) -> io::Result<SnapshotFile> {
         let shared = Arc::clone(&self.shared);
         let opened = self.on_disk(move || {
-            let bytes = shared.disk.read(&name)?;
-            let length = bytes.len() as u64;
-            let (head, ledger) =
-                read(&bytes).map_err(|cause| io::Error::new(io::ErrorKind::InvalidData, cause))?;
-            let valid = Valid { head, ledger, length };
-            Ok((shared.disk.open(&name)?, Received { name, valid }))
+            let bytes = shared.disk.open(&name)?;
+            let (head, ledger) = read(&*bytes)?;
+            let valid = Valid { head, ledger, length: bytes.length()? };
+            Ok((bytes, Received { name, valid }))
         });
         let ((bytes, received), snapshots) = (opened.await?, self.clone());
         let (length, digest) = (received.valid.length, received.valid.ledger.digest());
@@ -289,6 +287,27 @@ impl SnapshotFile {
     pub(crate) fn doubt(&self) {
         self.snapshots.shared.doubted.store(true, Ordering::Relaxed);
     }
+}
+
+/// The reason why a snapshot was not restored: the disk has failed, or the bytes are invalid.
+struct NotRestored(io::Error);
+
+impl From<SnapshotError> for NotRestored {
+    fn from(error: SnapshotError) -> Self {
+        Self(io::Error::new(io::ErrorKind::InvalidData, error))
+    }
+}
+
+/// Restores a ledger from an open snapshot.
+///
+/// # Errors
+/// The disk fails, or the ledger refuses the bytes ([`io::ErrorKind::InvalidData`]).
+pub(crate) fn restore(
+    bytes: &dyn SnapshotBytes,
+    genesis: Digest,
+) -> io::Result<(SnapshotHead, Ledger)> {
+    let read = |offset: u64, size: usize| bytes.read(offset, size).map_err(NotRestored);
+    Ledger::restore_in_parts(bytes.length()?, read, genesis).map_err(|NotRestored(error)| error)
 }
 
 fn name_of(covered: u64) -> String {
@@ -349,22 +368,33 @@ impl Shared {
     }
 
     fn read(&self, covered: u64, name: &str) -> io::Result<Valid> {
-        let bytes = self.disk.read(name)?;
-        let damaged = |cause: String| {
-            io::Error::new(io::ErrorKind::InvalidData, format!("snapshot `{name}`: {cause}"))
-        };
-        let (head, ledger) =
-            Ledger::restore(&bytes, self.genesis).map_err(|error| damaged(error.to_string()))?;
+        let bytes = self.disk.open(name)?;
+        let (head, ledger) = restore(&*bytes, self.genesis)
+            .map_err(|error| io::Error::new(error.kind(), format!("snapshot `{name}`: {error}")))?;
         if covered_by(head.last.as_ref()) != covered {
-            return Err(damaged(format!("its name does not match its end {:?}", head.last)));
+            let cause =
+                format!("snapshot `{name}`: its name does not match its end {:?}", head.last);
+            return Err(io::Error::new(io::ErrorKind::InvalidData, cause));
         }
-        Ok(Valid { head, ledger, length: bytes.len() as u64 })
+        Ok(Valid { head, ledger, length: bytes.length()? })
     }
 
-    fn save(&self, kept: Kept, bytes: &[u8]) -> io::Result<()> {
+    /// Writes a snapshot and stores it. Returns its size and its bytes.
+    fn save(
+        &self,
+        head: SnapshotHead,
+        ledger: &Ledger,
+    ) -> io::Result<(u64, Arc<dyn SnapshotBytes>)> {
         failpoint!("snapshot-write");
-        self.disk.write(UNFINISHED, 0, bytes)?;
-        self.keep(UNFINISHED, kept)
+        let mut length = 0_u64;
+        ledger.snapshot_in_parts(&head, |part| {
+            let offset = length;
+            length += part.len() as u64;
+            self.disk.write(UNFINISHED, offset, part)
+        })?;
+        let bytes = self.disk.open(UNFINISHED)?;
+        self.keep(UNFINISHED, Kept { head, digest: ledger.digest() })?;
+        Ok((length, bytes))
     }
 
     /// Stores the snapshot in this file durably, and deletes all but the newest two.

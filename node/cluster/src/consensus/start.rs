@@ -2,6 +2,7 @@
 
 use std::{
     future::Future,
+    io,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -9,7 +10,7 @@ use std::{
 use exequatur_core::fixed::Digest;
 use exequatur_keystore::Signer;
 use exequatur_ledger::{
-    Batch, Bearer, Ledger, LedgerId, StateDigest,
+    Batch, Bearer, LedgerId, StateDigest,
     membership::{Certified, NodeId, NodeTicket, RaftTiming},
 };
 use exequatur_platform::clock::Clock;
@@ -34,6 +35,7 @@ use super::{
     proposer::Proposer,
     read_index::LeaderReads,
     signing::{ProposalMaker, Proposing},
+    snapshots::restore,
     state_machine::StateMachine,
 };
 use crate::peer::{LocalPeerState, transport::PeerConnector};
@@ -307,12 +309,13 @@ async fn elect_only_voter(raft: &Raft, own: RaftId) -> Result<(), StartRaftError
 /// Returns the reader for snapshots from other nodes.
 fn snapshot_reader(genesis: Digest) -> Arc<ReadSnapshot> {
     Arc::new(move |bytes, offered| {
-        let (head, ledger) = Ledger::restore(bytes, genesis).map_err(|error| error.to_string())?;
+        let (head, ledger) = restore(bytes, genesis)?;
         let last = offered.meta.last_log_id.as_ref().map(from_log_id);
         if head.last == last && ledger.digest() == offered.digest {
             return Ok((head, ledger));
         }
-        Err(format!("the offer ends at {last:?}, but the snapshot at {:?}", head.last))
+        let cause = format!("the offer ends at {last:?}, but the snapshot at {:?}", head.last);
+        Err(io::Error::new(io::ErrorKind::InvalidData, cause))
     })
 }
 

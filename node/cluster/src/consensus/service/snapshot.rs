@@ -22,7 +22,7 @@ use tonic::{Status, Streaming};
 
 use super::{RoomCheck, stopped};
 use crate::consensus::{
-    SnapshotFile, Snapshots, TypeConfig,
+    SnapshotBytes, SnapshotFile, Snapshots, TypeConfig,
     convert::{
         Offer, WireError,
         proto::{
@@ -41,9 +41,10 @@ const NEXT_PIECE: Duration = Duration::from_secs(60);
 const KEPT_FOR: Duration = Duration::from_secs(600);
 
 /// Reads a received snapshot, and checks that it is the offered one. Consensus would stop the node
-/// if it could not install the snapshot.
-pub type ReadSnapshot =
-    dyn Fn(&[u8], &OfferedSnapshot) -> Result<(SnapshotHead, Ledger), String> + Send + Sync;
+/// if it could not install the snapshot. Invalid bytes are [`io::ErrorKind::InvalidData`].
+pub type ReadSnapshot = dyn Fn(&dyn SnapshotBytes, &OfferedSnapshot) -> io::Result<(SnapshotHead, Ledger)>
+    + Send
+    + Sync;
 
 /// Identifies a snapshot, regardless of the sender.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -271,7 +272,7 @@ impl Transfer {
         // The file belongs to this call from now on.
         self.partial()?.restart(None);
         let (read, offered) = (Arc::clone(&self.incoming.read), self.offered.clone());
-        let read = move |bytes: &[u8]| read(bytes, &offered);
+        let read = move |bytes: &dyn SnapshotBytes| read(bytes, &offered);
         let accepted = self.incoming.snapshots.accept(Arc::clone(&self.file), read).await;
         let snapshot = accepted.map_err(|error| {
             if error.kind() == io::ErrorKind::InvalidData {

@@ -9,7 +9,7 @@ use exequatur_core::{
     time::UnixTime,
 };
 use exequatur_ledger::{
-    Batch, Command, Header, Ledger, Mode, Proposal, Revoke, Target, membership::NodeId,
+    Batch, Command, Header, Mode, Proposal, Revoke, Target, membership::NodeId,
 };
 use openraft::{
     alias::{EntryOf, EntryPayloadOf, LeaderIdOf, LogIdOf, OneshotReceiverOf, VoteOf},
@@ -26,6 +26,7 @@ use crate::consensus::{
         simulated::{Inline, SimulatedDisk},
     },
     fault::FaultSignal,
+    snapshots::restore,
 };
 
 pub(crate) const GENESIS: Digest = Fixed([9; 32]);
@@ -131,6 +132,5 @@ pub(crate) async fn sent(snapshot: &SnapshotFile, to: &Snapshots) -> io::Result<
         to.receive(Arc::clone(&name), at, Bytes::copy_from_slice(part)).await?;
         at += part.len() as u64;
     }
-    let read = |bytes: &[u8]| Ledger::restore(bytes, GENESIS).map_err(|error| error.to_string());
-    to.accept(name, read).await
+    to.accept(name, |bytes| restore(bytes, GENESIS)).await
 }

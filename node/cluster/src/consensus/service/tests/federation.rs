@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    io,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -256,8 +257,9 @@ async fn start(node: TestNode, listener: TcpListener, proxy: Proxy, heartbeat_ms
         room: Arc::new(move |bytes| bytes < room.load(Ordering::Relaxed)),
         snapshots: snapshots(),
         read_snapshot: Arc::new(|bytes, offered| {
-            if bytes.starts_with(b"bad") || Fixed(sha256(bytes)) != offered.digest {
-                return Err("it is not what was offered".to_owned());
+            let bytes = bytes.read(0, usize::try_from(offered.length).unwrap())?;
+            if bytes.starts_with(b"bad") || Fixed(sha256(&bytes)) != offered.digest {
+                return Err(io::ErrorKind::InvalidData.into());
             }
             Ok((SnapshotHead::default(), Ledger::new(offered.digest)))
         }),

@@ -35,11 +35,13 @@ pub(super) fn snapshots() -> Snapshots {
 /// Returns a snapshot with these bytes, which need not be a ledger's. Their SHA-256 is in place of
 /// the ledger's digest.
 async fn snapshot_of(bytes: Bytes) -> SnapshotFile {
-    let snapshots = snapshots();
+    let (snapshots, digest) = (snapshots(), Fixed(sha256(&bytes)));
     let name = snapshots.name_incoming();
     snapshots.receive(Arc::clone(&name), 0, bytes).await.unwrap();
-    let read = |bytes: &[u8]| Ok((SnapshotHead::default(), Ledger::new(Fixed(sha256(bytes)))));
-    snapshots.accept(name, read).await.unwrap()
+    snapshots
+        .accept(name, move |_| Ok((SnapshotHead::default(), Ledger::new(digest))))
+        .await
+        .unwrap()
 }
 
 #[derive(Default)]
