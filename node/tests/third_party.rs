@@ -222,10 +222,38 @@ fn a_final_checkpoint_of_an_audit_log_is_verified(outer: &Path, report: &Value) 
     let refused = compared(&forged).unwrap_err();
     assert!(refused.contains("do not match the root"), "{refused}");
 
-    let mut verifier = programs::python("checkpoint.py");
-    let summary = programs::run(verifier.arg(&note).arg(&key_file).arg(home));
+    let leaves = String::from_utf8(run(home, &["audit", "leaves"]).unwrap()).unwrap();
+    a_foreign_program_accepts_only_this_head_and_these_records(&key_file, home, &text, &leaves);
+}
+
+fn a_foreign_program_accepts_only_this_head_and_these_records(
+    keys: &Path,
+    region: &str,
+    note: &str,
+    leaves: &str,
+) {
+    let verifier = |note: &str, leaves: &str| {
+        let [note_file, leaves_file] = ["note", "leaves"].map(|name| keys.with_file_name(name));
+        std::fs::write(&note_file, note).unwrap();
+        std::fs::write(&leaves_file, leaves).unwrap();
+        let mut command = programs::python("checkpoint.py");
+        command.arg(note_file).arg(keys).arg(region).arg(leaves_file);
+        command
+    };
+    let summary = programs::run(&mut verifier(note, leaves));
     assert!(summary["records"].as_u64() > Some(0), "{summary}");
     assert_eq!([&summary["cosigners"], &summary["quorum"]], [2, 2], "{summary}");
+
+    let refuses = |note: &str, leaves: &str, reason: &str| {
+        let output = verifier(note, leaves).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && said.contains(reason), "{said}");
+    };
+    let root = note.lines().nth(2).unwrap();
+    refuses(&note.replace(root, &format!("{}=", "A".repeat(43))), leaves, "has not signed");
+    let (one_witness, _) = note.trim_end().rsplit_once('\n').unwrap();
+    refuses(one_witness, leaves, "not final: 1 of 2 cosignatures");
+    refuses(note, &leaves.replacen("event", "Event", 1), "do not match the root");
 }
 
 /// What the programs read: where everything is, and what the region's rules should write.

@@ -6,6 +6,7 @@ mod chain;
 mod check;
 mod checkpoint;
 mod incident;
+mod leaves;
 mod logs;
 mod new_origin;
 pub(super) mod show;
@@ -38,6 +39,8 @@ pub(super) enum Audit {
     Incident(incident::Incident),
     /// Print the public keys that verify checkpoints and cosignatures.
     Keys(verifier_keys::VerifierKeys),
+    /// Print all records of a log in the form from which other programs compute its hash tree.
+    Leaves(leaves::Leaves),
     /// List the audit logs of the region: one for each node, past and present, and those that
     /// replaced another one.
     Logs(logs::Logs),
@@ -82,6 +85,7 @@ impl Audit {
             Self::Checkpoint(checkpoint) => checkpoint.run(output),
             Self::Incident(incident) => incident.run(output),
             Self::Keys(keys) => keys.run(output),
+            Self::Leaves(leaves) => leaves.run(output),
             Self::Logs(logs) => logs.run(output),
             Self::NewOrigin(origin) => origin.run(output),
             Self::Show(show) => show.run(output),
