@@ -94,7 +94,7 @@ run() {
 
 exchange() {
     run 2 | tee answer
-    tail -n 1 answer | jq --exit-status .access_token >/dev/null
+    tail -n 1 answer | jq --exit-status --null-input input.access_token >/dev/null
 }
 
 # The service has a new process, and it works.
@@ -107,7 +107,8 @@ mkdir provider
 tar --extract --file "$(echo exequatur-*.tar.gz)" --strip-components=1 --directory provider
 provider/bin/exequatur demo --output json --dir demo >demo.json &
 demo=$!
-until jq --exit-status .exchange demo.json >/dev/null 2>&1; do
+# Without `input`, jq 1.6 succeeds on an empty file.
+until jq --exit-status --null-input input.exchange demo.json >/dev/null 2>&1; do
     kill -0 "$demo"
     sleep 0.2
 done
