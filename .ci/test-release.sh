@@ -123,10 +123,12 @@ grep --fixed-strings 'ca_file = "provider-ca.pem"' /etc/exequatur/region.toml
 [[ -z $(find /etc/exequatur -type f ! -perm 0644) && -s /etc/exequatur/provider-ca.pem ]]
 rm -r /etc/exequatur
 
+began=$SECONDS
 run 1 | tee said
 secret=$(sed -n '/has this secret/ { n; s/ //gp }' said)
 sed -i "s/SECRET/$secret/" 2
 exchange
+echo "$((SECONDS - began))" >seconds
 sudo -u exequatur exequatur health
 [[ $(stat --format=%U "/proc/$(process)") == exequatur ]]
 [[ -s /usr/share/doc/exequatur/node/docs/alerts.yml ]]
@@ -172,6 +174,7 @@ run_system() {
         tail -n 20 "$work/boot"
         return 1
     fi
+    say "$(<"$test/seconds") s from the downloaded package to the first token; the limit is 60 s"
 }
 
 .ci/install.sh release release-tests
