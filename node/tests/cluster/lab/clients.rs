@@ -5,23 +5,24 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
-    thread::JoinHandle,
-    time::{Duration, Instant},
+    thread::{JoinHandle, park_timeout},
+    time::Duration,
 };
 
 use super::{
     http::{Answer, exchange_of, post},
     pause, wait_until,
 };
-use crate::harness::wait::retry;
+
+/// The longest time for which a region may refuse a client while it grows.
+const REFUSED_SECONDS_MAX: u64 = 10;
 
 /// A client that exchanges a token and asks about the result, until this value is dropped. It asks
 /// one machine after the other, as behind a load balancer. It fails the test if none of them serves
-/// it for so long that a test gives up waiting.
+/// it within [`REFUSED_SECONDS_MAX`].
 pub(crate) struct Clients {
     region: Arc<Region>,
-    /// Returns the longest time between two requests that succeeded.
-    caller: Option<JoinHandle<Duration>>,
+    caller: Option<JoinHandle<()>>,
 }
 
 #[derive(Default)]
@@ -52,16 +53,16 @@ impl Clients {
         let count = || self.region.served.load(Ordering::Relaxed);
         // The first answers may have been on their way.
         let enough = count() + 2;
-        wait_until("a client that is served", || count() >= enough);
+        wait_until("a client that is served", || {
+            assert!(!self.caller.iter().any(JoinHandle::is_finished), "the client has failed");
+            count() >= enough
+        });
     }
 
-    /// Ends it, and fails the test if it was refused for too long. Prints the longest time between
-    /// two requests that succeeded.
-    #[expect(clippy::print_stdout, reason = "a figure to read, not a condition")]
+    /// Ends it, and fails the test if it was refused for too long.
     pub(crate) fn stop(mut self) {
         self.region.over.store(true, Ordering::Relaxed);
-        let longest = self.caller.take().unwrap().join().unwrap();
-        println!("the client was served at least once in {longest:?}");
+        self.caller.take().unwrap().join().unwrap();
     }
 }
 
@@ -72,34 +73,38 @@ impl Drop for Clients {
 }
 
 impl Region {
-    /// Returns the longest time between two requests that succeeded.
-    fn use_it(&self, subject: &str) -> Duration {
-        let (mut served_at, mut longest) = (Instant::now(), Duration::ZERO);
+    fn use_it(&self, subject: &str) {
         while !self.over.load(Ordering::Relaxed) {
             let issued = self.ask("/token", &exchange_of(subject));
             let token = issued.json["access_token"].as_str().unwrap();
             let known = self.ask("/introspect", &[("token", token)]);
             assert_eq!(known.json["active"], true, "{known:?}");
             self.served.fetch_add(1, Ordering::Relaxed);
-            longest = longest.max(served_at.elapsed());
-            served_at = Instant::now();
             pause();
         }
-        longest
     }
 
-    /// The answer of the first machine that has one.
+    /// The answer of the first machine that has one. If none has, the client waits for the shortest
+    /// `Retry-After`. The waits are added up, not measured, so a pause of the machine does not count.
     fn ask(&self, path: &str, form: &[(&str, &str)]) -> Answer {
-        retry(path, || {
+        let mut waited = 0;
+        loop {
             let machines = self.machines.lock().unwrap().clone();
             let mut refused = Vec::new();
             for machine in machines {
                 match post(machine.as_str(), path, form) {
-                    Ok(answer) if answer.status == 200 => return Ok(answer),
+                    Ok(answer) if answer.status == 200 => return answer,
                     other => refused.push(other),
                 }
             }
-            Err(refused)
-        })
+            assert!(
+                waited < REFUSED_SECONDS_MAX,
+                "{path} is refused after {waited} s: {refused:#?}"
+            );
+            let retry_after = |answer: &Answer| answer.header("retry-after").parse::<u64>().ok();
+            let seconds = refused.iter().flatten().filter_map(retry_after).min().unwrap_or(1);
+            park_timeout(Duration::from_secs(seconds));
+            waited += seconds;
+        }
     }
 }
