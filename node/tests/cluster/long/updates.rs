@@ -7,7 +7,7 @@ use std::{
     path::Path,
     process::Command,
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     thread::{JoinHandle, park_timeout},
@@ -17,7 +17,11 @@ use std::{
 use serde_json::Value;
 
 use super::super::{
-    lab::{Lab, http::exchange_of, pause, wait_until},
+    lab::{
+        Lab,
+        http::{exchange_of, wall_seconds},
+        pause, wait_until,
+    },
     revocation::World,
 };
 use crate::harness::{
@@ -60,7 +64,7 @@ fn an_update_of_one_machine_after_the_other_refuses_no_client() {
     let (_haproxy, proxy) = haproxy(certificates.path(), &nodes.collect::<Vec<_>>());
     let subject = world.sign(&world.claims("joan", "eu-central", 60));
     let (served, over) = (AtomicUsize::new(0), AtomicBool::new(false));
-    let deferred = AtomicUsize::new(0);
+    let deferred = Mutex::default();
     let clients = Clients::start(Region { proxy, authority, subject, served, deferred, over });
 
     for machine in 0..MACHINES.len() {
@@ -102,6 +106,8 @@ fn wait_until_updated(site: &Site) {
 struct Clients {
     region: Arc<Region>,
     callers: Vec<JoinHandle<()>>,
+    /// Returns whether the machine has paused.
+    watcher: Option<JoinHandle<bool>>,
 }
 
 /// The region as its clients see it.
@@ -113,8 +119,8 @@ struct Region {
     subject: String,
     /// The number of tokens that were found to be active.
     served: AtomicUsize,
-    /// The number of answers with status 503 and `Retry-After`.
-    deferred: AtomicUsize,
+    /// The bodies of answers with status 503 and `Retry-After`.
+    deferred: Mutex<Vec<String>>,
     over: AtomicBool,
 }
 
@@ -125,7 +131,9 @@ impl Clients {
             let region = Arc::clone(&region);
             std::thread::spawn(move || region.use_it())
         });
-        Self { callers: callers.collect(), region }
+        let watched = Arc::clone(&region);
+        let watcher = Some(std::thread::spawn(move || watched.has_paused()));
+        Self { callers: callers.collect(), watcher, region }
     }
 
     /// Waits until the clients were served several times more.
@@ -138,15 +146,14 @@ impl Clients {
         });
     }
 
-    /// Ends the clients, and fails the test if one of them was refused. Prints how often they were
-    /// asked to repeat a request.
-    #[expect(clippy::print_stdout, reason = "a figure to read, not a condition")]
+    /// Ends the clients, and fails the test if one of them was refused. Only a pause of the machine
+    /// excuses the status 503, because views become stale and leaders change in it.
     fn stop(mut self) {
         self.region.over.store(true, Ordering::Relaxed);
         self.callers.drain(..).for_each(|caller| caller.join().unwrap());
-        let [served, deferred] =
-            [&self.region.served, &self.region.deferred].map(|it| it.load(Ordering::Relaxed));
-        println!("{deferred} answers were 503 with Retry-After, and {served} were active tokens");
+        let has_paused = self.watcher.take().unwrap().join().unwrap();
+        let deferred = self.region.deferred.lock().unwrap();
+        assert!(deferred.is_empty() || has_paused, "clients were refused: {deferred:#?}");
     }
 }
 
@@ -157,6 +164,17 @@ impl Drop for Clients {
 }
 
 impl Region {
+    /// Returns whether the machine stands still for more than a second before the test ends.
+    fn has_paused(&self) -> bool {
+        let (mut last, mut has_paused) = (wall_seconds(), false);
+        while !has_paused && !self.over.load(Ordering::Relaxed) {
+            pause();
+            let now = wall_seconds();
+            (last, has_paused) = (now, now > last + 1);
+        }
+        has_paused
+    }
+
     /// Exchanges a global token, and asks about the result, until the test ends.
     fn use_it(&self) {
         while !self.over.load(Ordering::Relaxed) {
@@ -188,7 +206,7 @@ impl Region {
             match outcome[..] {
                 ["200", "0", _] => answers.push(serde_json::from_str(answer[0]).unwrap()),
                 ["503", _, seconds] if !seconds.is_empty() => {
-                    self.deferred.fetch_add(1, Ordering::Relaxed);
+                    self.deferred.lock().unwrap().push(answer[0].to_owned());
                     park_timeout(Duration::from_secs(seconds.parse().unwrap()));
                 }
                 _ => panic!("{path}: {said}{errors}"),
