@@ -101,6 +101,8 @@ mod long {
             "one-region", "1..10", 60, "/operations/issued";
         two_regions_keep_every_invariant:
             "two-regions", "1..10", 60, "/operations/issued";
+        a_machine_that_was_replaced_confirms_no_view_and_ends:
+            "machine-replaced", "1..5", 60, "/operations/epoch founded";
         witnesses_confirm_audit_logs_after_a_leader_has_lied:
             "lying-leader", "1..5", 60, "/faults/leader lies";
         leaders_are_replaced_while_no_hsm_answers:

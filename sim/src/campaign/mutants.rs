@@ -111,6 +111,7 @@ fn kind_for(mutant: &str) -> Kind {
         "anchor-not-lowered" | "log-not-cut" => Kind::DeposedLeader,
         "ballot-forgotten" => Kind::MajorityLost,
         "build-not-announced" => Kind::OneRegion,
+        "epoch-not-counted" | "place-not-checked" | "probe-without-place" => Kind::MachineReplaced,
         "heads-not-cosigned" | "past-by-common-time" => Kind::LyingLeader,
         "stand-in-unasked" => Kind::Drills,
         "vote-needs-slot" => Kind::HungHsms,
@@ -151,7 +152,7 @@ mod tests {
     #[test]
     fn a_kind_of_its_own_belongs_to_an_existing_mutant() {
         let own = MUTANTS.iter().filter(|(name, _)| kind_for(name) != Kind::Faults);
-        assert_eq!(own.count(), 9);
+        assert_eq!(own.count(), 12);
     }
 
     #[test]

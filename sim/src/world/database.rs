@@ -76,14 +76,15 @@ impl Database {
         self.tables().logs.entry(log).or_default();
     }
 
-    /// Opens a log for writing and fences off the previous writer.
-    pub(crate) fn open(self: &Arc<Self>, log: LogId) -> Connection {
+    /// Opens a log for writing and fences off the previous writer. The connection fails while
+    /// `is_cut_off` is set.
+    pub(crate) fn open(self: &Arc<Self>, log: LogId, is_cut_off: &Arc<AtomicBool>) -> Connection {
         let mut tables = self.tables();
         let stored = tables.logs.entry(log).or_default();
         stored.epoch += 1;
         let epoch = stored.epoch;
         drop(tables);
-        Connection { database: Arc::clone(self), log, epoch }
+        Connection { database: Arc::clone(self), log, epoch, is_cut_off: Arc::clone(is_cut_off) }
     }
 
     /// Returns the records of every log, in order.
@@ -97,10 +98,11 @@ pub(crate) struct Connection {
     database: Arc<Database>,
     log: LogId,
     epoch: u64,
+    is_cut_off: Arc<AtomicBool>,
 }
 
 impl Connection {
-    /// Runs one transaction. Fails if the server is down.
+    /// Runs one transaction. Fails if the server is down or cannot be reached.
     fn transact<'a, T: Send + 'a>(
         &'a self,
         work: impl FnOnce(&mut Tables) -> Result<T, StoreError> + Send + 'a,
@@ -110,7 +112,8 @@ impl Connection {
             if self.database.hangs.load(Ordering::Relaxed) {
                 std::future::pending::<()>().await;
             }
-            if self.database.down.load(Ordering::Relaxed) {
+            if self.database.down.load(Ordering::Relaxed) || self.is_cut_off.load(Ordering::Relaxed)
+            {
                 return Err(StoreError::Unavailable { code: "no answer".to_owned() });
             }
             work(&mut self.database.tables())

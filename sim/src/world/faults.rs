@@ -44,6 +44,8 @@ pub(crate) enum Fault {
     SyncFails { region: usize },
     /// The database does not answer.
     DatabaseDown { region: usize },
+    /// One machine does not reach the database. The others of its region do.
+    DatabaseCut { region: usize },
     /// The HSM does not sign.
     DeviceFails { region: usize },
     /// The global provider is down.
@@ -109,6 +111,7 @@ impl Fault {
             Self::DiskFull { .. } => "full disk",
             Self::SyncFails { .. } => "failed sync",
             Self::DatabaseDown { .. } => "database down",
+            Self::DatabaseCut { .. } => "database cut",
             Self::DeviceFails { .. } => "HSM fails",
             Self::DeviceHangs { .. } => "HSM hangs",
             Self::Lies => "leader lies",
@@ -337,6 +340,17 @@ pub(crate) fn deposed_leader(seed: u64, machines: usize, until: Duration) -> Vec
             table.add(Fault::Ordered { region, order }, from + after, 1_500);
         }
     }
+    table.sorted()
+}
+
+/// Returns the fault of a world in which the first machine does not reach the database, for long
+/// enough to probe several times after another machine has replaced it.
+pub(crate) fn database_cut(seed: u64, until: Duration) -> Vec<Planned> {
+    let mut draws = SmallRng::seed_from_u64(seed);
+    let mut table = Timetable::new(until);
+    let from = draws.random_range(8_000..9_000);
+    let lasts = draws.random_range(LASTS_LONG_MS.0..LASTS_LONG_MS.1);
+    table.add(Fault::DatabaseCut { region: 0 }, from, lasts);
     table.sorted()
 }
 

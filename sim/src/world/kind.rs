@@ -27,6 +27,9 @@ pub(crate) enum Kind {
     OneRegion,
     /// Two regions, of which the first one decides, under random faults.
     TwoRegions,
+    /// The only voter of a region loses the database, and another machine continues the region.
+    /// There are no clients.
+    MachineReplaced,
     /// For a few seconds, every leader claims wrong times in the name of other regions.
     LyingLeader,
     /// The HSMs of all regions hang, and one leader after the other is cut off.
@@ -56,6 +59,8 @@ pub(super) struct Traits {
     pub(super) has_witnesses: bool,
     /// `true` if users may be unable to log in again for a long time after a logout.
     pub(super) locks_out: bool,
+    /// `true` if the second machine continues the region when the first one loses the database.
+    pub(super) replaces: bool,
 }
 
 impl Kind {
@@ -69,10 +74,11 @@ impl Kind {
             logs_out: matches!(self, Self::Logouts),
             evacuates: matches!(self, Self::Faults | Self::Logouts | Self::Drills),
             has_stand_ins: matches!(self, Self::Drills),
-            is_quiet: matches!(self, Self::DeposedLeader),
+            is_quiet: matches!(self, Self::DeposedLeader | Self::MachineReplaced),
             has_majority: matches!(self, Self::HungHsms),
             has_witnesses: matches!(self, Self::LyingLeader),
             locks_out: matches!(self, Self::LyingLeader),
+            replaces: matches!(self, Self::MachineReplaced),
         }
     }
 
@@ -96,6 +102,7 @@ impl Kind {
                 let machines = if draws.random() { 3 } else { 1 };
                 Layout { machines, updated: true, ..Layout::new(2, 1) }
             }
+            Self::MachineReplaced => Layout { machines: 2, registers: true, ..Layout::new(1, 1) },
             Self::HungHsms => Layout { hsms: true, ..Layout::new(3, 3) },
             Self::LyingLeader | Self::DeposedLeader => Layout::new(3, 3),
             Self::MajorityLost => Layout::new(survivors::REGIONS, survivors::REGIONS),
@@ -117,6 +124,7 @@ impl Kind {
                 planned.retain(|planned| machines > 1 || !planned.fault.is_of_links());
                 planned
             }
+            Self::MachineReplaced => faults::database_cut(seed, until),
             Self::LyingLeader => faults::lies(machines, until),
             Self::HungHsms => faults::hung_hsms(machines, until),
             Self::DeposedLeader => faults::deposed_leader(seed, machines, until),

@@ -102,7 +102,7 @@ impl Machine for Simulated {
         _: &Location,
         binding: &Binding,
     ) -> Result<Arc<dyn Store>, OpenError> {
-        Ok(Arc::new(self.region.database.open(binding.log)))
+        Ok(Arc::new(self.region.database.open(binding.log, &self.region.is_cut_off)))
     }
 
     fn fetcher(&self, _: Option<&Path>) -> Result<Arc<dyn Fetch>, RootsError> {

@@ -18,6 +18,7 @@ mod operator;
 mod process;
 mod provider;
 mod region;
+mod replacement;
 mod scale;
 mod sites;
 mod steps;
@@ -57,6 +58,7 @@ use self::{
     machine::Simulated,
     network::Wire,
     provider::Provider,
+    replacement::Replacement,
     sites::one_way_ms,
     steps::Steps,
     survivors::Survivors,
@@ -182,6 +184,8 @@ struct Shared {
     lost: Vec<usize>,
     /// The survivors in a world whose majority is lost.
     survivors: Option<Survivors>,
+    /// The observations in a world in which one machine replaces another.
+    replacement: Mutex<Replacement>,
     /// Regions whose evacuation was proposed. The proposal may take effect late.
     may_leave: Mutex<BTreeSet<usize>>,
     /// The clocks of each machine.
@@ -230,6 +234,7 @@ impl Shared {
             orders: Mutex::default(),
             lost,
             survivors: None,
+            replacement: Mutex::default(),
             may_leave: Mutex::default(),
             clocks: regions.iter().map(|region| Arc::clone(&region.clock)).collect(),
             running: Mutex::default(),

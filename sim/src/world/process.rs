@@ -14,7 +14,7 @@ use super::{
     machine::Simulated,
     operator::Operating,
     region::{self, Region},
-    time,
+    replacement, time,
 };
 
 /// Runs a region's node. Never returns, because the machine keeps running when the process ends.
@@ -40,6 +40,9 @@ pub(super) async fn node(
     }
     if let Some(survivors) = &shared.survivors {
         Box::pin(survivors.recover(&region, &shared, seed)).await?;
+    }
+    if shared.traits.replaces {
+        Box::pin(replacement::take_over(&regions, &shared, place, seed)).await?;
     }
     let ended = match region.configured() {
         Err(error) => error.to_string(),
@@ -86,6 +89,7 @@ pub(super) async fn node(
 /// Serves clients, with an operator, until the process ends by itself. Returns the reason.
 async fn serve(node: Node<Simulated>, operating: Operating) -> Result<String, WorldError> {
     let (shared, consensus) = (Arc::clone(&operating.shared), Arc::clone(&operating.consensus));
+    let place = operating.place;
     tokio::select! {
         ended = Box::pin(node.serve(std::future::pending())) => Ok(match ended {
             Ok(()) => "it was told to stop".to_owned(),
@@ -95,15 +99,19 @@ async fn serve(node: Node<Simulated>, operating: Operating) -> Result<String, Wo
             Ok(never) => match never {},
             Err(error) => Err(error),
         },
-        never = note_leadership(&shared, &consensus) => match never {},
+        never = observe(&shared, place, &consensus) => match never {},
     }
 }
 
-/// Notes the time while a node leads a majority. Only code on the machine knows the present time.
-async fn note_leadership(shared: &Shared, consensus: &Consensus) -> Infallible {
+/// Notes the time while a node leads a majority, and the age of its view if a machine is replaced.
+/// Only code on the machine knows the present time.
+async fn observe(shared: &Shared, place: usize, consensus: &Consensus) -> Infallible {
     loop {
         if consensus.present_leader() == Some(consensus.own().node) {
             shared.running().led = Some(time::elapsed());
+        }
+        if shared.traits.replaces {
+            replacement::look(shared, place, consensus);
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }

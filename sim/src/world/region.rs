@@ -4,7 +4,10 @@
 use std::{
     fs, io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, OnceLock, atomic::AtomicU64},
+    sync::{
+        Arc, Mutex, OnceLock,
+        atomic::{AtomicBool, AtomicU64},
+    },
 };
 
 use exequatur_cli::Files;
@@ -19,7 +22,8 @@ use exequatur_platform::{
     entropy::{Entropy, draw},
 };
 use exequatur_server::node::{
-    Configured, Membership, OpenIdentity, initialise_identity, open_identity_with,
+    Configured, Membership, OpenIdentity, Seams, found_alone, initialise_identity,
+    open_identity_with,
 };
 use exequatur_store::LogId;
 
@@ -31,7 +35,7 @@ use super::{
     lock,
     provider::ISSUER,
     sites::{SITES, Site, may_judge, neighbour},
-    time::{Hands, Seeded},
+    time::{AtOnce, Hands, Seeded},
 };
 use crate::{
     bench::{issuer::AUDIENCE, request::SecretClient},
@@ -61,6 +65,9 @@ pub(crate) struct Layout {
     pub(crate) updated: bool,
     /// `true` if each region can serve the users of the one before it. Each has one machine then.
     pub(crate) stand_ins: bool,
+    /// `true` if `federation.toml` lists no nodes, so that they register in the database. The first
+    /// machine founds the ledger alone then.
+    pub(crate) registers: bool,
 }
 
 /// A machine of a region, with the state that survives a crash of its node. The machines of a
@@ -76,6 +83,8 @@ pub(crate) struct Region {
     pub(crate) directory: PathBuf,
     pub(crate) keys: Arc<Keys>,
     pub(crate) database: Arc<Database>,
+    /// `true` while this machine does not reach the database.
+    pub(crate) is_cut_off: Arc<AtomicBool>,
     pub(crate) disk: SimulatedDisk,
     /// The disks with the directories of later epochs.
     later_disks: Mutex<Vec<SimulatedDisk>>,
@@ -101,7 +110,15 @@ pub(crate) enum OnStale {
 impl Layout {
     /// Creates a layout with one machine for each region.
     pub(crate) const fn new(regions: usize, founders: usize) -> Self {
-        Self { regions, founders, machines: 1, hsms: false, updated: false, stand_ins: false }
+        Self {
+            regions,
+            founders,
+            machines: 1,
+            hsms: false,
+            updated: false,
+            stand_ins: false,
+            registers: false,
+        }
     }
 
     /// Returns the index of each machine's region. The first machine of a region has the same index
@@ -137,6 +154,18 @@ impl Region {
         let _unnamed = fs::write(&file, disks.len().to_string()).is_err();
         disks.push(disk.clone());
         disk
+    }
+
+    /// Founds a ledger with this machine's node as its only member, as `init` does.
+    pub(crate) async fn found(&self, seed: u64, epoch: u32) -> Result<(), WorldError> {
+        let seams = Seams {
+            clock: Arc::<Hands>::clone(&self.clock),
+            entropy: Arc::new(Seeded::new(seed)),
+            blocking: Arc::new(AtOnce),
+        };
+        let configured = self.configured()?;
+        let founding = Box::pin(found_alone(&configured, self.keys.as_ref(), &seams, epoch));
+        founding.await.map_err(WorldError::prepared)
     }
 
     /// Returns all disks of the machine.
@@ -185,6 +214,10 @@ pub(crate) async fn form(
     for region in &regions {
         tickets.push(initialise(region, layout.updated, &entropy).await?);
     }
+    if let Some(first) = regions.first().filter(|_| layout.registers) {
+        Box::pin(first.found(!seed, 0)).await?;
+        return Ok(regions.into_iter().map(Arc::new).collect());
+    }
     write_policy(&regions, &tickets, layout.founders)?;
     if layout.stand_ins {
         prepare_stand_ins(&regions)?;
@@ -229,6 +262,7 @@ fn machines(directory: &Path, seed: u64, layout: Layout) -> Result<Vec<Region>, 
             directory: directory.join(host),
             keys,
             database,
+            is_cut_off: Arc::default(),
             disk: SimulatedDisk::default(),
             later_disks: Mutex::default(),
             clock: Arc::default(),
@@ -371,11 +405,13 @@ fn region_file(
         OnStale::Refuse => "refuse",
     };
     // The only machine needs no connections with others.
-    let (peer, tls) = if layout.homes().count() > 1 {
-        let tls = "tls       = { certificate = \"none\", private_key = \"none\" }";
-        (format!("peer       = \"0.0.0.0:{PEER_PORT}\""), tls)
+    let peer = format!("peer       = \"0.0.0.0:{PEER_PORT}\"");
+    let (peer, links) = if layout.registers {
+        (peer, format!("address   = \"{}:{PEER_PORT}\"", region.host))
+    } else if layout.homes().count() > 1 {
+        (peer, "tls       = { certificate = \"none\", private_key = \"none\" }".to_owned())
     } else {
-        (String::new(), "")
+        (String::new(), String::new())
     };
     format!(
         r#"[region]
@@ -391,7 +427,7 @@ plain_http = true
 [cluster]
 directory = "cluster"
 anchor    = "anchor/node"
-{tls}
+{links}
 
 [revocation]
 on_stale = "{on_stale}"

@@ -68,6 +68,9 @@ impl World {
             Fault::DiskFull { region } => self.of(region, |r| r.disk.set_capacity(Some(0))),
             Fault::SyncFails { region } => self.of(region, |r| r.disk.fail_syncs_after(0)),
             Fault::DatabaseDown { region } => self.of(region, |r| r.database.set_down(true)),
+            Fault::DatabaseCut { region } => {
+                self.of(region, |r| r.is_cut_off.store(true, Ordering::Relaxed));
+            }
             Fault::DeviceFails { region } => self.of(region, |r| r.keys.device().set_failing(true)),
             Fault::DeviceHangs { region } => self.of(region, |r| r.keys.device().set_hanging(true)),
             Fault::ProviderDown => self.shared.provider.set_down(true),
@@ -123,6 +126,9 @@ impl World {
                 lock(&self.shared.orders).retain(|(of, _)| *of != region);
             }
             Fault::DatabaseDown { region } => self.of(region, |r| r.database.set_down(false)),
+            Fault::DatabaseCut { region } => {
+                self.of(region, |r| r.is_cut_off.store(false, Ordering::Relaxed));
+            }
             Fault::DeviceFails { region } => {
                 self.of(region, |r| r.keys.device().set_failing(false));
             }

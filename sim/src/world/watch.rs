@@ -29,6 +29,7 @@ use super::{
         same_ledger,
     },
     region::Region,
+    replacement,
     trace::Trace,
 };
 
@@ -94,7 +95,10 @@ impl Watch {
         self.committed.note(&status, at);
         let committed = &self.committed;
         for (invariant, seen) in [
-            (&same_ledger::IS, same_ledger::check(name, &view, &mut self.digests)),
+            (
+                &same_ledger::IS,
+                same_ledger::check(name, consensus.epoch(), &view, &mut self.digests),
+            ),
             (&advances::IS, advances::check(name, before, now)),
             (&log_order::IS, log_order::check(name, &status)),
             (
@@ -180,6 +184,9 @@ impl Watch {
             if let Some(seen) = announced::check(&status.region, node) {
                 trace.violated(&announced::IS, at, seen);
             }
+        }
+        if shared.traits.replaces {
+            return replacement::end(shared, nodes, at);
         }
         // Without clients, only the views show whether the regions have recovered.
         let known_until = shared.running().known_until.clone();

@@ -158,6 +158,7 @@ impl Consensus {
     /// to its region. Only a ledger with one voter needs this: that voter confirms its view itself,
     /// so after a pause it would not notice that the region has continued without it.
     async fn placed(&self, asked: Duration) {
+        failpoint!("probe-without-place", ());
         let Some(mut place) = self.place.clone() else { return };
         if voting(&self.view().membership).len() > 1 {
             return;

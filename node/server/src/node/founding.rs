@@ -28,6 +28,7 @@ use exequatur_ledger::{
 use exequatur_platform::{
     clock::within,
     entropy::{EntropyError, draw},
+    failpoint,
     private_file::PrivateFileError,
 };
 use exequatur_policy::config::{Compiled, FederationNode, FederationSettings};
@@ -224,7 +225,7 @@ impl Beginning {
                 } else {
                     0
                 };
-                found(&membership, &configured, keys, seams, epoch).await?;
+                Box::pin(found_alone(&configured, keys, seams, epoch)).await?;
             }
             Step::Join(home) => join(&membership, keys, seams, home).await?,
             Step::Register | Step::Nothing => {}
@@ -367,15 +368,16 @@ async fn register(
     Ok(())
 }
 
-/// Founds a ledger with this node as its only member.
-async fn found(
-    membership: &Membership<'_>,
+/// Founds a ledger with this node as its only member. The node's identity must exist.
+pub async fn found_alone(
     configured: &Configured,
     keys: &dyn KeyStore,
     seams: &Seams,
     epoch: u32,
 ) -> Result<(), InitialiseError> {
-    let open = open_identity_with(membership, keys)?;
+    let configured = &with_own_identity(configured.clone(), keys)?;
+    let membership = Membership::of(configured)?;
+    let open = open_identity_with(&membership, keys)?;
     let (ticket, here) = (open.node.ticket, open.description());
     let settings = with_node(membership.federation(), configured, here.node);
     let cluster = Fixed(draw(seams.entropy.as_ref())?);
@@ -405,8 +407,7 @@ fn with_node(
     settings
 }
 
-/// Returns the epoch of a ledger that follows an earlier one of the region, and has the region's
-/// revocations sent again.
+/// Calls [`begin_epoch`] while no other node uses the region's database.
 async fn next_epoch(
     place: &Location,
     binding: &Binding,
@@ -414,24 +415,36 @@ async fn next_epoch(
 ) -> Result<u32, InitialiseError> {
     let held = take(place).await?;
     let store = open(place, binding, Access::Write).await?;
-    let begun = async {
-        // No epoch is earlier than this one, so nothing changes.
-        let epoch = store.reopen_outbox(0, u64::MAX).await?.saturating_add(1);
-        // The region's nodes of the earlier ledger must not serve again, because they would not
-        // receive the revocations of the next one.
-        for StoredRegistration { node, document } in store.registrations().await? {
-            if node != binding.log.0 && !Registration::is_of_another_region(&document, region) {
-                store.register(StoredRegistration { node, document: Vec::new() }).await?;
-            }
-        }
-        store.reopen_outbox(epoch, 0).await
-    };
-    let epoch = begun.await;
+    let epoch = begin_epoch(store.as_ref(), binding.log, region).await;
     store.close().await;
     if let Some(held) = held {
         held.release().await;
     }
     Ok(epoch?)
+}
+
+/// Returns the epoch of a ledger that follows an earlier one of the region, and has the region's
+/// revocations sent again. `own` is the log of the node that founds the ledger.
+pub async fn begin_epoch(
+    store: &dyn Store,
+    own: LogId,
+    region: RegionNumber,
+) -> Result<u32, StoreError> {
+    // No epoch is earlier than this one, so nothing changes.
+    let epoch = epoch_after(store.reopen_outbox(0, u64::MAX).await?);
+    // The region's nodes of the earlier ledger must not serve again, because they would not receive
+    // the revocations of the next one.
+    for StoredRegistration { node, document } in store.registrations().await? {
+        if node != own.0 && !Registration::is_of_another_region(&document, region) {
+            store.register(StoredRegistration { node, document: Vec::new() }).await?;
+        }
+    }
+    store.reopen_outbox(epoch, 0).await
+}
+
+fn epoch_after(latest: u32) -> u32 {
+    failpoint!("epoch-not-counted", latest);
+    latest.saturating_add(1)
 }
 
 /// Takes the lock on the region's database, unless another node has it.

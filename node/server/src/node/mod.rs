@@ -76,7 +76,9 @@ use crate::{
 pub use ceremony::{CeremonyRecord, rfc3339};
 pub use cluster::{ClusterError, ClusterFault, NextEpoch, RecoverError, Restart, Survivor};
 pub use file_access::check_file_access;
-pub use founding::{Beginning, InitialiseError, MadeNode, has_database, initialise_node};
+pub use founding::{
+    Beginning, InitialiseError, MadeNode, begin_epoch, found_alone, has_database, initialise_node,
+};
 pub use identity::{
     IdentityError, MadeIdentity, Membership, OpenIdentity, initialise_identity, node_id,
     open_identity, open_identity_with,

@@ -26,7 +26,7 @@ use exequatur_ledger::{
     CLOCK_SECONDS_APART_MAX, IdentityKey, LedgerId,
     membership::{NodeId, RegisteredNode, Registration, voters::stand_for_voters},
 };
-use exequatur_platform::clock::Clock;
+use exequatur_platform::{clock::Clock, failpoint};
 use exequatur_policy::config::{Compiled, FederationNode, FederationSettings};
 use exequatur_revocation::ViewAge;
 use exequatur_store::{Store, StoreError, StoredRegistration, local_address, registered};
@@ -197,6 +197,7 @@ impl Registry {
     /// without it. The removal may be missing in a restored backup of the database, so the
     /// successor counts too.
     fn belongs(&self, stored: &[StoredRegistration], successor: Option<LedgerId>) -> bool {
+        failpoint!("place-not-checked", true);
         let own = stored.iter().find(|stored| stored.node == self.own.id().bits());
         successor.is_none_or(|ledger| ledger.cluster == self.own.cluster)
             && own.is_none_or(|own| !own.document.is_empty())

@@ -9,6 +9,7 @@ pub(super) mod final_heads;
 pub(super) mod ids;
 pub(super) mod keys_known;
 pub(super) mod known_until;
+pub(super) mod later_epoch;
 pub(super) mod lists;
 pub(super) mod log_order;
 pub(super) mod logged_out;
@@ -21,6 +22,7 @@ pub(super) mod one_token_a_grant;
 pub(super) mod recovery;
 pub(super) mod refused_for_good;
 pub(super) mod remembered;
+pub(super) mod replaced;
 pub(super) mod residency;
 pub(super) mod restartable;
 pub(super) mod returned;
@@ -47,7 +49,7 @@ pub(crate) struct Invariant {
 /// one.
 type Check = fn(&Said<'_>) -> Option<String>;
 
-pub(crate) const ALL: [&Invariant; 26] = [
+pub(crate) const ALL: [&Invariant; 28] = [
     &revoked_at_home::IS,
     &refused_for_good::IS,
     &revoked_everywhere::IS,
@@ -74,6 +76,8 @@ pub(crate) const ALL: [&Invariant; 26] = [
     &elected::IS,
     &announced::IS,
     &returned::IS,
+    &replaced::IS,
+    &later_epoch::IS,
 ];
 
 /// A region's answer about a token, with the known facts.

@@ -14,13 +14,15 @@ pub(crate) static IS: Invariant = Invariant {
 };
 
 /// `known` contains the digest of the ledger after each entry that was seen, by epoch and index.
+/// `pinned` is the epoch of the node, which its ledger does not have before the genesis.
 pub(in super::super) fn check(
     region: &str,
+    pinned: u32,
     view: &LedgerView,
     known: &mut BTreeMap<(u32, u64), Digest>,
 ) -> Option<String> {
     let (index, digest) = (view.applied?.index, view.ledger.digest());
-    let epoch = view.ledger.id().map_or(0, |id| id.epoch);
+    let epoch = view.ledger.id().map_or(pinned, |id| id.epoch);
     let other = *known.entry((epoch, index)).or_insert(digest) != digest;
     other.then(|| format!("{region} has a different ledger after entry {index}"))
 }
