@@ -1,5 +1,7 @@
 //! Changes of members.
 
+use std::fs;
+
 use super::super::lab::{Lab, Plan, load::Answer};
 
 /// The exit code of a command that the rules refuse.
@@ -96,5 +98,48 @@ fn a_change_of_voters_whose_leader_is_killed_ends_in_one_set_of_voters() {
     }
     lab.acknowledged.wait_for_more(10);
     load.stop();
+    lab.finish();
+}
+
+#[test]
+fn a_new_node_joins_a_ledger_whose_snapshot_has_many_parts() {
+    /// Login sessions in one question to a node. Each takes more than 22 bytes in a snapshot.
+    const SESSIONS: u32 = 8_000;
+    /// The bytes that a leader sends without an acknowledgement, in 32 chunks.
+    const WINDOW_BYTES: u64 = 2 * 1024 * 1024;
+    let mut lab = Lab::form(Plan::DRIVEN);
+    let founders = lab.running();
+    // The revocations of each region are a table of their own.
+    for node in &founders {
+        let lines = lab.switchboard.lines(*node);
+        for round in 0..4 {
+            let question = format!("sessions {} {SESSIONS}", round * SESSIONS);
+            let is_decided =
+                || lines.ask(&question).is_some_and(|said| said.starts_with("decided"));
+            assert!((0..5).any(|_| is_decided()), "node {node} has not revoked the sessions");
+        }
+    }
+    // A log keeps its entries back to the snapshot before the newest. Every founder may lead.
+    for node in founders.iter().chain(&founders) {
+        let last = lab.revoke_for_sure(*node);
+        lab.status_when(*node, "all of it", |status| status.applied >= Some(last));
+        lab.sites[*node].exequatur(&["cluster", "snapshot"]).done();
+        lab.status_when(*node, "a snapshot", |status| status.snapshot >= Some(last));
+    }
+    let mut purged = None;
+    for node in founders {
+        let status = lab.status_when(node, "a log without its beginning", |s| s.purged > Some(10));
+        purged = purged.max(status.purged);
+    }
+
+    let new = lab.add_node(0);
+    lab.status_when(new, "a snapshot", |status| status.snapshot >= purged);
+    let files = fs::read_dir(lab.sites[new].path("cluster/snapshots")).unwrap();
+    let largest = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).max();
+    assert!(largest > Some(WINDOW_BYTES), "{largest:?}");
+    // The node also starts from what it has received. At the end, all ledgers must be equal.
+    lab.stop(new);
+    lab.start(new);
+    lab.revoke_for_sure(new);
     lab.finish();
 }
