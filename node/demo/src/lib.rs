@@ -20,6 +20,7 @@ mod founding;
 mod http;
 mod issuer;
 mod journey;
+pub mod key;
 mod page;
 mod program;
 mod propagation;

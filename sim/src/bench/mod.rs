@@ -23,7 +23,6 @@ mod failover;
 pub(crate) mod federation;
 mod histogram;
 pub(crate) mod issuer;
-pub(crate) mod key;
 pub(crate) mod keys;
 mod leader;
 mod libraries;
@@ -40,6 +39,8 @@ mod site;
 mod slots;
 mod softhsm;
 pub(crate) mod wan;
+
+pub(crate) use exequatur_demo::key;
 
 /// Maximum length of a window, in seconds. Tokens are minted before a window starts, and an hour of
 /// them would fill the memory.

@@ -1,5 +1,5 @@
-//! An ES256 key of the benchmarks: for the global issuer, for a client's assertions, and for the
-//! tokens of the floor. It exists only in the memory of the process.
+//! An ES256 key with which the providers and clients of the demo, the simulator and the benchmarks
+//! sign JWTs.
 
 use aws_lc_rs::{
     rand::SystemRandom,
@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 /// A private key and its public key.
-pub(crate) struct Es256Key {
+pub struct Es256Key {
     pair: EcdsaKeyPair,
     public: PublicKey,
     id: KeyId,
@@ -20,10 +20,11 @@ pub(crate) struct Es256Key {
 /// The cryptographic library failed, or a payload cannot be serialised as JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot create a key, or cannot sign with it")]
-pub(crate) struct KeyError;
+pub struct KeyError;
 
 impl Es256Key {
-    pub(crate) fn generate() -> Result<Self, KeyError> {
+    /// Creates a key.
+    pub fn generate() -> Result<Self, KeyError> {
         let pair =
             EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).map_err(|_| KeyError)?;
         let public =
@@ -32,12 +33,12 @@ impl Es256Key {
     }
 
     /// Returns the public key as a JWK set (RFC 7517 section 5).
-    pub(crate) fn to_jwk_set(&self) -> Value {
+    pub fn to_jwk_set(&self) -> Value {
         json!({ "keys": [self.public.to_jwk(Algorithm::Es256)] })
     }
 
     /// Signs a payload, and returns a compact JWS (RFC 7515 section 7.1).
-    pub(crate) fn sign<T: Serialize>(&self, typ: &str, payload: &T) -> Result<String, KeyError> {
+    pub fn sign<T: Serialize>(&self, typ: &str, payload: &T) -> Result<String, KeyError> {
         let input = SigningInput::new(Algorithm::Es256, typ, &self.id, payload);
         let input = input.map_err(|_| KeyError)?;
         let signature = self.pair.sign(&self.random, input.as_bytes()).map_err(|_| KeyError)?;
@@ -45,7 +46,7 @@ impl Es256Key {
     }
 
     /// Returns whether the key has signed a compact JWS.
-    pub(crate) fn verifies(&self, token: &str) -> bool {
+    pub fn verifies(&self, token: &str) -> bool {
         let jws = UnverifiedJws::parse(token);
         jws.is_ok_and(|jws| jws.verify(&self.public, Algorithm::Es256).is_ok())
     }
