@@ -154,35 +154,33 @@ fn a_person_visits_another_region(outer: &Path, report: &Value) {
 
 fn services_call_each_other_and_a_logout_ends_their_tokens(outer: &Path, report: &Value) {
     let directory = outer.join("demo");
-    let secrets = ["orders-gateway", "orders-api", "billing-api"].map(|client| {
-        let file = std::fs::read_to_string(directory.join(format!("{client}.curl"))).unwrap();
-        let (_, secret) = file.split('"').nth(1).unwrap().split_once(':').unwrap();
-        (client.to_owned(), json!(secret))
-    });
+    let with_secret = |id: &str| {
+        let (id, secret) = service_libraries::credentials(&directory.join(format!("{id}.curl")));
+        json!({ "id": id, "secret": secret })
+    };
+    let with_key = |id: &str| json!({ "id": id, "key_file": directory.join(format!("{id}.jwk")) });
     let provider = report["exchange"]["global_claims"]["iss"].as_str().unwrap();
-    let logout = "revoke subject --upstream global --from -".split(' ').map(str::to_owned);
-    let files = [("--config", "eu-central/region.toml"), ("--federation", "federation.toml")];
-    let files = files
-        .into_iter()
-        .flat_map(|(option, file)| [option.to_owned(), directory.join(file).display().to_string()]);
-    let program = env!("CARGO_BIN_EXE_exequatur").to_owned();
     let plan = json!({
         "home": report["regions"][0]["issuer"],
         "abroad": report["regions"][1]["issuer"],
         "ca_file": report["regions"][0]["ca_file"],
         "mint_url": format!("{provider}/mint"),
-        "secrets": serde_json::Map::from_iter(secrets),
+        "clients": {
+            "gateway": with_secret("orders-gateway"),
+            "introspector": with_secret("introspector"),
+            "orders": with_key("orders-api"),
+            "billing": with_key("billing-api"),
+        },
         "services": {
             "orders": "https://orders.eu.example",
             "billing": "https://billing.eu.example",
             "stock": "https://stock.us.example",
         },
-        "logout": std::iter::once(program).chain(logout).chain(files).collect::<Vec<_>>(),
     });
     let file = outer.join("plan.json");
     std::fs::write(&file, plan.to_string()).unwrap();
     let summary = programs::run(programs::python("chain.py").arg(&file));
-    let scopes = json!(["orders:read", "invoices:read", "stock:read"]);
+    let scopes = json!(["orders:write", "invoices:create", "stock:reserve"]);
     assert_eq!((&summary["scopes"], &summary["after_logout"]), (&scopes, &json!("login_revoked")));
 }
 

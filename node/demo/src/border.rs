@@ -71,7 +71,7 @@ impl Traveller<'_> {
 
     /// Repeats a token request while the response is 503, because the other regions learn of a new
     /// key for grants a moment later.
-    pub(super) async fn token_once_ready(
+    async fn token_once_ready(
         &self,
         endpoint: &str,
         client: &Credentials,

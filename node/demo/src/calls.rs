@@ -1,7 +1,8 @@
 //! The parts of a region's file with which services call each other for a user.
 
 use super::configuration::{
-    API, BILLING, BILLING_API, OTHER_REGION, REGION, Region, SCOPE, STOCK, commented,
+    BILLING, BILLING_API, INTROSPECTOR, ORDERS_API, OTHER_REGION, REGION, Region, SCOPE, STOCK,
+    commented,
 };
 
 /// The id of the transfer rule for calls into [`OTHER_REGION`].
@@ -12,8 +13,6 @@ const TRANSFER: &str = "eu-us-stock";
 pub(crate) struct Calls {
     /// Further settings of the first service.
     pub(crate) of_orders: String,
-    /// The grants of its client.
-    pub(crate) of_api: &'static str,
     pub(crate) tables: String,
 }
 
@@ -21,55 +20,60 @@ impl Calls {
     /// Returns the settings of a region. Two services are in the first region, and the one that
     /// they call is in the second.
     pub(crate) fn of(region: &Region<'_>) -> Self {
-        let billing = region.values.secret_hashes.billing;
         match region.site.name {
-            REGION => Self {
-                of_orders: of_orders(),
-                of_api: "\"token-exchange\"",
-                tables: billing_service(billing),
-            },
-            OTHER_REGION => Self { tables: stock_service(billing), ..Self::default() },
+            REGION => Self { of_orders: of_orders(), tables: billing_service(region) },
+            OTHER_REGION => Self { tables: stock_service(region), ..Self::default() },
             _ => Self::default(),
         }
     }
 }
 
+/// Returns `auth` of a client with a key. A client with a secret cannot exchange a bound token.
+fn auth(region: &Region<'_>, client: &str) -> String {
+    format!(r#"{{ private_key_jwt = "{}/{client}.jwks" }}"#, region.shared.display())
+}
+
 fn of_orders() -> String {
-    let exchange_as = format!(r#"exchange_as   = ["{API}"]"#);
+    let exchange_as = format!(r#"exchange_as   = ["{ORDERS_API}"]"#);
     let exchange_as = commented(&exchange_as, "it exchanges them for the next service");
     let called = commented("[[resource.calls]]", "a service that it calls for the same user");
-    let scopes = format!(r#"scopes = {{ "{SCOPE}" = ["invoices:read"] }}"#);
-    let scopes = commented(&scopes, "scope here = scopes there");
     format!(
         r#"
 {exchange_as}
 
 {called}
 to     = "{BILLING}"
-{scopes}"#
+scopes = {{ "{SCOPE}" = ["invoices:read"], "orders:write" = ["invoices:create"] }}"#
     )
 }
 
-fn billing_service(secret_hash: &str) -> String {
+fn billing_service(region: &Region<'_>) -> String {
     let service = commented("[[resource]]", "the next service");
     let called = commented("[[resource.calls]]", "it calls a service in another region");
-    let client = commented("[[client]]", &format!("that service; secret: {BILLING_API}.curl"));
+    let caller = commented("[[client]]", &format!("the first service; key: {ORDERS_API}.jwk"));
+    let client = commented("[[client]]", &format!("the next service; key: {BILLING_API}.jwk"));
+    let [of_orders, of_billing] = [ORDERS_API, BILLING_API].map(|id| auth(region, id));
     format!(
         r#"
 {service}
 id            = "{BILLING}"
-scopes        = ["invoices:read"]
+scopes        = ["invoices:read", "invoices:create"]
 claims        = ["roles"]
-introspect_as = ["{API}"]
+introspect_as = ["{INTROSPECTOR}"]
 exchange_as   = ["{BILLING_API}"]
 
 {called}
 to     = "{OTHER_REGION}"
-scopes = {{ "invoices:read" = ["stock:read"] }}
+scopes = {{ "invoices:create" = ["stock:reserve"] }}
+
+{caller}
+id     = "{ORDERS_API}"
+auth   = {of_orders}
+grants = ["token-exchange"]
 
 {client}
 id        = "{BILLING_API}"
-auth      = {{ secret_sha256 = ["{secret_hash}"] }}
+auth      = {of_billing}
 grants    = ["token-exchange"]
 transfers = ["{TRANSFER}"]
 
@@ -79,28 +83,28 @@ to          = "{OTHER_REGION}"
 clients     = {{ {BILLING_API} = "{BILLING_API}" }}
 purposes    = ["fulfilment"]
 legal_basis = {{ code = "standard-clauses" }}
-claims      = ["roles"]
-scopes      = ["stock:read"]
+claims      = []
+scopes      = ["stock:reserve"]
 limits      = {{ ttl = "300s", expires = 2099-12-31 }}
 owner       = "privacy-office"
 "#
     )
 }
 
-fn stock_service(secret_hash: &str) -> String {
+fn stock_service(region: &Region<'_>) -> String {
     let service = commented("[[resource]]", &format!("a service that {BILLING_API} calls"));
     let client = commented("[[client]]", &format!("a service of {REGION}"));
+    let of_billing = auth(region, BILLING_API);
     format!(
         r#"
 {service}
 id            = "{STOCK}"
-scopes        = ["stock:read"]
-claims        = ["roles"]
-introspect_as = ["{API}"]
+scopes        = ["stock:reserve"]
+introspect_as = ["{INTROSPECTOR}"]
 
 {client}
 id        = "{BILLING_API}"
-auth      = {{ secret_sha256 = ["{secret_hash}"] }}
+auth      = {of_billing}
 grants    = ["jwt-bearer"]
 resources = ["{STOCK}"]
 "#

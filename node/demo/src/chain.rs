@@ -1,5 +1,6 @@
 //! The story `chain`: a service calls a second one for a user, which calls a third one in another
-//! region. Each exchanges the token that it has received. A logout ends all tokens.
+//! region. Each exchanges the token that it has received for one that is bound to its own key. The
+//! user's logout at the provider ends all tokens.
 
 use std::{io, time::Duration};
 
@@ -9,19 +10,24 @@ use http::StatusCode;
 use serde_json::{Map, Value, json};
 
 use super::{
-    configuration::{API, BILLING, BILLING_API, OTHER_REGION, RESOURCE, STOCK},
-    http::Credentials,
-    journey::{Endpoints, JourneyError, Traveller},
+    bound::{Authentication, Holder},
+    configuration::{BILLING, BILLING_API, ORDERS_API, OTHER_REGION, REGION, RESOURCE, STOCK},
+    http::Answer,
+    journey::{JourneyError, Traveller},
     page::{Cell, Page, Tone},
-    propagation::Abroad,
+    propagation::{Abroad, ready_within},
     report::milliseconds,
     requests::{claims_of, member},
 };
 
-/// The user of the story.
-const USER: &str = "9d1e7b34-2a5c-4c0e-b8f6-6f0d3c2a7e15";
-/// Widths of the columns for a service, its region and its scope.
-const HOP: [usize; 3] = [28, 12, 14];
+/// The login of the story's user at the provider.
+const LOGIN: [(&str, &str); 3] = [
+    ("sub", "9d1e7b34-2a5c-4c0e-b8f6-6f0d3c2a7e15"),
+    ("scope", "openid orders:write"),
+    ("roles", "buyer"),
+];
+/// Widths of the columns for a service, its region, its scope, its key and its actors.
+const HOP: [usize; 5] = [26, 10, 15, 9, usize::MAX];
 
 /// The results of the story.
 pub(crate) struct Chain {
@@ -30,6 +36,8 @@ pub(crate) struct Chain {
     acknowledged: Duration,
     /// The id of the refusal that the second service gets after the logout.
     next_call: String,
+    /// The `max_age` of that refusal.
+    max_age: u64,
 }
 
 /// The token for one service.
@@ -46,20 +54,22 @@ impl Traveller<'_> {
     /// # Errors
     /// A request or a command failed.
     pub(crate) async fn call(&self) -> Result<Chain, JourneyError> {
-        let at = self.discover().await?;
         let there = self.abroad.iter().find(|abroad| abroad.region == OTHER_REGION);
         let there = there.ok_or(JourneyError::NoBorder)?;
         let home = &Abroad::new(self.layout);
-        let global_token = self.mint(&[("sub", USER)]).await?;
-        let orders = self.exchange(&at, &global_token).await?.access_token;
-        let (api, billing_api) = (&self.clients.api, &self.clients.billing);
-        let billing = self.next_token(&at, api, &orders, BILLING).await?;
-        let grant = self.next_token(&at, billing_api, &billing, &there.issuer).await?;
+        let gateway = Holder::new(Authentication::Secret(&self.clients.gateway))?;
+        let orders = Holder::new(Authentication::Key(&self.clients.orders))?;
+        let billing = Holder::new(Authentication::Key(&self.clients.billing))?;
+        let global = self.mint(&LOGIN).await?;
+        let first = self.bound_token(&home.issuer, &gateway, &call(&global, RESOURCE)).await?;
+        let second = self.bound_token(&home.issuer, &orders, &call(&first, BILLING)).await?;
+        let call_abroad = call(&second, &there.issuer);
+        let grant = self.bound_token(&home.issuer, &billing, &call_abroad).await?;
         let form =
             [("grant_type", GRANT_JWT_BEARER), ("assertion", grant.as_str()), ("resource", STOCK)];
-        let endpoint = format!("{}/token", there.issuer);
-        let stock = self.token_once_ready(&endpoint, billing_api, &form).await?;
-        let tokens = [(home, orders), (home, billing.clone()), (there, stock)];
+        let third = self.bound_token(&there.issuer, &billing, &form).await?;
+        let tokens = [(home, first.as_str()), (home, second.as_str()), (there, third.as_str())];
+        let logout_token = self.logout_token(&global).await?;
 
         let clock = &self.seams.clock;
         let begun = clock.monotonic();
@@ -67,7 +77,7 @@ impl Traveller<'_> {
         try_join_all(valid).await?;
         let started = clock.monotonic();
         let logout = async {
-            self.end_logins(USER).await?;
+            self.send_logout(&logout_token).await?;
             Ok::<_, JourneyError>(clock.monotonic().saturating_sub(started))
         };
         let ended = tokens.iter().map(|(at, token)| self.wait_for_state(at, token, false, started));
@@ -77,32 +87,32 @@ impl Traveller<'_> {
             Ok(Hop { region, claims: claims_of("regional", token)?, ended })
         });
         let hops = hops.collect::<Result<_, JourneyError>>()?;
-        let next_call = self.refused_call(&at, &billing, &there.issuer).await?;
-        Ok(Chain { hops, acknowledged, next_call })
+        let refused = self.ask_bound(&home.issuer, &billing, &call_abroad).await?;
+        let refused = refused.require(StatusCode::BAD_REQUEST)?;
+        let members = refused.object()?;
+        let next_call = member(&refused, &members, "error_id")?;
+        let max_age = members.get("max_age").and_then(Value::as_u64);
+        let max_age = max_age.ok_or_else(|| refused.without("max_age"))?;
+        Ok(Chain { hops, acknowledged, next_call, max_age })
     }
 
-    /// Exchanges the token that a service has received for one for the next service.
-    async fn next_token(
-        &self,
-        at: &Endpoints,
-        client: &Credentials,
-        token: &str,
-        target: &str,
-    ) -> Result<String, JourneyError> {
-        self.token_once_ready(&at.token, client, &call(token, target)).await
+    /// Returns the provider's logout token for the session of a global token.
+    async fn logout_token(&self, global_token: &str) -> Result<String, JourneyError> {
+        let claims = claims_of("global", global_token)?;
+        let session = claims.get("sid").and_then(Value::as_str).unwrap_or_default();
+        let url = format!("{}/logout", self.mint_url);
+        let answer = self.http.post(&url, None, &[("sid", session)]).await?;
+        Ok(answer.require(StatusCode::OK)?.text()?.to_owned())
     }
 
-    /// Returns the id of the refusal of a call after the logout.
-    async fn refused_call(
-        &self,
-        at: &Endpoints,
-        token: &str,
-        target: &str,
-    ) -> Result<String, JourneyError> {
-        let (client, form) = (&self.clients.billing, call(token, target));
-        let answer = self.http.post(&at.token, Some(client), &form).await?;
-        let answer = answer.require(StatusCode::BAD_REQUEST)?;
-        Ok(member(&answer, &answer.object()?, "error_id")?)
+    /// Sends a logout token to the home region, and again after 503, as a provider does.
+    async fn send_logout(&self, logout_token: &str) -> Result<(), JourneyError> {
+        let url = format!("{}/logout", self.layout.issuer);
+        let form = [("logout_token", logout_token)];
+        let ask = async || self.http.post(&url, None, &form).await;
+        let is_ready = |answer: &Answer| answer.status != StatusCode::SERVICE_UNAVAILABLE;
+        ready_within(self.seams, ask, is_ready).await?.require(StatusCode::OK)?;
+        Ok(())
     }
 }
 
@@ -121,6 +131,11 @@ impl Hop {
         self.claims.get(claim).and_then(Value::as_str).unwrap_or_default()
     }
 
+    /// Returns the thumbprint of the key that the token is bound to.
+    fn key(&self) -> Option<&str> {
+        self.claims.get("cnf")?.get("jkt")?.as_str()
+    }
+
     /// Returns the actors that the token names, the latest first.
     fn actors(&self) -> Vec<&str> {
         let acts = std::iter::successors(self.claims.get("act"), |act| act.get("act"));
@@ -136,6 +151,7 @@ impl Chain {
                 "region": hop.region,
                 "service": hop.text("aud"),
                 "scope": hop.text("scope"),
+                "key": hop.key(),
                 "actors": hop.actors(),
                 "expires": hop.claims.get("exp"),
                 "ended_ms": milliseconds(hop.ended),
@@ -146,6 +162,7 @@ impl Chain {
             "hops": hops.collect::<Vec<_>>(),
             "acknowledged_ms": acknowledged,
             "next_call": self.next_call,
+            "max_age": self.max_age,
         });
         json!({ "chain": chain })
     }
@@ -154,32 +171,37 @@ impl Chain {
     pub(super) fn print(&self, page: &mut Page<'_>) -> io::Result<()> {
         page.heading("1  Each service exchanges the token that it has received")?;
         let words = format!(
-            "The client {API} represents {RESOURCE}, and {BILLING_API} represents {BILLING}. The \
-             third service is in another region."
+            "The client {ORDERS_API} represents {RESOURCE}, and {BILLING_API} represents \
+             {BILLING}. Both authenticate with a key. Each token is bound to a key of the client \
+             that requested it (DPoP). The third service is in another region."
         );
         page.paragraph(&words, Tone::Dim)?;
         page.gap()?;
-        let [service, region, scope] = HOP;
-        let row = |page: &mut Page<'_>, tone: Tone, texts: [&str; 4]| {
-            let widths = [service, region, scope, usize::MAX];
-            let cells = texts.iter().zip(widths).map(|(text, width)| Cell::new(text, tone, width));
+        let row = |page: &mut Page<'_>, tone: Tone, texts: &[&str]| {
+            let cells = texts.iter().zip(HOP).map(|(text, width)| Cell::new(text, tone, width));
             page.row(&cells.collect::<Vec<_>>())
         };
-        row(page, Tone::Dim, ["service", "region", "scope", "actors"])?;
+        row(page, Tone::Dim, &["service", "region", "scope", "key", "actors"])?;
         for hop in &self.hops {
-            let texts = [hop.text("aud"), hop.region, hop.text("scope")];
-            let [service, region, scope] = texts;
-            row(page, Tone::Plain, [service, region, scope, &shown(&hop.actors())])?;
+            let (key, actors) = (hop.key().unwrap_or_default(), shown(&hop.actors()));
+            let texts = [hop.text("aud"), hop.region, hop.text("scope"), key, actors.as_str()];
+            row(page, Tone::Plain, &texts)?;
         }
         page.heading("2  The user logs out, and every region refuses the tokens")?;
-        page.note("exequatur revoke subject --upstream global --from FILE")?;
+        page.note(&format!("POST /logout at {REGION}: the provider's logout token names `sid`"))?;
         page.gap()?;
         for hop in &self.hops {
             let said = format!("active: false after {:.1} ms", milliseconds(hop.ended));
-            row(page, Tone::Bad, [hop.text("aud"), hop.region, "", &said])?;
+            row(page, Tone::Bad, &[hop.text("aud"), hop.region, said.as_str()])?;
         }
         page.heading("3  The next call is refused")?;
-        page.note(&format!("exequatur explain {}", self.next_call))
+        let Self { next_call, max_age, .. } = self;
+        let words = format!(
+            "{BILLING_API} gets {next_call} with max_age {max_age}. Each service passes this on to \
+             its caller as 401, and the gateway sends the user to log in."
+        );
+        page.paragraph(&words, Tone::Plain)?;
+        page.note(&format!("exequatur explain {next_call}"))
     }
 }
 

@@ -6,7 +6,7 @@ use std::{fmt::Write as _, path::Path};
 use exequatur_core::oauth::{GRANT_TOKEN_EXCHANGE, TokenType};
 
 use super::{
-    configuration::{API, GATEWAY, OTHER_REGION, REGION, RESOURCE, SCOPE},
+    configuration::{GATEWAY, INTROSPECTOR, OTHER_REGION, REGION, RESOURCE, SCOPE},
     files::{FEDERATION_FILE, Layout},
     journey::Endpoints,
 };
@@ -59,9 +59,9 @@ curl -sX POST {mint_url} -o $D/global.jwt
         format!(
             r#"R={issuer}
 REGIONAL=$(sed 's/.*"access_token":"\([^"]*\)".*/\1/' $D/regional.json)
-{curl} -K $D/{API}.curl {introspection} -d token=$REGIONAL
+{curl} -K $D/{INTROSPECTOR}.curl {introspection} -d token=$REGIONAL
 {curl} -K $D/{GATEWAY}.curl {revocation} -d token=$REGIONAL
-{curl} -K $D/{API}.curl {introspection} -d token=$REGIONAL
+{curl} -K $D/{INTROSPECTOR}.curl {introspection} -d token=$REGIONAL
 {curl} {jwks}"#
         )
     }

@@ -34,8 +34,10 @@ pub(crate) const STOCK: &str = "https://stock.us.example";
 pub(crate) const SCOPE: &str = "orders:read";
 /// The client that exchanges and revokes tokens.
 pub(crate) const GATEWAY: &str = "orders-gateway";
-/// The client that represents [`RESOURCE`]: it introspects tokens, and exchanges its own.
-pub(crate) const API: &str = "orders-api";
+/// The client that introspects tokens for all services.
+pub(crate) const INTROSPECTOR: &str = "introspector";
+/// The client that represents [`RESOURCE`]. It exchanges that service's tokens.
+pub(crate) const ORDERS_API: &str = "orders-api";
 /// The client that represents [`BILLING`].
 pub(crate) const BILLING_API: &str = "billing-api";
 
@@ -50,10 +52,8 @@ const COMMENT_COLUMN: usize = 52;
 pub(crate) struct SecretHashes<'a> {
     /// The hash for [`GATEWAY`].
     pub(crate) gateway: &'a str,
-    /// The hash for [`API`].
-    pub(crate) api: &'a str,
-    /// The hash for [`BILLING_API`].
-    pub(crate) billing: &'a str,
+    /// The hash for [`INTROSPECTOR`].
+    pub(crate) introspector: &'a str,
 }
 
 /// A region's number, name and jurisdiction, as in both files.
@@ -71,6 +71,8 @@ pub(crate) struct Site {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Region<'a> {
     pub(crate) site: Site,
+    /// The directory of the files that all regions share.
+    pub(crate) shared: &'a Path,
     pub(crate) directory: &'a Path,
     pub(crate) issuer: &'a str,
     pub(crate) public: SocketAddr,
@@ -195,6 +197,10 @@ impl Region<'_> {
         let keys = self.keys();
         let store = self.directory.join("region.db");
         let upstream = self.values.upstream;
+        let logouts = commented(
+            &format!(r#"logout_audience = ["{}"]"#, issuer::AUDIENCE),
+            "`aud` of its logout tokens",
+        );
         format!(
             r#"# One region, made by `exequatur demo` for this machine. `exequatur config explain` says what each
 # key means, `exequatur config check` finds every mistake at once.
@@ -222,6 +228,7 @@ name       = "global"
 preset     = "keycloak"                             # or auth0, cognito, entra, google, okta
 issuer     = "{upstream}"
 algorithms = ["ES256"]
+{logouts}
 "#,
             store = store.display(),
         )
@@ -288,7 +295,7 @@ software     = {{ file = "{}", passphrase_file = "{}" }}
     }
 
     fn parties(self) -> String {
-        let SecretHashes { gateway, api, .. } = self.values.secret_hashes;
+        let SecretHashes { gateway, introspector } = self.values.secret_hashes;
         let party = issuer::PARTY;
         let others = SITES.iter().filter(|other| other.name != REGION);
         let others: Vec<String> = others.map(|other| format!("\"{}\"", other.name)).collect();
@@ -300,14 +307,14 @@ software     = {{ file = "{}", passphrase_file = "{}" }}
             _ => String::new(),
         };
         let Visits { grants, resources, transfers, tables } = self.visits();
-        let Calls { of_orders, of_api, tables: others } = Calls::of(&self);
+        let Calls { of_orders, tables: others } = Calls::of(&self);
         format!(
             r#"
 [[resource]]                                        # a service that accepts this region's tokens
 id            = "{RESOURCE}"
 scopes        = ["{SCOPE}", "orders:write"]
 claims        = ["account", "age_over_18", "email_domain", "roles"]   # it gets no other
-introspect_as = ["{API}"]{abroad}{of_orders}
+introspect_as = ["{INTROSPECTOR}"]{abroad}{of_orders}
 
 [[client]]                                          # requests tokens; secret: {GATEWAY}.curl
 id           = "{GATEWAY}"
@@ -316,10 +323,10 @@ grants       = [{grants}]
 resources    = [{resources}]{transfers}
 upstream_ids = ["{party}"]                          # its name in global tokens
 
-[[client]]                                          # the service: introspects its tokens
-id     = "{API}"
-auth   = {{ secret_sha256 = ["{api}"] }}
-grants = [{of_api}]
+[[client]]                                          # introspects tokens for the services
+id     = "{INTROSPECTOR}"
+auth   = {{ secret_sha256 = ["{introspector}"] }}
+grants = []
 {tables}{others}"#
         )
     }
@@ -359,13 +366,13 @@ owner       = "privacy-office"
 from     = "{REGION}"
 purposes = ["fulfilment", "support"]
 claims   = ["age_over_18", "roles"]
-scopes   = ["{SCOPE}", "stock:read"]
+scopes   = ["{SCOPE}", "stock:reserve"]
 
 [[resource]]                                        # the service for users of that region
 id            = "{VISITED}"
 scopes        = ["{SCOPE}"]
 claims        = ["age_over_18", "roles"]
-introspect_as = ["{API}"]
+introspect_as = ["{INTROSPECTOR}"]
 "#
                 );
             }
@@ -392,10 +399,10 @@ pub(crate) fn commented(line: &str, comment: &str) -> String {
 const CLAIMS: &str = r#"
 # Claim rules: which claims a regional token contains, and how. A claim without a rule is dropped.
 
-[[claim]]
+[[claim]]                                           # roles not listed are dropped
 from   = "/realm_access/roles"
 class  = "entitlement"
-action = { map = { reader = "reader", EU-EDIT = "editor" } }  # roles not listed are dropped
+action = { map = { buyer = "buyer", reader = "reader", EU-EDIT = "editor" } }
 to     = "roles"
 
 [[claim]]
@@ -431,12 +438,13 @@ mod tests {
 
     fn region(plain_http: bool, hsm: Option<&super::super::softhsm::Slot>) -> String {
         let secret_hashes =
-            SecretHashes { gateway: "salt.gateway", api: "salt.api", billing: "salt.billing" };
+            SecretHashes { gateway: "salt.gateway", introspector: "salt.introspector" };
         let values = FileValues { upstream: UPSTREAM, plain_http, secret_hashes };
         Region {
             site: HOME,
             slot: hsm,
             peer: "127.0.0.1:10".parse().unwrap(),
+            shared: Path::new("/s"),
             directory: Path::new("/d"),
             issuer: "https://localhost:8/eu-central",
             public: "127.0.0.1:8".parse().unwrap(),
@@ -467,7 +475,8 @@ mod tests {
             r#"url = "sqlite:/d/region.db""#,
             r#"issuer = "http://127.0.0.1:7/realms/global""#,
             r#"auth = { secret_sha256 = ["salt.gateway"] }"#,
-            r#"auth = { secret_sha256 = ["salt.api"] }"#,
+            r#"auth = { secret_sha256 = ["salt.introspector"] }"#,
+            r#"auth = { private_key_jwt = "/s/orders-api.jwks" }"#,
         ] {
             assert!(says(&toml, line), "{line} is not in\n{toml}");
         }

@@ -9,6 +9,8 @@ use std::{
 
 use exequatur_platform::entropy::{Entropy, EntropyError, draw};
 
+use super::key::KeyError;
+
 /// Prefix of the name of a temporary directory.
 const DIRECTORY_PREFIX: &str = "exequatur-demo-";
 /// Permissions of the directory, which contains secrets.
@@ -33,6 +35,8 @@ pub enum FilesError {
     Entropy(#[from] EntropyError),
     #[error("`{}` cannot be {verb}", path.display())]
     Io { path: PathBuf, verb: &'static str, source: io::Error },
+    #[error(transparent)]
+    Key(#[from] KeyError),
     #[error("`{}` is not empty: name a directory that is new or empty", path.display())]
     NotEmpty { path: PathBuf },
     /// The path contains characters that need quoting in a TOML file or a database URL.

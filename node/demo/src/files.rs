@@ -1,6 +1,6 @@
 //! The files of the demo's regions. Each region has a directory that only its owner can enter, with
 //! its configuration, certificate and passphrase. The directory above contains the shared files,
-//! and the clients' credentials for `curl`.
+//! the clients' credentials for `curl`, and the clients' keys.
 //!
 //! This module writes what an operator would write by hand. It starts no process and reads no file.
 
@@ -12,10 +12,12 @@ use exequatur_server::node::Seams;
 use zeroize::Zeroizing;
 
 use super::{
+    bound::KeyClient,
     certificate::{Authority, Certified},
     configuration::{self, Site},
     directory::{Directory, FilesError},
     http::Credentials,
+    key::Es256Key,
     softhsm::Slot,
 };
 
@@ -96,6 +98,7 @@ pub(crate) fn write(
     };
     let region = configuration::Region {
         site: *site,
+        shared: above.path(),
         directory: directory.path(),
         issuer: &issuer,
         public,
@@ -128,6 +131,21 @@ pub(crate) fn write_credentials(
     let line = Zeroizing::new(format!("user = \"{}:{}\"\n", credentials.id, *credentials.secret));
     directory.write(&format!("{}.curl", credentials.id), &line)?;
     Ok(())
+}
+
+/// Creates a client with a key. The regions read its public key from `{id}.jwks`, and other
+/// programs its private key from `{id}.jwk`.
+///
+/// # Errors
+/// The key cannot be created, or a file cannot be written.
+pub(crate) fn new_key_client(
+    directory: &Directory,
+    id: &'static str,
+) -> Result<KeyClient, FilesError> {
+    let key = Es256Key::generate()?;
+    directory.write(&format!("{id}.jwks"), &key.to_jwk_set().to_string())?;
+    directory.write(&format!("{id}.jwk"), &key.to_private_jwk()?)?;
+    Ok(KeyClient { id, key })
 }
 
 #[cfg(test)]

@@ -45,6 +45,8 @@ pub(crate) struct Credentials {
 pub(crate) struct Answer {
     pub(crate) url: String,
     pub(crate) status: StatusCode,
+    /// The nonce for the next DPoP proof.
+    pub(crate) nonce: Option<String>,
     pub(crate) body: Bytes,
 }
 
@@ -64,6 +66,8 @@ pub enum HttpError {
     Unexpected { url: String, missing: &'static str },
     #[error("`{url}` answered with {status}: {excerpt}")]
     Status { url: String, status: StatusCode, excerpt: String },
+    #[error("cannot sign a request to `{url}`")]
+    Unsigned { url: String },
 }
 
 impl HttpClient {
@@ -112,6 +116,17 @@ impl HttpClient {
         credentials: Option<&Credentials>,
         form: &[(&str, &str)],
     ) -> Result<Answer, HttpError> {
+        self.post_proving(url, credentials, None, form).await
+    }
+
+    /// Does the same as [`Self::post`], with a DPoP proof if there is one.
+    pub(crate) async fn post_proving(
+        &self,
+        url: &str,
+        credentials: Option<&Credentials>,
+        proof: Option<&str>,
+        form: &[(&str, &str)],
+    ) -> Result<Answer, HttpError> {
         let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
         let mut request = Request::builder()
             .method(Method::POST)
@@ -119,6 +134,9 @@ impl HttpClient {
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
         if let Some(credentials) = credentials {
             request = request.header(header::AUTHORIZATION, credentials.header_value());
+        }
+        if let Some(proof) = proof {
+            request = request.header("dpop", proof);
         }
         self.send(url, request.body(Full::from(body))).await
     }
@@ -136,9 +154,11 @@ impl HttpClient {
         let exchange = async {
             let response = self.client.request(request).await.map_err(|e| broken(&e))?;
             let status = response.status();
+            let nonce = response.headers().get("dpop-nonce").and_then(|nonce| nonce.to_str().ok());
+            let nonce = nonce.map(str::to_owned);
             let body = Limited::new(response.into_body(), BODY_BYTES_MAX).collect().await;
             let body = body.map_err(|e| broken(&io::Error::other(e)))?.to_bytes();
-            Ok(Answer { url: url.to_owned(), status, body })
+            Ok(Answer { url: url.to_owned(), status, nonce, body })
         };
         let late = |_| HttpError::Deadline { url: url.to_owned() };
         tokio::time::timeout(DEADLINE, exchange).await.map_err(late)?
@@ -201,6 +221,7 @@ mod tests {
         Answer {
             url: "http://localhost/x".to_owned(),
             status,
+            nonce: None,
             body: Bytes::from_static(body.as_bytes()),
         }
     }

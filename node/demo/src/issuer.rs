@@ -1,15 +1,12 @@
 //! The demo's global identity provider: discovery (OpenID Connect Discovery section 4), a JWK set
-//! and access tokens shaped like Keycloak's, over real HTTP on loopback.
+//! and access tokens shaped like Keycloak's, over real HTTP on loopback. It also signs logout
+//! tokens.
 //!
 //! It stands in for the provider that users log in to. It has no login and issues a token for every
 //! request, so it must listen only on loopback.
 
 use std::{convert::Infallible, net::Ipv4Addr, sync::Arc};
 
-use aws_lc_rs::{
-    rand::SystemRandom,
-    signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _},
-};
 use axum::{
     Json, Router,
     extract::State,
@@ -24,10 +21,12 @@ use exequatur_platform::{
     telemetry::metrics::Metrics,
 };
 use exequatur_server::node::Seams;
-use exequatur_verify::jose::{Algorithm, PublicKey, SigningInput, base64url};
+use exequatur_verify::jose::{Algorithm, base64url};
 use http::{HeaderMap, StatusCode, header};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
+
+use super::key::Es256Key;
 
 /// The path of the realm in the issuer URL, as in Keycloak.
 const REALM_PATH: &str = "/realms/global";
@@ -37,11 +36,17 @@ pub(crate) const AUDIENCE: &str = "exequatur";
 pub(crate) const PARTY: &str = "gateway";
 /// The default home region of users.
 const HOME_REGION: &str = "eu-central";
+/// The default roles of users.
+const ROLES: &str = "reader EU-EDIT offline_access";
+/// The default `scope` of tokens.
+const SCOPE: &str = "openid profile email orders:read";
 /// The default `sub` of tokens.
 const SUBJECT: &str = "5f0b9d0e-0d6f-4f0c-9d55-2d2f6f7f3a10";
 /// The lifetime of global tokens. It is longer than that of regional tokens, so that the region's
 /// own limit applies.
 const LIFETIME: Ttl = Ttl::from_seconds(600);
+/// The lifetime of logout tokens.
+const LOGOUT_LIFETIME: Ttl = Ttl::from_seconds(120);
 /// Maximum length of a value that a request can choose. Names of regions and audiences are short.
 const VALUE_BYTES_MAX: usize = 64;
 
@@ -54,18 +59,19 @@ pub(crate) struct GlobalIssuer {
 }
 
 /// The claims of a token that a request can choose.
-#[derive(Clone, Copy, Debug)]
-struct Wanted<'a> {
-    audience: &'a str,
-    home_region: &'a str,
-    subject: &'a str,
+struct Wanted {
+    audience: String,
+    home_region: String,
+    /// The roles, separated by spaces.
+    roles: String,
+    scope: String,
+    subject: String,
 }
 
 /// The keys and the name with which the provider signs tokens.
 pub(crate) struct Provider {
     issuer: String,
-    key: EcdsaKeyPair,
-    public: PublicKey,
+    key: Es256Key,
     seams: Seams,
 }
 
@@ -88,15 +94,12 @@ impl GlobalIssuer {
 
     /// Does the same as [`Self::bind`], with a given `iss` for tokens. By default it is the address.
     pub(crate) async fn bind_as(seams: &Seams, issuer: Option<&str>) -> Result<Self, IssuerError> {
-        let key = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING)
-            .map_err(|_| IssuerError::Key)?;
-        let public =
-            PublicKey::p256_from_point(key.public_key().as_ref()).map_err(|_| IssuerError::Key)?;
+        let key = Es256Key::generate().map_err(|_| IssuerError::Key)?;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = format!("http://{}{REALM_PATH}", listener.local_addr()?);
         let keys = format!("{address}/jwks");
         let issuer = issuer.map_or(address, str::to_owned);
-        let provider = Provider { issuer, key, public, seams: seams.clone() };
+        let provider = Provider { issuer, key, seams: seams.clone() };
         Ok(Self { listener, keys, provider: Arc::new(provider) })
     }
 
@@ -142,6 +145,7 @@ fn router(provider: Arc<Provider>) -> Router {
         .route("/.well-known/openid-configuration", get(discovery))
         .route("/jwks", get(jwks))
         .route("/mint", post(mint))
+        .route("/mint/logout", post(logout))
         .with_state(provider);
     Router::new().nest(REALM_PATH, routes)
 }
@@ -162,34 +166,62 @@ async fn discovery(State(provider): State<Arc<Provider>>) -> Json<Value> {
 }
 
 async fn jwks(State(provider): State<Arc<Provider>>) -> Json<Value> {
-    Json(json!({ "keys": [provider.public.to_jwk(Algorithm::Es256)] }))
+    Json(provider.key.to_jwk_set())
 }
 
 /// Returns a token as plain text, so that a shell can store it in a variable. The form parameters
-/// `audience`, `region` and `sub` replace the default values.
+/// `audience`, `region`, `roles`, `scope` and `sub` replace the default values.
 async fn mint(State(provider): State<Arc<Provider>>, headers: HeaderMap, body: Bytes) -> Response {
+    let usual = [
+        ("audience", AUDIENCE),
+        ("region", HOME_REGION),
+        ("roles", ROLES),
+        ("scope", SCOPE),
+        ("sub", SUBJECT),
+    ];
+    match chosen(&headers, &body, usual) {
+        Ok([audience, home_region, roles, scope, subject]) => {
+            token_response(provider.token(&Wanted { audience, home_region, roles, scope, subject }))
+        }
+        Err(status) => status.into_response(),
+    }
+}
+
+/// Returns the logout token for the session in the form parameter `sid`. The caller sends it to a
+/// region, as a provider does when a user logs out.
+async fn logout(
+    State(provider): State<Arc<Provider>>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
+    match chosen(&headers, &body, [("sid", "")]) {
+        Ok([session]) => token_response(provider.logout_token(&session)),
+        Err(status) => status.into_response(),
+    }
+}
+
+/// Returns the values of form parameters. `usual` has the name and the default value of each.
+fn chosen<const N: usize>(
+    headers: &HeaderMap,
+    body: &[u8],
+    usual: [(&str, &str); N],
+) -> Result<[String; N], StatusCode> {
     // A web page can send a form to any address, but its browser then adds the header `Origin`.
     if headers.contains_key(header::ORIGIN) {
-        return StatusCode::FORBIDDEN.into_response();
+        return Err(StatusCode::FORBIDDEN);
     }
-    let value = |name: &str, usual: &str| {
-        let mut members = form_urlencoded::parse(&body);
-        members
-            .find(|(key, _)| key == name)
-            .map_or_else(|| usual.to_owned(), |(_, value)| value.into_owned())
-    };
-    let audience = value("audience", AUDIENCE);
-    let home_region = value("region", HOME_REGION);
-    let subject = value("sub", SUBJECT);
-    if [&audience, &home_region, &subject].iter().any(|v| v.is_empty() || v.len() > VALUE_BYTES_MAX)
-    {
-        return StatusCode::BAD_REQUEST.into_response();
+    let values = usual.map(|(name, usual)| {
+        let found = form_urlencoded::parse(body).find(|(key, _)| key == name);
+        found.map_or_else(|| usual.to_owned(), |(_, value)| value.into_owned())
+    });
+    if values.iter().any(|value| value.is_empty() || value.len() > VALUE_BYTES_MAX) {
+        return Err(StatusCode::BAD_REQUEST);
     }
-    match provider.token(Wanted {
-        audience: &audience,
-        home_region: &home_region,
-        subject: &subject,
-    }) {
+    Ok(values)
+}
+
+fn token_response(token: Option<String>) -> Response {
+    match token {
         Some(token) => ([(header::CACHE_CONTROL, "no-store")], token).into_response(),
         None => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }
@@ -201,23 +233,39 @@ impl Provider {
         &self.issuer
     }
 
-    fn token(&self, wanted: Wanted<'_>) -> Option<String> {
+    fn token(&self, wanted: &Wanted) -> Option<String> {
         self.sign(&self.payload(wanted)?)
     }
 
     /// Signs the payload of a token. Returns `None` if the library fails.
     pub(crate) fn sign(&self, payload: &Value) -> Option<String> {
-        let kid = self.public.thumbprint();
-        let input = SigningInput::new(Algorithm::Es256, "JWT", &kid, payload).ok()?;
-        let signature = self.key.sign(&SystemRandom::new(), input.as_bytes()).ok()?;
-        Some(input.with_signature(signature.as_ref()).as_str().to_owned())
+        self.key.sign("JWT", payload).ok()
+    }
+
+    /// Returns a logout token that names a session (OpenID Connect Back-Channel Logout 1.0 section
+    /// 2.4).
+    fn logout_token(&self, session: &str) -> Option<String> {
+        let issued = self.seams.clock.now();
+        let payload = json!({
+            "iss": self.issuer,
+            "aud": AUDIENCE,
+            "iat": issued,
+            "exp": issued.plus(LOGOUT_LIFETIME),
+            "jti": self.random()?,
+            "sid": session,
+            "events": { "http://schemas.openid.net/event/backchannel-logout": {} },
+        });
+        self.key.sign("logout+jwt", &payload).ok()
+    }
+
+    fn random(&self) -> Option<String> {
+        draw::<16>(self.seams.entropy.as_ref()).ok().map(|bytes| base64url(&bytes))
     }
 
     /// Returns the claims of a Keycloak access token for a fictitious user. The telephone number is
     /// one that Germany reserves for films.
-    fn payload(&self, wanted: Wanted<'_>) -> Option<Value> {
-        let entropy = self.seams.entropy.as_ref();
-        let random = || draw::<16>(entropy).ok().map(|bytes| base64url(&bytes));
+    fn payload(&self, wanted: &Wanted) -> Option<Value> {
+        let roles: Vec<&str> = wanted.roles.split(' ').collect();
         let issued = self.seams.clock.now();
         Some(json!({
             "iss": self.issuer,
@@ -227,9 +275,9 @@ impl Provider {
             "typ": "Bearer",
             "iat": issued,
             "exp": issued.plus(LIFETIME),
-            "jti": random()?,
-            "sid": random()?,
-            "scope": "openid profile email orders:read",
+            "jti": self.random()?,
+            "sid": self.random()?,
+            "scope": wanted.scope,
             "region": wanted.home_region,
             "name": "Demo Person",
             "preferred_username": "demo.person",
@@ -237,7 +285,7 @@ impl Provider {
             "email_verified": true,
             "phone_number": "+493023125000",
             "birthdate": "1990-04-17",
-            "realm_access": { "roles": ["reader", "EU-EDIT", "offline_access"] },
+            "realm_access": { "roles": roles },
         }))
     }
 }
@@ -289,6 +337,19 @@ mod tests {
             let jws = UnverifiedJws::parse(std::str::from_utf8(&token.body).unwrap()).unwrap();
             assert_eq!(jws.payload()["aud"], "billing");
             assert_eq!(jws.payload()["region"], "us-east");
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_logout_token_names_the_session_and_needs_one() {
+        with_issuer(async |issuer, http| {
+            let url = format!("{}/logout", mint_url(&issuer));
+            let token = http.post(&url, None, &[("sid", "77")]).await.unwrap();
+            let jws = UnverifiedJws::parse(token.text().unwrap()).unwrap();
+            assert_eq!(jws.typ(), Some("logout+jwt"));
+            assert_eq!(jws.payload()["sid"], "77");
+            assert_eq!(http.post(&url, None, &[]).await.unwrap().status, StatusCode::BAD_REQUEST);
         })
         .await;
     }

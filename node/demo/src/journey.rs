@@ -15,9 +15,11 @@ use serde_json::{Map, Value};
 
 use super::{
     border::Border,
+    bound::KeyClient,
     configuration::OTHER_REGION,
     files::Layout,
     http::{Credentials, HttpClient, HttpError},
+    key::KeyError,
     program::{Program, ProgramError},
     propagation::{Abroad, Spread},
     requests::claims_of,
@@ -44,10 +46,12 @@ pub(crate) struct Traveller<'a> {
 pub(crate) struct Clients {
     /// The client that exchanges and revokes tokens.
     pub(crate) gateway: Credentials,
-    /// The client that introspects tokens, and represents the first service.
-    pub(crate) api: Credentials,
+    /// The client that introspects tokens.
+    pub(crate) introspector: Credentials,
+    /// The client that represents the first service.
+    pub(crate) orders: KeyClient,
     /// The client that represents the second service.
-    pub(crate) billing: Credentials,
+    pub(crate) billing: KeyClient,
 }
 
 /// The results of the journey.
@@ -130,6 +134,8 @@ pub enum JourneyError {
         "introspection in `{region}` did not return `active: {expected}` for the regional token"
     )]
     Abroad { region: &'static str, expected: bool },
+    #[error(transparent)]
+    Key(#[from] KeyError),
     #[error("the border grant needs a second region, but the demo has only one")]
     NoBorder,
     #[error("introspection returned `active: {got}` {when}, expected `{expected}`")]
@@ -186,7 +192,7 @@ impl Traveller<'_> {
     }
 
     /// Ends all logins of a user.
-    pub(super) async fn end_logins(&self, user: &str) -> Result<(), JourneyError> {
+    async fn end_logins(&self, user: &str) -> Result<(), JourneyError> {
         let words = ["revoke", "subject", "--upstream", "global", "--from", "-"];
         self.program.tell(&words, user).await?;
         Ok(())

@@ -7,6 +7,7 @@
 //! [`test_issuer`] runs a single region for the tests of other software.
 
 mod border;
+mod bound;
 mod calls;
 pub mod certificate;
 mod chain;

@@ -93,7 +93,7 @@ impl Traveller<'_> {
         loop {
             let form = [("token", token)];
             let url = &abroad.introspection;
-            let answer = self.http.post(url, Some(&self.clients.api), &form).await?;
+            let answer = self.http.post(url, Some(&self.clients.introspector), &form).await?;
             let took = self.seams.clock.monotonic().saturating_sub(started);
             if says(&answer, active)? {
                 return Ok((abroad.region, took));

@@ -127,7 +127,8 @@ impl Traveller<'_> {
         when: &'static str,
     ) -> Result<Map<String, Value>, JourneyError> {
         let form = [("token", token)];
-        let answer = self.http.post(&at.introspection, Some(&self.clients.api), &form).await?;
+        let answer =
+            self.http.post(&at.introspection, Some(&self.clients.introspector), &form).await?;
         let members = answer.require(StatusCode::OK)?.object()?;
         let got = members.get("active").cloned().unwrap_or_default();
         if got == expected {

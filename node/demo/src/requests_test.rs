@@ -13,9 +13,11 @@ use tokio::net::TcpListener;
 
 use super::*;
 use crate::{
+    bound::KeyClient,
     files::Layout,
     http::{Credentials, HttpClient},
     journey::Clients,
+    key::Es256Key,
     program::Program,
     testing,
 };
@@ -55,8 +57,10 @@ async fn in_region<T>(
         meters: Metrics::new().connections("test"),
     };
     let client = |id| Credentials { id, secret: zeroize::Zeroizing::new("secret".to_owned()) };
-    let [gateway, api, billing] = ["orders-gateway", "orders-api", "billing-api"].map(client);
-    let clients = Clients { gateway, api, billing };
+    let [gateway, introspector] = ["orders-gateway", "introspector"].map(client);
+    let client = |id| KeyClient { id, key: Es256Key::generate().unwrap() };
+    let [orders, billing] = ["orders-api", "billing-api"].map(client);
+    let clients = Clients { gateway, introspector, orders, billing };
     let (http, program) = (HttpClient::new(None).unwrap(), Program::current().unwrap());
     let layout = Layout { issuer, authority: None, ..testing::layout() };
     let traveller = Traveller {

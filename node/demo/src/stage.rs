@@ -11,7 +11,7 @@ use super::{
     certificate::Authority,
     chain::Chain,
     commands::Commands,
-    configuration::{API, BILLING_API, GATEWAY, SITES, SecretHashes, Site},
+    configuration::{BILLING_API, GATEWAY, INTROSPECTOR, ORDERS_API, SITES, SecretHashes, Site},
     custody::Custody,
     directory::{Directory, FilesError},
     federation::{Agreed, Failover, LogoutEntry, Regions},
@@ -110,10 +110,10 @@ impl Stage<'_> {
         let now = self.seams.clock.now();
         let program = Program::current()?;
         let (gateway, gateway_hash) = new_client(&program, GATEWAY).await?;
-        let (api, api_hash) = new_client(&program, API).await?;
-        let (billing, billing_hash) = new_client(&program, BILLING_API).await?;
-        let secret_hashes =
-            SecretHashes { gateway: &gateway_hash, api: &api_hash, billing: &billing_hash };
+        let (introspector, hash) = new_client(&program, INTROSPECTOR).await?;
+        let secret_hashes = SecretHashes { gateway: &gateway_hash, introspector: &hash };
+        let orders = files::new_key_client(above, ORDERS_API)?;
+        let billing = files::new_key_client(above, BILLING_API)?;
         let plain_http = self.options.plain_http;
         let values = FileValues { upstream: &self.issuer, plain_http, secret_hashes };
         let authority = match plain_http {
@@ -138,7 +138,7 @@ impl Stage<'_> {
             };
             seats.push(Seat { place, layout, program });
         }
-        for credentials in [&gateway, &api, &billing] {
+        for credentials in [&gateway, &introspector] {
             files::write_credentials(above, credentials)?;
         }
         let layouts: Vec<&Layout> = seats.iter().map(|seat| &seat.layout).collect();
@@ -153,7 +153,7 @@ impl Stage<'_> {
         };
         story::up(page, "federation", founded, Some(took))?;
         let http = HttpClient::new(authority.map(|authority| authority.pem).as_deref())?;
-        Ok(Prepared { seats, clients: Clients { gateway, api, billing }, http })
+        Ok(Prepared { seats, clients: Clients { gateway, introspector, orders, billing }, http })
     }
 
     /// Creates a region's directory, and its slot if keys are in SoftHSM.

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use super::{
     border::Border,
     commands::Commands,
-    configuration::{API, GATEWAY, OTHER_REGION},
+    configuration::{GATEWAY, INTROSPECTOR, OTHER_REGION},
     directory::Directory,
     journey::{Exchange, Journey},
     page::{COLUMNS, Cell, Page, Tone, cut},
@@ -232,9 +232,9 @@ fn revocation(page: &mut Page<'_>, journey: &Journey) -> io::Result<()> {
     page.heading("5  A client revokes the token, and every region refuses it")?;
     page.gap()?;
     let steps = [
-        (&journey.endpoints.introspection, API, state(&journey.before)),
+        (&journey.endpoints.introspection, INTROSPECTOR, state(&journey.before)),
         (&journey.endpoints.revocation, GATEWAY, ("revoked".to_owned(), Tone::Plain)),
-        (&journey.endpoints.introspection, API, state(&journey.after)),
+        (&journey.endpoints.introspection, INTROSPECTOR, state(&journey.after)),
     ];
     let width = steps.iter().map(|(url, ..)| url.chars().count()).max().unwrap_or_default();
     for (url, client, (said, tone)) in &steps {

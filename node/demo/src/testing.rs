@@ -12,7 +12,7 @@ use super::{
     border::Border,
     certificate::Authority,
     commands::Commands,
-    configuration::{SITES, SecretHashes},
+    configuration::{BILLING_API, ORDERS_API, SITES, SecretHashes},
     directory::Directory,
     federation::{Agreed, Failover, LogoutEntry},
     files::{self, FileValues, Layout, Place},
@@ -32,7 +32,10 @@ pub(crate) fn seams() -> Seams {
 pub(crate) fn written(outer: &Path, plain_http: bool) -> Vec<Layout> {
     let above = Directory::prepare(Some(outer), &SystemEntropy::default()).unwrap();
     let hash = format!("sha256:{}:{}", "A".repeat(22), "A".repeat(43));
-    let secret_hashes = SecretHashes { gateway: &hash, api: &hash, billing: &hash };
+    let secret_hashes = SecretHashes { gateway: &hash, introspector: &hash };
+    for id in [ORDERS_API, BILLING_API] {
+        files::new_key_client(&above, id).unwrap();
+    }
     let upstream = "http://127.0.0.1:1/realms/global";
     let values = FileValues { upstream, plain_http, secret_hashes };
     let seams = seams();

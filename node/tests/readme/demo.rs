@@ -271,12 +271,16 @@ mod long {
         let hops = chain["hops"].as_array().unwrap();
         let of = |name: &str| hops.iter().map(|hop| hop[name].clone()).collect::<Vec<_>>();
         assert_eq!(of("region"), ["eu-central", "eu-central", "us-east"]);
-        assert_eq!(of("scope"), ["orders:read", "invoices:read", "stock:read"]);
+        assert_eq!(of("scope"), ["orders:write", "invoices:create", "stock:reserve"]);
+        let keys: std::collections::BTreeSet<&str> =
+            hops.iter().filter_map(|hop| hop["key"].as_str()).collect();
+        assert_eq!(keys.len(), 3, "each token is bound to another key: {chain}");
         let first = &hops[0]["expires"];
         assert!(hops.iter().all(|hop| hop["expires"].as_u64() <= first.as_u64()), "{chain}");
         assert!(hops.iter().all(|hop| hop["ended_ms"].as_f64() > Some(0.0)), "{chain}");
         assert_eq!(hops[1]["actors"], json!(["client:orders-api", "client:orders-gateway"]));
         assert_eq!(hops[2]["actors"][0], "client:billing-api");
         assert_eq!(chain["next_call"], "login_revoked");
+        assert_eq!(chain["max_age"], 0);
     }
 }
