@@ -37,6 +37,7 @@ mod pipeline;
 mod refresh_test;
 mod refusal;
 mod refusal_log;
+mod refused;
 mod refused_logouts;
 pub mod request_id;
 mod revocations;

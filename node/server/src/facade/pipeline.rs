@@ -2,7 +2,6 @@
 //! apply its rate limit, run the endpoint, record a refusal, write the response.
 
 use std::{
-    error::Error,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -29,9 +28,7 @@ use exequatur_issuance::{
     issuer::IssueError,
 };
 use exequatur_platform::{
-    error_chain::with_causes,
     net::{BodyError, listener::Remote, read_body},
-    rate::RetryAfter,
     telemetry::{
         metrics::Endpoint,
         trace::{TraceParent, traced},
@@ -54,7 +51,10 @@ use super::{
     revocations, revoke, token, verify,
 };
 
-pub(super) use super::answer::{Answer, JSON};
+pub(super) use super::{
+    answer::{Answer, JSON},
+    refused::Refused,
+};
 
 /// The header with a proof of possession (RFC 9449 section 4.1).
 pub(super) const PROOF: HeaderName = HeaderName::from_static("dpop");
@@ -79,43 +79,6 @@ pub(super) struct Call<'f> {
     pub(super) network: Option<CallerAddress>,
     started: Duration,
     assertion_used: AtomicBool,
-}
-
-/// A refused request.
-#[derive(Clone, Debug)]
-pub(super) struct Refused {
-    pub(super) refusal: Refusal,
-    retry_after_seconds: Option<u32>,
-    /// The fault that caused the refusal. It is logged once, not for each request.
-    fault: Option<String>,
-}
-
-impl Refused {
-    /// Refuses a request that may succeed after this number of seconds.
-    pub(super) fn until(id: RefusalId, seconds: u32) -> Self {
-        Self { retry_after_seconds: Some(seconds), ..id.into() }
-    }
-
-    /// Refuses a request because of a fault of the node or of a part that it needs.
-    pub(super) fn because(id: RefusalId, fault: &(dyn Error + 'static)) -> Self {
-        Self { fault: Some(with_causes(fault)), ..id.into() }
-    }
-
-    fn after(id: RefusalId, wait: RetryAfter) -> Self {
-        Self::until(id, u32::try_from(wait.seconds).unwrap_or(u32::MAX))
-    }
-}
-
-impl From<RefusalId> for Refused {
-    fn from(id: RefusalId) -> Self {
-        Refusal::from(id).into()
-    }
-}
-
-impl From<Refusal> for Refused {
-    fn from(refusal: Refusal) -> Self {
-        Self { refusal, retry_after_seconds: None, fault: None }
-    }
 }
 
 /// Serves one request to an OAuth endpoint.
