@@ -51,7 +51,8 @@ pub(super) enum Audit {
 The text form shows the time, the event, and who did what. --output json shows whole records.
 
 With --txn, each token of a chain of calls is indented below the one that a service exchanged for
-it. The logs of all nodes of the region are searched, unless --log selects one.
+it, and so is a refused exchange. The logs of all nodes of the region are searched, unless --log
+selects one.
 
 Examples:
   exequatur audit show --last 5

@@ -14,7 +14,10 @@ use exequatur_verify::jose::{KeyId, base64url};
 use serde::Serialize;
 
 use super::source::{Personal, Source};
-use crate::decision::{Authorization, Origin};
+use crate::{
+    decision::{Authorization, Origin},
+    token::{RegionalToken, TokenId},
+};
 
 /// A record before it is sealed into the log.
 #[derive(Debug)]
@@ -61,6 +64,12 @@ pub enum Event {
         endpoint: &'static str,
         /// The reason.
         error_id: &'static str,
+        /// The `jti` of the token that a service wanted to exchange, if it belongs to a chain.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        parent_token_id: Option<String>,
+        /// The chain of calls that this token belongs to.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        txn: Option<String>,
     },
     /// A client authenticated with a single-use assertion, and the request caused no other record.
     ClientAuthenticated {
@@ -400,7 +409,8 @@ impl AuditRecord {
         Self { record, personal }
     }
 
-    /// Returns the record of a refused request of an authenticated client.
+    /// Returns the record of a refused request of an authenticated client. `parent` is the genuine
+    /// token of this region that the client wanted to exchange.
     #[must_use]
     pub fn of_refusal(
         at: UnixTime,
@@ -408,8 +418,16 @@ impl AuditRecord {
         client: &ClientId,
         endpoint: &'static str,
         id: RefusalId,
+        parent: Option<&RegionalToken>,
     ) -> Self {
-        let event = Event::Refused { client: client.clone(), endpoint, error_id: id.as_str() };
+        // A token that was forged with a stolen key must not write other text into the log.
+        let link = parent.and_then(|token| {
+            let txn = TokenId::parse(token.payload().get("txn")?.as_str()?)?;
+            Some((TokenId::parse(token.token_id())?.to_string(), txn.to_string()))
+        });
+        let (parent_token_id, txn) = link.unzip();
+        let (client, error_id) = (client.clone(), id.as_str());
+        let event = Event::Refused { client, endpoint, error_id, parent_token_id, txn };
         Self::new(at, Some(request_id.to_owned()), event)
     }
 

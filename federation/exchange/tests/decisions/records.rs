@@ -71,7 +71,7 @@ fn a_refusal_is_recorded_by_its_id_without_personal_data() {
     let refusal = world.ask(&with(&ada(), &json!({"home_region": "us"}))).decide().unwrap_err();
     let client = world.client("gateway-eu");
     let record =
-        AuditRecord::of_refusal(world.now, "r-2", &client.client().id, "token", refusal.id);
+        AuditRecord::of_refusal(world.now, "r-2", &client.client().id, "token", refusal.id, None);
     let (public, personal) = parts(&record);
     let expected = json!({
         "at": world.now, "request_id": "r-2", "event": "refused", "client": "gateway-eu",

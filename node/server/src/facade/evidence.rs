@@ -59,6 +59,9 @@ impl SubjectToken {
             } else {
                 find(call.facade, text).await?
             };
+            if let Some(token) = token.as_ref() {
+                call.parent.get_or_init(|| Arc::clone(token));
+            }
             refuse_unreadable(token.as_deref())?;
         }
         Ok(Some(Self { presented, regional }))

@@ -3,7 +3,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -22,6 +22,7 @@ use exequatur_exchange::{
         challenged_until, needs_newer_keys,
     },
     binding,
+    token::RegionalToken,
 };
 use exequatur_issuance::{
     audit::{AuditItem, Counted, RecordError},
@@ -77,6 +78,9 @@ pub(super) struct Call<'f> {
     pub(super) now: UnixTime,
     /// The address from which the request came. Behind a proxy, it is that of the proxy.
     pub(super) network: Option<CallerAddress>,
+    /// The genuine token of this region that a service wants to exchange. The record of a refusal
+    /// names it.
+    pub(super) parent: OnceLock<Arc<RegionalToken>>,
     started: Duration,
     assertion_used: AtomicBool,
 }
@@ -145,6 +149,7 @@ impl<'f> Call<'f> {
             request_id: parts.extensions.get().map(RequestId::to_string).unwrap_or_default(),
             now: facade.shared.clock.now(),
             network: parts.extensions.get().and_then(Remote::address).map(CallerAddress::new),
+            parent: OnceLock::new(),
             started,
             assertion_used: AtomicBool::new(false),
         }
@@ -401,7 +406,9 @@ impl<'f> Call<'f> {
         let is_of_others = id.is_about_text() || self.endpoint == Endpoint::Verify;
         let is_counted = is_of_others || id == refusal::OVERLOADED;
         let kind = is_counted.then(|| self.counted_refusal(client, id));
-        let record = AuditRecord::of_refusal(self.now, &self.request_id, name, endpoint, id);
+        let parent = self.parent.get().map(Arc::as_ref);
+        let record =
+            AuditRecord::of_refusal(self.now, &self.request_id, name, endpoint, id, parent);
         // The refusal uses the client's assertion, unless an earlier request or record has used it.
         // When a client is asked for a nonce, many libraries repeat the request with the same
         // assertion.

@@ -95,4 +95,11 @@ fn a_service_gets_a_token_for_the_next_one_and_each_refusal_names_its_cause() {
         assert_eq!(record["txn"], before["txn"]);
         assert_eq!(after["txn"], before["txn"]);
     }
+    // A refused call is recorded in the chain of its token.
+    for (answer, presented) in answers[1..=3].iter().zip([&token, &chain[3], &revoked]) {
+        let record = log.of_request(answer.header("x-request-id"))[0];
+        let presented = payload_of(presented);
+        assert_eq!(record["parent_token_id"], presented["jti"]);
+        assert_eq!(record["txn"], presented["txn"]);
+    }
 }
