@@ -270,7 +270,8 @@ pub(crate) fn redeem(
     let actors = actors(context.client.client(), grant);
     let actor_claim = actors.claim(&pseudonyms);
     let claims = grant.taken();
-    let chain = (!resource.calls.is_empty()).then(|| {
+    // The last token of a chain names it too, although it cannot be exchanged.
+    let chain = (!resource.calls.is_empty() || grant.calls() > 0).then(|| {
         let (issuer, value) = (grant.issuer.to_owned(), grant.subject.clone());
         let party = KnownParty::Person { issuer, tenant: None, value };
         let chain = StoredSubject::new(party, actors, context.token_id);
