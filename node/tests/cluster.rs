@@ -29,6 +29,7 @@ mod cluster {
     /// What `make test-long` runs.
     mod long {
         pub(super) mod abroad;
+        mod alerts;
         mod borders;
         mod certificates;
         mod disk_full;

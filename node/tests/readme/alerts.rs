@@ -4,59 +4,21 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    net::{SocketAddr, TcpStream},
     process::Command,
 };
 
 use exequatur_core::refusal::RefusalId;
 use exequatur_platform::telemetry::metrics::Metrics;
 
-use super::{
-    harness::{
-        http::HttpRequest,
-        process::{Process, run_to_end},
-        proxy::{certify, request},
-        repository::root,
-        wait::{wait_for, wait_until},
-    },
-    production::{FOR_A_TOKEN, node},
-};
+use super::harness::{process::run_to_end, repository::root};
 
 const RULES: &str = "node/docs/alerts.yml";
 /// Makes each alert fire with a node on which everything fails.
 const TESTS: &str = "node/tests/alerts/alerts_test.yml";
+/// Makes each alert fire with running nodes.
+const DRILL: &str = "node/tests/cluster/long/alerts/mod.rs";
 /// The labels that Prometheus adds to each series.
 const OF_PROMETHEUS: [&str; 2] = ["instance", "job"];
-/// The settings of the damaged node, which accepts few connections.
-const LISTEN: &str = r#"tls = { certificate = "tls.pem", private_key = "tls.key" }
-
-[limits]
-connections = 8"#;
-/// Locks an SQLite file, as another program with a long transaction does.
-const LOCK: &str = "import sqlite3, sys, time
-connection = sqlite3.connect(sys.argv[1], isolation_level=None)
-connection.execute('BEGIN IMMEDIATE')
-print('locked', flush=True)
-time.sleep(3600)";
-/// Series of a node whose database is locked, whose certificate is damaged, whose connections are
-/// used up, and whose provider does not answer. Any value but zero may follow a space at the end.
-const FAULTS: [&str; 5] = [
-    "exequatur_certificate_reload_failures_total ",
-    "exequatur_condition_degraded{condition=\"issuer_keys\"} 1",
-    "exequatur_condition_ready{condition=\"audit_log\"} 0",
-    REFUSED,
-    "exequatur_requests_total{endpoint=\"token\",outcome=\"audit_unavailable\"} ",
-];
-/// The series that counts refused connections.
-const REFUSED: &str = "exequatur_connections_refused_total{listener=\"public\"} ";
-/// The alerts for these faults.
-const RAISED: [&str; 5] = [
-    "ExequaturCertificateUnreadable",
-    "ExequaturConnectionsRefused",
-    "ExequaturDegraded",
-    "ExequaturNotReady",
-    "ExequaturRequestsFail",
-];
 
 struct Alert<'a> {
     name: &'a str,
@@ -166,85 +128,10 @@ fn the_alerts_are_tested_with_series_of_a_node() {
     }
 }
 
-fn metrics(operations: SocketAddr) -> String {
-    HttpRequest::new("GET", "/metrics").send(operations).body
-}
-
-/// Returns whether a text has the series of a fault.
-fn has_line(text: &str, fault: &str) -> bool {
-    text.lines().any(|line| match line.strip_prefix(fault) {
-        Some(value) if fault.ends_with(' ') => value != "0",
-        Some(value) => value.is_empty(),
-        None => false,
-    })
-}
-
-/// Returns a test for promtool: the faults between two readings continue for half an hour.
-fn continued(before: &str, after: &str) -> String {
-    let read = |text: &str| -> BTreeMap<String, f64> {
-        let series = text.lines().filter(|line| !line.starts_with('#'));
-        let series = series.filter_map(|line| line.rsplit_once(' '));
-        series.map(|(name, value)| (name.to_owned(), value.parse().unwrap())).collect()
-    };
-    let (before, mut series) = (read(before), String::new());
-    for (name, now) in read(after) {
-        let then = before.get(&name).copied().unwrap_or_default();
-        // Counters grow each minute as much as they did between the readings.
-        let grows = ["_total", "_bucket", "_count", "_sum"];
-        let grows = grows.iter().any(|end| named(&name).0.ends_with(end));
-        let values = if grows { format!("{then}+{}x30", now - then) } else { format!("{now}x30") };
-        series.push_str(&format!("      - {{ series: '{name}', values: \"{values}\" }}\n"));
-    }
-    let rules = root().join(RULES);
-    let (rules, raised) = (rules.display(), RAISED.join("|"));
-    let samples = RAISED
-        .map(|name| format!("          - {{ labels: '{{alertname=\"{name}\"}}', value: 1 }}\n"));
-    let samples = samples.concat();
-    format!(
-        r#"rule_files: [{rules}]
-evaluation_interval: 1m
-tests:
-  - interval: 1m
-    input_series:
-{series}
-    promql_expr_test:
-      - expr: group by (alertname) (ALERTS{{alertstate="firing", alertname=~"{raised}"}})
-        eval_time: 30m
-        exp_samples:
-{samples}"#
-    )
-}
-
-mod long {
-    use super::*;
-
-    /// A running node is damaged. The other alerts need several regions, weeks, or a defect.
-    #[test]
-    fn a_node_with_faults_makes_alerts_fire() {
-        let directory = tempfile::tempdir().unwrap();
-        let directory = directory.path();
-        let authority = certify(directory);
-        let (_node, [public, operations]) = node(directory, LISTEN);
-        let healthy = metrics(operations);
-
-        let mut lock = Command::new("python3");
-        let lock = lock.args(["-c", LOCK]).arg(directory.join("region.db"));
-        let mut lock = Process::start(lock, &directory.join("lock.log"));
-        lock.says("locked");
-        fs::write(directory.join("tls.pem"), "damaged").unwrap();
-        wait_until("a refused connection", || {
-            // The node must see them all at once.
-            let _open: Vec<_> = (0..20).map(|_| TcpStream::connect(public).unwrap()).collect();
-            has_line(&metrics(operations), REFUSED)
-        });
-        let faulty = wait_for("all faults in the metrics", || {
-            request(public, &authority, "/token", &FOR_A_TOKEN).output().unwrap();
-            let text = metrics(operations);
-            FAULTS.iter().all(|fault| has_line(&text, fault)).then_some(text)
-        });
-
-        let test = directory.join("alerts_test.yml");
-        fs::write(&test, continued(&healthy, &faulty)).unwrap();
-        run_to_end(Command::new("promtool").args(["test", "rules"]).arg(test));
+#[test]
+fn each_alert_has_a_step_in_the_drill() {
+    let [rules, drill] = [RULES, DRILL].map(|file| fs::read_to_string(root().join(file)).unwrap());
+    for Alert { name, .. } in alerts(&rules) {
+        assert!(drill.contains(&format!("\"{name}\"")), "no step makes {name} fire: see {DRILL}");
     }
 }

@@ -71,7 +71,7 @@ fn clients_are_served_by_haproxy_while_one_of_three_nodes_is_gone() {
 }
 
 /// Starts a node with this key under `[listen]`. Returns its public and its operations address.
-pub(super) fn node(directory: &Path, transport: &str) -> (Process, [SocketAddr; 2]) {
+fn node(directory: &Path, transport: &str) -> (Process, [SocketAddr; 2]) {
     let addresses = [free_port().unwrap(), free_port().unwrap()];
     let issuer = ("http://127.0.0.1:8443", format!("https://{HOST}"));
     let region = [
@@ -99,7 +99,7 @@ pub(super) fn node(directory: &Path, transport: &str) -> (Process, [SocketAddr; 
 }
 
 /// The arguments of a request for a token that needs no other one.
-pub(super) const FOR_A_TOKEN: [&str; 2] =
+const FOR_A_TOKEN: [&str; 2] =
     ["--data", "grant_type=client_credentials&resource=https://api.eu.example/orders"];
 
 /// Requires that clients of the proxy get metadata, tokens and events, several times: a proxy

@@ -88,6 +88,12 @@ impl Addresses {
     pub(crate) fn metrics(&self) -> String {
         get(self.operations, "/metrics").unwrap().body
     }
+
+    /// Returns the metrics, or `None` if the node does not answer.
+    pub(crate) fn scrape(&self) -> Option<String> {
+        let answer = get(self.operations, "/metrics").ok()?;
+        (answer.status == 200).then_some(answer.body)
+    }
 }
 
 /// The form that exchanges an access token.
