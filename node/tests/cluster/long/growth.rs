@@ -92,6 +92,8 @@ fn one_machine_becomes_a_federation_of_three_regions_while_clients_use_it() {
     world.lab.sites[0].exequatur(&["store", "copy", "--to", &url]).done();
     world.lab.sites[0].set_store(&url);
     world.lab.start(0);
+    // `init` of another machine needs a running node.
+    clients.are_served();
     for _ in 0..2 {
         let machine = world.lab.add_machine(&url);
         world.lab.start(machine);
