@@ -181,8 +181,9 @@ impl Page<'_> {
         let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
         let temporary = temporary.map(|name| format!("{name}_temp_path {here}/{name};")).concat();
         let file = self.directory.join("nginx.conf");
+        // A worker would outlive a master that is killed.
         let text = format!(
-            "daemon off; pid {here}/nginx.pid; error_log stderr; events {{}}\n\
+            "daemon off; master_process off; pid {here}/nginx.pid; error_log stderr; events {{}}\n\
              http {{ access_log off; {temporary} include {region}; include {server}; }}\n"
         );
         fs::write(&file, text).unwrap();
