@@ -3,16 +3,16 @@
 //! While a test runs, every status is compared with those before it: a node's term, commit and apply
 //! never go back while it runs, its log is whole (purged <= snapshot <= applied <= committed <=
 //! last), and equal indexes mean equal digests on all nodes (I-C3). At the end every node writes a
-//! snapshot: those that cover the same are the same bytes and hold every revocation that was
-//! acknowledged (I-R1).
+//! snapshot. Each holds every revocation that was acknowledged (I-R1), and those that cover the same
+//! entries are the same bytes.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{collections::BTreeMap, fs, path::Path, thread};
 
 use exequatur_core::fixed::Fixed;
 use exequatur_ledger::Ledger;
 use exequatur_verify::jose::sha256;
 
-use super::{Lab, status::Status, wait_for};
+use super::{Lab, status::Status, wait_for, wait_until};
 
 /// What all nodes have said so far.
 #[derive(Default)]
@@ -54,45 +54,40 @@ impl History {
     }
 }
 
-/// Waits until the nodes that run hold the same, and checks that it is what it must be.
+/// Has every node that runs write a snapshot, and checks that it holds what it must.
 pub(crate) fn check(lab: &mut Lab) {
     let genesis = Fixed(sha256(&fs::read(lab.genesis_file()).unwrap()));
-    let snapshots = wait_for("snapshots of all nodes that cover the same", || same_snapshots(lab));
-    let ((first, expected), others) = snapshots.split_first().unwrap();
-    for (node, bytes) in others {
-        assert!(bytes == expected, "the snapshots of nodes {first} and {node} differ");
+    let running = lab.running();
+    // The log of a leader has every entry that was acknowledged.
+    let leader = lab.leader();
+    let last = wait_for("the end of the log", || lab.status(leader)?.last);
+    for node in &running {
+        lab.status_when(*node, "the whole log", |status| status.applied >= Some(last));
     }
-    let (head, ledger) = Ledger::restore(expected, genesis).unwrap();
-    lab.acknowledged.require_all_in(&ledger, "a snapshot");
-    for node in lab.running() {
+    // Regions keep reporting their time and their audit logs. Snapshots that are requested at once
+    // nearly always cover the same entries, but on a slow machine they may never do so.
+    wait_until("snapshots of the whole log", || {
+        thread::scope(|threads| {
+            for site in running.iter().map(|node| &lab.sites[*node]) {
+                threads.spawn(|| site.exequatur(&["cluster", "snapshot"]).done());
+            }
+        });
+        running.iter().all(|node| lab.status(*node).is_some_and(|s| s.snapshot >= Some(last)))
+    });
+    let mut by_name = BTreeMap::new();
+    for node in running {
+        let directory = lab.sites[node].path("cluster/snapshots");
+        let directory = lab.node(node).sees(&directory);
+        let (name, bytes) = wait_for("a snapshot", || newest_in(&directory));
+        let (head, ledger) = Ledger::restore(&bytes, genesis).unwrap();
+        lab.acknowledged.require_all_in(&ledger, "a snapshot");
         let status = lab.status(node).unwrap();
         if status.applied == head.last.map(|id| id.index) {
             assert_eq!(status.digest, ledger.digest().to_string(), "node {node} and its snapshot");
         }
+        let (first, expected) = by_name.entry(name).or_insert_with(|| (node, bytes.clone()));
+        assert!(bytes == *expected, "the snapshots of nodes {first} and {node} differ");
     }
-}
-
-/// Has every node write a snapshot. `None` if time went on in between, so that they cover different
-/// entries.
-fn same_snapshots(lab: &mut Lab) -> Option<Vec<(usize, Vec<u8>)>> {
-    let running = lab.running();
-    let applied: Vec<_> =
-        running.iter().map(|node| lab.status(*node)?.applied).collect::<Option<_>>()?;
-    if applied.iter().any(|index| Some(index) != applied.first()) {
-        return None;
-    }
-    for node in &running {
-        let said = lab.sites[*node].exequatur(&["cluster", "snapshot"]);
-        assert_eq!(said.code, Some(0), "{said:?}");
-    }
-    let mut newest = Vec::new();
-    for node in running {
-        let snapshots = lab.sites[node].path("cluster/snapshots");
-        newest.push((node, newest_in(&lab.node(node).sees(&snapshots))?));
-    }
-    let (_, (name, _)) = newest.first()?;
-    let same = newest.iter().all(|(_, (other, _))| other == name);
-    same.then(|| newest.into_iter().map(|(node, (_, bytes))| (node, bytes)).collect())
 }
 
 /// The snapshot that covers most: names sort by it.

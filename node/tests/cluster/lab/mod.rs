@@ -419,7 +419,6 @@ impl Lab {
         if let Some(network) = &self.network {
             network.heal();
         }
-        self.settle();
         invariants::check(&mut self);
     }
 }
