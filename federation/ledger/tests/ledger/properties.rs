@@ -307,6 +307,11 @@ proptest! {
                     continue;
                 }
             }
+            // The ticket of a node that has left is refused, but reports a time. Its tick does not.
+            let has_left = world.ledger.is_tombstone(proposal.header.node);
+            if has_left && again == Outcome::Refused(Objection::Tombstone) {
+                continue;
+            }
             prop_assert_ne!(again, Outcome::Pending);
             let genesis = world.ledger.genesis();
             let now = tables(&world.snapshot(), genesis);
