@@ -277,3 +277,7 @@ async fn flush_count(counted: &CountedRefusals, audit: &AuditLog, kind: Counted)
         counted.put_back(row);
     }
 }
+
+#[cfg(test)]
+#[path = "maintenance_test.rs"]
+mod tests;

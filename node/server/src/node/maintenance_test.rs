@@ -1,0 +1,123 @@
+//! Tests which data the periodic work deletes from a real database while one time is wrong.
+
+use std::{
+    path::Path,
+    sync::atomic::{AtomicU32, Ordering},
+};
+
+use exequatur_cluster::consensus::SharedLedger;
+use exequatur_core::region::{RegionId, RegionNumber};
+use exequatur_exchange::{
+    audit::{Salts, seal},
+    seal::{ReaderKey, Versions},
+};
+use exequatur_issuance::audit::{faulty::FaultyStore, open_log};
+use exequatur_keystore::software::{SoftwareConfig, SoftwareKeyStore};
+use exequatur_platform::clock::Clock;
+use exequatur_providers::Freshness;
+use exequatur_store::{Append, AppendOutcome, Replay};
+
+use super::*;
+
+const NOW: UnixTime = UnixTime::from_seconds(1_800_000_000);
+const YEAR_2100: UnixTime = UnixTime::from_seconds(4_102_444_800);
+const KEEP: Ttl = Ttl::from_seconds(86_400);
+
+/// A wall clock that stands still. Its uptime advances so fast that erasing is always due.
+struct HurriedClock {
+    wall: UnixTime,
+    readings: AtomicU32,
+}
+
+impl Clock for HurriedClock {
+    fn now(&self) -> UnixTime {
+        self.wall
+    }
+
+    fn monotonic(&self) -> Duration {
+        ERASE_INTERVAL * self.readings.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+async fn maintenance_of(ledger: SharedLedger, wall: UnixTime, directory: &Path) -> Maintenance {
+    let seams = Seams::with_clock(Arc::new(HurriedClock { wall, readings: AtomicU32::new(0) }));
+    let store: Arc<dyn Store> = FaultyStore::new().await;
+    let personal = Versions::only(ReaderKey::new(&[2; 32]));
+    let (audit, _writer) =
+        open_log(Arc::clone(&store), Arc::clone(&seams.entropy), personal).await.unwrap();
+    let config = SoftwareConfig {
+        region: RegionId::new("eu-central").unwrap(),
+        key_file: directory.join("keys.sealed"),
+        passphrase_file: directory.join("passphrase"),
+    };
+    let keys = SoftwareKeyStore::initialise(config, Arc::clone(&seams.entropy)).unwrap();
+    let issuer_keys = IssuerKeys::new([], Freshness::STANDARD, Arc::clone(&seams.clock)).unwrap();
+    let list = draw_list(store.as_ref(), &seams).await.unwrap();
+    Maintenance {
+        audit,
+        counted: Arc::new(CountedRefusals::default()),
+        issuer_keys: Arc::new(issuer_keys),
+        introspectors: Vec::new(),
+        revocations: Arc::new(SharedView::new(RegionNumber::FIRST, ledger)),
+        indexes: Arc::new(StatusIndexes::new(&list, Arc::clone(&seams.entropy))),
+        metrics: Arc::new(Metrics::new()),
+        store,
+        keys: Arc::new(keys),
+        seams,
+        conditions: Conditions::register(&Health::new(), &[]),
+        keep: KEEP,
+    }
+}
+
+/// Returns a record with personal data, and a replay entry that expires when it is recorded.
+fn item(number: u8, at: UnixTime) -> Append {
+    let salts = Salts { record: [number; 32], personal: [number; 32] };
+    Append {
+        record: Some(seal(b"{}".to_vec(), Some(b"ada".to_vec()), &salts)),
+        recorded_at: at,
+        replays: vec![Replay { key: [number; 32], expires_at: at }],
+        ..Append::default()
+    }
+}
+
+async fn append(store: &dyn Store, batch: Vec<Append>) -> Vec<AppendOutcome> {
+    let base = store.audit_tail().await.unwrap();
+    store.append(&base, batch).await.unwrap().outcomes
+}
+
+/// Returns true if the replay entry of an item exists, and saves it otherwise.
+async fn is_replayed(store: &dyn Store, number: u8) -> bool {
+    let again = Append { record: None, ..item(number, NOW) };
+    append(store, vec![again]).await == [AppendOutcome::Replayed { key: [number; 32] }]
+}
+
+async fn has_personal_data(store: &dyn Store, seq: u64) -> bool {
+    store.audit_page(seq, 1).await.unwrap()[0].sealed.personal.is_some()
+}
+
+#[tokio::test]
+async fn data_is_deleted_only_after_the_own_clock_and_the_common_time_have_passed_its_end() {
+    // Each case has the times of four regions, the resulting common time, and the node's clock.
+    let lying_leader = ([YEAR_2100, NOW, YEAR_2100, YEAR_2100], YEAR_2100, NOW);
+    let fast_clock = ([NOW; 4], NOW, YEAR_2100);
+    for (times, common, wall) in [lying_leader, fast_clock] {
+        let (ledger, directory) = (SharedLedger::telling(times), tempfile::tempdir().unwrap());
+        assert_eq!(ledger.load().ledger.time(), common);
+        assert!(ledger.is_in_step(RegionNumber::FIRST, wall), "nothing would be deleted");
+        let maintenance = maintenance_of(ledger, wall, directory.path()).await;
+        let database = Arc::clone(&maintenance.store);
+        let store = database.as_ref();
+        append(store, vec![item(0, NOW.minus(KEEP).minus(KEEP)), item(1, NOW)]).await;
+        let old_item_deleted = async {
+            while has_personal_data(store, 0).await || is_replayed(store, 0).await {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            (has_personal_data(store, 1).await, is_replayed(store, 1).await)
+        };
+        let kept = tokio::select! {
+            () = Box::pin(maintenance.run()) => panic!("the periodic work has ended"),
+            kept = old_item_deleted => kept,
+        };
+        assert_eq!(kept, (true, true), "common time {common}, own clock {wall}");
+    }
+}
