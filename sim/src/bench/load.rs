@@ -116,7 +116,8 @@ pub(crate) async fn run(load: &Load) -> Result<Measured, LoadError> {
     let elapsed = last.and_then(|last| last.checked_duration_since(begins));
     let microseconds = elapsed.map_or(0, |elapsed| elapsed.as_micros());
     let per_second = u128::from(latencies.total()) * 1_000_000 / microseconds.max(1);
-    if latencies.total() == 0 && refused == 0 {
+    // If repeated requests have no response, the machine has paused for the whole window.
+    if latencies.total() == 0 && refused == 0 && matches!(load.requests, Requests::Once(_)) {
         return Err(LoadError::RanOut);
     }
     let per_second = u64::try_from(per_second).unwrap_or(u64::MAX);
