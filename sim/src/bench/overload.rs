@@ -130,21 +130,36 @@ impl Stage<'_> {
         Ok(rounded(lowest))
     }
 
+    /// Measures a window during the misuse. Its connections are opened before the window and closed
+    /// before the next one, because this happens once and takes as long as a window.
     async fn during(&self, misuse: Misuse, load: &Load) -> Result<Measured, LoadError> {
-        match misuse {
+        let measured = match misuse {
             Misuse::Bodies => {
                 let mut heads = VecDeque::new();
                 for _ in 0..HEADS {
                     heads.push_back(self.send_head().await?);
                 }
+                self.wait_for_node().await?;
                 beside(self.replace(heads), load).await
             }
             Misuse::Junk => {
-                let clients = (0..JUNK_CONNECTIONS).map(|client| self.send_junk(client));
-                let mut clients: FuturesUnordered<_> = clients.collect();
-                beside(async { clients.next().await.unwrap_or(Err(LoadError::RanOut)) }, load).await
+                let mut clients = FuturesUnordered::new();
+                for client in 0..JUNK_CONNECTIONS {
+                    clients
+                        .push(self.send_junk(client, Connection::open(self.node.address).await?));
+                }
+                self.wait_for_node().await?;
+                beside(async move { clients.next().await.unwrap_or(Err(LoadError::RanOut)) }, load)
+                    .await
             }
-        }
+        };
+        self.wait_for_node().await?;
+        measured
+    }
+
+    /// Waits until the node has answered on a new connection. It has then seen all earlier ones.
+    async fn wait_for_node(&self) -> Result<(), LoadError> {
+        load::ask(self.node.address, &get(self.node.target.host, "/jwks")).await.map(drop)
     }
 
     async fn send_head(&self) -> Result<TcpStream, LoadError> {
@@ -168,10 +183,13 @@ impl Stage<'_> {
         }
     }
 
-    async fn send_junk(&self, client: u32) -> Result<Infallible, LoadError> {
+    async fn send_junk(
+        &self,
+        client: u32,
+        mut connection: Connection,
+    ) -> Result<Infallible, LoadError> {
         let pause = Duration::from_secs(1) / JUNK_PER_SECOND;
         let mut next = interval_at(Instant::now() + pause * client, pause * JUNK_CONNECTIONS);
-        let mut connection = Connection::open(self.node.address).await?;
         loop {
             for request in &self.junk {
                 next.tick().await;
