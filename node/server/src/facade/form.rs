@@ -110,6 +110,16 @@ fn is_form(headers: &HeaderMap) -> bool {
 
 /// Decodes one name or value of a form (WHATWG URL section 5.1), but rejects malformed input.
 pub(super) fn decode(text: &[u8]) -> Option<String> {
+    // Tokens are long, and contain neither of these characters.
+    let is_escaped = text.contains(&b'%') || text.contains(&b'+');
+    let bytes = if is_escaped { unescaped(text)? } else { text.to_vec() };
+    if bytes.contains(&0) {
+        return None;
+    }
+    String::from_utf8(bytes).ok()
+}
+
+fn unescaped(text: &[u8]) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.iter();
     while let Some(byte) = rest.next() {
@@ -119,10 +129,7 @@ pub(super) fn decode(text: &[u8]) -> Option<String> {
             other => *other,
         });
     }
-    if bytes.contains(&0) {
-        return None;
-    }
-    String::from_utf8(bytes).ok()
+    Some(bytes)
 }
 
 const fn hex_digit(digit: u8) -> Option<u8> {

@@ -233,6 +233,9 @@ fn proved(
     headers: &HeaderMap,
 ) -> Result<Option<ProvedKey>, Refused> {
     let certificate = client.proved();
+    if !headers.contains_key(PROOF) {
+        return Ok(certificate);
+    }
     // The proof names the URL to which the client sent the request.
     let endpoint = certificate.as_ref().and_then(|_| call.policy().certificate_token_endpoint());
     let facts = ProofFacts {
