@@ -10,6 +10,7 @@ use serde::Serialize;
 use tokio::{
     io::AsyncWriteExt as _,
     net::TcpStream,
+    task::JoinSet,
     time::{Instant, interval, interval_at},
 };
 
@@ -96,7 +97,8 @@ async fn measure(plan: &Plan) -> Result<Report, RunError> {
     let loads = [("/jwks", jwks), ("/introspect", introspect)];
     let stage = Stage { node, loads, junk, junk_sent: Cell::new(0) };
 
-    tokio::spawn(stay_awake());
+    let mut awake = JoinSet::new();
+    awake.spawn(stay_awake());
     let bodies_ratio = stage.ratio(Misuse::Bodies).await?;
     let records = async || {
         let answer = load::ask(region.operations(), &get("localhost", "/metrics")).await;
@@ -206,7 +208,7 @@ impl Stage<'_> {
 
 /// Keeps the load generator from sleeping. On loopback, the node pays for waking it with each
 /// response, and in a virtual machine this cost depends on the generator's timers.
-async fn stay_awake() {
+async fn stay_awake() -> Infallible {
     loop {
         tokio::task::yield_now().await;
     }
