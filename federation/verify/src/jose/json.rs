@@ -27,6 +27,11 @@ pub enum JsonError {
     TooLarge,
 }
 
+/// The typical size of a member in the header or the claims of a token.
+const MEMBER_BYTES: usize = 24;
+/// The maximum number of members for which the outermost object reserves memory.
+const RESERVED_MAX: usize = 28;
+
 const DUPLICATE: &str = "duplicate member";
 const TOO_LARGE: &str = "too large";
 
@@ -34,7 +39,8 @@ const TOO_LARGE: &str = "too large";
 pub fn parse_object(bytes: &[u8]) -> Result<Map<String, Value>, JsonError> {
     let mut values_left = JSON_VALUES_MAX;
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
-    let seed = Strict { depth_left: JSON_DEPTH_MAX, values_left: &mut values_left };
+    let reserved = RESERVED_MAX.min(bytes.len() / MEMBER_BYTES);
+    let seed = Strict { depth_left: JSON_DEPTH_MAX, values_left: &mut values_left, reserved };
     let value = seed.deserialize(&mut deserializer).map_err(|e| classify(&e))?;
     deserializer.end().map_err(|_| JsonError::Malformed)?;
     match value {
@@ -59,13 +65,15 @@ fn classify(error: &serde_json::Error) -> JsonError {
 struct Strict<'a> {
     depth_left: usize,
     values_left: &'a mut usize,
+    /// The number of members for which an object reserves memory.
+    reserved: usize,
 }
 
 impl Strict<'_> {
     fn deeper(&mut self) -> Option<Strict<'_>> {
         let depth_left = self.depth_left.checked_sub(1)?;
         *self.values_left = self.values_left.checked_sub(1)?;
-        Some(Strict { depth_left, values_left: self.values_left })
+        Some(Strict { depth_left, values_left: self.values_left, reserved: 0 })
     }
 }
 
@@ -124,7 +132,7 @@ impl<'de> Visitor<'de> for Strict<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut access: A) -> Result<Value, A::Error> {
-        let mut members = Map::new();
+        let mut members = Map::with_capacity(self.reserved);
         while let Some(name) = access.next_key::<String>()? {
             let Some(seed) = self.deeper() else { return Err(A::Error::custom(TOO_LARGE)) };
             let value = access.next_value_seed(seed)?;
