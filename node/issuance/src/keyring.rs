@@ -222,13 +222,21 @@ impl KeyRing {
     /// the key.
     #[must_use]
     pub fn verifying(&self, purpose: KeyPurpose, kid: &str) -> Option<(Algorithm, PublicKey)> {
-        let (held, kid) = (self.held.load(), thumbprint(kid)?);
-        let own = self.alive(&held, purpose).find(|key| key.kid == kid).map(RingKey::public);
-        let view = self.ledger.load();
+        self.verifying_of(&[purpose], kid)
+    }
+
+    /// Returns the key that currently verifies signatures of one of these purposes.
+    fn verifying_of(&self, purposes: &[KeyPurpose], kid: &str) -> Option<(Algorithm, PublicKey)> {
+        let (held, view, kid) = (self.held.load(), self.ledger.load(), thumbprint(kid)?);
+        let own = purposes.iter().find_map(|purpose| {
+            held.of(*purpose).find(|key| key.kid == kid)?;
+            self.alive(&held, *purpose).find(|key| key.kid == kid).map(RingKey::public)
+        });
         // If a whole region was revoked, the revocation view covers its tokens. Tokens that the
         // region signed before it joined can be verified only by the region itself.
         let Some(row) = view.ledger.key(self.region, kid) else { return own };
-        let row = (row.purpose == purpose && row.verifies(self.clock.now())).then_some(row)?;
+        let verifies = purposes.contains(&row.purpose) && row.verifies(self.clock.now());
+        let row = verifies.then_some(row)?;
         own.or_else(|| others(&held, row))
     }
 
@@ -236,7 +244,7 @@ impl KeyRing {
     /// services require.
     #[must_use]
     pub fn verifying_token(&self, kid: &str) -> Option<(Algorithm, PublicKey)> {
-        KeyPurpose::OF_TOKENS.into_iter().find_map(|purpose| self.verifying(purpose, kid))
+        self.verifying_of(&KeyPurpose::OF_TOKENS, kid)
     }
 
     /// Returns the keys for the region's JWK set: every key that verifies signatures now or will do
