@@ -39,13 +39,15 @@ const DOCUMENT_CACHE: HeaderValue = HeaderValue::from_static("public, max-age=30
 pub fn router(facade: Arc<Facade>) -> Router {
     let foreign = foreign_hosts(&facade);
     let stand_ins = facade.stand_ins.iter().map(endpoints);
-    stand_ins
+    let mut routes = stand_ins
         .fold(endpoints(&facade), Router::merge)
         .merge(ext_authz::route(&facade))
         .fallback(unknown_address)
-        .method_not_allowed_fallback(wrong_method)
-        .layer(from_fn_with_state((Arc::clone(&facade), foreign), right_region))
-        .with_state(facade)
+        .method_not_allowed_fallback(wrong_method);
+    if !foreign.is_empty() {
+        routes = routes.layer(from_fn_with_state((Arc::clone(&facade), foreign), right_region));
+    }
+    routes.with_state(facade)
 }
 
 /// Returns a router with only the JWK set, for the listener with health and metrics.
