@@ -10,6 +10,7 @@ use http::{
     HeaderMap,
     header::{CONTENT_ENCODING, CONTENT_TYPE},
 };
+use memchr::{memchr_iter, memchr3};
 
 /// The maximum number of parameters in a request. RFC 8693 and client authentication together
 /// define 15.
@@ -44,7 +45,7 @@ impl Form {
     /// Returns [`refusal::REQUEST_MALFORMED`].
     pub(super) fn read(text: &[u8]) -> Result<Self, RefusalId> {
         let mut parameters = Vec::new();
-        for pair in text.split(|byte| *byte == b'&').filter(|pair| !pair.is_empty()) {
+        for pair in pairs(text) {
             if parameters.len() == PARAMETERS_MAX {
                 return Err(refusal::REQUEST_MALFORMED);
             }
@@ -102,6 +103,13 @@ impl<'a> FromIterator<(&'a str, &'a str)> for Form {
     }
 }
 
+/// Returns the parts between ampersands that are not empty.
+fn pairs(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let ends = memchr_iter(b'&', text).chain([text.len()]);
+    let parts = ends.scan(0, |start, end| text.get(std::mem::replace(start, end + 1)..end));
+    parts.filter(|part| !part.is_empty())
+}
+
 fn is_form(headers: &HeaderMap) -> bool {
     let mut types = headers.get_all(CONTENT_TYPE).iter();
     let (Some(only), None) = (types.next(), types.next()) else { return false };
@@ -110,12 +118,11 @@ fn is_form(headers: &HeaderMap) -> bool {
 
 /// Decodes one name or value of a form (WHATWG URL section 5.1), but rejects malformed input.
 pub(super) fn decode(text: &[u8]) -> Option<String> {
-    // Tokens are long, and contain neither of these characters.
-    let is_escaped = text.contains(&b'%') || text.contains(&b'+');
-    let bytes = if is_escaped { unescaped(text)? } else { text.to_vec() };
-    if bytes.contains(&0) {
-        return None;
-    }
+    // Tokens are long, and contain none of these bytes.
+    let bytes = match memchr3(b'%', b'+', 0, text) {
+        None => text.to_vec(),
+        Some(_) => unescaped(text).filter(|bytes| !bytes.contains(&0))?,
+    };
     String::from_utf8(bytes).ok()
 }
 
