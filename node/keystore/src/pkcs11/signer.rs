@@ -166,12 +166,14 @@ impl Connection for SlotConnection {
         let now = self.slot.monotonic();
         if self.copies && now.saturating_sub(self.checked) >= COPY_CHECKED_EVERY {
             self.checked = now;
+            let _turn = self.slot.turn_to_copy();
             end_orphans(&session, &mut self.keys)?;
         }
         let known = self.keys.iter().find(|known| known.key.id == key.id);
         let handle = if let Some(handle) = known.map(|known| known.handle) {
             handle
         } else {
+            let _turn = self.copies.then(|| self.slot.turn_to_copy());
             let found = keys::find_again(&session, key)?;
             let copy = if self.copies { copied(&session, found, key) } else { None };
             let handle = copy.unwrap_or(found);

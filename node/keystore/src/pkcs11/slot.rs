@@ -6,7 +6,7 @@
 
 use std::{
     path::Path,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -43,6 +43,7 @@ pub(super) struct OpenSlot {
     /// The slot's number, with the life of the library in which it is valid.
     found: Mutex<(u64, Slot)>,
     restarts: Mutex<Restarts>,
+    copying: Mutex<()>,
 }
 
 /// The reason for a restart of the library.
@@ -87,12 +88,19 @@ impl OpenSlot {
             login,
             found: Mutex::new(found),
             restarts: Mutex::default(),
+            copying: Mutex::default(),
         })
     }
 
     /// Returns the name of the slot in the configuration.
     pub(super) fn label(&self) -> &str {
         self.name.as_str()
+    }
+
+    /// Waits until no other session finds or copies a key to sign with its copy. In SoftHSM 2.6, a
+    /// search can fail or miss a key while another session copies that key.
+    pub(super) fn turn_to_copy(&self) -> MutexGuard<'_, ()> {
+        lock(&self.copying)
     }
 
     pub(super) fn monotonic(&self) -> Duration {

@@ -5,12 +5,12 @@ use std::{
     future::ready,
     io,
     pin::pin,
-    sync::{Arc, Barrier, Mutex},
+    sync::{Arc, Barrier},
     thread,
     time::Duration,
 };
 
-use exequatur_platform::{clock::Clock, sync::lock};
+use exequatur_platform::clock::Clock;
 use futures_util::{StreamExt as _, stream};
 
 use super::{
@@ -37,16 +37,13 @@ pub(super) fn of_sessions(
     clock: &dyn Clock,
 ) -> Result<f64, DeviceError> {
     let input = signer::input(key.algorithm, PROOF);
-    let (turn, all_ready) = (Mutex::new(()), Barrier::new(usize::from(sessions)));
+    let all_ready = Barrier::new(usize::from(sessions));
     let sign = || -> Result<(u32, Duration), DeviceError> {
-        // A session finds the key, and copies it if necessary, at the first signature. One at a
-        // time, because SoftHSM 2 can fail when a thread searches while another creates an object.
-        let first = lock(&turn);
+        // A session finds the key, and copies it if necessary, at the first signature.
         let connected = device.connect().and_then(|mut session| {
             session.sign(key, &input)?;
             Ok(session)
         });
-        drop(first);
         // A session that failed must not let the others wait.
         all_ready.wait();
         let mut session = connected?;
