@@ -193,6 +193,7 @@ mod tests {
             b"a=%+1",
             b"a=%u0041",
             b"a=%00",
+            b"a=\0",
             b"a=%ff",
             b"a=%c0%af",
             b"a=%ed%a0%80",
