@@ -1,6 +1,6 @@
 //! A database, with everything in which the two databases differ, and what their statements share.
 
-use std::borrow::Cow;
+use std::sync::Arc;
 
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::audit::Frontier;
@@ -42,6 +42,9 @@ pub(super) trait Backend: Send + Sync + 'static {
     const SKIP_LOCKED: &'static str;
     /// The query for the present moment of the outbox, as text.
     const MOMENT: &'static str;
+    /// The aggregate that joins the column `leaf` of all rows in the order of `seq`. It is null
+    /// if there are no rows.
+    const JOINED_LEAVES: &'static str;
     /// Erases the personal parts of at most `$1` records of the log `$2`, from `$3` to before `$4`.
     const ERASE_RECORDS: &'static str;
     /// Erases the personal parts of at most `$1` records from before the time `$2`.
@@ -105,6 +108,9 @@ pub(super) trait Backend: Send + Sync + 'static {
         after: [i64; 3],
     ) -> impl Future<Output = Result<Vec<IssuedRow>, StoreError>> + Send;
 
+    /// Deletes the issued tokens that expired before `now`, and returns their number.
+    fn purge_issued(&self, now: UnixTime) -> impl Future<Output = Result<u64, StoreError>> + Send;
+
     /// Implements [`Store::close`].
     fn close_connections(&self) -> impl Future<Output = ()> + Send;
 }
@@ -138,18 +144,34 @@ pub(super) async fn page<C: Columns, T>(
 /// number.
 pub(super) async fn change_all(
     backend: &impl Backend,
-    text: Cow<'static, str>,
+    text: Arc<str>,
     mut values: Vec<Value>,
 ) -> Result<u64, StoreError> {
     values.insert(0, Number(MAINTENANCE_ROWS.into()));
     let mut changed = 0;
     loop {
-        let done = backend.change(AssertSqlSafe(text.clone()), values.clone()).await?;
+        let done = backend.change(AssertSqlSafe(Arc::clone(&text)), values.clone()).await?;
         changed += done;
         if done < u64::from(MAINTENANCE_ROWS) {
             return Ok(changed);
         }
     }
+}
+
+/// Deletes the rows of a table that expired before `now`, and returns their number. `key` names the
+/// columns of the primary key.
+pub(super) async fn delete_expired<B: Backend>(
+    backend: &B,
+    table: &str,
+    key: &str,
+    now: UnixTime,
+) -> Result<u64, StoreError> {
+    let text = format!(
+        "DELETE FROM {table} WHERE ({key}) IN \
+         (SELECT {key} FROM {table} WHERE expires_at < $2 LIMIT $1{})",
+        B::SKIP_LOCKED
+    );
+    change_all(backend, text.into(), vec![time(now)]).await
 }
 
 pub(super) fn log(id: LogId) -> Value {

@@ -161,14 +161,19 @@ pub(super) fn from_outbox_cursor(after: Option<OutboxKey>) -> (Vec<u8>, i64) {
     after.map_or((Vec::new(), -1), |key| (key.receipt.to_vec(), i64::from(key.position)))
 }
 
-/// Converts (`seq`, `leaf`) rows to leaf hashes. The numbers must be consecutive and start at
-/// `from`.
-pub(super) fn to_leaves(from: u64, rows: &[(i64, Vec<u8>)]) -> Result<Vec<[u8; 32]>, StoreError> {
-    let in_order = (from..).zip(rows).all(|(seq, row)| from_seq(seq) == row.0);
-    if !in_order {
+/// Converts the number of records, the last `seq` and the joined leaves to leaf hashes. The numbers
+/// of the records must be consecutive and start at `from`.
+pub(super) fn to_leaves(
+    from: u64,
+    (count, last, joined): (i64, Option<i64>, Option<Vec<u8>>),
+) -> Result<Vec<[u8; 32]>, StoreError> {
+    if last.is_some_and(|last| last != from_seq(from).saturating_add(count - 1)) {
         return Err(StoreError::damaged("a record of the audit log is missing"));
     }
-    rows.iter().map(|(_, leaf)| to_digest(leaf)).collect()
+    match joined.unwrap_or_default().as_chunks() {
+        (leaves, []) if i64::try_from(leaves.len()) == Ok(count) => Ok(leaves.to_vec()),
+        _ => Err(StoreError::damaged("a digest is not 32 bytes long")),
+    }
 }
 
 /// Converts (`log`, `predecessor`, `size`, `frontier`) to an audit log.

@@ -310,8 +310,12 @@ impl IssuedToken {
     /// which it was derived is revoked.
     #[must_use]
     pub fn search_keys(&self) -> BTreeSet<u64> {
-        Trailer::from_bytes(&self.trailer).map(|trailer| search_keys(&trailer)).unwrap_or_default()
+        search_keys_of(&self.trailer)
     }
+}
+
+fn search_keys_of(trailer: &[u8; TRAILER_BYTES]) -> BTreeSet<u64> {
+    Trailer::from_bytes(trailer).map(|trailer| search_keys(&trailer)).unwrap_or_default()
 }
 
 impl std::fmt::Debug for IssuedToken {

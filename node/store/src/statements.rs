@@ -16,20 +16,15 @@ use super::{
     backend::{
         Backend,
         Value::{Bytes, Number},
-        change_all, log, page, seq, time,
+        change_all, delete_expired, log, page, seq, time,
     },
     column,
 };
 
-/// The tables whose rows expire, with their keys, in the order of [`Purged`].
-const EXPIRING: [(&str, &str); 6] = [
-    ("replay", "key"),
-    ("outbox", "receipt, position"),
-    ("issued_token", "expires_at, list_id, list_index"),
-    ("stored_token", "id"),
-    ("final_head", "log, size"),
-    ("issued_token_search", "expires_at, list_id, list_index, search_key"),
-];
+/// Selects a page of issued tokens.
+pub(super) const ISSUED: &str = "SELECT expires_at, list_id, list_index, trailer, kid, abroad \
+     FROM issued_token WHERE expires_at >= $1 AND (expires_at, list_id, list_index) > ($1, $2, $3) \
+     ORDER BY expires_at, list_id, list_index LIMIT $4";
 
 /// The maximum number of ids in a query for stored data.
 const HELD_AT_ONCE: usize = 64;
@@ -92,12 +87,16 @@ impl<B: Backend> Store for B {
         limit: u32,
     ) -> BoxFuture<'_, Result<Vec<[u8; 32]>, StoreError>> {
         Box::pin(async move {
-            let text = "SELECT seq, leaf FROM audit_record WHERE log = $1 AND seq >= $2 \
-                 ORDER BY seq LIMIT $3";
+            // One row has all leaves, because each row costs more than its hash.
+            let text = format!(
+                "SELECT count(*), max(seq), {} FROM (SELECT seq, leaf FROM audit_record \
+                 WHERE log = $1 AND seq >= $2 ORDER BY seq LIMIT $3) AS page",
+                B::JOINED_LEAVES
+            );
             let limit = Number(limit.min(LEAVES_PAGE).into());
             let values = vec![log(self.own_log()), seq(from), limit];
-            let rows = self.rows(Access::Read, text, values).await?;
-            column::to_leaves(from, &rows)
+            let row = self.rows(Access::Read, AssertSqlSafe(text), values).await?.pop();
+            column::to_leaves(from, row.unwrap_or_default())
         })
     }
 
@@ -195,14 +194,8 @@ impl<B: Backend> Store for B {
     ) -> BoxFuture<'_, Result<Vec<IssuedToken>, StoreError>> {
         let (expires_at, list_id, index) = column::from_issued_cursor(after, now);
         let limit = ISSUED_PAGE.into();
-        Box::pin(page(
-            self,
-            "SELECT expires_at, list_id, list_index, trailer, kid, abroad FROM issued_token \
-             WHERE (expires_at, list_id, list_index) > ($1, $2, $3) \
-             ORDER BY expires_at, list_id, list_index LIMIT $4",
-            [expires_at, list_id, index, limit].map(Number).into(),
-            column::to_issued,
-        ))
+        let values = [expires_at, list_id, index, limit].map(Number).into();
+        Box::pin(page(self, ISSUED, values, column::to_issued))
     }
 
     fn issued_with(
@@ -347,17 +340,13 @@ impl<B: Backend> Store for B {
 
     fn purge(&self, now: UnixTime) -> BoxFuture<'_, Result<Purged, StoreError>> {
         Box::pin(async move {
-            let mut purged = [0; EXPIRING.len()];
-            for (rows, (table, key)) in purged.iter_mut().zip(EXPIRING) {
-                let text = format!(
-                    "DELETE FROM {table} WHERE ({key}) IN \
-                     (SELECT {key} FROM {table} WHERE expires_at < $2 LIMIT $1{})",
-                    B::SKIP_LOCKED
-                );
-                *rows = change_all(self, text.into(), vec![time(now)]).await?;
-            }
-            let [replays, outbox, issued, held, final_heads, _search_keys] = purged;
-            Ok(Purged { replays, outbox, issued, held, final_heads })
+            Ok(Purged {
+                replays: delete_expired(self, "replay", "key", now).await?,
+                outbox: delete_expired(self, "outbox", "receipt, position", now).await?,
+                issued: self.purge_issued(now).await?,
+                held: delete_expired(self, "stored_token", "id", now).await?,
+                final_heads: delete_expired(self, "final_head", "log, size", now).await?,
+            })
         })
     }
 

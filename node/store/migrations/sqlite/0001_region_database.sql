@@ -133,28 +133,19 @@ CREATE TABLE status_list (
 -- The unexpired tokens of the region, with the attributes by which they can be revoked. Services that
 -- verify offline see only status lists. When a person, a session, a client, a transfer rule or a key is
 -- revoked, the indexes of its tokens are found here. `abroad` is 1 if other regions accept the token,
--- or tokens that were derived from it.
+-- or tokens that were derived from it. Status list indexes are random, so rows are appended by `id`.
+-- The node finds the tokens of a revocation with an index in its memory.
 CREATE TABLE issued_token (
+    id INTEGER NOT NULL PRIMARY KEY,
     expires_at INTEGER NOT NULL,
     list_id INTEGER NOT NULL,
     list_index INTEGER NOT NULL,
     trailer BLOB NOT NULL,
     kid BLOB,
-    abroad INTEGER NOT NULL,
-    PRIMARY KEY (expires_at, list_id, list_index)
-) STRICT, WITHOUT ROWID;
+    abroad INTEGER NOT NULL
+) STRICT;
 
--- Finds the tokens that a revocation ends without reading all of them. A search key is a part of the
--- digest of a token's person or session, or the status list entry of a token from which it was derived.
-CREATE TABLE issued_token_search (
-    expires_at INTEGER NOT NULL,
-    list_id INTEGER NOT NULL,
-    list_index INTEGER NOT NULL,
-    search_key INTEGER NOT NULL,
-    PRIMARY KEY (expires_at, list_id, list_index, search_key)
-) STRICT, WITHOUT ROWID;
-
-CREATE INDEX issued_token_search_key ON issued_token_search (search_key);
+CREATE INDEX issued_token_expires_at ON issued_token (expires_at);
 
 -- Data that tokens do not contain: all of an opaque token, the personal claims of a wrapped one. The
 -- node encrypts it, and finds it by a digest. The table has row ids, so that its large rows are

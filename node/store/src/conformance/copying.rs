@@ -1,6 +1,8 @@
 //! Tests that a region keeps everything when its database moves from SQLite to PostgreSQL.
 
-use super::fixture::{Fixture, append, at, binding, holding, item, once, replayed, stored};
+use super::fixture::{
+    Fixture, append, at, binding, holding, indexes_found, issuing, item, once, replayed, stored,
+};
 use crate::{CopyError, Location, Note, OpenError, StatusList, StoredRegistration, copy};
 
 #[tokio::test]
@@ -9,7 +11,7 @@ async fn a_region_continues_on_postgresql_where_it_ended_on_sqlite() {
     let old = source.created().await;
     append(&*old, vec![once(0, &[5]), item(1), holding(2)]).await;
     // More rows than one statement writes.
-    append(&*old, (3..1_203).map(item).collect()).await;
+    append(&*old, (3..1_203).map(issuing).collect()).await;
     let list =
         StatusList { list_id: 8, drawn_at: at(1), used_at: at(2), decoy_seed: Some([4; 32]) };
     assert!(old.draw_status_list(list).await.unwrap());
@@ -19,6 +21,7 @@ async fn a_region_continues_on_postgresql_where_it_ended_on_sqlite() {
     let note = Note { name: b"a".to_vec(), revision: 1, value: vec![8] };
     assert!(old.write_note(note.clone()).await.unwrap());
     let tail = old.audit_tail().await.unwrap();
+    let found = indexes_found(&*old).await;
     let Location::Sqlite { path } = &source.location else { panic!("not SQLite") };
     let copied = async |target: &Fixture| {
         let Location::Postgres { url, .. } = &target.location else { panic!("not PostgreSQL") };
@@ -38,6 +41,8 @@ async fn a_region_continues_on_postgresql_where_it_ended_on_sqlite() {
         let page = new.audit_page(1_202, 1).await.unwrap();
         assert_eq!(page[0].sealed, item(1_202).record.unwrap());
         assert_eq!(stored(&*new, 2, 0).await, Some(vec![2; 40]));
+        assert_eq!(indexes_found(&*new).await, found);
+        assert!(found.contains(&3));
         assert_eq!(new.status_lists(at(0)).await.unwrap(), [list]);
         assert_eq!(new.reopen_outbox(0, u64::MAX).await.unwrap(), 3);
         assert_eq!(new.registrations().await.unwrap(), [registered]);

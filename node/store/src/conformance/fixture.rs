@@ -2,8 +2,12 @@
 
 use std::{str::FromStr, sync::Arc};
 
-use exequatur_core::{region::RegionId, time::UnixTime};
-use exequatur_exchange::audit::{Frontier, Salts, seal};
+use exequatur_core::{fixed::Fixed, region::RegionId, time::UnixTime};
+use exequatur_exchange::{
+    audit::{Frontier, Salts, seal},
+    seal::{SubjectDigest, Trailer},
+};
+use exequatur_ledger::login_key;
 use exequatur_platform::entropy::{SystemEntropy, draw};
 use sqlx::{
     AssertSqlSafe, Connection, PgConnection, SqliteConnection, postgres::PgConnectOptions,
@@ -12,13 +16,16 @@ use sqlx::{
 use tempfile::TempDir;
 
 use crate::{
-    Access, Append, AppendOutcome, Binding, Location, LogId, OpenError, Replay, Store, StoredToken,
-    create, open,
+    Access, Append, AppendOutcome, Binding, IssuedToken, Location, LogId, OpenError, Replay, Store,
+    StoredToken, create, open,
 };
 
 /// The environment variable with the URL of the server on which tests create databases. The URL has
 /// no password.
 const POSTGRES_URL: &str = "EXEQUATUR_TEST_POSTGRES_URL";
+
+/// The digest of the person in [`issuing`].
+pub(super) const PERSON: Fixed<16> = Fixed([1; 16]);
 
 pub(super) struct Fixture {
     pub(super) location: Location,
@@ -146,6 +153,24 @@ pub(super) fn once(n: u32, keys: &[u8]) -> Append {
 pub(super) fn holding(n: u8) -> Append {
     let held = StoredToken { id: [n; 32], expires_at: at(500), sealed: vec![n; 40] };
     Append { held: vec![held], ..item(n.into()) }
+}
+
+/// Returns the record of [`item`] with a token of [`PERSON`] that has the index `n`. A hundred tokens
+/// expire in each second from 500 on.
+pub(super) fn issuing(n: u32) -> Append {
+    let subject = Some(SubjectDigest::from_fixed(PERSON));
+    let trailer = Trailer { subject, ..Trailer::default() }.to_bytes();
+    let (list_id, expires_at) = (u64::MAX - u64::from(n % 3), at(500 + u64::from(n / 100)));
+    let issued = IssuedToken { list_id, index: n, expires_at, trailer, kid: None, abroad: false };
+    Append { issued: Some(issued), ..item(n) }
+}
+
+/// Returns the indexes of the first page of the tokens of [`PERSON`], in ascending order.
+pub(super) async fn indexes_found(store: &dyn Store) -> Vec<u32> {
+    let found = store.issued_with(vec![login_key(&PERSON)], None, at(0)).await.unwrap();
+    let mut indexes: Vec<u32> = found.iter().map(|token| token.index).collect();
+    indexes.sort_unstable();
+    indexes
 }
 
 /// Returns the data of [`holding`] at a second, looked up together with data that does not exist.

@@ -11,7 +11,10 @@ use exequatur_exchange::{
 use exequatur_ledger::login_key;
 use exequatur_verify::status_list::{ListId, StatusReference};
 
-use super::fixture::{Fixture, append, at, binding, holding, item, once, replayed, stored};
+use super::fixture::{
+    Fixture, PERSON, append, at, binding, holding, indexes_found, issuing, item, once, replayed,
+    stored,
+};
 use crate::{
     Access, Append, AppendOutcome, Erasure, ISSUED_PAGE, IssuedToken, Purged, Replay, StatusList,
     StoredRegistration, create, open, registered,
@@ -105,24 +108,29 @@ pub(super) async fn a_token_is_found_by_each_of_its_search_keys(fixture: &Fixtur
     assert_eq!(alive, tokens[1..3]);
     assert_eq!(store.purge(at(503)).await.unwrap().issued, 2);
     assert_eq!(found(&[login(1), login(2)]).await, [3]);
-    assert_eq!(fixture.execute("DELETE FROM issued_token_search").await, 3);
+    if store.is_shared() {
+        assert_eq!(fixture.execute("DELETE FROM issued_token_search").await, 3);
+    }
+}
+
+pub(super) async fn a_token_is_found_after_a_restart_and_by_a_reader(fixture: &Fixture) {
+    let store = fixture.created().await;
+    append(&*store, vec![issuing(1)]).await;
+    store.close().await;
+    drop(store);
+    let store = fixture.open().await.unwrap();
+    let reader = open(&fixture.location, &binding("eu-central", 1), Access::Read).await.unwrap();
+    append(&*store, vec![issuing(2)]).await;
+    assert_eq!(indexes_found(&*store).await, [1, 2]);
+    assert_eq!(indexes_found(&*reader).await, [1, 2]);
 }
 
 pub(super) async fn the_tokens_of_a_busy_service_are_found_page_by_page(fixture: &Fixture) {
     let store = fixture.created().await;
-    let subject = Fixed([1; 16]);
-    let trailer =
-        Trailer { subject: Some(SubjectDigest::from_fixed(subject)), ..Trailer::default() };
-    let issuing = |n: u32| {
-        let (list_id, expires_at) = (u64::MAX - u64::from(n % 3), at(500 + u64::from(n / 100)));
-        let (trailer, kid) = (trailer.to_bytes(), None);
-        let issued = IssuedToken { list_id, index: n, expires_at, trailer, kid, abroad: false };
-        Append { issued: Some(issued), ..item(n) }
-    };
     let count = ISSUED_PAGE + 10;
     append(&*store, (0..count).map(issuing).collect()).await;
     // SQLite needs several statements for so many keys.
-    let keys: Vec<u64> = (0..100).chain([login_key(&subject)]).collect();
+    let keys: Vec<u64> = (0..100).chain([login_key(&PERSON)]).collect();
     let (mut found, mut all): (Vec<IssuedToken>, Vec<IssuedToken>) = (Vec::new(), Vec::new());
     for _ in 0..3 {
         let page = store.issued_with(keys.clone(), found.last().copied(), at(0)).await.unwrap();

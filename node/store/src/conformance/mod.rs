@@ -65,6 +65,7 @@ on_both! {
     maintenance:
         living_tokens_are_read_in_order_until_they_expire,
         a_token_is_found_by_each_of_its_search_keys,
+        a_token_is_found_after_a_restart_and_by_a_reader,
         the_tokens_of_a_busy_service_are_found_page_by_page,
         what_is_held_is_found_until_it_expires_or_is_taken_back,
         a_value_that_was_used_prevents_taking_back,

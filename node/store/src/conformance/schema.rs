@@ -1,5 +1,5 @@
 //! Tests that the migrations of both databases result in the same tables, columns, keys and
-//! indexes.
+//! indexes. Issued tokens are the exception: SQLite appends them, and stores no search keys.
 
 use super::fixture::Fixture;
 
@@ -37,6 +37,13 @@ const POSTGRES_INDEXES: &str = "SELECT t.relname || ' ' || i.relname || ' ' || \
      WHERE s.nspname = 'public' AND NOT x.indisprimary AND t.relname NOT LIKE '\\_sqlx%' \
      ORDER BY 1";
 
+/// Returns the descriptions in order, without those of issued tokens.
+fn common(mut described: Vec<String>) -> Vec<String> {
+    described.retain(|text| !text.starts_with("issued_token"));
+    described.sort();
+    described
+}
+
 #[tokio::test]
 async fn both_databases_have_the_same_schema() {
     let sqlite = Fixture::sqlite();
@@ -45,14 +52,12 @@ async fn both_databases_have_the_same_schema() {
         .await
         .run(async |postgres| {
             postgres.create().await.unwrap();
-            let mut columns = postgres.texts(POSTGRES_COLUMNS).await;
-            columns.sort();
-            assert_eq!(sqlite.texts(SQLITE_COLUMNS).await, columns);
+            let columns = common(postgres.texts(POSTGRES_COLUMNS).await);
+            assert_eq!(common(sqlite.texts(SQLITE_COLUMNS).await), columns);
             assert!(columns.len() > 20, "{columns:?}");
-            let mut indexes = postgres.texts(POSTGRES_INDEXES).await;
-            indexes.sort();
-            assert_eq!(sqlite.texts(SQLITE_INDEXES).await, indexes);
-            assert_eq!(indexes.len(), 9);
+            let indexes = common(postgres.texts(POSTGRES_INDEXES).await);
+            assert_eq!(common(sqlite.texts(SQLITE_INDEXES).await), indexes);
+            assert_eq!(indexes.len(), 8);
         })
         .await;
 }

@@ -168,7 +168,7 @@ async fn delete_replays(
     Ok(())
 }
 
-async fn insert_issued(
+pub(super) async fn insert_issued(
     tx: &mut Transaction<'_, Postgres>,
     issued: &[IssuedToken],
 ) -> Result<(), StoreError> {

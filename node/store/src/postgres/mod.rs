@@ -14,6 +14,7 @@ mod open;
 
 use std::{sync::Arc, time::Duration};
 
+use exequatur_core::time::UnixTime;
 use exequatur_exchange::audit::Frontier;
 use sqlx::{
     Connection as _, FromRow, PgPool, Postgres, SqlSafeStr, pool::PoolConnection, postgres::PgRow,
@@ -23,7 +24,7 @@ use tokio::time::timeout;
 use super::{
     Access, Append, Appended, ISSUED_PAGE, LogId, OUTBOX_PAGE, OutboxKey, OutboxMoment,
     OutboxState, StoreError,
-    backend::{Backend, Columns, Value, query},
+    backend::{Backend, Columns, Value, delete_expired, query},
     column::{self, ChangeCursor, ChangedColumns, IssuedRow},
     error::without_code,
 };
@@ -88,6 +89,7 @@ impl PostgresStore {
 impl Backend for PostgresStore {
     const SKIP_LOCKED: &'static str = " FOR UPDATE SKIP LOCKED";
     const MOMENT: &'static str = "SELECT pg_current_snapshot()::text";
+    const JOINED_LEAVES: &'static str = "string_agg(leaf, ''::bytea ORDER BY seq)";
     const ERASE_RECORDS: &'static str = "UPDATE audit_record SET personal = NULL, personal_salt = NULL \
          WHERE log = $2 AND seq IN (SELECT seq FROM audit_record WHERE log = $2 \
          AND seq >= $3 AND seq < $4 AND personal IS NOT NULL LIMIT $1)";
@@ -230,6 +232,13 @@ impl Backend for PostgresStore {
         let rows = rows.bind(keys).bind(expires_at).bind(list_id).bind(index);
         let rows = rows.bind(i64::from(ISSUED_PAGE));
         rows.fetch_all(&mut *connection).await.map_err(classify)
+    }
+
+    async fn purge_issued(&self, now: UnixTime) -> Result<u64, StoreError> {
+        let key = "expires_at, list_id, list_index";
+        let purged = delete_expired(self, "issued_token", key, now).await?;
+        delete_expired(self, "issued_token_search", &format!("{key}, search_key"), now).await?;
+        Ok(purged)
     }
 
     async fn close_connections(&self) {

@@ -8,8 +8,8 @@ use sqlx::{AssertSqlSafe, Connection, Sqlite, SqliteConnection, Transaction};
 
 use super::{SqliteStore, chunk::Chunked, classify};
 use crate::{
-    Append, Appended, ISSUED_PAGE, IssuedToken, OutboxKey, OutboxRow, OutboxState, PROOF_BYTES,
-    StoreError, StoredRecord, StoredToken, batch, column,
+    Append, Appended, IssuedToken, OutboxKey, OutboxRow, OutboxState, PROOF_BYTES, StoreError,
+    StoredRecord, StoredToken, batch, column,
 };
 
 /// The statements of an append, in all sizes. `OR FAIL` saves SQLite a journal for undoing a single
@@ -20,7 +20,6 @@ pub(super) struct Statements {
     records: Chunked,
     outbox: Chunked,
     issued: Chunked,
-    search: Chunked,
     held: Chunked,
     pub(super) settle: Chunked,
     pub(super) found: Chunked,
@@ -44,15 +43,9 @@ impl Statements {
                 "",
             ),
             issued: Chunked::new(
-                "INSERT OR FAIL INTO issued_token (expires_at, list_id, list_index, trailer, kid, \
-                 abroad) VALUES",
-                6,
-                "",
-            ),
-            search: Chunked::new(
-                "INSERT OR FAIL INTO issued_token_search (expires_at, list_id, list_index, \
-                 search_key) VALUES",
-                4,
+                "INSERT OR FAIL INTO issued_token (id, expires_at, list_id, list_index, trailer, \
+                 kid, abroad) VALUES",
+                7,
                 "",
             ),
             held: Chunked::new(
@@ -69,15 +62,12 @@ impl Statements {
                  changed = done.column5 FROM done WHERE outbox.receipt = done.column1 \
                  AND outbox.position = done.column2 AND outbox.state = 0",
             ),
+            // `+` prevents SQLite from reading the index of `expires_at` instead of the ids.
             found: Chunked::new(
                 "SELECT expires_at, list_id, list_index, trailer, kid, abroad FROM issued_token \
-                 WHERE (expires_at, list_id, list_index) IN (SELECT expires_at, list_id, \
-                 list_index FROM issued_token_search WHERE search_key IN (VALUES",
+                 WHERE id IN (VALUES",
                 1,
-                &format!(
-                    ") AND (expires_at, list_id, list_index) > (?, ?, ?)) \
-                     ORDER BY expires_at, list_id, list_index LIMIT {ISSUED_PAGE}"
-                ),
+                ") AND (+expires_at, list_id, list_index) > (?, ?, ?) ORDER BY +expires_at",
             ),
         }
     }
@@ -87,8 +77,8 @@ impl Statements {
 impl Statements {
     /// Returns the text of every statement in all sizes.
     pub(super) fn texts(&self) -> impl Iterator<Item = &str> {
-        let Self { known, replays, records, outbox, issued, search, held, settle, found } = self;
-        let all = [known, replays, records, outbox, issued, search, held, settle, found];
+        let Self { known, replays, records, outbox, issued, held, settle, found } = self;
+        let all = [known, replays, records, outbox, issued, held, settle, found];
         all.into_iter().flat_map(Chunked::texts)
     }
 }
@@ -126,7 +116,6 @@ impl SqliteStore {
         self.insert_replays(&mut tx, used.collect()).await?;
         self.insert_records(&mut tx, admitted.records).await?;
         self.insert_outbox(&mut tx, admitted.outbox).await?;
-        self.insert_search_keys(&mut tx, column::from_search_keys(&admitted.issued)).await?;
         self.insert_issued(&mut tx, admitted.issued).await?;
         self.insert_stored(&mut tx, admitted.held).await?;
         take_back(&mut tx, admitted.taken_back).await?;
@@ -240,30 +229,18 @@ impl SqliteStore {
         for (size, text) in pieces {
             let mut query = sqlx::query(AssertSqlSafe(text));
             for token in rows.by_ref().take(size) {
+                let id = self.next_token();
+                if let Some(index) = &self.search_index {
+                    index.add(id, &token);
+                }
                 query = query
+                    .bind(id)
                     .bind(column::from_time(token.expires_at))
                     .bind(token.list_id.cast_signed())
                     .bind(token.index)
                     .bind(token.trailer.to_vec())
                     .bind(token.kid.map(Vec::from))
                     .bind(i64::from(token.abroad));
-            }
-            query.execute(&mut **tx).await.map_err(classify)?;
-        }
-        Ok(())
-    }
-
-    async fn insert_search_keys(
-        &self,
-        tx: &mut Transaction<'_, Sqlite>,
-        keys: Vec<[i64; 4]>,
-    ) -> Result<(), StoreError> {
-        let pieces = self.statements.search.pieces(keys.len());
-        let mut rows = keys.into_iter();
-        for (size, text) in pieces {
-            let mut query = sqlx::query(AssertSqlSafe(text));
-            for column in rows.by_ref().take(size).flatten() {
-                query = query.bind(column);
             }
             query.execute(&mut **tx).await.map_err(classify)?;
         }

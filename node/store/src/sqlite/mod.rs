@@ -8,9 +8,11 @@
 mod append;
 mod chunk;
 mod open;
+mod search;
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use exequatur_core::time::UnixTime;
 use exequatur_exchange::audit::Frontier;
 use sqlx::{
     AssertSqlSafe, Connection, FromRow, SqlSafeStr, Sqlite, SqlitePool, error::DatabaseError,
@@ -19,7 +21,7 @@ use sqlx::{
 
 use super::{
     Access, Append, Appended, LogId, OUTBOX_PAGE, OutboxKey, OutboxMoment, OutboxState, StoreError,
-    backend::{Backend, Columns, Value, query},
+    backend::{Backend, Columns, Value, delete_expired, query},
     column::{self, ChangeCursor, ChangedColumns, IssuedRow},
     error::without_code,
 };
@@ -34,6 +36,10 @@ pub(super) struct SqliteStore {
     epoch: i64,
     /// The number of the last change of the outbox.
     changes: AtomicI64,
+    /// The id of the last issued token.
+    tokens: AtomicI64,
+    /// `None` for a reader, which does not notice the tokens that the writer saves.
+    search_index: Option<search::SearchIndex>,
     statements: append::Statements,
     /// Locks the database until the store is dropped; `None` for a reader.
     _lock: Option<open::FileLock>,
@@ -55,11 +61,17 @@ impl SqliteStore {
     fn next_change(&self) -> i64 {
         self.changes.fetch_add(1, Ordering::Relaxed).saturating_add(1)
     }
+
+    /// Returns an id for an issued token that this process has not used.
+    fn next_token(&self) -> i64 {
+        self.tokens.fetch_add(1, Ordering::Relaxed).saturating_add(1)
+    }
 }
 
 impl Backend for SqliteStore {
     const SKIP_LOCKED: &'static str = "";
     const MOMENT: &'static str = "SELECT CAST(coalesce(max(changed), 0) AS TEXT) FROM outbox";
+    const JOINED_LEAVES: &'static str = "unhex(group_concat(hex(leaf), '' ORDER BY seq))";
     const ERASE_RECORDS: &'static str = "UPDATE audit_record SET personal = NULL, personal_salt = NULL \
          WHERE rowid IN (SELECT rowid FROM audit_record WHERE log = $2 AND seq >= $3 \
          AND seq < $4 AND personal IS NOT NULL LIMIT $1)";
@@ -170,18 +182,15 @@ impl Backend for SqliteStore {
     }
 
     async fn found(&self, keys: &[u64], after: [i64; 3]) -> Result<Vec<IssuedRow>, StoreError> {
-        let mut found = Vec::new();
-        let pieces = self.statements.found.pieces(keys.len());
-        let mut keys = keys.iter();
-        for (size, text) in pieces {
-            let mut query = sqlx::query_as(AssertSqlSafe(text));
-            for value in keys.by_ref().take(size).map(|key| key.cast_signed()).chain(after) {
-                query = query.bind(value);
-            }
-            let rows: Vec<IssuedRow> = query.fetch_all(&self.readers).await.map_err(classify)?;
-            found.extend(rows);
+        self.search(keys, after).await
+    }
+
+    async fn purge_issued(&self, now: UnixTime) -> Result<u64, StoreError> {
+        let purged = delete_expired(self, "issued_token", "id", now).await?;
+        if let Some(index) = &self.search_index {
+            index.purge(now).await;
         }
-        Ok(found)
+        Ok(purged)
     }
 
     async fn close_connections(&self) {
@@ -214,11 +223,11 @@ fn classify(error: sqlx::Error) -> StoreError {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_core::{region::RegionId, time::UnixTime};
+    use exequatur_core::region::RegionId;
     use exequatur_exchange::audit::{Salts, seal};
 
     use super::*;
-    use crate::{AppendOutcome, Binding, Store};
+    use crate::{AppendOutcome, Binding, Store, statements::ISSUED};
 
     /// Creates a new database and returns it with its directory.
     async fn made() -> (tempfile::TempDir, SqliteStore) {
@@ -307,7 +316,7 @@ mod tests {
                 .await
                 .unwrap();
         assert!(tables.iter().any(|table| table == "outbox"));
-        for text in store.statements.texts().chain([CHANGED, SqliteStore::MOMENT]) {
+        for text in store.statements.texts().chain([CHANGED, SqliteStore::MOMENT, ISSUED]) {
             let explained = AssertSqlSafe(format!("EXPLAIN QUERY PLAN {text}"));
             let steps: Vec<(i64, i64, i64, String)> =
                 sqlx::query_as(explained).fetch_all(&store.writer).await.unwrap();

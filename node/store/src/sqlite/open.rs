@@ -15,7 +15,7 @@ use sqlx::{
     sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous},
 };
 
-use super::{SqliteStore, append::Statements, classify};
+use super::{SqliteStore, append::Statements, classify, search::SearchIndex};
 use crate::{
     Access, Binding, LogId, OpenError,
     anchors::NEWEST,
@@ -36,7 +36,7 @@ const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of reading connections: for pages of `audit verify`, and for requests.
 const READERS: u32 = 2;
 
-/// The maximum number of prepared statements of a connection: 9 statements in 7 sizes, and all
+/// The maximum number of prepared statements of a connection: 8 statements in 7 sizes, and all
 /// others.
 const STATEMENTS: usize = 100;
 
@@ -49,8 +49,8 @@ const MODE_SHARED: u32 = 0o077;
 /// grow.
 const JOURNAL_BYTES: &str = "67108864";
 
-/// The size of the writer's page cache; a negative number is in KiB. Tokens are found by random
-/// keys, so a transaction touches pages all over their indexes.
+/// The size of the writer's page cache; a negative number is in KiB. Replay entries and stored
+/// data are found by random keys, so a transaction touches pages all over their indexes.
 const WRITER_CACHE: &str = "-16384";
 
 /// The number of pages in the write-ahead log after which they are copied to the database. A page
@@ -111,13 +111,21 @@ pub(crate) async fn open(
         Access::Read => -1,
         Access::Write => take_over(&writer, log).await.map_err(|e| failed(&place, e))?,
     };
-    let changes = last_change(&writer).await.map_err(|e| failed(&place, e))?;
+    let (changes, tokens) = last_numbers(&writer).await.map_err(|e| failed(&place, e))?;
+    let search_index = match access {
+        Access::Read => None,
+        Access::Write => {
+            Some(SearchIndex::read(&writer).await.map_err(|e| OpenError::of(&place, e))?)
+        }
+    };
     Ok(SqliteStore {
         writer,
         readers,
         log,
         epoch,
         changes: AtomicI64::new(changes),
+        tokens: AtomicI64::new(tokens),
+        search_index,
         statements: Statements::new(),
         _lock: lock,
     })
@@ -324,9 +332,11 @@ async fn take_over(writer: &SqlitePool, log: LogId) -> Result<i64, sqlx::Error> 
     .await
 }
 
-/// Returns the number of the last change of the outbox.
-async fn last_change(writer: &SqlitePool) -> Result<i64, sqlx::Error> {
-    sqlx::query_scalar("SELECT coalesce(max(changed), 0) FROM outbox").fetch_one(writer).await
+/// Returns the number of the last change of the outbox, and the id of the last issued token.
+async fn last_numbers(writer: &SqlitePool) -> Result<(i64, i64), sqlx::Error> {
+    let text = "SELECT (SELECT coalesce(max(changed), 0) FROM outbox), \
+         (SELECT coalesce(max(id), 0) FROM issued_token)";
+    sqlx::query_as(text).fetch_one(writer).await
 }
 
 fn failed(place: &str, error: sqlx::Error) -> OpenError {
