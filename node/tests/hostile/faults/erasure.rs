@@ -7,6 +7,8 @@ use crate::lab::{Lab, audit::Log};
 const KEEP: u64 = 400 * 86_400;
 /// So much later a time has passed for certain.
 const MARGIN: u64 = 600;
+/// The time between two erasures.
+const ERASE_INTERVAL: u64 = 3_600;
 
 #[test]
 fn what_names_people_is_erased_in_time_and_the_log_stays_whole() {
@@ -17,6 +19,8 @@ fn what_names_people_is_erased_in_time_and_the_log_stays_whole() {
     lab.clock.advance(KEEP + MARGIN + 1);
     lab.issued();
     wait_until("the end of what named the first person", || {
+        // An erasure may have run before the ledger's time followed the clock.
+        lab.clock.advance(ERASE_INTERVAL);
         // Reading the log verifies it.
         let log = Log::of(lab.directory());
         (log.personal, log.of_event("token_authorized").len()) == (1, 2)
