@@ -45,7 +45,12 @@ pub(super) fn check(
     let clients: Vec<&str> = tables.clients.iter().map(|(_, c)| c.id.as_str()).collect();
     let lengths = lengths(tables);
     for (table, resource) in &tables.resources {
-        known(&table.texts("exchange_as"), &clients, "is not a client of this region", report);
+        known(
+            &tables.references(table, "exchange_as"),
+            &clients,
+            "is not a client of this region",
+            report,
+        );
         let mut seen = BTreeSet::new();
         for of in table.tables("calls") {
             let Some(call) = read(&of, federation) else { continue };
@@ -118,7 +123,7 @@ fn report_unknown(
     let ids = tables.resources.iter().map(|(_, resource)| resource.id.as_str());
     let names: Vec<&str> = ids.chain(federation.region_names()).collect();
     let problem = "is neither a resource of this region nor another region";
-    known(&table.texts("to"), &names, problem, report);
+    known(&tables.references(table, "to"), &names, problem, report);
 }
 
 fn resource<'t>(tables: &'t Tables<'_>, id: &str) -> Option<&'t Resource> {

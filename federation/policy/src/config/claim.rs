@@ -77,6 +77,12 @@ pub(super) fn check_targets(rules: &[(Table<'_>, ClaimRule)], report: &mut Repor
     }
 }
 
+/// Returns the name of the claim that a rule with errors is meant to write.
+pub(super) fn declared_name(table: &Table<'_>) -> Option<String> {
+    let own = || Some(table.text("from")?.value.rsplit('/').next()?.to_owned());
+    table.text("to").map(|to| to.value).or_else(own)
+}
+
 const KINDS: [ValueKind; 3] = [ValueKind::Text, ValueKind::Number, ValueKind::Flag];
 
 const fn kind_name(kind: ValueKind) -> &'static str {

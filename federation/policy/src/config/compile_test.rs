@@ -100,6 +100,28 @@ fn complaints(tables: &str) -> Vec<String> {
     found.into_iter().map(|d| d.message).collect()
 }
 
+#[test]
+fn a_reference_to_a_table_with_an_error_is_no_further_error() {
+    let found = complaints(
+        r#"
+[[claim]]
+from   = "/email"
+class  = "contact"
+action = { coarsen = "email" }
+[[resource]]
+id            = "https://api.example/orders"
+claims        = ["email"]
+introspect_as = ["gateway", "other"]
+[[client]]
+id   = "gateway"
+auth = { secret_sha256 = ["a secret"] }
+"#,
+    );
+    let names = |name: &str| found.iter().any(|message| message.starts_with(name));
+    assert!(!names("`gateway` is not") && !names("`email` is not released"), "{found:?}");
+    assert!(names("`other` is not a client"), "{found:?}");
+}
+
 /// A file with this key must not start a node that sends nothing.
 #[test]
 fn audit_export_is_an_error() {

@@ -87,12 +87,17 @@ fn check_resources(tables: &Tables<'_>, report: &mut Report<'_>) {
     let clients: Vec<&str> = tables.clients.iter().map(|(_, c)| c.id.as_str()).collect();
     for (table, _) in &tables.resources {
         known(
-            &table.texts("claims"),
+            &tables.references(table, "claims"),
             &tables.claims(),
             "is not released by any claim rule",
             report,
         );
-        known(&table.texts("introspect_as"), &clients, "is not a client of this region", report);
+        known(
+            &tables.references(table, "introspect_as"),
+            &clients,
+            "is not a client of this region",
+            report,
+        );
         check_tenant(table, tables, report);
         known_acr(table.text("acr"), tables, report);
     }
@@ -160,8 +165,18 @@ fn check_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
         let own = tables.resources.iter().filter(|(_, r)| client.resources.contains(&r.id));
         let scopes: Vec<&str> = own.flat_map(|(_, r)| &r.scopes).map(String::as_str).collect();
         known(&table.texts("scopes"), &scopes, "is not a scope of any of its resources", report);
-        known(&table.texts("resources"), &resources, "is not a resource of this region", report);
-        known(&table.texts("transfers"), &transfers, "is not a transfer of this region", report);
+        known(
+            &tables.references(table, "resources"),
+            &resources,
+            "is not a resource of this region",
+            report,
+        );
+        known(
+            &tables.references(table, "transfers"),
+            &transfers,
+            "is not a transfer of this region",
+            report,
+        );
         check_tenant(table, tables, report);
     }
 }
@@ -170,14 +185,17 @@ fn check_transfers(tables: &Tables<'_>, report: &mut Report<'_>) {
     let clients: Vec<&str> = tables.clients.iter().map(|(_, c)| c.id.as_str()).collect();
     for (table, transfer) in &tables.transfers {
         known(
-            &table.texts("claims"),
+            &tables.references(table, "claims"),
             &tables.targets(),
             "is not released by any claim rule",
             report,
         );
         for (id, value) in table.pairs("clients") {
             let text = At { value: id.clone(), place: value.place };
-            known(std::slice::from_ref(&text), &clients, "is not a client of this region", report);
+            if !tables.unread.contains(&id) {
+                let text = std::slice::from_ref(&text);
+                known(text, &clients, "is not a client of this region", report);
+            }
             let found = tables.clients.iter().find(|(_, c)| c.id.as_str() == id);
             if found.is_some_and(|(_, c)| !c.transfers.contains(&transfer.id)) {
                 let message = format!("the client `{id}` does not list `{}`", transfer.id);

@@ -15,7 +15,7 @@ use super::{
     federation::{Federation, jurisdiction, region_id, region_issuer},
     freshness, listen, node, quasi, references, resource,
     settings::NodeSettings,
-    table::Table,
+    table::{At, Table},
     transfer,
     upstream::{self, CompiledUpstream},
     upstream_ids, workload,
@@ -36,6 +36,8 @@ pub(super) struct Tables<'d> {
     pub(super) imports: Vec<(Table<'d>, ImportRule)>,
     pub(super) resources: Vec<(Table<'d>, Resource)>,
     pub(super) clients: Vec<(Table<'d>, Client)>,
+    /// The ids and claims of tables with errors. References to them cause no further finding.
+    pub(super) unread: Vec<String>,
 }
 
 /// The region's identity from `[region]`.
@@ -49,6 +51,13 @@ struct Identity {
 impl Tables<'_> {
     pub(super) fn takes_identity_assertions(&self) -> bool {
         self.upstreams.iter().any(|(table, _)| table.flag("identity_assertions"))
+    }
+
+    /// Returns the names under a key of a table, without those of tables with errors.
+    pub(super) fn references(&self, table: &Table<'_>, key: &str) -> Vec<At<String>> {
+        let mut names = table.texts(key);
+        names.retain(|name| !self.unread.contains(&name.value));
+        names
     }
 
     /// Returns the names of the claims that rules release.
@@ -168,7 +177,7 @@ fn tables<'d>(
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let default_rate = root.table("limits").map(|t| node::rate(&t));
     let default_rate = default_rate.unwrap_or(crate::client::Rate { per_second: 1, burst: 1 });
-    Tables {
+    let mut tables = Tables {
         upstreams,
         rules: compiled(root, "claim", |t| claim::compile(t, &names, report)),
         transfers: compiled(root, "transfer", |t| transfer::compile(t, here, federation, report)),
@@ -182,7 +191,28 @@ fn tables<'d>(
             upstream_ids::check(t, &names, report);
             client::compile(t, default_rate, files, report)
         }),
-    }
+        unread: Vec::new(),
+    };
+    let id = |table: &Table<'_>| Some(table.text("id")?.value);
+    tables.unread = [
+        unread(root, "claim", &tables.rules, claim::declared_name),
+        unread(root, "transfer", &tables.transfers, id),
+        unread(root, "resource", &tables.resources, id),
+        unread(root, "client", &tables.clients, id),
+    ]
+    .concat();
+    tables
+}
+
+/// Returns the names of the tables with this key that were not compiled.
+fn unread<T>(
+    root: &Table<'_>,
+    key: &str,
+    compiled: &[(Table<'_>, T)],
+    name: fn(&Table<'_>) -> Option<String>,
+) -> Vec<String> {
+    let is_unread = |table: &&Table<'_>| compiled.iter().all(|(read, _)| read.place != table.place);
+    root.tables(key).iter().filter(is_unread).filter_map(name).collect()
 }
 
 fn compiled<'d, T>(
