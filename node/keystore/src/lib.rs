@@ -248,7 +248,7 @@ impl HeldKey {
     }
 }
 
-/// The labels and ids of all keys in a key store. It changes when a key is created or destroyed.
+/// The labels and ids of all keys in a device, or the salt of a key file. It changes when a key is created or destroyed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Revision(Vec<Vec<u8>>);
 
@@ -265,7 +265,7 @@ pub trait KeyStore: Send + Sync {
     fn held(&self, purpose: Purpose) -> Result<Vec<HeldKey>, KeyStoreError>;
 
     /// Returns a value that changes when any process creates or destroys a key. Reading it needs
-    /// fewer calls to a device than [`Self::held`]. Returns `None` if there is no device.
+    /// fewer calls to a device than [`Self::held`]. Returns `None` if the store has no such value.
     ///
     /// # Errors
     /// The device does not answer.

@@ -27,8 +27,8 @@ use self::{
     sealed_file::{Content, SealedFile, StoredKey, StoredSecret},
 };
 use super::{
-    Custody, Defect, Health, HeldKey, KeyStore, KeyStoreError, Purpose, Secret32, SignError,
-    Signer, Signing, checked_secret_name,
+    Custody, Defect, Health, HeldKey, KeyStore, KeyStoreError, Purpose, Revision, Secret32,
+    SignError, Signer, Signing, checked_secret_name,
 };
 
 /// One in this number of signatures is verified before it is returned.
@@ -119,6 +119,11 @@ impl SoftwareKeyStore {
 impl KeyStore for SoftwareKeyStore {
     fn held(&self, purpose: Purpose) -> Result<Vec<HeldKey>, KeyStoreError> {
         self.held_in(&self.file.load()?, purpose)
+    }
+
+    fn revision(&self) -> Result<Option<Revision>, KeyStoreError> {
+        let (_, salt) = self.file.load_salted()?;
+        Ok(Some(Revision([salt].into())))
     }
 
     fn create(

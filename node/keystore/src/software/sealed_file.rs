@@ -96,6 +96,11 @@ impl SealedFile {
 
     /// Reads and decrypts the file.
     pub(super) fn load(&self) -> Result<Content, KeyStoreError> {
+        self.load_salted().map(|(content, _)| content)
+    }
+
+    /// Returns the content with the salt of the file, which is new after each change.
+    pub(super) fn load_salted(&self) -> Result<(Content, Vec<u8>), KeyStoreError> {
         let passphrase = self.passphrase()?;
         let sealed = private_file::read(&self.path, HEADER_BYTES, FILE_BYTES_MAX);
         let mut sealed = sealed.map_err(unread)?;
@@ -106,7 +111,7 @@ impl SealedFile {
         let json = key
             .open_in_place(nonce(), Aad::from(self.authenticated(header)), body)
             .map_err(|_| malformed())?;
-        serde_json::from_slice(json).map_err(|_| malformed())
+        Ok((serde_json::from_slice(json).map_err(|_| malformed())?, salt.to_vec()))
     }
 
     /// Reads the file, changes its content with `change`, and replaces it atomically.
