@@ -11,5 +11,6 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     let _points = exequatur_platform::failpoints::from_environment();
     exequatur_platform::memory::use_small_pages();
+    exequatur_platform::clock::align_timers();
     exequatur_cli::main(&mut std::io::stdout(), &mut std::io::stderr())
 }

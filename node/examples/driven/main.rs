@@ -50,6 +50,7 @@ struct Arguments {
 fn main() -> ExitCode {
     let _points = exequatur_platform::failpoints::from_environment();
     exequatur_platform::memory::use_small_pages();
+    exequatur_platform::clock::align_timers();
     match run(&Arguments::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -1,6 +1,7 @@
 //! The clock interface: the only place that reads the machine's time.
 
 mod running;
+mod timers;
 mod within;
 
 use std::{
@@ -12,6 +13,7 @@ use exequatur_core::time::{Moment, UnixTime};
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
 pub use running::RunningClock;
+pub use timers::{align_timers, every, next_tick};
 pub use within::{within, within_parts};
 
 /// The time source of a node. The simulator implements it with an offset and drift.

@@ -25,10 +25,10 @@ use exequatur_exchange::{
     seal::Trailer,
 };
 use exequatur_ledger::{KeyThumbprint, Mode, Revoke, Target};
-use exequatur_platform::clock::Clock;
+use exequatur_platform::clock::{Clock, next_tick};
 use exequatur_store::{IssuedToken, Store, StoreError};
 use exequatur_verify::status_list::StatusReference;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Outbox, SharedView, ViewAge};
 
@@ -159,7 +159,7 @@ impl Cascade {
                         agreed = agreements.changed() => agreed.is_err(),
                     }
                 };
-                match timeout(LATE / RENEWALS, changed).await {
+                match timeout_at(next_tick(LATE / RENEWALS), changed).await {
                     // The view was dropped, so the node is stopping.
                     Ok(true) => return std::future::pending().await,
                     Ok(false) => {

@@ -11,12 +11,11 @@ use std::{sync::Arc, time::Duration};
 
 use exequatur_cluster::consensus::{ReadIndexError, ReadsIndex};
 use exequatur_ledger::{LogId, Verdict};
-use exequatur_platform::telemetry::metrics::{Metrics, ProbeMeters};
-use tokio::{
-    sync::watch,
-    task::JoinSet,
-    time::{MissedTickBehavior, interval, timeout},
+use exequatur_platform::{
+    clock::every,
+    telemetry::metrics::{Metrics, ProbeMeters},
 };
+use tokio::{sync::watch, task::JoinSet, time::timeout};
 
 use super::ViewAge;
 
@@ -59,9 +58,7 @@ pub struct Diverged {
 impl Prober {
     /// Probes until the node stops.
     pub async fn run(self) {
-        let mut due = interval(self.max_staleness / PROBES);
-        // After a pause of the machine, send one probe immediately and skip the missed ones.
-        due.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut due = every(self.max_staleness / PROBES);
         let mut under_way = JoinSet::new();
         loop {
             tokio::select! {

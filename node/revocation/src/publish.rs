@@ -13,7 +13,7 @@ use exequatur_keystore::{SignError, Signer};
 use exequatur_ledger::KeyPurpose;
 use exequatur_platform::{
     blocking::{self, Blocking, BrokeOff},
-    clock::Clock,
+    clock::{Clock, every},
     failpoint,
     telemetry::metrics::StatusListMeters,
 };
@@ -25,7 +25,7 @@ use exequatur_verify::{
 };
 use tokio::{
     sync::{mpsc, oneshot},
-    time::{Duration, MissedTickBehavior, interval},
+    time::Duration,
 };
 
 use super::{
@@ -143,10 +143,8 @@ impl Publisher {
 
     /// Publishes lists periodically. Never returns.
     pub async fn run(mut self) -> Infallible {
-        let every = Duration::from_secs(self.parts.settings.publish_every.seconds().into());
-        let (mut ticks, mut look) = (interval(every), interval(LOOK_EVERY));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let period = Duration::from_secs(self.parts.settings.publish_every.seconds().into());
+        let (mut ticks, mut look) = (every(period), every(LOOK_EVERY));
         ticks.tick().await;
         let is_shared = self.parts.store.is_shared();
         loop {

@@ -2,9 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use exequatur_platform::telemetry::{
-    health::Condition,
-    metrics::{ViewMeters, ViewStateLabel},
+use exequatur_platform::{
+    clock::every,
+    telemetry::{
+        health::Condition,
+        metrics::{ViewMeters, ViewStateLabel},
+    },
 };
 use exequatur_policy::freshness::{
     AsOf, Bounds, Freshness, Traffic, ViewFacts, judge, minutes_left,
@@ -31,7 +34,7 @@ impl ViewReport {
     /// Reports until the node stops.
     pub async fn run(self) {
         let started = self.age.now().boottime;
-        let mut due = tokio::time::interval(EVERY);
+        let mut due = every(EVERY);
         loop {
             due.tick().await;
             self.report(started);

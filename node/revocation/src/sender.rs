@@ -6,17 +6,18 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use exequatur_cluster::consensus::{Answer, Consensus, ProposeError};
 use exequatur_exchange::revocation::DeliveryOutcome;
 use exequatur_ledger::{LedgerPosition, Revoke};
-use exequatur_platform::{clock::Clock, entropy::Entropy, failpoint, telemetry::health::Condition};
+use exequatur_platform::{
+    clock::{Clock, every},
+    entropy::Entropy,
+    failpoint,
+    telemetry::health::Condition,
+};
 use exequatur_store::{
     Claim, Lease, OUTBOX_PAGE, OutboxChanges, OutboxKey, OutboxMoment, OutboxState, Outstanding,
     Store, StoreError, StoredRow,
 };
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
-use tokio::{
-    sync::mpsc,
-    task::JoinSet,
-    time::{Instant, MissedTickBehavior, interval},
-};
+use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 
 use super::{
     Outbox, SharedView,
@@ -114,13 +115,8 @@ impl OutboxSender {
     /// Sends the rows of the outbox, and reports in `condition` how many are waiting. Never
     /// returns.
     pub async fn run(mut self, condition: Condition) {
-        let ticking = |every| {
-            let mut ticks = interval(every);
-            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            ticks
-        };
-        let (mut settle, mut look) = (ticking(SETTLE_EVERY), ticking(LOOK_EVERY));
-        let mut again = ticking(AGAIN_EVERY);
+        let (mut settle, mut look) = (every(SETTLE_EVERY), every(LOOK_EVERY));
+        let mut again = every(AGAIN_EVERY);
         let mut sending: JoinSet<Answers> = JoinSet::new();
         loop {
             tokio::select! {

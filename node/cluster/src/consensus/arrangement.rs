@@ -4,14 +4,12 @@
 use std::time::Duration;
 
 use exequatur_ledger::membership::voters::{Machine, chosen};
+use exequatur_platform::clock::every;
 use openraft::async_runtime::{Instant as _, WatchReceiver as _};
 use tokio::time::Instant;
 
 use super::{
-    Consensus, RaftId, RaftMember,
-    leader::replaced,
-    maintenance::{Maintenance, ticks},
-    members::LAG_MAX,
+    Consensus, RaftId, RaftMember, leader::replaced, maintenance::Maintenance, members::LAG_MAX,
 };
 
 /// The interval at which the voters are compared with the rule.
@@ -26,7 +24,7 @@ impl Maintenance {
         if !consensus.map.arranges_voters {
             return;
         }
-        let (mut look, mut led) = (ticks(LOOK_INTERVAL), Instant::now());
+        let (mut look, mut led) = (every(LOOK_INTERVAL), Instant::now());
         loop {
             look.tick().await;
             if !consensus.leads() || !consensus.arranges_voters() {

@@ -20,17 +20,14 @@ use exequatur_ledger::{
     NODES_MAX,
     membership::{NodeId, Registration},
 };
-use exequatur_platform::sync::lock;
+use exequatur_platform::{clock::every, sync::lock};
 use futures_util::{
     Stream, StreamExt as _,
     future::{join_all, ready},
     stream::FuturesUnordered,
 };
 
-use super::{
-    Consensus, GossipAnswer, GossipCall,
-    maintenance::{Maintenance, ticks},
-};
+use super::{Consensus, GossipAnswer, GossipCall, maintenance::Maintenance};
 
 /// The interval between two calls of a node.
 const CALL_INTERVAL: Duration = Duration::from_secs(2);
@@ -147,7 +144,7 @@ impl Maintenance {
             return;
         }
         let consensus = &self.consensus;
-        let (mut due, mut last) = (ticks(CALL_INTERVAL), None);
+        let (mut due, mut last) = (every(CALL_INTERVAL), None);
         loop {
             due.tick().await;
             let others = consensus.map.registered.load();

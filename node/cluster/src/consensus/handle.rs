@@ -35,7 +35,7 @@ use super::{
     control::{Acting, ControlError},
     gossip::Gossiping,
     leader::Leader,
-    members::{Members, members},
+    members::{Members, members_except},
     network::Followers,
     problems::Reported,
     proposer::{Answer, ProposeError, Proposer},
@@ -226,7 +226,7 @@ impl Consensus {
             region: self.own.region,
             expires_at: self.clock.now().plus(INVITE_TTL),
             // All members except the invited node itself.
-            members: List::new(members(&ledger).filter(|(id, _)| *id != node).collect())
+            members: List::new(members_except(&ledger, |id| id == node).collect())
                 .map_err(|error| ControlError::Local(error.to_string()))?,
         };
         make_invite(self.signer.as_ref(), invitation)

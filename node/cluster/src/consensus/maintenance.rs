@@ -1,24 +1,28 @@
-//! Background tasks of consensus: writes the first entry, keeps the members in line with the
-//! ledger, reports the time of an idle region, triggers snapshots, and moves leadership to
-//! preferred nodes and away from nodes that no longer vote. None of these tasks waits for another
+//! Background tasks of consensus: sends heartbeats, writes the first entry, keeps the members in
+//! line with the ledger, reports the time of an idle region, triggers snapshots, and moves leadership
+//! to preferred nodes and away from nodes that no longer vote. None of these tasks waits for another
 //! one, because without a quorum some never end.
 
 use std::{sync::Arc, time::Duration};
 
 use exequatur_core::time::Ttl;
 use exequatur_ledger::{
-    Batch, CLOCK_SECONDS_APART_MAX, Command, Ledger, Rejection, Tick, membership::NodeId,
+    Batch, CLOCK_SECONDS_APART_MAX, Command, Ledger, LogId, Rejection, Tick, membership::NodeId,
 };
+use exequatur_platform::clock::next_tick;
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until, timeout_at},
+};
 
 use super::{Answer, Consensus, RaftId, control::ControlError, leader::replaced};
 
-/// The interval of the maintenance tasks. It is much shorter than an election, and the tasks use
-/// much less than one percent of a core.
+/// The interval of the maintenance tasks while entries are applied. It is much shorter than an
+/// election.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// The interval on a node without connections, where only the log and the time need maintenance.
-const LOOK_INTERVAL_ALONE: Duration = Duration::from_secs(1);
+/// The interval while no entry is applied, so that only the time has changed.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The time without a proposal after which a region reports its time.
 const QUIET_MAX: Ttl = Ttl::from_seconds(10);
 /// The time for which a leader's clock may disagree with those of the other regions. A new leader
@@ -43,6 +47,7 @@ impl Maintenance {
     /// Runs the maintenance tasks until the node stops.
     pub(crate) async fn run(self) {
         tokio::join!(
+            self.consensus.keep_pace(),
             self.keep_members(),
             self.report_time(),
             self.keep_log_short(),
@@ -52,62 +57,53 @@ impl Maintenance {
         );
     }
 
-    fn look_interval(&self) -> Duration {
-        // The first entry of the ledger must not wait for long.
-        let is_founded = self.consensus.ledger().id().is_some();
-        if self.connects || !is_founded { LOOK_INTERVAL } else { LOOK_INTERVAL_ALONE }
-    }
-
     /// Writes the first entry of the ledger, and then keeps the Raft members in line with it.
     async fn keep_members(&self) {
         let consensus = &self.consensus;
-        let mut look = ticks(self.look_interval());
+        let mut applied = consensus.shared.applied();
         loop {
-            look.tick().await;
-            if !consensus.leads() {
-                continue;
+            if consensus.leads() {
+                tokio::select! {
+                    () = self.follow_ledger() => {}
+                    // The next leader makes the change if this node could not commit it.
+                    () = replaced(consensus.raft.server_metrics(), consensus.own.node) => {}
+                }
             }
-            tokio::select! {
-                () = self.follow_ledger() => {}
-                // The next leader makes the change if this node could not commit it.
-                () = replaced(consensus.raft.server_metrics(), consensus.own.node) => {}
-            }
+            next_look(&mut applied).await;
         }
     }
 
     async fn report_time(&self) {
-        let mut look = ticks(self.look_interval());
+        let mut applied = self.consensus.shared.applied();
         loop {
-            look.tick().await;
             self.tick().await;
+            next_look(&mut applied).await;
         }
     }
 
     async fn keep_log_short(&self) {
-        let mut look = ticks(self.look_interval());
+        let mut applied = self.consensus.shared.applied();
         loop {
-            look.tick().await;
             self.consensus.compact().await;
+            next_look(&mut applied).await;
         }
     }
 
     async fn place_leader(&self) {
-        let mut look = ticks(self.look_interval());
-        let mut preference = ticks(PREFERENCE_INTERVAL);
-        preference.reset();
-        let mut in_step = Instant::now();
+        let mut applied = self.consensus.shared.applied();
+        let (mut in_step, mut preferred) = (Instant::now(), Instant::now());
         loop {
-            tokio::select! {
-                _ = look.tick() => {
-                    self.hand_over_without_a_vote().await;
-                    if !self.consensus.leads() || self.is_in_step() {
-                        in_step = Instant::now();
-                    } else if in_step.elapsed() > APART_MAX {
-                        self.hand_over_with_a_wrong_clock().await;
-                    }
-                }
-                _ = preference.tick() => self.prefer().await,
+            self.hand_over_without_a_vote().await;
+            if !self.consensus.leads() || self.is_in_step() {
+                in_step = Instant::now();
+            } else if in_step.elapsed() > APART_MAX {
+                self.hand_over_with_a_wrong_clock().await;
             }
+            if preferred.elapsed() >= PREFERENCE_INTERVAL {
+                self.prefer().await;
+                preferred = Instant::now();
+            }
+            next_look(&mut applied).await;
         }
     }
 
@@ -246,11 +242,12 @@ fn clock_problem(answer: &Answer) -> Option<String> {
     ))
 }
 
-/// Returns regular ticks. After a long task, the missed ones are skipped.
-pub(super) fn ticks(every: Duration) -> Interval {
-    let mut ticks = interval(every);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    ticks
+/// Waits until a maintenance task is due again.
+async fn next_look(applied: &mut watch::Receiver<Option<LogId>>) {
+    if let Ok(_changed) = timeout_at(next_tick(IDLE_INTERVAL), applied.changed()).await {
+        sleep_until(next_tick(LOOK_INTERVAL)).await;
+        applied.mark_unchanged();
+    }
 }
 
 /// Returns whether another region has reported the same time as the node's region.

@@ -146,12 +146,10 @@ impl Members {
         }
         let published = self.ledger.load();
         let known = self.nodes();
-        for (node, member) in members(&published.ledger) {
-            if !known.contains_key(&node) {
-                tracing::info!(%node, region = %member.region, "a new member becomes a learner");
-                let joined = self.raft.add_learner(RaftId(node), RaftMember(member), false).await;
-                joined.map_err(|error| self.control_error(&error))?;
-            }
+        for (node, member) in members_except(&published.ledger, |node| known.contains_key(&node)) {
+            tracing::info!(%node, region = %member.region, "a new member becomes a learner");
+            let joined = self.raft.add_learner(RaftId(node), RaftMember(member), false).await;
+            joined.map_err(|error| self.control_error(&error))?;
         }
         let gone: BTreeSet<NodeId> =
             known.keys().copied().filter(|node| published.ledger.is_tombstone(*node)).collect();
@@ -233,8 +231,12 @@ impl Members {
     }
 }
 
-pub(crate) fn members(ledger: &Ledger) -> impl Iterator<Item = (NodeId, Member)> {
-    ledger.members().filter_map(|(node, row)| {
+/// Returns the members that are not `excepted`. Each costs a check of its key.
+pub(crate) fn members_except(
+    ledger: &Ledger,
+    excepted: impl Fn(NodeId) -> bool,
+) -> impl Iterator<Item = (NodeId, Member)> {
+    ledger.members().filter(move |(node, _)| !excepted(*node)).filter_map(|(node, row)| {
         let key = thumbprint(&row.key)?;
         Some((node, Member { region: row.region, key }))
     })

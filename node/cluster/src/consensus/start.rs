@@ -48,9 +48,6 @@ const SNAPSHOT_PIECE_MAX: Duration = Duration::from_secs(120);
 const LAG_FOR_SNAPSHOT: u64 = 1_000_000;
 /// The maximum number of entries in one write to the log: those of one second at full load.
 const ENTRIES_PER_WRITE_MAX: u64 = 4_096;
-/// The round trip from which the timeouts of a node without connections follow. openraft wakes up
-/// five times between two heartbeats, also if there is no other node.
-const ROUND_TRIP_ALONE: Duration = Duration::from_secs(4);
 
 /// The time limit for an answer to gossip. Another node is asked after it.
 const GOSSIP_MAX: Duration = Duration::from_secs(5);
@@ -179,7 +176,7 @@ impl<C: PeerConnector> Elsewhere for (Forwarder<C>, Duration) {
 /// Starts consensus. All its tasks end with the current runtime.
 pub async fn start<C: PeerConnector>(parts: ConsensusParts<C>) -> Result<Running, StartRaftError> {
     let connects = parts.network.connects();
-    let config = Arc::new(config(parts.ledger, &parts.timing, connects).validate()?);
+    let config = Arc::new(config(parts.ledger, &parts.timing).validate()?);
     let shared = parts.machine.shared();
     let wants_snapshot = parts.machine.wants_snapshot();
     let (elsewhere, observations) = (parts.network.forwarder(), parts.network.observations());
@@ -320,10 +317,7 @@ fn snapshot_reader(genesis: Digest) -> Arc<ReadSnapshot> {
 }
 
 /// Returns openraft's configuration. A test shows the effect of each setting.
-fn config(ledger: LedgerId, timing: &RaftTiming, connects: bool) -> Config {
-    let alone = RaftTiming::new(ROUND_TRIP_ALONE);
-    // A node without connections neither sends heartbeats nor waits for them.
-    let timing = if connects { timing } else { &alone };
+fn config(ledger: LedgerId, timing: &RaftTiming) -> Config {
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     Config {
         cluster_name: ledger.cluster.to_string(),
@@ -350,22 +344,5 @@ fn config(ledger: LedgerId, timing: &RaftTiming, connects: bool) -> Config {
         // empty log.
         allow_log_reversion: Some(false),
         ..Config::default()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use exequatur_core::fixed::Fixed;
-
-    use super::*;
-
-    /// openraft wakes up five times in each heartbeat interval.
-    #[test]
-    fn a_node_without_connections_wakes_up_less_often() {
-        let ledger = LedgerId { cluster: Fixed([1; 16]), epoch: 0 };
-        let timing = RaftTiming::new(Duration::from_millis(250));
-        let heartbeat =
-            |connects| config(ledger, &timing, connects).validate().unwrap().heartbeat_interval;
-        assert_eq!([true, false].map(heartbeat), [375, 6_000]);
     }
 }

@@ -12,6 +12,7 @@ use std::{
 use bytes::Bytes;
 use exequatur_ledger::membership::{Certified, NodeId, PeerStatus};
 use exequatur_platform::{
+    clock::next_tick,
     net::{
         listener::{Listener, Origin},
         serve::{Drained, OpenConnection, drain, next_connection, report_panic},
@@ -274,7 +275,7 @@ impl<A, S: Answers> Shared<A, S> {
                     stopping = true;
                     connection.as_mut().graceful_shutdown();
                 }
-                () = tokio::time::sleep(self.server.limits.membership_look) => {
+                () = tokio::time::sleep_until(next_tick(self.server.limits.membership_look)) => {
                     if self.server.greeter.local_peer_state.standing(certified.node) == PeerStatus::Stranger {
                         tracing::warn!(node = %certified.node, "no longer a member, disconnected");
                         return;

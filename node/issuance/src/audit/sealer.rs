@@ -18,9 +18,12 @@ use exequatur_ledger::{
     AnchorCheckpoint, Command, KeyPurpose, LedgerId, LogName, Objection, Outcome, Rejection,
     TreeHead, checkpoint_body,
 };
-use exequatur_platform::{clock::Clock, failpoint};
+use exequatur_platform::{
+    clock::{Clock, next_tick},
+    failpoint,
+};
 use exequatur_store::{LEAVES_PAGE, Store, StoreError};
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 
 use super::AuditLog;
 use crate::keyring::{Signers, thumbprint};
@@ -132,7 +135,7 @@ impl Sealer {
                 }
             }
         };
-        let _early = timeout(INTERVAL, grown).await;
+        let _early = timeout_at(next_tick(INTERVAL), grown).await;
     }
 
     /// Checks that the log, including its newest records, matches the anchored one.

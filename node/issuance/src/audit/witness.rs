@@ -14,8 +14,10 @@ use exequatur_ledger::{
     Command, Cosign, Cosignature, HeadToCosign, KeyPurpose, LogName, Objection, Outcome, Rejection,
     cosignature_message,
 };
-use exequatur_platform::{clock::Clock, failpoint};
-use tokio::time::{MissedTickBehavior, interval};
+use exequatur_platform::{
+    clock::{Clock, every},
+    failpoint,
+};
 
 use crate::keyring::{Signers, thumbprint};
 
@@ -36,8 +38,7 @@ pub struct Witness {
 impl Witness {
     /// Cosigns marked heads periodically. This method never returns.
     pub async fn run(self) -> Infallible {
-        let mut ticks = interval(INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = every(INTERVAL);
         let mut last = None;
         loop {
             ticks.tick().await;

@@ -15,7 +15,7 @@ use exequatur_cluster::consensus::{ServedClient, StandInAnswer, control::StandIn
 use exequatur_core::refusal::RefusalId;
 use exequatur_exchange::{requested_grant::Asked, verified::is_identity_assertion};
 use exequatur_ledger::{KeyPurpose, NoStandIn};
-use exequatur_platform::{sync::lock, telemetry::health::Condition};
+use exequatur_platform::{clock::every, sync::lock, telemetry::health::Condition};
 use exequatur_policy::{
     client::{ClientAuth, ClientId},
     drill::Interruption,
@@ -224,7 +224,7 @@ impl Facade {
 
     /// Reports in `/readyz` whether the region can stand in for the others. Never returns.
     pub(crate) async fn report_stand_ins(self: Arc<Self>, condition: Condition) -> Infallible {
-        let mut check = tokio::time::interval(CHECK_INTERVAL);
+        let mut check = every(CHECK_INTERVAL);
         loop {
             check.tick().await;
             let reasons = self.stand_ins.iter().flat_map(|other| {

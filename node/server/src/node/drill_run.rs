@@ -19,9 +19,12 @@ use exequatur_drill_report::{Figures, rounded};
 use exequatur_exchange::audit::{AuditRecord, Event};
 use exequatur_issuance::drills::RunningDrill;
 use exequatur_ledger::{Hold, RegionState};
-use exequatur_platform::{clock::Clock, telemetry::metrics::Metrics};
+use exequatur_platform::{
+    clock::{Clock, every},
+    telemetry::metrics::Metrics,
+};
 use exequatur_policy::drill::{Drill, DrillPlan, LossScene, Obstacle, StandInState};
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use self::seen::{Counts, Seen, interrupted};
 use super::cluster::control::OperatorsView;
@@ -132,8 +135,7 @@ impl DrillRunner {
 
     /// Watches the drill until it must end, and returns the reason.
     async fn follow(&self, drill: &mut Followed) -> &'static str {
-        let mut look = interval(LOOK_INTERVAL);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut look = every(LOOK_INTERVAL);
         loop {
             look.tick().await;
             let state = self.ask(drill).await;

@@ -22,6 +22,7 @@ use exequatur_keystore::{KeyStore, KeyStoreError, Purpose, Revision};
 use exequatur_ledger::{ActivateKey, Command, KeyPurpose, KeyState, KeyThumbprint};
 use exequatur_platform::{
     blocking::{self, BrokeOff},
+    clock::every,
     error_chain::with_causes,
     failpoint,
 };
@@ -29,7 +30,7 @@ use exequatur_policy::config::{Keys, NodeSettings};
 use exequatur_verify::jose::{Algorithm, KeyId};
 use tokio::{
     sync::{Mutex, mpsc, oneshot},
-    time::{MissedTickBehavior, interval, timeout},
+    time::timeout,
 };
 
 use super::{Seams, keystore::running_plan};
@@ -120,8 +121,7 @@ impl KeyRotator {
 
     /// Rotates keys periodically. Never returns.
     pub(super) async fn run(&self) -> Infallible {
-        let mut ticks = interval(GLANCE_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = every(GLANCE_INTERVAL);
         let (mut logged, mut glances) = (false, GLANCES);
         let mut looked_for = BTreeMap::new();
         let mut replacements = self.replacements.1.lock().await;

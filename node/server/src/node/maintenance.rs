@@ -9,6 +9,7 @@ use exequatur_keystore::{KeyStore, KeyStoreError};
 use exequatur_ledger::{LOGOUTS_PER_REGION_MAX, Ledger};
 use exequatur_platform::{
     blocking::{self, BrokeOff},
+    clock::every,
     error_chain::with_causes,
     failpoint, memory,
     telemetry::{
@@ -79,11 +80,11 @@ pub(super) struct Maintenance {
 impl Maintenance {
     /// Does the periodic work. Never returns.
     pub(super) async fn run(self) {
-        let mut look = tokio::time::interval(LOOK_INTERVAL);
-        let mut count = tokio::time::interval(COUNT_INTERVAL);
-        let mut purge = tokio::time::interval(PURGE_INTERVAL);
-        let mut give_back = tokio::time::interval(GIVE_BACK_INTERVAL);
-        let mut check = tokio::time::interval(KEY_CHECK_INTERVAL);
+        let mut look = every(LOOK_INTERVAL);
+        let mut count = every(COUNT_INTERVAL);
+        let mut purge = every(PURGE_INTERVAL);
+        let mut give_back = every(GIVE_BACK_INTERVAL);
+        let mut check = every(KEY_CHECK_INTERVAL);
         let mut key_fault = None;
         // One check runs at a time, concurrently with the other work, so that an unresponsive
         // device delays nothing else.

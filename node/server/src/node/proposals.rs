@@ -16,7 +16,10 @@ use exequatur_ledger::{
     Outcome, Own, PublishKey, RetireKey, Staged,
     membership::{LEVELS, NodeTicket},
 };
-use exequatur_platform::{clock::Clock, failpoint};
+use exequatur_platform::{
+    clock::{Clock, every},
+    failpoint,
+};
 use futures_util::{StreamExt as _, stream::iter};
 use tokio::time::Instant;
 
@@ -107,8 +110,7 @@ impl Duties {
         let mut left_alone = LeftAlone::default();
         let mut witness = DrillWitness::default();
         let mut confirmed_at = self.clock.monotonic();
-        let mut look = tokio::time::interval(LOOK_INTERVAL);
-        look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut look = every(LOOK_INTERVAL);
         loop {
             look.tick().await;
             let keys = self.keys.own_keys();

@@ -26,14 +26,14 @@ use exequatur_ledger::{
     CLOCK_SECONDS_APART_MAX, IdentityKey, LedgerId,
     membership::{NodeId, RegisteredNode, Registration, voters::stand_for_voters},
 };
-use exequatur_platform::{clock::Clock, failpoint};
+use exequatur_platform::{
+    clock::{Clock, every},
+    failpoint,
+};
 use exequatur_policy::config::{Compiled, FederationNode, FederationSettings};
 use exequatur_revocation::ViewAge;
 use exequatur_store::{Store, StoreError, StoredRegistration, local_address, registered};
-use tokio::{
-    sync::watch,
-    time::{MissedTickBehavior, interval},
-};
+use tokio::sync::watch;
 
 use super::{Configured, OpenIdentity, StartError, identity::with_own_identity, location};
 
@@ -244,8 +244,7 @@ impl Registry {
         if !self.knows_others(store.as_ref()) {
             return std::future::pending().await;
         }
-        let mut look = interval(LOOK_INTERVAL);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut look = every(LOOK_INTERVAL);
         let mut seen = Vec::new();
         loop {
             look.tick().await;

@@ -7,7 +7,7 @@ use exequatur_exchange::audit::{AuditRecord, Event};
 use exequatur_issuance::audit::AuditLog;
 use exequatur_platform::{
     blocking::{self, Blocking},
-    clock::{Clock, within},
+    clock::{Clock, next_tick, within},
     telemetry::health::Condition,
 };
 use exequatur_policy::rollout::{PLACES, Rollout, RulesVersion};
@@ -98,14 +98,16 @@ impl RulesWatch {
             self.look().await;
             let pause = if self.view.is_staged() { LOOK_INTERVAL } else { FILES_INTERVAL };
             let changed = Arc::clone(&self.parts.changed);
-            let _woken = tokio::time::timeout(pause, changed.notified()).await.is_ok();
+            let _woken =
+                tokio::time::timeout_at(next_tick(pause), changed.notified()).await.is_ok();
         }
     }
 
     /// Reads what has changed, and shows it to requests.
     pub(crate) async fn look(&mut self) {
         let now = self.parts.clock.monotonic();
-        if self.files_read_at.is_none_or(|at| now.saturating_sub(at) >= FILES_INTERVAL) {
+        let is_due = |at| now.saturating_sub(at) >= FILES_INTERVAL;
+        if !self.view.is_staged() || self.files_read_at.is_none_or(is_due) {
             self.files_read_at = Some(now);
             self.read_files().await;
         }

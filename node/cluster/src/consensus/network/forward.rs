@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use exequatur_ledger::{Batch, StateDigest, membership::NodeId};
+use exequatur_platform::clock::every;
 use futures_util::future::join_all;
 use tonic::Code;
 
@@ -135,7 +136,7 @@ impl<C: PeerConnector> Forwarder<C> {
     /// which would delay an election. `others` returns the nodes that may lead or follow. Never
     /// returns.
     pub(crate) async fn stay_connected(self, others: impl Fn() -> Vec<NodeId> + Send) {
-        let mut look = tokio::time::interval(CONNECTED_INTERVAL);
+        let mut look = every(CONNECTED_INTERVAL);
         loop {
             look.tick().await;
             let lanes = others().into_iter().flat_map(|node| {

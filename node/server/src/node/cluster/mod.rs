@@ -23,7 +23,7 @@ use exequatur_core::time::Ttl;
 use exequatur_keystore::KeyStore;
 use exequatur_ledger::membership::HasYielded;
 use exequatur_platform::{
-    clock::within,
+    clock::{every, within},
     telemetry::{health::Condition, metrics::Metrics},
 };
 use exequatur_policy::region_policy::RegionPolicy;
@@ -319,7 +319,7 @@ impl ClusterPart {
     pub(super) async fn failed(&mut self) -> ClusterFault {
         let mut storage = self.fault.watch();
         let mut removed = removed(self.registry.as_ref());
-        let mut look = tokio::time::interval(LOOK_INTERVAL);
+        let mut look = every(LOOK_INTERVAL);
         loop {
             tokio::select! {
                 Ok(fault) = storage.wait_for(Option::is_some) => {
@@ -373,7 +373,7 @@ impl ClusterPart {
 
     /// Reports the state of Raft in `/readyz`. Never returns.
     pub(super) async fn report(consensus: Arc<Consensus>, condition: Condition) {
-        let mut look = tokio::time::interval(LOOK_INTERVAL);
+        let mut look = every(LOOK_INTERVAL);
         let mut draining = consensus.draining();
         let mut logged = None;
         loop {

@@ -26,6 +26,7 @@ use exequatur_ledger::{
 };
 use exequatur_platform::{
     blocking::{self, Blocking},
+    clock::every,
     error_chain::with_causes,
     telemetry::metrics::Metrics,
 };
@@ -33,7 +34,7 @@ use exequatur_policy::config::FederationSettings;
 use futures_util::future::join_all;
 use tokio::{
     sync::watch,
-    time::{Instant, interval, sleep},
+    time::{Instant, sleep},
 };
 
 use super::{
@@ -98,7 +99,7 @@ impl Following {
 impl EpochWatch {
     /// Watches until the node follows into another epoch. Never returns.
     pub(super) async fn run(self) {
-        let mut look = interval(LOOK_INTERVAL);
+        let mut look = every(LOOK_INTERVAL);
         let (mut led, mut saved) = (Instant::now(), self.observations.losses());
         let mut refusals: Vec<FollowRefused> = Vec::new();
         loop {
