@@ -134,7 +134,8 @@ CREATE TABLE status_list (
 -- verify offline see only status lists. When a person, a session, a client, a transfer rule or a key is
 -- revoked, the indexes of its tokens are found here. `abroad` is 1 if other regions accept the token,
 -- or tokens that were derived from it. Status list indexes are random, so rows are appended by `id`.
--- The node finds the tokens of a revocation with an index in its memory.
+-- The node gives each index to one token, and finds the tokens of a revocation with an index in its
+-- memory.
 CREATE TABLE issued_token (
     id INTEGER NOT NULL PRIMARY KEY,
     expires_at INTEGER NOT NULL,

@@ -37,9 +37,13 @@ const POSTGRES_INDEXES: &str = "SELECT t.relname || ' ' || i.relname || ' ' || \
      WHERE s.nspname = 'public' AND NOT x.indisprimary AND t.relname NOT LIKE '\\_sqlx%' \
      ORDER BY 1";
 
-/// Returns the descriptions in order, without those of issued tokens.
+/// Returns the descriptions in order, without the keys and indexes of issued tokens.
 fn common(mut described: Vec<String>) -> Vec<String> {
-    described.retain(|text| !text.starts_with("issued_token"));
+    let own = ["issued_token_search", "issued_token.id ", "issued_token issued_token_expires_at"];
+    described.retain(|text| !own.iter().any(|own| text.starts_with(own)));
+    for text in described.iter_mut().filter(|text| text.starts_with("issued_token.")) {
+        text.truncate(text.find(" key ").unwrap());
+    }
     described.sort();
     described
 }
