@@ -162,6 +162,18 @@ softhsm_test!(an_object_that_cannot_be_destroyed_is_named, |lab| {
     assert!(!lab.objects().is_empty());
 });
 
+softhsm_test!(an_object_that_is_busy_at_first_is_destroyed, |lab| {
+    let mut progress = |check: &Check| {
+        if check.name == "advice" {
+            lab.break_calls("C_DestroyObject return=CKR_FUNCTION_FAILED until=C_Initialize");
+        }
+    };
+    let report = Lab::examined(&lab.faulty(), &EXPECTED, &ticking(10), &mut progress);
+    assert!(names(&report).contains(&("advice", true)), "{report:?}");
+    assert!(report.checks.iter().all(|check| !check.detail.contains("destroy")), "{report:?}");
+    assert!(lab.objects().is_empty());
+});
+
 softhsm_test!(a_slow_device_is_measured_with_few_signatures, |lab| {
     // The examination would fail at this signature.
     lab.break_calls("C_Sign return=CKR_DEVICE_ERROR every=1000");

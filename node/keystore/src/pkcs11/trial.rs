@@ -143,7 +143,10 @@ impl Trial {
     /// Destroys the objects with this label after a trial. Returns the outcome of the trial, and
     /// names the label if an object remains.
     fn without_objects<T>(&self, label: &str, tried: Result<T, String>) -> Result<T, String> {
-        let Err(error) = self.destroy_all(label) else { return tried };
+        // tpm2-pkcs11 1.9 refuses while it counts an operation with the key, which a restart ends.
+        let again =
+            |error| if self.slot.free_memory() { self.destroy_all(label) } else { Err(error) };
+        let Err(error) = self.destroy_all(label).or_else(again) else { return tried };
         let left = format!(
             "cannot destroy the objects labelled `{label}`: {error}. Delete them with the vendor's \
              tool"
