@@ -102,7 +102,7 @@ impl Installed {
     ) -> Result<Self, RunError> {
         let missing = |cause| DrivenError::File { path: program.to_owned(), cause };
         let program = program.canonicalize().map_err(missing)?;
-        let region = write_region(parent, name, Keys::Software, parties)?;
+        let region = write_region(parent, name, Keys::Software, parties)?.without_calls(parties)?;
         region.init(&program)?;
         Ok(Self { name, program, region })
     }
