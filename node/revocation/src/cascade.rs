@@ -45,6 +45,8 @@ const RENEWALS: u32 = 5;
 /// The pause before all tokens are checked without a reason, as a multiple of the duration of such
 /// a check. It finds tokens that another node issued while it lacked a revocation for a long time.
 const REST: u32 = 99;
+/// The shortest such pause if no other node uses the database.
+const REST_ALONE: Duration = Duration::from_secs(600);
 /// The number of search keys in a query.
 const KEYS_AT_ONCE: usize = 512;
 /// The number of status list entries that are proposed at once.
@@ -195,7 +197,8 @@ impl Cascade {
         }
         if news.everything || self.all_at <= started {
             self.check_all(&known.keys).await?;
-            self.all_at = Instant::now() + LATE.max(started.elapsed() * REST);
+            let least = if self.store.is_shared() { LATE } else { REST_ALONE };
+            self.all_at = Instant::now() + least.max(started.elapsed() * REST);
         } else {
             let keys: Vec<u64> = news.keys.into_iter().collect();
             for keys in keys.chunks(KEYS_AT_ONCE) {

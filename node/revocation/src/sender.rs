@@ -34,6 +34,8 @@ const SETTLE_EVERY: Duration = Duration::from_millis(100);
 /// pages, whatever the number of rows. Notifications of PostgreSQL would not help: every commit
 /// with one waits for the others.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The same interval if no other node uses the database.
+const LOOK_EVERY_ALONE: Duration = Duration::from_secs(1);
 /// The pause after a look for rows without a sender that found none. A row has no sender if its
 /// node is gone, or lost track of it.
 const CLAIM_REST: Duration = Duration::from_secs(5);
@@ -115,7 +117,8 @@ impl OutboxSender {
     /// Sends the rows of the outbox, and reports in `condition` how many are waiting. Never
     /// returns.
     pub async fn run(mut self, condition: Condition) {
-        let (mut settle, mut look) = (every(SETTLE_EVERY), every(LOOK_EVERY));
+        let mut settle = every(SETTLE_EVERY);
+        let mut look = every(if self.outbox.shared { LOOK_EVERY } else { LOOK_EVERY_ALONE });
         let mut again = every(AGAIN_EVERY);
         let mut sending: JoinSet<Answers> = JoinSet::new();
         loop {

@@ -27,7 +27,7 @@ use tokio::task::{JoinError, JoinSet};
 use super::{Seams, facade::draw_list};
 
 /// The interval at which conditions are checked.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which expired rows are deleted.
 const PURGE_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval at which expired personal data is erased from the audit log.
