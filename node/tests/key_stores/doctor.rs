@@ -165,7 +165,8 @@ softhsm_test!(an_object_that_cannot_be_destroyed_is_named, |lab| {
 softhsm_test!(an_object_that_is_busy_at_first_is_destroyed, |lab| {
     let mut progress = |check: &Check| {
         if check.name == "advice" {
-            lab.break_calls("C_DestroyObject return=CKR_FUNCTION_FAILED until=C_Initialize");
+            // The code is CKR_FUNCTION_FAILED.
+            lab.break_calls("C_DestroyObject return=0x6 until=C_Initialize");
         }
     };
     let report = Lab::examined(&lab.faulty(), &EXPECTED, &ticking(10), &mut progress);
