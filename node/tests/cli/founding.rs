@@ -13,7 +13,7 @@ use crate::harness::{
 };
 use crate::{
     Answer, exequatur,
-    region::{FEDERATION, REGION},
+    region::{FEDERATION, REGION, Region},
 };
 
 /// Three regions, each with a directory of its own and a copy of federation.toml.
@@ -203,7 +203,7 @@ fn the_directory_of_another_region_pins_nothing() {
 
 #[test]
 fn a_region_on_a_single_machine_has_a_ledger_of_its_own_and_joins_no_other() {
-    let region = crate::region::Region::new();
+    let region = Region::new();
     let made = region.run(&["init", "--output", "json"]).json();
     let node = &made["node"];
     assert_eq!((&node["pinned"], &node["federation_lacks"]), (&Value::Bool(true), &Value::Null));
@@ -214,7 +214,7 @@ fn a_region_on_a_single_machine_has_a_ledger_of_its_own_and_joins_no_other() {
 
 #[test]
 fn the_only_node_applies_both_new_files_at_once() {
-    let region = crate::region::Region::new();
+    let region = Region::new();
     region.run(&["init"]).done();
     let renamed = |text: &str| text.replace("\"global\"", "\"staff\"");
     region.file("region.toml", &renamed(REGION));
@@ -236,4 +236,19 @@ fn a_key_store_that_is_not_the_one_of_federation_toml_is_refused() {
     let message = strange.run(0, &["init"]).failed(1).to_owned();
     assert!(message.starts_with("error: federation.toml has the identity p256:"), "{message}");
     assert!(!strange.path(0, "cluster").exists());
+}
+
+/// A full disk at the first start leaves an empty file.
+#[test]
+fn an_incomplete_raft_log_is_replaced_only_before_the_first_start() {
+    let region = Region::new();
+    region.run(&["init"]).done();
+    assert!(!region.path("cluster/raft.redb").exists());
+    region.file("cluster/raft.redb", "");
+    region.serve().terminate();
+
+    region.file("cluster/raft.redb", "");
+    let mut node = region.start();
+    assert!(!node.ended().success());
+    assert!(node.log().contains("is damaged: the file is empty"), "{}", node.log());
 }

@@ -70,6 +70,10 @@ impl LogDisk for DataDirectory {
         Ok(Box::new(LogFile::new(open_options().open(self.log_path())?)?))
     }
 
+    fn remove_log(&self) -> io::Result<()> {
+        fs::remove_file(self.log_path())
+    }
+
     fn space(&self) -> io::Result<Space> {
         let disk = statvfs(&self.path)?;
         let log = fs::metadata(self.log_path())?.len();

@@ -42,6 +42,12 @@ pub trait LogDisk: Send + Sync + fmt::Debug {
     /// The log does not exist ([`io::ErrorKind::NotFound`]), or the disk fails.
     fn open_log(&self) -> io::Result<Box<dyn LogBytes>>;
 
+    /// Deletes the log.
+    ///
+    /// # Errors
+    /// The log does not exist, or the disk fails.
+    fn remove_log(&self) -> io::Result<()>;
+
     /// Returns the free space of the disk and the size of the log.
     ///
     /// # Errors

@@ -175,6 +175,13 @@ impl LogDisk for SimulatedDisk {
         Ok(Box::new(SimulatedFile { disk: self.clone(), generation: inner.generation }))
     }
 
+    fn remove_log(&self) -> io::Result<()> {
+        let mut inner = self.inner();
+        inner.pending.clear();
+        inner.durable.clear();
+        inner.log.take().map(drop).ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
     fn space(&self) -> io::Result<Space> {
         let inner = self.inner();
         Ok(Space { free: inner.free(), log: inner.log.as_ref().map_or(0, |log| log.len() as u64) })

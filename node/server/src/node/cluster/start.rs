@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use exequatur_cluster::{
     consensus::{
-        ConsensusParts, FaultSignal, FederationMap, Gossip, LogParts, LogStore, Network,
-        OpenLogError, Opened, RaftId, RaftMember, Running, SharedLedger, Snapshots, StateMachine,
-        StateMachineParts, Task, start,
+        ConsensusParts, FaultSignal, FederationMap, Gossip, LogDisk as _, LogParts, LogStore,
+        Network, OpenLogError, Opened, RaftId, RaftMember, Running, SharedLedger, Snapshots,
+        StateMachine, StateMachineParts, Task, start,
     },
     identity::{Anchors, Change, ClusterDirectory, DirectoryFacts, NodeIdentity, Pin, make_ticket},
     peer::{
@@ -209,6 +209,14 @@ fn open_disk<M: Machine>(
             // A log is created only once, for a node that has never started. The anchor shows if
             // the node has started before.
             remembering.examine(&unstarted)?;
+            LogStore::create(data.as_ref(), place.own.node)?;
+            LogStore::open(parts)?
+        }
+        // A full disk or a power failure has interrupted the creation of the log. A node that has
+        // never started has promised nothing, so nothing is lost.
+        Err(OpenLogError::Damaged { .. }) if remembering.examine(&unstarted).is_ok() => {
+            data.remove_log()
+                .map_err(|source| OpenLogError::Disk { place: data.place(), source })?;
             LogStore::create(data.as_ref(), place.own.node)?;
             LogStore::open(parts)?
         }
