@@ -2,14 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cedar_policy::Policy;
 use exequatur_core::time::Ttl;
-
-use super::Vocabulary;
-use crate::config::meant;
-
-/// The annotations that a policy can have.
-const ANNOTATIONS: [&str; 6] = ["acr", "drop", "id", "lifetime", "max_age", "note"];
 
 /// The restriction that a condition makes. A condition without any of these refuses the request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,9 +16,6 @@ pub struct Effect {
     /// The maximum age of the login (`@max_age`).
     pub max_age: Option<Ttl>,
 }
-
-/// A mistake in the annotations of a policy, with a hint.
-pub(super) type Mistake = (String, Option<String>);
 
 impl Effect {
     /// Returns whether the condition refuses the request.
@@ -48,60 +38,4 @@ impl Effect {
         let all: Vec<String> = [lifetime, dropped, acr, age].into_iter().flatten().collect();
         all.join(", ")
     }
-
-    /// Reads the annotations of a policy. With `names`, also checks the names in them.
-    pub(super) fn read(policy: &Policy, names: Option<&Vocabulary>) -> (Self, Vec<Mistake>) {
-        let (mut effect, mut mistakes) = (Self::default(), Vec::new());
-        for (name, value) in policy.annotations() {
-            let duration = |mistakes: &mut Vec<Mistake>| match Ttl::parse(value) {
-                Ok(ttl) if ttl.seconds() > 0 => Some(ttl),
-                Ok(_) => {
-                    mistakes.push((format!("`@{name}` must be longer than 0 s"), None));
-                    None
-                }
-                Err(error) => {
-                    mistakes.push((format!("`@{name}`: {error}"), None));
-                    None
-                }
-            };
-            match name {
-                "lifetime" => effect.lifetime = duration(&mut mistakes),
-                "max_age" => effect.max_age = duration(&mut mistakes),
-                "acr" => {
-                    let known = names.map(|names| &names.classes);
-                    mistakes.extend(unknown("acr", value, known, "class of a login"));
-                    effect.acr = Some(value.to_owned());
-                }
-                "drop" => {
-                    let known = names.map(|names| &names.scopes);
-                    for scope in value.split(' ') {
-                        mistakes.extend(unknown("drop", scope, known, "scope"));
-                        effect.dropped.insert(scope.to_owned());
-                    }
-                }
-                "id" | "note" => {}
-                other => {
-                    let hint = meant(other, &ANNOTATIONS);
-                    mistakes.push((format!("`@{other}` is not an annotation of conditions"), hint));
-                }
-            }
-        }
-        (effect, mistakes)
-    }
-}
-
-/// Returns the mistake if `value` is not in `known`.
-fn unknown(
-    annotation: &str,
-    value: &str,
-    known: Option<&BTreeSet<String>>,
-    what: &str,
-) -> Option<Mistake> {
-    let known = known?;
-    if known.contains(value) {
-        return None;
-    }
-    let known: Vec<&str> = known.iter().map(String::as_str).collect();
-    let message = format!("`@{annotation}`: `{value}` is not a {what} in this region");
-    Some((message, meant(value, &known)))
 }

@@ -9,13 +9,14 @@
 //! region's configuration, so that a misspelt name is an error of the file. Evaluation is a pure
 //! function of [`Facts`].
 
+mod cedar;
 mod effect;
 mod facts;
 mod policies;
-mod quick;
 mod reads;
-mod results;
 mod vocabulary;
+
+use cedar as engine;
 
 pub use effect::Effect;
 pub use facts::{Authentication, CallerAddress, Facts, Principal, RequestedTarget};

@@ -1,0 +1,160 @@
+//! Evaluates policies with the crate `cedar-policy`. No other module uses that crate.
+
+mod annotations;
+mod compile;
+mod quick;
+mod request;
+mod results;
+mod schema;
+
+use std::collections::BTreeSet;
+
+use cedar_policy::{
+    AuthorizationError, Authorizer, Entities, EvaluationError, Policy, PolicyId, PolicySet, Request,
+};
+use serde_json::Value;
+
+use super::{ConditionPolicy, Facts, NotEvaluated, Vocabulary, reads::Reads};
+use quick::any_of;
+use request::{Names, ReadFacts};
+use results::Results;
+
+pub(super) use compile::compile;
+
+/// The parts that an evaluation needs.
+#[derive(Clone)]
+pub(super) struct Evaluation {
+    names: Names,
+    reads: Reads,
+    all: PolicySet,
+    /// A policy that applies if any of the others does.
+    any: Option<PolicySet>,
+    results: Results,
+}
+
+impl Evaluation {
+    /// Returns `None` if there are no policies.
+    fn new(policies: Vec<Policy>) -> Option<Self> {
+        if policies.is_empty() {
+            return None;
+        }
+        let forms: Option<Vec<Value>> =
+            policies.iter().map(|policy| policy.to_json().ok()).collect();
+        let forms = forms?;
+        let mut reads = Reads::default();
+        forms.iter().for_each(|form| reads.add(form));
+        let all = PolicySet::from_policies(policies).ok()?;
+        Some(Self {
+            names: Names::new()?,
+            reads,
+            all,
+            any: any_of(&forms),
+            results: Results::default(),
+        })
+    }
+
+    /// Returns the evaluation of some of the policies; `None` if there are none.
+    pub(super) fn only(&self, policies: &[ConditionPolicy]) -> Option<Self> {
+        let parsed = policies.iter().filter_map(|it| self.all.policy(&PolicyId::new(&it.name)));
+        Self::new(parsed.cloned().collect())
+    }
+
+    /// Returns the positions of the policies that apply.
+    pub(super) fn applying(
+        &self,
+        policies: &[ConditionPolicy],
+        vocabulary: &Vocabulary,
+        facts: &Facts<'_>,
+    ) -> Result<Vec<usize>, NotEvaluated> {
+        let evaluated = || self.evaluate(policies, vocabulary, facts);
+        match ReadFacts::new(facts, &self.reads).digest() {
+            Some(digest) => self.results.of(digest, evaluated),
+            None => evaluated(),
+        }
+    }
+
+    fn evaluate(
+        &self,
+        policies: &[ConditionPolicy],
+        vocabulary: &Vocabulary,
+        facts: &Facts<'_>,
+    ) -> Result<Vec<usize>, NotEvaluated> {
+        let Self { names, reads, all, any, .. } = self;
+        let request = |reads: &Reads| names.request(&ReadFacts::new(facts, reads), vocabulary);
+        let (request, entities) = request(reads).ok_or_else(|| {
+            let is_cause = |policy: &&ConditionPolicy| {
+                let reads = self.reads_of(policy);
+                reads.is_none_or(|reads| request(&reads).is_none())
+            };
+            let cause = policies.iter().find(is_cause);
+            NotEvaluated {
+                policy: cause.map(|policy| policy.name.clone()).unwrap_or_default(),
+                reason: "a claim that it reads has another type than its rule says".to_owned(),
+            }
+        })?;
+        if let Some(any) = any
+            && evaluate(any, &request, &entities).is_ok_and(|applying| applying.is_empty())
+        {
+            return Ok(Vec::new());
+        }
+        let applying = evaluate(all, &request, &entities)?;
+        let policies = policies.iter().enumerate();
+        Ok(policies.filter(|(_, it)| applying.contains(&it.name)).map(|(at, _)| at).collect())
+    }
+
+    /// Returns what the policies read.
+    pub(super) const fn reads(&self) -> &Reads {
+        &self.reads
+    }
+
+    /// Returns what one of the policies reads.
+    pub(super) fn reads_of(&self, policy: &ConditionPolicy) -> Option<Reads> {
+        let form = self.all.policy(&PolicyId::new(&policy.name))?.to_json().ok()?;
+        let mut reads = Reads::default();
+        reads.add(&form);
+        Some(reads)
+    }
+}
+
+/// Returns the names of the policies that apply.
+fn evaluate(
+    policies: &PolicySet,
+    request: &Request,
+    entities: &Entities,
+) -> Result<BTreeSet<String>, NotEvaluated> {
+    let response = Authorizer::new().is_authorized(request, policies, entities);
+    let diagnostics = response.diagnostics();
+    let name = |id: &PolicyId| {
+        let name: &str = id.as_ref();
+        name.to_owned()
+    };
+    let fault = |error: &AuthorizationError| {
+        let AuthorizationError::PolicyEvaluationError(error) = error;
+        NotEvaluated { policy: name(error.policy_id()), reason: reason(error.inner()) }
+    };
+    // Policies are evaluated in any order, but the same request must have the same result.
+    if let Some(first) = diagnostics.errors().map(fault).min_by(|a, b| a.policy.cmp(&b.policy)) {
+        return Err(first);
+    }
+    Ok(diagnostics.reason().map(name).collect())
+}
+
+/// Describes an error without values of the request, which some of Cedar's messages contain.
+fn reason(error: &EvaluationError) -> String {
+    let is_absent = matches!(
+        error,
+        EvaluationError::EntityAttrDoesNotExist(_) | EvaluationError::RecordAttrDoesNotExist(_)
+    );
+    if is_absent {
+        format!("{error}; test for it with `has`, if it may be missing")
+    } else if matches!(error, EvaluationError::IntegerOverflow(_)) {
+        "a number is too large".to_owned()
+    } else {
+        "an expression has no value".to_owned()
+    }
+}
+
+/// Returns the schema in Cedar's own syntax.
+pub(super) fn schema(vocabulary: &Vocabulary) -> Result<String, String> {
+    vocabulary.to_cedar()
+}
