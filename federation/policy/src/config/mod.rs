@@ -60,8 +60,8 @@ use self::{
 };
 use crate::region_policy::RegionPolicy;
 
-pub(crate) use check::is_name;
-pub(crate) use diagnostic::meant;
+#[cfg(feature = "conditions")]
+pub(crate) use self::{check::is_name, diagnostic::meant};
 pub use diagnostic::{Diagnostic, Severity};
 pub use explain::{ConfigFile, KeyDoc, explain, keys};
 pub use federation_settings::{
