@@ -76,7 +76,7 @@ fn run(arguments: &Arguments) -> Result<(), String> {
                 _ = talking.join_next() => {}
             }
         };
-        Box::pin(node.serve(stop)).await.map_err(|e| with_causes(&e))
+        node.serve(Box::pin(stop)).await.map_err(|e| with_causes(&e))
     })
 }
 

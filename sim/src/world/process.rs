@@ -91,7 +91,7 @@ async fn serve(node: Node<Simulated>, operating: Operating) -> Result<String, Wo
     let (shared, consensus) = (Arc::clone(&operating.shared), Arc::clone(&operating.consensus));
     let place = operating.place;
     tokio::select! {
-        ended = Box::pin(node.serve(std::future::pending())) => Ok(match ended {
+        ended = Box::pin(node.serve_on(std::future::pending())) => Ok(match ended {
             Ok(()) => "it was told to stop".to_owned(),
             Err(fault) => fault.to_string(),
         }),

@@ -84,7 +84,7 @@ async fn stop_alone(regions: &[Arc<Region>], shared: &Shared) -> Result<Duration
         region.database.hang();
         *lock(&asked) = Some(elapsed());
     };
-    let _outcome = Box::pin(node.serve(stop)).await;
+    let _outcome = Box::pin(node.serve_on(stop)).await;
     let asked = lock(&asked).ok_or("the node ended before it was asked to stop")?;
     Ok(elapsed() - asked)
 }

@@ -171,7 +171,7 @@ pub async fn run(
     tokio::select! {
         never = global.serve() => match never {},
         error = start => Err(error.into()),
-        served = Box::pin(node.serve(stop)) => {
+        served = node.serve(Box::pin(stop)) => {
             served.map_err(|fault| TestIssuerError::Node(Box::new(fault)))
         }
     }
@@ -182,7 +182,7 @@ async fn start(seed: u64, configured: Configured, seams: &Seams) -> Result<Node,
     let new = NewPairwise::WithNewDatabase { database_exists: false };
     Scope::new(seed, "keys").run(|| initialise_key_store(&configured, new, seams))?;
     initialise_node(&configured, seams).await.map_err(Box::new)?;
-    let starting = Box::pin(Node::start(configured, seams.clone()));
+    let starting = Node::start(configured, seams.clone());
     let node = Scope::new(seed, "node").run_async(starting).await?;
     node.make_tokens_repeat();
     Ok(node)

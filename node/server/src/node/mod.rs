@@ -51,7 +51,10 @@ use exequatur_policy::{
 };
 use exequatur_revocation::{Cascade, FeedNotifier, Isolation, IssuedAt, Publisher};
 use exequatur_store::{Hold, HoldError, Sharing, StoreError};
-use futures_util::FutureExt as _;
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, LocalBoxFuture},
+};
 use tokio::{
     sync::watch,
     task::{JoinError, JoinSet},
@@ -168,14 +171,29 @@ pub enum NodeFault {
     Hung,
 }
 
+// These functions box their futures. The node is then compiled once, in this crate, and not again in
+// each program that runs it.
 impl Node {
     /// Builds a node on this machine. See [`Node::start_on`].
     ///
     /// # Errors
     /// See [`StartError`]. Nothing is left open.
-    pub async fn start(configured: Configured, seams: Seams) -> Result<Self, StartError> {
-        check_file_access(&configured)?;
-        Box::pin(Self::start_on(configured, Arc::new(Host::new(seams)))).await
+    pub fn start(
+        configured: Configured,
+        seams: Seams,
+    ) -> LocalBoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async {
+            check_file_access(&configured)?;
+            Box::pin(Self::start_on(configured, Arc::new(Host::new(seams)))).await
+        })
+    }
+
+    /// Serves requests on this machine. See [`Node::serve_on`].
+    ///
+    /// # Errors
+    /// A part of the node has failed and requires a restart.
+    pub fn serve(self, stop: BoxFuture<'_, ()>) -> LocalBoxFuture<'_, Result<(), NodeFault>> {
+        Box::pin(self.serve_on(stop))
     }
 }
 
@@ -338,7 +356,7 @@ impl<M: Machine> Node<M> {
     ///
     /// # Errors
     /// A part of the node has failed and requires a restart.
-    pub async fn serve(self, stop: impl Future<Output = ()> + Send) -> Result<(), NodeFault> {
+    pub async fn serve_on(self, stop: impl Future<Output = ()> + Send) -> Result<(), NodeFault> {
         let stop = stop.shared();
         let too_late = async {
             stop.clone().await;

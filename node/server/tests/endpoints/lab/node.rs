@@ -94,7 +94,7 @@ impl RunningNode {
                     );
                     report.send(Ok(addresses)).unwrap();
                     // A sender that is gone tells the node to stop as well.
-                    node.serve(async { drop(stopped.await) }).await.unwrap();
+                    node.serve(Box::pin(async { drop(stopped.await) })).await.unwrap();
                 });
             })
             .unwrap();
