@@ -7,6 +7,7 @@
 
 use std::{cell::Cell, future::Future, io, time::Duration};
 
+use futures_util::FutureExt as _;
 use openraft_rt::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::TokioRuntime;
 use rand::{SeedableRng, rngs::SmallRng};
@@ -70,10 +71,11 @@ impl AsyncRuntime for SeededRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        match next_seed() {
-            Some(seed) => TokioRuntime::spawn(SEED.scope(Cell::new(mixed(seed, BRANCH)), future)),
-            None => TokioRuntime::spawn(future),
-        }
+        // Boxed, because tokio's code for tasks is compiled again for each type of future.
+        TokioRuntime::spawn(match next_seed() {
+            Some(seed) => SEED.scope(Cell::new(mixed(seed, BRANCH)), future.boxed()).boxed(),
+            None => future.boxed(),
+        })
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
