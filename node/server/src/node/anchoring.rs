@@ -12,9 +12,9 @@ use exequatur_issuance::{
 use exequatur_ledger::LogName;
 use exequatur_store::{Store, StoreError};
 use exequatur_verify::jose::base64url;
-use tokio::task::JoinSet;
 
 use super::Seams;
+use super::tasks::Tasks;
 
 /// Anchors this node's log and cosigns the logs of other regions.
 pub(super) struct Anchoring {
@@ -79,9 +79,9 @@ impl Anchoring {
     }
 
     /// Starts the tasks, which run until the node stops.
-    pub(super) fn run(self, parts: &mut JoinSet<()>) {
-        parts.spawn(async move { match self.sealer.run().await {} });
-        parts.spawn(async move { match self.keeper.run().await {} });
-        parts.spawn(async move { match self.witness.run().await {} });
+    pub(super) fn run(self, parts: &mut Tasks) {
+        parts.forever(self.sealer.run());
+        parts.forever(self.keeper.run());
+        parts.forever(self.witness.run());
     }
 }

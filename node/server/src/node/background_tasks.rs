@@ -11,12 +11,13 @@ use exequatur_platform::telemetry::health::Health;
 use exequatur_policy::config::Audit;
 use exequatur_revocation::ViewReport;
 use exequatur_store::Store;
-use tokio::{sync::Notify, task::JoinSet};
+use tokio::sync::Notify;
 
 use super::{
     Seams,
     key_rotator::KeyRotator,
     maintenance::{Conditions, Maintenance},
+    tasks::Tasks,
 };
 use crate::{
     facade::{Facade, SharedState},
@@ -45,16 +46,16 @@ pub(super) struct Serving {
 }
 
 /// Creates the tasks that every node runs.
-pub(super) fn of_region(serving: &Serving) -> JoinSet<()> {
+pub(super) fn of_region(serving: &Serving) -> Tasks {
     let Serving { facade, state, store, key_rotator, health, seams, audit, .. } = serving;
-    let mut parts = JoinSet::new();
+    let mut parts = Tasks::default();
     let issuer_keys = Arc::clone(&state.keys);
-    parts.spawn(async move { match issuer_keys.keep_fresh().await {} });
+    parts.forever(async move { issuer_keys.keep_fresh().await });
     let client_keys = Arc::clone(&state.client_keys);
-    parts.spawn(async move { match client_keys.keep_fresh().await {} });
+    parts.forever(async move { client_keys.keep_fresh().await });
     let introspectors = facade.introspectors();
     for introspector in introspectors.clone() {
-        parts.spawn(async move { match introspector.keep_checked().await {} });
+        parts.forever(async move { introspector.keep_checked().await });
     }
     let maintenance = Maintenance {
         audit: state.audit.clone(),
@@ -75,7 +76,7 @@ pub(super) fn of_region(serving: &Serving) -> JoinSet<()> {
         state.refused_logouts.show_in(health.condition("logouts"));
     }
     let key_rotator = Arc::clone(key_rotator);
-    parts.spawn(async move { match key_rotator.run().await {} });
+    parts.forever(async move { key_rotator.run().await });
     let view_report = ViewReport {
         age: Arc::clone(&state.view_age),
         bounds: facade.policy().freshness,
@@ -85,7 +86,7 @@ pub(super) fn of_region(serving: &Serving) -> JoinSet<()> {
     parts.spawn(view_report.run());
     if !facade.stand_ins().is_empty() {
         let checks = Arc::clone(facade).report_stand_ins(health.condition("stand_ins"));
-        parts.spawn(async move { match checks.await {} });
+        parts.forever(checks);
     }
     copy_audit_log(serving, &mut parts);
     follow_rules(serving, &mut parts);
@@ -93,7 +94,7 @@ pub(super) fn of_region(serving: &Serving) -> JoinSet<()> {
 }
 
 /// Starts to follow the region's files and the roll-out of its rules.
-fn follow_rules(serving: &Serving, parts: &mut JoinSet<()>) {
+fn follow_rules(serving: &Serving, parts: &mut Tasks) {
     let Serving { facade, state, store, health, seams, rules, .. } = serving;
     let Some(file) = rules else { return };
     let watch = RulesWatch::new(WatchParts {
@@ -107,11 +108,11 @@ fn follow_rules(serving: &Serving, parts: &mut JoinSet<()>) {
         condition: health.condition("rules"),
         changed: Arc::clone(&serving.rules_changed),
     });
-    parts.spawn(async move { match watch.run().await {} });
+    parts.forever(watch.run());
 }
 
 /// Starts the copies of the audit log for other systems.
-fn copy_audit_log(serving: &Serving, parts: &mut JoinSet<()>) {
+fn copy_audit_log(serving: &Serving, parts: &mut Tasks) {
     let Serving { facade, state, store, health, seams, audit, directory, .. } = serving;
     if audit.streams.is_empty() {
         return;
@@ -126,8 +127,8 @@ fn copy_audit_log(serving: &Serving, parts: &mut JoinSet<()>) {
     };
     let (copiers, report) = audit_streams(&audit.streams, directory, &log);
     for copier in copiers {
-        parts.spawn(async move { match copier.run().await {} });
+        parts.forever(copier.run());
     }
     let condition = health.condition("audit_streams");
-    parts.spawn(async move { match report.run(condition).await {} });
+    parts.forever(report.run(condition));
 }

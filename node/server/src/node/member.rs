@@ -11,7 +11,7 @@ use exequatur_ledger::{PolicyVersion, Staged};
 use exequatur_operator::{AdminListener, AdminParts, AdminService};
 use exequatur_policy::{config::FederationSettings, operator::Roles};
 use exequatur_revocation::OutboxSender;
-use tokio::{sync::watch, task::JoinSet};
+use tokio::sync::watch;
 
 use super::{
     Configured, Seams, StartError,
@@ -23,6 +23,7 @@ use super::{
     proposals::Duties,
     registry::Registry,
     revoking::OperatorsRevoker,
+    tasks::Tasks,
 };
 use crate::{facade::Neighbours, rules::RulesControl};
 
@@ -82,7 +83,7 @@ impl Member {
     /// Starts all tasks. The operator service runs until `stopped`.
     pub(super) fn serve(
         self,
-        parts: &mut JoinSet<()>,
+        parts: &mut Tasks,
         serving: &Serving,
         consensus: &Arc<Consensus>,
         stopped: watch::Receiver<bool>,
@@ -129,7 +130,7 @@ impl Member {
         });
         let (metrics, clock) = (Arc::clone(&state.metrics), Arc::clone(&state.clock));
         let runner = DrillRunner { view: Arc::clone(&view), metrics, clock };
-        parts.spawn(async move { match runner.run().await {} });
+        parts.forever(runner.run());
         let Some((listener, roles)) = self.admin else { return };
         let admin = AdminParts {
             revoker: Arc::new(OperatorsRevoker::new(serving, Arc::clone(consensus))),
@@ -145,7 +146,7 @@ impl Member {
 
 /// Answers other regions' questions about their users, and this region's about its drill, until the
 /// node stops.
-fn answer_neighbours(parts: &mut JoinSet<()>, serving: &Serving, consensus: &Consensus) {
+fn answer_neighbours(parts: &mut Tasks, serving: &Serving, consensus: &Consensus) {
     let (facade, drills) = (Arc::clone(&serving.facade), Arc::clone(&serving.drills));
     let answers: Arc<dyn StandsIn> = Arc::new(Neighbours::new(facade, drills));
     consensus.answer_with(&answers);
@@ -158,7 +159,7 @@ fn answer_neighbours(parts: &mut JoinSet<()>, serving: &Serving, consensus: &Con
 
 /// Starts the operator service. Its tasks do not end before the other tasks of the node.
 fn serve_operators(
-    parts: &mut JoinSet<()>,
+    parts: &mut Tasks,
     listener: AdminListener,
     admin: AdminParts,
     mut stopped: watch::Receiver<bool>,

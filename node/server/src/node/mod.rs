@@ -30,6 +30,7 @@ mod shutdown;
 mod start_record;
 mod startup_state;
 mod stored_policies;
+mod tasks;
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
@@ -390,9 +391,9 @@ impl<M: Machine> Node<M> {
         // are cancelled when the node stops.
         let mut writing = JoinSet::from_iter([writer.run()]);
         let mut parts = background_tasks::of_region(&serving);
-        parts.spawn(async move { match notifier.run().await {} });
-        parts.spawn(async move { match cascade.run().await {} });
-        parts.spawn(async move { match publisher.run().await {} });
+        parts.forever(notifier.run());
+        parts.forever(cascade.run());
+        parts.forever(publisher.run());
         let (stopping, stopped) = watch::channel(false);
         let first = member.first_record();
         let leaving = Arc::clone(&cluster.consensus);
@@ -417,7 +418,7 @@ impl<M: Machine> Node<M> {
         });
         let outcome = tokio::select! {
             ended = writing.join_next() => Err(writer_fault(ended)),
-            _ = parts.join_next() => Err(NodeFault::Ended { part: "maintenance" }),
+            () = parts.any_ended() => Err(NodeFault::Ended { part: "maintenance" }),
             fault = cluster.failed() => Err(fault.into()),
             taken = database_lock::keep(hold.as_mut(), store.as_ref(), age, &leaving) => {
                 Err(taken.into())
