@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use http::{Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -70,18 +70,15 @@ struct Session<S> {
 }
 
 /// Serves `io` until the peer ends it or [`Activity::end`] is called.
-pub(crate) async fn serve_connection<Io, S>(
+pub(crate) async fn serve_connection<S: Answers>(
     shared: Arc<Shared<S>>,
-    io: Io,
+    io: impl Transport,
     origin: Origin,
     activity: Arc<Activity>,
-) where
-    Io: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    S: Answers,
-{
+) {
     let Some(acceptor) = &shared.tls else {
         let remote = Remote { origin, certificates: None };
-        return serve_http(&shared, &shared.either, io, remote, activity).await;
+        return serve_http(&shared, &shared.either, boxed(io), remote, activity).await;
     };
     let mut ending = activity.ending();
     let handshake = tokio::time::timeout(shared.limits.handshake, acceptor.accept(io));
@@ -99,10 +96,18 @@ pub(crate) async fn serve_connection<Io, S>(
     let http2 = tls.alpn_protocol() == Some(ALPN_HTTP2);
     let builder = if http2 { &shared.http2 } else { &shared.http1 };
     let remote = Remote { origin, certificates };
-    // The future is boxed, so that the much larger state of TLS does not make plain connections
-    // larger.
-    serve_http(&shared, builder, stream, remote, activity).boxed().await;
+    serve_http(&shared, builder, boxed(stream), remote, activity).await;
 }
+
+/// Hides the kind of a socket, so that the HTTP library is compiled once for all of them.
+fn boxed(io: impl Transport) -> Box<dyn Transport> {
+    Box::new(io)
+}
+
+/// The bytes of a connection.
+pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+
+impl<Io: AsyncRead + AsyncWrite + Unpin + Send + 'static> Transport for Io {}
 
 /// A service that handles a listener's requests.
 pub trait Answers:
@@ -136,16 +141,13 @@ fn handshake_failed(meters: &ConnectionMeters, origin: Origin, error: &dyn std::
     tracing::debug!(network = %origin, %error, "TLS handshake failed");
 }
 
-async fn serve_http<Io, S>(
-    shared: &Shared<S>,
-    builder: &Builder<TokioExecutor>,
-    io: Io,
+fn serve_http<'a, S: Answers>(
+    shared: &'a Shared<S>,
+    builder: &'a Builder<TokioExecutor>,
+    io: impl Transport,
     remote: Remote,
     activity: Arc<Activity>,
-) where
-    Io: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    S: Answers,
-{
+) -> BoxFuture<'a, ()> {
     activity.connected();
     let session = Session {
         service: shared.service.clone(),
@@ -162,7 +164,7 @@ async fn serve_http<Io, S>(
         async move { answer.await.map(|response| kept(response, in_flight, &activity)) }
     });
     let connection = builder.serve_connection(io, service);
-    drive(connection, &activity, shared).await;
+    Box::pin(async move { drive(connection, &activity, shared).await })
 }
 
 /// Passes a request to the router, or refuses it if it does not name exactly one host.

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use tokio::task::{Id, JoinError, JoinSet};
 
 use crate::net::activity::Activity;
@@ -76,10 +77,13 @@ impl<S: Answers> Server<S> {
             let connection =
                 serve_connection(Arc::clone(&shared), io, origin, Arc::clone(&activity));
             let counted = OpenConnection::count(&meters);
-            let task = connections.spawn(async move {
-                connection.await;
-                drop(counted);
-            });
+            let task = connections.spawn(
+                async move {
+                    connection.await;
+                    drop(counted);
+                }
+                .boxed(),
+            );
             open.insert(task.id(), activity);
         }
         drop(listener);
