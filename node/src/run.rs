@@ -1,6 +1,6 @@
 //! `exequatur run`: runs the region's node.
 
-use std::{os::unix::process::CommandExt as _, time::Duration};
+use std::{os::unix::process::CommandExt as _, pin::Pin, time::Duration};
 
 use clap::{Args, ValueEnum};
 use exequatur_platform::telemetry::logs::{LogFormat, install};
@@ -114,7 +114,7 @@ impl Run {
             }
         });
         // A call that hangs in an HSM's library must not prevent the exit.
-        runtime.shutdown_timeout(STUCK_MAX);
+        runtime.0.shutdown_timeout(STUCK_MAX);
         match outcome? {
             After::End => Ok(()),
             After::Restart(after) => Err(restart(after)),
@@ -179,9 +179,23 @@ pub(super) fn system_seams() -> Seams {
     Seams::system()
 }
 
+/// The async runtime of a command.
+pub(super) struct Runtime(tokio::runtime::Runtime);
+
+impl Runtime {
+    /// Runs a future to its end. tokio sees one type of future, because its code is compiled again
+    /// for each type.
+    pub(super) fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+        let mut output = None;
+        let running = Box::pin(async { output = Some(future.await) });
+        self.0.block_on::<Pin<Box<dyn Future<Output = ()>>>>(running);
+        output.unwrap_or_else(|| unreachable!("the future has ended"))
+    }
+}
+
 /// Creates the async runtime for a command.
-pub(super) fn runtime() -> Result<tokio::runtime::Runtime, CliError> {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(|e| {
+pub(super) fn runtime() -> Result<Runtime, CliError> {
+    tokio::runtime::Builder::new_multi_thread().enable_all().build().map(Runtime).map_err(|e| {
         CliError::new(Exit::Local, format_args!("the async runtime cannot be started: {e}"))
     })
 }
