@@ -42,6 +42,13 @@ const ENTRY_EVERY: Duration = Duration::from_millis(5);
 /// The number of proposals that are sent immediately instead of waiting for more. They fill a good
 /// part of an entry.
 const PROPOSALS_ENOUGH: usize = 256;
+/// The number of proposals in an entry from which a node counts as busy. It then collects the
+/// proposals of the next entry for as long as calls keep arriving.
+const PROPOSALS_BUSY: usize = 16;
+/// The time without a call after which a busy node sends the collected proposals.
+const COLLECT_PAUSE: Duration = Duration::from_millis(2);
+/// The maximum time for which a busy node collects proposals.
+const COLLECT_MAX: Duration = Duration::from_millis(16);
 /// The pause before a batch is submitted again, which is a fraction of an election.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -168,7 +175,7 @@ struct Place {
 async fn run(mut calls: mpsc::Receiver<Call>, submit: Arc<dyn Submit>, patience: Duration) {
     let mut pending: VecDeque<Pending> = VecDeque::new();
     let mut under_way = JoinSet::new();
-    let mut closed = false;
+    let (mut closed, mut is_busy) = (false, false);
     let mut next = Instant::now();
     loop {
         let room = pending.len() < PROPOSALS_PENDING_MAX;
@@ -183,9 +190,10 @@ async fn run(mut calls: mpsc::Receiver<Call>, submit: Arc<dyn Submit>, patience:
             () = sleep_until(next), if waiting => {}
             else => {}
         }
-        while pending.len() < PROPOSALS_PENDING_MAX {
-            let Ok(call) = calls.try_recv() else { break };
-            open(call, &mut pending, patience);
+        take_waiting(&mut calls, &mut pending, patience);
+        if is_busy && !pending.is_empty() {
+            collect(&mut calls, &mut pending, patience).await;
+            (is_busy, next) = (false, Instant::now());
         }
         while under_way.len() < ENTRIES_UNDER_WAY_MAX
             && !pending.is_empty()
@@ -193,6 +201,7 @@ async fn run(mut calls: mpsc::Receiver<Call>, submit: Arc<dyn Submit>, patience:
         {
             next = Instant::now() + ENTRY_EVERY;
             let (batch, places) = fill(&mut pending);
+            is_busy |= places.len() >= PROPOSALS_BUSY;
             if !batch.is_empty() {
                 under_way.spawn(deliver(Arc::clone(&submit), batch, places));
             }
@@ -200,6 +209,33 @@ async fn run(mut calls: mpsc::Receiver<Call>, submit: Arc<dyn Submit>, patience:
         if closed && pending.is_empty() && under_way.is_empty() {
             return;
         }
+    }
+}
+
+/// Takes the calls that wait in the queue.
+fn take_waiting(
+    calls: &mut mpsc::Receiver<Call>,
+    pending: &mut VecDeque<Pending>,
+    patience: Duration,
+) {
+    while pending.len() < PROPOSALS_PENDING_MAX {
+        let Ok(call) = calls.try_recv() else { break };
+        open(call, pending, patience);
+    }
+}
+
+/// Takes calls until they pause, or are enough. It does not wait on the queue, because each call
+/// would then wake this thread.
+async fn collect(
+    calls: &mut mpsc::Receiver<Call>,
+    pending: &mut VecDeque<Pending>,
+    patience: Duration,
+) {
+    let (until, mut before) = (Instant::now() + COLLECT_MAX, 0);
+    while (before + 1..PROPOSALS_ENOUGH).contains(&pending.len()) && Instant::now() < until {
+        before = pending.len();
+        sleep(COLLECT_PAUSE).await;
+        take_waiting(calls, pending, patience);
     }
 }
 

@@ -143,6 +143,33 @@ async fn who_comes_while_an_entry_is_on_its_way_shares_the_next_one() {
     assert_eq!(*leader.batches.lock().unwrap(), [1, 2]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_busy_node_collects_proposals_while_calls_arrive_but_not_for_long() {
+    let leader = Leader::new(1_000);
+    let (proposer, task) = Proposer::new(Arc::<Leader>::clone(&leader), PATIENCE);
+    let (mut driving, mut calls) = (JoinSet::new(), JoinSet::new());
+    driving.spawn(task);
+    let waited = |count: u32| {
+        let proposer = proposer.clone();
+        async move {
+            let started = Instant::now();
+            proposer.propose((0..count).map(revocation).collect()).await.unwrap();
+            started.elapsed()
+        }
+    };
+    assert_eq!(waited(16).await, Duration::ZERO, "the node was not busy before");
+    for _ in 0..60 {
+        calls.spawn(waited(2));
+        sleep(Duration::from_millis(1)).await;
+    }
+    let longest = calls.join_all().await.into_iter().max().unwrap();
+    assert!(longest <= COLLECT_MAX + COLLECT_PAUSE, "{longest:?}");
+    let entries = leader.calls.load(Ordering::SeqCst);
+    assert!((4..=6).contains(&entries), "61 calls in {entries} entries");
+    assert!(waited(1).await <= COLLECT_PAUSE);
+    assert_eq!(waited(1).await, Duration::ZERO, "the node is no longer busy");
+}
+
 #[tokio::test]
 async fn one_call_of_many_proposals_is_cut_into_entries_that_fit() {
     let leader = Leader::new(10_000);
