@@ -2,15 +2,17 @@
 //! again. Most new tokens are introspected at once, and verification is the most expensive part of
 //! introspection.
 
-use std::fmt;
+use std::{fmt, ops::Range};
 
 use super::{SignedToken, UnverifiedJws, sha256};
 
-/// The number of remembered tokens: as many as a busy node signs in ten seconds, and as two bytes
-/// can index.
+/// The number of remembered tokens: as many as a busy node signs in ten seconds.
 const PLACES: usize = 1 << 16;
+/// The number of digests that share an index. With only one, a third of the last 50,000 tokens
+/// would have been replaced by others.
+const WAYS: usize = 8;
 
-/// The SHA-256 digests of signed tokens. A newer digest replaces an older one with the same index.
+/// The SHA-256 digests of signed tokens. A newer digest replaces the oldest one with the same index.
 /// The table uses 2 MiB of memory when it is full.
 pub struct SignedHere {
     places: Vec<[u8; 32]>,
@@ -32,8 +34,9 @@ impl SignedHere {
     /// Remembers a token that this machine signed.
     pub fn remember(&mut self, token: &SignedToken) {
         let digest = sha256(token.as_str().as_bytes());
-        if let Some(place) = self.places.get_mut(place(&digest)) {
-            *place = digest;
+        if let Some(places) = self.places.get_mut(places(&digest)) {
+            places.rotate_right(1);
+            places.iter_mut().take(1).for_each(|newest| *newest = digest);
         }
     }
 
@@ -41,7 +44,7 @@ impl SignedHere {
     #[must_use]
     pub fn recognise<'a>(&self, jws: &'a UnverifiedJws) -> Option<GenuineJws<'a>> {
         let digest = jws.digest();
-        (self.places.get(place(&digest)) == Some(&digest)).then_some(GenuineJws(jws))
+        self.places.get(places(&digest))?.contains(&digest).then_some(GenuineJws(jws))
     }
 }
 
@@ -65,9 +68,10 @@ impl fmt::Debug for SignedHere {
     }
 }
 
-fn place(digest: &[u8; 32]) -> usize {
+fn places(digest: &[u8; 32]) -> Range<usize> {
     let [.., high, low] = *digest;
-    usize::from(u16::from_be_bytes([high, low]))
+    let first = usize::from(u16::from_be_bytes([high, low])) / WAYS * WAYS;
+    first..first + WAYS
 }
 
 #[cfg(test)]
@@ -95,5 +99,14 @@ mod tests {
         assert!(recognised(&signed, &token(1, 1)));
         assert!(!recognised(&signed, &token(2, 1)), "another payload");
         assert!(!recognised(&signed, &token(1, 2)), "another signature");
+    }
+
+    #[test]
+    fn a_table_that_is_a_quarter_full_has_lost_almost_nothing() {
+        let mut signed = SignedHere::new();
+        let tokens: Vec<_> = (0..16_384).map(|subject| token(subject, 1)).collect();
+        tokens.iter().for_each(|token| signed.remember(token));
+        let lost = tokens.iter().filter(|token| !recognised(&signed, token)).count();
+        assert!(lost < 16, "{lost}");
     }
 }
