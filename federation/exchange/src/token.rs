@@ -4,7 +4,7 @@
 mod opaque;
 mod payload;
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use exequatur_core::{
     oauth::{TYP_ACCESS_TOKEN, TYP_BORDER_GRANT, TYP_IDENTITY_ASSERTION, TYPS_ACCESS_TOKEN},
@@ -226,7 +226,7 @@ impl fmt::Debug for UnsignedToken {
 /// A verified token that a region issued.
 #[derive(Clone)]
 pub struct RegionalToken {
-    payload: Map<String, Value>,
+    payload: Arc<Map<String, Value>>,
     key: Option<String>,
     issuer: String,
     client_id: String,
@@ -298,16 +298,20 @@ impl RegionalToken {
         if !typs.contains(&jws.typ()?) || jws.issuer() != Some(issuer) {
             return None;
         }
-        Self::of_payload(jws.payload(), Some(jws.kid()?), issuer)
+        Self::of_payload(jws.shared_payload(), Some(jws.kid()?), issuer)
     }
 
     /// Reads the stored payload of an opaque token of this region.
     #[must_use]
     pub fn of_stored(payload: &Map<String, Value>, issuer: &str) -> Option<Self> {
-        Self::of_payload(payload, None, issuer)
+        Self::of_payload(Arc::new(payload.clone()), None, issuer)
     }
 
-    fn of_payload(payload: &Map<String, Value>, key: Option<&str>, issuer: &str) -> Option<Self> {
+    fn of_payload(
+        payload: Arc<Map<String, Value>>,
+        key: Option<&str>,
+        issuer: &str,
+    ) -> Option<Self> {
         let text = |name: &str| payload.get(name)?.as_str().map(str::to_owned);
         let time = |name: &str| payload.get(name)?.as_u64().map(UnixTime::from_seconds);
         Some(Self {
@@ -318,7 +322,7 @@ impl RegionalToken {
             token_id: text("jti")?,
             expires: time("exp")?.max(time("exq_until").unwrap_or_default()),
             status: StatusReference::from_claim(payload.get("status")?, issuer)?,
-            payload: payload.clone(),
+            payload,
             sealed: Err(OpenError::Untried),
         })
     }
@@ -340,9 +344,10 @@ impl RegionalToken {
     /// Adds the stored claims. They never replace claims of the token itself.
     #[must_use]
     pub fn complete(mut self, held: Map<String, Value>) -> Self {
-        self.payload.remove(STORED_CLAIM);
+        let payload = Arc::make_mut(&mut self.payload);
+        payload.remove(STORED_CLAIM);
         for (name, value) in held {
-            self.payload.entry(name).or_insert(value);
+            payload.entry(name).or_insert(value);
         }
         self
     }
@@ -427,7 +432,7 @@ impl RegionalToken {
 
     /// Returns the payload, for the resource that the token names.
     #[must_use]
-    pub const fn payload(&self) -> &Map<String, Value> {
+    pub fn payload(&self) -> &Map<String, Value> {
         &self.payload
     }
 }

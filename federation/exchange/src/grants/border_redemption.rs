@@ -190,7 +190,7 @@ impl Grant<'_> {
         named && self.home.is_none() && self.rule.onward.contains(region)
     }
 
-    pub(crate) const fn payload(&self) -> &Map<String, Value> {
+    pub(crate) fn payload(&self) -> &Map<String, Value> {
         self.token.token().payload()
     }
 

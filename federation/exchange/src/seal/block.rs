@@ -102,10 +102,9 @@ impl ReaderKey {
         let key = self.key_of(token)?;
         let tag = key.seal_in_place_separate_tag(nonce(), Aad::from(head), &mut *body).ok()?;
         let mut block = [0; BLOCK_BYTES];
-        let parts = head.iter().chain(body.iter()).chain(tag.as_ref());
-        for (to, byte) in block.iter_mut().zip(parts) {
-            *to = *byte;
-        }
+        *block.first_chunk_mut()? = head;
+        *block.get_mut(HEAD_BYTES..)?.first_chunk_mut()? = *body;
+        *block.last_chunk_mut::<TAG_BYTES>()? = tag.as_ref().try_into().ok()?;
         Some(block)
     }
 

@@ -87,8 +87,10 @@ pub(super) fn judge(case: &Case<'_>, command: &Revoke) -> Judgement {
     if expires_at.plus(PURGE_MARGIN) < case.now {
         return Err(Objection::Expired);
     }
-    let empty = Owner::default();
-    let owner = case.state.revocations.get(&command.owner).map_or(&empty, |owner| &**owner);
+    let owner = match case.state.revocations.get(&command.owner) {
+        Some(owner) => &**owner,
+        None => &Owner::default(),
+    };
     let row = match command.mode {
         Mode::Logout(hours) => logout(case, owner, &command.target, hours, expires_at)?,
         Mode::Cutoff | Mode::Block | Mode::Lift => {

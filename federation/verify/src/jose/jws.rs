@@ -1,7 +1,7 @@
 //! Compact JWS (RFC 7515 section 7.1): parses untrusted tokens, verifies a signature with a key
 //! that the caller has chosen, and builds the input for a signer.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use serde_json::{Map, Value};
 
@@ -60,7 +60,7 @@ pub struct UnverifiedJws {
     algorithm: VerifiableAlgorithm,
     kid: Option<String>,
     typ: Option<String>,
-    payload: Map<String, Value>,
+    payload: Arc<Map<String, Value>>,
     signature: Vec<u8>,
 }
 
@@ -103,7 +103,7 @@ impl UnverifiedJws {
             algorithm,
             kid: header_text(&header_object, "kid")?,
             typ: header_text(&header_object, "typ")?,
-            payload: parse_object(&bytes(payload)?)?,
+            payload: Arc::new(parse_object(&bytes(payload)?)?),
             signature: bytes(signature)?,
             text: text.to_owned(),
         })
@@ -124,8 +124,14 @@ impl UnverifiedJws {
 
     /// Returns the payload as sent. It is not verified.
     #[must_use]
-    pub const fn payload(&self) -> &Map<String, Value> {
+    pub fn payload(&self) -> &Map<String, Value> {
         &self.payload
+    }
+
+    /// Returns the same payload for a value that outlives the JWS, without copying it.
+    #[must_use]
+    pub fn shared_payload(&self) -> Arc<Map<String, Value>> {
+        Arc::clone(&self.payload)
     }
 
     /// Returns the `iss` of the payload, to find the issuer's keys. It is not verified.
@@ -192,7 +198,7 @@ impl UnverifiedJws {
     /// Converts the JWS into its payload.
     #[must_use]
     pub fn into_payload(self) -> Map<String, Value> {
-        self.payload
+        Arc::unwrap_or_clone(self.payload)
     }
 }
 

@@ -49,6 +49,9 @@ pub(super) fn parse(form: &Form) -> Result<ExchangeRequest, Refused> {
     })
 }
 
+/// The usual length of a response without its access token.
+const OTHER_MEMBERS_BYTES: usize = 256;
+
 /// Creates the response with an issued token.
 pub(super) fn render(call: &Call<'_>, issued: &Issued) -> Result<Answer, Refused> {
     let token = &issued.authorization.token;
@@ -63,5 +66,7 @@ pub(super) fn render(call: &Call<'_>, issued: &Issued) -> Result<Answer, Refused
         scope: &token.scope,
         authorization_details: token.authorization_details(),
     };
-    Ok(Answer::Json(serde_json::to_vec(&answer).map_err(|_| refusal::INTERNAL_FAULT)?))
+    let mut json = Vec::with_capacity(answer.access_token.len() + OTHER_MEMBERS_BYTES);
+    serde_json::to_writer(&mut json, &answer).map_err(|_| refusal::INTERNAL_FAULT)?;
+    Ok(Answer::Json(json))
 }
