@@ -7,9 +7,12 @@
 use std::time::Duration;
 
 use exequatur_ledger::membership::RaftTiming;
-use exequatur_platform::clock::every;
+use futures_util::FutureExt as _;
 use openraft::{ServerState, async_runtime::WatchReceiver as _};
-use tokio::time::sleep;
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, sleep_until, timeout},
+};
 
 use super::Consensus;
 
@@ -63,23 +66,48 @@ impl Consensus {
     async fn follow(&self, pace: Pace) {
         match pace {
             Pace::Alone => std::future::pending().await,
-            Pace::Heartbeats => {
-                let mut due = every(self.timing.heartbeat);
-                loop {
-                    due.tick().await;
-                    // A fault in consensus appears in its state.
-                    let _stopped = self.raft.trigger().heartbeat().await.is_err();
-                }
-            }
+            Pace::Heartbeats => loop {
+                // A fault in consensus appears in its state.
+                let _stopped = self.raft.trigger().heartbeat().await.is_err();
+                next_heartbeat(&self.timing, &self.reads.urgent).await;
+            },
             Pace::Quiet(time) => sleep(time).await,
             Pace::Election => sleep(self.timing.election_min).await,
         }
     }
 }
 
+/// Waits from one heartbeat until the next. It comes earlier if an urgent probe waits for it.
+async fn next_heartbeat(timing: &RaftTiming, probes: &Notify) {
+    let earliest = Instant::now() + timing.heartbeat;
+    if timeout(timing.idle_heartbeat(), probes.notified()).await.is_ok() {
+        sleep_until(earliest).await;
+        // This heartbeat also serves the probes that have arrived meanwhile.
+        probes.notified().now_or_never();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_urgent_probe_waits_for_one_heartbeat_interval_at_most() {
+        let (timing, probes) = (RaftTiming::new(Duration::from_millis(250)), Notify::new());
+        for (arrivals, expected) in
+            [(&[][..], 750), (&[0], 375), (&[100, 200, 300], 375), (&[], 750), (&[500], 500)]
+        {
+            let started = Instant::now();
+            let arrive = async {
+                for at in arrivals {
+                    sleep_until(started + Duration::from_millis(*at)).await;
+                    probes.notify_one();
+                }
+            };
+            tokio::join!(next_heartbeat(&timing, &probes), arrive);
+            assert_eq!(started.elapsed().as_millis(), expected, "{arrivals:?}");
+        }
+    }
 
     #[test]
     fn the_timer_runs_once_the_leader_has_been_silent_for_the_shortest_election_timeout() {

@@ -203,7 +203,7 @@ pub async fn start<C: PeerConnector>(parts: ConsensusParts<C>) -> Result<Running
         members: Members::new(raft.clone(), shared.clone()),
         maker: ProposalMaker::new(made, Arc::clone(&parts.clock)),
         elsewhere: Arc::new((elsewhere.clone(), patience.saturating_mul(4))),
-        reads: LeaderReads::new(raft.clone(), shared.clone()),
+        reads: LeaderReads::new(raft.clone(), shared.clone(), parts.timing.election_max),
         raft,
         shared,
         leader,
