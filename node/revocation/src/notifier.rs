@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_exchange::revocation::ListStamp;
+use exequatur_platform::clock::next_tick;
 use exequatur_verify::status_list::{ListId, Marks, StatusReference};
 
 use super::{Feed, SharedView, ViewAge};
@@ -51,7 +52,7 @@ impl FeedNotifier {
                 changed = changes.changed() => changed.is_err(),
                 agreed = agreements.changed() => agreed.is_err(),
                 // There are no simultaneous revocations to wait for.
-                () = tokio::time::sleep(RENEWED) => continue,
+                () = tokio::time::sleep_until(next_tick(RENEWED)) => continue,
             };
             if gone {
                 // The view was dropped, so the node is stopping.
