@@ -17,11 +17,11 @@ use exequatur_ledger::{
     membership::{LEVELS, NodeTicket},
 };
 use exequatur_platform::{
-    clock::{Clock, every},
+    clock::{Clock, next_tick},
     failpoint,
 };
 use futures_util::{StreamExt as _, stream::iter};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 /// The interval at which the ledger is checked. A new key waits up to this time before other nodes
 /// have it.
@@ -110,9 +110,8 @@ impl Duties {
         let mut left_alone = LeftAlone::default();
         let mut witness = DrillWitness::default();
         let mut confirmed_at = self.clock.monotonic();
-        let mut look = every(LOOK_INTERVAL);
         loop {
-            look.tick().await;
+            let next = next_tick(LOOK_INTERVAL);
             let keys = self.keys.own_keys();
             let ledger = self.consensus.ledger();
             let is_news = self.withdraws || self.policy.policy != ledger.policy();
@@ -142,13 +141,13 @@ impl Duties {
             let held = ends.iter().filter(|(_, end)| *end == End::Held).count();
             let failed = held < owed;
             // With other nodes, this one may not have applied the committed commands yet.
-            if (held > 0 || !founded) && ledger.members().nth(1).is_none() {
-                look.reset_after(NEXT_STEP);
-            }
+            let is_hurried = (held > 0 || !founded) && ledger.members().nth(1).is_none();
             let serves = ledger.serves(region);
             announced |= founded && serves && !(announces && failed);
             let refused = ends.into_iter().filter(|(_, end)| *end == End::Refused);
             refused.for_each(|(matter, _)| left_alone.note(matter));
+            drop(ledger);
+            sleep_until(if is_hurried { Instant::now() + NEXT_STEP } else { next }).await;
         }
     }
 
