@@ -94,12 +94,19 @@ impl RulesWatch {
 
     /// Follows files and state. Never returns.
     pub(crate) async fn run(mut self) -> Infallible {
+        let mut is_woken = false;
         loop {
-            self.look().await;
+            // If no other node uses the database, its state changes only during a roll-out.
+            let is_settled = !self.view.is_staged() && !self.view.is_unknown;
+            if is_settled && !is_woken && !self.parts.store.is_shared() {
+                self.read_files().await;
+                self.show();
+            } else {
+                self.look().await;
+            }
             let pause = if self.view.is_staged() { LOOK_INTERVAL } else { FILES_INTERVAL };
             let changed = Arc::clone(&self.parts.changed);
-            let _woken =
-                tokio::time::timeout_at(next_tick(pause), changed.notified()).await.is_ok();
+            is_woken = tokio::time::timeout_at(next_tick(pause), changed.notified()).await.is_ok();
         }
     }
 
@@ -120,6 +127,10 @@ impl RulesWatch {
         if let Err(error) = read {
             tracing::debug!(%error, "cannot read the state of the rules from the database");
         }
+        self.show();
+    }
+
+    fn show(&mut self) {
         self.parts.versions.show(self.view.clone());
         self.report();
     }
