@@ -28,8 +28,9 @@ const SINGLES: u32 = 2_000;
 const WRITES: u32 = 400;
 /// Time between an election and the observation of idle nodes.
 const CALM: Duration = Duration::from_secs(3);
-/// Duration of the observation of idle nodes.
-const IDLE: Duration = Duration::from_secs(20);
+/// Duration of the observation of idle nodes. The kernel counts their time in hundredths of a
+/// second, and 0.3 % of a core are only eighteen of these.
+const IDLE: Duration = Duration::from_secs(60);
 /// Maximum number of tokens in one call, as in the node (`PROPOSALS_PER_CALL_MAX`).
 const TOKENS_MAX: i64 = 8_192;
 /// Time of a durable write from which the cores are contended, in microseconds: the write then
