@@ -41,6 +41,9 @@ pub(crate) struct Plan {
     /// Length of the window with revocations over HTTP, in seconds.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=SECONDS_MAX))]
     seconds: u16,
+    /// Measure only the CPU time of nodes, which takes two minutes instead of eight.
+    #[arg(long)]
+    only_cpu: bool,
     /// Keep the files under target/bench.
     #[arg(long)]
     keep_dir: bool,
@@ -50,9 +53,9 @@ pub(crate) struct Plan {
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct Report {
     /// Logouts of each region and day that the ledger takes with three regions.
-    logouts_per_day_3: u64,
+    logouts_per_day_3: Option<u64>,
     /// The same with thirty regions.
-    logouts_per_day_30: u64,
+    logouts_per_day_30: Option<u64>,
     /// Memory of a node for all logouts that are in force, or `None` if it does not take them.
     live_mib: Option<f64>,
     /// Seconds until a new node has received them, or `None` if it cannot.
@@ -67,10 +70,27 @@ pub(crate) struct Report {
 
 /// Runs the plan. Progress goes to standard error.
 pub(crate) fn run(plan: Plan) -> Result<Report, RunError> {
+    let ledger = if plan.only_cpu { Report::default() } else { of_ledger(plan.per_day)? };
+    let Costs { http_cpu_us, idle_core_percent } = regions::costs(plan.seconds, plan.keep_dir)?;
+    let verification_us = verification_us()?;
+    eprintln!(
+        "a revocation over HTTP: {http_cpu_us:.0} µs of CPU time at three nodes; the verification \
+         of a token: {verification_us:.0} µs"
+    );
+    Ok(Report {
+        http_cpu_ratio: rounded(http_cpu_us / verification_us),
+        http_cpu_us,
+        idle_core_percent,
+        ..ledger
+    })
+}
+
+/// Measures the members that need no running node.
+fn of_ledger(per_day: u64) -> Result<Report, RunError> {
     let (few, many) = (Node::form(FEW)?, Node::form(MANY)?);
     // This is first, while the process has no other memory.
     let Live { mib, snapshot_s } =
-        live::measure(&many, &Stream::new(&many, WITHOUT_SESSION)?, plan.per_day)?;
+        live::measure(&many, &Stream::new(&many, WITHOUT_SESSION)?, per_day)?;
     let (few, many) = std::thread::scope(|threads| {
         let many = threads.spawn(|| Capacity::measure(&many));
         (Capacity::measure(&few), many.join())
@@ -81,20 +101,12 @@ pub(crate) fn run(plan: Plan) -> Result<Report, RunError> {
         "regions  without a session  kept for, days  logouts of a region and day\n{}{}",
         few.table, many.table
     );
-    let Costs { http_cpu_us, idle_core_percent } = regions::costs(plan.seconds, plan.keep_dir)?;
-    let verification_us = verification_us()?;
-    eprintln!(
-        "a revocation over HTTP: {http_cpu_us:.0} µs of CPU time at three nodes; the verification \
-         of a token: {verification_us:.0} µs"
-    );
     Ok(Report {
-        logouts_per_day_3: few.per_day,
-        logouts_per_day_30: many.per_day,
+        logouts_per_day_3: Some(few.per_day),
+        logouts_per_day_30: Some(many.per_day),
         live_mib: mib,
         snapshot_s,
-        http_cpu_ratio: rounded(http_cpu_us / verification_us),
-        http_cpu_us,
-        idle_core_percent,
+        ..Report::default()
     })
 }
 
@@ -145,7 +157,7 @@ mod tests {
 
     #[test]
     fn the_json_has_exactly_the_agreed_members_in_their_order() {
-        let expected = "{\"logouts_per_day_3\":0,\"logouts_per_day_30\":0,\"live_mib\":null,\
+        let expected = "{\"logouts_per_day_3\":null,\"logouts_per_day_30\":null,\"live_mib\":null,\
                         \"snapshot_s\":null,\"http_cpu_ratio\":0.0,\"http_cpu_us\":0.0,\
                         \"idle_core_percent\":0.0}";
         assert_eq!(serde_json::to_string(&Report::default()).unwrap(), expected);
