@@ -2,9 +2,9 @@
 
 /// Asks the kernel for pages of 4 KiB from now on, regardless of the machine's default.
 ///
-/// The allocator has a heap for each thread and requests huge pages, so each heap would grow by 2
-/// MiB at a time: an idle node of a federation would use 85 MiB instead of 49 MiB. Call this
-/// function before the first thread starts.
+/// The allocator has a heap for each thread. With huge pages, each heap would grow by 2 MiB at a
+/// time: an idle node of a federation would use 85 MiB instead of 49 MiB. Call this function before
+/// the first thread starts. The allocator starts even earlier, so it is built not to request them.
 pub fn use_small_pages() {
     // A kernel without huge pages returns an error, which is harmless.
     let _without = rustix::thread::disable_transparent_huge_pages(true).is_err();
