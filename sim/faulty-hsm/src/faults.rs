@@ -90,8 +90,10 @@ static CONTROL: Mutex<Control> = Mutex::new(Control { text: String::new(), rules
 /// Counts a call of `function`, and returns its fault.
 pub(crate) fn next(function: &str) -> Option<Fault> {
     let path = env::var_os("FAULTY_HSM_CONTROL")?;
-    let text = fs::read_to_string(path).unwrap_or_default();
+    // The file is read under the lock. Otherwise a slow thread could bring back its earlier text,
+    // and the faults of the present one would be counted again.
     let mut control = CONTROL.lock().ok()?;
+    let text = fs::read_to_string(path).unwrap_or_default();
     if control.text != text {
         *control = match text.parse() {
             Ok(control) => control,
