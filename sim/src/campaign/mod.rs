@@ -34,6 +34,8 @@ const SECONDS_MAX: u64 = 3_600;
 const SLOWEST: usize = 5;
 /// Width of the progress bar, in characters.
 const BAR: u64 = 30;
+/// The limitation of a build without debug assertions.
+const NO_FAILPOINTS: &str = "a release build has no failpoints; use a debug build or `cargo sim`";
 
 /// Duration of worlds, and how many run at the same time.
 #[derive(Clone, Debug, clap::Args)]
@@ -269,6 +271,9 @@ impl Summary {
 impl Run {
     /// Runs the worlds.
     pub(crate) fn run(&self) -> Result<(), String> {
+        if !cfg!(debug_assertions) {
+            eprintln!("warning: mutants and some faults have no effect: {NO_FAILPOINTS}");
+        }
         let summary = match (&self.seeds.seeds, self.seeds.seed) {
             (None, Some(seed)) => self.here(seed)?,
             _ => self.many()?,

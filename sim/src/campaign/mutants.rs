@@ -57,6 +57,9 @@ impl Mutants {
             MUTANTS.iter().for_each(|(name, breaks)| println!("{name:<24} {breaks}"));
             return Ok(());
         }
+        if !cfg!(debug_assertions) {
+            return Err(format!("cannot inject mutants: {}", super::NO_FAILPOINTS));
+        }
         let wanted = |name: &str| self.only.as_deref().is_none_or(|only| only == name);
         let mutants: Vec<(usize, _)> =
             MUTANTS.iter().filter(|(name, _)| wanted(name)).enumerate().collect();
