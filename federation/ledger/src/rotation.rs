@@ -51,15 +51,20 @@ const SHARED_WITHIN: Ttl = Ttl::from_seconds(60);
 /// the oldest to the newest. This is the newest active key or, if there is none, the key that
 /// becomes active next. `None` stands for a key that the federation does not know.
 #[must_use]
-pub fn signing(purpose: KeyPurpose, states: &[Option<KeyState>]) -> Option<usize> {
-    let active = states.iter().rposition(|state| *state == Some(KeyState::Active));
-    active.or_else(|| {
-        let waits = |state: &Option<KeyState>| matches!(state, None | Some(KeyState::Published));
-        let newest = states.iter().rposition(waits)?;
-        let before = states.iter().take(newest).rposition(waits);
-        // The newest key remains the spare.
-        Some(before.filter(|_| purpose.has_spare()).unwrap_or(newest))
-    })
+pub fn signing(
+    purpose: KeyPurpose,
+    states: impl IntoIterator<Item = Option<KeyState>>,
+) -> Option<usize> {
+    let (mut active, mut newest, mut before) = (None, None, None);
+    for (position, state) in states.into_iter().enumerate() {
+        match state {
+            Some(KeyState::Active) => active = Some(position),
+            None | Some(KeyState::Published) => before = newest.replace(position),
+            Some(KeyState::Retired(_) | KeyState::Revoked(_)) => {}
+        }
+    }
+    // The newest key remains the spare.
+    active.or(before.filter(|_| purpose.has_spare())).or(newest)
 }
 
 /// The next steps for the keys of one purpose.

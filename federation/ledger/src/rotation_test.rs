@@ -18,13 +18,13 @@ fn the_newest_that_may_sign_does() {
     let (waits, signs) = (Some(KeyState::Published), Some(KeyState::Active));
     let (retired, revoked) = (Some(KeyState::Retired(at(9))), Some(KeyState::Revoked(at(9))));
     for purpose in [PLAIN, SPARED] {
-        assert_eq!(signing(purpose, &[signs, signs, waits, None]), Some(1));
-        assert_eq!(signing(purpose, &[retired, waits]), Some(1));
-        assert_eq!(signing(purpose, &[retired, revoked]), None);
-        assert_eq!(signing(purpose, &[]), None);
+        assert_eq!(signing(purpose, [signs, signs, waits, None]), Some(1));
+        assert_eq!(signing(purpose, [retired, waits]), Some(1));
+        assert_eq!(signing(purpose, [retired, revoked]), None);
+        assert_eq!(signing(purpose, []), None);
     }
-    assert_eq!(signing(PLAIN, &[retired, waits, None]), Some(2));
-    assert_eq!(signing(SPARED, &[retired, waits, None]), Some(1), "the newest is the spare");
+    assert_eq!(signing(PLAIN, [retired, waits, None]), Some(2));
+    assert_eq!(signing(SPARED, [retired, waits, None]), Some(1), "the newest is the spare");
 }
 
 fn kept(state: Option<KeyState>, since: u64) -> Kept {

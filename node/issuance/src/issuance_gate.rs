@@ -14,10 +14,7 @@ use exequatur_ledger::{IssuanceBlocked, KeyPurpose, NoStandIn};
 use exequatur_platform::{clock::Clock, failpoint, telemetry::health::Condition};
 use exequatur_policy::{drill::Interruption, region_policy::RegionPolicy};
 
-use crate::{
-    drills::Drills,
-    keyring::{KeyRing, thumbprint},
-};
+use crate::{drills::Drills, keyring::KeyRing};
 
 /// The purposes of keys that every region uses.
 const ISSUED_UNDER: [KeyPurpose; 3] =
@@ -99,8 +96,7 @@ impl IssuanceGate {
         if purpose != KeyPurpose::Response && drills.is_evacuated() {
             return Err(IssuanceBlocked::Drill);
         }
-        let (kid, _) = keys.signing(purpose).ok_or(IssuanceBlocked::KeyEnded)?;
-        let kid = thumbprint(kid.as_str()).ok_or(IssuanceBlocked::KeyWaits)?;
+        let kid = keys.signing_thumbprint(purpose).ok_or(IssuanceBlocked::KeyEnded)?;
         let checked = shared.load().ledger.check_issuance(*region, kid, policy, clock.now());
         let is_apart = purpose != KeyPurpose::Response && !shared.agrees_with_database();
         if is_apart && checked != Err(IssuanceBlocked::OutOfService) {

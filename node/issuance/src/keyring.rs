@@ -208,6 +208,11 @@ impl KeyRing {
         Some((key.id(), key.held.signer.algorithm()))
     }
 
+    /// Returns the key of [`Self::signing`] as the ledger names it.
+    pub(crate) fn signing_thumbprint(&self, purpose: KeyPurpose) -> Option<KeyThumbprint> {
+        Some(self.signs(&self.held.load(), purpose)?.kid)
+    }
+
     /// Returns the id and algorithm of the key store's signing key for `purpose`, never of a
     /// delegated key. Tokens for servers outside the federation need it, because those servers
     /// receive no revocations.
@@ -274,8 +279,7 @@ impl KeyRing {
     pub fn list(&self) -> Vec<(KeyPurpose, KeyId, Option<KeyState>)> {
         let held = self.held.load();
         let all = held.0.keys().flat_map(|purpose| {
-            let kept = self.kept(&held, *purpose).into_iter().zip(held.of(*purpose));
-            kept.map(|(kept, key)| (*purpose, key.id(), kept.state)).collect::<Vec<_>>()
+            self.kept(&held, *purpose).map(|(kept, key)| (*purpose, key.id(), kept.state))
         });
         all.collect()
     }
@@ -296,7 +300,7 @@ impl KeyRing {
     #[must_use]
     pub fn successor(&self, purpose: KeyPurpose, ended: KeyThumbprint) -> Option<KeyThumbprint> {
         let held = self.held.load();
-        let keys = self.kept(&held, purpose).into_iter().zip(held.of(purpose));
+        let keys = self.kept(&held, purpose);
         let keys = keys.filter(|(kept, key)| rotation::is_current(kept.state) || key.kid == ended);
         let keys: Vec<_> = keys.map(|(_, key)| key.kid).collect();
         let mut next = keys.iter().skip_while(|kid| **kid != ended).skip(1);
@@ -324,10 +328,11 @@ impl KeyRing {
             let schedule = Schedule { rotate_every, overlap: self.overlap, now, common };
             let elsewhere = missing.values().filter(|(of, _)| *of == purpose);
             let elsewhere: Vec<_> = elsewhere.map(|(_, since)| *since).collect();
-            let mut kept = self.kept(&held, purpose);
-            for (kept, key) in kept.iter_mut().zip(held.of(purpose)) {
-                kept.outdated = !wanted.accepts(*algorithm, key.held.signer.algorithm());
-            }
+            let kept = self.kept(&held, purpose).map(|(kept, key)| {
+                let outdated = !wanted.accepts(*algorithm, key.held.signer.algorithm());
+                Kept { outdated, ..kept }
+            });
+            let kept: Vec<_> = kept.collect();
             let RotationSteps { due, over } =
                 rotation::next_steps(purpose, &kept, &elsewhere, &schedule);
             rotation_plan.due.extend(due.then_some(purpose));
@@ -336,8 +341,8 @@ impl KeyRing {
         }
         let wanted =
             |of: &KeyPurpose| plan.iter().any(|(purpose, _)| purpose.in_ledger() == Some(*of));
-        for (purpose, keys) in held.0.iter().filter(|(purpose, _)| !wanted(purpose)) {
-            let ended = self.kept(&held, *purpose).into_iter().zip(keys);
+        for purpose in held.0.keys().filter(|purpose| !wanted(purpose)) {
+            let ended = self.kept(&held, *purpose);
             let past = now.min(common);
             let ended =
                 ended.filter(|(kept, _)| kept.state.is_some_and(|s| rotation::is_over(s, past)));
@@ -346,15 +351,18 @@ impl KeyRing {
         rotation_plan
     }
 
-    /// Returns the state of each key of a purpose. No key counts as outdated.
-    fn kept(&self, held: &HeldKeys, purpose: KeyPurpose) -> Vec<Kept> {
-        let view = self.ledger.load();
-        let kept = |key: &RingKey| {
-            let (row, made_at) = (view.ledger.key(self.region, key.kid), key.held.made_at);
+    /// Returns each key of a purpose with its state. No key counts as outdated.
+    fn kept<'a>(
+        &self,
+        held: &'a HeldKeys,
+        purpose: KeyPurpose,
+    ) -> impl DoubleEndedIterator<Item = (Kept, &'a RingKey)> + use<'a> {
+        let (view, region) = (self.ledger.load(), self.region);
+        held.of(purpose).map(move |key| {
+            let (row, made_at) = (view.ledger.key(region, key.kid), key.held.made_at);
             let since = row.map_or(made_at, |row| row.published_at);
-            Kept { state: row.map(|row| row.state), made_at, since, outdated: false }
-        };
-        held.of(purpose).map(kept).collect()
+            (Kept { state: row.map(|row| row.state), made_at, since, outdated: false }, key)
+        })
     }
 
     fn signs<'a>(&self, held: &'a HeldKeys, purpose: KeyPurpose) -> Option<&'a RingKey> {
@@ -365,22 +373,20 @@ impl KeyRing {
 
     /// Returns the signing key in the key store.
     fn kept_signs<'a>(&self, held: &'a HeldKeys, purpose: KeyPurpose) -> Option<&'a RingKey> {
-        let states: Vec<_> = self.kept(held, purpose).iter().map(|kept| kept.state).collect();
-        held.of(purpose).nth(rotation::signing(purpose, &states)?)
+        let states = self.kept(held, purpose).map(|(kept, _)| kept.state);
+        held.of(purpose).nth(rotation::signing(purpose, states)?)
     }
 
     /// Returns the key in memory that signs access tokens, once the federation knows it. Until
     /// then, the key in the key store signs.
     fn delegated<'a>(&self, held: &'a HeldKeys) -> Option<&'a RingKey> {
         let purpose = KeyPurpose::AccessTokenDelegated;
-        let now = self.clock.now();
-        let kept = self.kept(held, purpose);
         failpoint!("delegated-at-once", held.of(purpose).next_back());
         let signs = |kept: &Kept| {
-            let fresh = now < kept.since.plus(rotation::DELEGATED_SIGNS);
-            kept.state == Some(KeyState::Active) && fresh
+            kept.state == Some(KeyState::Active)
+                && self.clock.now() < kept.since.plus(rotation::DELEGATED_SIGNS)
         };
-        held.of(purpose).nth(kept.iter().rposition(signs)?)
+        self.kept(held, purpose).rfind(|(kept, _)| signs(kept)).map(|(_, key)| key)
     }
 
     /// Returns the keys of a purpose whose signatures may still be valid.
@@ -390,7 +396,7 @@ impl KeyRing {
         purpose: KeyPurpose,
     ) -> impl Iterator<Item = &'a RingKey> + use<'a> {
         let now = self.clock.now();
-        let keys = self.kept(held, purpose).into_iter().zip(held.of(purpose));
+        let keys = self.kept(held, purpose);
         keys.filter(move |(kept, _)| !kept.state.is_some_and(|s| rotation::is_over(s, now)))
             .map(|(_, key)| key)
     }

@@ -89,7 +89,7 @@ fn a_key_that_a_wrong_clock_dated_ahead_counts_from_when_it_was_seen() {
     lab.pass(60);
     lab.look();
     let held = lab.ring().held.load();
-    assert_eq!(lab.ring().kept(&held, PURPOSE)[2].made_at, seen);
+    assert_eq!(lab.ring().kept(&held, PURPOSE).nth(2).unwrap().0.made_at, seen);
 }
 
 #[test]

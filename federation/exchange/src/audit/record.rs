@@ -19,6 +19,9 @@ use crate::{
     token::{RegionalToken, TokenId},
 };
 
+/// The usual size of the public part as JSON.
+const RECORD_BYTES: usize = 768;
+
 /// A record before it is sealed into the log.
 #[derive(Debug)]
 pub struct AuditRecord {
@@ -442,7 +445,9 @@ impl AuditRecord {
     /// # Errors
     /// Never fails for the types of this module. If it does, the caller refuses the request.
     pub fn to_json(&self) -> Result<Vec<u8>, serde_json::Error> {
-        serde_json::to_vec(&self.record)
+        let mut json = Vec::with_capacity(RECORD_BYTES);
+        serde_json::to_writer(&mut json, &self.record)?;
+        Ok(json)
     }
 
     /// Returns the part that names a person as JSON, if there is one.

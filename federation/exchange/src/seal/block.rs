@@ -28,7 +28,7 @@ pub const BLOCK_BYTES: usize = HEAD_BYTES + TRAILER_BYTES + TAG_BYTES;
 
 const VERSION: u8 = 1;
 const HEAD_BYTES: usize = 5;
-const TAG_BYTES: usize = 16;
+pub(super) const TAG_BYTES: usize = 16;
 
 /// The version of a key among those of its purpose, counted from 1. The newest key seals, and all
 /// keys open.

@@ -12,7 +12,7 @@
 use aws_lc_rs::aead::{Aad, NONCE_LEN, Nonce};
 use zeroize::Zeroizing;
 
-use super::{KeyVersion, OpenError, ReaderKey, SealError, Versions};
+use super::{KeyVersion, OpenError, ReaderKey, SealError, Versions, block::TAG_BYTES};
 
 const VERSION: u8 = 1;
 const HEAD_BYTES: usize = 3;
@@ -35,12 +35,15 @@ impl Versions<ReaderKey> {
         let (version, key) = self.newest();
         let [k0, k1] = version.number().to_be_bytes();
         let head = [VERSION, k0, k1];
-        let mut body = Zeroizing::new(content.to_vec());
         let key = key.derive(id, &[PURPOSE.as_bytes()]).ok_or(SealError::Failed)?;
+        // The buffer contains plaintext until the encryption has succeeded.
+        let mut sealed = Zeroizing::new([&head[..], &nonce, content, &[0; TAG_BYTES]].concat());
+        let (_, body) = sealed.split_at_mut(HEAD_BYTES + NONCE_LEN);
+        let (body, end) = body.split_at_mut(content.len());
         let unique = Nonce::assume_unique_for_key(nonce);
-        let sealed = key.seal_in_place_append_tag(unique, Aad::from(head), &mut *body);
-        sealed.map_err(|_| SealError::Failed)?;
-        Ok([head.as_slice(), &nonce, &body].concat())
+        let tag = key.seal_in_place_separate_tag(unique, Aad::from(head), body);
+        end.copy_from_slice(tag.map_err(|_| SealError::Failed)?.as_ref());
+        Ok(std::mem::take(&mut *sealed))
     }
 
     /// Opens the data stored under `id`.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use exequatur_core::{issuer::publisher, time::UnixTime};
 use exequatur_policy::{details::Detail, region_policy::TokenForm, residency::Purpose};
+use exequatur_verify::status_list::StatusClaim;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -19,6 +20,7 @@ use crate::seal::SEALED_CLAIM;
 pub(crate) enum Member<'a> {
     Flag(bool),
     Made(Value),
+    Status(StatusClaim),
     Text(&'a str),
     Time(UnixTime),
     Value(&'a Value),
@@ -29,6 +31,7 @@ impl From<Member<'_>> for Value {
         match member {
             Member::Flag(flag) => flag.into(),
             Member::Made(value) => value,
+            Member::Status(claim) => json!(claim),
             Member::Text(text) => text.into(),
             Member::Time(time) => time.seconds().into(),
             Member::Value(value) => value.clone(),
@@ -45,7 +48,7 @@ impl UnsignedToken {
 
     /// Returns the members of the payload, in the order in which they are signed.
     pub(crate) fn members(&self) -> BTreeMap<&str, Member<'_>> {
-        use Member::{Flag, Made, Text, Time};
+        use Member::{Flag, Made, Status, Text, Time};
         let claims = self.claims.members().iter();
         let mut members: BTreeMap<&str, Member<'_>> = match self.form {
             TokenForm::Jwt | TokenForm::Opaque => {
@@ -66,7 +69,7 @@ impl UnsignedToken {
         // A server outside the federation does not get data that only regions read.
         if self.kind != TokenKind::IdentityAssertion {
             let publisher = publisher(&self.issuer, self.home.as_ref());
-            put("status", Made(self.status.to_claim(publisher)));
+            put("status", Status(self.status.claim(publisher)));
             put(SEALED_CLAIM, Member::Value(&self.sealed));
             if let Some(details) = self.authorization_details() {
                 put("authorization_details", Made(details));

@@ -3,6 +3,7 @@
 
 use std::{fmt, sync::Arc};
 
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde_json::{Map, Value};
 
 use super::{
@@ -225,6 +226,9 @@ fn header_text(header: &Map<String, Value>, name: &str) -> Result<Option<String>
     }
 }
 
+/// The usual size of a token's header and payload as JSON.
+const JSON_BYTES: usize = 1_024;
+
 /// The text that a signer signs: `base64url(header) . base64url(payload)` (RFC 7515 section 5.1).
 #[derive(Clone, PartialEq, Eq)]
 pub struct SigningInput(String);
@@ -247,9 +251,12 @@ impl SigningInput {
             typ: &'a str,
             kid: &'a str,
         }
-        let header = serde_json::to_vec(&Header { alg: algorithm, typ, kid: kid.as_str() })?;
-        let payload = serde_json::to_vec(payload)?;
-        Ok(Self(format!("{}.{}", base64url(&header), base64url(&payload))))
+        let mut json = Vec::with_capacity(JSON_BYTES);
+        serde_json::to_writer(&mut json, &Header { alg: algorithm, typ, kid: kid.as_str() })?;
+        let header_bytes = json.len();
+        serde_json::to_writer(&mut json, payload)?;
+        let (header, payload) = json.split_at(header_bytes);
+        Ok(Self(with_part(&base64url(header), payload)))
     }
 
     /// Returns the bytes to sign.
@@ -268,8 +275,17 @@ impl SigningInput {
     /// Returns the finished token with the signature over [`Self::as_bytes`].
     #[must_use]
     pub fn with_signature(&self, signature: &[u8]) -> SignedToken {
-        SignedToken(format!("{}.{}", self.0, base64url(signature)))
+        SignedToken(with_part(&self.0, signature))
     }
+}
+
+/// Returns `parts`, a dot, and the next part in base64url.
+fn with_part(parts: &str, part: &[u8]) -> String {
+    let mut text = String::with_capacity(parts.len() + 1 + part.len().div_ceil(3) * 4);
+    text.push_str(parts);
+    text.push('.');
+    URL_SAFE_NO_PAD.encode_string(part, &mut text);
+    text
 }
 
 /// A signed token that can be sent to the client. Its text never appears in a log.

@@ -16,4 +16,4 @@ pub use array::{ARRAY_BYTES_MAX, StatusArray, StatusListError, StatusSize};
 pub use claims::{MEDIA_TYPE, Publication, uri};
 pub use decoys::{DECOYS_MAX, DecoySeed, STEP_SECONDS};
 pub use marks::Marks;
-pub use reference::{LIST_SIZE, ListId, StatusReference};
+pub use reference::{LIST_SIZE, ListId, StatusClaim, StatusReference};

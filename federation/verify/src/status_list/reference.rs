@@ -28,6 +28,18 @@ pub struct StatusReference {
     pub index: u32,
 }
 
+/// The `status` claim of a token.
+#[derive(Clone, Debug, Serialize)]
+pub struct StatusClaim {
+    status_list: ListEntry,
+}
+
+#[derive(Clone, Debug, Serialize)]
+struct ListEntry {
+    idx: u32,
+    uri: String,
+}
+
 impl Replicable for ListId {}
 
 impl ListId {
@@ -74,8 +86,14 @@ impl<'de> Deserialize<'de> for ListId {
 impl StatusReference {
     /// Returns the `status` claim of a token issued by `issuer`.
     #[must_use]
+    pub fn claim(self, issuer: &str) -> StatusClaim {
+        StatusClaim { status_list: ListEntry { idx: self.index, uri: uri(issuer, self.list) } }
+    }
+
+    /// Returns [`Self::claim`] as a JSON value.
+    #[must_use]
     pub fn to_claim(self, issuer: &str) -> Value {
-        json!({"status_list": {"idx": self.index, "uri": uri(issuer, self.list)}})
+        json!(self.claim(issuer))
     }
 
     /// Reads the `status` claim of a token issued by `issuer`. A stand-in issuer has no lists of
