@@ -10,7 +10,7 @@ use exequatur_platform::entropy::{Entropy, EntropyError, SystemEntropy, draw};
 use exequatur_policy::{
     client::SecretHash,
     config::{Compiled, secret_hash_text},
-    trust::PeopleHome,
+    trust::UserHome,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -79,10 +79,10 @@ fn federation(compiled: &Compiled) -> Value {
     json!({ "regions": regions, "home_regions": homes })
 }
 
-fn home_region(people: &PeopleHome) -> Value {
+fn home_region(people: &UserHome) -> Value {
     match people {
-        PeopleHome::Fixed(region) => json!({ "fixed": region.as_str() }),
-        PeopleHome::Claim { from, map } => {
+        UserHome::Fixed(region) => json!({ "fixed": region.as_str() }),
+        UserHome::Claim { from, map } => {
             let map = map.iter().map(|(value, region)| (value.as_str(), region.as_str()));
             json!({ "from": from.as_str(), "map": map.collect::<BTreeMap<_, _>>() })
         }

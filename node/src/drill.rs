@@ -65,7 +65,7 @@ pub(super) enum Drill {
 }
 
 #[derive(Clone, Debug, Args)]
-struct What {
+struct DrillArguments {
     /// The drill.
     #[arg(value_name = "DRILL", value_enum)]
     name: Name,
@@ -92,7 +92,7 @@ enum Name {
 #[derive(Debug, Args)]
 pub(super) struct Plan {
     #[command(flatten)]
-    what: What,
+    arguments: DrillArguments,
     #[command(flatten)]
     connection: Connection,
 }
@@ -100,7 +100,7 @@ pub(super) struct Plan {
 #[derive(Debug, Args)]
 pub(super) struct Start {
     #[command(flatten)]
-    what: What,
+    arguments: DrillArguments,
     #[command(flatten)]
     change: Change,
 }
@@ -134,7 +134,7 @@ struct Planned<'a> {
 /// Something that the stand-in cannot do.
 #[derive(Serialize)]
 struct Lost<'a> {
-    what: &'static str,
+    arguments: &'static str,
     affected: Vec<&'a str>,
 }
 
@@ -164,7 +164,7 @@ impl Drill {
     }
 }
 
-impl What {
+impl DrillArguments {
     /// Checks the arguments before any request is sent.
     fn checked(&self) -> Result<DrillPlan, CliError> {
         let drill = Kind::from(self.name);
@@ -185,7 +185,7 @@ impl What {
 
 impl Plan {
     fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let plan = self.what.checked()?;
+        let plan = self.arguments.checked()?;
         let kind = plan.drill;
         let policy = self.connection.files().load()?.compiled.policy;
         let status = self.connection.ask(async |node| node.status().await)?;
@@ -242,7 +242,7 @@ impl Planned<'_> {
 
 impl Start {
     fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let plan = self.what.checked()?;
+        let plan = self.arguments.checked()?;
         if plan.stand_in.is_some() && output.format() == Format::Text {
             // This belongs before the drill, and programs get it from `drill plan`.
             let policy = self.change.files().load()?.compiled.policy;
@@ -270,13 +270,13 @@ impl Start {
 /// Returns what the stand-in of a region cannot do.
 fn lost(policy: &RegionPolicy) -> Vec<Lost<'_>> {
     let all = Interruption::ALL.into_iter();
-    let all = all.map(|it| Lost { what: it.as_str(), affected: it.affected(policy) });
+    let all = all.map(|it| Lost { arguments: it.as_str(), affected: it.affected(policy) });
     all.filter(|lost| !lost.affected.is_empty()).collect()
 }
 
 fn write_lost(out: &mut dyn Write, all: &[Lost<'_>]) -> io::Result<()> {
-    for Lost { what, affected } in all {
-        writeln!(out, "is lost    {what}: {}", affected.join(", "))?;
+    for Lost { arguments, affected } in all {
+        writeln!(out, "is lost    {arguments}: {}", affected.join(", "))?;
     }
     Ok(())
 }

@@ -54,11 +54,11 @@ pub(super) struct Init {
     #[arg(long = "witness", value_name = "NAME", value_parser = name)]
     witnesses: Vec<String>,
     #[command(subcommand)]
-    what: Option<What>,
+    target: Option<InitTarget>,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum InitTarget {
     /// Write a commented region file for an identity provider.
     Region(Region),
 }
@@ -116,8 +116,8 @@ struct NodeReport {
 
 impl Init {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        match &self.what {
-            Some(What::Region(region)) => region.run(output),
+        match &self.target {
+            Some(InitTarget::Region(region)) => region.run(output),
             None => self.parts(output),
         }
     }
@@ -161,7 +161,7 @@ impl Init {
             node: NodeReport::new(&configured, &made.identity),
             directory: configured.directory,
         };
-        output.result(&made, |out| made.tell(out))
+        output.result(&made, |out| made.write_text(out))
     }
 
     /// Writes the request of an invited region next to the node's directory, and installs the
@@ -221,7 +221,7 @@ fn invite(configured: &Configured) -> Result<Option<RegionInvite>, CliError> {
 }
 
 impl Made {
-    fn tell(&self, out: &mut dyn Write) -> io::Result<()> {
+    fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
         write_keys(&self.keys, out)?;
         if let Some(Ceremony { record, sha256 }) = &self.ceremony {
             writeln!(out, "recorded the ceremony in {}", record.display())?;
@@ -250,7 +250,7 @@ impl Made {
             return writeln!(out, "the node belongs to no federation yet: {next}");
         }
         if let Some(request) = &self.request {
-            request.tell(&self.region, out)?;
+            request.write_text(&self.region, out)?;
         } else if self.joins {
             writeln!(out, "this machine joins the others when it runs")?;
         }
@@ -259,7 +259,7 @@ impl Made {
 }
 
 impl Request {
-    fn tell(&self, region: &str, out: &mut dyn Write) -> io::Result<()> {
+    fn write_text(&self, region: &str, out: &mut dyn Write) -> io::Result<()> {
         let (path, fingerprint) = (self.path.display(), &self.fingerprint);
         writeln!(out, "wrote {path}: copy it to a machine of the region that has sent the invite")?;
         if !self.installed {

@@ -5,7 +5,7 @@ use std::{io, path::PathBuf};
 
 use clap::Args;
 use exequatur_core::fixed::Fixed;
-use exequatur_exchange::policy_tests::Cases;
+use exequatur_exchange::policy_tests::PolicyTests;
 use exequatur_policy::{
     config::SourceFile,
     permissions::{Difference, Permissions},
@@ -72,7 +72,7 @@ impl Test {
                 CliError::new(Exit::Local, format_args!("`{file}`: {error}"))
             };
             let text = std::fs::read_to_string(path).map_err(|error| local(&error))?;
-            let cases = Cases::parse(&text).map_err(|error| local(&error))?;
+            let cases = PolicyTests::parse(&text).map_err(|error| local(&error))?;
             for case in &cases.cases {
                 let found = cases.judge(case, &policy, now);
                 if found.is_empty() {
@@ -163,11 +163,11 @@ pub(super) fn difference(
 
 /// Shows the effect of a change.
 pub(super) fn show(difference: &Difference, output: &mut Output<'_>) -> Result<(), CliError> {
-    output.result(difference, |out| tell(difference, out))
+    output.result(difference, |out| write_text(difference, out))
 }
 
 /// Writes the effect of a change as text.
-pub(super) fn tell(difference: &Difference, out: &mut dyn io::Write) -> io::Result<()> {
+pub(super) fn write_text(difference: &Difference, out: &mut dyn io::Write) -> io::Result<()> {
     let Difference { permits, forbids } = difference;
     if permits.is_empty() && forbids.is_empty() {
         return writeln!(out, "the change neither permits nor forbids anything");

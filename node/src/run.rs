@@ -73,7 +73,7 @@ impl Run {
         let seams = system_seams();
         let runtime = runtime()?;
         let outcome = runtime.block_on(async {
-            let mut stop = Box::pin(told_to_stop()?);
+            let mut stop = Box::pin(stop_signal()?);
             let after = Duration::from_secs(self.after.unwrap_or_default());
             // The sender is dropped if the process receives a signal to stop.
             let (_wanted, unwanted) = oneshot::channel();
@@ -81,8 +81,8 @@ impl Run {
             let node = tokio::select! {
                 started = starting => match started {
                     Ok(Some(Ok(node))) => node,
-                    Ok(Some(Err(StartError::StoreOpen(OpenError::Released { place })))) => {
-                        tracing::info!(database = place, "the other node has stopped: restarting");
+                    Ok(Some(Err(StartError::StoreOpen(OpenError::Released { location })))) => {
+                        tracing::info!(database = location, "the other node has stopped: restarting");
                         return Ok(After::Restart(Duration::ZERO));
                     }
                     Ok(Some(Err(error))) => return Err(CliError::local(&error)),
@@ -202,7 +202,7 @@ pub(super) fn runtime() -> Result<Runtime, CliError> {
 
 /// Resolves at the first SIGTERM or SIGINT. SIGHUP only causes a warning: it makes other servers read
 /// their files again, and would end this one without a shutdown.
-pub(super) fn told_to_stop() -> Result<impl Future<Output = ()> + Send, CliError> {
+pub(super) fn stop_signal() -> Result<impl Future<Output = ()> + Send, CliError> {
     let listen = |kind| {
         signal(kind).map_err(|e| {
             CliError::new(Exit::Local, format_args!("signal handlers cannot be installed: {e}"))

@@ -16,7 +16,7 @@ use exequatur_core::{
 use exequatur_ledger::Ledger;
 use exequatur_policy::{
     claims::RegionalClaims,
-    freshness::{self, Freshness, Traffic, ViewFacts},
+    freshness::{self, DataScope, Freshness, ViewFacts},
     region_policy::RegionPolicy,
     residency::{Destination, Effect, TransferRule},
 };
@@ -90,7 +90,7 @@ pub struct TokenFacts {
 
 /// The tokens or grants with which a request asks for a token.
 #[derive(Clone, Debug)]
-pub enum Evidence<'a> {
+pub enum GrantInput<'a> {
     /// Token exchange.
     Tokens {
         /// `subject_token`
@@ -128,7 +128,7 @@ pub enum Evidence<'a> {
     Nothing,
 }
 
-impl Evidence<'_> {
+impl GrantInput<'_> {
     /// Returns the token of this region that a service has received, if that is the evidence.
     #[must_use]
     pub fn regional(&self) -> Option<RegionalSubject> {
@@ -151,7 +151,7 @@ pub struct Authorization {
     /// The freshness of the view of revocations at the decision.
     pub freshness: Freshness,
     /// The kind of traffic that the token belongs to.
-    pub traffic: Traffic,
+    pub data_scope: DataScope,
     /// The id of the signing key.
     pub key: KeyId,
     /// The replay entries of the client's assertion, the proof and the border grant.
@@ -284,7 +284,7 @@ impl Authorization {
     pub fn permit_to_leave(&self, policy: &RegionPolicy, view: &ViewFacts) -> Result<(), Refusal> {
         let resource = policy.resources.get(&self.token.audience);
         let bounds = resource.map_or(&policy.freshness, |resource| &resource.freshness);
-        let now = freshness::judge(bounds, self.traffic, view);
+        let now = freshness::judge(bounds, self.data_scope, view);
         Ok(self.freshness.permit_token(now)?)
     }
 
@@ -352,12 +352,12 @@ impl std::fmt::Debug for Redeemed {
 /// Returns the refusal of the first check that fails.
 pub fn decide(
     asked: Asked<'_>,
-    evidence: Evidence<'_>,
+    grant_input: GrantInput<'_>,
     context: IssueContext<'_>,
 ) -> Result<Authorization, Refusal> {
     let context = &context;
-    match (asked, evidence) {
-        (Asked::Exchange(asked), Evidence::Tokens { subject, actor }) => {
+    match (asked, grant_input) {
+        (Asked::Exchange(asked), GrantInput::Tokens { subject, actor }) => {
             if asked.actor_type.is_some() != actor.is_some() {
                 return Err(refusal::ACTOR_TOKEN_TYPE_UNSUPPORTED.into());
             }
@@ -373,33 +373,33 @@ pub fn decide(
             }
             exchange(context, asked, subject, actor)
         }
-        (Asked::Exchange(asked), Evidence::Grant { assertion, ledger, .. }) => {
+        (Asked::Exchange(asked), GrantInput::Grant { assertion, ledger, .. }) => {
             let crossing = asked.onward()?;
             revocation_check::check(context, [])?;
             revocation_check::check_border(context, &crossing)?;
             let grant = border_redemption::accept(context, assertion, ledger)?;
             onward::issue(context, crossing, &grant)
         }
-        (Asked::Redemption(resource), Evidence::Grant { assertion, keys, .. })
+        (Asked::Redemption(resource), GrantInput::Grant { assertion, keys, .. })
             if is_identity_assertion(&assertion) =>
         {
             identity_assertion::redeem(context, resource, assertion, keys.as_ref())
         }
-        (Asked::Redemption(resource), Evidence::Grant { assertion, ledger, .. }) => {
+        (Asked::Redemption(resource), GrantInput::Grant { assertion, ledger, .. }) => {
             revocation_check::check(context, [])?;
             let grant = border_redemption::accept(context, assertion, ledger)?;
             border_redemption::redeem(context, resource, &grant)
         }
-        (Asked::Call(asked), Evidence::Call { token, subject, has_actor }) => {
+        (Asked::Call(asked), GrantInput::Call { token, subject, has_actor }) => {
             if has_actor {
                 return Err(refusal::ACTOR_TOKEN_TYPE_UNSUPPORTED.into());
             }
             call::issue(context, asked, &token, subject)
         }
-        (Asked::Refresh(resource), Evidence::Login { login, used }) => {
+        (Asked::Refresh(resource), GrantInput::Login { login, used }) => {
             refresh_token::go_on(context, resource, login, used)
         }
-        (Asked::Own(resource), Evidence::Nothing) => {
+        (Asked::Own(resource), GrantInput::Nothing) => {
             revocation_check::check(context, [])?;
             client_credentials::issue(context, resource)
         }

@@ -9,7 +9,7 @@ use exequatur_core::{
 use exequatur_ledger::Ledger;
 use exequatur_policy::{
     client::Client,
-    freshness::{self, Freshness, Traffic, ViewFacts},
+    freshness::{self, DataScope, Freshness, ViewFacts},
     region_policy::{RegionPolicy, Resource},
     residency::PRIVATE_PREFIX,
 };
@@ -257,15 +257,15 @@ pub fn judge_view(
     let Some(token) = token else {
         let issuer = read.and_then(UnverifiedJws::issuer).filter(|issuer| *issuer != policy.issuer);
         let elsewhere = policy.region_issuers.values().any(|region| issuer == Some(region));
-        let traffic = if elsewhere { Traffic::Border } else { Traffic::Resident };
-        return freshness::judge(&policy.freshness, traffic, view);
+        let data_scope = if elsewhere { DataScope::Border } else { DataScope::Resident };
+        return freshness::judge(&policy.freshness, data_scope, view);
     };
     let resource = policy.resources.get(token.audience());
     let bounds = resource.map_or(&policy.freshness, |resource| &resource.freshness);
     // Another region can revoke users who crossed a border.
     let crossed = token.sealed().is_ok_and(|trailer| trailer.rule.is_some());
-    let traffic = if crossed { Traffic::Border } else { Traffic::Resident };
-    freshness::judge(bounds, traffic, view)
+    let data_scope = if crossed { DataScope::Border } else { DataScope::Resident };
+    freshness::judge(bounds, data_scope, view)
 }
 
 /// Checks whether a client may read the revocation feed: it must be allowed to introspect tokens

@@ -8,7 +8,7 @@ use exequatur_policy::{
     claims::RegionalClaims,
     conditions::CallerAddress,
     details::Detail,
-    freshness::{self, Bounds, Freshness, Traffic, ViewFacts},
+    freshness::{self, Bounds, DataScope, Freshness, ViewFacts},
     region_policy::{RegionPolicy, Resource, TokenForm},
     residency::{ProjectionInput, Purpose},
     subject::PairwiseKey,
@@ -98,9 +98,9 @@ impl IssueContext<'_> {
     pub(crate) fn check_freshness(
         &self,
         bounds: &Bounds,
-        traffic: Traffic,
+        data_scope: DataScope,
     ) -> Result<Freshness, RefusalId> {
-        let freshness = freshness::judge(bounds, traffic, &self.view);
+        let freshness = freshness::judge(bounds, data_scope, &self.view);
         freshness.permit().map(|()| freshness)
     }
 
@@ -128,7 +128,7 @@ impl IssueContext<'_> {
         content: TokenContent,
         sealed: Sealed,
         freshness: Freshness,
-        traffic: Traffic,
+        data_scope: DataScope,
         origin: Origin,
     ) -> Result<Authorization, Refusal> {
         let granted = self.login.map(|_| content.scope.clone());
@@ -184,7 +184,7 @@ impl IssueContext<'_> {
             token,
             trailer: sealed.own,
             freshness,
-            traffic,
+            data_scope,
             key: self.key.clone(),
             replays: self.client.replay().into_iter().chain(of_proof).collect(),
             origin,

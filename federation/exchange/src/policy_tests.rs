@@ -33,7 +33,7 @@ const LIFETIME: Ttl = Ttl::from_seconds(600);
 /// A file of cases.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Cases {
+pub struct PolicyTests {
     /// The assumed time, in seconds since 1970. Default: now.
     pub at: Option<u64>,
     /// Claims that every token has.
@@ -83,21 +83,22 @@ pub struct Case {
 /// The error for an invalid file of cases.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct CasesError(String);
+pub struct PolicyTestsError(String);
 
-impl Cases {
+impl PolicyTests {
     /// Reads a file.
     ///
     /// # Errors
     /// The text is not valid TOML, has unknown keys, or contains a case without exactly one of
     /// `claims` and `refused`.
-    pub fn parse(text: &str) -> Result<Self, CasesError> {
-        let cases: Self = toml::from_str(text).map_err(|error| CasesError(error.to_string()))?;
+    pub fn parse(text: &str) -> Result<Self, PolicyTestsError> {
+        let cases: Self =
+            toml::from_str(text).map_err(|error| PolicyTestsError(error.to_string()))?;
         match cases.cases.iter().find(|case| case.claims.is_some() == case.refused.is_some()) {
             None => Ok(cases),
-            Some(Case { name, .. }) => {
-                Err(CasesError(format!("the case `{name}` needs either `claims` or `refused`")))
-            }
+            Some(Case { name, .. }) => Err(PolicyTestsError(format!(
+                "the case `{name}` needs either `claims` or `refused`"
+            ))),
         }
     }
 
@@ -237,7 +238,7 @@ mod tests {
     }
 
     fn judged(cases: &str) -> Vec<Vec<String>> {
-        let (cases, policy) = (Cases::parse(cases).unwrap(), policy());
+        let (cases, policy) = (PolicyTests::parse(cases).unwrap(), policy());
         cases.cases.iter().map(|case| cases.judge(case, &policy, UnixTime::default())).collect()
     }
 
@@ -283,7 +284,7 @@ mod tests {
         let judge = |case: &str| {
             let text = format!("{head}[[case]]\nname = \"x\"\nclient = \"orders-gateway\"\n{case}");
             let text = text.replace("openid orders:read", "openid orders:read orders:write");
-            let cases = Cases::parse(&text).unwrap();
+            let cases = PolicyTests::parse(&text).unwrap();
             cases.judge(&cases.cases[0], &policy, UnixTime::default())
         };
         let claims = "claims = { age_over_18 = true, email_domain = \"example.com\", \
@@ -302,7 +303,7 @@ mod tests {
 
     #[test]
     fn a_case_expects_one_thing_and_knows_no_other_key() {
-        let parse = |text: &str| Cases::parse(text).unwrap_err().to_string();
+        let parse = |text: &str| PolicyTests::parse(text).unwrap_err().to_string();
         assert!(parse("[[case]]\nname = \"x\"").contains("either `claims` or `refused`"));
         let both = "[[case]]\nname = \"x\"\nclaims = {}\nrefused = \"y\"";
         assert!(parse(both).contains("either `claims` or `refused`"));

@@ -28,7 +28,7 @@ use exequatur_verify::{
 use crate::{
     authenticate::AuthenticatedClient,
     checks::requester,
-    decision::{Authorization, Evidence, ExchangeRequest, TokenFacts, decide, exchange},
+    decision::{Authorization, ExchangeRequest, GrantInput, TokenFacts, decide, exchange},
     grants::RegionalSubject,
     issue::IssueContext,
     requested_grant::{Asked, AskedExchange, precheck},
@@ -237,8 +237,8 @@ fn call(
     let (token, client) = (Arc::new(token), AuthenticatedClient::rehearsed(client));
     let subject = RegionalSubject::Own(Some(Arc::clone(&token)));
     let asked = precheck(policy, &client, request, Some(&subject))?;
-    let evidence = Evidence::Call { token, subject: received.stored, has_actor: false };
-    decide(asked, evidence, IssueContext { client: &client, ..of_request(context, request) })
+    let grant_input = GrantInput::Call { token, subject: received.stored, has_actor: false };
+    decide(asked, grant_input, IssueContext { client: &client, ..of_request(context, request) })
 }
 
 fn without_actor(asked: Asked<'_>) -> Result<AskedExchange<'_>, Refusal> {

@@ -13,7 +13,7 @@ use exequatur_verify::jose::{PublicKey, SigningInput};
 use serde_json::{Map, Value, json};
 
 use super::*;
-use crate::decision::{Evidence, decide};
+use crate::decision::{GrantInput, decide};
 
 const FEDERATION: &str = include_str!("../../../region-configs/federation.toml");
 const REGION: &str = include_str!("../../../region-configs/eu-central.toml");
@@ -114,7 +114,7 @@ fn decided(
         sealing: Sealing { keys: &seal, position: LedgerPosition::default() },
         revocations: &RevocationView::default(),
     };
-    Ok(decide(asked, Evidence::Tokens { subject, actor: None }, context)?.token)
+    Ok(decide(asked, GrantInput::Tokens { subject, actor: None }, context)?.token)
 }
 
 /// Returns the payload with the length of the sealed data in place of its content. The placeholder

@@ -10,7 +10,7 @@ use exequatur_core::{
 use exequatur_ledger::KeyPurpose;
 use exequatur_policy::{
     client::Grant,
-    freshness::{self, Freshness, Traffic, ViewFacts},
+    freshness::{self, DataScope, Freshness, ViewFacts},
     region_policy::{RegionPolicy, Resource},
 };
 use exequatur_verify::jose::UnverifiedJws;
@@ -80,26 +80,26 @@ impl Asked<'_> {
     /// Judges whether the view of revocations is fresh enough for this request.
     #[must_use]
     pub fn freshness(&self, policy: &RegionPolicy, view: &ViewFacts) -> Freshness {
-        let (bounds, traffic) = match self {
+        let (bounds, data_scope) = match self {
             Self::Exchange(AskedExchange { target: Target::Resource(resource), .. }) => {
-                (&resource.freshness, Traffic::Resident)
+                (&resource.freshness, DataScope::Resident)
             }
             Self::Call(call @ AskedCall { target: Target::Resource(resource), .. }) => {
-                (&resource.freshness, call.traffic())
+                (&resource.freshness, call.data_scope())
             }
             Self::Exchange(AskedExchange { target: Target::Beyond(_), .. })
             | Self::Call(AskedCall { target: Target::Beyond(_), .. }) => {
-                (&policy.freshness, Traffic::Border)
+                (&policy.freshness, DataScope::Border)
             }
             // A refresh does not ask the provider. It therefore needs a current view of the other
             // regions' revocations.
-            Self::Refresh(resource) => (&resource.freshness, Traffic::Border),
+            Self::Refresh(resource) => (&resource.freshness, DataScope::Border),
             // If the grant is a border grant, its redemption is judged again as border traffic.
             Self::Redemption(resource) | Self::Own(resource) => {
-                (&resource.freshness, Traffic::Resident)
+                (&resource.freshness, DataScope::Resident)
             }
         };
-        freshness::judge(bounds, traffic, view)
+        freshness::judge(bounds, data_scope, view)
     }
 
     /// Returns whether the requested token is for a server outside the federation, which receives

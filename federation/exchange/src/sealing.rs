@@ -48,7 +48,7 @@ pub(crate) fn of_login(
 ) -> Result<Sealed, Refusal> {
     let client = client_of(context);
     let region = context.policy.region_number;
-    let login = context.login.map(|of| Ancestor { region, status: of.place, client });
+    let login = context.login.map(|of| Ancestor { region, status: of.reference, client });
     let (there, others, rule) = match target {
         Target::Resource(resource) => (None, &resource.introspect_in, None),
         // Regions to which the subject may continue check revocations too, so they are readers.
@@ -153,11 +153,11 @@ pub(crate) fn of_grant(
         std::iter::once(grant.ancestor()).chain(trailer.ancestors.items().iter().copied());
     let ancestors: Vec<Ancestor> = ancestors.collect();
     let client = client_of(context);
-    let (onward, own_place) = match target {
+    let (onward, own_entry) = match target {
         Target::Resource(_) => (None, 0),
         Target::Beyond(crossing) => (Some(crossing.rule_reference()).zip(crossing.there), 1),
     };
-    if ancestors.len() + own_place > ANCESTORS_MAX {
+    if ancestors.len() + own_entry > ANCESTORS_MAX {
         return Err(refusal::CHAIN_TOO_LONG.into());
     }
     let ancestors = List::new(ancestors).map_err(|_| refusal::CHAIN_TOO_LONG)?;

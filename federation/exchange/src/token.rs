@@ -343,10 +343,10 @@ impl RegionalToken {
 
     /// Adds the stored claims. They never replace claims of the token itself.
     #[must_use]
-    pub fn complete(mut self, held: Map<String, Value>) -> Self {
+    pub fn complete(mut self, stored: Map<String, Value>) -> Self {
         let payload = Arc::make_mut(&mut self.payload);
         payload.remove(STORED_CLAIM);
-        for (name, value) in held {
+        for (name, value) in stored {
             payload.entry(name).or_insert(value);
         }
         self

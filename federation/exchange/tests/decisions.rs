@@ -49,10 +49,10 @@ mod decisions {
     #[path = "../requests/mod.rs"]
     mod requests;
     mod revocation;
+    mod revocation_check;
     mod sealed;
     mod service_formats;
     mod stand_in;
-    mod standing;
     mod view;
     mod world;
 }

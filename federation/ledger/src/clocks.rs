@@ -19,7 +19,7 @@ const APART_MAX: Ttl = Ttl::from_seconds(30);
 /// The maximum difference between the last reports of two regions that count as simultaneous. It
 /// allows each region to miss one report. A region whose clock goes wrong stops issuing tokens
 /// within 30 s.
-const TOLD_WITHIN: Ttl = Ttl::from_seconds(20);
+const REPORTED_WITHIN: Ttl = Ttl::from_seconds(20);
 
 impl Ledger {
     /// Returns whether the other regions confirm the clock of a region's node. Either another
@@ -45,10 +45,10 @@ impl Ledger {
     pub fn tells_time(&self, region: RegionNumber) -> bool {
         let Some(row) = self.region(region) else { return true };
         if self.has_one_other(region) {
-            return self.others(region).all(|other| other <= row.latest.plus(TOLD_WITHIN));
+            return self.others(region).all(|other| other <= row.latest.plus(REPORTED_WITHIN));
         }
         let mut others = self.others(region).peekable();
-        others.peek().is_none() || others.any(|other| apart(other, row.latest) <= TOLD_WITHIN)
+        others.peek().is_none() || others.any(|other| apart(other, row.latest) <= REPORTED_WITHIN)
     }
 
     /// Returns the upper median of the times that the active regions have reported. Replicated time is

@@ -12,12 +12,12 @@ mod ledger {
     mod ballots;
     mod checkpoints;
     mod config;
-    mod duties;
     mod epochs;
     mod failover;
     mod finality;
     mod genesis;
     mod golden;
+    mod required_proposals;
 
     mod keys;
     mod members;

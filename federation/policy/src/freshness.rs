@@ -42,7 +42,7 @@ pub enum OnStale {
 
 /// The scope of the data that a response concerns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Traffic {
+pub enum DataScope {
     /// Only users and services of this region.
     Resident,
     /// Data that comes from another region or goes to one.
@@ -90,7 +90,7 @@ pub enum Freshness {
 
 /// Returns the requests that are allowed with the given age of the view.
 #[must_use]
-pub fn judge(bounds: &Bounds, traffic: Traffic, facts: &ViewFacts) -> Freshness {
+pub fn judge(bounds: &Bounds, data_scope: DataScope, facts: &ViewFacts) -> Freshness {
     let probed = match facts.as_of {
         AsOf::Alone => return Freshness::Fresh,
         AsOf::Unheld | AsOf::Never => return Freshness::Stale,
@@ -103,9 +103,9 @@ pub fn judge(bounds: &Bounds, traffic: Traffic, facts: &ViewFacts) -> Freshness 
     if age < length(bounds.max_staleness) && probed.is_in_step_with(&facts.now) {
         return Freshness::Fresh;
     }
-    match (traffic, bounds.on_stale) {
-        (Traffic::Border, _) | (Traffic::Resident, OnStale::Refuse) => Freshness::Stale,
-        (Traffic::Resident, OnStale::Local { stale_ttl, local_max }) => {
+    match (data_scope, bounds.on_stale) {
+        (DataScope::Border, _) | (DataScope::Resident, OnStale::Refuse) => Freshness::Stale,
+        (DataScope::Resident, OnStale::Local { stale_ttl, local_max }) => {
             let left = length(local_max).saturating_sub(age);
             if left.is_zero() {
                 return Freshness::Stale;

@@ -36,39 +36,39 @@ fn local(left: Duration) -> Freshness {
 
 #[test]
 fn a_view_is_fresh_until_it_is_as_old_as_the_bound() {
-    for (bounds, traffic) in [
-        (LOCAL, Traffic::Resident),
-        (LOCAL, Traffic::Border),
-        (REFUSE, Traffic::Resident),
-        (REFUSE, Traffic::Border),
+    for (bounds, data_scope) in [
+        (LOCAL, DataScope::Resident),
+        (LOCAL, DataScope::Border),
+        (REFUSE, DataScope::Resident),
+        (REFUSE, DataScope::Border),
     ] {
-        assert_eq!(judge(&bounds, traffic, &aged(Duration::ZERO)), Freshness::Fresh);
-        assert_eq!(judge(&bounds, traffic, &aged(seconds(10) - NANO)), Freshness::Fresh);
-        assert_ne!(judge(&bounds, traffic, &aged(seconds(10))), Freshness::Fresh);
+        assert_eq!(judge(&bounds, data_scope, &aged(Duration::ZERO)), Freshness::Fresh);
+        assert_eq!(judge(&bounds, data_scope, &aged(seconds(10) - NANO)), Freshness::Fresh);
+        assert_ne!(judge(&bounds, data_scope, &aged(seconds(10))), Freshness::Fresh);
     }
 }
 
 #[test]
 fn past_the_bound_only_residents_are_served_and_only_where_the_region_says_so() {
     let old = aged(seconds(10));
-    assert_eq!(judge(&LOCAL, Traffic::Resident, &old), local(seconds(3_590)));
-    assert_eq!(judge(&LOCAL, Traffic::Border, &old), Freshness::Stale);
-    assert_eq!(judge(&REFUSE, Traffic::Resident, &old), Freshness::Stale);
-    assert_eq!(judge(&REFUSE, Traffic::Border, &old), Freshness::Stale);
+    assert_eq!(judge(&LOCAL, DataScope::Resident, &old), local(seconds(3_590)));
+    assert_eq!(judge(&LOCAL, DataScope::Border, &old), Freshness::Stale);
+    assert_eq!(judge(&REFUSE, DataScope::Resident, &old), Freshness::Stale);
+    assert_eq!(judge(&REFUSE, DataScope::Border, &old), Freshness::Stale);
 }
 
 #[test]
 fn local_mode_ends_when_the_view_is_as_old_as_local_max() {
-    assert_eq!(judge(&LOCAL, Traffic::Resident, &aged(seconds(3_600) - NANO)), local(NANO));
-    assert_eq!(judge(&LOCAL, Traffic::Resident, &aged(seconds(3_600))), Freshness::Stale);
+    assert_eq!(judge(&LOCAL, DataScope::Resident, &aged(seconds(3_600) - NANO)), local(NANO));
+    assert_eq!(judge(&LOCAL, DataScope::Resident, &aged(seconds(3_600))), Freshness::Stale);
 }
 
 #[test]
 fn a_region_alone_is_always_fresh_and_a_node_that_was_never_confirmed_never() {
     let now = moment(seconds(1));
     for (as_of, expected) in [(AsOf::Alone, Freshness::Fresh), (AsOf::Never, Freshness::Stale)] {
-        for traffic in [Traffic::Resident, Traffic::Border] {
-            assert_eq!(judge(&LOCAL, traffic, &ViewFacts { now, as_of }), expected);
+        for data_scope in [DataScope::Resident, DataScope::Border] {
+            assert_eq!(judge(&LOCAL, data_scope, &ViewFacts { now, as_of }), expected);
         }
     }
     assert_eq!(ViewFacts::alone(now).as_of(), Some(now.unix_time()));
@@ -81,7 +81,7 @@ fn a_wall_clock_that_was_set_makes_the_view_stale_at_once() {
     let set = |change: fn(Duration) -> Duration| {
         let mut facts = aged(seconds(1));
         facts.now.wall = change(facts.now.wall);
-        judge(&LOCAL, Traffic::Border, &facts)
+        judge(&LOCAL, DataScope::Border, &facts)
     };
     assert_eq!(set(|wall| wall + seconds(1)), Freshness::Fresh, "a second apart is drift");
     assert_eq!(set(|wall| wall - seconds(1)), Freshness::Fresh);
@@ -96,7 +96,7 @@ fn a_wall_clock_that_was_set_neither_lengthens_nor_shortens_local_mode() {
     let mut facts = aged(seconds(60));
     for wall in [Duration::ZERO, facts.now.wall - seconds(300), facts.now.wall + seconds(300)] {
         facts.now.wall = wall;
-        assert_eq!(judge(&LOCAL, Traffic::Resident, &facts), local(seconds(3_540)));
+        assert_eq!(judge(&LOCAL, DataScope::Resident, &facts), local(seconds(3_540)));
     }
 }
 
@@ -106,14 +106,14 @@ fn clocks_that_differ_between_machines_do_not_matter() {
     let AsOf::Probe(probed) = &mut facts.as_of else { unreachable!("it was probed") };
     probed.wall -= seconds(600);
     facts.now.wall -= seconds(600);
-    assert_eq!(judge(&LOCAL, Traffic::Border, &facts), Freshness::Fresh);
+    assert_eq!(judge(&LOCAL, DataScope::Border, &facts), Freshness::Fresh);
 }
 
 #[test]
 fn a_probe_from_the_future_is_none() {
     let mut facts = aged(seconds(1));
     facts.now.boottime = seconds(499);
-    assert_eq!(judge(&LOCAL, Traffic::Resident, &facts), Freshness::Stale);
+    assert_eq!(judge(&LOCAL, DataScope::Resident, &facts), Freshness::Stale);
     assert_eq!(facts.age(), None);
 }
 
@@ -187,7 +187,7 @@ proptest! {
     #[test]
     fn nothing_crosses_a_border_past_the_bound(bounds in bounds(), view in views()) {
         let age = view.age().unwrap();
-        let judged = judge(&bounds, Traffic::Border, &view);
+        let judged = judge(&bounds, DataScope::Border, &view);
         prop_assert_ne!(width(judged), 1, "local mode at a border");
         if judged == Freshness::Fresh {
             prop_assert!(age < length(bounds.max_staleness));
@@ -201,14 +201,14 @@ proptest! {
             OnStale::Refuse => Ttl::from_seconds(0),
         };
         if view.age().unwrap() >= length(bounds.max_staleness.max(local_max)) {
-            prop_assert_eq!(judge(&bounds, Traffic::Resident, &view), Freshness::Stale);
+            prop_assert_eq!(judge(&bounds, DataScope::Resident, &view), Freshness::Stale);
         }
     }
 
     #[test]
     fn a_border_allows_no_more_than_residents_get(bounds in bounds(), view in views()) {
         let (resident, border) =
-            (judge(&bounds, Traffic::Resident, &view), judge(&bounds, Traffic::Border, &view));
+            (judge(&bounds, DataScope::Resident, &view), judge(&bounds, DataScope::Border, &view));
         prop_assert!(width(border) <= width(resident));
     }
 
@@ -217,9 +217,9 @@ proptest! {
         let later = Duration::from_millis(later);
         let now = Moment { boottime: view.now.boottime + later, wall: view.now.wall + later };
         let later = ViewFacts { now, ..view };
-        for traffic in [Traffic::Resident, Traffic::Border] {
+        for data_scope in [DataScope::Resident, DataScope::Border] {
             prop_assert!(
-                width(judge(&bounds, traffic, &later)) <= width(judge(&bounds, traffic, &view))
+                width(judge(&bounds, data_scope, &later)) <= width(judge(&bounds, data_scope, &view))
             );
         }
     }

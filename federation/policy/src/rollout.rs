@@ -1,8 +1,8 @@
 //! The roll-out of a new version of a region's rules to a share of its subjects.
 //!
-//! Each subject has a place between 0 and [`PLACES`], which a keyed digest determines. The new
-//! version applies to the places below the share. A larger share contains every smaller one, and
-//! all nodes of the region compute the same places. When the share changes, the subjects between
+//! Each subject has a bucket between 0 and [`BUCKETS`], which a keyed digest determines. The new
+//! version applies to the buckets below the share. A larger share contains every smaller one, and
+//! all nodes of the region compute the same buckets. When the share changes, the subjects between
 //! the old and the new share are refused until every node has confirmed the change. So no subject
 //! gets two versions at the same time.
 
@@ -16,8 +16,8 @@ use crate::{
     subject::{PairwiseKey, Subject},
 };
 
-/// The number of places of subjects.
-pub const PLACES: u16 = 10_000;
+/// The number of buckets of subjects.
+pub const BUCKETS: u16 = 10_000;
 /// The number of decisions by both versions after which the limits of a roll-out apply.
 const COMPARED_MIN: u64 = 100;
 /// The number of decisions after which all earlier ones count half, so that a fault which begins
@@ -61,9 +61,9 @@ pub struct Rollout {
     pub base: RulesVersion,
     /// The new version.
     pub version: RulesVersion,
-    /// The number of places with the new version.
+    /// The number of buckets with the new version.
     pub share: u16,
-    /// The places in this range may have another version on nodes that have not confirmed the last
+    /// The buckets in this range may have another version on nodes that have not confirmed the last
     /// change.
     pub changing: (u16, u16),
     /// The limits at which the roll-out ends by itself.
@@ -116,26 +116,26 @@ pub struct Measured {
 }
 
 impl PairwiseKey {
-    /// Returns the place of a subject in the roll-out of a version. Each version has other places,
+    /// Returns the bucket of a subject in the roll-out of a version. Each version has other buckets,
     /// so that the same people are not always the first.
     #[must_use]
-    pub fn place(&self, version: &RulesVersion, subject: &Subject<'_>) -> u16 {
+    pub fn bucket(&self, version: &RulesVersion, subject: &Subject<'_>) -> u16 {
         let [a, b, c, d, ..] = self.rollout_digest(version.as_str(), subject);
-        // Two bytes would make the lower places more likely by a sixth.
-        u16::try_from(u32::from_be_bytes([a, b, c, d]) % u32::from(PLACES)).unwrap_or_default()
+        // Two bytes would make the lower buckets more likely by a sixth.
+        u16::try_from(u32::from_be_bytes([a, b, c, d]) % u32::from(BUCKETS)).unwrap_or_default()
     }
 }
 
 impl Rollout {
-    /// Returns the version for a place. `agreed` says that every node has confirmed the last
+    /// Returns the version for a bucket. `agreed` says that every node has confirmed the last
     /// change.
     #[must_use]
-    pub const fn assign(&self, place: u16, agreed: bool) -> Assigned {
+    pub const fn assign(&self, bucket: u16, agreed: bool) -> Assigned {
         let (low, high) = self.changing;
-        if !agreed && low <= place && place < high {
+        if !agreed && low <= bucket && bucket < high {
             return Assigned::Undecided;
         }
-        if place < self.share { Assigned::New } else { Assigned::Base }
+        if bucket < self.share { Assigned::New } else { Assigned::Base }
     }
 
     /// Returns the state with another share. `agreed` says that every node has confirmed the
@@ -150,7 +150,7 @@ impl Rollout {
     /// Returns the versions that apply to some subjects, the new one first.
     pub fn applied(&self) -> impl Iterator<Item = &RulesVersion> {
         let version = self.is_active().then_some(&self.version);
-        version.into_iter().chain((self.share < PLACES).then_some(&self.base))
+        version.into_iter().chain((self.share < BUCKETS).then_some(&self.base))
     }
 
     /// Returns whether the new version applies to any subject.
@@ -199,7 +199,7 @@ impl StopLimits {
         // Requests that both versions refuse, such as those with expired tokens, do not count.
         let exceeds = |count: u64, share: u16| {
             let limit = permitted.saturating_mul(share.into());
-            permitted >= COMPARED_MIN && count.saturating_mul(PLACES.into()) > limit
+            permitted >= COMPARED_MIN && count.saturating_mul(BUCKETS.into()) > limit
         };
         if exceeds(newly_failed, self.errors) {
             return Some(format!(
@@ -318,7 +318,7 @@ mod tests {
 
     #[test]
     fn subjects_between_two_shares_wait_until_every_node_agrees() {
-        for (before, share, place, early, agreed) in [
+        for (before, share, bucket, early, agreed) in [
             (0, 0, 7, Assigned::Base, Assigned::Base),
             (0, 500, 499, Assigned::Undecided, Assigned::New),
             (0, 500, 500, Assigned::Base, Assigned::Base),
@@ -326,11 +326,11 @@ mod tests {
             (500, 5_000, 500, Assigned::Undecided, Assigned::New),
             (5_000, 0, 4_999, Assigned::Undecided, Assigned::Base),
             (5_000, 0, 5_000, Assigned::Base, Assigned::Base),
-            (5_000, PLACES, PLACES - 1, Assigned::Undecided, Assigned::New),
+            (5_000, BUCKETS, BUCKETS - 1, Assigned::Undecided, Assigned::New),
         ] {
             let rollout = rollout(before, share);
-            let found = (rollout.assign(place, false), rollout.assign(place, true));
-            assert_eq!(found, (early, agreed), "{before} {share} {place}");
+            let found = (rollout.assign(bucket, false), rollout.assign(bucket, true));
+            assert_eq!(found, (early, agreed), "{before} {share} {bucket}");
         }
     }
 
@@ -375,10 +375,10 @@ mod tests {
         let refusal = CONDITION_NOT_MET.because("a policy applies");
         let error = CONDITION_NOT_MET.because_of_error("an attribute is missing".to_owned());
         for (refusals, errors, found, ends) in [
-            (PLACES, 10, &refusal, false),
-            (PLACES, 10, &error, true),
-            (10, PLACES, &refusal, true),
-            (10, PLACES, &error, false),
+            (BUCKETS, 10, &refusal, false),
+            (BUCKETS, 10, &error, true),
+            (10, BUCKETS, &refusal, true),
+            (10, BUCKETS, &error, false),
         ] {
             let limits = StopLimits { refusals, errors, delay_us: 1_000 };
             let mut measured = Measured::default();
@@ -451,15 +451,15 @@ mod tests {
     #[test]
     fn places_are_spread_and_differ_between_versions() {
         let key = PairwiseKey::new(&[7; 32]);
-        let place = |version: &str, value: &str| {
+        let bucket = |version: &str, value: &str| {
             let subject = Subject { issuer: "https://login.example.com", tenant: None, value };
-            key.place(&RulesVersion(version.to_owned()), &subject)
+            key.bucket(&RulesVersion(version.to_owned()), &subject)
         };
         let names: Vec<String> = (0..10_000).map(|n| n.to_string()).collect();
-        let first = names.iter().filter(|name| place("a", name) < 5_000).count();
+        let first = names.iter().filter(|name| bucket("a", name) < 5_000).count();
         assert!((4_820..5_180).contains(&first), "{first} of 10000 are in the first half");
-        assert_eq!(place("a", "ada"), place("a", "ada"));
-        assert!(names.iter().any(|name| place("a", name) != place("b", name)));
+        assert_eq!(bucket("a", "ada"), bucket("a", "ada"));
+        assert!(names.iter().any(|name| bucket("a", name) != bucket("b", name)));
     }
 
     proptest! {
@@ -467,8 +467,8 @@ mod tests {
         /// whatever the changes were.
         #[test]
         fn no_subject_gets_two_versions_at_a_time(
-            shares in prop::collection::vec(0..=PLACES, 1..6),
-            place in 0..PLACES,
+            shares in prop::collection::vec(0..=BUCKETS, 1..6),
+            bucket in 0..BUCKETS,
         ) {
             let mut known = vec![(rollout(0, 0), true)];
             for share in shares {
@@ -476,7 +476,7 @@ mod tests {
                 let (last, agreed) = known.last().unwrap().clone();
                 known.push((last.to_share(share, agreed, None), false));
             }
-            let is_new = |(known, agreed): &(Rollout, bool)| match known.assign(place, *agreed) {
+            let is_new = |(known, agreed): &(Rollout, bool)| match known.assign(bucket, *agreed) {
                 Assigned::New => Some(true),
                 Assigned::Base => Some(false),
                 Assigned::Undecided => None,

@@ -89,7 +89,7 @@ impl PairwiseKey {
         self.pseudonym(&["region-claim", name, subject.issuer, subject.tenant_or_none(), value])
     }
 
-    /// Returns the digest that determines a subject's place in a roll-out.
+    /// Returns the digest that determines a subject's bucket in a roll-out.
     pub(crate) fn rollout_digest(&self, version: &str, subject: &Subject<'_>) -> [u8; 32] {
         let tenant = subject.tenant_or_none();
         self.digest(&["rollout", version, subject.issuer, tenant, subject.value])

@@ -240,14 +240,14 @@ impl fmt::Display for Marker {
 #[derive(Clone, Debug)]
 pub struct HomeRegion {
     /// The home region of users.
-    pub people: PeopleHome,
+    pub people: UserHome,
     /// The home region of services.
     pub services: ServicesHome,
 }
 
 /// The home region of users.
 #[derive(Clone, Debug)]
-pub enum PeopleHome {
+pub enum UserHome {
     /// All users of the upstream have the same home region.
     Fixed(RegionId),
     /// A claim determines the home region. A missing or unlisted value is refused.

@@ -194,7 +194,7 @@ impl Traveller<'_> {
     /// Ends all logins of a user.
     async fn end_logins(&self, user: &str) -> Result<(), JourneyError> {
         let words = ["revoke", "subject", "--upstream", "global", "--from", "-"];
-        self.program.tell(&words, user).await?;
+        self.program.run_with_input(&words, user).await?;
         Ok(())
     }
 }

@@ -100,21 +100,21 @@ impl Program {
     }
 
     /// Runs a command to its end, with `value` on its standard input.
-    pub(crate) async fn tell(
+    pub(crate) async fn run_with_input(
         &self,
         arguments: &[&str],
         value: &str,
     ) -> Result<Vec<u8>, ProgramError> {
         let mut command = self.command(arguments);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let telling = async {
+        let running = async {
             let mut child = command.spawn()?;
             if let Some(mut input) = child.stdin.take() {
                 input.write_all(value.as_bytes()).await?;
             }
             child.wait_with_output().await
         };
-        Self::end(arguments, telling).await
+        Self::end(arguments, running).await
     }
 
     /// Returns the output of a child process, if it succeeded within the time limit.

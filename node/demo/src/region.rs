@@ -121,7 +121,7 @@ impl Region {
     pub(crate) async fn stop(mut self) -> Result<(), RegionError> {
         if let Some(pid) = self.pid() {
             // An error means that the process has already ended.
-            let _told = kill_process(pid, Signal::TERM).is_ok();
+            let _sent = kill_process(pid, Signal::TERM).is_ok();
         }
         if tokio::time::timeout(STOP_WITHIN, self.child.wait()).await.is_err() {
             self.child.kill().await?;

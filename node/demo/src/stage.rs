@@ -211,10 +211,10 @@ impl Stage<'_> {
     fn print(
         &self,
         out: &mut dyn Write,
-        tell: impl FnOnce(&mut Page<'_>) -> io::Result<()>,
+        describe: impl FnOnce(&mut Page<'_>) -> io::Result<()>,
     ) -> Result<(), DemoError> {
         let mut page = Page::new(out, self.options.colour);
-        tell(&mut page)?;
+        describe(&mut page)?;
         if !self.options.once {
             page.heading(story::RUNNING)?;
         }

@@ -15,7 +15,7 @@ use super::{Percentiles, Verdict};
 
 /// The members of a report that are compared.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Past {
+struct PastDrill {
     drill: String,
     held_at: UnixTime,
     #[serde(default)]
@@ -34,7 +34,7 @@ struct PastLive {
 /// The reports of earlier drills, by drill and time. Drills with real clients are separate for each
 /// region.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct History(BTreeMap<String, Vec<Past>>);
+pub struct History(BTreeMap<String, Vec<PastDrill>>);
 
 /// A promise that no recent drill has proved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -47,7 +47,7 @@ pub struct Overdue {
     pub proved_at: Option<UnixTime>,
 }
 
-impl Past {
+impl PastDrill {
     fn name(&self) -> String {
         let Self { drill, live, .. } = self;
         live.as_ref().map_or_else(|| drill.clone(), |live| format!("{drill} {}", live.region))
@@ -60,10 +60,10 @@ impl History {
     /// # Errors
     /// The folder cannot be read, or has no report.
     pub fn read(folder: &Path) -> io::Result<Self> {
-        let mut drills: BTreeMap<String, Vec<Past>> = BTreeMap::new();
+        let mut drills: BTreeMap<String, Vec<PastDrill>> = BTreeMap::new();
         for path in files(folder)? {
             if path.extension().is_some_and(|kind| kind == "json")
-                && let Ok(past) = serde_json::from_slice::<Past>(&fs::read(path)?)
+                && let Ok(past) = serde_json::from_slice::<PastDrill>(&fs::read(path)?)
             {
                 drills.entry(past.name()).or_default().push(past);
             }

@@ -15,7 +15,7 @@ use exequatur_ledger::{
 use exequatur_policy::{
     drill::{Drill, DrillPlan},
     operator::Action,
-    rollout::{PLACES, StopLimits},
+    rollout::{BUCKETS, StopLimits},
 };
 
 use super::{
@@ -275,7 +275,7 @@ fn promote(promotion: wire::Promotion) -> Result<Order, Unmet> {
 fn roll_out(message: wire::RollOut) -> Result<Order, Unmet> {
     let wire::RollOut { version, share, refusals_max, delay_us_max, errors_max } = message;
     let hundredths = |number: u32| {
-        let number = u16::try_from(number).ok().filter(|number| *number <= PLACES);
+        let number = u16::try_from(number).ok().filter(|number| *number <= BUCKETS);
         number.ok_or_else(|| malformed("a share is at most 100 %"))
     };
     if version.len() != 16 || !version.bytes().all(|b| b.is_ascii_hexdigit()) {

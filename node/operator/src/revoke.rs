@@ -74,7 +74,7 @@ pub enum RevokeError {
     #[error(transparent)]
     Order(#[from] OrderError),
     #[error("nothing was done: {0}")]
-    Held(#[from] StoredTokenError),
+    Committed(#[from] StoredTokenError),
     #[error(
         "nothing is blocked by this name in the region. To lift a block of another region, run the \
          command there with the same value"
@@ -250,7 +250,7 @@ impl From<RevokeError> for Unmet {
             }
             RevokeError::Refused(_) => Cause::Refused,
             RevokeError::Record(_) | RevokeError::Json(_) => Cause::AuditUnavailable,
-            RevokeError::Entropy(_) | RevokeError::Held(_) => Cause::Local,
+            RevokeError::Entropy(_) | RevokeError::Committed(_) => Cause::Local,
         };
         Self::new(cause, error)
     }

@@ -27,8 +27,8 @@ use zeroize::Zeroizing;
 
 use super::{
     Fetch, FetchError, Form, RemoteUrl, UrlError,
+    endpoint_state::EndpointState,
     questions::{QUESTIONS_MAX, Questions},
-    standing::Standing,
 };
 
 /// The time for which a response is cached. A token that its provider has revoked remains valid for
@@ -57,7 +57,7 @@ pub struct Introspector {
     /// The requests about other texts.
     unproven: Questions,
     answers: Mutex<Answers>,
-    standing: Mutex<Standing>,
+    endpoint_state: Mutex<EndpointState>,
 }
 
 /// The region's credentials at the provider (RFC 6749 section 2.3.1).
@@ -158,7 +158,7 @@ impl Introspector {
                 inactive: LruCache::new(ANSWERS_MAX),
                 proven: LruCache::sparse(PROVEN_MAX),
             }),
-            standing: Mutex::default(),
+            endpoint_state: Mutex::default(),
         })
     }
 
@@ -184,14 +184,14 @@ impl Introspector {
         let questions = if is_proven { &self.proven } else { &self.unproven };
         let _permit = questions.begin(client).ok_or(Unanswered::Busy)?;
         let (asked_at, now) = (self.clock.monotonic(), self.clock.now());
-        if !lock(&self.standing).may_ask(asked_at) {
+        if !lock(&self.endpoint_state).may_ask(asked_at) {
             return Err(Unanswered::RegionRefused);
         }
         let verified = self.send(token).await.and_then(|response| {
             let Some(response) = response else { return Ok(None) };
             Ok(VerifiedToken::of_answer(digest, upstream, &response, now)?.map(Arc::new))
         });
-        let is_refused = matches!(*lock(&self.standing), Standing::RefusesRegion { .. });
+        let is_refused = matches!(*lock(&self.endpoint_state), EndpointState::RefusesRegion { .. });
         if !is_refused && matches!(verified, Err(Unanswered::RegionRefused)) {
             // A firewall may have refused this text alone, and a stranger may have chosen it.
             self.check().await;
@@ -207,7 +207,7 @@ impl Introspector {
     /// noticed before the first client needs them. Never returns.
     pub async fn keep_checked(&self) -> Infallible {
         loop {
-            if *lock(&self.standing) != Standing::Answers {
+            if *lock(&self.endpoint_state) != EndpointState::Answers {
                 self.check().await;
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
@@ -219,12 +219,12 @@ impl Introspector {
     #[must_use]
     pub fn fault(&self) -> Option<String> {
         let upstream = &self.upstream;
-        match &*lock(&self.standing) {
-            Standing::Unknown | Standing::Answers => None,
-            Standing::Fails { error, .. } => {
+        match &*lock(&self.endpoint_state) {
+            EndpointState::Unknown | EndpointState::Answers => None,
+            EndpointState::Fails { error, .. } => {
                 Some(format!("`{upstream}` does not introspect tokens: {error}"))
             }
-            Standing::RefusesRegion { .. } => Some(format!(
+            EndpointState::RefusesRegion { .. } => Some(format!(
                 "`{upstream}` refuses the region's credentials for introspection: {}",
                 self.credentials.remedy()
             )),
@@ -269,8 +269,8 @@ impl Introspector {
     fn note(&self, error: Option<&Unanswered>) {
         let now = self.clock.monotonic();
         match error {
-            None => lock(&self.standing).answered(now),
-            Some(error) => lock(&self.standing).failed(error, now),
+            None => lock(&self.endpoint_state).answered(now),
+            Some(error) => lock(&self.endpoint_state).failed(error, now),
         }
     }
 

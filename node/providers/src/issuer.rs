@@ -76,11 +76,11 @@ pub(super) struct Issuer {
     freshness: Freshness,
     clock: Arc<dyn Clock>,
     begun: Arc<Notify>,
-    held: ArcSwapOption<Held>,
+    cached: ArcSwapOption<CachedKeys>,
     fetching: Mutex<Fetching>,
 }
 
-struct Held {
+struct CachedKeys {
     set: Arc<JwkSet>,
     digest: [u8; 32],
     fetched_at: Duration,
@@ -118,8 +118,8 @@ impl Issuer {
         clock: Arc<dyn Clock>,
         begun: Arc<Notify>,
     ) -> Self {
-        let (held, fetching) = (ArcSwapOption::empty(), Mutex::default());
-        Self { source, freshness, clock, begun, held, fetching }
+        let (cached, fetching) = (ArcSwapOption::empty(), Mutex::default());
+        Self { source, freshness, clock, begun, cached, fetching }
     }
 
     pub(super) fn name(&self) -> &str {
@@ -128,9 +128,9 @@ impl Issuer {
 
     /// Returns the cached key set if it is not too old. Takes no lock and does not allocate.
     pub(super) fn current(&self) -> Option<Arc<JwkSet>> {
-        let held = self.held.load();
-        let held = held.as_ref().filter(|held| self.is_fresh(held))?;
-        Some(Arc::clone(&held.set))
+        let cached = self.cached.load();
+        let cached = cached.as_ref().filter(|cached| self.is_fresh(cached))?;
+        Some(Arc::clone(&cached.set))
     }
 
     /// Returns a key set that meets the request, after at most one fetch. If the issuer has no such
@@ -156,13 +156,13 @@ impl Issuer {
                 return Err(Unavailable { retry_after: Duration::ZERO, cause });
             }
         };
-        let held = self.held.load_full().filter(|held| self.is_fresh(held));
-        if let Some(held) = held
+        let cached = self.cached.load_full().filter(|cached| self.is_fresh(cached));
+        if let Some(cached) = cached
             // Another fetch may have found the keys in the meantime.
-            && (request.is_met_by(&held.set)
-                || issued_at.map_or(outcome.is_ok(), |at| at <= held.requested_at))
+            && (request.is_met_by(&cached.set)
+                || issued_at.map_or(outcome.is_ok(), |at| at <= cached.requested_at))
         {
-            return Ok(Arc::clone(&held.set));
+            return Ok(Arc::clone(&cached.set));
         }
         let cause = outcome.err().unwrap_or_else(|| RefreshError::Paused.into());
         Err(self.unavailable(cause, request.sender))
@@ -191,22 +191,22 @@ impl Issuer {
     }
 
     pub(super) fn snapshot(&self) -> Snapshot {
-        let held = self.held.load();
-        let age = held.as_ref().map(|h| self.age(h));
+        let cached = self.cached.load();
+        let age = cached.as_ref().map(|h| self.age(h));
         Snapshot {
-            keys: held.as_ref().map_or(0, |h| h.set.keys().len()),
+            keys: cached.as_ref().map_or(0, |h| h.set.keys().len()),
             age,
-            usable: held.as_ref().is_some_and(|held| self.is_fresh(held)),
+            usable: cached.as_ref().is_some_and(|cached| self.is_fresh(cached)),
             tally: lock(&self.fetching).schedule.tally().clone(),
         }
     }
 
-    fn age(&self, held: &Held) -> Duration {
-        self.clock.monotonic().saturating_sub(held.fetched_at)
+    fn age(&self, cached: &CachedKeys) -> Duration {
+        self.clock.monotonic().saturating_sub(cached.fetched_at)
     }
 
-    fn is_fresh(&self, held: &Held) -> bool {
-        self.age(held) <= self.freshness.stale_max
+    fn is_fresh(&self, cached: &CachedKeys) -> bool {
+        self.age(cached) <= self.freshness.stale_max
     }
 
     fn turn(self: &Arc<Self>, request: &KeyRequest<'_>) -> Turn {
@@ -219,9 +219,9 @@ impl Issuer {
         }
         // A fetch may have ended since the caller checked. The key set changes only under this
         // lock.
-        let held = self.current();
-        let holds_keys = held.is_some();
-        if let Some(set) = held.filter(|set| request.is_met_by(set)) {
+        let cached = self.current();
+        let holds_keys = cached.is_some();
+        if let Some(set) = cached.filter(|set| request.is_met_by(set)) {
             return Turn::Found(set);
         }
         if !fetching.schedule.pause(now, holds_keys, request.sender).is_zero() {
@@ -279,10 +279,10 @@ impl Issuer {
     }
 
     fn hold(&self, set: JwkSet, digest: [u8; 32], fetched_at: Duration, requested_at: UnixTime) {
-        let before = self.held.load_full().filter(|h| h.digest == digest);
-        let set = if let Some(held) = before {
+        let before = self.cached.load_full().filter(|h| h.digest == digest);
+        let set = if let Some(cached) = before {
             // Keep the same `Arc`, so that a cache of verified tokens can compare addresses.
-            Arc::clone(&held.set)
+            Arc::clone(&cached.set)
         } else {
             let keys = set.keys().len();
             tracing::info!(issuer = self.name(), keys, "updated the issuer's keys");
@@ -297,7 +297,7 @@ impl Issuer {
             }
             Arc::new(set)
         };
-        self.held.store(Some(Arc::new(Held { set, digest, fetched_at, requested_at })));
+        self.cached.store(Some(Arc::new(CachedKeys { set, digest, fetched_at, requested_at })));
     }
 
     fn report(&self, error: &RefreshError) {

@@ -7,6 +7,7 @@
 //! "invalid". Other modules decide what a key may verify.
 
 mod discovery;
+mod endpoint_state;
 mod fetch;
 mod introspection;
 mod issuer;
@@ -15,7 +16,6 @@ mod questions;
 mod roots;
 mod schedule;
 mod source;
-mod standing;
 
 pub use exequatur_policy::url::{RemoteUrl, UrlError};
 

@@ -67,7 +67,7 @@ impl Outbox {
         let mut are_decided = true;
         for (revoke, answer) in revocations.iter().zip(&answers) {
             match self.delivery_outcome(revoke, answer).1 {
-                DeliveryOutcome::Held => {}
+                DeliveryOutcome::Committed => {}
                 DeliveryOutcome::Again(_) => are_decided = false,
                 DeliveryOutcome::Refused(objection) => tracing::error!(%objection,
                     "the federation refused the revocation of tokens that other regions accept: \

@@ -149,7 +149,7 @@ impl Cascade {
                 tracing::warn!(%error,
                     "cannot mark revoked tokens in the status lists: the node tries again");
             }
-            self.tell_other_regions().await;
+            self.notify_other_regions().await;
             self.revoke_removed_clients().await;
             // Under constant revocations, checks take half a core at most.
             sleep(started.elapsed()).await;
@@ -317,7 +317,7 @@ impl Cascade {
     }
 
     /// Proposes the entries of tokens that other regions still accept.
-    async fn tell_other_regions(&mut self) {
+    async fn notify_other_regions(&mut self) {
         let Some(outbox) = &self.outbox else { return };
         let past = self.view.past(self.clock.now());
         self.abroad.retain(|_, token| token.expires >= past);
@@ -350,7 +350,7 @@ pub(super) mod tests {
 
     const PERSON: Fixed<16> = Fixed([7; 16]);
 
-    fn place(index: u32) -> StatusReference {
+    fn reference(index: u32) -> StatusReference {
         StatusReference { list: ListId::new(1), index }
     }
 
@@ -383,7 +383,7 @@ pub(super) mod tests {
         };
         let store: Arc<dyn Store> = FaultyStore::new().await;
         let client = ClientReference { region: Some(region), number: 6 };
-        let ancestor = Ancestor { region, status: place(9), client };
+        let ancestor = Ancestor { region, status: reference(9), client };
         let ancestors = List::new(vec![ancestor]).unwrap();
         let derived = Trailer {
             client: ClientReference { region: Some(region), number: 7 },
@@ -399,7 +399,7 @@ pub(super) mod tests {
         let age = Arc::new(ViewAge::of_member(Arc::<HandClock>::clone(&clock)));
         let time = Arc::<HandClock>::clone(&clock);
         let mut cascade = Cascade::new(store, Arc::clone(&view), Arc::clone(&age), time, None);
-        let marked = |index| view.current().is_marked(place(index));
+        let marked = |index| view.current().is_marked(reference(index));
         let revoke = |target| {
             let expires_at = UnixTime::from_seconds(4_000_000_000);
             ledger.hold(Revoke { owner: region, target, mode: Mode::Cutoff, expires_at });
@@ -482,6 +482,6 @@ pub(super) mod tests {
             *at = Instant::now();
         }
         cascade.look().await.unwrap();
-        assert!(view.current().is_marked(place(1)));
+        assert!(view.current().is_marked(reference(1)));
     }
 }

@@ -107,9 +107,10 @@ mod tests {
             client: ClientReference { region: Some(region()), number: 5 },
             ..Trailer::default()
         };
-        let place = StatusReference { list: ListId::new(2), index: 7 };
+        let reference = StatusReference { list: ListId::new(2), index: 7 };
         let client = ClientReference { region: Some(region()), number: 6 };
-        let login = List::new(vec![Ancestor { region: region(), status: place, client }]).unwrap();
+        let login =
+            List::new(vec![Ancestor { region: region(), status: reference, client }]).unwrap();
         let session = Some(SessionDigest::from_fixed(SESSION));
         let mut batch = vec![
             issued(1, &Trailer { session, ..of(1) }),

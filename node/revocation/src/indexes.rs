@@ -215,12 +215,12 @@ mod tests {
     }
 
     #[test]
-    fn no_place_is_given_twice_nor_to_a_decoy_and_the_next_list_follows() {
+    fn no_index_is_given_twice_nor_to_a_decoy_and_the_next_list_follows() {
         let indexes = indexes();
         let mut seen: BTreeSet<u32> = drawn(1, 0).decoys.indexes().into_iter().collect();
         for _ in 0..USED_MAX {
-            let place = indexes.draw().unwrap();
-            assert!(seen.insert(place.index));
+            let reference = indexes.draw().unwrap();
+            assert!(seen.insert(reference.index));
         }
         assert!(indexes.wants_next(at(0)));
         assert_eq!(indexes.draw(), Err(IndexError::Exhausted));
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn without_randomness_there_is_no_place() {
+    fn without_randomness_there_is_no_index() {
         struct Dry;
         impl Entropy for Dry {
             fn fill(&self, _: &mut [u8]) -> Result<(), EntropyError> {

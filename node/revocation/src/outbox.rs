@@ -68,7 +68,7 @@ pub struct Draft {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sent {
     /// The federation has accepted all revocations.
-    Held,
+    Committed,
     /// The federation refused some of the revocations, which apply in this region only.
     Refused(Objection),
     /// The outcome is unknown. The node continues to send the revocation.
@@ -178,7 +178,7 @@ impl Delivery {
                 });
                 let decided: Vec<_> = decided.collect();
                 // The others may not be saved, so the audit log's writer adds them.
-                let accepted = decided.iter().filter(|(.., it)| *it == DeliveryOutcome::Held);
+                let accepted = decided.iter().filter(|(.., it)| *it == DeliveryOutcome::Committed);
                 self.outbox.view.hold(accepted.map(|(key, revoke, ..)| (*key, *revoke)));
                 if let Some(index) = last_cut(&decided) {
                     self.applied = self.is_applied(index).await;
@@ -225,7 +225,7 @@ impl Delivery {
     /// federation has already accepted remain in force.
     pub fn abandon(mut self) {
         if let Some(mut decided) = self.decided.take() {
-            decided.retain(|(.., it)| *it == DeliveryOutcome::Held);
+            decided.retain(|(.., it)| *it == DeliveryOutcome::Committed);
             self.outbox.notify(Notice::Decided(decided));
         }
         self.rows.clear();
@@ -233,10 +233,10 @@ impl Delivery {
 
     fn sent(&self) -> Sent {
         let Some(decided) = &self.decided else { return Sent::Unknown };
-        let mut sent = Sent::Held;
+        let mut sent = Sent::Committed;
         for (.., delivery_outcome) in decided {
             match delivery_outcome {
-                DeliveryOutcome::Held => {}
+                DeliveryOutcome::Committed => {}
                 DeliveryOutcome::Again(_) => return Sent::Unknown,
                 DeliveryOutcome::Refused(objection) => sent = Sent::Refused(*objection),
             }
@@ -306,8 +306,9 @@ fn receipt(asked_at: Duration, random: [u8; 16]) -> [u8; 16] {
 /// Returns the index of the last entry that revoked more than a single token, if the federation has
 /// accepted all revocations.
 fn last_cut(decided: &[(OutboxKey, Revoke, u64, DeliveryOutcome)]) -> Option<u64> {
-    let held =
-        decided.iter().all(|(.., delivery_outcome)| *delivery_outcome == DeliveryOutcome::Held);
+    let held = decided
+        .iter()
+        .all(|(.., delivery_outcome)| *delivery_outcome == DeliveryOutcome::Committed);
     let cuts = decided.iter().filter(|(_, revoke, ..)| !matches!(revoke.target, Target::Status(_)));
     cuts.map(|(.., index, _)| *index).max().filter(|_| held)
 }

@@ -10,7 +10,7 @@ use exequatur_platform::{
     },
 };
 use exequatur_policy::freshness::{
-    AsOf, Bounds, Freshness, Traffic, ViewFacts, judge, minutes_left,
+    AsOf, Bounds, DataScope, Freshness, ViewFacts, judge, minutes_left,
 };
 
 use super::ViewAge;
@@ -45,7 +45,7 @@ impl ViewReport {
         let facts = self.age.facts();
         let since_start = facts.now.boottime.saturating_sub(started);
         self.meters.age_seconds.set(facts.age().unwrap_or(since_start).as_secs_f64());
-        let (label, left) = match judge(&self.bounds, Traffic::Resident, &facts) {
+        let (label, left) = match judge(&self.bounds, DataScope::Resident, &facts) {
             Freshness::Fresh => {
                 self.condition.ready();
                 (ViewStateLabel::Fresh, Duration::ZERO)

@@ -160,7 +160,7 @@ impl OutboxSender {
         delivery_outcome: DeliveryOutcome,
     ) {
         let state = match delivery_outcome {
-            DeliveryOutcome::Held => {
+            DeliveryOutcome::Committed => {
                 self.awaited.insert((index, key));
                 OutboxState::Committed { index }
             }

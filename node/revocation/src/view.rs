@@ -26,13 +26,13 @@ pub struct SharedView {
     ledger: SharedLedger,
     local: ArcSwap<PendingRevocations>,
     /// The rows of the outbox whose revocations are in `local`.
-    held: Mutex<BTreeMap<OutboxKey, Held>>,
+    tracked: Mutex<BTreeMap<OutboxKey, PendingRow>>,
     /// Counts the changes of `local`.
     changed: watch::Sender<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Held {
+struct PendingRow {
     revoke: Revoke,
     refused: bool,
 }
@@ -41,8 +41,8 @@ impl SharedView {
     /// Creates the view of a node of region `own`, without local revocations.
     #[must_use]
     pub fn new(own: RegionNumber, ledger: SharedLedger) -> Self {
-        let (local, held) = (ArcSwap::default(), Mutex::default());
-        Self { own, ledger, local, held, changed: watch::Sender::default() }
+        let (local, tracked) = (ArcSwap::default(), Mutex::default());
+        Self { own, ledger, local, tracked, changed: watch::Sender::default() }
     }
 
     /// Returns the current view.
@@ -87,25 +87,25 @@ impl SharedView {
     /// Adds the revocations of outbox rows. Rows that were added before remain unchanged.
     pub fn hold(&self, rows: impl IntoIterator<Item = (OutboxKey, Revoke)>) {
         failpoint!("mark-not-made", ());
-        let mut held = lock(&self.held);
+        let mut tracked = lock(&self.tracked);
         let fresh: Vec<(OutboxKey, Revoke)> =
-            rows.into_iter().filter(|(key, _)| !held.contains_key(key)).collect();
+            rows.into_iter().filter(|(key, _)| !tracked.contains_key(key)).collect();
         if fresh.is_empty() {
             return;
         }
         let mut next = PendingRevocations::clone(&self.local.load());
         for (key, revoke) in fresh {
             next.add(&revoke);
-            held.insert(key, Held { revoke, refused: false });
+            tracked.insert(key, PendingRow { revoke, refused: false });
         }
         self.put(next);
     }
 
     /// Removes the revocations of rows that this node has applied from the ledger.
     pub fn release(&self, rows: impl IntoIterator<Item = OutboxKey>) {
-        self.change(|pending, held| {
+        self.change(|pending, tracked| {
             for key in rows {
-                if let Some(Held { revoke, refused: false }) = held.remove(&key) {
+                if let Some(PendingRow { revoke, refused: false }) = tracked.remove(&key) {
                     pending.settle(&revoke);
                 }
             }
@@ -115,8 +115,8 @@ impl SharedView {
     /// Keeps the revocation of a row that the federation refused, for tokens that were issued
     /// before `at`.
     pub fn refuse(&self, key: OutboxKey, at: LedgerPosition) {
-        self.change(|pending, held| {
-            if let Some(row) = held.get_mut(&key)
+        self.change(|pending, tracked| {
+            if let Some(row) = tracked.get_mut(&key)
                 && !row.refused
             {
                 row.refused = true;
@@ -128,7 +128,7 @@ impl SharedView {
     /// Returns whether the view contains the revocation of a row.
     #[must_use]
     pub fn holds(&self, key: &OutboxKey) -> bool {
-        lock(&self.held).contains_key(key)
+        lock(&self.tracked).contains_key(key)
     }
 
     /// Returns a time that has certainly passed, even if `clock` is wrong.
@@ -160,17 +160,20 @@ impl SharedView {
 
     /// Removes revocations that have expired by `now`.
     pub fn purge(&self, now: UnixTime) {
-        self.change(|pending, held| {
-            held.retain(|_, row| row.revoke.expires_at >= now);
+        self.change(|pending, tracked| {
+            tracked.retain(|_, row| row.revoke.expires_at >= now);
             pending.purge(now);
         });
     }
 
-    fn change(&self, change: impl FnOnce(&mut PendingRevocations, &mut BTreeMap<OutboxKey, Held>)) {
+    fn change(
+        &self,
+        change: impl FnOnce(&mut PendingRevocations, &mut BTreeMap<OutboxKey, PendingRow>),
+    ) {
         // The lock only orders writers. If one of them panics, the last complete value remains.
-        let mut held = lock(&self.held);
+        let mut tracked = lock(&self.tracked);
         let mut next = PendingRevocations::clone(&self.local.load());
-        change(&mut next, &mut held);
+        change(&mut next, &mut tracked);
         self.put(next);
     }
 
@@ -198,7 +201,7 @@ pub(super) mod tests {
 
     /// Returns the view of region 1 after each region has reported a time.
     fn view_after(times: [u64; 4]) -> Arc<SharedView> {
-        view_of(&SharedLedger::telling(times.map(at)))
+        view_of(&SharedLedger::with_times(times.map(at)))
     }
 
     #[test]

@@ -164,7 +164,7 @@ mod tests {
 
     use exequatur_core::time::Ttl;
     use exequatur_platform::clock::testing::HandClock;
-    use exequatur_policy::freshness::{Bounds, Freshness, OnStale, Traffic, judge};
+    use exequatur_policy::freshness::{Bounds, DataScope, Freshness, OnStale, judge};
 
     use super::*;
 
@@ -177,7 +177,7 @@ mod tests {
     }
 
     fn is_fresh(age: &ViewAge) -> bool {
-        judge(&BOUNDS, Traffic::Resident, &age.facts()) == Freshness::Fresh
+        judge(&BOUNDS, DataScope::Resident, &age.facts()) == Freshness::Fresh
     }
 
     #[test]

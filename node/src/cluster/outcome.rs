@@ -62,7 +62,7 @@ pub(super) fn activated(
 fn show(output: &mut Output<'_>, changed: &Changed<'_>, text: &str) -> Result<(), CliError> {
     output.result(changed, |out| {
         if let Some(difference) = changed.difference {
-            review::tell(difference, out)?;
+            review::write_text(difference, out)?;
         }
         writeln!(out, "{text}")?;
         if changed.repeated {

@@ -136,7 +136,7 @@ impl Recover {
             let ballot = survivor.yield_up(yielding)?;
             let [node, yielded_to] = [yielding.node, to].map(|node| node.to_string());
             let yielded = Yielded { node, yielded_to, ballot };
-            output.result(&yielded, |out| tell_yielded(&yielded, out))?;
+            output.result(&yielded, |out| write_yielded(&yielded, out))?;
             return Ok(());
         }
         facts.is_needed().map_err(|e| refused(&e))?;
@@ -152,7 +152,7 @@ impl Recover {
                 lost: mandate.lost().iter().map(NodeId::to_string).collect(),
             });
         }
-        output.result(&recovery, |out| tell(&recovery, out))
+        output.result(&recovery, |out| write_text(&recovery, out))
     }
 }
 
@@ -184,7 +184,7 @@ fn ballot(path: &Path) -> Result<BallotFile, CliError> {
     Ok(BallotFile { name: path.display().to_string(), frame })
 }
 
-fn tell(recovery: &Recovery, out: &mut dyn io::Write) -> io::Result<()> {
+fn write_text(recovery: &Recovery, out: &mut dyn io::Write) -> io::Result<()> {
     let Recovery { node, last_entry: [term, index], others, epoch, founded, .. } = recovery;
     writeln!(out, "node {node} has the log up to entry {index} of term {term}")?;
     for Other { node, region, reached } in others {
@@ -222,7 +222,7 @@ fn tell(recovery: &Recovery, out: &mut dyn io::Write) -> io::Result<()> {
     writeln!(out, "  exequatur init, cluster invite, cluster join, run, cluster promote")
 }
 
-fn tell_yielded(yielded: &Yielded, out: &mut dyn io::Write) -> io::Result<()> {
+fn write_yielded(yielded: &Yielded, out: &mut dyn io::Write) -> io::Result<()> {
     let Yielded { node, yielded_to, ballot } = yielded;
     writeln!(
         out,

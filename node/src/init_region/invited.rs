@@ -26,7 +26,7 @@ use super::{
     },
     FILES, Region,
     draft::{gateway_part, toml_text},
-    tell_next,
+    write_next_steps,
 };
 
 /// The public address of a region on loopback, if its issuer names no address.
@@ -98,12 +98,17 @@ impl Region {
             invited_by: fingerprint(&invitation.identity),
             client_secret: secret.as_ref().map(|secret| secret.as_str()),
         };
-        output.result(&written, |out| written.tell(&region_file, self.system, out))
+        output.result(&written, |out| written.write_text(&region_file, self.system, out))
     }
 }
 
 impl Written<'_> {
-    fn tell(&self, region_file: &Path, system: bool, out: &mut dyn io::Write) -> io::Result<()> {
+    fn write_text(
+        &self,
+        region_file: &Path,
+        system: bool,
+        out: &mut dyn io::Write,
+    ) -> io::Result<()> {
         for file in &self.files {
             writeln!(out, "wrote {}", file.display())?;
         }
@@ -113,7 +118,7 @@ impl Written<'_> {
             writeln!(out, "the client `gateway` has this secret; it is shown only once:")?;
             writeln!(out, "  {secret}")?;
         }
-        tell_next(region_file, system, out)
+        write_next_steps(region_file, system, out)
     }
 }
 

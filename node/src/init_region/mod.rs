@@ -174,7 +174,7 @@ impl Region {
             client_secret: draft.workload().is_none().then_some(secret.as_str()),
             system: self.system,
         };
-        output.result(&written, |out| written.tell(out))
+        output.result(&written, |out| written.write_text(out))
     }
 
     /// Returns the directory of the files.
@@ -207,7 +207,7 @@ impl Region {
 }
 
 impl Written<'_> {
-    fn tell(&self, out: &mut dyn io::Write) -> io::Result<()> {
+    fn write_text(&self, out: &mut dyn io::Write) -> io::Result<()> {
         for file in &self.files {
             writeln!(out, "wrote {}", file.display())?;
         }
@@ -229,12 +229,12 @@ impl Written<'_> {
             writeln!(out, "  {secret}")?;
         }
         let [region, _] = &self.files;
-        tell_next(region, self.system, out)
+        write_next_steps(region, self.system, out)
     }
 }
 
 /// Writes the commands that follow.
-fn tell_next(region_file: &Path, system: bool, out: &mut dyn io::Write) -> io::Result<()> {
+fn write_next_steps(region_file: &Path, system: bool, out: &mut dyn io::Write) -> io::Result<()> {
     writeln!(out, "read both files and edit what is marked CHANGE; then run:")?;
     if system {
         writeln!(out, "  sudo -u exequatur exequatur init")?;

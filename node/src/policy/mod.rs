@@ -4,7 +4,7 @@ mod replay;
 
 use clap::{Args, Subcommand};
 use exequatur_exchange::comparison::Comparison;
-use exequatur_policy::rollout::{PLACES, Rollout, RulesVersion, StopLimits};
+use exequatur_policy::rollout::{BUCKETS, Rollout, RulesVersion, StopLimits};
 use exequatur_server::rules::RulesReport;
 use serde_json::json;
 
@@ -214,7 +214,7 @@ fn percent(text: &str) -> Result<u16, String> {
     let rest = if is_short { format!("{rest:0<2}").parse::<u16>().ok() } else { None };
     let whole = whole.parse::<u16>().ok().and_then(|whole| whole.checked_mul(100));
     let share = whole.zip(rest).and_then(|(whole, rest)| whole.checked_add(rest));
-    share.filter(|share| (1..=PLACES).contains(share)).ok_or_else(fault)
+    share.filter(|share| (1..=BUCKETS).contains(share)).ok_or_else(fault)
 }
 
 #[cfg(test)]
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn a_share_has_at_most_two_decimals() {
         for (text, expected) in
-            [("5%", 500), ("0.5%", 50), ("0.01%", 1), ("12.34%", 1_234), ("100%", PLACES)]
+            [("5%", 500), ("0.5%", 50), ("0.01%", 1), ("12.34%", 1_234), ("100%", BUCKETS)]
         {
             assert_eq!(percent(text), Ok(expected), "{text}");
         }

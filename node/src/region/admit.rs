@@ -101,7 +101,7 @@ impl Admit {
         let (region, version) = (applicant.region, policy.version);
         let is_second = compile_federation(&after).is_ok_and(|it| it.regions.len() == 2);
         let shown = Shown { region, fingerprint, difference, version, state, installed, is_second };
-        output.result(&shown, |out| shown.tell(&self.request, out))?;
+        output.result(&shown, |out| shown.write_text(&self.request, out))?;
         if state == State::Accepted {
             let text = format_args!(
                 "the other regions must accept the policy too: run in each of them\n  exequatur \
@@ -177,12 +177,12 @@ fn has_taken_effect(policy: PolicyVersion, ledger: PolicyVersion) -> Result<bool
 }
 
 impl Shown {
-    fn tell(&self, request: &Path, out: &mut dyn io::Write) -> io::Result<()> {
+    fn write_text(&self, request: &Path, out: &mut dyn io::Write) -> io::Result<()> {
         let Self { region, fingerprint, version, .. } = self;
         let NewRegion { name, number, jurisdiction, issuer, .. } = region;
         writeln!(out, "region {number}: {name} in {jurisdiction}, issuer {issuer}")?;
         writeln!(out, "fingerprint: {fingerprint}")?;
-        review::tell(&self.difference, out)?;
+        review::write_text(&self.difference, out)?;
         if self.is_second {
             writeln!(
                 out,

@@ -20,7 +20,7 @@ pub struct Admitted {
     /// Issued tokens to save.
     pub issued: Vec<IssuedToken>,
     /// Token data that is stored separately.
-    pub held: Vec<StoredToken>,
+    pub stored_tokens: Vec<StoredToken>,
     /// The keys of replay entries and the ids of stored tokens to delete.
     pub taken_back: Vec<[u8; 32]>,
     /// New replay entries of items that are not saved. They must not be inserted, or must be
@@ -50,7 +50,7 @@ pub fn admit(base: &Frontier, batch: Vec<Append>, mut new: BTreeSet<[u8; 32]>) -
     let mut outcomes = Vec::with_capacity(batch.len());
     let mut records = Vec::with_capacity(batch.len());
     let mut outbox = BTreeMap::new();
-    let (mut issued, mut held, mut taken_back) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut issued, mut stored_tokens, mut taken_back) = (Vec::new(), Vec::new(), Vec::new());
     for mut item in batch {
         if let Some(Replay { key, .. }) = item.replays.iter().find(|r| !new.contains(&r.key)) {
             outcomes.push(AppendOutcome::Replayed { key: *key });
@@ -61,7 +61,7 @@ pub fn admit(base: &Frontier, batch: Vec<Append>, mut new: BTreeSet<[u8; 32]>) -
         }
         outbox.extend(item.outbox.drain(..).map(|row| (row.key, row)));
         issued.extend(item.issued);
-        held.append(&mut item.held);
+        stored_tokens.append(&mut item.stored_tokens);
         taken_back.append(&mut item.taken_back);
         let Some(sealed) = item.record else {
             outcomes.push(AppendOutcome::Unrecorded);
@@ -73,7 +73,7 @@ pub fn admit(base: &Frontier, batch: Vec<Append>, mut new: BTreeSet<[u8; 32]>) -
         records.push(StoredRecord { seq, recorded_at: item.recorded_at, sealed });
     }
     let appended = Appended { frontier, outcomes };
-    Admitted { records, outbox, issued, held, taken_back, orphans: new, appended }
+    Admitted { records, outbox, issued, stored_tokens, taken_back, orphans: new, appended }
 }
 
 #[cfg(test)]

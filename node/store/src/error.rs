@@ -56,12 +56,12 @@ pub enum HoldError {
     /// Another node has the lock. This node must stop, because it no longer receives all
     /// revocations.
     #[error(
-        "another node has taken over `{place}`, so this node has stopped: run one node on a \
+        "another node has taken over `{location}`, so this node has stopped: run one node on a \
          database, or several with `listen.peer` in each region file"
     )]
     Taken {
         /// The server and the database.
-        place: String,
+        location: String,
     },
     /// The server does not respond. A later attempt may succeed.
     #[error(transparent)]
@@ -78,49 +78,51 @@ pub enum CopyError {
     #[error("the region's database was not copied")]
     Failed(#[from] StoreError),
     /// The target contains a region.
-    #[error("`{place}` already contains a region: name an empty database")]
+    #[error("`{location}` already contains a region: name an empty database")]
     NotEmpty {
         /// The server and the database.
-        place: String,
+        location: String,
     },
 }
 
-/// Reasons why a database could not be created or opened. `place` is the file, or the server and the
+/// Reasons why a database could not be created or opened. `location` is the file, or the server and the
 /// database.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum OpenError {
-    #[error("`{place}` holds no database of a region: run `exequatur init`")]
-    Missing { place: String },
+    #[error("`{location}` holds no database of a region: run `exequatur init`")]
+    Missing { location: String },
     #[error(
-        "the region's database `{place}` has no audit log for this node: run `exequatur init` on \
+        "the region's database `{location}` has no audit log for this node: run `exequatur init` on \
          this node"
     )]
-    NoLog { place: String },
-    #[error("`{place}` does not exist: create it with `createdb`, then run `exequatur init`")]
-    NoDatabase { place: String },
-    #[error("`{place}` already contains this node's audit log: run `exequatur init` only once")]
-    Exists { place: String },
+    NoLog { location: String },
+    #[error("`{location}` does not exist: create it with `createdb`, then run `exequatur init`")]
+    NoDatabase { location: String },
+    #[error("`{location}` already contains this node's audit log: run `exequatur init` only once")]
+    Exists { location: String },
     #[error(
-        "`{place}` is the database of region `{got}`, not of `{expected}`: check `[store]` in \
+        "`{location}` is the database of region `{got}`, not of `{expected}`: check `[store]` in \
          the region file"
     )]
-    OtherRegion { place: String, expected: RegionId, got: String },
+    OtherRegion { location: String, expected: RegionId, got: String },
     #[error(
-        "`{place}` is in use by another process: stop that process. To run several nodes in a \
+        "`{location}` is in use by another process: stop that process. To run several nodes in a \
          region, use PostgreSQL and configure `listen.peer` on each node"
     )]
-    InUse { place: String },
-    #[error("another machine runs `exequatur init` with `{place}`: try again when it has finished")]
-    Entering { place: String },
-    #[error("another node used `{place}` until now: restart this node")]
-    Released { place: String },
+    InUse { location: String },
     #[error(
-        "the tables of `{place}` belong to another version of `exequatur`: run a version {found}"
+        "another machine runs `exequatur init` with `{location}`: try again when it has finished"
     )]
-    OtherSchema { place: String, found: &'static str },
-    #[error("`{place}` has `synchronous_commit = off`, so records can be lost: set it to `on`")]
-    NotSynchronous { place: String },
+    Entering { location: String },
+    #[error("another node used `{location}` until now: restart this node")]
+    Released { location: String },
+    #[error(
+        "the tables of `{location}` belong to another version of `exequatur`: run a version {found}"
+    )]
+    OtherSchema { location: String, found: &'static str },
+    #[error("`{location}` has `synchronous_commit = off`, so records can be lost: set it to `on`")]
+    NotSynchronous { location: String },
     /// The URL cannot be used. The error does not show it, because it may contain a password.
     #[error("the database URL is invalid: {why}")]
     Url { why: &'static str },
@@ -129,16 +131,16 @@ pub enum OpenError {
     #[error("the password of the database (`store.password_file`)")]
     PasswordFile(#[source] PrivateFileError),
     #[error(
-        "PostgreSQL refuses the password of `{user}` for `{place}`: check `store.password_file`"
+        "PostgreSQL refuses the password of `{user}` for `{location}`: check `store.password_file`"
     )]
-    PasswordRefused { user: String, place: String },
+    PasswordRefused { user: String, location: String },
     #[error(
-        "PostgreSQL refuses `{user}` for `{place}` ({said}): check `store.url`, \
+        "PostgreSQL refuses `{user}` for `{location}` ({said}): check `store.url`, \
          `store.password_file` and the server's `pg_hba.conf`"
     )]
     UserRefused {
         user: String,
-        place: String,
+        location: String,
         /// SQLSTATE and message of the server.
         said: String,
     },
@@ -154,14 +156,14 @@ pub enum OpenError {
          the CA of the server, and `sslmode` sets what is checked"
     )]
     NoTls { address: String, reason: String },
-    #[error("`{place}` cannot be opened (`{code}`): check the database and start again")]
+    #[error("`{location}` cannot be opened (`{code}`): check the database and start again")]
     Unavailable {
-        place: String,
+        location: String,
         /// The cause, as in [`StoreError::Unavailable`].
         code: String,
     },
-    #[error("`{place}` cannot be opened")]
-    Store { place: String, source: StoreError },
+    #[error("`{location}` cannot be opened")]
+    Store { location: String, source: StoreError },
 }
 
 /// The version that opens older tables, in words.
@@ -175,12 +177,12 @@ impl OpenError {
     }
 
     /// Returns the error for a database that could not be opened because of `source`.
-    pub(super) fn of(place: &str, source: StoreError) -> Self {
-        let place = place.to_owned();
+    pub(super) fn of(location: &str, source: StoreError) -> Self {
+        let location = location.to_owned();
         if let StoreError::Unavailable { code } = source {
-            Self::Unavailable { place, code }
+            Self::Unavailable { location, code }
         } else {
-            Self::Store { place, source }
+            Self::Store { location, source }
         }
     }
 }

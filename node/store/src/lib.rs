@@ -170,7 +170,7 @@ pub trait Store: NoteStore + StreamStore + Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Vec<IssuedToken>, StoreError>>;
 
     /// Returns the encrypted data with these ids, except data that has expired at `now`.
-    fn held(
+    fn stored_tokens(
         &self,
         ids: Vec<[u8; 32]>,
         now: UnixTime,
@@ -249,7 +249,7 @@ pub struct Append {
     /// The issued token, if it can be revoked by anything other than its index.
     pub issued: Option<IssuedToken>,
     /// Data of the issued token and its refresh token that is stored separately.
-    pub held: Vec<StoredToken>,
+    pub stored_tokens: Vec<StoredToken>,
     /// For a token that was recorded but not delivered: its single-use values become usable again,
     /// and its separately stored data is deleted. Contains the keys of the former and the ids of
     /// the latter.
@@ -390,7 +390,7 @@ pub struct Purged {
     /// The number of issued tokens.
     pub issued: u64,
     /// The number of separately stored token data.
-    pub held: u64,
+    pub stored_tokens: u64,
     /// The number of final heads of audit logs.
     pub final_heads: u64,
 }

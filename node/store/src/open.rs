@@ -229,7 +229,7 @@ pub(super) fn migrator(files: &[(i64, &'static str, &'static str)]) -> Migrator 
 pub(super) fn check_schema(
     files: &[(i64, &'static str, &'static str)],
     applied: Option<i64>,
-    place: &str,
+    location: &str,
 ) -> Result<(), OpenError> {
     let newest = files.last().map(|file| file.0);
     let found = match applied.cmp(&newest) {
@@ -237,28 +237,29 @@ pub(super) fn check_schema(
         std::cmp::Ordering::Less => OLDER_TABLES,
         std::cmp::Ordering::Greater => "as new as the database",
     };
-    Err(OpenError::OtherSchema { place: place.to_owned(), found })
+    Err(OpenError::OtherSchema { location: location.to_owned(), found })
 }
 
 /// Returns the error of a migration. `failed` converts errors of the database.
 #[expect(clippy::wildcard_enum_match_arm, reason = "MigrateError may grow; the rest is one answer")]
 pub(super) fn not_migrated(
     error: MigrateError,
-    place: &str,
+    location: &str,
     failed: fn(&str, sqlx::Error) -> OpenError,
 ) -> OpenError {
     match error {
         MigrateError::Execute(error) | MigrateError::ExecuteMigration(error, _) => {
-            failed(place, error)
+            failed(location, error)
         }
         // An unknown version of the program has created the database.
         MigrateError::VersionMissing(_)
         | MigrateError::VersionMismatch(_)
         | MigrateError::VersionTooNew(..)
-        | MigrateError::Dirty(_) => {
-            OpenError::OtherSchema { place: place.to_owned(), found: "as new as the database" }
-        }
-        _ => failed(place, sqlx::Error::WorkerCrashed),
+        | MigrateError::Dirty(_) => OpenError::OtherSchema {
+            location: location.to_owned(),
+            found: "as new as the database",
+        },
+        _ => failed(location, sqlx::Error::WorkerCrashed),
     }
 }
 
@@ -266,13 +267,13 @@ pub(super) fn not_migrated(
 pub(super) fn check_region(
     binding: &Binding,
     remembered: Option<String>,
-    place: &str,
+    location: &str,
 ) -> Result<(), OpenError> {
     match remembered {
-        None => Err(OpenError::Missing { place: place.to_owned() }),
+        None => Err(OpenError::Missing { location: location.to_owned() }),
         Some(got) if got == binding.region.as_str() => Ok(()),
         Some(got) => Err(OpenError::OtherRegion {
-            place: place.to_owned(),
+            location: location.to_owned(),
             expected: binding.region.clone(),
             got,
         }),

@@ -27,10 +27,10 @@ pub(super) const ISSUED: &str = "SELECT expires_at, list_id, list_index, trailer
      ORDER BY expires_at, list_id, list_index LIMIT $4";
 
 /// The maximum number of ids in a query for stored data.
-const HELD_AT_ONCE: usize = 64;
+const STORED_AT_ONCE: usize = 64;
 
 /// Returns the query for the stored data with this number of ids.
-fn of_held(ids: usize) -> AssertSqlSafe<String> {
+fn select_stored(ids: usize) -> AssertSqlSafe<String> {
     let places: Vec<String> = (2..ids + 2).map(|place| format!("${place}")).collect();
     AssertSqlSafe(format!(
         "SELECT id, sealed FROM stored_token WHERE expires_at >= $1 AND id IN ({})",
@@ -213,20 +213,20 @@ impl<B: Backend> Store for B {
         })
     }
 
-    fn held(
+    fn stored_tokens(
         &self,
         ids: Vec<[u8; 32]>,
         now: UnixTime,
     ) -> BoxFuture<'_, Result<TokenData, StoreError>> {
         Box::pin(async move {
             let mut found = BTreeMap::new();
-            for ids in ids.chunks(HELD_AT_ONCE) {
+            for ids in ids.chunks(STORED_AT_ONCE) {
                 // Repeat some ids, so that the database prepares only a few different queries.
                 let places = ids.len().next_power_of_two();
                 let padded = ids.iter().cycle().take(places).map(|id| Bytes(id.to_vec()));
                 let values = std::iter::once(time(now)).chain(padded).collect();
                 let rows: Vec<(Vec<u8>, Vec<u8>)> =
-                    self.rows(Access::Read, of_held(places), values).await?;
+                    self.rows(Access::Read, select_stored(places), values).await?;
                 for (id, sealed) in rows {
                     found.insert(column::to_digest(&id)?, sealed);
                 }
@@ -344,7 +344,7 @@ impl<B: Backend> Store for B {
                 replays: delete_expired(self, "replay", "key", now).await?,
                 outbox: delete_expired(self, "outbox", "receipt, position", now).await?,
                 issued: self.purge_issued(now).await?,
-                held: delete_expired(self, "stored_token", "id", now).await?,
+                stored_tokens: delete_expired(self, "stored_token", "id", now).await?,
                 final_heads: delete_expired(self, "final_head", "log, size", now).await?,
             })
         })

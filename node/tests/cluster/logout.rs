@@ -19,7 +19,7 @@ pub(super) fn logout(world: &World, region: usize, changes: &Value) -> String {
 }
 
 /// What the first region answers to the provider.
-pub(super) fn tell(world: &World, token: &str) -> Answer {
+pub(super) fn post_logout(world: &World, token: &str) -> Answer {
     world.ask(0, "/logout", &[("logout_token", token)]).unwrap()
 }
 
@@ -39,12 +39,12 @@ fn a_logout_goes_on_to_where_the_person_is_at_home_and_no_further() {
     let mut unnamed = world.claims("ada", REGIONS[1].name, 0);
     unnamed.as_object_mut().unwrap().remove("sid");
     let unnamed = world.exchange_token(1, &world.sign(&unnamed));
-    let unsigned = tell(&world, "no logout token");
+    let unsigned = post_logout(&world, "no logout token");
     assert_eq!((unsigned.status, unsigned.error_id()), (400, "logout_token_untrusted"));
     // Several providers omit `exp`.
     let first = logout(&world, 1, &json!({"exp": null}));
     // A provider sends a logout again after 503.
-    wait_until("the region's answer", || tell(&world, &first).status == 200);
+    wait_until("the region's answer", || post_logout(&world, &first).status == 200);
     assert!(!world.is_active(1, &issued), "the provider has told the other region alone");
     assert!(
         !world.is_active(1, &unnamed),
@@ -61,7 +61,7 @@ fn log_out_while_home_is_down(world: &mut World) -> (Issued, String) {
     let next = world.exchange_token(1, &world.sign(&with_session(next, "the-next")));
     world.lab.kill(1);
     let token = logout(world, 1, &json!({"jti": "2", "sid": "the-next"}));
-    let refused = tell(world, &token);
+    let refused = post_logout(world, &token);
     assert_eq!((refused.status, refused.error_id()), (503, "logout_not_forwarded"));
     world.lab.start(1);
     (next, token)
@@ -81,7 +81,7 @@ mod long {
         let mut world = World::form_after(forward);
         let (issued, token) = log_out_while_home_is_down(&mut world);
         world.lab.settle();
-        wait_until("the region's answer", || tell(&world, &token).status == 200);
+        wait_until("the region's answer", || post_logout(&world, &token).status == 200);
         assert!(!world.is_active(1, &issued));
         world.lab.finish();
     }
@@ -93,12 +93,12 @@ mod long {
         let other = world.exchange(0, "grace");
 
         let access = world.sign(&world.claims("ada", REGIONS[0].name, 0));
-        let refused = tell(&world, &access);
+        let refused = post_logout(&world, &access);
         assert_eq!((refused.status, refused.error_id()), (400, "logout_token_unacceptable"));
         assert!(world.is_active(0, &before));
 
         let token = logout(&world, 0, &json!({}));
-        assert_eq!(tell(&world, &token).status, 200);
+        assert_eq!(post_logout(&world, &token).status, 200);
         assert!(!world.is_active(0, &before), "the session is over");
         assert!(world.is_active(0, &other));
         let again = world.try_exchange(0, "ada", 60);
@@ -111,10 +111,10 @@ mod long {
             world.exchange_token(0, &world.sign(&claims))
         };
         let next = session("the-next");
-        assert_eq!(tell(&world, &token).status, 200);
+        assert_eq!(post_logout(&world, &token).status, 200);
         assert!(world.is_active(0, &next));
         let all = logout(&world, 0, &json!({"jti": "2", "sid": null}));
-        assert_eq!(tell(&world, &all).status, 200);
+        assert_eq!(post_logout(&world, &all).status, 200);
         assert!(!world.is_active(0, &next), "every login is over");
         world.lab.finish();
     }
@@ -125,19 +125,19 @@ mod long {
         let mut world = World::form_product();
         let node = world.lab.addresses(0);
         let issued = world.exchange(0, "ada");
-        let refused = tell(&world, &logout(&world, 0, &json!({"jti": null})));
+        let refused = post_logout(&world, &logout(&world, 0, &json!({"jti": null})));
         assert_eq!((refused.status, refused.error_id()), (400, "logout_token_unacceptable"));
         assert!(world.is_active(0, &issued));
         let shows_fault = || node.readiness().body.contains("`jti` is missing");
         assert!(shows_fault());
         assert_eq!(node.readiness().status, 200);
-        assert_eq!(tell(&world, &logout(&world, 0, &json!({}))).status, 200);
+        assert_eq!(post_logout(&world, &logout(&world, 0, &json!({}))).status, 200);
         assert!(!world.is_active(0, &issued));
         assert!(!shows_fault());
 
         // A logout token without `sub` is a fault only if global tokens name no session.
         let warns = |changes: Value| {
-            assert_eq!(tell(&world, &logout(&world, 0, &changes)).status, 200);
+            assert_eq!(post_logout(&world, &logout(&world, 0, &changes)).status, 200);
             node.readiness().body.contains("may end nothing: it has `sid` but no `sub`")
         };
         assert!(!warns(json!({"jti": "2", "sub": null, "sid": "second"})));
@@ -161,10 +161,10 @@ mod long {
             world.try_exchange(0, "grace", 60).error_id() == "clock_apart"
         });
         let token = logout(&world, 0, &json!({}));
-        let refused = tell(&world, &token);
+        let refused = post_logout(&world, &token);
         assert_eq!((refused.status, refused.error_id()), (503, "clock_apart"));
         clocks::set(&world.lab, 0, "+0s");
-        assert_eq!(tell(&world, &token).status, 200);
+        assert_eq!(post_logout(&world, &token).status, 200);
         assert!(!world.is_active(0, &issued));
         world.lab.finish();
     }

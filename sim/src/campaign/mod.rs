@@ -254,7 +254,7 @@ impl Summary {
         self.slowest.truncate(SLOWEST);
     }
 
-    fn tell(&self) {
+    fn print(&self) {
         println!("{} worlds, {:.0} simulated seconds", self.seeds, self.simulated_seconds);
         for (title, counts) in [("operations", &self.operations), ("faults", &self.faults)] {
             println!("{title}:");
@@ -281,7 +281,7 @@ impl Run {
         if self.output == Output::Json {
             say(&summary)?;
         } else {
-            summary.tell();
+            summary.print();
         }
         let Some(found) = summary.violations.first() else { return Ok(()) };
         let mut again = vec![format!("--seed {} --seconds {}", found.seed, self.pace.seconds)];

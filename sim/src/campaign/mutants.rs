@@ -84,7 +84,7 @@ impl Mutants {
         if self.output == Output::Json {
             say(&report)?;
         } else {
-            report.tell();
+            report.print();
         }
         if report.missed.is_empty() { Ok(()) } else { Err(format!("missed: {:?}", report.missed)) }
     }
@@ -139,7 +139,7 @@ impl Report {
     }
 
     /// Prints a Markdown table.
-    fn tell(&self) {
+    fn print(&self) {
         println!("| mutant | what is wrong | kind | worlds | noticed by |\n|---|---|---|--:|---|");
         for MutantResult { name, breaks, world, seeds, noticed } in &self.mutants {
             let seeds = seeds.map_or("missed".to_owned(), |seeds| seeds.to_string());

@@ -273,17 +273,18 @@ impl Store for Connection {
         })
     }
 
-    fn held(
+    fn stored_tokens(
         &self,
         ids: Vec<[u8; 32]>,
         now: UnixTime,
     ) -> BoxFuture<'_, Result<TokenData, StoreError>> {
         self.transact(move |tables| {
-            let held = ids.into_iter().filter_map(|id| {
-                let held = tables.held.get(&id).filter(|held| held.expires_at >= now)?;
-                Some((id, held.sealed.clone()))
+            let stored_tokens = ids.into_iter().filter_map(|id| {
+                let token =
+                    tables.stored_tokens.get(&id).filter(|token| token.expires_at >= now)?;
+                Some((id, token.sealed.clone()))
             });
-            Ok(held.collect())
+            Ok(stored_tokens.collect())
         })
     }
 

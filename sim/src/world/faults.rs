@@ -33,7 +33,7 @@ pub(crate) enum Fault {
     /// No messages pass between a region and all others.
     Isolated { region: usize },
     /// Messages between two regions are held back, and then arrive all at once.
-    Held { a: usize, b: usize },
+    Committed { a: usize, b: usize },
     /// Messages between a region and all others are held back, as if its machine had paused.
     Frozen { region: usize },
     /// A wall clock is wrong.
@@ -105,7 +105,7 @@ impl Fault {
             Self::Cut { .. } => "cut",
             Self::OneWay { .. } => "one-way cut",
             Self::Isolated { .. } => "isolation",
-            Self::Held { .. } => "held messages",
+            Self::Committed { .. } => "held messages",
             Self::Frozen { .. } => "frozen machine",
             Self::Clock { .. } => "clock",
             Self::DiskFull { .. } => "full disk",
@@ -134,7 +134,7 @@ impl Fault {
             Self::Cut { .. }
                 | Self::OneWay { .. }
                 | Self::Isolated { .. }
-                | Self::Held { .. }
+                | Self::Committed { .. }
                 | Self::Frozen { .. }
                 | Self::Deposed { .. }
                 | Self::Slow { .. }
@@ -159,7 +159,7 @@ impl Fault {
                 let step = DEPOSED.get(draws.random_range(0..DEPOSED.len())).copied();
                 Self::Deposed { step }
             }
-            55..57 => Self::Held { a: region, b: other },
+            55..57 => Self::Committed { a: region, b: other },
             57..59 => Self::Frozen { region },
             59..63 => {
                 Self::Slow { a: region, b: other, one_way_ms: draws.random_range(200..1_000) }

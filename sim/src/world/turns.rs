@@ -62,7 +62,7 @@ impl World {
                 self.simulation.partition_oneway(self.name(from), self.name(to));
             }
             Fault::Isolated { region } => self.with_others(region, Sim::partition),
-            Fault::Held { a, b } => self.simulation.hold(self.name(a), self.name(b)),
+            Fault::Committed { a, b } => self.simulation.hold(self.name(a), self.name(b)),
             Fault::Frozen { region } => self.with_others(region, Sim::hold),
             Fault::Clock { region, ahead_ms } => self.of(region, |r| r.clock.set(ahead_ms)),
             Fault::DiskFull { region } => self.of(region, |r| r.disk.set_capacity(Some(0))),
@@ -111,7 +111,7 @@ impl World {
                 self.simulation.repair_oneway(self.name(from), self.name(to));
             }
             Fault::Isolated { region } => self.with_others(region, Sim::repair),
-            Fault::Held { a, b } => self.simulation.release(self.name(a), self.name(b)),
+            Fault::Committed { a, b } => self.simulation.release(self.name(a), self.name(b)),
             Fault::Frozen { region } => self.with_others(region, Sim::release),
             Fault::Clock { region, .. } => {
                 let now = self.simulation.elapsed();

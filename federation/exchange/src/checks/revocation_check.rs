@@ -32,7 +32,7 @@ pub(crate) fn check<'a, 'policy: 'a>(
     let IssueContext { policy, client, now, status, revocations, .. } = *context;
     let here = policy.region_number;
     let of_client = revocations.client(here, client.client().id.number(), now);
-    let of_list = revocations.place(status.list, now);
+    let of_list = revocations.list(status.list, now);
     let logins = parties.into_iter().map(|party| login(context, here, party));
     match logins.fold(of_client.max(of_list), RevocationStatus::max) {
         RevocationStatus::Free => Ok(()),

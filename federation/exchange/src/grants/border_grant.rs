@@ -14,7 +14,7 @@ use exequatur_core::{
 use exequatur_policy::{
     calls::CALLS_MAX,
     client::{Client, ClientId},
-    freshness::{Freshness, Traffic},
+    freshness::{DataScope, Freshness},
     region_policy::RegionPolicy,
     residency::{Destination, Purpose, TransferRule, project},
     subject::Subject,
@@ -138,7 +138,7 @@ pub(crate) fn issue(
         ..limited(context, &crossing, &login, ends, 0, may_act)
     };
     let origin = Origin::exchange(subject, actor, projection.effects, Some(rule));
-    context.issue(target, content, sealed, freshness, Traffic::Border, origin)
+    context.issue(target, content, sealed, freshness, DataScope::Border, origin)
 }
 
 /// Checks what a transfer rule requires of every user who leaves the region. `orders` are the
@@ -156,7 +156,7 @@ pub(crate) fn permit<'o>(
     if !is_person {
         return Err(refusal::TRANSFER_OF_SERVICE.into());
     }
-    let freshness = context.check_freshness(&context.policy.freshness, Traffic::Border)?;
+    let freshness = context.check_freshness(&context.policy.freshness, DataScope::Border)?;
     Floor { acr: rule.limits.acr.as_deref(), age_max: None }.check(login, orders, context.now)?;
     Ok(freshness)
 }

@@ -13,7 +13,7 @@ use exequatur_ledger::Ledger;
 use exequatur_policy::{
     claims::RegionalClaims,
     client::{ActsAs, Client},
-    freshness::Traffic,
+    freshness::DataScope,
     region_policy::{RegionPolicy, Resource},
     residency::{ImportRule, Purpose, TransferRule},
     subject::Subject,
@@ -250,7 +250,7 @@ pub(crate) fn redeem(
     resource: &Resource,
     grant: &Grant<'_>,
 ) -> Result<Authorization, Refusal> {
-    let freshness = context.check_freshness(&resource.freshness, Traffic::Border)?;
+    let freshness = context.check_freshness(&resource.freshness, DataScope::Border)?;
     resource.permit_bearer(context.proved.is_some())?;
     let payload = grant.payload();
     if !Bound::of(payload).is_held(context.proved) {
@@ -295,7 +295,7 @@ pub(crate) fn redeem(
         ..TokenContent::default()
     };
     let origin = Origin::Grant(grant.redeemed(None));
-    let token = context.issue(target, content, sealed, freshness, Traffic::Border, origin)?;
+    let token = context.issue(target, content, sealed, freshness, DataScope::Border, origin)?;
     Ok(token.once(grant.replay))
 }
 

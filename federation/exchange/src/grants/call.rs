@@ -15,7 +15,7 @@ use exequatur_policy::{
     calls::{CALLS_MAX, Call, Callee},
     client::Client,
     details::DetailTypes,
-    freshness::Traffic,
+    freshness::DataScope,
     region_policy::{RegionPolicy, Resource},
     residency::{Purpose, TransferRule, requested_purpose},
     trust::Upstream,
@@ -138,8 +138,8 @@ impl RegionalSubject {
 
 impl AskedCall<'_> {
     /// Returns the kind of traffic that the request belongs to.
-    pub(crate) const fn traffic(&self) -> Traffic {
-        if self.is_visitor { Traffic::Border } else { Traffic::Resident }
+    pub(crate) const fn data_scope(&self) -> DataScope {
+        if self.is_visitor { DataScope::Border } else { DataScope::Resident }
     }
 }
 
@@ -376,8 +376,8 @@ fn for_service(
     parent: &Parent<'_>,
 ) -> Result<Authorization, Refusal> {
     let Parent { token, trailer, subject, .. } = *parent;
-    let traffic = asked.traffic();
-    let freshness = context.check_freshness(&resource.freshness, traffic)?;
+    let data_scope = asked.data_scope();
+    let freshness = context.check_freshness(&resource.freshness, data_scope)?;
     resource.permit_bearer(context.proved.is_some())?;
     let (floor, login) = (Floor::of(resource), parent.login());
     floor.check(&login, parent.orders(context.policy), context.now)?;
@@ -401,7 +401,7 @@ fn for_service(
         })),
         ..TokenContent::default()
     };
-    context.issue(asked.target, content, sealed, freshness, traffic, parent.origin(None))
+    context.issue(asked.target, content, sealed, freshness, data_scope, parent.origin(None))
 }
 
 fn for_region(
@@ -432,5 +432,5 @@ fn for_region(
         ..limited(context, &crossing, &login, ends, subject.calls + 1, may_act)
     };
     let origin = parent.origin(Some(rule));
-    context.issue(asked.target, content, sealed, freshness, Traffic::Border, origin)
+    context.issue(asked.target, content, sealed, freshness, DataScope::Border, origin)
 }

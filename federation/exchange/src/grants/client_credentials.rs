@@ -1,7 +1,7 @@
 //! Issues an access token to a client itself (RFC 6749 section 4.4), without a user.
 
 use exequatur_core::refusal::Refusal;
-use exequatur_policy::{freshness::Traffic, region_policy::Resource};
+use exequatur_policy::{freshness::DataScope, region_policy::Resource};
 
 use crate::{
     checks::{
@@ -26,7 +26,7 @@ pub(crate) fn issue(
 ) -> Result<Authorization, Refusal> {
     // A client's own token belongs to no login.
     let context = &IssueContext { login: None, ..*context };
-    let freshness = context.check_freshness(&resource.freshness, Traffic::Resident)?;
+    let freshness = context.check_freshness(&resource.freshness, DataScope::Resident)?;
     resource.permit_bearer(context.proved.is_some())?;
     let own = context.client.client();
     let target = Target::Resource(resource);
@@ -46,5 +46,5 @@ pub(crate) fn issue(
         ..TokenContent::default()
     };
     let sealed = sealing::of_login(context, None, target)?;
-    context.issue(target, content, sealed, freshness, Traffic::Resident, Origin::Own)
+    context.issue(target, content, sealed, freshness, DataScope::Resident, Origin::Own)
 }

@@ -7,7 +7,7 @@
 //! further grant.
 
 use exequatur_core::refusal::{self, Refusal};
-use exequatur_policy::freshness::Traffic;
+use exequatur_policy::freshness::DataScope;
 use serde_json::{Value, json};
 
 use crate::{
@@ -48,7 +48,7 @@ pub(crate) fn issue(
     if rule.limits.expires <= now {
         return Err(refusal::TRANSFER_EXPIRED.into());
     }
-    let freshness = context.check_freshness(&policy.freshness, Traffic::Border)?;
+    let freshness = context.check_freshness(&policy.freshness, DataScope::Border)?;
     if !Bound::of(payload).is_held(context.proved) {
         return Err(refusal::GRANT_BOUND.into());
     }
@@ -88,6 +88,6 @@ pub(crate) fn issue(
         chain: None,
     };
     let origin = Origin::Grant(grant.redeemed(Some(rule)));
-    let token = context.issue(target, content, sealed, freshness, Traffic::Border, origin)?;
+    let token = context.issue(target, content, sealed, freshness, DataScope::Border, origin)?;
     Ok(token.once(grant.replay))
 }

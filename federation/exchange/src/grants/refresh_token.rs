@@ -17,7 +17,7 @@ use exequatur_core::{
 use exequatur_policy::{
     claims::GlobalClaims,
     client::ClientId,
-    freshness::{self, Traffic},
+    freshness::{self, DataScope},
     region_policy::Resource,
 };
 use exequatur_verify::{
@@ -65,7 +65,7 @@ pub struct StoredLogin {
     /// The end of the login.
     until: UnixTime,
     /// The status list index of the login. Revoking it revokes all tokens issued for the login.
-    place: StatusReference,
+    reference: StatusReference,
     /// The trailer of the first token. A revocation that covers this token ends the login.
     trailer: Trailer,
     /// The time at which the current refresh token was issued.
@@ -95,7 +95,7 @@ pub struct EarlierUse {
 #[derive(Clone, Copy, Debug)]
 pub struct Drawn<'a> {
     /// The status list index of a new login.
-    pub place: StatusReference,
+    pub reference: StatusReference,
     /// The first two refresh tokens of a new login. For a stored login, the first element is the
     /// token after the next one.
     pub refresh_tokens: &'a [OpaqueToken; 2],
@@ -114,7 +114,7 @@ impl StoredLogin {
     /// Returns the revocation that ends the login and revokes all tokens issued for it.
     #[must_use]
     pub const fn revocation(&self) -> Revocation {
-        Revocation { status: self.place, expires: self.until }
+        Revocation { status: self.reference, expires: self.until }
     }
 
     /// Returns the time at which the login expires.
@@ -174,7 +174,7 @@ impl StoredLogin {
             details,
             began,
             until,
-            place,
+            reference,
             trailer,
             made,
             next,
@@ -192,8 +192,8 @@ impl StoredLogin {
             "until": until,
             "made": made,
             "next": next.as_str(),
-            "list": place.list.bits(),
-            "index": place.index,
+            "list": reference.list.bits(),
+            "index": reference.index,
             "trailer": base64url(&trailer.to_bytes()),
         });
         let Some(members) = members.as_object_mut().map(std::mem::take) else { return Map::new() };
@@ -206,18 +206,18 @@ impl StoredLogin {
 
     /// Reads stored data; `None` if it does not describe a login.
     #[must_use]
-    pub fn from_stored(held: &Map<String, Value>) -> Option<Self> {
-        let text = |name: &str| held.get(name)?.as_str();
-        let number = |name: &str| held.get(name)?.as_u64();
+    pub fn from_stored(stored: &Map<String, Value>) -> Option<Self> {
+        let text = |name: &str| stored.get(name)?.as_str();
+        let number = |name: &str| stored.get(name)?.as_u64();
         let time = |name: &str| number(name).map(UnixTime::from_seconds);
-        let claims = GlobalClaims::new(held.get("claims")?.as_object()?.clone());
+        let claims = GlobalClaims::new(stored.get("claims")?.as_object()?.clone());
         let digest = from_base64url(text("digest")?)?.try_into().ok()?;
         let typ = text("typ").map(str::to_owned);
-        let place = StatusReference {
+        let reference = StatusReference {
             list: ListId::new(number("list")?),
             index: number("index")?.try_into().ok()?,
         };
-        let bound_to = match Bound::of(held) {
+        let bound_to = match Bound::of(stored) {
             Bound::No => None,
             Bound::To(key) => Some(key),
             // A later release stored this binding, and this release cannot check it.
@@ -236,7 +236,7 @@ impl StoredLogin {
             until: time("until")?,
             made: time("made")?,
             next: OpaqueToken::parse(OpaqueUse::Refresh, text("next")?)?,
-            place,
+            reference,
             trailer: Trailer::from_bytes(&trailer)?,
         })
     }
@@ -279,7 +279,7 @@ pub(crate) fn keeps(
     // Under a stale view, the login may already be revoked.
     let is_known_to_stand = match target {
         Target::Resource(resource) => {
-            !freshness::judge(&resource.freshness, Traffic::Resident, &context.view).is_stale()
+            !freshness::judge(&resource.freshness, DataScope::Resident, &context.view).is_stale()
         }
         Target::Beyond(_) => false,
     };
@@ -313,7 +313,7 @@ pub(crate) fn begin(
         details: authorization.token.authorization_details().map(|details| details.to_string()),
         began: context.now,
         until: context.now.plus(client.refresh_for?),
-        place: drawn.place,
+        reference: drawn.reference,
         trailer: authorization.trailer.clone(),
         made: context.now,
         next,
@@ -329,7 +329,7 @@ pub(crate) fn go_on(
     used: Option<EarlierUse>,
 ) -> Result<Authorization, Refusal> {
     // The provider is not asked, so the view must be as fresh as for border traffic.
-    context.check_freshness(&resource.freshness, Traffic::Border)?;
+    context.check_freshness(&resource.freshness, DataScope::Border)?;
     let now = context.now;
     let (Some(login), Some(drawn)) = (login, context.login) else {
         return Err(UNACCEPTABLE.because("no login is stored for the token, or it has expired"));
@@ -341,7 +341,7 @@ pub(crate) fn go_on(
     let (first, granted) = &login.granted;
     let is_first = *first == resource.id;
     let context = &IssueContext {
-        login: Some(Drawn { place: login.place, ..drawn }),
+        login: Some(Drawn { reference: login.reference, ..drawn }),
         details: login.details.as_deref().filter(|_| is_first),
         ..*context
     };
@@ -354,7 +354,7 @@ pub(crate) fn go_on(
     if let Origin::Exchange(exchanged) = &mut token.origin {
         exchanged.refreshed = true;
     }
-    token.traffic = Traffic::Border;
+    token.data_scope = DataScope::Border;
     let refresh_token = login.next.clone();
     let login = used.is_none().then(|| {
         token.replays.push(login.used());
@@ -380,7 +380,7 @@ impl StoredLogin {
 /// Checks a refresh token against the stored login.
 fn accept<'a>(context: &IssueContext<'a>, login: &StoredLogin) -> Result<Admitted<'a>, Refusal> {
     let IssueContext { policy, client, now, .. } = *context;
-    let first = Revocable::of_trailer(login.place, &login.trailer);
+    let first = Revocable::of_trailer(login.reference, &login.trailer);
     // The policy may have become stricter since the login began.
     let refresh_for = client.client().refresh_for;
     let refresh_for = refresh_for

@@ -2,7 +2,7 @@
 
 use exequatur_core::refusal::{self, Refusal};
 use exequatur_policy::{
-    client::ActsAs, freshness::Traffic, region_policy::Resource, residency::project,
+    client::ActsAs, freshness::DataScope, region_policy::Resource, residency::project,
     trust::ScopeRule,
 };
 use serde_json::Value;
@@ -57,7 +57,7 @@ pub(crate) fn issue(
     actor: Option<Admitted<'_>>,
     scopes: Scopes<'_>,
 ) -> Result<Authorization, Refusal> {
-    let freshness = context.check_freshness(&resource.freshness, Traffic::Resident)?;
+    let freshness = context.check_freshness(&resource.freshness, DataScope::Resident)?;
     resource.permit_bearer(context.proved.is_some())?;
     let floor = Floor::of(resource);
     let login = Login::of_subject(&subject);
@@ -111,7 +111,7 @@ pub(crate) fn issue(
         ..TokenContent::default()
     };
     let origin = Origin::exchange(subject, actor, projection.effects, None);
-    context.issue(target, content, sealed, freshness, Traffic::Resident, origin)
+    context.issue(target, content, sealed, freshness, DataScope::Resident, origin)
 }
 
 /// Returns the authorization details in the global token; `None` if the policy alone decides what

@@ -7,7 +7,7 @@ use exequatur_ledger::{Objection, Outcome, Rejection};
 pub enum DeliveryOutcome {
     /// The revocation is committed to the ledger, or no longer needed because everything that it
     /// covers has expired.
-    Held,
+    Committed,
     /// The revocation may be accepted later, for example when a clock is set, a quota is renewed or
     /// a member becomes known.
     Again(Rejection),
@@ -22,7 +22,7 @@ impl DeliveryOutcome {
     #[must_use]
     pub const fn of_outcome(outcome: Outcome, expired: bool) -> Self {
         match outcome {
-            Outcome::Applied | Outcome::Duplicate | Outcome::Pending => Self::Held,
+            Outcome::Applied | Outcome::Duplicate | Outcome::Pending => Self::Committed,
             Outcome::Refused(objection) => Self::of_objection(objection, expired),
         }
     }
@@ -38,7 +38,7 @@ impl DeliveryOutcome {
 
     const fn of_objection(objection: Objection, expired: bool) -> Self {
         match objection {
-            Objection::Expired if expired => Self::Held,
+            Objection::Expired if expired => Self::Committed,
             // The sender's ledger is behind, or a limit is reached that is lifted with time.
             Objection::Genesis
             | Objection::Level
@@ -71,7 +71,7 @@ mod tests {
     fn committed_or_expired_revocations_are_held_and_others_are_distinguished() {
         for outcome in [Outcome::Applied, Outcome::Duplicate, Outcome::Refused(Objection::Expired)]
         {
-            assert_eq!(DeliveryOutcome::of_outcome(outcome, true), DeliveryOutcome::Held);
+            assert_eq!(DeliveryOutcome::of_outcome(outcome, true), DeliveryOutcome::Committed);
         }
         let refused = Outcome::Refused(Objection::NotAuthorised);
         assert_eq!(

@@ -14,7 +14,7 @@ mod view;
 pub use clock_bounds::{past, present};
 pub use delivery_outcome::DeliveryOutcome;
 pub use lists::{ListStamp, ListView};
-pub use news::{News, place_key, search_keys};
+pub use news::{News, reference_key, search_keys};
 pub use order::{
     BLOCK_MAX, OrderError, Party, RevocationMode, RevocationTarget, SESSION_CUTOFF_LIFETIME,
     TOKENS_CUTOFF_LIFETIME, order,

@@ -21,14 +21,14 @@ pub struct News {
     /// or a region.
     pub everything: bool,
     /// The keys of revoked sessions and persons ([`login_key`]), and of revoked tokens from which
-    /// others may be derived ([`place_key`]). [`search_keys`] returns those of a token.
+    /// others may be derived ([`reference_key`]). [`search_keys`] returns those of a token.
     pub keys: BTreeSet<u64>,
 }
 
 /// Returns the number by which a database finds the tokens that were derived from the token with
 /// this status list index. List ids are random, so two tokens practically never share a number.
 #[must_use]
-pub fn place_key(status: StatusReference) -> u64 {
+pub fn reference_key(status: StatusReference) -> u64 {
     status.list.bits().wrapping_add(status.index.into())
 }
 
@@ -38,7 +38,7 @@ pub fn place_key(status: StatusReference) -> u64 {
 pub fn search_keys(trailer: &Trailer) -> BTreeSet<u64> {
     let subject = trailer.subject.map(|digest| login_key(&digest.fixed()));
     let session = trailer.session.map(|digest| login_key(&digest.fixed()));
-    let ancestors = trailer.ancestors.items().iter().map(|ancestor| place_key(ancestor.status));
+    let ancestors = trailer.ancestors.items().iter().map(|ancestor| reference_key(ancestor.status));
     subject.into_iter().chain(session).chain(ancestors).collect()
 }
 
@@ -87,7 +87,7 @@ impl News {
         before: Option<&RoaringBitmap>,
     ) {
         let new = before.map_or_else(|| now.clone(), |before| now - before);
-        self.add(new.into_iter().map(|index| place_key(StatusReference { list, index })));
+        self.add(new.into_iter().map(|index| reference_key(StatusReference { list, index })));
     }
 
     /// Adds what was committed to the ledger.

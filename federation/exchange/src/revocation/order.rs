@@ -211,8 +211,8 @@ pub fn order(
     let issuer = keys.region;
     let users = Users { policy, keys, owner, now };
     Ok(match named {
-        RevocationTarget::Token(token) => vec![place(issuer, token.status(), token.expires())],
-        RevocationTarget::Login(login) => vec![place(issuer, login.status, login.expires)],
+        RevocationTarget::Token(token) => vec![by_index(issuer, token.status(), token.expires())],
+        RevocationTarget::Login(login) => vec![by_index(issuer, login.status, login.expires)],
         RevocationTarget::List(list) => {
             measured(issuer, Target::List(list), mode, TOKENS_CUTOFF_LIFETIME, now)
         }
@@ -275,7 +275,7 @@ fn measured(
 }
 
 /// Returns the revocation of one token or stored login.
-const fn place(issuer: RegionNumber, status: StatusReference, expires_at: UnixTime) -> Revoke {
+const fn by_index(issuer: RegionNumber, status: StatusReference, expires_at: UnixTime) -> Revoke {
     let StatusReference { list, index } = status;
     cutoff(issuer, Target::Status(StatusTarget { list, index }), expires_at)
 }

@@ -165,17 +165,19 @@ impl PendingRevocations {
 
     pub(super) fn login(&self, login: &Login, now: UnixTime) -> RevocationStatus {
         let subject = login.subject.map_or(RevocationStatus::Free, |(owner, digest)| {
-            self.standing(owner, Target::Subject(digest), now, |ended_at| login.is_before(ended_at))
+            self.status_of(owner, Target::Subject(digest), now, |ended_at| {
+                login.is_before(ended_at)
+            })
         });
         let session = login.session.map_or(RevocationStatus::Free, |(owner, digest)| {
-            self.standing(owner, Target::Session(digest), now, |ended_at| login.is_over(ended_at))
+            self.status_of(owner, Target::Session(digest), now, |ended_at| login.is_over(ended_at))
         });
         subject.max(session)
     }
 
     /// Returns the revocation status of a target for which a token is requested. `logged_out`
     /// decides whether a refused cut-off that was made at this time applies to the request.
-    pub(super) fn standing(
+    pub(super) fn status_of(
         &self,
         owner: RegionNumber,
         target: Target,

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use exequatur_core::region::RegionId;
 use exequatur_policy::{
     region_policy::RegionPolicy,
-    trust::{PeopleHome, ServicesHome, Upstream},
+    trust::{ServicesHome, Upstream, UserHome},
 };
 
 use super::{RevocationMode, RevocationTarget, order::upstream};
@@ -27,8 +27,8 @@ pub fn homes(policy: &RegionPolicy, named: &RevocationTarget<'_>) -> BTreeSet<Re
         }
     } else {
         match &home.people {
-            PeopleHome::Fixed(region) => BTreeSet::from([region.clone()]),
-            PeopleHome::Claim { map, .. } => map.values().cloned().collect(),
+            UserHome::Fixed(region) => BTreeSet::from([region.clone()]),
+            UserHome::Claim { map, .. } => map.values().cloned().collect(),
         }
     }
 }

@@ -60,8 +60,8 @@ impl RevocationView {
         // No ancestor was issued later than the token itself, so the token's position is
         // sufficient. A node that knew of an earlier revocation would not have issued the token.
         let ancestors = token.ancestors.iter().map(|ancestor| (ancestor.region, ancestor.status));
-        let mut places = std::iter::once((issuer, token.status)).chain(ancestors);
-        places.any(|(owner, status)| self.covers_place(owner, status, token.position))
+        let mut references = std::iter::once((issuer, token.status)).chain(ancestors);
+        references.any(|(owner, status)| self.covers_reference(owner, status, token.position))
             || token.targets().any(|(owner, target)| {
                 self.covers_target(owner, &target, token.position)
                     || self.cut(owner, &target).is_some_and(|cut| is_blocked(cut, now))
@@ -97,11 +97,12 @@ impl RevocationView {
     /// Returns whether a token of this region is revoked by its status list entry, which is all
     /// that lists and feeds contain.
     #[must_use]
-    pub fn is_marked(&self, place: StatusReference) -> bool {
-        let held = [&self.local, &self.overlay].iter().any(|pending| pending.marks(place));
-        let StatusReference { list, index } = place;
+    pub fn is_marked(&self, reference: StatusReference) -> bool {
+        let is_pending =
+            [&self.local, &self.overlay].iter().any(|pending| pending.marks(reference));
+        let StatusReference { list, index } = reference;
         let agreed = self.own_owner().and_then(|owner| owner.lists.get(&list));
-        held || agreed.is_some_and(|row| row.indexes.contains(index))
+        is_pending || agreed.is_some_and(|row| row.indexes.contains(index))
     }
 
     /// Returns the revocation status of a login.
@@ -109,12 +110,12 @@ impl RevocationView {
     pub fn login(&self, login: &Login, now: UnixTime) -> RevocationStatus {
         let local = self.local.login(login, now).max(self.overlay.login(login, now));
         let subject = login.subject.map_or(RevocationStatus::Free, |(owner, digest)| {
-            self.agreed_standing(owner, Target::Subject(digest), now, |ended_at| {
+            self.agreed_status(owner, Target::Subject(digest), now, |ended_at| {
                 login.is_before(ended_at)
             })
         });
         let session = login.session.map_or(RevocationStatus::Free, |(owner, digest)| {
-            self.agreed_standing(owner, Target::Session(digest), now, |ended_at| {
+            self.agreed_status(owner, Target::Session(digest), now, |ended_at| {
                 login.is_over(ended_at)
             })
         });
@@ -147,7 +148,7 @@ impl RevocationView {
 
     /// Returns the revocation status of a list of this region for new tokens.
     #[must_use]
-    pub fn place(&self, list: ListId, now: UnixTime) -> RevocationStatus {
+    pub fn list(&self, list: ListId, now: UnixTime) -> RevocationStatus {
         self.own.map_or(RevocationStatus::Free, |own| self.target(own, Target::List(list), now))
     }
 
@@ -214,7 +215,7 @@ impl RevocationView {
         self.own.and_then(|own| self.agreed.owners.get(&own)).map(|owner| &**owner)
     }
 
-    fn covers_place(
+    fn covers_reference(
         &self,
         owner: RegionNumber,
         status: StatusReference,
@@ -257,12 +258,12 @@ impl RevocationView {
     fn target(&self, owner: RegionNumber, target: Target, now: UnixTime) -> RevocationStatus {
         let [local, overlay] = [&self.local, &self.overlay].map(|pending| {
             // A cut-off does not affect later tokens.
-            pending.standing(owner, target, now, |_| false)
+            pending.status_of(owner, target, now, |_| false)
         });
-        local.max(overlay).max(self.agreed_standing(owner, target, now, |_| false))
+        local.max(overlay).max(self.agreed_status(owner, target, now, |_| false))
     }
 
-    fn agreed_standing(
+    fn agreed_status(
         &self,
         owner: RegionNumber,
         target: Target,

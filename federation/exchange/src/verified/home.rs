@@ -10,7 +10,7 @@ use exequatur_core::{
 use exequatur_policy::{
     claims::{GlobalClaims, Pointer},
     region_policy::RegionPolicy,
-    trust::{Marker, PeopleHome, ServicesHome, Upstream},
+    trust::{Marker, ServicesHome, Upstream, UserHome},
 };
 use serde_json::Value;
 
@@ -48,8 +48,8 @@ pub(super) fn at_home(
             let members = markers.filter_map(Marker::member).map(Pointer::as_str);
             return Err(refusal::SERVICE_NOT_ALLOWED.because(RefusalCause::from(text).at(members)));
         }
-        (true, ServicesHome::Region(region), _) | (false, _, PeopleHome::Fixed(region)) => region,
-        (false, _, PeopleHome::Claim { from, map }) => claims
+        (true, ServicesHome::Region(region), _) | (false, _, UserHome::Fixed(region)) => region,
+        (false, _, UserHome::Claim { from, map }) => claims
             .at(from)
             .and_then(Value::as_str)
             .and_then(|value| map.get(value))

@@ -9,7 +9,7 @@ use exequatur_core::{
 use exequatur_exchange::{
     authenticate::{Attestation, AuthenticatedClient, Credentials, authenticate, challenged_until},
     binding,
-    decision::{Evidence, ExchangeRequest},
+    decision::{ExchangeRequest, GrantInput},
     grants::StoredLogin,
 };
 use exequatur_policy::client::ClientId;
@@ -189,7 +189,7 @@ fn a_login_goes_on_at_the_instance_where_it_began() {
             ..ExchangeRequest::default()
         };
         let login = StoredLogin::from_stored(&held).map(Box::new);
-        let result = ask.decide_by(Evidence::Login { login, used: None });
+        let result = ask.decide_by(GrantInput::Login { login, used: None });
         result.map_or_else(|refusal| refusal.id.as_str(), |_| "")
     };
     assert_eq!(go_on(held["instance"].clone()), "");

@@ -2,7 +2,7 @@
 //! token, and the details in the token, the response and the introspection response.
 
 use exequatur_core::oauth::GRANT_CLIENT_CREDENTIALS;
-use exequatur_exchange::decision::Evidence;
+use exequatur_exchange::decision::GrantInput;
 use serde_json::{Value, json};
 
 use super::world::{Ask, FEDERATION, REGION, World, ada, with};
@@ -71,7 +71,7 @@ scopes    = ["orders:read"]
         let mut ask = world.ask(&ada()).by_client("nightly");
         ask.request.grant_type = GRANT_CLIENT_CREDENTIALS.to_owned();
         ask.request.authorization_details = details.map(Value::to_string);
-        ask.decide_by(Evidence::Nothing).map_or_else(|refusal| refusal.id.as_str(), |_| "")
+        ask.decide_by(GrantInput::Nothing).map_or_else(|refusal| refusal.id.as_str(), |_| "")
     };
     assert_eq!(asked(None), "");
     let details = json!([{"type": "export", "actions": ["read"]}]);

@@ -11,7 +11,7 @@ use exequatur_core::{
 use exequatur_exchange::{
     authenticate::Replay,
     binding::{Confirmation, ProvedKey},
-    decision::{Authorization, Evidence, ExchangeRequest},
+    decision::{Authorization, ExchangeRequest, GrantInput},
     introspection::judge_view,
     revocation::{Party, RevocationMode, RevocationTarget, RevocationView, order},
     seal::DigestKey,
@@ -169,7 +169,7 @@ impl Regions {
         };
         change(&mut ask);
         let assertion = UnverifiedJws::parse(grant);
-        ask.decide_by(Evidence::Grant { assertion, keys: None, ledger: &self.ledger.ledger })
+        ask.decide_by(GrantInput::Grant { assertion, keys: None, ledger: &self.ledger.ledger })
     }
 
     /// Returns the token that `us-east` issues for Ada, as the region reads it.

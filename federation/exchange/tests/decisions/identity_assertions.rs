@@ -3,7 +3,7 @@
 use exequatur_core::{fixed::Fixed, oauth::GRANT_JWT_BEARER, refusal::Refusal};
 use exequatur_exchange::{
     binding::{Confirmation, ProvedKey},
-    decision::{Authorization, Evidence, ExchangeRequest},
+    decision::{Authorization, ExchangeRequest, GrantInput},
     verified::IssuerKeys,
 };
 use exequatur_ledger::Ledger;
@@ -54,7 +54,7 @@ fn redeemed(
     };
     ask.proved = proved;
     let keys = Some(IssuerKeys::Available(jwks(&[issuer]).into()));
-    ask.decide_by(Evidence::Grant { assertion, keys, ledger: &Ledger::new(Fixed([0; 32])) })
+    ask.decide_by(GrantInput::Grant { assertion, keys, ledger: &Ledger::new(Fixed([0; 32])) })
 }
 
 fn header() -> Value {

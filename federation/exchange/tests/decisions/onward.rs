@@ -9,7 +9,7 @@ use exequatur_core::{
     time::UnixTime,
 };
 use exequatur_exchange::{
-    decision::{Authorization, Evidence, ExchangeRequest, Origin},
+    decision::{Authorization, ExchangeRequest, GrantInput, Origin},
     revocation::Revocable,
     seal::{
         ANCESTORS_MAX, Ancestor, ClientReference, DigestKey, RuleReference, TokenName, Trailer,
@@ -138,7 +138,7 @@ impl Regions {
             ..ExchangeRequest::default()
         };
         change(&mut ask.request);
-        ask.decide_by(self.evidence(grant))
+        ask.decide_by(self.grant_input(grant))
     }
 
     fn arrive(&self, grant: &str) -> Result<Authorization, Refusal> {
@@ -147,12 +147,12 @@ impl Regions {
             grant_type: GRANT_JWT_BEARER.to_owned(),
             ..ExchangeRequest::default()
         };
-        ask.decide_by(self.evidence(grant))
+        ask.decide_by(self.grant_input(grant))
     }
 
-    fn evidence(&self, grant: &str) -> Evidence<'_> {
+    fn grant_input(&self, grant: &str) -> GrantInput<'_> {
         let assertion = UnverifiedJws::parse(grant);
-        Evidence::Grant { assertion, keys: None, ledger: &self.ledger.ledger }
+        GrantInput::Grant { assertion, keys: None, ledger: &self.ledger.ledger }
     }
 
     /// Returns the two border grants and the access token that are issued for Ada.
@@ -387,7 +387,7 @@ fn what_any_region_on_the_way_revokes_ends_the_token_in_the_last() {
     let (digest, abroad) = (DigestKey::new(&[4; 32]), region(3));
     let regions = Regions::new();
     let [first, second, _] = regions.way();
-    let place = |token: &Authorization| {
+    let by_index = |token: &Authorization| {
         let status = token.token.status;
         Target::Status(StatusTarget { list: status.list, index: status.index })
     };
@@ -399,10 +399,10 @@ fn what_any_region_on_the_way_revokes_ends_the_token_in_the_last() {
         (1, digest.session(abroad, &of("s-1")).target()),
         (1, number(&regions.eu, "gateway-eu")),
         (1, rule(&regions.eu, "eu-us-support")),
-        (1, place(&first)),
+        (1, by_index(&first)),
         (2, number(&regions.us, "support")),
         (2, rule(&regions.us, "us-ap")),
-        (2, place(&second)),
+        (2, by_index(&second)),
         (3, number(&regions.ap, "support")),
     ];
     for (owner, target) in targets {

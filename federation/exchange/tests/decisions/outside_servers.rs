@@ -7,7 +7,7 @@ use exequatur_core::{
     oauth::{GRANT_JWT_BEARER, TOKEN_TYPE_IDENTITY_ASSERTION, TokenType},
 };
 use exequatur_exchange::{
-    decision::{Authorization, Evidence, ExchangeRequest},
+    decision::{Authorization, ExchangeRequest, GrantInput},
     verified::IssuerKeys,
 };
 use exequatur_ledger::Ledger;
@@ -114,7 +114,7 @@ fn a_server_that_follows_the_draft_takes_it_once_for_that_client() {
         };
         let keys = Some(IssuerKeys::Available(jwks(&[ISSUER]).into()));
         let assertion = UnverifiedJws::parse(&assertion);
-        ask.decide_by(Evidence::Grant { assertion, keys, ledger: &Ledger::new(Fixed([0; 32])) })
+        ask.decide_by(GrantInput::Grant { assertion, keys, ledger: &Ledger::new(Fixed([0; 32])) })
     };
     let Authorization { token, replays, .. } = redeemed("exequatur-eu").unwrap();
     assert_eq!((token.issuer.as_str(), token.scope.as_str()), (PAYROLL, "orders:read"));

@@ -1,7 +1,7 @@
 //! Tests tokens that a client gets for itself, without a user (RFC 6749 section 4.4).
 
 use exequatur_core::{oauth::GRANT_CLIENT_CREDENTIALS, refusal::Refusal};
-use exequatur_exchange::decision::{Evidence, ExchangeRequest};
+use exequatur_exchange::decision::{ExchangeRequest, GrantInput};
 use serde_json::{Value, json};
 
 use super::world::{BANK, NOW, World, ada};
@@ -30,7 +30,7 @@ fn decide(
         scope: scope.map(str::to_owned),
         ..ExchangeRequest::default()
     };
-    let authorization = ask.decide_by(Evidence::Nothing)?;
+    let authorization = ask.decide_by(GrantInput::Nothing)?;
     assert_eq!(authorization.types(), (None, "Bearer"));
     Ok(Value::Object(authorization.token.to_payload()))
 }

@@ -10,7 +10,7 @@ use exequatur_core::{
 };
 use exequatur_exchange::{
     binding::{Confirmation, ProvedKey},
-    decision::{Authorization, Evidence, ExchangeRequest},
+    decision::{Authorization, ExchangeRequest, GrantInput},
     grants::{EarlierUse, StoredLogin},
     revocation::{PendingRevocations, RevocationView},
     verified::Presented,
@@ -68,17 +68,17 @@ fn login(authorization: &Authorization) -> StoredLogin {
     authorization.continuation.clone().unwrap().login.unwrap()
 }
 
-fn go_on(ask: &Ask<'_>, held: &Map<String, Value>) -> Result<Authorization, Refusal> {
-    go_on_after(ask, held, None)
+fn go_on(ask: &Ask<'_>, stored: &Map<String, Value>) -> Result<Authorization, Refusal> {
+    go_on_after(ask, stored, None)
 }
 
 fn go_on_after(
     ask: &Ask<'_>,
-    held: &Map<String, Value>,
+    stored: &Map<String, Value>,
     used: Option<EarlierUse>,
 ) -> Result<Authorization, Refusal> {
-    let login = StoredLogin::from_stored(held).map(Box::new);
-    ask.decide_by(Evidence::Login { login, used })
+    let login = StoredLogin::from_stored(stored).map(Box::new);
+    ask.decide_by(GrantInput::Login { login, used })
 }
 
 /// Returns the use of a refresh token at a second. `is_next_used` says whether the next refresh
@@ -116,10 +116,10 @@ fn a_client_goes_on_when_the_global_token_has_expired() {
     let login = login(&first);
     assert_eq!(login.until(), UnixTime::from_seconds(NOW + 8 * 3_600));
     // The login survives storage in the database.
-    let held = StoredLogin::from_stored(&login.to_stored()).unwrap().to_stored();
-    assert_eq!(held, login.to_stored());
+    let stored = StoredLogin::from_stored(&login.to_stored()).unwrap().to_stored();
+    assert_eq!(stored, login.to_stored());
 
-    let next = go_on(&asked(&later, "keeper"), &held).unwrap();
+    let next = go_on(&asked(&later, "keeper"), &stored).unwrap();
     assert_eq!(next.token.subject, first.token.subject);
     assert_eq!(next.token.claims.members(), first.token.claims.members());
     assert_eq!(next.token.expires, later.now.plus(later.policy.access_token_ttl));
@@ -129,9 +129,9 @@ fn a_client_goes_on_when_the_global_token_has_expired() {
     // The login is the same, and its end does not change.
     let mut after = self::login(&next).to_stored();
     assert_eq!(after.insert("made".to_owned(), json!(NOW)), Some(json!(LATER)));
-    let follows = after.insert("next".to_owned(), held["next"].clone());
-    assert_ne!(follows.as_ref(), held.get("next"), "each refresh token has its own successor");
-    assert_eq!(after, held);
+    let follows = after.insert("next".to_owned(), stored["next"].clone());
+    assert_ne!(follows.as_ref(), stored.get("next"), "each refresh token has its own successor");
+    assert_eq!(after, stored);
     // Both tokens are revoked together with the login.
     for trailer in [&first.trailer, &next.trailer] {
         let ancestors = trailer.ancestors.items();
@@ -165,12 +165,12 @@ fn nothing_is_kept_where_the_policy_does_not_say_so() {
 #[test]
 fn a_token_names_a_login_only_if_the_login_is_stored() {
     let world = world();
-    let place = kept(&world).revocation().status;
+    let reference = kept(&world).revocation().status;
     let uses = |token: Result<Authorization, Refusal>| {
         let token = token.unwrap();
         assert!(token.uses(token.token.status));
-        assert_eq!(token.uses(place), !token.trailer.ancestors.items().is_empty());
-        token.uses(place)
+        assert_eq!(token.uses(reference), !token.trailer.ancestors.items().is_empty());
+        token.uses(reference)
     };
     assert!(uses(world.ask(&ada()).by_client("keeper").decide()));
     let under_stale_view = world.ask(&ada()).by_client("keeper").under(stale()).decide();
@@ -178,16 +178,16 @@ fn a_token_names_a_login_only_if_the_login_is_stored() {
     assert!(!uses(world.ask(&ada()).decide()), "a client without refresh tokens");
     let mut own = asked(&world, "keeper");
     own.request.grant_type = GRANT_CLIENT_CREDENTIALS.to_owned();
-    assert!(!uses(own.decide_by(Evidence::Nothing)), "a token for the client itself");
+    assert!(!uses(own.decide_by(GrantInput::Nothing)), "a token for the client itself");
 }
 
 #[test]
 fn a_refresh_token_counts_for_its_client_and_its_login_alone() {
     let (now, later) = (world(), later());
-    let held = kept(&now).to_stored();
-    assert_eq!(refusal(go_on(&asked(&later, "keeper"), &held)), "");
-    assert_eq!(refusal(go_on(&asked(&later, "gateway-eu"), &held)), "grant_not_allowed");
-    let nothing = asked(&later, "keeper").decide_by(Evidence::Login { login: None, used: None });
+    let stored = kept(&now).to_stored();
+    assert_eq!(refusal(go_on(&asked(&later, "keeper"), &stored)), "");
+    assert_eq!(refusal(go_on(&asked(&later, "gateway-eu"), &stored)), "grant_not_allowed");
+    let nothing = asked(&later, "keeper").decide_by(GrantInput::Login { login: None, used: None });
     assert_eq!(refusal(nothing), UNACCEPTABLE);
     for (name, value) in [
         ("client", json!("gateway-eu")),
@@ -202,31 +202,31 @@ fn a_refresh_token_counts_for_its_client_and_its_login_alone() {
         ("trailer", json!("")),
         ("next", json!("x")),
     ] {
-        let mut altered = held.clone();
+        let mut altered = stored.clone();
         altered.insert(name.to_owned(), value);
         assert_eq!(refusal(go_on(&asked(&later, "keeper"), &altered)), UNACCEPTABLE, "{name}");
     }
     let mut abroad = asked(&later, "keeper");
     abroad.request.resource = Vec::new();
     abroad.request.audience = vec![US_ISSUER.to_owned()];
-    assert_eq!(refusal(go_on(&abroad, &held)), "transfer_not_allowed");
+    assert_eq!(refusal(go_on(&abroad, &stored)), "transfer_not_allowed");
 }
 
 #[test]
 fn who_did_not_hear_the_answer_gets_the_same_refresh_token_for_a_minute() {
-    let (held, later) = (kept(&world()).to_stored(), later());
+    let (stored, later) = (kept(&world()).to_stored(), later());
     let issued = |authorization: &Authorization| {
         let continuation = authorization.continuation.clone().unwrap();
         (continuation.refresh_token.as_str().to_owned(), continuation.login.is_some())
     };
-    let (next, is_new) = issued(&go_on(&asked(&later, "keeper"), &held).unwrap());
+    let (next, is_new) = issued(&go_on(&asked(&later, "keeper"), &stored).unwrap());
     assert!(is_new);
     for at in [LATER - 60, LATER, LATER + 600] {
-        let again = go_on_after(&asked(&later, "keeper"), &held, Some(used(at, false))).unwrap();
+        let again = go_on_after(&asked(&later, "keeper"), &stored, Some(used(at, false))).unwrap();
         assert_eq!(issued(&again), (next.clone(), false), "{at}");
         assert!(again.replays.is_empty(), "nothing is used up: it was before");
     }
-    let stolen = go_on_after(&asked(&later, "keeper"), &held, Some(used(LATER - 61, false)));
+    let stolen = go_on_after(&asked(&later, "keeper"), &stored, Some(used(LATER - 61, false)));
     assert_eq!(refusal(stolen), "refresh_token_reused");
 }
 
@@ -234,9 +234,9 @@ fn who_did_not_hear_the_answer_gets_the_same_refresh_token_for_a_minute() {
 /// request.
 #[test]
 fn a_refresh_token_is_reused_once_its_successor_was_used() {
-    let (held, later) = (kept(&world()).to_stored(), later());
+    let (stored, later) = (kept(&world()).to_stored(), later());
     for at in [LATER - 61, LATER - 60, LATER] {
-        let stolen = go_on_after(&asked(&later, "keeper"), &held, Some(used(at, true)));
+        let stolen = go_on_after(&asked(&later, "keeper"), &stored, Some(used(at, true)));
         assert_eq!(refusal(stolen), "refresh_token_reused", "{at}");
     }
 }
@@ -244,10 +244,10 @@ fn a_refresh_token_is_reused_once_its_successor_was_used() {
 #[test]
 fn a_request_that_takes_a_refresh_token_back_and_one_that_returns_it_exclude_each_other() {
     let (first, later) = (kept(&world()), later());
-    let held = first.to_stored();
-    let using = go_on(&asked(&later, "keeper"), &held).unwrap().continuation.unwrap();
+    let stored = first.to_stored();
+    let using = go_on(&asked(&later, "keeper"), &stored).unwrap().continuation.unwrap();
     assert_eq!(using.undelivered(), Some(first.returned_again()));
-    let again = go_on_after(&asked(&later, "keeper"), &held, Some(used(LATER, false))).unwrap();
+    let again = go_on_after(&asked(&later, "keeper"), &stored, Some(used(LATER, false))).unwrap();
     assert_eq!(again.continuation.unwrap().undelivered(), None, "it did not store the token");
     assert_ne!(first.returned_again().key, first.next().stored_id());
 }
@@ -255,20 +255,20 @@ fn a_request_that_takes_a_refresh_token_back_and_one_that_returns_it_exclude_eac
 #[test]
 fn no_later_token_has_more_than_the_first_one() {
     let (now, later) = (world(), later());
-    let granted = |ask: &Ask<'_>, held| go_on(ask, held).map(|token| token.token.scope);
+    let granted = |ask: &Ask<'_>, stored| go_on(ask, stored).map(|token| token.token.scope);
     let all = now.ask(&ada()).by_client("keeper").decide().unwrap().token.scope;
     let (one, other) = all.split_once(' ').unwrap();
     let narrowed = now.ask(&ada()).by_client("keeper").scope(one).decide().unwrap();
-    let held = login(&narrowed).to_stored();
-    assert_eq!(granted(&asked(&later, "keeper"), &held).unwrap(), one);
-    let more = go_on(&asked(&later, "keeper").scope(other), &held);
+    let stored = login(&narrowed).to_stored();
+    assert_eq!(granted(&asked(&later, "keeper"), &stored).unwrap(), one);
+    let more = go_on(&asked(&later, "keeper").scope(other), &stored);
     assert_eq!(refusal(more), "scope_not_allowed");
     assert_eq!(granted(&asked(&later, "keeper"), &kept(&now).to_stored()).unwrap(), all);
     // The policy has become stricter since the login began.
     let mut shorter = later;
     let keeper = shorter.policy.clients.get_mut(&ClientId::new("keeper")).unwrap();
     keeper.refresh_for = Some(Ttl::from_seconds(4 * 3_600));
-    assert_eq!(refusal(go_on(&asked(&shorter, "keeper"), &held)), UNACCEPTABLE);
+    assert_eq!(refusal(go_on(&asked(&shorter, "keeper"), &stored)), UNACCEPTABLE);
 }
 
 #[test]
@@ -277,10 +277,10 @@ fn a_condition_that_no_longer_applies_does_not_limit_later_tokens() {
     let condition = format!("[[condition]]\nid = \"test\"\npolicies = '''{policy}'''\n");
     let strict = world_of(&format!("{REGION}\n{condition}"));
     let first = strict.ask(&ada()).by_client("keeper").decide().unwrap();
-    let held = login(&first).to_stored();
+    let stored = login(&first).to_stored();
     assert_eq!(first.token.scope, "orders:read");
-    assert_eq!(go_on(&asked(&strict, "keeper"), &held).unwrap().token.scope, first.token.scope);
-    let next = go_on(&asked(&later(), "keeper"), &held).unwrap();
+    assert_eq!(go_on(&asked(&strict, "keeper"), &stored).unwrap().token.scope, first.token.scope);
+    let next = go_on(&asked(&later(), "keeper"), &stored).unwrap();
     assert_eq!(next.token.scope, "orders:read orders:write");
 }
 
@@ -289,7 +289,7 @@ fn it_is_bound_to_the_key_under_which_it_was_got() {
     let (now, later) = (world(), later());
     let mut ask = now.ask(&ada()).by_client("keeper");
     ask.proved = Some(key("k-1"));
-    let held = login(&ask.decide().unwrap()).to_stored();
+    let stored = login(&ask.decide().unwrap()).to_stored();
     let certificate = |byte| {
         let confirmation = Confirmation::of_certificate(&[byte; 32]);
         Some(ProvedKey { confirmation, replay: None })
@@ -308,14 +308,14 @@ fn it_is_bound_to_the_key_under_which_it_was_got() {
     {
         let mut ask = asked(&later, "keeper");
         ask.proved = proved.map(key);
-        assert_eq!(refusal(go_on(&ask, &held)), expected, "{proved:?}");
+        assert_eq!(refusal(go_on(&ask, &stored)), expected, "{proved:?}");
     }
 }
 
 #[test]
 fn a_login_that_was_ended_and_a_policy_that_changed_end_it() {
-    let held = kept(&world()).to_stored();
-    let place = kept(&world()).revocation().status;
+    let stored = kept(&world()).to_stored();
+    let reference = kept(&world()).revocation().status;
     let here = RegionNumber::new(1).unwrap();
     let mut later = later();
     let end = |target| {
@@ -325,12 +325,13 @@ fn a_login_that_was_ended_and_a_policy_that_changed_end_it() {
         pending.add(&revoke);
         RevocationView::alone(Arc::new(pending))
     };
-    let StatusTarget { list, index } = StatusTarget { list: place.list, index: place.index };
+    let StatusTarget { list, index } =
+        StatusTarget { list: reference.list, index: reference.index };
     later.revocations = end(Target::Status(StatusTarget { list, index }));
-    assert_eq!(refusal(go_on(&asked(&later, "keeper"), &held)), UNACCEPTABLE);
+    assert_eq!(refusal(go_on(&asked(&later, "keeper"), &stored)), UNACCEPTABLE);
     // A cut-off of the client ends its earlier logins.
     later.revocations = end(Target::Client(ClientId::new("keeper").number()));
-    let cut = refusal(go_on(&asked(&later, "keeper"), &held));
+    let cut = refusal(go_on(&asked(&later, "keeper"), &stored));
     assert!([UNACCEPTABLE, "revocation_undecided"].contains(&cut), "{cut}");
     let key = seal_keys(&later.policy).digest.newest().1.clone();
     let subject = exequatur_policy::subject::Subject {
@@ -339,19 +340,19 @@ fn a_login_that_was_ended_and_a_policy_that_changed_end_it() {
         value: "ada",
     };
     later.revocations = end(key.subject(here, &subject).target());
-    let refused = refusal(go_on(&asked(&later, "keeper"), &held));
+    let refused = refusal(go_on(&asked(&later, "keeper"), &stored));
     assert_eq!(refused, UNACCEPTABLE);
 
     later.revocations = RevocationView::default();
-    assert_eq!(refusal(go_on(&asked(&later, "keeper").under(stale()), &held)), "view_stale");
+    assert_eq!(refusal(go_on(&asked(&later, "keeper").under(stale()), &stored)), "view_stale");
     let mut ask = asked(&later, "keeper");
     ask.request.resource = vec![BANK.to_owned()];
-    assert_eq!(go_on(&ask, &held).unwrap().token.audience, BANK);
+    assert_eq!(go_on(&ask, &stored).unwrap().token.audience, BANK);
     later.policy.clients.get_mut(&ClientId::new("keeper")).unwrap().resources =
         vec![ORDERS.to_owned()];
     let mut ask = asked(&later, "keeper");
     ask.request.resource = vec![BANK.to_owned()];
-    assert_eq!(refusal(go_on(&ask, &held)), "target_unknown");
+    assert_eq!(refusal(go_on(&ask, &stored)), "target_unknown");
     // The request contains no subject token.
     assert!(matches!(ask.subject, Presented::Read(_)));
 }
@@ -368,9 +369,9 @@ fn later_tokens_permit_what_the_first_did() {
     let read = json!([{"type": "export", "actions": ["read"]}]);
     let mut first = world.ask(&with(&ada(), &json!({ "authorization_details": read })));
     first.request.authorization_details = Some(read.to_string());
-    let held = login(&first.by_client("keeper").decide().unwrap()).to_stored();
+    let stored = login(&first.by_client("keeper").decide().unwrap()).to_stored();
     let next = |world: &World| {
-        let next = go_on(&asked(world, "keeper"), &held);
+        let next = go_on(&asked(world, "keeper"), &stored);
         next.map(|next| next.token.authorization_details()).map_err(|refusal| refusal.id.as_str())
     };
     assert_eq!(next(&world), Ok(Some(read)));
@@ -379,9 +380,9 @@ fn later_tokens_permit_what_the_first_did() {
         Err("authorization_details_unsupported"),
         "policy has changed"
     );
-    let wider = go_on(&asked(&world, "keeper").scope("orders:write"), &held);
+    let wider = go_on(&asked(&world, "keeper").scope("orders:write"), &stored);
     assert_eq!(wider.unwrap_err().id.as_str(), "scope_not_allowed", "the first token had no scope");
     let mut elsewhere = asked(&world, "keeper");
     elsewhere.request.resource = vec![BANK.to_owned()];
-    assert_eq!(go_on(&elsewhere, &held).unwrap().token.authorization_details(), None);
+    assert_eq!(go_on(&elsewhere, &stored).unwrap().token.authorization_details(), None);
 }

@@ -3,7 +3,7 @@
 
 use exequatur_core::oauth::GRANT_CLIENT_CREDENTIALS;
 use exequatur_exchange::{
-    decision::{Evidence, ExchangeRequest},
+    decision::{ExchangeRequest, GrantInput},
     introspection::introspect,
 };
 use exequatur_verify::jose::{UnverifiedJws, from_base64url};
@@ -69,7 +69,7 @@ fn no_name_of_a_client_has_capitals_or_colons_and_none_is_anothers() {
             resource: vec![ORDERS.to_owned()],
             ..ExchangeRequest::default()
         };
-        let authorization = ask.decide_by(Evidence::Nothing).unwrap();
+        let authorization = ask.decide_by(GrantInput::Nothing).unwrap();
         Value::Object(authorization.token.to_payload())["sub"].clone()
     };
     let mut names = ids.map(own).to_vec();

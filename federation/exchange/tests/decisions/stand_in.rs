@@ -36,10 +36,10 @@ fn people_and_services_find_everything_as_it_was_but_the_issuer() {
         }
     }
     // The lists belong to the region that stands in.
-    let place = StatusReference::from_claim(&theirs["status"], US_ISSUER);
-    assert_eq!(place, StatusReference::from_claim(&theirs["status"], THERE));
-    assert_eq!(place, StatusReference::from_claim(&ours["status"], ISSUER));
-    assert!(place.is_some());
+    let reference = StatusReference::from_claim(&theirs["status"], US_ISSUER);
+    assert_eq!(reference, StatusReference::from_claim(&theirs["status"], THERE));
+    assert_eq!(reference, StatusReference::from_claim(&ours["status"], ISSUER));
+    assert!(reference.is_some());
 }
 
 #[test]

@@ -7,7 +7,7 @@ use exequatur_core::{fixed::Fixed, time::Ttl};
 use exequatur_exchange::{
     revocation::{
         Login, News, PERSON_CUTOFF_LIFETIME, PendingRevocations, Revocable, RevocationStatus,
-        RevocationView, place_key,
+        RevocationView, reference_key,
     },
     seal::{Ancestor, ClientReference},
 };
@@ -28,7 +28,7 @@ fn view(world: &World, own: u16, local: &PendingRevocations) -> RevocationView {
     RevocationView::united(region(own), &world.ledger, Arc::default(), local)
 }
 
-const fn place(list: u64, index: u32) -> StatusReference {
+const fn reference(list: u64, index: u32) -> StatusReference {
     StatusReference { list: ListId::new(list), index }
 }
 
@@ -43,7 +43,7 @@ fn token(position: u64, ancestors: &[Ancestor]) -> Revocable<'_> {
         rule: Some((region(2), 6)),
         onward_rule: Some((region(3), 22)),
         ancestors,
-        ..Revocable::of_status(place(5, 9))
+        ..Revocable::of_status(reference(5, 9))
     }
 }
 
@@ -93,12 +93,12 @@ fn is_revoked(view: &RevocationView, position: u64) -> bool {
         status,
         client: ClientReference { region: Some(region(of)), number },
     };
-    let ancestors = [ancestor(3, place(11, 2), 21), ancestor(2, place(12, 4), 7)];
+    let ancestors = [ancestor(3, reference(11, 2), 21), ancestor(2, reference(12, 4), 7)];
     let whole = view.is_revoked(&token(position, &ancestors), at(NOW));
     // With fewer known attributes, a valid token never counts as revoked.
-    let place_alone =
-        Revocable { position: position_of(position), ..Revocable::of_status(place(5, 9)) };
-    assert!(whole || !view.is_revoked(&place_alone, at(NOW)));
+    let reference_alone =
+        Revocable { position: position_of(position), ..Revocable::of_status(reference(5, 9)) };
+    assert!(whole || !view.is_revoked(&reference_alone, at(NOW)));
     whole
 }
 
@@ -193,7 +193,7 @@ fn login(authenticated: u64) -> Login {
     }
 }
 
-fn standing(
+fn status_of(
     world: &World,
     pending: &PendingRevocations,
     authenticated: u64,
@@ -211,18 +211,18 @@ fn end(cutoff: u64) -> u64 {
 fn a_login_before_the_cut_off_of_its_person_is_none() {
     let mut world = World::new(3, 1);
     let none = PendingRevocations::default();
-    assert_eq!(standing(&world, &none, NOW, NOW), RevocationStatus::Free);
+    assert_eq!(status_of(&world, &none, NOW, NOW), RevocationStatus::Free);
     world.propose(2, revoke(2, Target::Subject(PERSON), Mode::Cutoff, end(NOW)));
-    assert_eq!(standing(&world, &none, NOW - 900, NOW + 1), RevocationStatus::LoggedOut);
+    assert_eq!(status_of(&world, &none, NOW - 900, NOW + 1), RevocationStatus::LoggedOut);
     assert_eq!(
-        standing(&world, &none, NOW + 5, NOW + 9),
+        status_of(&world, &none, NOW + 5, NOW + 9),
         RevocationStatus::LoggedOut,
         "clock slack"
     );
-    assert_eq!(standing(&world, &none, NOW + 6, NOW + 9), RevocationStatus::Free);
+    assert_eq!(status_of(&world, &none, NOW + 6, NOW + 9), RevocationStatus::Free);
     // A session that is cut off stays so, regardless of its login time.
     world.propose(2, revoke(2, Target::Session(SESSION), Mode::Cutoff, NOW + 9_000));
-    assert_eq!(standing(&world, &none, NOW + 600, NOW + 600), RevocationStatus::LoggedOut);
+    assert_eq!(status_of(&world, &none, NOW + 600, NOW + 600), RevocationStatus::LoggedOut);
 }
 
 #[test]
@@ -284,7 +284,7 @@ fn news_name_what_was_revoked_in_between() {
         (Target::Subject(PERSON), Mode::Cutoff, person),
         (Target::Session(SESSION), Mode::Logout(24), session),
         (Target::Session(SESSION), Mode::Block, session),
-        (Target::Status(status(5, 9)), Mode::Cutoff, Some(place_key(place(5, 9)))),
+        (Target::Status(status(5, 9)), Mode::Cutoff, Some(reference_key(reference(5, 9)))),
         (Target::List(ListId::new(5)), Mode::Cutoff, None),
         (Target::Client(4), Mode::Cutoff, None),
         (Target::TransferRule(6), Mode::Block, None),
@@ -322,12 +322,12 @@ fn a_block_stops_all_tokens_and_the_cut_off_outlasts_it() {
     let person = Target::Subject(PERSON);
     world.propose(2, revoke(2, person, Mode::Cutoff, end(NOW)));
     world.propose(2, revoke(2, person, Mode::Block, NOW + 86_400));
-    assert_eq!(standing(&world, &none, NOW + 600, NOW + 600), RevocationStatus::Blocked);
-    assert_eq!(standing(&world, &none, NOW + 600, NOW + 86_399), RevocationStatus::Blocked);
-    assert_eq!(standing(&world, &none, NOW + 600, NOW + 86_400), RevocationStatus::Free);
+    assert_eq!(status_of(&world, &none, NOW + 600, NOW + 600), RevocationStatus::Blocked);
+    assert_eq!(status_of(&world, &none, NOW + 600, NOW + 86_399), RevocationStatus::Blocked);
+    assert_eq!(status_of(&world, &none, NOW + 600, NOW + 86_400), RevocationStatus::Free);
     world.propose(2, revoke(2, person, Mode::Lift, NOW + 3_600));
-    assert_eq!(standing(&world, &none, NOW + 600, NOW + 600), RevocationStatus::Free);
-    assert_eq!(standing(&world, &none, NOW, NOW + 600), RevocationStatus::LoggedOut);
+    assert_eq!(status_of(&world, &none, NOW + 600, NOW + 600), RevocationStatus::Free);
+    assert_eq!(status_of(&world, &none, NOW, NOW + 600), RevocationStatus::LoggedOut);
 }
 
 #[test]
@@ -338,18 +338,18 @@ fn while_a_cut_off_is_proposed_it_is_undecided_who_gets_a_token() {
         let proposed = revoke(target, Mode::Cutoff, end(NOW));
         let mut pending = PendingRevocations::default();
         pending.add(&proposed);
-        assert_eq!(standing(&world, &pending, NOW + 99, NOW + 99), RevocationStatus::Undecided);
+        assert_eq!(status_of(&world, &pending, NOW + 99, NOW + 99), RevocationStatus::Undecided);
         assert!(is_revoked(&view(&world, 1, &pending), u64::MAX), "every token is covered");
         // Another request for the same revocation stays undecided when the first one is settled.
         pending.add(&proposed);
         pending.settle(&proposed);
-        assert_eq!(standing(&world, &pending, NOW + 99, NOW + 99), RevocationStatus::Undecided);
+        assert_eq!(status_of(&world, &pending, NOW + 99, NOW + 99), RevocationStatus::Undecided);
         // After a refusal, the revocation covers only what was issued before.
         pending.refuse(&proposed, position_of(50));
         let session = matches!(target, Target::Session(_));
         let later = if session { RevocationStatus::LoggedOut } else { RevocationStatus::Free };
-        assert_eq!(standing(&world, &pending, NOW + 99, NOW + 99), later);
-        assert_eq!(standing(&world, &pending, NOW - 99, NOW + 99), RevocationStatus::LoggedOut);
+        assert_eq!(status_of(&world, &pending, NOW + 99, NOW + 99), later);
+        assert_eq!(status_of(&world, &pending, NOW - 99, NOW + 99), RevocationStatus::LoggedOut);
         assert!(is_revoked(&view(&world, 1, &pending), 49));
         assert!(!is_revoked(&view(&world, 1, &pending), 50));
         pending.purge(at(end(NOW) + 1));
@@ -358,7 +358,7 @@ fn while_a_cut_off_is_proposed_it_is_undecided_who_gets_a_token() {
     let mut pending = PendingRevocations::default();
     pending.add(&revoke(Target::Subject(PERSON), Mode::Lift, NOW + 99));
     assert_eq!(
-        standing(&world, &pending, NOW, NOW),
+        status_of(&world, &pending, NOW, NOW),
         RevocationStatus::Free,
         "it has no effect yet"
     );

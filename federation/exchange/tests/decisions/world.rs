@@ -13,7 +13,7 @@ use exequatur_core::{
 use exequatur_exchange::{
     authenticate::{AuthenticatedClient, ClaimedKey, Credentials, KeySource, authenticate},
     binding::ProvedKey,
-    decision::{Authorization, Evidence, ExchangeRequest, Exchanged, Origin, TokenFacts, decide},
+    decision::{Authorization, ExchangeRequest, Exchanged, GrantInput, Origin, TokenFacts, decide},
     grants::{Drawn, RegionalSubject},
     issue::IssueContext,
     requested_grant::precheck,
@@ -249,19 +249,19 @@ impl<'w> Ask<'w> {
     }
 
     /// Returns the tokens, with the keys of their issuers.
-    pub(crate) fn tokens(&self) -> Evidence<'static> {
+    pub(crate) fn tokens(&self) -> GrantInput<'static> {
         let facts = |token: &Presented| self.world.facts(token);
-        Evidence::Tokens { subject: facts(&self.subject), actor: self.actor.as_ref().map(facts) }
+        GrantInput::Tokens { subject: facts(&self.subject), actor: self.actor.as_ref().map(facts) }
     }
 
-    pub(crate) fn decide_by(&self, evidence: Evidence<'_>) -> Result<Authorization, Refusal> {
-        self.decide_as(&self.world.client(self.client), evidence)
+    pub(crate) fn decide_by(&self, grant_input: GrantInput<'_>) -> Result<Authorization, Refusal> {
+        self.decide_as(&self.world.client(self.client), grant_input)
     }
 
     fn decide_as(
         &self,
         client: &AuthenticatedClient<'w>,
-        evidence: Evidence<'_>,
+        grant_input: GrantInput<'_>,
     ) -> Result<Authorization, Refusal> {
         let world = self.world;
         let asked = precheck(&world.policy, client, &self.request, self.received.as_ref())?;
@@ -275,7 +275,7 @@ impl<'w> Ask<'w> {
             token_id: TokenId::new([self.drawn; 16]),
             status: StatusReference { list: ListId::new(7), index: 2 + u32::from(self.drawn) },
             login: Some(Drawn {
-                place: StatusReference { list: ListId::new(7), index: 1 },
+                reference: StatusReference { list: ListId::new(7), index: 1 },
                 refresh_tokens: &refresh_tokens,
             }),
             view: self.view,
@@ -287,7 +287,7 @@ impl<'w> Ask<'w> {
             sealing: Sealing { keys: &seal_keys(&world.policy), position: world.position },
             revocations: &world.revocations,
         };
-        decide(asked, evidence, context)
+        decide(asked, grant_input, context)
     }
 
     /// Returns the payload of the issued token.

@@ -102,7 +102,7 @@ pub struct Judgement<'a> {
     /// The node and region in the peer's certificate.
     pub certified: Certified,
     /// The membership of the peer.
-    pub standing: PeerStatus,
+    pub peer_status: PeerStatus,
     /// `true` if the peer's `federation.toml` is in force, or was announced and may come into
     /// force.
     pub policy_announced: bool,
@@ -119,7 +119,7 @@ impl Judgement<'_> {
     pub fn of(&self, hello: &Hello, end: End, channel: &Fixed<32>) -> Result<(), HelloRefused> {
         let (theirs, own) = (&hello.greeting, self.own);
         let certified = Certified { region: theirs.region, node: theirs.node };
-        let belongs = self.standing.belongs_to(theirs.region);
+        let belongs = self.peer_status.belongs_to(theirs.region);
         let checks = [
             (certified == self.certified, HelloRefused::Certificate),
             ((theirs.cluster, theirs.epoch) == (own.cluster, own.epoch), HelloRefused::Cluster),
@@ -134,7 +134,7 @@ impl Judgement<'_> {
         }
         // The signature is verified after all cheap checks, because it costs a hundred times as
         // much.
-        let is_key = match self.standing {
+        let is_key = match self.peer_status {
             PeerStatus::Member { key, .. } => key.is(&hello.key),
             PeerStatus::Listed(_) | PeerStatus::Newcomer => true,
             PeerStatus::Stranger => false,
@@ -179,7 +179,7 @@ mod tests {
         key: Ed25519KeyPair,
         theirs: Greeting,
         own: Greeting,
-        standing: PeerStatus,
+        peer_status: PeerStatus,
         policy_announced: bool,
         witnessed: Witnessed,
         certified: Certified,
@@ -226,7 +226,7 @@ mod tests {
             key,
             theirs,
             own,
-            standing: member.into(),
+            peer_status: member.into(),
             policy_announced: false,
             witnessed: Witnessed { starts: 5, held: 70 },
             certified: Certified { region: region(2), node: node(22) },
@@ -249,7 +249,7 @@ mod tests {
                 own: &self.own,
                 level: self.level,
                 certified: self.certified,
-                standing: self.standing,
+                peer_status: self.peer_status,
                 policy_announced: self.policy_announced,
                 witnessed: self.witnessed,
             };
@@ -302,22 +302,22 @@ mod tests {
 
     #[test]
     fn who_is_no_member_or_one_of_another_region_is_refused() {
-        let standing = |standing| after(|c| c.standing = standing);
+        let peer_status = |peer_status| after(|c| c.peer_status = peer_status);
         let key = Fixed([1; 32]);
         for refused in [
             PeerStatus::Stranger,
             PeerStatus::Listed(region(3)),
             Member { region: region(3), key }.into(),
         ] {
-            assert_eq!(standing(refused), Err(HelloRefused::Member), "{refused:?}");
+            assert_eq!(peer_status(refused), Err(HelloRefused::Member), "{refused:?}");
         }
     }
 
     #[test]
     fn a_node_that_the_ledger_does_not_have_must_still_prove_the_key_it_shows() {
-        for standing in [PeerStatus::Listed(region(2)), PeerStatus::Newcomer] {
+        for peer_status in [PeerStatus::Listed(region(2)), PeerStatus::Newcomer] {
             let mut case = good();
-            case.standing = standing;
+            case.peer_status = peer_status;
             assert_eq!(case.verdict(), Ok(()));
             let replayed = case.hello(End::Initiator, &Fixed([10; 32]));
             assert_eq!(case.judge(&replayed), Err(HelloRefused::Proof));
@@ -330,10 +330,10 @@ mod tests {
             region: region(2),
             key: KnownKey::Whole(identity(&case.key)),
         };
-        assert_eq!(after(|c| c.standing = whole(c)), Ok(()));
+        assert_eq!(after(|c| c.peer_status = whole(c)), Ok(()));
         let other = || Ed25519KeyPair::generate().unwrap();
         assert_eq!(after(|c| c.key = other()), Err(HelloRefused::Proof));
-        let refused = after(|c| (c.standing, c.key) = (whole(c), other()));
+        let refused = after(|c| (c.peer_status, c.key) = (whole(c), other()));
         assert_eq!(refused, Err(HelloRefused::Proof));
     }
 

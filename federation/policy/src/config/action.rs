@@ -34,7 +34,7 @@ pub(super) fn compile(
     for (key, owner) in PARAMETERS {
         if table.has(key) && coarsening.as_deref() != Some(owner) {
             let message = format!("`{key}` is only valid with coarsen = \"{owner}\"");
-            report.error(&table.place_of(key), message, None);
+            report.error(&table.location_of(key), message, None);
         }
     }
     match kind {
@@ -45,7 +45,7 @@ pub(super) fn compile(
         _ => {
             let hint = "write exactly one of constant, map, pseudonymise, coarsen";
             report.error(
-                &table.place,
+                &table.location,
                 "an action must do exactly one thing",
                 Some(hint.to_owned()),
             );
@@ -58,7 +58,7 @@ fn map(table: &Table<'_>, report: &mut Report<'_>) -> Option<Action> {
     let pairs = table.pairs("map");
     if pairs.is_empty() {
         let hint = "write action = \"drop\" if that is meant".to_owned();
-        report.error(&table.place_of("map"), "an empty map drops every value", Some(hint));
+        report.error(&table.location_of("map"), "an empty map drops every value", Some(hint));
         return None;
     }
     let pair = |(from, to): (String, super::table::At<&toml::de::DeValue<'_>>)| {
@@ -79,7 +79,7 @@ fn pseudonymise(
         let message = "pseudonymise = \"region\" is not allowed for contact and identity claims: \
                        the pseudonym would identify a person like the value itself";
         let hint = "write action = \"pseudonymise\"".to_owned();
-        report.error(&table.place_of("pseudonymise"), message, Some(hint));
+        report.error(&table.location_of("pseudonymise"), message, Some(hint));
         return None;
     }
     Some(Action::Pseudonymise(Join::Region))
@@ -91,7 +91,7 @@ fn coarsen(table: &Table<'_>, kind: &str, report: &mut Report<'_>) -> Option<Coa
             let Some(years) = table.integer("years") else {
                 if !table.has("years") {
                     let hint = "write { coarsen = \"age-over\", years = 18 }".to_owned();
-                    report.error(&table.place, "`age-over` needs `years`", Some(hint));
+                    report.error(&table.location, "`age-over` needs `years`", Some(hint));
                 }
                 return None;
             };
@@ -117,7 +117,11 @@ fn countries(table: &Table<'_>, report: &mut Report<'_>) -> Option<Vec<String>> 
     let is_code = |c: &str| c.len() == 2 && c.bytes().all(|b| b.is_ascii_uppercase());
     for code in codes.iter().filter(|c| !is_code(&c.value)) {
         let message = format!("`{}` is not a country code of two capital letters", code.value);
-        report.error(&code.place, message, Some("use ISO 3166-1 codes, such as \"DE\"".to_owned()));
+        report.error(
+            &code.location,
+            message,
+            Some("use ISO 3166-1 codes, such as \"DE\"".to_owned()),
+        );
     }
     codes.into_iter().map(|c| is_code(&c.value).then_some(c.value)).collect()
 }
@@ -126,7 +130,7 @@ fn listed(table: &Table<'_>, key: &str, report: &mut Report<'_>) -> Option<Vec<S
     let values = table.strings(key);
     if values.is_empty() {
         let message = format!("`{key}` is missing or empty: every value would be `other`");
-        report.error(&table.place_of(key), message, None);
+        report.error(&table.location_of(key), message, None);
         return None;
     }
     Some(values)

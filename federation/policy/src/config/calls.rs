@@ -55,14 +55,14 @@ pub(super) fn check(
         for of in table.tables("calls") {
             let Some(call) = read(&of, federation) else { continue };
             if !seen.insert(call.to.clone()) {
-                report.error(&of.place_of("to"), "two calls have the same target", None);
+                report.error(&of.location_of("to"), "two calls have the same target", None);
             }
             check_call(&of, resource, &call, tables, here, federation, report);
         }
         if lengths.get(resource.id.as_str()) == Some(&(usize::from(CALLS_MAX) + 1)) {
             let message = format!("a chain of calls that begins here is longer than {CALLS_MAX}");
             let hint = "the last service would be refused: let an earlier one call it".to_owned();
-            report.error(&table.place_of("calls"), message, Some(hint));
+            report.error(&table.location_of("calls"), message, Some(hint));
         }
     }
 }
@@ -76,10 +76,10 @@ fn check_call(
     federation: &Federation,
     report: &mut Report<'_>,
 ) {
-    let place = table.place_of("to");
+    let location = table.location_of("to");
     let scopes: Vec<&str> = match &call.to {
         Callee::Resource(id) if *id == caller.id => {
-            report.error(&place, "a service does not call itself", None);
+            report.error(&location, "a service does not call itself", None);
             return;
         }
         Callee::Resource(id) => {
@@ -91,7 +91,7 @@ fn check_call(
         }
         Callee::Region(region) if Some(region) == here => {
             let hint = "name the service by its `id`".to_owned();
-            report.error(&place, "it is this region", Some(hint));
+            report.error(&location, "it is this region", Some(hint));
             return;
         }
         Callee::Region(region) => {
@@ -102,7 +102,7 @@ fn check_call(
     let own: Vec<&str> = caller.scopes.iter().map(String::as_str).collect();
     for (name, gives) in table.pairs("scopes") {
         known(&texts_of(&gives), &scopes, "is not a scope of the called service", report);
-        let name = At { value: name, place: gives.place };
+        let name = At { value: name, location: gives.location };
         known(&[name], &own, "is not a scope of this resource", report);
     }
 }
@@ -117,7 +117,7 @@ fn report_unknown(
     let mut regions = federation.regions.iter();
     if let Some((region, _)) = regions.find(|(_, shared)| shared.issuer == to) {
         let hint = format!("write to = \"{region}\"");
-        report.error(&table.place_of("to"), "it is the issuer of a region", Some(hint));
+        report.error(&table.location_of("to"), "it is the issuer of a region", Some(hint));
         return;
     }
     let ids = tables.resources.iter().map(|(_, resource)| resource.id.as_str());
@@ -159,11 +159,11 @@ pub(super) fn warn(tables: &Tables<'_>, report: &mut Report<'_>) {
             (true, false) => {
                 let message = "no client may exchange tokens of this resource for these calls";
                 let hint = "name the client that represents the service in `exchange_as`";
-                report.warning(&table.place_of("calls"), message, Some(hint.to_owned()));
+                report.warning(&table.location_of("calls"), message, Some(hint.to_owned()));
             }
             (false, true) => {
                 let message = "`exchange_as` has no effect, because the resource has no `calls`";
-                report.warning(&table.place_of("exchange_as"), message, None);
+                report.warning(&table.location_of("exchange_as"), message, None);
             }
             (true, true) | (false, false) => {}
         }
@@ -179,10 +179,10 @@ pub(super) fn warn(tables: &Tables<'_>, report: &mut Report<'_>) {
 }
 
 fn warn_of_client(table: &Table<'_>, caller: &Resource, client: &Client, report: &mut Report<'_>) {
-    let place = table.place_of("exchange_as");
+    let location = table.location_of("exchange_as");
     if !client.grants.contains(&Grant::TokenExchange) {
         let message = format!("`{}` does not have the grant \"token-exchange\"", client.id);
-        report.warning(&place, message, None);
+        report.warning(&location, message, None);
     }
     if caller.require_sender_constraint && !client.has_key() {
         let message = format!(
@@ -190,7 +190,11 @@ fn warn_of_client(table: &Table<'_>, caller: &Resource, client: &Client, report:
              authenticate with one",
             client.id
         );
-        report.warning(&place, message, Some("use `private_key_jwt` or a certificate".to_owned()));
+        report.warning(
+            &location,
+            message,
+            Some("use `private_key_jwt` or a certificate".to_owned()),
+        );
     }
 }
 
@@ -201,14 +205,14 @@ fn warn_of_call(
     tables: &Tables<'_>,
     report: &mut Report<'_>,
 ) {
-    let place = table.place_of("to");
+    let location = table.location_of("to");
     let callee = match &call.to {
         Callee::Resource(id) => resource(tables, id),
         Callee::Region(region) => {
             if tables.transfers.iter().all(|(_, rule)| rule.to.region() != Some(region)) {
                 let message = format!("no transfer goes to `{region}`");
                 let hint = "add a `[[transfer]]` to that region".to_owned();
-                report.warning(&place, message, Some(hint));
+                report.warning(&location, message, Some(hint));
             }
             None
         }
@@ -217,13 +221,13 @@ fn warn_of_call(
     if !callee.scopes.is_empty() && call.scopes.values().all(Vec::is_empty) {
         let message = "the call gives no scope of the called service, so it gets no token";
         let hint = "write scopes = { \"SCOPE HERE\" = [\"SCOPE THERE\"] }".to_owned();
-        report.warning(&place, message, Some(hint));
+        report.warning(&location, message, Some(hint));
     }
     if callee.sector != caller.sector && callee.form != TokenForm::Opaque {
         let message = "the caller can read the name that the called service has for the person, \
                        because their `sector`s differ";
         let hint = "set token = \"opaque\" for the called service".to_owned();
-        report.warning(&place, message, Some(hint));
+        report.warning(&location, message, Some(hint));
     }
 }
 
@@ -237,7 +241,7 @@ fn warn_of_circle(tables: &Tables<'_>, report: &mut Report<'_>) {
         if !seen.insert(&resource.id) {
             let message =
                 format!("calls lead back to this service; a chain ends after {CALLS_MAX} calls");
-            report.warning(&table.place_of("calls"), message, None);
+            report.warning(&table.location_of("calls"), message, None);
             return;
         }
         let next = resource.calls.iter().find_map(|call| match &call.to {

@@ -9,7 +9,7 @@ use toml::{
 };
 
 use super::{
-    diagnostic::{Place, Report, meant, nearest},
+    diagnostic::{Location, Report, meant, nearest},
     shape::{Kind, LINES_BYTES_MAX, NAME_BYTES_MAX, Need, Shape, TEXT_BYTES_MAX},
 };
 use crate::claims::Pointer;
@@ -18,20 +18,20 @@ use crate::claims::Pointer;
 pub(super) fn check_table(
     table: &DeTable<'_>,
     shape: &'static Shape,
-    at: &Place,
+    at: &Location,
     report: &mut Report<'_>,
 ) {
     for (key, value) in table.iter() {
         let name = key.get_ref().as_ref();
-        let place = Place { span: key.span(), path: joined(&at.path, name) };
+        let location = Location { span: key.span(), path: joined(&at.path, name) };
         match shape.field(name) {
             Some(field) => {
-                let at_value = Place { span: value.span(), path: place.path };
+                let at_value = Location { span: value.span(), path: location.path };
                 check_value(value, &field.kind, &at_value, report);
             }
             None => {
                 let hint = meant(name, &shape.keys());
-                report.error(&place, format!("unknown key `{name}`"), hint);
+                report.error(&location, format!("unknown key `{name}`"), hint);
                 // The value may be a password. The span of a table covers only its header.
                 if value.span().start > key.span().end {
                     report.cover(value.span());
@@ -55,7 +55,7 @@ pub(super) fn joined(path: &str, key: &str) -> String {
 fn check_value(
     value: &Spanned<DeValue<'_>>,
     kind: &'static Kind,
-    at: &Place,
+    at: &Location,
     report: &mut Report<'_>,
 ) {
     let Some(kind) = kind.chosen(value.get_ref()) else {
@@ -74,13 +74,13 @@ fn check_value(
         (Kind::MapOf(inner), DeValue::Table(table)) => {
             for (key, value) in table.iter() {
                 let path = joined(&at.path, key.get_ref());
-                check_value(value, inner, &Place { span: value.span(), path }, report);
+                check_value(value, inner, &Location { span: value.span(), path }, report);
             }
         }
         (Kind::List(inner), DeValue::Array(items)) => {
             for (index, item) in items.iter().enumerate() {
                 let path = format!("{}[{index}]", at.path);
-                check_value(item, inner, &Place { span: item.span(), path }, report);
+                check_value(item, inner, &Location { span: item.span(), path }, report);
             }
         }
         (kind, value) => {

@@ -45,10 +45,10 @@ pub(super) fn compile(
     let required = table.flag("required");
     if required && action == Action::Drop {
         let message = "`required` has no meaning for a claim that is dropped";
-        report.error(&table.place_of("required"), message, None);
+        report.error(&table.location_of("required"), message, None);
     }
     Some(ClaimRule {
-        line: report.line(&table.place),
+        line: report.line(&table.location),
         upstream: upstream?,
         from,
         class: class?.value,
@@ -72,7 +72,7 @@ pub(super) fn check_targets(rules: &[(Table<'_>, ClaimRule)], report: &mut Repor
         if let Some((_, first)) = rules.iter().take(index).find(same) {
             let message = format!("the rule in line {} already writes `{}`", first.line, rule.to);
             let hint = "write one rule for each claim, and use `first_of` for several sources";
-            report.error(&table.place_of("to"), message, Some(hint.to_owned()));
+            report.error(&table.location_of("to"), message, Some(hint.to_owned()));
         }
     }
 }
@@ -106,24 +106,25 @@ fn from(
     match (table.has("from"), table.has("first_of")) {
         (true, false) => Some(vec![table.pointer("from")?.value]),
         (false, true) => {
-            let places: Vec<Pointer> =
+            let locations: Vec<Pointer> =
                 table.pointers("first_of").into_iter().map(|p| p.value).collect();
-            if places.is_empty() {
+            if locations.is_empty() {
                 report.error(
-                    &table.place_of("first_of"),
+                    &table.location_of("first_of"),
                     "`first_of` must name at least one location",
                     None,
                 );
                 return None;
             }
-            Some(places)
+            Some(locations)
         }
         (false, false) if lone_constant => Some(Vec::new()),
         (both, _) => {
-            let place = if both { table.place_of("first_of") } else { table.place.clone() };
+            let location =
+                if both { table.location_of("first_of") } else { table.location.clone() };
             let hint = "write from = \"/claim\", or first_of = [\"/one\", \"/other\"]";
             let message = "the rule needs exactly one of `from` and `first_of`";
-            report.error(&place, message, Some(hint.to_owned()));
+            report.error(&location, message, Some(hint.to_owned()));
             None
         }
     }
@@ -133,7 +134,7 @@ fn selector(table: &Table<'_>, report: &mut Report<'_>) -> Option<Selector> {
     let present = table.present(&["each", "keys", "split"]);
     if let [_, second, ..] = present.as_slice() {
         let message = "a rule can have only one of `each`, `keys` and `split`";
-        report.error(&table.place_of(second), message, None);
+        report.error(&table.location_of(second), message, None);
         return None;
     }
     let is_true = |key| table.flag(key);
@@ -162,12 +163,12 @@ fn upstream(
         Some(name) if upstreams.contains(&name.value.as_str()) => Some(Some(name.value)),
         Some(name) => {
             let message = format!("`{}` is not an upstream of this region", name.value);
-            report.error(&name.place, message, meant(&name.value, upstreams));
+            report.error(&name.location, message, meant(&name.value, upstreams));
             None
         }
         None if upstreams.len() > 1 && !table.has("upstream") => {
             let message = "the rule needs `upstream`, because the region has several";
-            report.error(&table.place, message, meant("", upstreams));
+            report.error(&table.location, message, meant("", upstreams));
             None
         }
         None => Some(None),
@@ -199,10 +200,10 @@ fn to(
     let own = from.first().map(Pointer::last_member);
     let given = table.text("to");
     if let Some(problem) = naming_problem(action, own, given.as_ref()) {
-        report.error(&table.place_of("to"), problem.0, Some(problem.1.to_owned()));
+        report.error(&table.location_of("to"), problem.0, Some(problem.1.to_owned()));
         return None;
     }
-    let place = given.as_ref().map_or_else(|| table.place_of("from"), |t| t.place.clone());
+    let location = given.as_ref().map_or_else(|| table.location_of("from"), |t| t.location.clone());
     let to = given.map_or_else(|| own.unwrap_or_default().to_owned(), |t| t.value);
     if *action == Action::Drop {
         return Some(to);
@@ -210,12 +211,12 @@ fn to(
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"_-.:/".contains(&b);
     if to.len() > NAME_BYTES_MAX || !to.bytes().all(plain) {
         let message = format!("`{to}` cannot be a claim's name: use letters, digits, _ - . : /");
-        report.error(&place, message, Some("name it with `to`".to_owned()));
+        report.error(&location, message, Some("name it with `to`".to_owned()));
         return None;
     }
     if is_protocol_claim(&to) {
         let message = format!("`{to}` is a claim of the protocol, which rules cannot write");
-        report.error(&place, message, Some("choose another name in `to`".to_owned()));
+        report.error(&location, message, Some("choose another name in `to`".to_owned()));
         return None;
     }
     Some(to)
@@ -249,7 +250,7 @@ fn check_selector(
     if whole && *selector != Selector::Whole {
         let message = format!("`{}` applies to the claim as a whole", action.as_str());
         let key = table.present(&["each", "keys", "split"]).first().copied().unwrap_or("each");
-        report.error(&table.place_of(key), message, Some(format!("remove `{key}`")));
+        report.error(&table.location_of(key), message, Some(format!("remove `{key}`")));
     }
 }
 
@@ -274,7 +275,7 @@ fn check_linking(
         );
         let hint = "drop it, or write action = \"pseudonymise\"";
         let key = if table.has("from") { "from" } else { "first_of" };
-        report.error(&table.place_of(key), message, Some(hint.to_owned()));
+        report.error(&table.location_of(key), message, Some(hint.to_owned()));
     }
 }
 
@@ -285,6 +286,6 @@ fn check_email(table: &Table<'_>, action: &Action, from: &[Pointer], report: &mu
         let message = "`email-domain` can only read `/email`, because `email_verified` refers to \
                        that address";
         let key = if table.has("from") { "from" } else { "first_of" };
-        report.error(&table.place_of(key), message, None);
+        report.error(&table.location_of(key), message, None);
     }
 }

@@ -89,12 +89,12 @@ pub(super) fn compile(
 fn refresh_for(table: &Table<'_>, report: &mut Report<'_>) -> Option<Ttl> {
     let refresh_for = table.duration("refresh_for")?;
     if !(REFRESH_SECONDS_MIN..=REFRESH_SECONDS_MAX).contains(&refresh_for.value.seconds()) {
-        report.error(&refresh_for.place, "`refresh_for` must be 5m to 24h", None);
+        report.error(&refresh_for.location, "`refresh_for` must be 5m to 24h", None);
     }
     if !table.strings("grants").iter().any(|grant| grant == "token-exchange") {
         let message =
             "`refresh_for` needs the grant \"token-exchange\", which this client does not have";
-        report.error(&refresh_for.place, message, None);
+        report.error(&refresh_for.location, message, None);
     }
     Some(refresh_for.value)
 }
@@ -110,7 +110,7 @@ fn client_id(table: &Table<'_>, report: &mut Report<'_>) -> Option<String> {
              without : \" \\",
             id.value
         );
-        report.error(&id.place, message, None);
+        report.error(&id.location, message, None);
         return None;
     }
     Some(id.value)
@@ -141,7 +141,7 @@ fn compile_auth(
         _ => &["post"],
     };
     for key in table.present(&DETAILS).into_iter().filter(|key| !own.contains(key)) {
-        report.error(&table.place_of(key), format!("`{key}` cannot be used with `{way}`"), None);
+        report.error(&table.location_of(key), format!("`{key}` cannot be used with `{way}`"), None);
     }
     match way {
         "attester" => {
@@ -152,7 +152,7 @@ fn compile_auth(
         "secret_hash_file" => {
             let file = file_text(table, "secret_hash_file", files, report)?;
             let lines = file.value.lines().map(str::trim).filter(|l| !l.is_empty());
-            let lines = lines.map(|l| At { value: l.to_owned(), place: file.place.clone() });
+            let lines = lines.map(|l| At { value: l.to_owned(), location: file.location.clone() });
             let lines: Vec<At<String>> = lines.collect();
             secret(table, &lines, report)
         }
@@ -167,7 +167,7 @@ fn compile_auth(
         _ => {
             let hint = format!("write one of {}", ways.join(", "));
             report.error(
-                &table.place,
+                &table.location,
                 "a client needs exactly one authentication method",
                 Some(hint),
             );
@@ -188,7 +188,7 @@ fn signed_for(table: &Table<'_>, files: &Files<'_>, report: &mut Report<'_>) -> 
                 }
             };
             let message = "`certificate_authority` needs exactly one of `dns_name` and `uri_name`";
-            report.error(&table.place, message, Some(hint.to_owned()));
+            report.error(&table.location, message, Some(hint.to_owned()));
             return None;
         }
     };
@@ -212,17 +212,21 @@ fn certificates(
         Ok(found) if found.iter().any(is_damaged) => {
             let at = found.iter().position(is_damaged).map_or(0, |before| before + 1);
             let message = format!("certificate {at} of the file cannot be read");
-            report.error(&file.place, message, None);
+            report.error(&file.location, message, None);
             None
         }
         Ok(found) if (1..=max).contains(&found.len()) => Some(found),
         Ok(found) => {
             let message = format!("the file has {} certificates, expected 1 to {max}", found.len());
-            report.error(&file.place, message, None);
+            report.error(&file.location, message, None);
             None
         }
         Err(error) => {
-            report.error(&file.place, format!("the file is not a valid PEM file: {error}"), None);
+            report.error(
+                &file.location,
+                format!("the file is not a valid PEM file: {error}"),
+                None,
+            );
             None
         }
     }
@@ -248,7 +252,7 @@ fn assertion_audience(table: &Table<'_>, report: &mut Report<'_>) -> Option<Asse
     if audience.value == AssertionAudience::IssuerOrTokenEndpoint {
         let message = "assertions for the token endpoint are accepted, which RFC 10070 forbids";
         let hint = "let the client's library send the issuer, then remove this".to_owned();
-        report.warning(&audience.place, message, Some(hint));
+        report.warning(&audience.location, message, Some(hint));
     }
     Some(audience.value)
 }
@@ -270,13 +274,17 @@ fn public_keys(
     let keys = match JwkSet::parse(file.value.as_bytes()) {
         Ok(keys) => keys,
         Err(error) => {
-            report.error(&file.place, format!("the file holds no usable keys: {error}"), None);
+            report.error(&file.location, format!("the file holds no usable keys: {error}"), None);
             return None;
         }
     };
     // The file is a part of the configuration, so a damaged or private key in it must be reported.
     if let Some(bad) = keys.ignored().iter().find(|ignored| ignored.cause != JwkError::Unusable) {
-        report.error(&file.place, format!("the file holds a key that cannot be used: {bad}"), None);
+        report.error(
+            &file.location,
+            format!("the file holds a key that cannot be used: {bad}"),
+            None,
+        );
         return None;
     }
     let can = |a: &VerifiableAlgorithm| keys.keys().iter().any(|key| key.verifies(*a));
@@ -286,7 +294,7 @@ fn public_keys(
     };
     if usable.is_empty() {
         let message = "no key of the file verifies a signature of a known or listed algorithm";
-        report.error(&file.place, message, None);
+        report.error(&file.location, message, None);
         return None;
     }
     Some((ClientKeys::Listed(keys), usable))
@@ -296,7 +304,7 @@ fn secret(table: &Table<'_>, texts: &[At<String>], report: &mut Report<'_>) -> O
     if texts.is_empty() || texts.len() > SECRETS_MAX {
         let message =
             format!("a client needs one or two secrets, but this one has {}", texts.len());
-        report.error(&table.place, message, None);
+        report.error(&table.location, message, None);
         return None;
     }
     let mut hashes: Vec<SecretHash> = Vec::new();
@@ -306,8 +314,8 @@ fn secret(table: &Table<'_>, texts: &[At<String>], report: &mut Report<'_>) -> O
             Err(error) => {
                 let hint = "run `exequatur client secret`, which prints a new secret and its hash";
                 // The value may be the secret itself, so the report must not show it.
-                report.cover(text.place.span.clone());
-                report.error(&text.place, error.to_string(), Some(hint.to_owned()));
+                report.cover(text.location.span.clone());
+                report.error(&text.location, error.to_string(), Some(hint.to_owned()));
             }
         }
     }
@@ -328,7 +336,7 @@ pub(super) fn file_text(
     match text {
         Ok(text) => Some(path.map(|_| text)),
         Err(error) => {
-            report.error(&path.place, format!("cannot read `{}`: {error}", path.value), None);
+            report.error(&path.location, format!("cannot read `{}`: {error}", path.value), None);
             None
         }
     }

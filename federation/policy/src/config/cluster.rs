@@ -30,7 +30,7 @@ pub(super) fn cluster(root: &Table<'_>, report: &mut Report<'_>) -> Option<Clust
         let message = "the anchor is inside the cluster's directory, so both would be lost or \
                        restored together";
         let hint = "choose a file outside the directory, preferably on another disk".to_owned();
-        report.error(&anchor.place, message, Some(hint));
+        report.error(&anchor.location, message, Some(hint));
     }
     let address = table.text("address").and_then(|text| nodes::address(text, report));
     let tls = if table.has("tls") { Some(tls(&table)?) } else { None };
@@ -42,9 +42,9 @@ pub(super) fn cluster(root: &Table<'_>, report: &mut Report<'_>) -> Option<Clust
 pub(super) fn place_beside_database(root: &Table<'_>, settings: &mut NodeSettings) {
     let NodeSettings { store, cluster, listen, .. } = settings;
     let StoreEngine::Sqlite(database) = &store.engine else { return };
-    let Some((place, _)) = database.rsplit_once('/') else { return };
+    let Some((location, _)) = database.rsplit_once('/') else { return };
     let is_default = |table: &str, key| root.table(table).is_some_and(|table| !table.has(key));
-    let beside = |file: &str| format!("{place}/{file}");
+    let beside = |file: &str| format!("{location}/{file}");
     if is_default("cluster", "directory") {
         cluster.directory = beside(&cluster.directory);
     }
@@ -69,18 +69,18 @@ pub(super) fn admin(root: &Table<'_>, report: &mut Report<'_>) -> Option<Option<
         if !name.starts_with("spiffe://") {
             let message = format!("`{name}` is not the SAN URI of an operator's certificate");
             let hint = "use a URI such as \"spiffe://example/operator/audit\"".to_owned();
-            report.error(&role.place, message, Some(hint));
+            report.error(&role.location, message, Some(hint));
         }
         let role = Role::ALL.into_iter().find(|known| role.value.as_str() == Some(known.as_str()));
         roles.extend(role.map(|role| (name, role)));
     }
     if table.has("roles") && roles.is_empty() {
         let message = "`roles` is empty, so every operator would be refused";
-        report.error(&table.place_of("roles"), message, None);
+        report.error(&table.location_of("roles"), message, None);
     }
     if roles.len() > ROLES_MAX {
         let message = format!("`roles` has more than {ROLES_MAX} names");
-        report.error(&table.place_of("roles"), message, None);
+        report.error(&table.location_of("roles"), message, None);
     }
     let (tls, client_ca) = (tls(&table), table.text("client_ca"));
     Some(Some(Admin { tls: tls?, client_ca: client_ca?.value, roles: Roles::new(roles) }))
@@ -100,13 +100,13 @@ pub(super) fn check_listeners(root: &Table<'_>, listen: &Listen, report: &mut Re
     if has_certificate(root) && listen.peer.is_none() {
         let message = "`cluster.tls` needs `listen.peer`: other nodes could not reach this one";
         let hint = "write peer = \"0.0.0.0:8445\" under [listen]".to_owned();
-        report.error(&root.place_of("cluster"), message, Some(hint));
+        report.error(&root.location_of("cluster"), message, Some(hint));
     }
     if matches!(listen.admin, AdminAddress::Tcp(_)) && !root.has("admin") {
         let message =
             "the operator's service would listen on the network, but `[admin]` is missing";
         let hint = "add the table `[admin]`, or listen on \"unix:/path\"".to_owned();
-        report.error(&table.place_of("admin"), message, Some(hint));
+        report.error(&table.location_of("admin"), message, Some(hint));
     }
 }
 
@@ -130,13 +130,13 @@ pub(super) fn check_federation(
             "use PostgreSQL to run the region on several machines, or invite another region \
                     with `exequatur region invite`"
                 .to_owned();
-        report.warning(&url.place, message, Some(hint));
+        report.warning(&url.location, message, Some(hint));
     }
     if !has_peers(root) && nodes > region.nodes.len().min(1) {
         let message = "federation.toml lists other nodes, but this one has no `listen.peer` for \
                        connections with them";
         let hint = "write peer = \"0.0.0.0:8445\" under [listen]".to_owned();
-        report.error(&root.place_of("region"), message, Some(hint));
+        report.error(&root.location_of("region"), message, Some(hint));
     }
     // Before `exequatur init`, the region has no identity key, and possibly no CA either.
     if has_peers(root) && has_certificate(root) && region.identity.is_some() && region.ca.is_none()
@@ -146,13 +146,13 @@ pub(super) fn check_federation(
              federation.toml"
         );
         let hint = "write ca = \"FILE\" in its [[region]], or remove `cluster.tls`".to_owned();
-        report.error(&root.place_of("cluster"), message, Some(hint));
+        report.error(&root.location_of("cluster"), message, Some(hint));
     }
     if region.number.is_none() && settings.regions.values().any(|other| other.number.is_some()) {
         let message = format!("`{here}` has no `number` in federation.toml");
         let hint = "write number = … in its [[region]]. If the region was on a single machine, the \
                     number is 1";
-        report.error(&root.place_of("region"), message, Some(hint.to_owned()));
+        report.error(&root.location_of("region"), message, Some(hint.to_owned()));
     }
 }
 

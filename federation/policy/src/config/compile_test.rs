@@ -17,7 +17,7 @@ use crate::{
     permissions::permits,
     region_policy::TokenForm,
     residency::{Action, Coarsening, Join, Selector},
-    trust::{Marker, PeopleHome, ScopeRule, ServicesHome},
+    trust::{Marker, ScopeRule, ServicesHome, UserHome},
 };
 
 const FEDERATION: &str = include_str!("../../../../region-configs/federation.toml");
@@ -260,7 +260,7 @@ fn the_full_example_reads_as_it_is_written() {
     assert_eq!(gateway.acts_as, ActsAs::Delegate);
     let home = &policy.upstreams["https://login.example.com/realms/global"].home;
     assert_eq!(home.services, ServicesHome::Here);
-    assert!(matches!(&home.people, PeopleHome::Claim { map, .. } if map.len() == 3));
+    assert!(matches!(&home.people, UserHome::Claim { map, .. } if map.len() == 3));
 }
 
 #[test]
@@ -1006,7 +1006,8 @@ fn the_only_region_of_a_federation_needs_neither_cluster_nor_number() {
         .collect();
     let text = format!("{REGION_FILE}{UPSTREAM}logout_audience = [\"exequatur-eu\"]\n");
     // The node's files are next to the database.
-    for (database, place) in [("region.db", ""), ("/var/lib/exequatur/r.db", "/var/lib/exequatur/")]
+    for (database, location) in
+        [("region.db", ""), ("/var/lib/exequatur/r.db", "/var/lib/exequatur/")]
     {
         let found = compiled_with(&text.replace("region.db", database), &federation);
         let Compiled { policy, settings, warnings, .. } =
@@ -1015,7 +1016,7 @@ fn the_only_region_of_a_federation_needs_neither_cluster_nor_number() {
         let numbers: Vec<_> =
             policy.region_numbers.iter().map(|(id, n)| (id.as_str(), n.number())).collect();
         assert_eq!(numbers, [("eu-central", 1)]);
-        let beside = |file: &str| format!("{place}{file}");
+        let beside = |file: &str| format!("{location}{file}");
         let Cluster { directory, anchor, address, tls } = settings.cluster;
         assert_eq!((directory, anchor), (beside("cluster"), beside("cluster.anchor")));
         assert_eq!((address, tls, settings.listen.peer), (None, None, None));

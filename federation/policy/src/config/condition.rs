@@ -16,14 +16,15 @@ pub(super) fn compile(
     report: &mut Report<'_>,
 ) -> Conditions {
     let mut ids = BTreeSet::new();
-    let (mut places, mut sources) = (Vec::new(), Vec::new());
+    let (mut locations, mut sources) = (Vec::new(), Vec::new());
     for table in root.tables("condition") {
         let key = match table.present(&["file", "policies"]).as_slice() {
             [only] => *only,
             found => {
-                let place = found.last().map_or_else(|| table.place.clone(), |k| table.place_of(k));
+                let location =
+                    found.last().map_or_else(|| table.location.clone(), |k| table.location_of(k));
                 let message = "a condition needs exactly one of `file` and `policies`";
-                report.error(&place, message, None);
+                report.error(&location, message, None);
                 continue;
             }
         };
@@ -35,15 +36,15 @@ pub(super) fn compile(
         // The length of `policies` was checked with the other keys.
         if key == "file" && text.value.len() > LINES_BYTES_MAX {
             let message = format!("the file is longer than {LINES_BYTES_MAX} bytes");
-            report.error(&text.place, message, None);
+            report.error(&text.location, message, None);
             continue;
         }
         if !ids.insert(id.value.clone()) {
             let message = format!("two conditions have the id `{}`", id.value);
-            report.error(&id.place, message, None);
+            report.error(&id.location, message, None);
             continue;
         }
-        places.push((text.place, table.text("file").map(|file| file.value)));
+        locations.push((text.location, table.text("file").map(|file| file.value)));
         sources.push(Source { id: id.value, text: text.value });
     }
     // If another table has an error, its names are missing, and every use of them would be another
@@ -51,7 +52,7 @@ pub(super) fn compile(
     let checks_names = !report.has_errors();
     let (conditions, findings) = Conditions::compile(&sources, vocabulary(tables), checks_names);
     for Finding { source, line, is_warning, message, hint } in findings {
-        let Some((place, file)) = places.get(source) else { continue };
+        let Some((location, file)) = locations.get(source) else { continue };
         let at = match (file, line) {
             (Some(file), Some(line)) => format!("{file}, line {line}: "),
             (Some(file), None) => format!("{file}: "),
@@ -60,9 +61,9 @@ pub(super) fn compile(
         };
         let message = at + &message;
         if is_warning {
-            report.warning(place, message, hint);
+            report.warning(location, message, hint);
         } else {
-            report.error(place, message, hint);
+            report.error(location, message, hint);
         }
     }
     conditions

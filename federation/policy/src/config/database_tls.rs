@@ -18,7 +18,7 @@ pub(super) fn check(url: &At<String>, report: &mut Report<'_>) {
     }
     if !WEAKER.contains(&mode.as_str()) {
         let hint = format!("write verify-full, or one of {}", WEAKER.join(", "));
-        report.error(&url.place, format!("`{mode}` is not an `sslmode`"), Some(hint));
+        report.error(&url.location, format!("`{mode}` is not an `sslmode`"), Some(hint));
     } else if !is_local(address, query) {
         let message = format!(
             "with `sslmode={mode}` another server could pose as the database and receive its \
@@ -26,7 +26,7 @@ pub(super) fn check(url: &At<String>, report: &mut Report<'_>) {
         );
         let hint = "remove `sslmode`, so that the server must prove its name with a certificate; \
                     `sslrootcert=/path/to/ca.pem` names a private CA";
-        report.warning(&url.place, message, Some(hint.to_owned()));
+        report.warning(&url.location, message, Some(hint.to_owned()));
     }
 }
 

@@ -44,7 +44,7 @@ pub enum Severity {
 
 /// A location in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct Location {
     pub(super) span: Range<usize>,
     pub(super) path: String,
 }
@@ -68,11 +68,21 @@ impl<'s> Report<'s> {
         Self { source, line_starts, diagnostics: Vec::new(), failed: false, covered: Vec::new() }
     }
 
-    pub(super) fn error(&mut self, at: &Place, message: impl Into<String>, hint: Option<String>) {
+    pub(super) fn error(
+        &mut self,
+        at: &Location,
+        message: impl Into<String>,
+        hint: Option<String>,
+    ) {
         self.add(Severity::Error, at, message.into(), hint);
     }
 
-    pub(super) fn warning(&mut self, at: &Place, message: impl Into<String>, hint: Option<String>) {
+    pub(super) fn warning(
+        &mut self,
+        at: &Location,
+        message: impl Into<String>,
+        hint: Option<String>,
+    ) {
         self.add(Severity::Warning, at, message.into(), hint);
     }
 
@@ -86,7 +96,7 @@ impl<'s> Report<'s> {
     }
 
     /// Returns the line of a location, from 1.
-    pub(super) fn line(&self, at: &Place) -> usize {
+    pub(super) fn line(&self, at: &Location) -> usize {
         self.position(at.span.start).0
     }
 
@@ -110,7 +120,7 @@ impl<'s> Report<'s> {
         (line, before.chars().count() + 1)
     }
 
-    fn add(&mut self, severity: Severity, at: &Place, message: String, hint: Option<String>) {
+    fn add(&mut self, severity: Severity, at: &Location, message: String, hint: Option<String>) {
         self.failed |= severity == Severity::Error;
         if self.diagnostics.len() >= FINDINGS_MAX {
             return;
@@ -225,7 +235,7 @@ mod tests {
             text: "a = 1\npubilc = \"é\" # ü\n".to_owned(),
         };
         let mut report = Report::new(&source);
-        let at = Place { span: 6..12, path: "listen.pubilc".to_owned() };
+        let at = Location { span: 6..12, path: "listen.pubilc".to_owned() };
         report.error(&at, "unknown key `pubilc`", meant("pubilc", &["public", "peer"]));
         let text = report.into_diagnostics()[0].to_string();
         let expected = "error: unknown key `pubilc`\n --> eu.toml:2:1 (listen.pubilc)\n  |\n\
@@ -237,10 +247,10 @@ mod tests {
     fn a_value_that_may_be_a_secret_is_covered_in_every_finding_of_its_line() {
         let source = SourceFile { name: "x".to_owned(), text: "a = \"hunter2\"; b".to_owned() };
         let mut report = Report::new(&source);
-        let place = |span| Place { span, path: String::new() };
-        report.error(&place(0..1), "unknown key", None);
+        let location = |span| Location { span, path: String::new() };
+        report.error(&location(0..1), "unknown key", None);
         report.cover(4..13);
-        report.error(&place(15..16), "unknown key", None);
+        report.error(&location(15..16), "unknown key", None);
         let shown: Vec<String> = report.into_diagnostics().into_iter().map(|d| d.excerpt).collect();
         assert_eq!(shown, ["a = *********; b", "a = *********; b"]);
     }

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use exequatur_core::region::{Jurisdiction, RegionId};
 
 use super::{
-    diagnostic::{Place, Report, meant},
+    diagnostic::{Location, Report, meant},
     federation_settings::FederationSettings,
     nodes,
     table::{At, Table},
     uri,
 };
-use crate::trust::{HomeRegion, PeopleHome, ServicesHome};
+use crate::trust::{HomeRegion, ServicesHome, UserHome};
 
 /// The settings that all regions share.
 #[derive(Clone, Debug, Default)]
@@ -47,7 +47,7 @@ impl Federation {
         let found = self.regions.keys().find(|r| r.as_str() == text.value);
         if found.is_none() && !self.invalid.contains(&text.value) {
             let message = format!("`{}` is not a region in federation.toml", text.value);
-            report.error(&text.place, message, meant(&text.value, &self.region_names()));
+            report.error(&text.location, message, meant(&text.value, &self.region_names()));
         }
         found.cloned()
     }
@@ -71,11 +71,11 @@ fn regions(table: &Table<'_>, federation: &mut Federation, report: &mut Report<'
             let issuer_taken = federation.regions.values().any(|r| r.issuer == shared.issuer);
             if issuer_taken {
                 let message = format!("two regions have the issuer `{}`", shared.issuer);
-                report.error(&region.place_of("issuer"), message, None);
+                report.error(&region.location_of("issuer"), message, None);
             }
             if federation.regions.insert(id.clone(), shared).is_some() {
-                let place = region.place_of("name");
-                report.error(&place, format!("two regions are named `{id}`"), None);
+                let location = region.location_of("name");
+                report.error(&location, format!("two regions are named `{id}`"), None);
             }
         } else if let Some(name) = region.text("name") {
             federation.invalid.insert(name.value);
@@ -90,7 +90,7 @@ fn upstreams(table: &Table<'_>, federation: &mut Federation, report: &mut Report
         if upstream.has("audience") && audience.is_empty() {
             let message =
                 "`audience` is empty, so the federation would refuse every token of this provider";
-            report.error(&upstream.place_of("audience"), message, None);
+            report.error(&upstream.location_of("audience"), message, None);
         }
         let Some(name) = upstream.text("name") else { continue };
         let Some(home) = home else {
@@ -100,7 +100,7 @@ fn upstreams(table: &Table<'_>, federation: &mut Federation, report: &mut Report
         let shared = SharedUpstream { audience, home };
         if federation.upstreams.insert(name.value.clone(), shared).is_some() {
             let message = format!("two upstreams are named `{}`", name.value);
-            report.error(&name.place, message, None);
+            report.error(&name.location, message, None);
         }
     }
 }
@@ -120,7 +120,7 @@ pub(super) fn region_of(table: &Table<'_>) -> Option<RegionId> {
 /// Reads a region's name, and reports an invalid one.
 pub(super) fn region_id(text: Option<At<String>>, report: &mut Report<'_>) -> Option<RegionId> {
     let text = text?;
-    parsed(&text.place, RegionId::new(&text.value), report)
+    parsed(&text.location, RegionId::new(&text.value), report)
 }
 
 /// Reads a jurisdiction, and reports an invalid one.
@@ -129,7 +129,7 @@ pub(super) fn jurisdiction(
     report: &mut Report<'_>,
 ) -> Option<Jurisdiction> {
     let text = text?;
-    parsed(&text.place, Jurisdiction::new(&text.value), report)
+    parsed(&text.location, Jurisdiction::new(&text.value), report)
 }
 
 /// Reads a region's issuer, and reports an invalid one.
@@ -137,21 +137,21 @@ pub(super) fn region_issuer(text: Option<At<String>>, report: &mut Report<'_>) -
     let text = text?;
     if text.value.ends_with('/') {
         let message = format!("`{}` is not a valid issuer: it ends in a slash", text.value);
-        report.error(&text.place, message, None);
+        report.error(&text.location, message, None);
         return None;
     }
     uri::url(&text, report).map(|_| text.value)
 }
 
 fn parsed<T, E: std::fmt::Display>(
-    place: &Place,
+    location: &Location,
     result: Result<T, E>,
     report: &mut Report<'_>,
 ) -> Option<T> {
     match result {
         Ok(value) => Some(value),
         Err(error) => {
-            report.error(place, error.to_string(), None);
+            report.error(location, error.to_string(), None);
             None
         }
     }
@@ -160,22 +160,22 @@ fn parsed<T, E: std::fmt::Display>(
 fn home(table: &Table<'_>, federation: &Federation, report: &mut Report<'_>) -> Option<HomeRegion> {
     let services = services(table, federation, report);
     let people = match (table.text("fixed"), table.pointer("from")) {
-        (Some(fixed), None) => PeopleHome::Fixed(federation.region(&fixed, report)?),
+        (Some(fixed), None) => UserHome::Fixed(federation.region(&fixed, report)?),
         (None, Some(from)) => {
-            PeopleHome::Claim { from: from.value, map: home_map(table, federation, report) }
+            UserHome::Claim { from: from.value, map: home_map(table, federation, report) }
         }
         _ if table.has("from") && !table.has("fixed") => return None,
         _ => {
             let hint = "write { from = \"/claim\", map = { value = \"region\" } }, or { fixed = \
                         \"region\" } if all users have the same home region";
             let message = "the home region needs exactly one of `from` and `fixed`";
-            report.error(&table.place, message, Some(hint.to_owned()));
+            report.error(&table.location, message, Some(hint.to_owned()));
             return None;
         }
     };
     if table.has("fixed") && table.has("map") {
         let message = "`map` is only valid with `from`, not with `fixed`";
-        report.error(&table.place_of("map"), message, None);
+        report.error(&table.location_of("map"), message, None);
     }
     Some(HomeRegion { people, services: services? })
 }
@@ -188,14 +188,14 @@ fn home_map(
     let mut map = BTreeMap::new();
     for (value, region) in table.pairs("map") {
         let Some(name) = region.value.as_str() else { continue };
-        let text = At { value: name.to_owned(), place: region.place };
+        let text = At { value: name.to_owned(), location: region.location };
         if let Some(region) = federation.region(&text, report) {
             map.insert(value, region);
         }
     }
     if map.is_empty() && table.pairs("map").is_empty() {
         let message = "`map` is missing or empty, so no user would have a home region";
-        report.error(&table.place_of("map"), message, None);
+        report.error(&table.location_of("map"), message, None);
     }
     map
 }

@@ -7,7 +7,7 @@ use exequatur_core::time::Ttl;
 use exequatur_ledger::membership::RaftTiming;
 
 use super::{
-    diagnostic::{Place, Report},
+    diagnostic::{Location, Report},
     federation::Federation,
     resource::token_ttl,
     table::{At, Table},
@@ -29,7 +29,7 @@ pub(super) fn region(root: &Table<'_>, report: &mut Report<'_>) -> Option<Bounds
     let max_staleness = staleness(&table.duration("max_staleness")?, report);
     let local_max = table.duration("local_max")?;
     if local_max.value.seconds() > LOCAL_SECONDS_MAX {
-        report.error(&local_max.place, "`local_max` must be at most 24h", None);
+        report.error(&local_max.location, "`local_max` must be at most 24h", None);
     }
     let stale_ttl = token_ttl(&table.duration("stale_ttl")?, report);
     let on_stale = match table.text("on_stale")?.value.as_str() {
@@ -77,11 +77,11 @@ fn on_stale(
                 let message = "the region refuses requests while the revocation view is stale, \
                                and a resource cannot be less strict";
                 let hint = "remove it here, or write on_stale = \"local\" under [revocation]";
-                report.error(&own.place, message, Some(hint.to_owned()));
+                report.error(&own.location, message, Some(hint.to_owned()));
             } else if let Some(local_max) = local_max {
                 let message = "`local_max` has no effect: requests are refused as soon as the \
                                revocation view is stale";
-                report.error(&local_max.place, message, Some("remove local_max".to_owned()));
+                report.error(&local_max.location, message, Some("remove local_max".to_owned()));
             }
             return OnStale::Refuse;
         }
@@ -96,7 +96,7 @@ fn on_stale(
 
 fn staleness(own: &At<Ttl>, report: &mut Report<'_>) -> Ttl {
     if own.value.seconds() == 0 {
-        report.error(&own.place, "`max_staleness` must be at least 1s", None);
+        report.error(&own.location, "`max_staleness` must be at least 1s", None);
     }
     own.value
 }
@@ -108,7 +108,7 @@ fn check_no_longer(own: &At<Ttl>, key: &str, region: Ttl, report: &mut Report<'_
             own.value
         );
         let hint = format!("write {key} = \"{region}\" or less, or raise revocation.{key}");
-        report.error(&own.place, message, Some(hint));
+        report.error(&own.location, message, Some(hint));
     }
 }
 
@@ -121,7 +121,7 @@ fn check_begins(local_max: &At<Ttl>, max_staleness: Ttl, report: &mut Report<'_>
         );
         let hint =
             "raise local_max, or write on_stale = \"refuse\" and remove local_max".to_owned();
-        report.error(&local_max.place, message, Some(hint));
+        report.error(&local_max.location, message, Some(hint));
     }
 }
 
@@ -137,15 +137,20 @@ pub(super) fn check_failover(
     if let Some(table) = root.table("revocation")
         && let Some(max_staleness) = table.duration("max_staleness")
     {
-        check_outlasts(max_staleness.value, &table.place_of("max_staleness"), &timing, report);
+        check_outlasts(max_staleness.value, &table.location_of("max_staleness"), &timing, report);
     }
     for (table, resource) in resources.iter().filter(|(table, _)| table.has("max_staleness")) {
-        let place = table.place_of("max_staleness");
-        check_outlasts(resource.freshness.max_staleness, &place, &timing, report);
+        let location = table.location_of("max_staleness");
+        check_outlasts(resource.freshness.max_staleness, &location, &timing, report);
     }
 }
 
-fn check_outlasts(max_staleness: Ttl, place: &Place, timing: &RaftTiming, report: &mut Report<'_>) {
+fn check_outlasts(
+    max_staleness: Ttl,
+    location: &Location,
+    timing: &RaftTiming,
+    report: &mut Report<'_>,
+) {
     let max_staleness = Duration::from_secs(u64::from(max_staleness.seconds()));
     let reached = timing.reached_staleness(max_staleness);
     // A `max_staleness` of zero was already reported.
@@ -168,5 +173,5 @@ fn check_outlasts(max_staleness: Ttl, place: &Place, timing: &RaftTiming, report
         "write max_staleness = \"{}s\" or more, or a smaller max_rtt_ms in federation.toml",
         timing.staleness_min().as_secs()
     );
-    report.error(place, message, Some(hint));
+    report.error(location, message, Some(hint));
 }

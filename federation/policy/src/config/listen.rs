@@ -20,7 +20,7 @@ pub(super) fn listen(root: &Table<'_>, report: &mut Report<'_>) -> Option<Listen
     });
     if mtls.is_some_and(|mtls| mtls.port() == 0) {
         let message = "`mtls` needs a fixed port, because the metadata publishes it";
-        report.error(&table.place_of("mtls"), message, None);
+        report.error(&table.location_of("mtls"), message, None);
     }
     let of_admin = match &admin {
         Some(AdminAddress::Tcp(address)) => Some(*address),
@@ -51,7 +51,7 @@ fn address(text: &At<String>, report: &mut Report<'_>) -> Option<SocketAddr> {
     if address.is_none() {
         let message = format!("`{}` is not an address with a port", text.value);
         let hint = "write, for example, 127.0.0.1:8443, 0.0.0.0:8443 or [::]:8443";
-        report.error(&text.place, message, Some(hint.to_owned()));
+        report.error(&text.location, message, Some(hint.to_owned()));
     }
     address
 }
@@ -68,7 +68,7 @@ fn check_distinct(
             let message =
                 format!("`{key}` and `{other}` cannot both listen on port {}", address.port());
             let hint = "give each listener a port of its own".to_owned();
-            report.error(&table.place_of(key), message, Some(hint));
+            report.error(&table.location_of(key), message, Some(hint));
         }
         taken.push((key, address));
     }
@@ -95,7 +95,7 @@ fn check_operations(table: &Table<'_>, operations: Option<SocketAddr>, report: &
     let message = "other machines can reach `operations`, which answers every client without TLS";
     let hint = "write operations = \"127.0.0.1:9090\". If a firewall admits only probes and the \
                 metrics collector, as for a pod in Kubernetes, set operations_public = true";
-    report.error(&table.place_of("operations"), message, Some(hint.to_owned()));
+    report.error(&table.location_of("operations"), message, Some(hint.to_owned()));
 }
 
 fn transport(
@@ -106,14 +106,14 @@ fn transport(
     let plain = table.flag("plain_http");
     if plain && table.has("tls") {
         let message = "`plain_http` and `tls` exclude each other";
-        report.error(&table.place_of("plain_http"), message, None);
+        report.error(&table.location_of("plain_http"), message, None);
         return None;
     }
     if plain {
         if public.is_some_and(|address| !is_local(address)) {
             let message = "`plain_http` is allowed on loopback only";
             let hint = "write public = \"127.0.0.1:8443\", or give a certificate in `tls`";
-            report.error(&table.place_of("plain_http"), message, Some(hint.to_owned()));
+            report.error(&table.location_of("plain_http"), message, Some(hint.to_owned()));
         }
         return Some(Transport::PlainHttp);
     }
@@ -121,7 +121,7 @@ fn transport(
         let message = "the public endpoints have no certificate";
         let hint = "write tls = { certificate = \"…\", private_key = \"…\" } under [listen], or \
                     plain_http = true on loopback, behind a proxy or for development";
-        report.error(&table.place, message, Some(hint.to_owned()));
+        report.error(&table.location, message, Some(hint.to_owned()));
         return None;
     }
     let tls = table.table("tls")?;

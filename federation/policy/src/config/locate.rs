@@ -5,7 +5,7 @@ use toml::de::{DeTable, DeValue};
 use super::{
     SourceFile,
     check::joined,
-    diagnostic::{Diagnostic, Place, Report, Severity},
+    diagnostic::{Diagnostic, Location, Report, Severity},
 };
 
 /// A finding about a text value of a file.
@@ -31,7 +31,7 @@ pub fn locate(source: &SourceFile, findings: Vec<ValueFinding<'_>>) -> Vec<Diagn
     let mut report = Report::new(source);
     for finding in findings {
         let at = in_table(parsed.get_ref(), "", &finding)
-            .unwrap_or_else(|| Place { span: 0..0, path: String::new() });
+            .unwrap_or_else(|| Location { span: 0..0, path: String::new() });
         match finding.severity {
             Severity::Error => report.error(&at, finding.message, finding.hint),
             Severity::Warning => report.warning(&at, finding.message, finding.hint),
@@ -40,18 +40,18 @@ pub fn locate(source: &SourceFile, findings: Vec<ValueFinding<'_>>) -> Vec<Diagn
     report.into_diagnostics()
 }
 
-fn in_table(table: &DeTable<'_>, path: &str, finding: &ValueFinding<'_>) -> Option<Place> {
+fn in_table(table: &DeTable<'_>, path: &str, finding: &ValueFinding<'_>) -> Option<Location> {
     table.iter().find_map(|(key, value)| {
         let path = joined(path, key.get_ref());
         let text = value.get_ref().as_str();
         if key.get_ref() == finding.key && text == Some(finding.value) {
-            return Some(Place { span: value.span(), path });
+            return Some(Location { span: value.span(), path });
         }
         in_value(value.get_ref(), &path, finding)
     })
 }
 
-fn in_value(value: &DeValue<'_>, path: &str, finding: &ValueFinding<'_>) -> Option<Place> {
+fn in_value(value: &DeValue<'_>, path: &str, finding: &ValueFinding<'_>) -> Option<Location> {
     match value {
         DeValue::Table(table) => in_table(table, path, finding),
         DeValue::Array(items) => items.iter().enumerate().find_map(|(index, item)| {
@@ -77,7 +77,7 @@ mod tests {
                 "a = { file = \"x\" }\nfile = \"y\"\n[[b]]\n[[b]]\nname = \"x\"\nc.file = \"z\"\n"
                     .to_owned(),
         };
-        for (value, place) in [
+        for (value, location) in [
             ("x", (1, 14, "a.file")),
             ("y", (2, 8, "file")),
             ("z", (6, 10, "b[1].c.file")),
@@ -87,7 +87,7 @@ mod tests {
             let severity = Severity::Error;
             let finding = ValueFinding { severity, key: "file", value, message, hint: None };
             let found = locate(&source, vec![finding]).remove(0);
-            assert_eq!((found.line, found.column, found.path.as_str()), place, "{value}");
+            assert_eq!((found.line, found.column, found.path.as_str()), location, "{value}");
         }
     }
 }

@@ -52,7 +52,7 @@ use exequatur_verify::jose::sha256;
 use toml::de::DeTable;
 
 use self::{
-    diagnostic::{Place, Report},
+    diagnostic::{Location, Report},
     federation::Federation,
     keys::{FEDERATION, REGION},
     shape::Shape,
@@ -181,7 +181,7 @@ fn document<T>(
     report: &mut Report<'_>,
     compile: impl FnOnce(Table<'_>, &mut Report<'_>) -> T,
 ) -> Option<T> {
-    let start = Place { span: 0..0, path: String::new() };
+    let start = Location { span: 0..0, path: String::new() };
     if source.text.len() > FILE_BYTES_MAX {
         report.error(&start, format!("the file is larger than {FILE_BYTES_MAX} bytes"), None);
         return None;
@@ -191,8 +191,8 @@ fn document<T>(
         return None;
     }
     for error in &errors {
-        let place = Place { span: error.span().unwrap_or(0..0), path: String::new() };
-        report.error(&place, error.message(), None);
+        let location = Location { span: error.span().unwrap_or(0..0), path: String::new() };
+        report.error(&location, error.message(), None);
     }
     if !errors.is_empty() {
         return None;

@@ -39,12 +39,12 @@ pub(super) fn keys(root: &Table<'_>, report: &mut Report<'_>) -> Option<Keys> {
     if !(ROTATE_EVERY_SECONDS_MIN..=ROTATE_EVERY_SECONDS_MAX)
         .contains(&rotate_every.value.seconds())
     {
-        report.error(&rotate_every.place, "`rotate_every` must be 1h to 365d", None);
+        report.error(&rotate_every.location, "`rotate_every` must be 1h to 365d", None);
     }
     let overlap = access_token.duration("overlap")?;
     if !(OVERLAP_SECONDS_MIN..=OVERLAP_SECONDS_MAX).contains(&overlap.value.seconds()) {
         let message = "`overlap` must be 70m to 30d, because tokens can be valid for 1h";
-        report.error(&overlap.place, message, None);
+        report.error(&overlap.location, message, None);
     }
     Some(Keys {
         provider: provider?,
@@ -69,10 +69,10 @@ pub(super) fn store(root: &Table<'_>, report: &mut Report<'_>) -> Option<Store> 
         Some(("postgres" | "postgresql", rest)) if rest.starts_with("//") => {
             let user = rest.trim_start_matches('/').split('@').next().unwrap_or_default();
             if rest.contains('@') && user.contains(':') {
-                report.cover(url.place.span.clone());
+                report.cover(url.location.span.clone());
                 let message = "the URL contains a password";
                 let hint = "write the password to a file and name it in `password_file`";
-                report.error(&url.place, message, Some(hint.to_owned()));
+                report.error(&url.location, message, Some(hint.to_owned()));
                 return None;
             }
             database_tls::check(&url, report);
@@ -80,8 +80,8 @@ pub(super) fn store(root: &Table<'_>, report: &mut Report<'_>) -> Option<Store> 
         }
         _ => {
             let hint = "write sqlite:/path/to/file or postgres://user@host/database".to_owned();
-            report.cover(url.place.span.clone());
-            report.error(&url.place, "this is not a database URL", Some(hint));
+            report.cover(url.location.span.clone());
+            report.error(&url.location, "this is not a database URL", Some(hint));
             return None;
         }
     };
@@ -96,11 +96,11 @@ pub(super) fn audit(root: &Table<'_>, report: &mut Report<'_>) -> Option<Audit> 
         let stream = audit_stream(&table, report)?;
         if !names.insert(stream.name.clone()) {
             let message = format!("two streams have the name `{}`", stream.name);
-            report.error(&table.place_of("name"), message, None);
+            report.error(&table.location_of("name"), message, None);
         }
         if !targets.insert(stream.to.clone()) {
             let message = "another stream already writes there";
-            report.error(&table.place_of("to"), message, None);
+            report.error(&table.location_of("to"), message, None);
         }
         streams.push(stream);
     }
@@ -119,7 +119,7 @@ fn audit_stream(table: &Table<'_>, report: &mut Report<'_>) -> Option<AuditStrea
             let message = format!("`{}` is no destination of an audit stream", to.value);
             let hint = "write file:/path/to/events.jsonl or stdout. A log collector can read both \
                         and send them to another system";
-            report.error(&to.place, message, Some(hint.to_owned()));
+            report.error(&to.location, message, Some(hint.to_owned()));
             return None;
         }
     };
@@ -137,14 +137,14 @@ pub(super) fn status_list(root: &Table<'_>, report: &mut Report<'_>) -> Option<S
     let table = root.table("status_list")?;
     let ttl = table.duration("ttl")?;
     if !(1..=STATUS_LIST_TTL_SECONDS_MAX).contains(&ttl.value.seconds()) {
-        report.error(&ttl.place, "`ttl` must be 1s to 1h", None);
+        report.error(&ttl.location, "`ttl` must be 1s to 1h", None);
     }
     let publish_every = table.duration("publish_every")?;
     if !(1..=PUBLISH_SECONDS_MAX).contains(&publish_every.value.seconds()) {
-        report.error(&publish_every.place, "`publish_every` must be 1s to 60s", None);
+        report.error(&publish_every.location, "`publish_every` must be 1s to 60s", None);
     } else if publish_every.value > ttl.value {
         let message = "`publish_every` must not be longer than `ttl`";
-        report.error(&publish_every.place, message, None);
+        report.error(&publish_every.location, message, None);
     }
     Some(StatusLists { ttl: ttl.value, publish_every: publish_every.value })
 }
@@ -176,12 +176,12 @@ fn key_provider(table: &Table<'_>, report: &mut Report<'_>) -> Option<KeyProvide
     if table.has(other) {
         let message = format!("`{other}` is set, but the provider is `{}`", provider.value);
         let hint = "remove the table that is not used: the node never falls back to it".to_owned();
-        report.error(&table.place_of(other), message, Some(hint));
+        report.error(&table.location_of(other), message, Some(hint));
     }
     if !table.has(&provider.value) {
         let message =
             format!("the table `{}` is missing, which configures the key provider", provider.value);
-        report.error(&provider.place, message, None);
+        report.error(&provider.location, message, None);
         return None;
     }
     let own = table.table(&provider.value)?;
@@ -204,8 +204,8 @@ fn slot(table: &Table<'_>, report: &mut Report<'_>) -> Option<SlotName> {
     let name = SlotName::new(&text.value);
     if let Err(error) = &name {
         // The URI may contain a PIN.
-        report.cover(text.place.span.clone());
-        report.error(&text.place, error.to_string(), None);
+        report.cover(text.location.span.clone());
+        report.error(&text.location, error.to_string(), None);
     }
     name.ok()
 }

@@ -16,7 +16,7 @@ use exequatur_ledger::{
 };
 
 use super::{
-    diagnostic::{Place, Report},
+    diagnostic::{Location, Report},
     federation::{Federation, region_of},
     federation_settings::{FederationNode, FederationRegion, FederationSettings},
     table::{At, Table},
@@ -69,11 +69,11 @@ fn take<T: Ord + Display, O: Clone + Display>(
     what: &str,
     thing: T,
     owner: &O,
-    place: &Place,
+    location: &Location,
     report: &mut Report<'_>,
 ) {
     if let Some(other) = all.get(&thing) {
-        report.error(place, format!("{what} `{thing}` already belongs to `{other}`"), None);
+        report.error(location, format!("{what} `{thing}` already belongs to `{other}`"), None);
         return;
     }
     all.insert(thing, owner.clone());
@@ -89,13 +89,13 @@ fn region(
     let number = table.has("number").then(|| table.integer("number")).flatten();
     let number = number.and_then(|n| u16::try_from(n).ok()).and_then(RegionNumber::new);
     if let Some(number) = number {
-        let place = table.place_of("number");
-        take(&mut taken.numbers, "the number", number, name, &place, report);
+        let location = table.location_of("number");
+        take(&mut taken.numbers, "the number", number, name, &location, report);
     }
     let identity = table.text("identity").and_then(|text| identity(&text, report));
     if let Some(key) = identity {
-        let place = table.place_of("identity");
-        take(&mut taken.identities, "the identity key", key, name, &place, report);
+        let location = table.location_of("identity");
+        take(&mut taken.identities, "the identity key", key, name, &location, report);
     }
     let mut nodes = BTreeMap::new();
     for node in table.tables("node") {
@@ -120,7 +120,7 @@ fn identity(text: &At<String>, report: &mut Report<'_>) -> Option<IdentityKey> {
         Err(error) => {
             let hint = "copy the line `identity = …` that `exequatur init` prints in that region";
             let message = format!("`{}` is not an identity key: {error}", text.value);
-            report.error(&text.place, message, Some(hint.to_owned()));
+            report.error(&text.location, message, Some(hint.to_owned()));
             None
         }
     }
@@ -136,16 +136,16 @@ fn stand_ins(
     for text in table.texts("stand_ins") {
         let Some(stand_in) = federation.region(&text, report) else { continue };
         if stand_in == *name {
-            report.error(&text.place, "a region cannot stand in for itself", None);
+            report.error(&text.location, "a region cannot stand in for itself", None);
         } else if found.contains(&stand_in) {
-            report.error(&text.place, format!("`{stand_in}` is listed twice"), None);
+            report.error(&text.location, format!("`{stand_in}` is listed twice"), None);
         } else {
             found.push(stand_in);
         }
     }
     if found.len() > STAND_INS_MAX {
         let message = format!("a region has at most {STAND_INS_MAX} stand-ins");
-        report.error(&table.place_of("stand_ins"), message, None);
+        report.error(&table.location_of("stand_ins"), message, None);
     }
     found
 }
@@ -165,15 +165,15 @@ fn node(
                 "`{}` is not a node id: expected 16 hexadecimal digits in lower case",
                 text.value
             );
-            report.error(&text.place, message, Some(hint.to_owned()));
+            report.error(&text.location, message, Some(hint.to_owned()));
         }
         id
     });
     let address = table.text("address").and_then(|text| address(text, report));
     let (id, address) = (id?, address?);
-    take(&mut taken.nodes, "the node id", id, region, &table.place_of("id"), report);
-    let place = table.place_of("address");
-    take(&mut taken.addresses, "the address", address.clone(), &id, &place, report);
+    take(&mut taken.nodes, "the node id", id, region, &table.location_of("id"), report);
+    let location = table.location_of("address");
+    take(&mut taken.addresses, "the address", address.clone(), &id, &location, report);
     Some((id, FederationNode { address, voter: table.flag("voter") }))
 }
 
@@ -194,7 +194,7 @@ pub(super) fn address(text: At<String>, report: &mut Report<'_>) -> Option<Strin
     let message = format!("`{}` is not a valid node address: {fault}", text.value);
     let hint =
         "write, for example, eu1.example:8445, 192.0.2.7:8445 or [2001:db8::7]:8445".to_owned();
-    report.error(&text.place, message, Some(hint));
+    report.error(&text.location, message, Some(hint));
     None
 }
 
@@ -217,17 +217,17 @@ fn check_whole(
     let regions = &settings.regions;
     if regions.len() > REGIONS_MAX {
         let message = format!("a federation has at most {REGIONS_MAX} regions");
-        report.error(&root.place_of("region"), message, None);
+        report.error(&root.location_of("region"), message, None);
     }
     let nodes: usize = regions.values().map(|region| region.nodes.len()).sum();
     let Some(first) = tables.iter().find(|table| table.has("node")) else { return };
     for table in tables.iter().filter(|table| !table.has("number")) {
         let message = "the region has no `number`, but the federation has nodes";
         let hint = "give every region a number that was never used before".to_owned();
-        report.error(&table.place_of("name"), message, Some(hint));
+        report.error(&table.location_of("name"), message, Some(hint));
     }
     if nodes > NODES_MAX {
-        report.error(&first.place, format!("a federation has at most {NODES_MAX} nodes"), None);
+        report.error(&first.location, format!("a federation has at most {NODES_MAX} nodes"), None);
     }
     // A node that could not be read may be the missing voter.
     if !report.has_errors() {
@@ -247,11 +247,11 @@ fn check_voters(
         match fault {
             VoterFault::Empty => {
                 let message = "no node is a voter: the cluster cannot be bootstrapped";
-                report.warning(&first.place_of("node"), message, None);
+                report.warning(&first.location_of("node"), message, None);
             }
             VoterFault::Even { .. } | VoterFault::Divided | VoterFault::FewRegions { .. } => {
-                let place = first.place_of("node");
-                report.error(&place, fault.to_string(), Some(hint.to_owned()));
+                let location = first.location_of("node");
+                report.error(&location, fault.to_string(), Some(hint.to_owned()));
             }
             VoterFault::Concentrated { region, got, count, max } => {
                 let name = settings.region(region).map(|(name, _)| name);
@@ -260,7 +260,7 @@ fn check_voters(
                     "the region has {got} of {count} voters, but may have at most {max}: without \
                     it, the other regions would have no quorum"
                 );
-                report.error(&table.unwrap_or(first).place_of("node"), message, None);
+                report.error(&table.unwrap_or(first).location_of("node"), message, None);
             }
         }
     }

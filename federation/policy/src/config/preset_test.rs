@@ -61,7 +61,7 @@ fn every_preset_finds_what_the_token_says() {
         let is_id = fixture["expected"]["kind"] == "id_token";
         let id_audience = at(&["/aud"]);
         let audience = if is_id { &id_audience } else { &profile.audience };
-        let places = [
+        let locations = [
             ("audience", audience),
             ("client", &profile.client),
             ("subject", &profile.subject),
@@ -69,7 +69,7 @@ fn every_preset_finds_what_the_token_says() {
             ("scope", &profile.scope),
             ("acr", &profile.acr),
         ];
-        for (what, pointers) in places {
+        for (what, pointers) in locations {
             let found = pointers.iter().find_map(|p| p.select(claims(&fixture)));
             let expected = &fixture["expected"][what];
             assert_eq!(found.unwrap_or(&Value::Null), expected, "{name} {case} {what}");

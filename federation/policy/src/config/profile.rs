@@ -13,7 +13,7 @@ pub(super) fn compile(table: &Table<'_>, base: Profile, report: &mut Report<'_>)
     for key in ["subject", "audience"] {
         if own.has(key) && own.pointers(key).is_empty() {
             let message = format!("`{key}` must name at least one location");
-            report.error(&own.place_of(key), message, None);
+            report.error(&own.location_of(key), message, None);
         }
     }
     let typ = |key, base: Vec<String>| {
@@ -76,7 +76,7 @@ pub(super) fn marker(table: &Table<'_>, report: &mut Report<'_>) -> Option<Marke
         "same_as" => Some(Marker::Same(at, table.pointer("same_as")?.value)),
         _ => {
             let hint = format!("write `at` and one of {}", facts.join(", "));
-            report.error(&table.place, "a marker needs exactly one condition", Some(hint));
+            report.error(&table.location, "a marker needs exactly one condition", Some(hint));
             None
         }
     }

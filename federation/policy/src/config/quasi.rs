@@ -55,7 +55,7 @@ pub(super) fn check(tables: &Tables<'_>, report: &mut Report<'_>) {
         let message =
             format!("together, these claims may identify a person: {}", listed.join(", "));
         let hint = "remove one, or coarsen it further".to_owned();
-        report.warning(&table.place_of("claims"), message, Some(hint));
+        report.warning(&table.location_of("claims"), message, Some(hint));
     }
 }
 

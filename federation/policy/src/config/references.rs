@@ -7,7 +7,7 @@ use exequatur_core::region::RegionId;
 
 use super::{
     calls,
-    diagnostic::{Place, Report, meant},
+    diagnostic::{Location, Report, meant},
     federation::Federation,
     region::Tables,
     table::{At, Table},
@@ -59,26 +59,27 @@ fn check_names(tables: &Tables<'_>, federation: &Federation, report: &mut Report
     for region in federation.regions.values() {
         taken.insert(region.issuer.clone(), "the issuer of a region");
     }
-    let mut take = |name: &str, what: &'static str, place: &Place, report: &mut Report<'_>| {
-        if let Some(other) = taken.insert(name.to_owned(), what) {
-            let message = format!("`{name}` names {what}, but is also {other}");
-            report.error(place, message, None);
-        }
-    };
+    let mut take =
+        |name: &str, what: &'static str, location: &Location, report: &mut Report<'_>| {
+            if let Some(other) = taken.insert(name.to_owned(), what) {
+                let message = format!("`{name}` names {what}, but is also {other}");
+                report.error(location, message, None);
+            }
+        };
     for (table, resource) in &tables.resources {
-        take(&resource.id, "a resource", &table.place_of("id"), report);
+        take(&resource.id, "a resource", &table.location_of("id"), report);
         if let Some(audience) = &resource.audience {
-            take(audience, "the short name of a resource", &table.place_of("audience"), report);
+            take(audience, "the short name of a resource", &table.location_of("audience"), report);
         }
     }
     for (table, client) in &tables.clients {
-        take(client.id.as_str(), "a client", &table.place_of("id"), report);
+        take(client.id.as_str(), "a client", &table.location_of("id"), report);
     }
     let mut ids = BTreeSet::new();
     for (table, transfer) in &tables.transfers {
         if !ids.insert(transfer.id.as_str()) {
             let message = format!("two transfers have the id `{}`", transfer.id);
-            report.error(&table.place_of("id"), message, None);
+            report.error(&table.location_of("id"), message, None);
         }
     }
 }
@@ -114,7 +115,7 @@ fn check_readers(
     if readers.len() > FOREIGN_READERS_MAX {
         let message = format!("`introspect_in` can list at most {FOREIGN_READERS_MAX} regions");
         let hint = "each region adds 200 bytes to every token".to_owned();
-        report.error(&table.place_of("introspect_in"), message, Some(hint));
+        report.error(&table.location_of("introspect_in"), message, Some(hint));
     }
     let mut seen = BTreeSet::new();
     for text in readers {
@@ -127,15 +128,15 @@ fn check_readers(
         if Some(&region) == here {
             let message =
                 format!("`{region}` is this region, which can always introspect its tokens");
-            report.error(&text.place, message, None);
+            report.error(&text.location, message, None);
         } else if let Some(without) = without {
             let message = format!("`{without}` has no `number` in federation.toml");
             let hint =
                 "give both regions a `number`: data that one seals for the other names them by it"
                     .to_owned();
-            report.error(&text.place, message, Some(hint));
+            report.error(&text.location, message, Some(hint));
         } else if !seen.insert(region.clone()) {
-            report.error(&text.place, format!("`{region}` is listed twice"), None);
+            report.error(&text.location, format!("`{region}` is listed twice"), None);
         }
     }
 }
@@ -153,7 +154,7 @@ fn check_numbers<'t, 's: 't>(
         if let Some(other) = taken.insert(number, id).filter(|other| *other != id) {
             let message = format!("`{id}` would be {end} together with `{other}`");
             let hint = "their ids have the same short hash: change one of them".to_owned();
-            report.error(&table.place_of("id"), message, Some(hint));
+            report.error(&table.location_of("id"), message, Some(hint));
         }
     }
 }
@@ -191,7 +192,7 @@ fn check_transfers(tables: &Tables<'_>, report: &mut Report<'_>) {
             report,
         );
         for (id, value) in table.pairs("clients") {
-            let text = At { value: id.clone(), place: value.place };
+            let text = At { value: id.clone(), location: value.location };
             if !tables.unread.contains(&id) {
                 let text = std::slice::from_ref(&text);
                 known(text, &clients, "is not a client of this region", report);
@@ -200,7 +201,7 @@ fn check_transfers(tables: &Tables<'_>, report: &mut Report<'_>) {
             if found.is_some_and(|(_, c)| !c.transfers.contains(&transfer.id)) {
                 let message = format!("the client `{id}` does not list `{}`", transfer.id);
                 let hint = format!("write transfers = [\"{}\"] in its table", transfer.id);
-                report.warning(&text.place, message, Some(hint));
+                report.warning(&text.location, message, Some(hint));
             }
         }
         let limits = table.table("limits").and_then(|l| l.text("acr"));
@@ -223,7 +224,7 @@ fn check_ways(tables: &Tables<'_>, report: &mut Report<'_>) {
                     rule.to
                 );
                 let hint = "write one transfer for each client, destination and purpose".to_owned();
-                report.error(&table.place_of("purposes"), message, Some(hint));
+                report.error(&table.location_of("purposes"), message, Some(hint));
             }
         }
     }
@@ -244,13 +245,13 @@ fn check_imports(tables: &Tables<'_>, report: &mut Report<'_>) {
         if !regions.insert(&rule.from) {
             let message = format!("two imports are for the region `{}`", rule.from);
             let hint = "merge them into one table".to_owned();
-            report.error(&table.place_of("from"), message, Some(hint));
+            report.error(&table.location_of("from"), message, Some(hint));
         }
         let led_to = |region| tables.transfers.iter().any(|(_, t)| t.to.region() == Some(region));
         for region in rule.onward.iter().filter(|region| !led_to(region)) {
             let message = format!("no transfer goes to `{region}`");
             let hint = "add a `[[transfer]]` to that region".to_owned();
-            report.warning(&table.place_of("onward"), message, Some(hint));
+            report.warning(&table.location_of("onward"), message, Some(hint));
         }
     }
 }
@@ -273,7 +274,7 @@ fn known_acr(acr: Option<At<String>>, tables: &Tables<'_>, report: &mut Report<'
 pub(super) fn known(texts: &[At<String>], all: &[&str], problem: &str, report: &mut Report<'_>) {
     for text in texts.iter().filter(|t| !all.contains(&t.value.as_str())) {
         let message = format!("`{}` {problem}", text.value);
-        report.error(&text.place, message, meant(&text.value, all));
+        report.error(&text.location, message, meant(&text.value, all));
     }
 }
 
@@ -285,7 +286,7 @@ pub(super) fn warn_of_what_needs_others(tables: &Tables<'_>, report: &mut Report
     for table in transfers.chain(tables.imports.iter().map(|(table, _)| table)) {
         let message = "this rule has no effect: without `listen.peer`, the region has no connection \
                        with others";
-        report.warning(&table.place, message, None);
+        report.warning(&table.location, message, None);
     }
 }
 
@@ -299,7 +300,7 @@ fn warn_of_unused_claims(tables: &Tables<'_>, conditions: &Conditions, report: &
             let message =
                 format!("`{}` is not used by any resource, transfer or condition", rule.to);
             let hint = "list it in `claims` of a resource, or remove the rule".to_owned();
-            report.warning(&table.place, message, Some(hint));
+            report.warning(&table.location, message, Some(hint));
         }
     }
 }
@@ -309,23 +310,27 @@ fn warn_of_idle_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
         let asks = |r: &Resource| r.introspect_as.contains(&client.id);
         let targets = !client.resources.is_empty() || !client.transfers.is_empty();
         let represents = tables.resources.iter().any(|(_, r)| r.exchange_as.contains(&client.id));
-        let place = table.place_of("id");
+        let location = table.location_of("id");
         if client.grants.is_empty() && targets {
             let message = "the client has resources or transfers but no grant, so it gets no token";
-            report.warning(&place, message, Some("write grants = [\"token-exchange\"]".to_owned()));
+            report.warning(
+                &location,
+                message,
+                Some("write grants = [\"token-exchange\"]".to_owned()),
+            );
         } else if client.grants.is_empty() && !tables.resources.iter().any(|(_, r)| asks(r)) {
             let message = "the client has no grant, and no resource names it in `introspect_as`";
-            report.warning(&place, message, None);
+            report.warning(&location, message, None);
         } else if client.grants.contains(&Grant::JwtBearer)
             && tables.imports.is_empty()
             && !tables.takes_identity_assertions()
         {
             let message = "the client may redeem border grants, but the region accepts none";
             let hint = "add an `[[import]]` for the region that issues them".to_owned();
-            report.warning(&place, message, Some(hint));
+            report.warning(&location, message, Some(hint));
         } else if client.grants.contains(&Grant::TokenExchange) && !targets && !represents {
             let message = "the client may exchange tokens, but for no resource and no transfer";
-            report.warning(&place, message, None);
+            report.warning(&location, message, None);
         } else if client.grants.contains(&Grant::ClientCredentials)
             && client.scopes.is_empty()
             && tables
@@ -335,7 +340,7 @@ fn warn_of_idle_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
         {
             let message = "the client may use \"client-credentials\", but has no scope";
             let hint = "list the scopes that it may request in `scopes`".to_owned();
-            report.warning(&place, message, Some(hint));
+            report.warning(&location, message, Some(hint));
         }
     }
 }

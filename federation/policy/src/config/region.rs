@@ -111,7 +111,7 @@ pub(super) fn compile(
         }
         if !root.has("upstream") {
             let message = "the region has no `[[upstream]]`, so no token can be exchanged";
-            report.warning(&root.place, message, None);
+            report.warning(&root.location, message, None);
         }
     }
     let identity = identity?;
@@ -139,7 +139,7 @@ fn warn_of_lasting_logins(tables: &Tables<'_>, report: &mut Report<'_>) {
             );
             let hint = "configure back-channel logout at the provider, and set `logout_audience` \
                         of the `[[upstream]]`";
-            report.warning(&table.place_of("refresh_for"), message, Some(hint.to_owned()));
+            report.warning(&table.location_of("refresh_for"), message, Some(hint.to_owned()));
         }
     }
 }
@@ -150,14 +150,14 @@ fn check_certificates(root: &Table<'_>, tables: &Tables<'_>, report: &mut Report
     if listen.has("mtls") && listen.flag("plain_http") {
         let message = "clients cannot authenticate with certificates over plain HTTP";
         let hint = "give the node a certificate of its own in `tls`".to_owned();
-        report.error(&listen.place_of("mtls"), message, Some(hint));
+        report.error(&listen.location_of("mtls"), message, Some(hint));
     }
     let brings = |client: &Client| matches!(client.auth, ClientAuth::Certificate(_));
     for (table, _) in tables.clients.iter().filter(|(_, client)| brings(client)) {
         if !listen.has("mtls") {
             let message = "no listener accepts this client's certificate";
             let hint = "set `mtls` under [listen] to an address and port";
-            report.error(&table.place_of("auth"), message, Some(hint.to_owned()));
+            report.error(&table.location_of("auth"), message, Some(hint.to_owned()));
         }
     }
 }
@@ -211,7 +211,8 @@ fn unread<T>(
     compiled: &[(Table<'_>, T)],
     name: fn(&Table<'_>) -> Option<String>,
 ) -> Vec<String> {
-    let is_unread = |table: &&Table<'_>| compiled.iter().all(|(read, _)| read.place != table.place);
+    let is_unread =
+        |table: &&Table<'_>| compiled.iter().all(|(read, _)| read.location != table.location);
     root.tables(key).iter().filter(is_unread).filter_map(name).collect()
 }
 
@@ -245,7 +246,7 @@ fn identity(
         if here != there {
             let message = format!("`{here}` differs from `{there}` in federation.toml");
             let hint = "write the same value in both files".to_owned();
-            report.error(&table.place_of(key), message, Some(hint));
+            report.error(&table.location_of(key), message, Some(hint));
         }
     };
     differs("issuer", &identity.issuer, &shared.issuer, report);

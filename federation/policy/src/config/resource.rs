@@ -35,12 +35,12 @@ pub(super) fn compile(
         let message = format!("`{}` is not an absolute URI without fragment", id.value);
         let hint = "write, for example, https://api.example/orders (RFC 8707), and a short name \
                     in `audience`";
-        report.error(&id.place, message, Some(hint.to_owned()));
+        report.error(&id.location, message, Some(hint.to_owned()));
     }
     for scope in table.texts("scopes").iter().filter(|s| !is_scope_token(&s.value)) {
         let message =
             format!("`{}` is not a valid scope: space, \" and \\ are not allowed", scope.value);
-        report.error(&scope.place, message, None);
+        report.error(&scope.location, message, None);
     }
     let ttl = table.duration("ttl").and_then(|ttl| token_ttl(&ttl, report));
     let introspect_as = table.strings("introspect_as");
@@ -79,17 +79,17 @@ fn details(table: &Table<'_>, report: &mut Report<'_>) -> DetailTypes {
     for (kind, of) in table.pairs("authorization_details") {
         if !is_free(&kind) {
             let message = format!("`{kind}` is reserved for the regions");
-            report.error(&of.place, message, Some("choose another name".to_owned()));
+            report.error(&of.location, message, Some("choose another name".to_owned()));
         }
         let mut members = BTreeMap::new();
         for (name, values) in pairs_of(&of) {
-            let place = values.place.clone();
+            let location = values.location.clone();
             let values: BTreeSet<String> =
                 texts_of(&values).into_iter().map(|text| text.value).collect();
             if name == "type" || values.is_empty() {
                 let message = format!("`{name}` of the type `{kind}` is not valid");
                 let hint = "list the allowed values, as in actions = [\"read\"]";
-                report.error(&place, message, Some(hint.to_owned()));
+                report.error(&location, message, Some(hint.to_owned()));
             }
             members.insert(name, values);
         }
@@ -131,12 +131,12 @@ fn form(
         let message =
             format!("no client could introspect {} tokens for this service", form.as_str());
         let hint = "list the client that the service uses for introspection in `introspect_as`";
-        report.error(&chosen.place, message, Some(hint.to_owned()));
+        report.error(&chosen.location, message, Some(hint.to_owned()));
     }
     if form == TokenForm::Opaque && !no_readers_abroad {
         let message = "other regions cannot introspect opaque tokens".to_owned();
         let hint = "remove `introspect_in`, or choose \"wrapped\"".to_owned();
-        report.error(&chosen.place, message, Some(hint));
+        report.error(&chosen.location, message, Some(hint));
     }
     form
 }
@@ -148,7 +148,7 @@ pub(super) fn token_ttl(ttl: &At<Ttl>, report: &mut Report<'_>) -> Option<Ttl> {
     }
     let message = format!("the lifetime of a token must be 1s to {ACCESS_TOKEN_SECONDS_MAX}s");
     let hint = "services that verify offline accept a revoked token until it expires".to_owned();
-    report.error(&ttl.place, message, Some(hint));
+    report.error(&ttl.location, message, Some(hint));
     None
 }
 

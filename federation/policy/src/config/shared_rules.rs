@@ -15,7 +15,7 @@ const SHARED: [&str; 2] = ["upstream", "claim"];
 const OWN_KEYS: [&str; 4] = ["ca_file", "forward_logouts", "introspection", "logout_audience"];
 
 /// The places in the text of a region file.
-struct Places<'t> {
+struct Locations<'t> {
     text: &'t str,
     /// The start of each table header. The value is true for a shared table.
     headers: BTreeMap<usize, bool>,
@@ -28,12 +28,12 @@ struct Places<'t> {
 #[must_use]
 pub fn shared_rules(text: &str) -> String {
     let (parsed, _) = DeTable::parse_recoverable(text);
-    let mut places = Places { text, headers: BTreeMap::new(), own: Vec::new() };
+    let mut locations = Locations { text, headers: BTreeMap::new(), own: Vec::new() };
     for (key, value) in parsed.get_ref().iter() {
         let name: &str = key.get_ref();
-        places.note(value, SHARED.contains(&name));
+        locations.note(value, SHARED.contains(&name));
     }
-    let Places { headers, own, .. } = places;
+    let Locations { headers, own, .. } = locations;
     let starts: Vec<(usize, bool)> =
         headers.iter().map(|(start, is_shared)| (with_comment(text, *start), *is_shared)).collect();
     let ends = starts.iter().skip(1).map(|(start, _)| *start).chain([text.len()]);
@@ -53,7 +53,7 @@ pub fn shared_rules(text: &str) -> String {
     if rules.len() < text.len() { shared_rules(&rules) } else { rules }
 }
 
-impl Places<'_> {
+impl Locations<'_> {
     fn note(&mut self, value: &Spanned<DeValue<'_>>, is_shared: bool) {
         match value.get_ref() {
             DeValue::Table(table) => {

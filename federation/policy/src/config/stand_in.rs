@@ -8,7 +8,7 @@ use exequatur_verify::jose::Algorithm;
 
 use super::{
     Compiled, Files, SourceFile, cluster, compile_with,
-    diagnostic::{Place, Report, Severity},
+    diagnostic::{Location, Report, Severity},
     federation::{Federation, region_id},
     settings::{NodeSettings, UpstreamFetch, UpstreamIntrospection},
     table::Table,
@@ -34,15 +34,15 @@ pub(super) fn compile(
         let region = region_id(table.text("region"), report);
         let (Some(region), Some(file)) = (region, table.text("file")) else { continue };
         let Some(Compiled { policy, settings: theirs, .. }) =
-            their_policy(&file.value, &file.place, source, files, report)
+            their_policy(&file.value, &file.location, source, files, report)
         else {
             continue;
         };
-        let place = table.place_of("region");
+        let location = table.location_of("region");
         if let Some((message, hint)) = objection(&region, &policy, here, federation) {
-            report.error(&place, message, Some(hint));
+            report.error(&location, message, Some(hint));
         } else if policies.iter().any(|known| known.region == region) {
-            report.error(&place, format!("`{region}` is listed twice"), None);
+            report.error(&location, format!("`{region}` is listed twice"), None);
         } else {
             for (issuer, fetch) in theirs.upstreams {
                 let fetch = moved(fetch, &file.value);
@@ -54,7 +54,7 @@ pub(super) fn compile(
                         ours.name
                     );
                     report.error(
-                        &place,
+                        &location,
                         message,
                         Some("use it in both regions or in neither".to_owned()),
                     );
@@ -67,7 +67,7 @@ pub(super) fn compile(
                     certificates"
                 );
                 let hint = "set `mtls` under [listen] to an address and port".to_owned();
-                report.warning(&place, message, Some(hint));
+                report.warning(&location, message, Some(hint));
             }
             let mut policy = policy.served_by(here);
             // Services of the other region may only support its signature algorithm.
@@ -81,7 +81,7 @@ pub(super) fn compile(
     if let Some(table) = root.tables("stand_in").first().filter(|_| !cluster::has_peers(root)) {
         let message =
             "`[[stand_in]]` needs `listen.peer`: the regions decide when a stand-in takes over";
-        report.error(&table.place, message, None);
+        report.error(&table.location, message, None);
     }
     policies
 }
@@ -119,7 +119,7 @@ fn objection(
 
 fn their_policy(
     file: &str,
-    place: &Place,
+    location: &Location,
     federation: &SourceFile,
     files: &Files<'_>,
     report: &mut Report<'_>,
@@ -129,7 +129,7 @@ fn their_policy(
     let text = match text {
         Ok(text) => text,
         Err(error) => {
-            report.error(place, format!("`{file}` cannot be read: {error}"), None);
+            report.error(location, format!("`{file}` cannot be read: {error}"), None);
             return None;
         }
     };
@@ -142,7 +142,7 @@ fn their_policy(
             let first = first.map(|finding| finding.message.clone());
             let message = format!("`{file}` has errors: {}", first.unwrap_or_default());
             let hint = format!("`exequatur config check --config {file}` shows all of them");
-            report.error(place, message, Some(hint));
+            report.error(location, message, Some(hint));
             None
         }
     }

@@ -10,7 +10,7 @@ use toml::de::{DeTable, DeValue};
 use super::{
     canonical,
     check::{integer, joined},
-    diagnostic::Place,
+    diagnostic::Location,
     shape::{Need, Shape},
 };
 use crate::claims::Pointer;
@@ -19,7 +19,7 @@ use crate::claims::Pointer;
 #[derive(Clone, Debug)]
 pub(super) struct At<T> {
     pub(super) value: T,
-    pub(super) place: Place,
+    pub(super) location: Location,
 }
 
 /// A table of a file with its shape.
@@ -27,18 +27,22 @@ pub(super) struct At<T> {
 pub(super) struct Table<'d> {
     entries: Option<&'d DeTable<'d>>,
     shape: &'static Shape,
-    pub(super) place: Place,
+    pub(super) location: Location,
 }
 
 impl<T> At<T> {
     pub(super) fn map<U>(self, f: impl FnOnce(T) -> U) -> At<U> {
-        At { value: f(self.value), place: self.place }
+        At { value: f(self.value), location: self.location }
     }
 }
 
 impl<'d> Table<'d> {
     pub(super) const fn root(entries: &'d DeTable<'d>, shape: &'static Shape) -> Self {
-        Self { entries: Some(entries), shape, place: Place { span: 0..0, path: String::new() } }
+        Self {
+            entries: Some(entries),
+            shape,
+            location: Location { span: 0..0, path: String::new() },
+        }
     }
 
     /// Returns the SHA-256 digest of the table's canonical form, without operational keys.
@@ -54,8 +58,8 @@ impl<'d> Table<'d> {
     /// Returns the unconverted value in the file.
     pub(super) fn raw(&self, key: &str) -> Option<At<&'d DeValue<'d>>> {
         let value = self.entries?.get(key)?;
-        let place = Place { span: value.span(), path: joined(&self.place.path, key) };
-        Some(At { value: value.get_ref(), place })
+        let location = Location { span: value.span(), path: joined(&self.location.path, key) };
+        Some(At { value: value.get_ref(), location })
     }
 
     /// Returns whether the file has the key.
@@ -64,19 +68,19 @@ impl<'d> Table<'d> {
     }
 
     /// Returns the location of the key's value, or of the table if the file does not have the key.
-    pub(super) fn place_of(&self, key: &str) -> Place {
-        self.raw(key).map_or_else(|| self.place.clone(), |v| v.place)
+    pub(super) fn location_of(&self, key: &str) -> Location {
+        self.raw(key).map_or_else(|| self.location.clone(), |v| v.location)
     }
 
     pub(super) fn text(&self, key: &str) -> Option<At<String>> {
         match self.raw(key) {
             Some(raw) => {
                 let text = raw.value.as_str().filter(|t| !t.is_empty())?;
-                Some(At { value: text.to_owned(), place: raw.place })
+                Some(At { value: text.to_owned(), location: raw.location })
             }
             None => {
                 let value = self.default(key)?.to_owned();
-                Some(At { value, place: self.place.clone() })
+                Some(At { value, location: self.location.clone() })
             }
         }
     }
@@ -84,13 +88,13 @@ impl<'d> Table<'d> {
     pub(super) fn duration(&self, key: &str) -> Option<At<Ttl>> {
         let text = self.text(key)?;
         let value = Ttl::parse(&text.value).ok()?;
-        Some(At { value, place: text.place })
+        Some(At { value, location: text.location })
     }
 
     pub(super) fn pointer(&self, key: &str) -> Option<At<Pointer>> {
         let text = self.text(key)?;
         let value = Pointer::new(&text.value).ok()?;
-        Some(At { value, place: text.place })
+        Some(At { value, location: text.location })
     }
 
     /// Returns the element of `all` whose name is the text in the file.
@@ -102,7 +106,7 @@ impl<'d> Table<'d> {
     ) -> Option<At<T>> {
         let text = self.text(key)?;
         let value = all.iter().copied().find(|v| name(*v) == text.value)?;
-        Some(At { value, place: text.place })
+        Some(At { value, location: text.location })
     }
 
     pub(super) fn flag(&self, key: &str) -> bool {
@@ -140,7 +144,7 @@ impl<'d> Table<'d> {
     pub(super) fn pointers(&self, key: &str) -> Vec<At<Pointer>> {
         let read = |t: At<String>| {
             let value = Pointer::new(&t.value).ok()?;
-            Some(At { value, place: t.place })
+            Some(At { value, location: t.location })
         };
         self.texts(key).into_iter().filter_map(read).collect()
     }
@@ -158,11 +162,11 @@ impl<'d> Table<'d> {
             Some(raw) => {
                 let entries = raw.value.as_table()?;
                 let shape = kind.table()?;
-                Some(Self { entries: Some(entries), shape, place: raw.place })
+                Some(Self { entries: Some(entries), shape, location: raw.location })
             }
             None => {
-                let place = self.place.clone();
-                Some(Self { entries: None, shape: kind.table()?, place })
+                let location = self.location.clone();
+                Some(Self { entries: None, shape: kind.table()?, location })
             }
         }
     }
@@ -175,8 +179,9 @@ impl<'d> Table<'d> {
         };
         let Some(items) = raw.value.as_array() else { return Vec::new() };
         let table = |(index, item): (usize, &'d toml::Spanned<DeValue<'d>>)| {
-            let place = Place { span: item.span(), path: format!("{}[{index}]", raw.place.path) };
-            Some(Self { entries: Some(item.get_ref().as_table()?), shape, place })
+            let location =
+                Location { span: item.span(), path: format!("{}[{index}]", raw.location.path) };
+            Some(Self { entries: Some(item.get_ref().as_table()?), shape, location })
         };
         items.iter().enumerate().filter_map(table).collect()
     }
@@ -198,8 +203,8 @@ impl<'d> Table<'d> {
 pub(super) fn pairs_of<'d>(raw: &At<&'d DeValue<'d>>) -> Vec<(String, At<&'d DeValue<'d>>)> {
     let Some(entries) = raw.value.as_table() else { return Vec::new() };
     let pair = |name: &str, value: &'d toml::Spanned<DeValue<'d>>| {
-        let place = Place { span: value.span(), path: joined(&raw.place.path, name) };
-        (name.to_owned(), At { value: value.get_ref(), place })
+        let location = Location { span: value.span(), path: joined(&raw.location.path, name) };
+        (name.to_owned(), At { value: value.get_ref(), location })
     };
     entries.iter().map(|(name, value)| pair(name.get_ref(), value)).collect()
 }
@@ -207,12 +212,14 @@ pub(super) fn pairs_of<'d>(raw: &At<&'d DeValue<'d>>) -> Vec<(String, At<&'d DeV
 /// Returns the texts of a value that is a text or an array of texts.
 pub(super) fn texts_of(raw: &At<&DeValue<'_>>) -> Vec<At<String>> {
     match raw.value {
-        DeValue::String(text) => vec![At { value: text.to_string(), place: raw.place.clone() }],
+        DeValue::String(text) => {
+            vec![At { value: text.to_string(), location: raw.location.clone() }]
+        }
         DeValue::Array(items) => {
             let text = |(index, item): (usize, &toml::Spanned<DeValue<'_>>)| {
-                let path = format!("{}[{index}]", raw.place.path);
-                let place = Place { span: item.span(), path };
-                Some(At { value: item.get_ref().as_str()?.to_owned(), place })
+                let path = format!("{}[{index}]", raw.location.path);
+                let location = Location { span: item.span(), path };
+                Some(At { value: item.get_ref().as_str()?.to_owned(), location })
             };
             items.iter().enumerate().filter_map(text).collect()
         }

@@ -33,11 +33,11 @@ pub(super) fn compile(
 ) -> Option<TransferRule> {
     let to = table.text("to").and_then(|to| destination(&to, federation, report));
     if here.is_some() && to.as_ref().and_then(Destination::region) == here {
-        report.error(&table.place_of("to"), "a transfer must go to another region", None);
+        report.error(&table.location_of("to"), "a transfer must go to another region", None);
     }
     let purposes = table.strings("purposes");
     if table.has("purposes") && purposes.is_empty() {
-        report.error(&table.place_of("purposes"), "a transfer needs at least one purpose", None);
+        report.error(&table.location_of("purposes"), "a transfer needs at least one purpose", None);
     }
     let clients = table.pairs("clients").into_iter().filter_map(|(ours, theirs)| {
         Some((ClientId::new(&ours), ClientId::new(theirs.value.as_str()?)))
@@ -48,17 +48,17 @@ pub(super) fn compile(
     if onward.len() > ONWARD_MAX {
         let message = format!("`onward` can list at most {ONWARD_MAX} regions");
         let hint = "each region adds 200 bytes to every grant".to_owned();
-        report.error(&table.place_of("onward"), message, Some(hint));
+        report.error(&table.location_of("onward"), message, Some(hint));
     }
     if matches!(to, Some(Destination::Server(_))) && !onward.is_empty() {
         let message = "`onward` is not allowed for a server outside the federation";
-        report.error(&table.place_of("onward"), message, None);
+        report.error(&table.location_of("onward"), message, None);
     }
     let legal_basis = legal_basis(table, here, to.as_ref(), federation, report);
     let limits = limits(table, report);
     Some(TransferRule {
         id: table.text("id")?.value,
-        line: report.line(&table.place),
+        line: report.line(&table.location),
         to: to?,
         clients,
         purposes,
@@ -82,10 +82,10 @@ fn onward(
     for name in table.texts("onward") {
         let Some(region) = federation.region(&name, report) else { continue };
         if past.contains(&Some(&region)) {
-            report.error(&name.place, format!("`{region}` is already part of this rule"), None);
+            report.error(&name.location, format!("`{region}` is already part of this rule"), None);
         }
         if regions.contains(&region) {
-            report.error(&name.place, format!("`{region}` is listed twice"), None);
+            report.error(&name.location, format!("`{region}` is listed twice"), None);
         } else {
             regions.push(region);
         }
@@ -107,7 +107,7 @@ fn destination(
     let mut regions = federation.regions.iter();
     if let Some((region, _)) = regions.find(|(_, shared)| shared.issuer == to.value) {
         let hint = format!("write to = \"{region}\"");
-        report.error(&to.place, "it is the issuer of a region", Some(hint));
+        report.error(&to.location, "it is the issuer of a region", Some(hint));
         return None;
     }
     Some(Destination::Server(to.value.clone()))
@@ -123,13 +123,17 @@ pub(super) fn compile_import(
     let from = table.text("from").and_then(|from| federation.region(&from, report));
     if from.is_some() && from.as_ref() == here {
         let hint = "name the region that issues the border grants".to_owned();
-        report.error(&table.place_of("from"), "an import must be for another region", Some(hint));
+        report.error(
+            &table.location_of("from"),
+            "an import must be for another region",
+            Some(hint),
+        );
     }
     let purposes = table.strings("purposes");
     if table.has("purposes") && purposes.is_empty() {
         let hint = "add a purpose, or remove the table".to_owned();
         report.error(
-            &table.place_of("purposes"),
+            &table.location_of("purposes"),
             "an import needs at least one purpose",
             Some(hint),
         );
@@ -137,7 +141,7 @@ pub(super) fn compile_import(
     for claim in table.texts("claims").iter().filter(|claim| is_protocol_claim(&claim.value)) {
         let message =
             format!("`{}` is a claim of the protocol and cannot be imported", claim.value);
-        report.error(&claim.place, message, Some("remove it from `claims`".to_owned()));
+        report.error(&claim.location, message, Some("remove it from `claims`".to_owned()));
     }
     Some(ImportRule {
         purposes: purposes.into_iter().collect(),
@@ -167,7 +171,7 @@ fn legal_basis(
         && jurisdiction(here) != jurisdiction(region)
     {
         let message = "the two regions are in different jurisdictions";
-        report.error(&code.place, message, None);
+        report.error(&code.location, message, None);
     }
     Some(LegalBasis { code: code.value, note: basis.text("note").map(|n| n.value) })
 }
@@ -176,7 +180,7 @@ fn limits(table: &Table<'_>, report: &mut Report<'_>) -> Option<TransferLimits> 
     let limits = table.table("limits")?;
     let ttl = limits.duration("ttl")?;
     if !(1..=TTL_SECONDS_MAX).contains(&ttl.value.seconds()) {
-        report.error(&ttl.place, format!("the lifetime must be 1s to {TTL_SECONDS_MAX}s"), None);
+        report.error(&ttl.location, format!("the lifetime must be 1s to {TTL_SECONDS_MAX}s"), None);
     }
     Some(TransferLimits {
         acr: limits.text("acr").map(|a| a.value),

@@ -7,7 +7,7 @@ use exequatur_verify::jose::VerifiableAlgorithm;
 use toml::de::DeValue;
 
 use super::{
-    diagnostic::{Place, Report, meant},
+    diagnostic::{Location, Report, meant},
     federation::Federation,
     preset::preset,
     profile,
@@ -76,7 +76,7 @@ fn introspection(table: &Table<'_>, report: &mut Report<'_>) -> Option<UpstreamI
     let asked = introspection_table(table)?;
     for other in table.present(&SIGNED) {
         let message = format!("`{other}` cannot be used with `introspection`");
-        report.error(&table.place_of(other), message, Some("remove one of them".to_owned()));
+        report.error(&table.location_of(other), message, Some("remove one of them".to_owned()));
     }
     let endpoint = asked.text("endpoint")?;
     uri::url(&endpoint, report);
@@ -111,7 +111,7 @@ fn template(
     {
         let message = format!("`clock_slack` must be at most {CLOCK_SLACK_SECONDS_MAX}s");
         let hint = "correct the provider's clock, or the one of this node".to_owned();
-        report.error(&slack.place, message, Some(hint));
+        report.error(&slack.location, message, Some(hint));
     }
     let listed = algorithms(table);
     let name = table.text("name")?;
@@ -125,7 +125,7 @@ fn template(
             region",
             name.value
         );
-        report.error(&name.place, message, meant(&name.value, &known));
+        report.error(&name.location, message, meant(&name.value, &known));
         return None;
     };
     Some(Upstream {
@@ -160,7 +160,7 @@ fn of_methods(acr: &Table<'_>, report: &mut Report<'_>) -> BTreeMap<String, Stri
         let Some(text) = class.value.as_str() else { continue };
         if !known.contains(&text) {
             let message = format!("`{text}` is not in `order`");
-            report.error(&class.place, message, meant(text, &known));
+            report.error(&class.location, message, meant(text, &known));
         }
         classes.insert(method, text.to_owned());
     }
@@ -175,13 +175,13 @@ fn forward_logouts(
     if table.has("forward_logouts") && !table.has("logout_audience") {
         let message = "`forward_logouts` needs `logout_audience`";
         let hint = "write `logout_audience`".to_owned();
-        report.error(&table.place_of("forward_logouts"), message, Some(hint));
+        report.error(&table.location_of("forward_logouts"), message, Some(hint));
     }
     let mut addresses = BTreeMap::new();
     for (name, address) in table.pairs("forward_logouts") {
         let Some(text) = address.value.as_str() else { continue };
-        let named = At { value: name, place: address.place.clone() };
-        let address = At { value: text.to_owned(), place: address.place };
+        let named = At { value: name, location: address.location.clone() };
+        let address = At { value: text.to_owned(), location: address.location };
         let region = federation.region(&named, report);
         if let (Some(region), Some(_)) = (region, uri::url(&address, report)) {
             addresses.insert(region, address.value);
@@ -207,7 +207,7 @@ fn issuers(table: &Table<'_>, report: &mut Report<'_>) -> Vec<(Option<String>, A
         let message = "`tenants` and `{tenant}` in `issuer` must be used together";
         let hint = "list the accepted tenants in `tenants`, and write `{tenant}` in their place \
                     in `issuer`";
-        report.error(&issuer.place, message, Some(hint.to_owned()));
+        report.error(&issuer.location, message, Some(hint.to_owned()));
         return Vec::new();
     }
     if !is_template {
@@ -215,7 +215,7 @@ fn issuers(table: &Table<'_>, report: &mut Report<'_>) -> Vec<(Option<String>, A
     }
     let exact = |tenant: At<String>| {
         let value = issuer.value.replace(TENANT, &tenant.value);
-        (Some(tenant.value), At { value, place: issuer.place.clone() })
+        (Some(tenant.value), At { value, location: issuer.location.clone() })
     };
     tenants.into_iter().map(exact).collect()
 }
@@ -246,24 +246,28 @@ pub(super) fn check_collisions(
     if let (Some(_), Some((second, _))) = (asked.next(), asked.next()) {
         let message =
             "only one upstream can have `introspection`: an opaque token does not name its issuer";
-        report.error(&second.place_of("introspection"), message, None);
+        report.error(&second.location_of("introspection"), message, None);
     }
     for (table, compiled) in compiled {
-        let place = |key| -> Place { table.place_of(key) };
+        let location = |key| -> Location { table.location_of(key) };
         if let Some(first) = compiled.upstreams.first()
             && names.insert(&first.name, ()).is_some()
         {
-            report.error(&place("name"), format!("two upstreams are named `{}`", first.name), None);
+            report.error(
+                &location("name"),
+                format!("two upstreams are named `{}`", first.name),
+                None,
+            );
         }
         for upstream in &compiled.upstreams {
             let issuer = upstream.issuer.as_str();
             if issuers.insert(issuer, ()).is_some() {
                 let message = format!("two upstreams have the issuer `{issuer}`");
-                report.error(&place("issuer"), message, None);
+                report.error(&location("issuer"), message, None);
             }
             if federation.regions.values().any(|r| r.issuer == issuer) {
                 let message = format!("`{issuer}` is the issuer of a region, not a global one");
-                report.error(&place("issuer"), message, None);
+                report.error(&location("issuer"), message, None);
             }
         }
     }

@@ -35,7 +35,7 @@ fn listed(raw: &At<&DeValue<'_>>, id: &str, issuer: &str, report: &mut Report<'_
             "`{id}` may exchange every token of {issuer}, including those of other clients"
         );
         let hint = "list the client's ids at the global provider instead".to_owned();
-        report.warning(&any.place, message, Some(hint));
+        report.warning(&any.location, message, Some(hint));
         return UpstreamIds::Any;
     }
     UpstreamIds::Listed(ids.into_iter().map(|t| t.value).collect())
@@ -46,7 +46,7 @@ pub(super) fn check(table: &Table<'_>, upstreams: &[&str], report: &mut Report<'
     for (name, ids) in table.pairs("upstream_ids") {
         if !upstreams.contains(&name.as_str()) {
             let message = format!("`{name}` is not an upstream of this region");
-            report.error(&ids.place, message, meant(&name, upstreams));
+            report.error(&ids.location, message, meant(&name, upstreams));
         }
     }
 }
@@ -70,6 +70,6 @@ pub(super) fn warn_of_ambiguous(tables: &Tables<'_>, report: &mut Report<'_>) {
         let ids: Vec<String> = ids.iter().map(|id| format!("\"{id}\"")).collect();
         let ids = ids.join(", ");
         let hint = format!("list the ids by provider: upstream_ids = {{ {first} = [{ids}] }}");
-        report.warning(&table.place_of("upstream_ids"), message, Some(hint));
+        report.warning(&table.location_of("upstream_ids"), message, Some(hint));
     }
 }

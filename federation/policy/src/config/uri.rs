@@ -12,7 +12,7 @@ pub(super) fn url(text: &At<String>, report: &mut Report<'_>) -> Option<RemoteUr
         ),
         Err(error) => error.to_string(),
     };
-    report.error(&text.place, message, None);
+    report.error(&text.location, message, None);
     None
 }
 

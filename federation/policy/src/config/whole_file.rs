@@ -6,7 +6,7 @@ use std::ops::Range;
 use toml::de::DeTable;
 
 use super::{
-    diagnostic::{Place, Report},
+    diagnostic::{Location, Report},
     shape::Shape,
 };
 
@@ -23,7 +23,7 @@ pub(super) fn is_other_kind(parsed: &DeTable<'_>, shape: &Shape, report: &mut Re
     let expects_region = shape.field(OF_FEDERATION).is_none();
     let is_federation = parsed.contains_key(OF_FEDERATION);
     let is_region = !is_federation && OF_REGION.iter().all(|name| parsed.contains_key(*name));
-    let at = Place { span: 0..0, path: String::new() };
+    let at = Location { span: 0..0, path: String::new() };
     if expects_region && is_federation {
         let hint = "name the region's file with --config, and this one with --federation";
         report.error(&at, "this is a federation file, not a region's file", Some(hint.to_owned()));
@@ -44,7 +44,7 @@ pub(super) fn has_two_regions(text: &str, shape: &Shape, report: &mut Report<'_>
     }
     let mut headers = lines(text).filter(|(_, line)| code(line).trim() == "[region]");
     let Some((start, line)) = headers.nth(1) else { return false };
-    let at = place(start, code(line));
+    let at = location(start, code(line));
     let hint = "put the second region into a file of its own".to_owned();
     report.error(&at, "this file describes two regions, and can describe one", Some(hint));
     true
@@ -59,7 +59,7 @@ pub(super) fn warn_of_placeholders(text: &str, report: &mut Report<'_>) {
             || comment.strip_prefix(PLACEHOLDER).is_some_and(|rest| rest.starts_with(':'));
         if is_marked && !code.trim().is_empty() && !code.trim_start().starts_with('#') {
             let hint = format!("replace the value, and remove `{PLACEHOLDER}` from the comment");
-            report.warning(&place(start, code), "this value is a placeholder", Some(hint));
+            report.warning(&location(start, code), "this value is a placeholder", Some(hint));
         }
     }
 }
@@ -79,9 +79,9 @@ fn code(line: &str) -> &str {
     line.split('#').next().unwrap_or_default()
 }
 
-fn place(start: usize, code: &str) -> Place {
+fn location(start: usize, code: &str) -> Location {
     let span: Range<usize> = start..start + code.trim_end().len();
-    Place { span, path: String::new() }
+    Location { span, path: String::new() }
 }
 
 #[cfg(test)]

@@ -57,7 +57,7 @@ fn check_owner(table: &Table<'_>, conditions: &[Marker], report: &mut Report<'_>
         "write required_claims = [{{ at = \"{first}\", equals = \"…\" }}], or use `{}`",
         others.join("` or `")
     );
-    report.error(&table.place_of("required_claims"), message, Some(hint));
+    report.error(&table.location_of("required_claims"), message, Some(hint));
 }
 
 /// Reads the authentication with a token of an `[[upstream]]`.
@@ -72,7 +72,7 @@ pub(super) fn compile(
         let message = "`upstream` needs `subject`: without it, every service of the provider would \
                        authenticate this client";
         let hint = "write subject = \"…\" with the exact `sub` of the client's tokens".to_owned();
-        report.error(&table.place, message, Some(hint));
+        report.error(&table.location, message, Some(hint));
         return None;
     };
     let subject = subject.value;
@@ -90,15 +90,15 @@ pub(super) fn check(root: &Table<'_>, tables: &Tables<'_>, report: &mut Report<'
     let mut known: Vec<(&Client, &Workload)> = Vec::new();
     for (table, client) in &tables.clients {
         let Some(workload) = client.workload() else { continue };
-        let place = table.place_of("auth");
+        let location = table.location_of("auth");
         let mut upstreams = tables.upstreams.iter().filter_map(|(_, u)| u.upstreams.first());
         let upstream = upstreams.find(|upstream| upstream.name == workload.upstream);
         if !names.contains(&workload.upstream.as_str()) {
             let message = format!("`{}` is not an upstream of this region", workload.upstream);
-            report.error(&place, message, meant(&workload.upstream, &names));
+            report.error(&location, message, meant(&workload.upstream, &names));
         } else if let Some(objection) = upstream.and_then(objection) {
             let message = format!("tokens of `{}` cannot authenticate clients", workload.upstream);
-            report.error(&place, message, Some(objection.to_owned()));
+            report.error(&location, message, Some(objection.to_owned()));
         }
         let audience = upstream.map(|upstream| upstream.audience.as_slice()).unwrap_or_default();
         if issuer.as_ref().is_some_and(|issuer| audience.contains(&issuer.value)) {
@@ -108,14 +108,14 @@ pub(super) fn check(root: &Table<'_>, tables: &Tables<'_>, report: &mut Report<'
             );
             let hint = "`audience` of the upstream in federation.toml contains this region's \
                         issuer: use another value there";
-            report.warning(&place, message, Some(hint.to_owned()));
+            report.warning(&location, message, Some(hint.to_owned()));
         }
         if let Some((other, _)) = known.iter().find(|(_, other)| share_tokens(workload, other)) {
             let message =
                 format!("the same tokens would authenticate `{}` and `{}`", other.id, client.id);
             let hint = "give the clients different subjects, or different values of the same member \
                         in `required_claims`";
-            report.error(&place, message, Some(hint.to_owned()));
+            report.error(&location, message, Some(hint.to_owned()));
         }
         known.push((client, workload));
     }

@@ -7,7 +7,7 @@ use std::{fmt, ops::Range};
 use super::{SignedToken, UnverifiedJws, sha256};
 
 /// The number of remembered tokens: as many as a busy node signs in ten seconds.
-const PLACES: usize = 1 << 16;
+const SLOTS: usize = 1 << 16;
 /// The number of digests that share an index. With only one, a third of the last 50,000 tokens
 /// would have been replaced by others.
 const WAYS: usize = 8;
@@ -15,7 +15,7 @@ const WAYS: usize = 8;
 /// The SHA-256 digests of signed tokens. A newer digest replaces the oldest one with the same index.
 /// The table uses 2 MiB of memory when it is full.
 pub struct SignedHere {
-    places: Vec<[u8; 32]>,
+    slots: Vec<[u8; 32]>,
 }
 
 /// A JWS that is known to be signed with the key that it names. Only [`SignedHere`] can create this
@@ -28,15 +28,15 @@ impl SignedHere {
     #[must_use]
     pub fn new() -> Self {
         // The operating system allocates zeroed memory only when it is first written.
-        Self { places: vec![[0; 32]; PLACES] }
+        Self { slots: vec![[0; 32]; SLOTS] }
     }
 
     /// Remembers a token that this machine signed.
     pub fn remember(&mut self, token: &SignedToken) {
         let digest = sha256(token.as_str().as_bytes());
-        if let Some(places) = self.places.get_mut(places(&digest)) {
-            places.rotate_right(1);
-            places.iter_mut().take(1).for_each(|newest| *newest = digest);
+        if let Some(slots) = self.slots.get_mut(slots(&digest)) {
+            slots.rotate_right(1);
+            slots.iter_mut().take(1).for_each(|newest| *newest = digest);
         }
     }
 
@@ -44,7 +44,7 @@ impl SignedHere {
     #[must_use]
     pub fn recognise<'a>(&self, jws: &'a UnverifiedJws) -> Option<GenuineJws<'a>> {
         let digest = jws.digest();
-        self.places.get(places(&digest))?.contains(&digest).then_some(GenuineJws(jws))
+        self.slots.get(slots(&digest))?.contains(&digest).then_some(GenuineJws(jws))
     }
 }
 
@@ -68,7 +68,7 @@ impl fmt::Debug for SignedHere {
     }
 }
 
-fn places(digest: &[u8; 32]) -> Range<usize> {
+fn slots(digest: &[u8; 32]) -> Range<usize> {
     let [.., high, low] = *digest;
     let first = usize::from(u16::from_be_bytes([high, low])) / WAYS * WAYS;
     first..first + WAYS

@@ -64,7 +64,7 @@ pub use service::{
 };
 pub use snapshots::{SnapshotFile, Snapshots};
 pub use stand_in::{Answering, StandsIn};
-pub use start::{ConsensusParts, LeaderDuties, Running, StartRaftError, Task, start};
+pub use start::{ConsensusParts, LeaderService, Running, StartRaftError, Task, start};
 pub use state_machine::{
     LedgerView, Overlay, SNAPSHOT_LOG_BYTES, SharedLedger, SnapshotBuilder, StartError,
     StateMachine, StateMachineParts,

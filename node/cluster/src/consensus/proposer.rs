@@ -164,10 +164,10 @@ struct OpenState {
 /// A proposal with its call and its position in that call.
 struct Pending {
     proposal: Proposal,
-    place: Place,
+    slot: ReplySlot,
 }
 
-struct Place {
+struct ReplySlot {
     call: Arc<Open>,
     position: usize,
 }
@@ -200,10 +200,10 @@ async fn run(mut calls: mpsc::Receiver<Call>, submit: Arc<dyn Submit>, patience:
             && (under_way.is_empty() || pending.len() >= PROPOSALS_ENOUGH || Instant::now() >= next)
         {
             next = Instant::now() + ENTRY_EVERY;
-            let (batch, places) = fill(&mut pending);
-            is_busy |= places.len() >= PROPOSALS_BUSY;
+            let (batch, slots) = fill(&mut pending);
+            is_busy |= slots.len() >= PROPOSALS_BUSY;
             if !batch.is_empty() {
-                under_way.spawn(deliver(Arc::clone(&submit), batch, places));
+                under_way.spawn(deliver(Arc::clone(&submit), batch, slots));
             }
         }
         if closed && pending.is_empty() && under_way.is_empty() {
@@ -244,37 +244,38 @@ fn open(call: Call, pending: &mut VecDeque<Pending>, patience: Duration) {
     let state = OpenState { answers: vec![None; count], missing: count, reply: Some(call.reply) };
     let open = Arc::new(Open { state: Mutex::new(state), deadline: Instant::now() + patience });
     for (position, proposal) in call.proposals.into_iter().enumerate() {
-        pending.push_back(Pending { proposal, place: Place { call: Arc::clone(&open), position } });
+        pending
+            .push_back(Pending { proposal, slot: ReplySlot { call: Arc::clone(&open), position } });
     }
 }
 
 /// Combines waiting proposals until an entry is full.
-fn fill(pending: &mut VecDeque<Pending>) -> (Batch, Vec<Place>) {
+fn fill(pending: &mut VecDeque<Pending>) -> (Batch, Vec<ReplySlot>) {
     let mut builder = BatchBuilder::default();
-    let mut places = Vec::new();
+    let mut slots = Vec::new();
     while let Some(next) = pending.pop_front() {
         if builder.push(&next.proposal) {
-            places.push(next.place);
+            slots.push(next.slot);
         } else if builder.is_empty() {
-            next.place.call.fail(ProposeError::TooLarge);
+            next.slot.call.fail(ProposeError::TooLarge);
         } else {
             pending.push_front(next);
             break;
         }
     }
-    (builder.finish(), places)
+    (builder.finish(), slots)
 }
 
 /// Submits a batch until it is answered, or until the deadlines of all its callers have passed.
-async fn deliver(submit: Arc<dyn Submit>, batch: Batch, places: Vec<Place>) {
+async fn deliver(submit: Arc<dyn Submit>, batch: Batch, slots: Vec<ReplySlot>) {
     failpoint!("propose");
-    let latest = places.iter().map(|place| place.call.deadline).max();
+    let latest = slots.iter().map(|slot| slot.call.deadline).max();
     let Some(deadline) = latest else { return };
     let failure = loop {
         match timeout_at(deadline, submit.submit(&batch)).await {
-            Ok(Ok(answers)) if answers.len() == places.len() => {
-                for (place, answer) in places.iter().zip(answers) {
-                    place.call.answer(place.position, answer);
+            Ok(Ok(answers)) if answers.len() == slots.len() => {
+                for (slot, answer) in slots.iter().zip(answers) {
+                    slot.call.answer(slot.position, answer);
                 }
                 return;
             }
@@ -295,8 +296,8 @@ async fn deliver(submit: Arc<dyn Submit>, batch: Batch, places: Vec<Place>) {
             Err(_) => break ProposeError::NoQuorum,
         }
     };
-    for place in &places {
-        place.call.fail(failure);
+    for slot in &slots {
+        slot.call.fail(failure);
     }
 }
 

@@ -94,7 +94,7 @@ pub struct Running {
     /// The handle for consensus.
     pub consensus: Arc<Consensus>,
     /// The service for calls of other nodes.
-    pub calls: PeerCalls<StateMachine, LeaderDuties>,
+    pub calls: PeerCalls<StateMachine, LeaderService>,
     /// A signal that the ledger requires a newer release than this node's.
     pub older: watch::Receiver<Option<OlderThanLedger>>,
     /// The tasks, with their names. They end only with the node.
@@ -119,9 +119,9 @@ pub enum StartRaftError {
 }
 
 /// Serves other nodes' requests that only the leader can serve.
-pub struct LeaderDuties(Arc<Consensus>);
+pub struct LeaderService(Arc<Consensus>);
 
-impl Leads for LeaderDuties {
+impl Leads for LeaderService {
     async fn take(&self, from: Certified, batch: Batch) -> Forwarded {
         self.0.leader.take_from(from, &batch).await
     }
@@ -243,12 +243,12 @@ fn peer_calls(
     consensus: &Arc<Consensus>,
     local_peer_state: Arc<dyn LocalPeerState>,
     older: watch::Sender<Option<OlderThanLedger>>,
-) -> PeerCalls<StateMachine, LeaderDuties> {
+) -> PeerCalls<StateMachine, LeaderService> {
     let space = consensus.log.space();
     PeerService::calls(Parts {
         raft: consensus.raft.clone(),
         local_peer_state,
-        leader: Arc::new(LeaderDuties(Arc::clone(consensus))),
+        leader: Arc::new(LeaderService(Arc::clone(consensus))),
         contact: Arc::clone(&consensus.contact),
         room: Arc::new(move |bytes| space.has_room_for(bytes)),
         snapshots: consensus.snapshots.clone(),

@@ -137,7 +137,7 @@ impl Greeter {
             own: &own.greeting,
             level: self.local_peer_state.level(),
             certified: at.certified,
-            standing: self.local_peer_state.standing(node),
+            peer_status: self.local_peer_state.peer_status(node),
             policy_announced: self.local_peer_state.is_announced(&theirs.greeting.policy),
             witnessed: self.observations.of(node),
         };

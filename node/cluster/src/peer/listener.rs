@@ -126,7 +126,7 @@ impl<A, S: Answers> PeerServer<A, S> {
         }
         drop(listener);
         // An error means that no connection is open, so there is nothing to stop.
-        let _told = stopping.send(true);
+        let _sent = stopping.send(true);
         drain(connections, &listening).await
     }
 }
@@ -276,7 +276,7 @@ impl<A, S: Answers> Shared<A, S> {
                     connection.as_mut().graceful_shutdown();
                 }
                 () = tokio::time::sleep_until(next_tick(self.server.limits.membership_look)) => {
-                    if self.server.greeter.local_peer_state.standing(certified.node) == PeerStatus::Stranger {
+                    if self.server.greeter.local_peer_state.peer_status(certified.node) == PeerStatus::Stranger {
                         tracing::warn!(node = %certified.node, "no longer a member, disconnected");
                         return;
                     }

@@ -22,7 +22,7 @@ pub trait LocalPeerState: Send + Sync + 'static {
     fn is_announced(&self, policy: &Digest) -> bool;
 
     /// Returns the current status of a node.
-    fn standing(&self, node: NodeId) -> PeerStatus;
+    fn peer_status(&self, node: NodeId) -> PeerStatus;
 
     /// Returns the notice of the epoch after that of a greeting, if this node belongs to a later
     /// epoch and the sender of the greeting may follow into it.

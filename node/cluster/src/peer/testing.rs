@@ -65,7 +65,7 @@ pub(crate) fn signer() -> Arc<dyn Signer> {
 }
 
 /// The knowledge of a test's node, which the test may change at any time.
-pub(crate) struct TestStandpoint {
+pub(crate) struct TestPeerState {
     pub(crate) known: Mutex<Known>,
     /// Returns the index of the last durable entry, if the node has a log.
     pub(crate) flushed: OnceLock<Box<dyn Fn() -> u64 + Send + Sync>>,
@@ -83,13 +83,13 @@ pub(crate) struct Known {
     pub(crate) notice: Option<EpochNotice>,
 }
 
-impl TestStandpoint {
+impl TestPeerState {
     pub(crate) fn change(&self, change: impl FnOnce(&mut Known)) {
         change(&mut self.known.lock().unwrap());
     }
 }
 
-impl LocalPeerState for TestStandpoint {
+impl LocalPeerState for TestPeerState {
     fn greeting(&self, to: NodeId) -> Greeting {
         let own = self.known.lock().unwrap().own;
         let flushed = self.flushed.get().map_or(own.flushed, |flushed| flushed());
@@ -104,7 +104,7 @@ impl LocalPeerState for TestStandpoint {
         self.known.lock().unwrap().announced.contains(policy)
     }
 
-    fn standing(&self, node: NodeId) -> PeerStatus {
+    fn peer_status(&self, node: NodeId) -> PeerStatus {
         let known = self.known.lock().unwrap().members.get(&node).copied();
         known.map_or(PeerStatus::Stranger, PeerStatus::from)
     }
@@ -150,7 +150,7 @@ pub(crate) struct World {
 /// A node of a test federation.
 pub(crate) struct TestNode {
     pub(crate) id: NodeId,
-    pub(crate) local_peer_state: Arc<TestStandpoint>,
+    pub(crate) local_peer_state: Arc<TestPeerState>,
     pub(crate) greeter: Arc<Greeter>,
     pub(crate) credentials: CredentialWatch,
     pub(crate) metrics: Arc<Metrics>,
@@ -288,7 +288,7 @@ impl World {
             notice: None,
         };
         let local_peer_state =
-            Arc::new(TestStandpoint { known: Mutex::new(known), flushed: OnceLock::new() });
+            Arc::new(TestPeerState { known: Mutex::new(known), flushed: OnceLock::new() });
         let greeter = Arc::new(Greeter {
             local_peer_state: Arc::clone(&local_peer_state) as Arc<dyn LocalPeerState>,
             key: Arc::clone(&self.keys[&id]) as Arc<dyn NodeKey>,
@@ -339,7 +339,7 @@ impl TestNode {
         let (stop, stopped) = oneshot::channel();
         let mut tasks = JoinSet::new();
         tasks.spawn(server.serve(listener, async {
-            let _told = stopped.await;
+            let _sent = stopped.await;
         }));
         Serving { address, meters, stop: Some(stop), server: tasks }
     }

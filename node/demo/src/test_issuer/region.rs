@@ -17,7 +17,7 @@ use exequatur_policy::{
     },
     region_policy::{RegionPolicy, Resource},
     residency::ClaimRule,
-    trust::{HomeRegion, PeopleHome, ServicesHome, Upstream},
+    trust::{HomeRegion, ServicesHome, Upstream, UserHome},
 };
 use exequatur_verify::jose::Algorithm;
 
@@ -206,7 +206,7 @@ fn policy(
     });
     let resources: BTreeMap<String, Resource> = resources.collect();
     let home = HomeRegion {
-        people: PeopleHome::Fixed(theirs.region.clone()),
+        people: UserHome::Fixed(theirs.region.clone()),
         services: ServicesHome::Refuse,
     };
     // A token has the class that its service requires.

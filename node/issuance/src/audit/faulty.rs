@@ -252,12 +252,12 @@ impl Store for FaultyStore {
         self.real.issued_with(keys, after, now)
     }
 
-    fn held(
+    fn stored_tokens(
         &self,
         ids: Vec<[u8; 32]>,
         now: UnixTime,
     ) -> BoxFuture<'_, Result<TokenData, StoreError>> {
-        self.real.held(ids, now)
+        self.real.stored_tokens(ids, now)
     }
 
     fn is_shared(&self) -> bool {

@@ -85,8 +85,8 @@ impl AuditItem {
 
     /// Adds the stored data of an issued token.
     #[must_use]
-    pub fn holding(mut self, held: impl IntoIterator<Item = StoredToken>) -> Self {
-        self.append.held.extend(held);
+    pub fn storing(mut self, stored_tokens: impl IntoIterator<Item = StoredToken>) -> Self {
+        self.append.stored_tokens.extend(stored_tokens);
         self
     }
 

@@ -105,14 +105,14 @@ impl AuditWriter {
     /// Adds a callback for revocations. The writer calls it as soon as a revocation is durable,
     /// because the caller may no longer be waiting.
     #[must_use]
-    pub fn telling(self, on_revoked: OnRevoked) -> Self {
+    pub fn on_revoked(self, on_revoked: OnRevoked) -> Self {
         Self { on_revoked: Some(on_revoked), ..self }
     }
 
     /// Adds a callback for revocations whose outcome was unknown, and that were saved. They must not
     /// apply earlier: if they were not saved, their tokens would become active again.
     #[must_use]
-    pub fn finding(self, on_found: OnRevoked) -> Self {
+    pub fn on_found(self, on_found: OnRevoked) -> Self {
         Self { on_found: Some(on_found), ..self }
     }
 

@@ -99,16 +99,16 @@ async fn concurrent_records_share_few_transactions() {
 #[tokio::test]
 async fn a_revocation_is_notified_even_if_its_caller_is_gone() {
     let notified = Arc::new(Mutex::new(Vec::new()));
-    let telling = |writer: AuditWriter| {
+    let on_revoked = |writer: AuditWriter| {
         let notified = Arc::clone(&notified);
-        writer.telling(Box::new(move |all: Vec<OutboxRow>| {
+        writer.on_revoked(Box::new(move |all: Vec<OutboxRow>| {
             notified.lock().unwrap().extend(all.iter().map(|row| row.key.position));
         }))
     };
     let revoking = |n: u32| once(n, 1).leaving(vec![revoking(n)]);
     let store = FaultyStore::new().await;
     let (log, writer) = log(&store).await;
-    beside(telling(writer), async {
+    beside(on_revoked(writer), async {
         {
             let mut gone = Box::pin(log.record(revoking(7)));
             assert!(is_pending(&mut gone).await);
@@ -129,8 +129,8 @@ async fn a_revocation_with_an_unknown_outcome_is_notified_only_if_it_was_saved()
     let store = FaultyStore::new().await;
     let (log, writer) = log(&store).await;
     let positions = Arc::clone(&notified);
-    let writer = writer.telling(Box::new(|rows| panic!("{} rows apply too early", rows.len())));
-    let writer = writer.finding(Box::new(move |rows: Vec<OutboxRow>| {
+    let writer = writer.on_revoked(Box::new(|rows| panic!("{} rows apply too early", rows.len())));
+    let writer = writer.on_found(Box::new(move |rows: Vec<OutboxRow>| {
         positions.lock().unwrap().extend(rows.iter().map(|row| row.key.position));
     }));
     beside(writer, async {

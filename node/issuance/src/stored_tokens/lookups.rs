@@ -65,7 +65,7 @@ impl Lookups {
         let mut asked = std::mem::take(&mut *lock(&self.waiting));
         asked.retain(|lookup| !lookup.answer.is_closed());
         let ids = std::iter::once(id).chain(asked.iter().map(|lookup| lookup.id)).collect();
-        let found = store.held(ids, now).await;
+        let found = store.stored_tokens(ids, now).await;
         let of = |id: &[u8; 32]| {
             found.as_ref().map(|found| found.get(id).cloned()).map_err(Clone::clone)
         };
@@ -96,8 +96,8 @@ mod tests {
     /// Returns a store with data under the ids 0 to 9.
     async fn store() -> Arc<FaultyStore> {
         let store = FaultyStore::new().await;
-        let held = |n: u8| StoredToken { id: [n; 32], expires_at: NOW, sealed: vec![n] };
-        let append = Append { held: (0..10).map(held).collect(), ..Append::default() };
+        let token = |n: u8| StoredToken { id: [n; 32], expires_at: NOW, sealed: vec![n] };
+        let append = Append { stored_tokens: (0..10).map(token).collect(), ..Append::default() };
         store.append(&Frontier::empty(), vec![append]).await.unwrap();
         store
     }

@@ -40,7 +40,7 @@ struct UnderWay {
 
 /// The slot of a body. It is released when this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct Slot {
     bodies: Arc<Bodies>,
     number: u64,
     kept: oneshot::Receiver<Infallible>,
@@ -54,7 +54,7 @@ impl Bodies {
 
     /// Allocates a slot for a body of `connection`. If no slot is free, another body loses its
     /// slot.
-    pub(crate) fn place(self: &Arc<Self>, connection: &Arc<Activity>) -> Place {
+    pub(crate) fn slot(self: &Arc<Self>, connection: &Arc<Activity>) -> Slot {
         let (sender, kept) = oneshot::channel();
         let mut table = lock(&self.table);
         if table.under_way.len() >= self.max {
@@ -64,7 +64,7 @@ impl Bodies {
         table.next += 1;
         let connection = Arc::clone(connection);
         table.under_way.insert(number, UnderWay { connection, _kept: sender });
-        Place { bodies: Arc::clone(self), number, kept }
+        Slot { bodies: Arc::clone(self), number, kept }
     }
 }
 
@@ -81,14 +81,14 @@ impl Table {
     }
 }
 
-impl Place {
+impl Slot {
     /// Becomes ready when the slot was given to another body.
     pub(crate) fn poll_lost(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         Pin::new(&mut self.kept).poll(cx).map(drop)
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
         lock(&self.bodies.table).under_way.remove(&self.number);
     }
@@ -100,12 +100,12 @@ mod tests {
 
     use super::*;
 
-    fn is_lost(place: &mut Place) -> bool {
-        place.poll_lost(&mut Context::from_waker(Waker::noop())).is_ready()
+    fn is_lost(slot: &mut Slot) -> bool {
+        slot.poll_lost(&mut Context::from_waker(Waker::noop())).is_ready()
     }
 
-    fn lost(places: &mut [Place]) -> Vec<bool> {
-        places.iter_mut().map(is_lost).collect()
+    fn lost(slots: &mut [Slot]) -> Vec<bool> {
+        slots.iter_mut().map(is_lost).collect()
     }
 
     #[test]
@@ -113,15 +113,15 @@ mod tests {
         let limits = Limits { bodies_max: 4, bodies_per_connection: 2, ..Limits::public() };
         let bodies = Bodies::new(&limits);
         let [one, many, other] = [(); 3].map(|()| Activity::start());
-        let mut places = [&one, &many, &many, &many].map(|of| bodies.place(of));
-        assert_eq!(lost(&mut places), [false; 4], "there is room");
-        let fifth = bodies.place(&many);
-        assert_eq!(lost(&mut places[..1]), [false]);
-        assert!(is_lost(&mut places[1]), "the connection has its share");
-        let sixth = bodies.place(&other);
-        assert!(is_lost(&mut places[0]), "the oldest of all");
+        let mut slots = [&one, &many, &many, &many].map(|of| bodies.slot(of));
+        assert_eq!(lost(&mut slots), [false; 4], "there is room");
+        let fifth = bodies.slot(&many);
+        assert_eq!(lost(&mut slots[..1]), [false]);
+        assert!(is_lost(&mut slots[1]), "the connection has its share");
+        let sixth = bodies.slot(&other);
+        assert!(is_lost(&mut slots[0]), "the oldest of all");
         drop((fifth, sixth));
-        let _free = [bodies.place(&one), bodies.place(&other)];
-        assert_eq!(lost(&mut places[2..]), [false; 2], "places come back");
+        let _free = [bodies.slot(&one), bodies.slot(&other)];
+        assert_eq!(lost(&mut slots[2..]), [false; 2], "places come back");
     }
 }

@@ -21,7 +21,7 @@ use tokio::time::{Instant, Sleep};
 use tower::BoxError;
 
 use crate::net::activity::Activity;
-use crate::net::bodies::{Bodies, Place};
+use crate::net::bodies::{Bodies, Slot};
 use crate::net::limits::Limits;
 
 /// The body of a request from the server loop.
@@ -41,7 +41,7 @@ pub struct RequestBody {
 #[derive(Debug)]
 struct Wait {
     timer: Pin<Box<Sleep>>,
-    place: Place,
+    slot: Slot,
 }
 
 /// The reason why a body could not be read.
@@ -120,11 +120,11 @@ impl RequestBody {
     /// body took its slot.
     fn is_given_up(&mut self, cx: &mut Context<'_>) -> bool {
         let Self { deadline, bodies, connection, wait, .. } = self;
-        let Wait { timer, place } = wait.get_or_insert_with(|| Wait {
+        let Wait { timer, slot } = wait.get_or_insert_with(|| Wait {
             timer: Box::pin(tokio::time::sleep_until(*deadline)),
-            place: bodies.place(connection),
+            slot: bodies.slot(connection),
         });
-        timer.as_mut().poll(cx).is_ready() || place.poll_lost(cx).is_ready()
+        timer.as_mut().poll(cx).is_ready() || slot.poll_lost(cx).is_ready()
     }
 }
 

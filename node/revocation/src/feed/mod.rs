@@ -30,7 +30,7 @@ use tokio::{
     time::{Duration, Instant, sleep, timeout_at},
 };
 
-use self::{events::Events, subscription_limit::Places};
+use self::{events::Events, subscription_limit::Slots};
 
 pub use self::{
     position::Position,
@@ -55,7 +55,7 @@ const RETRY: &str = "retry: 1000\n\n";
 /// The feed of revocations, shared by all clients.
 pub struct Feed {
     events: Mutex<Events>,
-    places: Places,
+    slots: Slots,
     changes: watch::Sender<Changes>,
     entropy: Arc<dyn Entropy>,
     /// The part of a list's URL before its id.
@@ -86,7 +86,7 @@ impl Feed {
         let epoch = u64::from_be_bytes(draw(entropy.as_ref())?);
         Ok(Self {
             events: Mutex::new(Events::new(epoch)),
-            places: Places::new(meters.feeds),
+            slots: Slots::new(meters.feeds),
             changes: watch::Sender::new(Changes::default()),
             entropy,
             lists: format!("{issuer}/statuslists/"),
@@ -103,7 +103,7 @@ impl Feed {
         client: &ClientId,
         last: Option<&str>,
     ) -> Result<impl Stream<Item = Bytes> + Send + use<>, TooManyFeeds> {
-        let place = self.places.take(client)?;
+        let slot = self.slots.take(client)?;
         let position = last.and_then(Position::parse);
         let following = Following {
             feed: Arc::clone(self),
@@ -112,7 +112,7 @@ impl Feed {
             as_of_due: Instant::now(),
             ends: Instant::now() + LIFETIME,
             state: State::Begin,
-            _place: place,
+            _place: slot,
         };
         Ok(unfold(following, Following::next))
     }
@@ -185,7 +185,7 @@ struct Following {
     as_of_due: Instant,
     ends: Instant,
     state: State,
-    _place: subscription_limit::Place,
+    _place: subscription_limit::Slot,
 }
 
 /// The last action of a client's feed.

@@ -21,23 +21,23 @@ pub struct TooManyFeeds;
 
 /// The number of open feeds of each client.
 #[derive(Clone)]
-pub(super) struct Places {
+pub(super) struct Slots {
     open: Arc<Mutex<BTreeMap<ClientId, usize>>>,
     gauge: Gauge,
 }
 
-/// A place among the open feeds, which is released when dropped.
-pub(super) struct Place {
-    places: Places,
+/// A slot among the open feeds, which is released when dropped.
+pub(super) struct Slot {
+    slots: Slots,
     client: ClientId,
 }
 
-impl Places {
+impl Slots {
     pub(super) fn new(gauge: Gauge) -> Self {
         Self { open: Arc::default(), gauge }
     }
 
-    pub(super) fn take(&self, client: &ClientId) -> Result<Place, TooManyFeeds> {
+    pub(super) fn take(&self, client: &ClientId) -> Result<Slot, TooManyFeeds> {
         let mut open = lock(&self.open);
         let (all, own) = (open.values().sum::<usize>(), open.get(client).copied());
         let own = own.unwrap_or_default();
@@ -46,20 +46,20 @@ impl Places {
         }
         open.insert(client.clone(), own + 1);
         self.gauge.inc();
-        Ok(Place { places: self.clone(), client: client.clone() })
+        Ok(Slot { slots: self.clone(), client: client.clone() })
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
-        let mut open = lock(&self.places.open);
+        let mut open = lock(&self.slots.open);
         if let Some(own) = open.get_mut(&self.client) {
             *own -= 1;
             if *own == 0 {
                 open.remove(&self.client);
             }
         }
-        self.places.gauge.dec();
+        self.slots.gauge.dec();
     }
 }
 
@@ -69,20 +69,20 @@ mod tests {
 
     #[test]
     fn places_are_bounded_and_given_back() {
-        let places = Places::new(Gauge::default());
+        let slots = Slots::new(Gauge::default());
         let client = |number: usize| ClientId::new(&format!("client-{number}"));
-        let mut held: Vec<Place> =
-            (0..FEEDS_A_CLIENT_MAX).map(|_| places.take(&client(0)).unwrap()).collect();
-        assert!(places.take(&client(0)).is_err());
+        let mut held: Vec<Slot> =
+            (0..FEEDS_A_CLIENT_MAX).map(|_| slots.take(&client(0)).unwrap()).collect();
+        assert!(slots.take(&client(0)).is_err());
         held.pop();
-        held.push(places.take(&client(0)).unwrap());
+        held.push(slots.take(&client(0)).unwrap());
         for number in 1..FEEDS_MAX / FEEDS_A_CLIENT_MAX {
-            held.extend((0..FEEDS_A_CLIENT_MAX).map(|_| places.take(&client(number)).unwrap()));
+            held.extend((0..FEEDS_A_CLIENT_MAX).map(|_| slots.take(&client(number)).unwrap()));
         }
-        assert!(places.take(&client(FEEDS_MAX)).is_err());
-        assert_eq!(places.gauge.get(), i64::try_from(FEEDS_MAX).unwrap());
+        assert!(slots.take(&client(FEEDS_MAX)).is_err());
+        assert_eq!(slots.gauge.get(), i64::try_from(FEEDS_MAX).unwrap());
         drop(held);
-        assert_eq!(places.gauge.get(), 0);
-        assert!(lock(&places.open).is_empty());
+        assert_eq!(slots.gauge.get(), 0);
+        assert!(lock(&slots.open).is_empty());
     }
 }

@@ -58,12 +58,12 @@ impl<T> TokenCache<T> {
 
 impl<T> Kept<T> {
     fn comes_again(&mut self, digest: &[u8; 32]) -> bool {
-        let [place, mark] = [0, 8].map(|at| {
+        let [slot, mark] = [0, 8].map(|at| {
             let part = digest.get(at..at + 8).and_then(|bytes| bytes.try_into().ok());
             part.map_or(0, u64::from_be_bytes)
         });
-        let place = usize::try_from(place).unwrap_or_default() & (SEEN_MAX - 1);
-        let Some(seen) = self.seen.get_mut(place) else { return false };
+        let slot = usize::try_from(slot).unwrap_or_default() & (SEEN_MAX - 1);
+        let Some(seen) = self.seen.get_mut(slot) else { return false };
         std::mem::replace(seen, mark) == mark
     }
 }

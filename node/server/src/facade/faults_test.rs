@@ -57,7 +57,7 @@ async fn a_token_whose_content_does_not_open_is_not_called_inactive() {
     let token = lab.token(PAYROLL).await;
     let other = SealKeys { own: Versions::only(ReaderKey::new(&[9; 32])), ..seal_keys() };
     let (store, entropy) = (Arc::clone(&lab.store), Arc::new(SystemEntropy::default()));
-    lab.facade.shared.held = Arc::new(StoredTokens::new(store, other, entropy));
+    lab.facade.shared.stored_tokens = Arc::new(StoredTokens::new(store, other, entropy));
     let said = lab.introspect(&token).await;
     assert_eq!(said.error(), (503, "token_unreadable".to_owned()));
 }
@@ -71,7 +71,7 @@ async fn a_service_waits_while_the_region_cannot_read_the_token_that_it_received
     let closed = FaultyStore::new().await;
     closed.close().await;
     let entropy = Arc::new(SystemEntropy::default());
-    lab.facade.shared.held = Arc::new(StoredTokens::new(closed, seal_keys(), entropy));
+    lab.facade.shared.stored_tokens = Arc::new(StoredTokens::new(closed, seal_keys(), entropy));
     let said = lab.exchange_token(&token, ORDERS).await;
     assert_eq!(said.error(), (503, "token_unreadable".to_owned()));
 }
@@ -82,7 +82,7 @@ async fn a_service_exchanges_an_opaque_token_while_introspection_waits_for_the_d
     let lab = Lab::start().await;
     lab.confirm();
     let token = lab.token(RELAY).await;
-    lab.facade.shared.held.block_strangers();
+    lab.facade.shared.stored_tokens.block_strangers();
     assert_eq!(lab.exchange_token(&token, ORDERS).await.status, 200);
 }
 
@@ -99,13 +99,13 @@ async fn a_fault_is_logged_when_it_begins_and_when_it_ends() {
     let (wrong, right) = (stored(other), stored(seal_keys()));
     let lines = LogLines::default();
     let _listening = lines.listen();
-    lab.facade.shared.held = wrong;
+    lab.facade.shared.stored_tokens = wrong;
     for _ in 0..100 {
         let said = lab.introspect(&token).await;
         assert_eq!(said.error(), (503, "token_unreadable".to_owned()));
     }
     assert_eq!(lines.take(), ["requests are refused"]);
-    lab.facade.shared.held = right;
+    lab.facade.shared.stored_tokens = right;
     lab.pass(10);
     lab.confirm();
     assert_eq!(lab.introspect(&token).await.error(), (200, String::new()));

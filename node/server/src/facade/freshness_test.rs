@@ -336,7 +336,7 @@ impl Lab {
             counted: Arc::new(CountedRefusals::default()),
             keys: Arc::new(keys.unwrap()),
             client_keys: Arc::new(client_keys),
-            held: Arc::new(StoredTokens::new(
+            stored_tokens: Arc::new(StoredTokens::new(
                 Arc::<FaultyStore>::clone(&store),
                 seal_keys(),
                 Arc::<SystemEntropy>::clone(&entropy),
@@ -617,7 +617,7 @@ async fn a_wall_clock_that_is_set_makes_the_view_stale_until_the_next_probe() {
 async fn a_node_that_knows_that_its_clock_is_wrong_does_not_blame_a_client() {
     let mut lab = Lab::start().await;
     let (wrong, right) = (lab.clock.now(), lab.clock.now().plus(Ttl::from_seconds(600)));
-    lab.facade.issuance_gate = lab.gate(SharedLedger::telling([wrong, right, right, right]));
+    lab.facade.issuance_gate = lab.gate(SharedLedger::with_times([wrong, right, right, right]));
     lab.confirm();
     let said = lab.introspect_by_assertion(right).await;
     assert_eq!(said.error(), (503, "clock_apart".to_owned()));
@@ -632,7 +632,7 @@ async fn a_node_that_knows_that_its_clock_is_wrong_does_not_blame_a_client() {
 async fn a_node_whose_clock_is_apart_from_the_database_issues_nothing() {
     let mut lab = Lab::start().await;
     let now = lab.clock.now();
-    let ledger = SharedLedger::telling([now; 4]);
+    let ledger = SharedLedger::with_times([now; 4]);
     lab.facade.issuance_gate = lab.gate(ledger.clone());
     lab.confirm();
     let moment = lab.clock.moment();

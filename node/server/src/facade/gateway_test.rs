@@ -308,7 +308,7 @@ async fn a_node_that_knows_that_its_clock_is_wrong_does_not_blame_the_caller_of_
         lab.pass(seconds);
         lab.confirm();
         let now = lab.clock.now();
-        let ledger = SharedLedger::telling([now; 4]);
+        let ledger = SharedLedger::with_times([now; 4]);
         lab.facade.issuance_gate = lab.gate(ledger.clone());
         assert_eq!(send(&lab, "GET").await, (401, id.to_owned()));
         let moment = lab.clock.moment();

@@ -182,8 +182,8 @@ async fn find_opaque(
     if let Some(known) = facade.tokens.find(&digest) {
         return Ok(Some(known));
     }
-    let held = held(facade, digest, sender).await?;
-    let token = held.and_then(|held| RegionalToken::of_stored(&held, &facade.policy.issuer));
+    let stored = find_stored(facade, digest, sender).await?;
+    let token = stored.and_then(|stored| RegionalToken::of_stored(&stored, &facade.policy.issuer));
     let Some(token) = token else { return Ok(None) };
     let token = Arc::new(token.open(&facade.seal));
     facade.tokens.keep(&digest, &token);
@@ -197,8 +197,8 @@ async fn completed(
     token: Arc<RegionalToken>,
 ) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
     let Some(id) = token.stored_id() else { return Ok(Some(token)) };
-    let Some(held) = held(facade, id, Sender::Stranger).await? else { return Ok(None) };
-    let token = Arc::new(Arc::unwrap_or_clone(token).complete(held));
+    let Some(stored) = find_stored(facade, id, Sender::Stranger).await? else { return Ok(None) };
+    let token = Arc::new(Arc::unwrap_or_clone(token).complete(stored));
     facade.tokens.keep(&sha256(text.as_bytes()), &token);
     Ok(Some(token))
 }
@@ -211,8 +211,8 @@ pub(super) async fn find_login(
     if !OpaqueToken::is_one(OpaqueUse::Refresh, refresh_token) {
         return Ok(None);
     }
-    let held = held(facade, sha256(refresh_token.as_bytes()), Sender::Client).await?;
-    Ok(held.as_ref().and_then(StoredLogin::from_stored))
+    let stored = find_stored(facade, sha256(refresh_token.as_bytes()), Sender::Client).await?;
+    Ok(stored.as_ref().and_then(StoredLogin::from_stored))
 }
 
 /// Finds what the region has stored about the subject of a token.
@@ -221,10 +221,10 @@ pub(super) async fn find_subject(
     token: &str,
 ) -> Result<Option<StoredSubject>, StoredTokenError> {
     let shared = &facade.shared;
-    shared.held.find_subject(token, shared.revocations.past(shared.clock.now())).await
+    shared.stored_tokens.find_subject(token, shared.revocations.past(shared.clock.now())).await
 }
 
-pub(super) async fn held(
+pub(super) async fn find_stored(
     facade: &Facade,
     id: [u8; 32],
     sender: Sender,
@@ -232,7 +232,7 @@ pub(super) async fn held(
     // A token may still be valid although it has expired by this machine's clock, which may be
     // ahead.
     let past = facade.shared.revocations.past(facade.shared.clock.now());
-    facade.shared.held.find(id, past, sender).await
+    facade.shared.stored_tokens.find(id, past, sender).await
 }
 
 /// Returns the token, and the parsed text unless the cache had the token.

@@ -22,9 +22,9 @@ use futures_util::future::join;
 use tokio::time::Instant;
 
 use super::{
-    evidence::issuer_keys,
     form::Form,
     forwarded_logouts::FORWARDED,
+    grant_input::issuer_keys,
     pipeline::{Answer, Call, Refused, unrecorded},
 };
 

@@ -11,7 +11,6 @@ mod answer;
 mod cache;
 mod certificates;
 mod credentials;
-mod evidence;
 mod ext_authz;
 #[cfg(test)]
 mod faults_test;
@@ -21,6 +20,7 @@ mod forwarded_logouts;
 mod freshness_test;
 #[cfg(test)]
 mod gateway_test;
+mod grant_input;
 #[cfg(test)]
 mod interrupted_test;
 mod introspect;
@@ -160,7 +160,7 @@ pub(crate) struct SharedState {
     /// The keys that clients publish, by URL.
     pub(crate) client_keys: Arc<IssuerKeys>,
     /// Stored data of tokens.
-    pub(crate) held: Arc<StoredTokens>,
+    pub(crate) stored_tokens: Arc<StoredTokens>,
     /// The region's database, which contains the tokens that a logout ends.
     pub(crate) store: Arc<dyn Store>,
     /// The source of the time of issue in new tokens.

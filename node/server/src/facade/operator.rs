@@ -150,7 +150,7 @@ async fn deliver(
         return Err(error.into());
     }
     match delivery.end(Instant::now()).await {
-        Sent::Held => Ok(true),
+        Sent::Committed => Ok(true),
         Sent::Unknown => Ok(false),
         Sent::Refused(objection) => Err(RevokeError::Refused(objection)),
     }

@@ -76,7 +76,7 @@ async fn a_text_that_is_no_refresh_token_causes_no_lookup() {
     let closed = FaultyStore::new().await;
     closed.close().await;
     let entropy = Arc::new(SystemEntropy::default());
-    lab.facade.shared.held = Arc::new(StoredTokens::new(closed, seal_keys(), entropy));
+    lab.facade.shared.stored_tokens = Arc::new(StoredTokens::new(closed, seal_keys(), entropy));
     assert_eq!(refresh(&lab, &token).await.error(), (503, "token_unreadable".to_owned()));
     let other = refresh(&lab, "no refresh token").await;
     assert_eq!(other.error(), (400, "refresh_token_unacceptable".to_owned()));

@@ -150,7 +150,7 @@ fn outcome(call: &Call<'_>, outbox: &Outbox, draft: &Draft, sent: Sent) -> Resul
     failpoint!("revoke-answer");
     failpoint!("revoke-answered-early", Ok(Answer::Receipt(draft.receipt())));
     match sent {
-        Sent::Held => {
+        Sent::Committed => {
             call.shared.metrics.revocations.inc();
             Ok(Answer::Receipt(draft.receipt()))
         }

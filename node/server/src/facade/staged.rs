@@ -6,11 +6,11 @@ use std::time::Duration;
 use exequatur_core::refusal::Refusal;
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
-    decision::{Authorization, Evidence, ExchangeRequest, decide},
+    decision::{Authorization, ExchangeRequest, GrantInput, decide},
     grants::RegionalSubject,
     issue::IssueContext,
     requested_grant::{Asked, precheck},
-    subject_place::place,
+    rollout_bucket::bucket,
 };
 use exequatur_issuance::issuer::Issued;
 use exequatur_ledger::KeyPurpose;
@@ -50,15 +50,15 @@ pub(super) fn precheck_staged<'p>(
 pub(super) fn select(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
-    evidence: &Evidence<'_>,
+    grant_input: &GrantInput<'_>,
 ) -> Result<Selection, Refusal> {
     let (facade, client) = (call.facade, client.client().id.as_str());
     let now = call.shared.clock.moment().boottime;
-    let selected = facade
-        .rules
-        .select(now, |version| place(call.policy(), client, evidence, &facade.pairwise, version));
+    let selected = facade.rules.select(now, |version| {
+        bucket(call.policy(), client, grant_input, &facade.pairwise, version)
+    });
     let selected = selected?;
-    if let Evidence::Call { subject: Some(subject), .. } = evidence {
+    if let GrantInput::Call { subject: Some(subject), .. } = grant_input {
         let base = selected.compared.as_ref().filter(|_| selected.is_new);
         subject.check_rules(&selected.policy, base.map(|base| &base.id))?;
     }
@@ -80,12 +80,12 @@ pub(super) fn decide_staged(
     selection: &Selection,
     request: &ExchangeRequest,
     asked: Result<Asked<'_>, Refusal>,
-    evidence: Evidence<'_>,
+    grant_input: GrantInput<'_>,
     context: IssueContext<'_>,
 ) -> Result<Authorization, Refusal> {
-    let Some(other) = &selection.compared else { return decide(asked?, evidence, context) };
-    let repeated = evidence.clone();
-    let (mut decided, took) = timed(call, || decide(asked?, evidence, context));
+    let Some(other) = &selection.compared else { return decide(asked?, grant_input, context) };
+    let repeated = grant_input.clone();
+    let (mut decided, took) = timed(call, || decide(asked?, grant_input, context));
     let (compared, other_took) =
         timed(call, || decide_by(&other.policy, request, repeated, context));
     if selection.is_new
@@ -119,11 +119,11 @@ pub(super) fn permit_to_leave(
 fn decide_by(
     policy: &RegionPolicy,
     request: &ExchangeRequest,
-    evidence: Evidence<'_>,
+    grant_input: GrantInput<'_>,
     context: IssueContext<'_>,
 ) -> Result<Authorization, Refusal> {
-    let asked = precheck(policy, context.client, request, evidence.regional().as_ref())?;
-    decide(asked, evidence, IssueContext { policy, ..context })
+    let asked = precheck(policy, context.client, request, grant_input.regional().as_ref())?;
+    decide(asked, grant_input, IssueContext { policy, ..context })
 }
 
 fn measured(outcome: &Result<Authorization, Refusal>, took: Duration) -> Decided<'_> {

@@ -6,7 +6,7 @@ use exequatur_platform::{blocking::BlockingPool, telemetry::health::Health};
 use exequatur_policy::{
     calls::{Call, Callee},
     region_policy::RegionPolicy,
-    rollout::{PLACES, StopLimits},
+    rollout::{BUCKETS, StopLimits},
 };
 use tokio::{sync::Notify, task::JoinSet};
 
@@ -148,7 +148,7 @@ async fn refused_requests_withdraw_the_new_version() {
     let failing = "context.authentication.methods.contains(\"sms\")";
     for (condition, refusals, reason) in [
         ("context.time.unix > 0", 100, "refuses 100 of 100 requests"),
-        (failing, PLACES, "cannot evaluate a condition for 100 of 100 requests"),
+        (failing, BUCKETS, "cannot evaluate a condition for 100 of 100 requests"),
     ] {
         let lab = Lab::start().await;
         lab.confirm();
@@ -164,7 +164,7 @@ async fn refused_requests_withdraw_the_new_version() {
         let control = watch(&lab, file, &mut tasks);
         let version = reported(&control, |report| report.next).await;
         let limits = StopLimits { refusals, errors: 10, delay_us: 1_000 };
-        control.roll_out(version.as_str(), PLACES, limits).await.unwrap();
+        control.roll_out(version.as_str(), BUCKETS, limits).await.unwrap();
         let token = lab.provider_token("1");
         for _ in 0..100 {
             let refused = lab.exchange_token(&token, ORDERS).await;

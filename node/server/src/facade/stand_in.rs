@@ -19,7 +19,7 @@ use exequatur_platform::{clock::every, sync::lock, telemetry::health::Condition}
 use exequatur_policy::{
     client::{ClientAuth, ClientId},
     drill::Interruption,
-    freshness::{Traffic, judge},
+    freshness::{DataScope, judge},
     region_policy::RegionPolicy,
 };
 use exequatur_verify::jose::UnverifiedJws;
@@ -195,7 +195,7 @@ impl Facade {
     /// Returns why this node cannot issue tokens now, even if it is asked to stand in.
     fn blocked(&self) -> Option<RefusalId> {
         let view = self.shared.view_age.facts();
-        let stale = judge(&self.policy.freshness, Traffic::Resident, &view).permit().err();
+        let stale = judge(&self.policy.freshness, DataScope::Resident, &view).permit().err();
         stale.or_else(|| self.issuance_gate.refusal(KeyPurpose::AccessToken))
     }
 

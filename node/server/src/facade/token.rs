@@ -26,8 +26,8 @@ use http::HeaderMap;
 
 use super::{
     Facade,
-    evidence::{SubjectToken, gather},
     form::Form,
+    grant_input::{SubjectToken, gather},
     pipeline::{Answer, Call, PROOF, Refused, unrecorded, unsigned},
     revoke::end_reused,
     staged::{Prechecked, decide_staged, note_rules, permit_to_leave, precheck_staged, select},
@@ -123,12 +123,12 @@ async fn issue_checked(
     let position = shared.issued_at.now();
     let revocations = shared.revocations.current();
     let ledger = shared.revocations.ledger().load();
-    let evidence = sent.evidence(&ledger.ledger);
-    let rules = select(call, client, &evidence)?;
+    let grant_input = sent.grant_input(&ledger.ledger);
+    let rules = select(call, client, &grant_input)?;
     let selected = if rules.is_installed {
         checked.refusal.clone().map_or(Ok(asked), Err)
     } else {
-        precheck(&rules.policy, client, request, evidence.regional().as_ref())
+        precheck(&rules.policy, client, request, grant_input.regional().as_ref())
     };
     // If the selected version refuses the request, the other one still decides it for comparison.
     let asked = *selected.as_ref().unwrap_or(&asked);
@@ -147,7 +147,7 @@ async fn issue_checked(
         status: status.reference(),
         login: login
             .as_ref()
-            .map(|(place, refresh_tokens)| Drawn { place: place.reference(), refresh_tokens }),
+            .map(|(index, refresh_tokens)| Drawn { reference: index.reference(), refresh_tokens }),
         view,
         network: call.network,
         proved: proved.as_ref(),
@@ -158,7 +158,7 @@ async fn issue_checked(
         revocations: &revocations,
     };
     let mut authorization =
-        Box::new(decide_staged(call, &rules, request, selected, evidence, context)?);
+        Box::new(decide_staged(call, &rules, request, selected, grant_input, context)?);
     note_rules(&rules, &mut authorization);
     if let Some(refusal) = facade.issuance_gate.refusal_unasked() {
         return Err(refusal.into());
@@ -209,14 +209,14 @@ fn note(facade: &Facade, origin: &Origin, first_seen: bool) {
 type DrawnLogin<'f> = (ReservedIndex<'f>, [OpaqueToken; 2]);
 
 fn draw_login(facade: &Facade) -> Result<DrawnLogin<'_>, RefusalId> {
-    let place = facade.shared.indexes.reserve().map_err(|_| refusal::INTERNAL_FAULT)?;
+    let index = facade.shared.indexes.reserve().map_err(|_| refusal::INTERNAL_FAULT)?;
     let token = || drawn(facade, OpaqueUse::Refresh);
-    Ok((place, [token()?, token()?]))
+    Ok((index, [token()?, token()?]))
 }
 
 /// Assigns the status list indexes that an authorization uses. The others become free again.
 fn assign(status: ReservedIndex<'_>, login: Option<DrawnLogin<'_>>, authorization: &Authorization) {
-    let reserved = std::iter::once(status).chain(login.map(|(place, _)| place));
+    let reserved = std::iter::once(status).chain(login.map(|(index, _)| index));
     let used = reserved.filter(|index| authorization.uses(index.reference()));
     used.for_each(ReservedIndex::assign);
 }
@@ -266,18 +266,18 @@ async fn record_and_issue(
         return Err(refusal::OVERLOADED.into());
     }
     let record = AuditRecord::of_authorization(&rules.policy, &authorization, &call.request_id);
-    let held = shared.held.seal(&authorization.token, opaque.as_ref());
+    let stored = shared.stored_tokens.seal(&authorization.token, opaque.as_ref());
     let login = match &authorization.continuation {
         Some(Continuation { refresh_token, login: Some(login) }) => {
-            shared.held.seal_login(login, refresh_token).map(Some)
+            shared.stored_tokens.seal_login(login, refresh_token).map(Some)
         }
         _ => Ok(None),
     };
-    let subject = shared.held.seal_subject(&authorization, opaque.as_ref());
-    let held = held.and_then(|held| Ok(held.into_iter().chain(login?).chain(subject?)));
-    let held = held.map_err(|_| refusal::INTERNAL_FAULT)?;
+    let subject = shared.stored_tokens.seal_subject(&authorization, opaque.as_ref());
+    let stored = stored.and_then(|stored| Ok(stored.into_iter().chain(login?).chain(subject?)));
+    let stored = stored.map_err(|_| refusal::INTERNAL_FAULT)?;
     let item = AuditItem::of(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
-    let mut item = item.holding(held).issuing(&authorization);
+    let mut item = item.storing(stored).issuing(&authorization);
     for replay in &authorization.replays {
         item = item.once(*replay);
     }

@@ -131,13 +131,13 @@ impl Prepared {
         let Added { signers, issuance_gate, store, .. } = added;
         // Stored tokens are encrypted with this region's own keys, even for users of other regions.
         let (keys, entropy) = (self.own.seal.clone(), || Arc::clone(&seams.entropy));
-        let held = StoredTokens::new(Arc::clone(&store), keys, entropy());
+        let stored_tokens = StoredTokens::new(Arc::clone(&store), keys, entropy());
         let shared = SharedState {
             audit: added.audit,
             counted: Arc::default(),
             keys: Arc::new(self.keys),
             client_keys: Arc::new(self.client_keys),
-            held: Arc::new(held),
+            stored_tokens: Arc::new(stored_tokens),
             store: Arc::clone(&store),
             issued_at: added.issued_at,
             revocations: added.revocations,

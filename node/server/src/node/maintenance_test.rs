@@ -101,7 +101,7 @@ async fn data_is_deleted_only_after_the_own_clock_and_the_common_time_have_passe
     let lying_leader = ([YEAR_2100, NOW, YEAR_2100, YEAR_2100], YEAR_2100, NOW);
     let fast_clock = ([NOW; 4], NOW, YEAR_2100);
     for (times, common, wall) in [lying_leader, fast_clock] {
-        let (ledger, directory) = (SharedLedger::telling(times), tempfile::tempdir().unwrap());
+        let (ledger, directory) = (SharedLedger::with_times(times), tempfile::tempdir().unwrap());
         assert_eq!(ledger.load().ledger.time(), common);
         assert!(ledger.is_in_step(RegionNumber::FIRST, wall), "nothing would be deleted");
         let maintenance = maintenance_of(ledger, wall, directory.path()).await;

@@ -20,7 +20,7 @@ use super::{
     cluster::{ClusterPart, control::OperatorsView},
     drill_run::DrillRunner,
     policy_rollout::PolicyRollout,
-    proposals::Duties,
+    proposals::RequiredProposals,
     registry::Registry,
     revoking::OperatorsRevoker,
     tasks::Tasks,
@@ -90,7 +90,7 @@ impl Member {
     ) {
         let Serving { facade, state, store, key_rotator, health, drills, .. } = serving;
         parts.spawn(ClusterPart::report(Arc::clone(consensus), health.condition("consensus")));
-        let duties = Duties {
+        let required_proposals = RequiredProposals {
             consensus: Arc::clone(consensus),
             clock: Arc::clone(&state.clock),
             keys: Arc::clone(&key_rotator.keys),
@@ -102,7 +102,7 @@ impl Member {
             audit: state.audit.clone(),
             withdraws: self.registry.is_none(),
         };
-        parts.spawn(duties.run());
+        parts.spawn(required_proposals.run());
         parts.spawn(self.issuance_gate.report(health.condition("issuance")));
         self.anchoring.run(parts);
         if let Some(registry) = self.registry {

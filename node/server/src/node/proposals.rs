@@ -42,7 +42,7 @@ const TOGETHER: usize = 16;
 /// The outcome of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
-    Held,
+    Committed,
     Refused,
     Failed,
 }
@@ -81,7 +81,7 @@ fn matter(command: &Command) -> Matter {
 }
 
 /// The commands that the node must propose.
-pub(super) struct Duties {
+pub(super) struct RequiredProposals {
     pub(super) consensus: Arc<Consensus>,
     pub(super) clock: Arc<dyn Clock>,
     /// The region's keys.
@@ -102,7 +102,7 @@ pub(super) struct Duties {
     pub(super) withdraws: bool,
 }
 
-impl Duties {
+impl RequiredProposals {
     /// Proposes required commands until the node stops.
     pub(super) async fn run(self) {
         let mut announced = false;
@@ -138,7 +138,7 @@ impl Duties {
             let under_way = iter(left_alone.sift(due))
                 .map(|command| async { (matter(&command), self.propose(command).await) });
             let ends: Vec<(Matter, End)> = under_way.buffer_unordered(TOGETHER).collect().await;
-            let held = ends.iter().filter(|(_, end)| *end == End::Held).count();
+            let held = ends.iter().filter(|(_, end)| *end == End::Committed).count();
             let failed = held < owed;
             // With other nodes, this one may not have applied the committed commands yet.
             let is_hurried = (held > 0 || !founded) && ledger.members().nth(1).is_none();
@@ -193,7 +193,7 @@ impl Duties {
                 index,
             }) => {
                 tracing::info!(?kind, index, "committed a command to the ledger");
-                End::Held
+                End::Committed
             }
             Ok(answer) => {
                 tracing::warn!(?kind, ?answer, "the ledger rejected a command");

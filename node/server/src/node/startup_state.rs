@@ -90,8 +90,8 @@ impl Opened {
         let revokes = |rows: Vec<OutboxRow>| rows.into_iter().map(|row| (row.key, row.revoke));
         let writer = writer
             .metered(metrics.audit.clone(), Arc::clone(&seams.clock))
-            .telling(Box::new(move |rows| view.hold(revokes(rows))))
-            .finding(Box::new(move |rows| resumed.resume(revokes(rows).collect())));
+            .on_revoked(Box::new(move |rows| view.hold(revokes(rows))))
+            .on_found(Box::new(move |rows| resumed.resume(revokes(rows).collect())));
         let anchoring = Anchoring::open(consensus, signers, store, &audit, seams).await?;
         let list = draw_list(store.as_ref(), seams).await?;
         Ok(Self { audit, writer, revocations, outbox, sender, anchoring, list })

@@ -8,7 +8,7 @@ use exequatur_exchange::comparison::Comparison;
 use exequatur_platform::clock::{Clock, within};
 use exequatur_policy::{
     permissions::Permissions,
-    rollout::{PLACES, Rollout, RulesVersion, StopLimits},
+    rollout::{BUCKETS, Rollout, RulesVersion, StopLimits},
 };
 use exequatur_store::{Store, StoreError};
 use serde::{Deserialize, Serialize};
@@ -108,7 +108,7 @@ impl RulesControl {
         limits: StopLimits,
     ) -> Result<u64, ControlError> {
         let refused = |text: String| Err(ControlError::Rules(text));
-        if share == 0 || share > PLACES {
+        if share == 0 || share > BUCKETS {
             return refused("the share must be above 0 % and at most 100 %".to_owned());
         }
         let (known, revision) = self.state().await?;

@@ -134,19 +134,19 @@ impl RuleVersions {
         }
     }
 
-    /// Selects the version for a request. `now` is the time of the boot clock. `place` returns the
-    /// place of its subject, and is only called during a roll-out.
+    /// Selects the version for a request. `now` is the time of the boot clock. `bucket` returns the
+    /// bucket of its subject, and is only called during a roll-out.
     pub(crate) fn select(
         &self,
         now: Duration,
-        place: impl FnOnce(&RulesVersion) -> u16,
+        bucket: impl FnOnce(&RulesVersion) -> u16,
     ) -> Result<Selection, RefusalId> {
         let view = self.view.load();
         if view.is_outdated(now) {
             return Err(refusal::RULES_CHANGING);
         }
         let Some(rollout) = view.open_rollout() else { return Ok(self.installed(&view)) };
-        let (wanted, is_new) = match rollout.assign(place(&rollout.version), view.agreed) {
+        let (wanted, is_new) = match rollout.assign(bucket(&rollout.version), view.agreed) {
             Assigned::Undecided => return Err(refusal::RULES_CHANGING),
             Assigned::Base => (&rollout.base, false),
             Assigned::New => (&rollout.version, true),

@@ -11,7 +11,7 @@ use exequatur_platform::{
     entropy::SystemEntropy,
     telemetry::health::Health,
 };
-use exequatur_policy::rollout::{PLACES, StopLimits};
+use exequatur_policy::rollout::{BUCKETS, StopLimits};
 use exequatur_store::{LogId, Note, NoteStore as _, Store};
 use tempfile::TempDir;
 use tokio::{sync::Notify, task::JoinSet};
@@ -47,7 +47,7 @@ struct Node {
 impl RuleVersions {
     /// Shows that these rules apply to all subjects.
     pub(crate) fn show_complete(&self, next: RegionPolicy) {
-        self.show_share(next, PLACES);
+        self.show_share(next, BUCKETS);
     }
 
     /// Shows that these rules apply to a share of the subjects.
@@ -187,9 +187,9 @@ impl Region {
 }
 
 impl Node {
-    /// Returns the version for a place, or the id of the refusal.
-    fn assigned(&self, place: u16) -> Result<RulesVersion, String> {
-        let selected = self.control.versions.select(self.now(), |_| place);
+    /// Returns the version for a bucket, or the id of the refusal.
+    fn assigned(&self, bucket: u16) -> Result<RulesVersion, String> {
+        let selected = self.control.versions.select(self.now(), |_| bucket);
         let selected = selected.map_err(|refusal| refusal.as_str().to_owned())?;
         Ok(RulesVersion::of(&selected.policy))
     }
@@ -256,15 +256,15 @@ async fn a_version_reaches_its_share_and_a_revert_leaves_no_trace() {
     let (installed, next) = node.versions();
     assert_eq!(node.assigned(0), Ok(installed.clone()), "a version that is compared has no effect");
     node.roll_out(&next, 500).await.unwrap();
-    let assigned = |node: &Node| [0, 499, 500, PLACES - 1].map(|place| node.assigned(place));
+    let assigned = |node: &Node| [0, 499, 500, BUCKETS - 1].map(|bucket| node.assigned(bucket));
     let (new, old) = (Ok(next.clone()), Ok(installed.clone()));
     assert_eq!(assigned(&node), [new.clone(), new.clone(), old.clone(), old.clone()]);
     // A node that restarts in the middle continues.
     drop(node);
     let node = region.start().await;
     assert_eq!(assigned(&node), [new.clone(), new.clone(), old.clone(), old.clone()]);
-    node.roll_out(&next, PLACES).await.unwrap();
-    assert_eq!(node.assigned(PLACES - 1), new);
+    node.roll_out(&next, BUCKETS).await.unwrap();
+    assert_eq!(node.assigned(BUCKETS - 1), new);
     let selected = node.control.versions.select(node.now(), |_| 0).ok().unwrap();
     node.control.revert(Some("too strict".to_owned())).await.unwrap();
     let checked = node.control.versions.check(&selected, node.now());
@@ -337,7 +337,7 @@ async fn a_revert_that_coincides_with_another_change_is_repeated() {
     let node = region.start().await;
     let (installed, next) = node.versions();
     // The other change raises the share, or withdraws the version too.
-    for (share, withdrawn) in [(PLACES, None), (0, Some("too strict".to_owned()))] {
+    for (share, withdrawn) in [(BUCKETS, None), (0, Some("too strict".to_owned()))] {
         node.roll_out(&next, 500).await.unwrap();
         let rollout = node.control.report(false).rollout.unwrap();
         let other = rollout.to_share(share, true, withdrawn);
@@ -370,8 +370,8 @@ fn complete(base: &RulesVersion, version: &RulesVersion) -> Rollout {
     Rollout {
         base: base.clone(),
         version: version.clone(),
-        share: PLACES,
-        changing: (0, PLACES),
+        share: BUCKETS,
+        changing: (0, BUCKETS),
         limits: LIMITS,
         withdrawn: None,
         is_over: false,
@@ -430,15 +430,15 @@ async fn no_subject_gets_two_versions_at_a_time() {
                 6 => {
                     let next = node.control.report(false).next;
                     let next = next.as_ref().map_or("", RulesVersion::as_str);
-                    let share = [500, 5_000, PLACES][draw(3)];
+                    let share = [500, 5_000, BUCKETS][draw(3)];
                     drop(node.control.set_share(next, share, LIMITS).await);
                 }
                 _ => watch.look().await,
             }
-            for place in [0, 499, 500, 4_999, PLACES - 1] {
-                let found = nodes.iter().filter_map(|(node, _)| node.assigned(place).ok());
+            for bucket in [0, 499, 500, 4_999, BUCKETS - 1] {
+                let found = nodes.iter().filter_map(|(node, _)| node.assigned(bucket).ok());
                 let found: BTreeSet<RulesVersion> = found.collect();
-                assert!(found.len() <= 1, "seed {seed}, step {step}, place {place}: {found:?}");
+                assert!(found.len() <= 1, "seed {seed}, step {step}, bucket {bucket}: {found:?}");
                 given.extend(found);
             }
         }
@@ -512,7 +512,7 @@ async fn a_version_that_exceeds_a_limit_is_withdrawn_and_recorded() {
     let region = Region::with_next().await;
     let node = region.start().await;
     let (installed, next) = node.versions();
-    node.roll_out(&next, PLACES).await.unwrap();
+    node.roll_out(&next, BUCKETS).await.unwrap();
     let refused = Refusal::from(refusal::TARGET_UNKNOWN);
     let decided = |took| Decided { outcome: Err(&refused), took: Duration::from_millis(took) };
     for _ in 0..100 {
@@ -529,7 +529,7 @@ async fn an_installed_version_ends_its_roll_out() {
     let region = Region::with_next().await;
     let node = region.start().await;
     let (_, next) = node.versions();
-    node.roll_out(&next, PLACES).await.unwrap();
+    node.roll_out(&next, BUCKETS).await.unwrap();
     drop(node);
     region.write("region.toml", &self::next());
     let node = region.start().await;
@@ -558,7 +558,7 @@ async fn a_return_ends_when_every_node_has_the_old_version_installed() {
     region.store.share();
     let node = region.start().await;
     let (installed, next) = node.versions();
-    node.roll_out(&next, PLACES).await.unwrap();
+    node.roll_out(&next, BUCKETS).await.unwrap();
     region.note_of_other(&next, None, 99).await;
     until("the other node", || node.control.report(false).nodes.len() == 2).await;
     assert!(!node.control.versions.are_installed_everywhere());

@@ -10,7 +10,7 @@ use exequatur_platform::{
     clock::{Clock, next_tick, within},
     telemetry::health::Condition,
 };
-use exequatur_policy::rollout::{PLACES, Rollout, RulesVersion};
+use exequatur_policy::rollout::{BUCKETS, Rollout, RulesVersion};
 use exequatur_store::{Note, Store, StoreError};
 use tokio::sync::Notify;
 
@@ -275,7 +275,7 @@ impl RulesWatch {
             0 if is_installed(&rollout.base) => {
                 Some(state(Some(&Rollout { is_over: true, ..rollout.clone() }), revision + 1))
             }
-            PLACES if is_installed(&rollout.version) => Some(state(None, revision + 1)),
+            BUCKETS if is_installed(&rollout.version) => Some(state(None, revision + 1)),
             // No node has the versions of the roll-out, so none issues tokens until it ends.
             _ if is_replaced && is_installed(&versions.installed.id) => {
                 Some(state(None, revision + 1))

@@ -1,7 +1,7 @@
 //! Tests that a region keeps everything when its database moves from SQLite to PostgreSQL.
 
 use super::fixture::{
-    Fixture, append, at, binding, holding, indexes_found, issuing, item, once, replayed, stored,
+    Fixture, append, at, binding, indexes_found, issuing, item, once, replayed, stored, storing,
 };
 use crate::{CopyError, Location, Note, OpenError, StatusList, StoredRegistration, copy};
 
@@ -9,7 +9,7 @@ use crate::{CopyError, Location, Note, OpenError, StatusList, StoredRegistration
 async fn a_region_continues_on_postgresql_where_it_ended_on_sqlite() {
     let source = Fixture::sqlite();
     let old = source.created().await;
-    append(&*old, vec![once(0, &[5]), item(1), holding(2)]).await;
+    append(&*old, vec![once(0, &[5]), item(1), storing(2)]).await;
     // More rows than one statement writes.
     append(&*old, (3..1_203).map(issuing).collect()).await;
     let list =

@@ -150,9 +150,9 @@ pub(super) fn once(n: u32, keys: &[u8]) -> Append {
 }
 
 /// Returns the record of [`item`] with stored token data of 40 bytes that expires at second 500.
-pub(super) fn holding(n: u8) -> Append {
-    let held = StoredToken { id: [n; 32], expires_at: at(500), sealed: vec![n; 40] };
-    Append { held: vec![held], ..item(n.into()) }
+pub(super) fn storing(n: u8) -> Append {
+    let token = StoredToken { id: [n; 32], expires_at: at(500), sealed: vec![n; 40] };
+    Append { stored_tokens: vec![token], ..item(n.into()) }
 }
 
 /// Returns the record of [`item`] with a token of [`PERSON`] that has the index `n`. A hundred tokens
@@ -173,9 +173,10 @@ pub(super) async fn indexes_found(store: &dyn Store) -> Vec<u32> {
     indexes
 }
 
-/// Returns the data of [`holding`] at a second, looked up together with data that does not exist.
+/// Returns the data of [`storing`] at a second, looked up together with data that does not exist.
 pub(super) async fn stored(store: &dyn Store, n: u8, second: u64) -> Option<Vec<u8>> {
-    let found = store.held(vec![[0; 32], [n; 32], [u8::MAX; 32]], at(second)).await.unwrap();
+    let found =
+        store.stored_tokens(vec![[0; 32], [n; 32], [u8::MAX; 32]], at(second)).await.unwrap();
     assert!(found.keys().all(|id| *id == [n; 32]));
     found.get(&[n; 32]).cloned()
 }

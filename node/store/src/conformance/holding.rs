@@ -70,8 +70,8 @@ async fn a_node_that_lost_its_connection_takes_the_lock_again_unless_another_has
             fixture.texts(now).await[0].parse::<u64>().unwrap()
         };
         let before = time().await;
-        let told = hold.confirm(store.log(), store.writer_epoch()).await.unwrap();
-        assert!((before..=time().await).contains(&told.seconds()), "{told}");
+        let reported = hold.confirm(store.log(), store.writer_epoch()).await.unwrap();
+        assert!((before..=time().await).contains(&reported.seconds()), "{reported}");
         fixture.texts(CUT).await;
         let lost = hold.confirm(store.log(), store.writer_epoch()).await;
         assert!(matches!(lost, Err(HoldError::Store(_))), "{lost:?}");

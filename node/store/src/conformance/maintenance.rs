@@ -5,15 +5,15 @@ use exequatur_core::{
     region::{RegionId, RegionNumber},
 };
 use exequatur_exchange::{
-    revocation::place_key,
+    revocation::reference_key,
     seal::{Ancestor, ClientReference, SessionDigest, SubjectDigest, TRAILER_BYTES, Trailer},
 };
 use exequatur_ledger::login_key;
 use exequatur_verify::status_list::{ListId, StatusReference};
 
 use super::fixture::{
-    Fixture, PERSON, append, at, binding, holding, indexes_found, issuing, item, once, replayed,
-    stored,
+    Fixture, PERSON, append, at, binding, indexes_found, issuing, item, once, replayed, stored,
+    storing,
 };
 use crate::{
     Access, Append, AppendOutcome, Erasure, ISSUED_PAGE, IssuedToken, Purged, Replay, StatusList,
@@ -56,10 +56,10 @@ pub(super) async fn living_tokens_are_read_in_order_until_they_expire(fixture: &
 pub(super) async fn a_token_is_found_by_each_of_its_search_keys(fixture: &Fixture) {
     let store = fixture.created().await;
     let region = RegionNumber::new(1).unwrap();
-    let place = |index| StatusReference { list: ListId::new(u64::MAX), index };
+    let reference = |index| StatusReference { list: ListId::new(u64::MAX), index };
     let of = |subject: u8, session: u8, ancestors: &[u32]| {
         let client = ClientReference::default();
-        let ancestor = |index: &u32| Ancestor { region, status: place(*index), client };
+        let ancestor = |index: &u32| Ancestor { region, status: reference(*index), client };
         Trailer {
             home: Some(region),
             subject: Some(SubjectDigest::from_fixed(Fixed([subject; 16]))),
@@ -94,9 +94,9 @@ pub(super) async fn a_token_is_found_by_each_of_its_search_keys(fixture: &Fixtur
         (vec![], vec![]),
         (vec![login(1)], vec![1, 2]),
         (vec![login(13)], vec![3]),
-        (vec![place_key(place(5))], vec![2]),
-        (vec![place_key(place(6)), login(1), login(12)], vec![1, 2, 3]),
-        (vec![login(3), place_key(place(7))], vec![]),
+        (vec![reference_key(reference(5))], vec![2]),
+        (vec![reference_key(reference(6)), login(1), login(12)], vec![1, 2, 3]),
+        (vec![login(3), reference_key(reference(7))], vec![]),
     ] {
         assert_eq!(found(&keys).await, expected, "{keys:?}");
     }
@@ -144,27 +144,28 @@ pub(super) async fn the_tokens_of_a_busy_service_are_found_page_by_page(fixture:
 
 pub(super) async fn what_is_held_is_found_until_it_expires_or_is_taken_back(fixture: &Fixture) {
     let store = fixture.created().await;
-    let holding = |n: u8| Append { held: holding(n).held, ..once(n.into(), &[n]) };
-    append(&*store, vec![holding(1), holding(2)]).await;
+    let storing =
+        |n: u8| Append { stored_tokens: storing(n).stored_tokens, ..once(n.into(), &[n]) };
+    append(&*store, vec![storing(1), storing(2)]).await;
     assert_eq!(stored(&*store, 1, 500).await, Some(vec![1; 40]));
     assert_eq!(stored(&*store, 1, 501).await, None);
     append(&*store, vec![Append { taken_back: vec![[1; 32], [9; 32]], ..item(3) }]).await;
     assert_eq!(stored(&*store, 1, 500).await, None);
     assert_eq!(stored(&*store, 2, 500).await, Some(vec![2; 40]));
     // The single-use value of the deleted item can be used again, the other one cannot.
-    let again = append(&*store, vec![holding(1), holding(2)]).await;
+    let again = append(&*store, vec![storing(1), storing(2)]).await;
     assert_eq!(again, [AppendOutcome::Saved { seq: 3 }, replayed(2)]);
-    assert_eq!(store.purge(at(501)).await.unwrap().held, 2);
+    assert_eq!(store.purge(at(501)).await.unwrap().stored_tokens, 2);
     // More rows than one query reads.
-    append(&*store, (3..=90).map(holding).collect()).await;
-    let found = store.held((0..=99).map(|n| [n; 32]).collect(), at(500)).await.unwrap();
+    append(&*store, (3..=90).map(storing).collect()).await;
+    let found = store.stored_tokens((0..=99).map(|n| [n; 32]).collect(), at(500)).await.unwrap();
     assert!(found.into_iter().eq((3..=90).map(|n| ([n; 32], vec![n; 40]))));
 }
 
 /// A failed request deletes data only if no other request has marked it as in use.
 pub(super) async fn a_value_that_was_used_prevents_taking_back(fixture: &Fixture) {
     let store = fixture.created().await;
-    append(&*store, vec![holding(1), holding(2)]).await;
+    append(&*store, vec![storing(1), storing(2)]).await;
     append(&*store, vec![once(3, &[11])]).await;
     let taking_back = |n: u8| {
         let (id, mark) = ([n; 32], n + 10);
@@ -180,11 +181,11 @@ pub(super) async fn a_value_that_was_used_prevents_taking_back(fixture: &Fixture
 
 pub(super) async fn purging_spares_what_expires_this_second(fixture: &Fixture) {
     let store = fixture.created().await;
-    append(&*store, vec![once(0, &[1]), holding(1)]).await;
+    append(&*store, vec![once(0, &[1]), storing(1)]).await;
     assert_eq!(store.purge(at(500)).await.unwrap(), Purged::default());
     assert!(stored(&*store, 1, 500).await.is_some());
     assert_eq!(append(&*store, vec![once(2, &[1])]).await, [replayed(1)]);
-    let purged = Purged { replays: 1, held: 1, ..Purged::default() };
+    let purged = Purged { replays: 1, stored_tokens: 1, ..Purged::default() };
     assert_eq!(store.purge(at(501)).await.unwrap(), purged);
     assert_eq!(stored(&*store, 1, 0).await, None);
     assert_eq!(append(&*store, vec![once(2, &[1])]).await, [AppendOutcome::Saved { seq: 2 }]);

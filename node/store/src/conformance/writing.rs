@@ -5,7 +5,7 @@ use std::task::Poll;
 use exequatur_exchange::audit::Frontier;
 use tokio::task::JoinSet;
 
-use super::fixture::{Fixture, append, at, empty_tail, holding, item, once, replayed, stored};
+use super::fixture::{Fixture, append, at, empty_tail, item, once, replayed, stored, storing};
 use crate::{Append, AppendOutcome, StoreError};
 
 const fn saved(seq: u64) -> AppendOutcome {
@@ -34,7 +34,7 @@ pub(super) async fn records_get_consecutive_numbers_and_are_read_back_as_written
 pub(super) async fn a_replayed_item_is_lost_alone(fixture: &Fixture) {
     let store = fixture.created().await;
     assert_eq!(append(&*store, vec![once(0, &[1])]).await, [saved(0)]);
-    let lost = Append { held: holding(5).held, ..once(2, &[1]) };
+    let lost = Append { stored_tokens: storing(5).stored_tokens, ..once(2, &[1]) };
     let batch = vec![once(1, &[2]), lost, item(3)];
     assert_eq!(append(&*store, batch).await, [saved(1), replayed(1), saved(2)]);
     let page = store.audit_page(0, 10).await.unwrap();
@@ -128,7 +128,7 @@ pub(super) async fn an_append_to_another_tree_than_the_stored_one_saves_nothing(
 
 pub(super) async fn what_was_saved_survives_reopening(fixture: &Fixture) {
     let store = fixture.created().await;
-    append(&*store, vec![once(0, &[1]), holding(1)]).await;
+    append(&*store, vec![once(0, &[1]), storing(1)]).await;
     let tail = store.audit_tail().await.unwrap();
     store.close().await;
     drop(store);
@@ -150,7 +150,7 @@ pub(super) async fn a_cancelled_append_leaves_no_part_behind(fixture: &Fixture) 
     // The future is dropped after an increasing number of steps, so that some drops occur between
     // the statements.
     for steps in 0..20 {
-        let batch = vec![once(0, &[1]), holding(1)];
+        let batch = vec![once(0, &[1]), storing(1)];
         let mut future = store.append(&base, batch);
         for _ in 0..steps {
             let step = std::future::poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx)));

@@ -30,7 +30,7 @@ impl PostgresStore {
         self.insert_records(&mut tx, &admitted.records).await?;
         insert_outbox(&mut tx, admitted.outbox).await?;
         insert_issued(&mut tx, &admitted.issued).await?;
-        insert_stored(&mut tx, &admitted.held).await?;
+        insert_stored(&mut tx, &admitted.stored_tokens).await?;
         take_back(&mut tx, &admitted.taken_back).await?;
         self.advance(&mut tx, base, &admitted.appended.frontier).await?;
         tx.commit().await.map_err(classify)?;
@@ -220,20 +220,22 @@ async fn insert_search_keys(
 
 async fn insert_stored(
     tx: &mut Transaction<'_, Postgres>,
-    held: &[StoredToken],
+    stored_tokens: &[StoredToken],
 ) -> Result<(), StoreError> {
-    if held.is_empty() {
+    if stored_tokens.is_empty() {
         return Ok(());
     }
-    let bytes = |of: fn(&StoredToken) -> &[u8]| held.iter().map(of).collect::<Vec<&[u8]>>();
-    let expiries: Vec<i64> = held.iter().map(|held| column::from_time(held.expires_at)).collect();
+    let bytes =
+        |of: fn(&StoredToken) -> &[u8]| stored_tokens.iter().map(of).collect::<Vec<&[u8]>>();
+    let expiries: Vec<i64> =
+        stored_tokens.iter().map(|token| column::from_time(token.expires_at)).collect();
     sqlx::query(
         "INSERT INTO stored_token (id, expires_at, sealed) \
          SELECT * FROM UNNEST($1::bytea[], $2::bigint[], $3::bytea[])",
     )
-    .bind(bytes(|held| &held.id))
+    .bind(bytes(|token| &token.id))
     .bind(expiries)
-    .bind(bytes(|held| &held.sealed))
+    .bind(bytes(|token| &token.sealed))
     .execute(&mut **tx)
     .await
     .map_err(classify)?;

@@ -43,7 +43,7 @@ pub(crate) async fn copy(
 ) -> Result<u64, CopyError> {
     let login = Login::new(url, password_file).await?;
     let mut target = login.connect().await?;
-    migrate(&mut target, &login.place()).await?;
+    migrate(&mut target, &login.location()).await?;
     let mut transaction = target.begin().await.map_err(classify)?;
     let (name, epoch): (String, i64) = sqlx::query_as("SELECT name, epoch FROM region")
         .fetch_one(source)
@@ -58,7 +58,7 @@ pub(crate) async fn copy(
     .await
     .map_err(classify)?;
     if begun.rows_affected() == 0 {
-        return Err(CopyError::NotEmpty { place: login.place() });
+        return Err(CopyError::NotEmpty { location: login.location() });
     }
     let mut copied = copy_issued(source, &mut transaction).await?;
     for table in tables(source).await? {

@@ -25,7 +25,7 @@ const TRY_EVERY: Duration = Duration::from_secs(1);
 
 /// The lock, with the session that has it.
 pub struct Entrance {
-    place: String,
+    location: String,
     session: PgConnection,
 }
 
@@ -41,7 +41,7 @@ pub struct Occupants {
 /// Implements [`store::enter`](crate::enter) for PostgreSQL.
 pub(crate) async fn enter(url: &str, password_file: Option<&Path>) -> Result<Entrance, OpenError> {
     let login = Login::new(url, password_file).await?;
-    let place = login.place();
+    let location = login.location();
     let mut session = login.connect().await?;
     for _ in 0..TRIES {
         let locked: bool = sqlx::query_scalar(
@@ -51,13 +51,13 @@ pub(crate) async fn enter(url: &str, password_file: Option<&Path>) -> Result<Ent
         .bind(LOCK_CLASS)
         .fetch_one(&mut session)
         .await
-        .map_err(|error| failed(&place, error))?;
+        .map_err(|error| failed(&location, error))?;
         if locked {
-            return Ok(Entrance { place, session });
+            return Ok(Entrance { location, session });
         }
         tokio::time::sleep(TRY_EVERY).await;
     }
-    Err(OpenError::Entering { place })
+    Err(OpenError::Entering { location })
 }
 
 impl Entrance {
@@ -66,8 +66,8 @@ impl Entrance {
     /// # Errors
     /// The database belongs to another region, or does not respond.
     pub async fn occupants(&mut self, region: &RegionId) -> Result<Option<Occupants>, OpenError> {
-        let (place, session) = (self.place.as_str(), &mut self.session);
-        let error = |error| failed(place, error);
+        let (location, session) = (self.location.as_str(), &mut self.session);
+        let error = |error| failed(location, error);
         let (has_region, has_nodes): (bool, bool) = sqlx::query_as(
             "SELECT to_regclass('region') IS NOT NULL, to_regclass('registration') IS NOT NULL",
         )
@@ -82,8 +82,8 @@ impl Entrance {
             .await
             .map_err(error)?;
         if let Some(got) = name.filter(|name| name != region.as_str()) {
-            let (place, expected) = (place.to_owned(), region.clone());
-            return Err(OpenError::OtherRegion { place, expected, got });
+            let (location, expected) = (location.to_owned(), region.clone());
+            return Err(OpenError::OtherRegion { location, expected, got });
         }
         let mut registrations: Vec<Vec<u8>> = Vec::new();
         if has_nodes {

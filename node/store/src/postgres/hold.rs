@@ -26,7 +26,7 @@ pub(super) const LOCK_CLASS: i32 = 0x6578_6571;
 const TRY_EVERY: Duration = Duration::from_secs(1);
 
 /// The number of attempts after which the log repeats that the node is waiting.
-const TRIES_TOLD: u32 = 60;
+const TRIES_PER_WARNING: u32 = 60;
 
 /// The time limit for the server to answer and to accept a connection.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -43,7 +43,7 @@ const KEEPALIVE: [(&str, &str); 4] = [
 /// The lock on a region's database, with the session that holds it.
 pub struct Hold {
     login: Login,
-    place: String,
+    location: String,
     sharing: Sharing,
     /// The session, or `None` after the connection was lost.
     session: Option<PgConnection>,
@@ -58,24 +58,24 @@ pub(crate) async fn hold(
     sharing: Sharing,
 ) -> Result<Hold, OpenError> {
     let login = Login::new(url, password_file).await?;
-    let place = login.place();
-    let error = |e| failed(&place, e);
+    let location = login.location();
+    let error = |e| failed(&location, e);
     let mut session = login.connect().await?;
     apply(&mut session, &KEEPALIVE).await.map_err(error)?;
     let mut tries = 0_u32;
     loop {
         let (locked, backend) = try_lock(&mut session, sharing).await.map_err(error)?;
         match locked {
-            None => return Err(OpenError::Missing { place }),
+            None => return Err(OpenError::Missing { location }),
             Some(true) if tries == 0 => {
-                return Ok(Hold { login, place, sharing, session: Some(session), backend });
+                return Ok(Hold { login, location, sharing, session: Some(session), backend });
             }
             Some(true) => {
                 unlock(session).await;
-                return Err(OpenError::Released { place });
+                return Err(OpenError::Released { location });
             }
-            Some(false) if tries.is_multiple_of(TRIES_TOLD) => tracing::warn!(
-                database = place,
+            Some(false) if tries.is_multiple_of(TRIES_PER_WARNING) => tracing::warn!(
+                database = location,
                 "another node uses the database: this node waits until that node has stopped, \
                  and then replaces it. To run several nodes at the same time, configure \
                  `listen.peer` on each"
@@ -152,7 +152,7 @@ impl Hold {
     }
 
     fn taken(&self) -> HoldError {
-        HoldError::Taken { place: self.place.clone() }
+        HoldError::Taken { location: self.location.clone() }
     }
 }
 

@@ -102,7 +102,7 @@ impl Login {
     }
 
     /// Returns the server and the database for messages.
-    pub(super) fn place(&self) -> String {
+    pub(super) fn location(&self) -> String {
         let options = &self.options;
         let database = options.get_database().unwrap_or_else(|| options.get_username());
         format!("postgres://{}/{database}", self.address())
@@ -120,20 +120,20 @@ impl Login {
     }
 
     fn unconnected(&self, error: sqlx::Error) -> OpenError {
-        let (place, address) = (self.place(), self.address());
+        let (location, address) = (self.location(), self.address());
         let user = self.options.get_username().to_owned();
         match (reported(&error), error) {
             (Some(said), _) if said.starts_with(WRONG_PASSWORD) => {
-                OpenError::PasswordRefused { user, place }
+                OpenError::PasswordRefused { user, location }
             }
             (Some(said), _) if said.starts_with(REFUSED_LOGIN) => {
-                OpenError::UserRefused { user, place, said }
+                OpenError::UserRefused { user, location, said }
             }
             (_, sqlx::Error::Io(source)) => without_connection(address, source),
             (_, sqlx::Error::Tls(reason)) => {
                 OpenError::NoTls { address, reason: reason.to_string() }
             }
-            (_, error) => failed(&place, error),
+            (_, error) => failed(&location, error),
         }
     }
 }

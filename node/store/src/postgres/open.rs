@@ -43,12 +43,12 @@ pub(crate) async fn create(
     binding: &Binding,
 ) -> Result<(), OpenError> {
     let login = Login::new(url, password_file).await?;
-    let place = login.place();
+    let location = login.location();
     let mut connection = login.connect().await?;
-    migrate(&mut connection, &place).await?;
-    let made = bind(&mut connection, binding, &place).await;
-    connection.close().await.map_err(|e| failed(&place, e))?;
-    if made? { Ok(()) } else { Err(OpenError::Exists { place }) }
+    migrate(&mut connection, &location).await?;
+    let made = bind(&mut connection, binding, &location).await;
+    connection.close().await.map_err(|e| failed(&location, e))?;
+    if made? { Ok(()) } else { Err(OpenError::Exists { location }) }
 }
 
 /// Implements [`store::open`](crate::open) for PostgreSQL.
@@ -59,14 +59,14 @@ pub(crate) async fn open(
     access: Access,
 ) -> Result<PostgresStore, OpenError> {
     let login = Login::new(url, password_file).await?;
-    let place = login.place();
+    let location = login.location();
     let mut connection = login.connect().await?;
-    let log = check(&mut connection, binding, access, &place).await?;
+    let log = check(&mut connection, binding, access, &location).await?;
     let epoch = match access {
         Access::Read => -1,
-        Access::Write => take_over(&mut connection, log).await.map_err(|e| failed(&place, e))?,
+        Access::Write => take_over(&mut connection, log).await.map_err(|e| failed(&location, e))?,
     };
-    connection.close().await.map_err(|e| failed(&place, e))?;
+    connection.close().await.map_err(|e| failed(&location, e))?;
     Ok(PostgresStore { pool: pool(login.options(), access), login, log, epoch })
 }
 
@@ -91,18 +91,21 @@ pub(super) async fn apply(
     session.execute(AssertSqlSafe(text)).await.map(drop)
 }
 
-pub(super) async fn migrate(connection: &mut PgConnection, place: &str) -> Result<(), OpenError> {
+pub(super) async fn migrate(
+    connection: &mut PgConnection,
+    location: &str,
+) -> Result<(), OpenError> {
     let done = migrator(MIGRATIONS).run(connection).await;
-    done.map_err(|error| not_migrated(error, place, failed))
+    done.map_err(|error| not_migrated(error, location, failed))
 }
 
 /// Writes the region and the log to the database. Returns false if the log existed already.
 async fn bind(
     connection: &mut PgConnection,
     binding: &Binding,
-    place: &str,
+    location: &str,
 ) -> Result<bool, OpenError> {
-    let error = |e| failed(place, e);
+    let error = |e| failed(location, e);
     let mut tx = connection.begin().await.map_err(error)?;
     sqlx::query("INSERT INTO region (id, name) VALUES (1, $1) ON CONFLICT DO NOTHING")
         .bind(binding.region.as_str())
@@ -113,7 +116,7 @@ async fn bind(
         .fetch_optional(&mut *tx)
         .await
         .map_err(error)?;
-    check_region(binding, region, place)?;
+    check_region(binding, region, location)?;
     let made = sqlx::query(
         "INSERT INTO audit_log (log, writer_epoch, size, frontier) VALUES ($1, 0, 0, $2) \
          ON CONFLICT DO NOTHING",
@@ -131,30 +134,30 @@ async fn check(
     connection: &mut PgConnection,
     binding: &Binding,
     access: Access,
-    place: &str,
+    location: &str,
 ) -> Result<LogId, OpenError> {
-    let error = |e| failed(place, e);
+    let error = |e| failed(location, e);
     let made: bool = sqlx::query_scalar("SELECT to_regclass('region') IS NOT NULL")
         .fetch_one(&mut *connection)
         .await
         .map_err(error)?;
     if !made {
-        return Err(OpenError::Missing { place: place.to_owned() });
+        return Err(OpenError::Missing { location: location.to_owned() });
     }
     let region = sqlx::query_scalar("SELECT name FROM region")
         .fetch_optional(&mut *connection)
         .await
         .map_err(error)?;
-    check_region(binding, region, place)?;
+    check_region(binding, region, location)?;
     if access == Access::Write {
-        migrate(connection, place).await?;
-        check_synchronous(connection, place).await?;
+        migrate(connection, location).await?;
+        check_synchronous(connection, location).await?;
     } else {
         let applied = sqlx::query_scalar("SELECT max(version) FROM _sqlx_migrations")
             .fetch_one(&mut *connection)
             .await
             .map_err(error)?;
-        check_schema(MIGRATIONS, applied, place)?;
+        check_schema(MIGRATIONS, applied, location)?;
     }
     let log: Option<i64> = sqlx::query_scalar(if binding.continued { NEWEST } else { EXACT })
         .bind(binding.log.0.cast_signed())
@@ -162,19 +165,19 @@ async fn check(
         .await
         .map_err(error)?;
     log.map(|log| LogId(log.cast_unsigned()))
-        .ok_or_else(|| OpenError::NoLog { place: place.to_owned() })
+        .ok_or_else(|| OpenError::NoLog { location: location.to_owned() })
 }
 
 /// Checks the setting `synchronous_commit`. With `off`, the server confirms data that it has not
 /// written yet. The setting is not changed here, because the operator may have chosen a stricter
 /// one than `on`.
-async fn check_synchronous(connection: &mut PgConnection, place: &str) -> Result<(), OpenError> {
+async fn check_synchronous(connection: &mut PgConnection, location: &str) -> Result<(), OpenError> {
     let setting: String = sqlx::query_scalar("SHOW synchronous_commit")
         .fetch_one(connection)
         .await
-        .map_err(|e| failed(place, e))?;
+        .map_err(|e| failed(location, e))?;
     if setting == "off" {
-        return Err(OpenError::NotSynchronous { place: place.to_owned() });
+        return Err(OpenError::NotSynchronous { location: location.to_owned() });
     }
     Ok(())
 }
@@ -189,10 +192,10 @@ async fn take_over(connection: &mut PgConnection, log: LogId) -> Result<i64, sql
     .await
 }
 
-pub(super) fn failed(place: &str, error: sqlx::Error) -> OpenError {
+pub(super) fn failed(location: &str, error: sqlx::Error) -> OpenError {
     let source = classify(error);
     if matches!(&source, StoreError::Unavailable { code } if code.starts_with(NO_DATABASE)) {
-        return OpenError::NoDatabase { place: place.to_owned() };
+        return OpenError::NoDatabase { location: location.to_owned() };
     }
-    OpenError::of(place, source)
+    OpenError::of(location, source)
 }

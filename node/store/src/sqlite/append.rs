@@ -20,7 +20,7 @@ pub(super) struct Statements {
     records: Chunked,
     outbox: Chunked,
     issued: Chunked,
-    held: Chunked,
+    stored_tokens: Chunked,
     pub(super) settle: Chunked,
     pub(super) found: Chunked,
 }
@@ -48,7 +48,7 @@ impl Statements {
                 7,
                 "",
             ),
-            held: Chunked::new(
+            stored_tokens: Chunked::new(
                 "INSERT OR FAIL INTO stored_token (id, expires_at, sealed) VALUES",
                 3,
                 "",
@@ -77,8 +77,8 @@ impl Statements {
 impl Statements {
     /// Returns the text of every statement in all sizes.
     pub(super) fn texts(&self) -> impl Iterator<Item = &str> {
-        let Self { known, replays, records, outbox, issued, held, settle, found } = self;
-        let all = [known, replays, records, outbox, issued, held, settle, found];
+        let Self { known, replays, records, outbox, issued, stored_tokens, settle, found } = self;
+        let all = [known, replays, records, outbox, issued, stored_tokens, settle, found];
         all.into_iter().flat_map(Chunked::texts)
     }
 }
@@ -117,7 +117,7 @@ impl SqliteStore {
         self.insert_records(&mut tx, admitted.records).await?;
         self.insert_outbox(&mut tx, admitted.outbox).await?;
         self.insert_issued(&mut tx, admitted.issued).await?;
-        self.insert_stored(&mut tx, admitted.held).await?;
+        self.insert_stored(&mut tx, admitted.stored_tokens).await?;
         take_back(&mut tx, admitted.taken_back).await?;
         self.advance(&mut tx, base, &admitted.appended.frontier).await?;
         tx.commit().await.map_err(classify)?;
@@ -250,10 +250,10 @@ impl SqliteStore {
     async fn insert_stored(
         &self,
         tx: &mut Transaction<'_, Sqlite>,
-        held: Vec<StoredToken>,
+        stored_tokens: Vec<StoredToken>,
     ) -> Result<(), StoreError> {
-        let pieces = self.statements.held.pieces(held.len());
-        let mut rows = held.into_iter();
+        let pieces = self.statements.stored_tokens.pieces(stored_tokens.len());
+        let mut rows = stored_tokens.into_iter();
         for (size, text) in pieces {
             let mut query = sqlx::query(AssertSqlSafe(text));
             for StoredToken { id, expires_at, sealed } in rows.by_ref().take(size) {

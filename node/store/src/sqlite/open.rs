@@ -71,14 +71,14 @@ pub(crate) fn check_free(path: &Path) -> Result<(), OpenError> {
 
 /// Implements [`store::create`](crate::create) for SQLite.
 pub(crate) async fn create(path: &Path, binding: &Binding) -> Result<(), OpenError> {
-    let place = path.display().to_string();
+    let location = path.display().to_string();
     let _lock = FileLock::take(path)?;
     open_private(path)?;
-    let mut connection = writing(path).connect().await.map_err(|e| failed(&place, e))?;
-    migrate(&mut connection, &place).await?;
-    let made = bind(&mut connection, binding, &place).await;
-    connection.close().await.map_err(|e| failed(&place, e))?;
-    if made? { Ok(()) } else { Err(OpenError::Exists { place }) }
+    let mut connection = writing(path).connect().await.map_err(|e| failed(&location, e))?;
+    migrate(&mut connection, &location).await?;
+    let made = bind(&mut connection, binding, &location).await;
+    connection.close().await.map_err(|e| failed(&location, e))?;
+    if made? { Ok(()) } else { Err(OpenError::Exists { location }) }
 }
 
 /// Implements [`store::open`](crate::open) for SQLite.
@@ -87,7 +87,7 @@ pub(crate) async fn open(
     binding: &Binding,
     access: Access,
 ) -> Result<SqliteStore, OpenError> {
-    let place = path.display().to_string();
+    let location = path.display().to_string();
     if !path.try_exists().map_err(|error| PrivateFileError::of(path, "read", error))? {
         return Err(missing(path));
     }
@@ -106,16 +106,16 @@ pub(crate) async fn open(
         Access::Read => options(path).read_only(true),
         Access::Write => writing(path),
     });
-    let log = check(&writer, binding, access, &place).await?;
+    let log = check(&writer, binding, access, &location).await?;
     let epoch = match access {
         Access::Read => -1,
-        Access::Write => take_over(&writer, log).await.map_err(|e| failed(&place, e))?,
+        Access::Write => take_over(&writer, log).await.map_err(|e| failed(&location, e))?,
     };
-    let (changes, tokens) = last_numbers(&writer).await.map_err(|e| failed(&place, e))?;
+    let (changes, tokens) = last_numbers(&writer).await.map_err(|e| failed(&location, e))?;
     let search_index = match access {
         Access::Read => None,
         Access::Write => {
-            Some(SearchIndex::read(&writer).await.map_err(|e| OpenError::of(&place, e))?)
+            Some(SearchIndex::read(&writer).await.map_err(|e| OpenError::of(&location, e))?)
         }
     };
     Ok(SqliteStore {
@@ -158,7 +158,7 @@ impl FileLock {
         match file.try_lock() {
             Ok(()) => Ok(Self(file)),
             Err(TryLockError::WouldBlock) => {
-                Err(OpenError::InUse { place: path.display().to_string() })
+                Err(OpenError::InUse { location: path.display().to_string() })
             }
             Err(TryLockError::Error(error)) => {
                 Err(PrivateFileError::of(&lock_path, "locked", error).into())
@@ -210,7 +210,7 @@ fn missing(path: &Path) -> OpenError {
     if matches!(error, PrivateFileError::NoDirectory { .. }) {
         error.into()
     } else {
-        OpenError::Missing { place: path.display().to_string() }
+        OpenError::Missing { location: path.display().to_string() }
     }
 }
 
@@ -247,18 +247,18 @@ fn pool(connections: u32) -> SqlitePoolOptions {
         .max_lifetime(None)
 }
 
-async fn migrate(connection: &mut SqliteConnection, place: &str) -> Result<(), OpenError> {
+async fn migrate(connection: &mut SqliteConnection, location: &str) -> Result<(), OpenError> {
     let done = migrator(MIGRATIONS).run(connection).await;
-    done.map_err(|error| not_migrated(error, place, failed))
+    done.map_err(|error| not_migrated(error, location, failed))
 }
 
 /// Writes the region and the log to the database. Returns false if the log existed already.
 async fn bind(
     connection: &mut SqliteConnection,
     binding: &Binding,
-    place: &str,
+    location: &str,
 ) -> Result<bool, OpenError> {
-    let error = |e| failed(place, e);
+    let error = |e| failed(location, e);
     let mut tx = connection.begin_with("BEGIN IMMEDIATE").await.map_err(error)?;
     sqlx::query("INSERT INTO region (id, name) VALUES (1, ?1) ON CONFLICT DO NOTHING")
         .bind(binding.region.as_str())
@@ -269,7 +269,7 @@ async fn bind(
         .fetch_optional(&mut *tx)
         .await
         .map_err(error)?;
-    check_region(binding, region, place)?;
+    check_region(binding, region, location)?;
     let made = sqlx::query(
         "INSERT INTO audit_log (log, writer_epoch, size, frontier) VALUES (?1, 0, 0, ?2) \
          ON CONFLICT DO NOTHING",
@@ -287,9 +287,9 @@ async fn check(
     writer: &SqlitePool,
     binding: &Binding,
     access: Access,
-    place: &str,
+    location: &str,
 ) -> Result<LogId, OpenError> {
-    let error = |e| failed(place, e);
+    let error = |e| failed(location, e);
     let mut connection = writer.acquire().await.map_err(error)?;
     let made: bool =
         sqlx::query_scalar("SELECT count(*) > 0 FROM sqlite_schema WHERE name = 'region'")
@@ -297,21 +297,21 @@ async fn check(
             .await
             .map_err(error)?;
     if !made {
-        return Err(OpenError::Missing { place: place.to_owned() });
+        return Err(OpenError::Missing { location: location.to_owned() });
     }
     let region = sqlx::query_scalar("SELECT name FROM region")
         .fetch_optional(&mut *connection)
         .await
         .map_err(error)?;
-    check_region(binding, region, place)?;
+    check_region(binding, region, location)?;
     if access == Access::Write {
-        migrate(&mut connection, place).await?;
+        migrate(&mut connection, location).await?;
     } else {
         let applied = sqlx::query_scalar("SELECT max(version) FROM _sqlx_migrations")
             .fetch_one(&mut *connection)
             .await
             .map_err(error)?;
-        check_schema(MIGRATIONS, applied, place)?;
+        check_schema(MIGRATIONS, applied, location)?;
     }
     let log: Option<i64> = sqlx::query_scalar(if binding.continued { NEWEST } else { EXACT })
         .bind(binding.log.0.cast_signed())
@@ -319,7 +319,7 @@ async fn check(
         .await
         .map_err(error)?;
     log.map(|log| LogId(log.cast_unsigned()))
-        .ok_or_else(|| OpenError::NoLog { place: place.to_owned() })
+        .ok_or_else(|| OpenError::NoLog { location: location.to_owned() })
 }
 
 async fn take_over(writer: &SqlitePool, log: LogId) -> Result<i64, sqlx::Error> {
@@ -339,6 +339,6 @@ async fn last_numbers(writer: &SqlitePool) -> Result<(i64, i64), sqlx::Error> {
     sqlx::query_as(text).fetch_one(writer).await
 }
 
-fn failed(place: &str, error: sqlx::Error) -> OpenError {
-    OpenError::of(place, classify(error))
+fn failed(location: &str, error: sqlx::Error) -> OpenError {
+    OpenError::of(location, classify(error))
 }

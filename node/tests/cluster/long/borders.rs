@@ -11,7 +11,7 @@ use super::super::{
         http::{Answer, CLIENT},
         wait_until,
     },
-    logout::{logout, tell},
+    logout::{logout, post_logout},
     long::abroad::share_key,
     revocation::{OF_PERSON, World},
 };
@@ -251,7 +251,7 @@ fn a_logout_at_home_ends_what_another_region_issued() {
     let is_active = |token: &str| world.introspected(token)["active"] == json!(true);
     assert!(is_active(&token) && is_active(&other) && is_active(&third));
     assert!(world.is_active(HOME, &orders) && world.is_active(HOME, &billing));
-    assert_eq!(tell(&world, &logout(&world, HOME, &json!({}))).status, 200);
+    assert_eq!(post_logout(&world, &logout(&world, HOME, &json!({}))).status, 200);
     assert!(!world.is_active(HOME, &orders) && !world.is_active(HOME, &billing));
     assert_eq!(call_abroad().error_id(), "login_revoked");
     world.dies(&token);

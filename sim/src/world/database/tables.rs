@@ -23,7 +23,7 @@ pub(super) struct Tables {
     pub(super) epoch: u32,
     pub(super) lists: BTreeMap<u64, StatusList>,
     pub(super) issued: BTreeMap<(UnixTime, u64, u32), IssuedToken>,
-    pub(super) held: BTreeMap<[u8; 32], StoredToken>,
+    pub(super) stored_tokens: BTreeMap<[u8; 32], StoredToken>,
     pub(super) streams: BTreeMap<(String, LogId), u64>,
     pub(super) notes: BTreeMap<Vec<u8>, Note>,
     /// The signed documents of nodes. That of a removed node is empty.
@@ -62,7 +62,7 @@ impl Tables {
         let wanted = replay_entries(&batch);
         let new: BTreeSet<[u8; 32]> =
             wanted.keys().filter(|key| !self.replays.contains_key(*key)).copied().collect();
-        let Admitted { records, outbox, issued, held, taken_back, orphans, appended } =
+        let Admitted { records, outbox, issued, stored_tokens, taken_back, orphans, appended } =
             admit(base, batch, new.clone());
         let used = new.difference(&orphans).filter_map(|key| wanted.get_key_value(key));
         self.replays.extend(used.map(|(key, expires_at)| (*key, *expires_at)));
@@ -72,10 +72,10 @@ impl Tables {
         let changed = self.changes;
         self.outbox.extend(outbox.into_iter().map(|(key, row)| (key, Row::new(&row, changed))));
         self.issued.extend(issued.into_iter().map(|token| (place(&token), token)));
-        self.held.extend(held.into_iter().map(|held| (held.id, held)));
+        self.stored_tokens.extend(stored_tokens.into_iter().map(|token| (token.id, token)));
         for key in taken_back {
             self.replays.remove(&key);
-            self.held.remove(&key);
+            self.stored_tokens.remove(&key);
         }
         Ok(appended)
     }
@@ -83,13 +83,13 @@ impl Tables {
     /// Deletes the rows that a node considers expired at `now`. `truth` is the real time.
     pub(super) fn purge(&mut self, now: UnixTime, truth: UnixTime) -> Purged {
         let (replays, outbox) = (self.replays.len(), self.outbox.len());
-        let (tokens, held) = (self.issued.len(), self.held.len());
+        let (tokens, stored_tokens) = (self.issued.len(), self.stored_tokens.len());
         let ends = self.replays.values().copied();
         let ends = ends.chain(self.outbox.values().map(|row| row.expires_at));
         let ends = ends.chain(self.issued.values().map(|token| token.expires_at));
-        let ends = ends.chain(self.held.values().map(|held| held.expires_at));
+        let ends = ends.chain(self.stored_tokens.values().map(|token| token.expires_at));
         self.deleted_early += ends.filter(|end| truth < *end && *end < now).count();
-        self.held.retain(|_, held| held.expires_at >= now);
+        self.stored_tokens.retain(|_, token| token.expires_at >= now);
         self.issued.retain(|_, token| token.expires_at >= now);
         self.replays.retain(|_, until| *until >= now);
         self.outbox.retain(|_, row| row.expires_at >= now);
@@ -104,7 +104,7 @@ impl Tables {
             replays: purged(replays, self.replays.len()),
             outbox: purged(outbox, self.outbox.len()),
             issued: purged(tokens, self.issued.len()),
-            held: purged(held, self.held.len()),
+            stored_tokens: purged(stored_tokens, self.stored_tokens.len()),
             final_heads,
         }
     }

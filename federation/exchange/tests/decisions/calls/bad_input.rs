@@ -8,7 +8,7 @@ use exequatur_core::{
 };
 use exequatur_exchange::{
     authenticate::Replay,
-    decision::{Authorization, Evidence},
+    decision::{Authorization, GrantInput},
     revocation::{PendingRevocations, RevocationView},
     seal::DigestKey,
     token::{OpaqueToken, OpaqueUse},
@@ -274,7 +274,7 @@ const ROWS: &[Row] = &[
     ("45 a border for a service's own token", "transfer_of_service", |r| {
         let mut ask = r.eu.world.ask(&person()).by_client("nightly").drawing(r.eu.draw());
         ask.request.grant_type = GRANT_CLIENT_CREDENTIALS.to_owned();
-        let own = r.eu.deliver(&ask.decide_by(Evidence::Nothing).unwrap());
+        let own = r.eu.deliver(&ask.decide_by(GrantInput::Nothing).unwrap());
         let token = r.eu.call("orders-api", &own, BILLING).unwrap();
         r.eu.refusal("billing-api", &token, |ask| ask.request.resource = vec![US_ISSUER.to_owned()])
     }),

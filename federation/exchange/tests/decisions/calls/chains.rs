@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use exequatur_core::oauth::GRANT_CLIENT_CREDENTIALS;
 use exequatur_exchange::{
     audit::AuditRecord,
-    decision::Evidence,
+    decision::GrantInput,
     introspection::introspect,
     rehearsal::{RehearsalFacts, rehearse},
     seal::DigestKey,
@@ -112,7 +112,7 @@ fn a_service_calls_another_in_its_own_name_too() {
     let eu = &regions.eu;
     let mut ask = eu.world.ask(&person()).by_client("nightly").drawing(eu.draw());
     ask.request.grant_type = GRANT_CLIENT_CREDENTIALS.to_owned();
-    let own = eu.deliver(&ask.decide_by(Evidence::Nothing).unwrap());
+    let own = eu.deliver(&ask.decide_by(GrantInput::Nothing).unwrap());
     let token = read(&eu.call("orders-api", &own, BILLING).unwrap());
     assert_eq!(token["sub"], "client:nightly");
     assert_eq!(token["scope"], "invoices:read");
@@ -124,7 +124,7 @@ fn a_service_calls_another_in_its_own_name_too() {
 fn one_revocation_ends_the_rest_of_the_chain_in_every_region() {
     let regions = Regions::new();
     let issued = tokens(&regions);
-    let place = |text: &str| {
+    let by_index = |text: &str| {
         let status = regions.eu.find(text).unwrap().status();
         Target::Status(StatusTarget { list: status.list, index: status.index })
     };
@@ -136,8 +136,8 @@ fn one_revocation_ends_the_rest_of_the_chain_in_every_region() {
     let user = |reader| digest.subject(region(reader), &named("ada")).target();
     // The number of tokens in `eu-central` that stay valid.
     let cases = [
-        (vec![place(&issued[0])], 0),
-        (vec![place(&issued[1])], 1),
+        (vec![by_index(&issued[0])], 0),
+        (vec![by_index(&issued[1])], 1),
         (vec![client("gateway-eu")], 0),
         (vec![client("orders-api")], 1),
         (vec![client("billing-api")], 2),

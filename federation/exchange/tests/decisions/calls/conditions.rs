@@ -1,7 +1,7 @@
 //! Tests of conditions in chains of calls: no way through other services leads around them.
 
 use exequatur_core::oauth::GRANT_CLIENT_CREDENTIALS;
-use exequatur_exchange::decision::Evidence;
+use exequatur_exchange::decision::GrantInput;
 use serde_json::{Value, json};
 
 use super::{
@@ -49,7 +49,7 @@ fn a_condition_on_a_client_covers_what_services_do_with_its_token() {
         let region = &regions.eu;
         let mut ask = region.world.ask(&person()).by_client("nightly").drawing(region.draw());
         ask.request.grant_type = GRANT_CLIENT_CREDENTIALS.to_owned();
-        let own = region.deliver(&ask.decide_by(Evidence::Nothing).unwrap());
+        let own = region.deliver(&ask.decide_by(GrantInput::Nothing).unwrap());
         assert_eq!(region.refusal("orders-api", &own, |_| ()), expected, "{client}");
     }
 }

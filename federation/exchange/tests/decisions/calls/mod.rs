@@ -2,9 +2,9 @@
 //! next service, in its own region or across a border.
 
 mod bad_input;
+mod buckets;
 mod chains;
 mod conditions;
-mod places;
 mod properties;
 
 use std::{
@@ -19,7 +19,7 @@ use exequatur_core::{
     time::{Moment, UnixTime},
 };
 use exequatur_exchange::{
-    decision::{Authorization, Evidence, ExchangeRequest},
+    decision::{Authorization, ExchangeRequest, GrantInput},
     grants::RegionalSubject,
     stored_subject::StoredSubject,
     token::{OpaqueToken, OpaqueUse, RegionalToken, presented_subject_id, stored_subject_id},
@@ -115,16 +115,16 @@ impl Region {
     }
 
     fn decide(&self, ask: &Ask<'_>) -> Result<Authorization, Refusal> {
-        ask.decide_by(self.evidence(ask))
+        ask.decide_by(self.grant_input(ask))
     }
 
     /// Returns the tokens of a request, with what the region has stored about them.
-    fn evidence(&self, ask: &Ask<'_>) -> Evidence<'static> {
+    fn grant_input(&self, ask: &Ask<'_>) -> GrantInput<'static> {
         let Some(RegionalSubject::Own(Some(token))) = &ask.received else { return ask.tokens() };
         let stored = self.stored.borrow();
         let subject = stored.get(&presented_subject_id(&ask.text));
         let subject = subject.and_then(StoredSubject::from_stored);
-        Evidence::Call {
+        GrantInput::Call {
             token: Arc::clone(token),
             subject: subject.map(Box::new),
             has_actor: ask.actor.is_some(),
@@ -235,7 +235,7 @@ impl Regions {
         };
         change(&mut ask);
         let assertion = UnverifiedJws::parse(grant);
-        ask.decide_by(Evidence::Grant { assertion, keys: None, ledger: &self.ledger.ledger })
+        ask.decide_by(GrantInput::Grant { assertion, keys: None, ledger: &self.ledger.ledger })
     }
 
     /// Returns the token that `us-east` issues for a grant.

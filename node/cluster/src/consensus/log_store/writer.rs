@@ -73,7 +73,7 @@ impl Shared {
                     failpoint!("log-answer");
                     for change in changes {
                         let asked = matches!(change, Change::Anchor { .. });
-                        change.complete(if asked { self.tell_anchor() } else { Ok(()) });
+                        change.complete(if asked { self.update_anchor() } else { Ok(()) });
                     }
                 }
                 Err(error) => {
@@ -112,7 +112,7 @@ impl Shared {
 
     /// Updates the anchor with the durable position of the log. A failure is not a fault: the
     /// anchor only falls behind.
-    fn tell_anchor(&self) -> io::Result<()> {
+    fn update_anchor(&self) -> io::Result<()> {
         let mut writer = self.writer();
         let last = writer.state.last;
         if writer.anchored != Some(last) {

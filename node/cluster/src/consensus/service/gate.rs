@@ -40,7 +40,7 @@ impl Gate {
     }
 
     fn belongs(&self, caller: Certified) -> Result<(), Status> {
-        if self.local_peer_state.standing(caller.node).belongs_to(caller.region) {
+        if self.local_peer_state.peer_status(caller.node).belongs_to(caller.region) {
             return Ok(());
         }
         Err(Status::permission_denied(format!("node {} is no longer a member", caller.node)))

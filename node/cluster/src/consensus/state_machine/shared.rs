@@ -128,7 +128,7 @@ impl SharedLedger {
     /// time.
     #[cfg(any(test, feature = "testing"))]
     #[expect(clippy::unwrap_used, reason = "only tests call it")]
-    pub fn telling(times: [UnixTime; 4]) -> Self {
+    pub fn with_times(times: [UnixTime; 4]) -> Self {
         use exequatur_core::fixed::Fixed;
         use exequatur_ledger::{Batch, Command, Header, Proposal, Tick};
         use exequatur_verify::jose::sha256;

@@ -44,7 +44,7 @@ impl Running {
         let server = Server { service: router, tls, limits, meters: meters.clone() };
         let mut servers = JoinSet::new();
         servers.spawn(server.serve(listener, async {
-            let _told = stopped.await;
+            let _sent = stopped.await;
         }));
         Self { address, meters, stop: Some(stop), server: servers }
     }

@@ -25,7 +25,7 @@ pub(super) struct Listed {
 }
 
 /// The node's current knowledge about itself and its peers.
-pub(super) struct LocalStandpoint {
+pub(super) struct NodePeerState {
     pub(super) own: Bearer,
     pub(super) ledger: LedgerId,
     pub(super) genesis: Digest,
@@ -47,7 +47,7 @@ pub(super) struct LocalStandpoint {
     pub(super) log: LogReader,
 }
 
-impl LocalStandpoint {
+impl NodePeerState {
     /// Returns whether a node counts as a voter although this node's ledger does not say so: the
     /// nodes in `federation.toml` with `voter`, or without such a list every node that may vote.
     fn is_expected_voter(&self, node: NodeId) -> bool {
@@ -60,7 +60,7 @@ impl LocalStandpoint {
     /// Returns the region of a node that may belong to the federation. That of a node which neither
     /// the ledger nor `federation.toml` has is known from its registration.
     fn region_of(&self, node: NodeId) -> Option<RegionNumber> {
-        match self.standing(node) {
+        match self.peer_status(node) {
             PeerStatus::Listed(region) | PeerStatus::Member { region, .. } => Some(region),
             PeerStatus::Newcomer => {
                 let registered = self.registered.load();
@@ -71,7 +71,7 @@ impl LocalStandpoint {
     }
 }
 
-impl LocalPeerState for LocalStandpoint {
+impl LocalPeerState for NodePeerState {
     fn greeting(&self, to: NodeId) -> Greeting {
         let flushed = self.log.flushed().map_or(0, |LogId { index, .. }| index);
         // The entries that were removed from the front of the log are contained in its snapshot.
@@ -105,7 +105,7 @@ impl LocalPeerState for LocalStandpoint {
             || self.shared.load().ledger.is_announced(policy)
     }
 
-    fn standing(&self, node: NodeId) -> PeerStatus {
+    fn peer_status(&self, node: NodeId) -> PeerStatus {
         let view = self.shared.load();
         let ledger = &view.ledger;
         let known = if ledger.id().is_none() {
@@ -137,7 +137,7 @@ impl LocalPeerState for LocalStandpoint {
 
     fn is_voter(&self, node: NodeId) -> bool {
         let view = self.shared.load();
-        match self.standing(node) {
+        match self.peer_status(node) {
             // The node is not in the ledger: its region is known from its own statement and
             // `federation.toml`. Either this node's ledger is behind, or the peer is ahead of the
             // ledger, and then its vote does not count.

@@ -376,7 +376,7 @@ impl LocalPeerState for Outside {
         false
     }
 
-    fn standing(&self, _: NodeId) -> PeerStatus {
+    fn peer_status(&self, _: NodeId) -> PeerStatus {
         PeerStatus::Stranger
     }
 

@@ -31,7 +31,7 @@ use exequatur_policy::config::FederationSettings;
 use super::{
     ClusterError,
     anchor::Remembering,
-    local_peer_state::{Listed, LocalKey, LocalStandpoint},
+    local_peer_state::{Listed, LocalKey, NodePeerState},
     next_epoch::Following,
 };
 use crate::node::{
@@ -87,11 +87,11 @@ pub(super) async fn assemble<M: Machine>(
     let joins_with = joining(&directory, registry.is_some(), signer.as_ref(), description).await?;
     let Disk { store, snapshots, state, starts, anchors } =
         open_disk(machine.as_ref(), &node, directory.path(), anchors, &place, &fault)?;
-    let local_peer_state: Arc<dyn LocalPeerState> = Arc::new(LocalStandpoint {
+    let local_peer_state: Arc<dyn LocalPeerState> = Arc::new(NodePeerState {
         other_policies: policies.others(),
         starts,
         registered: registered.clone(),
-        ..place.standpoint(federation, &state, &store)
+        ..place.peer_state(federation, &state, &store)
     });
     let peers = peer_directory(federation, &registered);
     let links = match credential_files(&configured, federation, place.own.node, &signer) {
@@ -309,13 +309,13 @@ fn place(membership: &Membership<'_>, identity: &OpenIdentity) -> Result<Place, 
 
 impl Place {
     /// Returns what the node knows about itself and its peers at the start.
-    fn standpoint(
+    fn peer_state(
         &self,
         federation: &FederationSettings,
         state: &StateMachine,
         log: &LogStore,
-    ) -> LocalStandpoint {
-        LocalStandpoint {
+    ) -> NodePeerState {
+        NodePeerState {
             own: self.own,
             ledger: self.pin.ledger,
             genesis: self.pin.genesis,

@@ -88,7 +88,7 @@ fn strangers() -> Vec<Case> {
 }
 
 /// Where a token stands: the path of its list, the list's address, and its index.
-fn place(token: &str) -> (String, String, u64) {
+fn reference(token: &str) -> (String, String, u64) {
     let status = &payload_of(token)["status"]["status_list"];
     let uri = status["uri"].as_str().unwrap().to_owned();
     let path = uri.strip_prefix("https://eu.exequatur.example").unwrap().to_owned();
@@ -118,8 +118,8 @@ fn until_revoked(lab: &Lab, path: &str, index: u64) -> Answer {
 fn a_revocation_is_told_to_followers_and_stands_in_the_list() {
     let lab = Lab::start();
     let (token, other) = (lab.issued(), lab.issued());
-    let (path, uri, index) = place(&token);
-    let (_, _, untouched) = place(&other);
+    let (path, uri, index) = reference(&token);
+    let (_, _, untouched) = reference(&other);
     let before = HttpRequest::new("GET", &path).send(lab.public());
     let (claims, array) = read(&before);
     assert_eq!(claims["sub"], uri.as_str());
@@ -171,7 +171,7 @@ fn a_follower_that_comes_again_goes_on_and_one_with_a_strange_position_begins_ag
     let last = follower.last_id();
     follower.close();
     let token = lab.issued();
-    let (_, _, index) = place(&token);
+    let (_, _, index) = reference(&token);
     lab.send(&lab.revoke(&token));
     let mut again = follow(&lab, Some(&last));
     let text = again.until(&format!("\"index\":{index}}}\n\n"));
@@ -192,7 +192,7 @@ fn followers_that_never_read_are_bounded_and_delay_no_other() {
     // Another client has places of its own, and gets what the silent ones do not take.
     let mut other = follow_by_assertion(&lab);
     let token = lab.issued();
-    let (_, _, index) = place(&token);
+    let (_, _, index) = reference(&token);
     lab.send(&lab.revoke(&token));
     other.until(&format!("\"index\":{index}}}\n"));
     // A follower that closes its connection frees its place.
@@ -205,7 +205,7 @@ fn followers_that_never_read_are_bounded_and_delay_no_other() {
 fn feeds_end_with_the_node_and_lists_outlive_its_restart() {
     let mut lab = Lab::start();
     let token = lab.issued();
-    let (path, _, index) = place(&token);
+    let (path, _, index) = reference(&token);
     lab.send(&lab.revoke(&token));
     until_revoked(&lab, &path, index);
     let follower = follow(&lab, None);
@@ -213,7 +213,7 @@ fn feeds_end_with_the_node_and_lists_outlive_its_restart() {
     assert!(follower.end().contains("event: reset"));
     let answer = HttpRequest::new("GET", &path).send(lab.public());
     assert_eq!(read(&answer).1.status(index), Some(1), "it is there from the first answer on");
-    let (new_path, ..) = place(&lab.issued());
+    let (new_path, ..) = reference(&lab.issued());
     assert_ne!(new_path, path);
     lab.clock.advance(3_600 + 600 + 1);
     let gone = wait_for("the end of a list", || {
@@ -227,7 +227,7 @@ fn feeds_end_with_the_node_and_lists_outlive_its_restart() {
 fn a_list_marks_the_tokens_of_a_client_that_was_removed() {
     let mut lab = Lab::start();
     let token = lab.issued();
-    let (path, _, index) = place(&token);
+    let (path, _, index) = reference(&token);
     lab.restart(Variation { without_gateway: true, ..Variation::default() });
     until_revoked(&lab, &path, index);
     lab.restart(Variation::default());

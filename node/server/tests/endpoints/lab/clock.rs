@@ -22,13 +22,13 @@ pub(crate) struct LabClock {
 
 impl LabClock {
     /// A clock for a node that reads it.
-    pub(crate) fn standing() -> Self {
+    pub(crate) fn frozen() -> Self {
         Self { start: START, passed: AtomicU64::new(0), running: None }
     }
 
     /// A clock that begins at the machine's time, for a node in a process of its own.
     pub(crate) fn of_the_machine() -> Self {
-        Self { start: SystemClock::start().now().seconds(), ..Self::standing() }
+        Self { start: SystemClock::start().now().seconds(), ..Self::frozen() }
     }
 
     /// The machine's clock, for a node that compares it with that of a database server.

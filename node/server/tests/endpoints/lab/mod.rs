@@ -73,7 +73,7 @@ impl Lab {
 
     /// A lab whose files are written, for a node in this process.
     pub(crate) fn prepare(variation: Variation) -> Self {
-        Self::prepare_at(LabClock::standing(), variation)
+        Self::prepare_at(LabClock::frozen(), variation)
     }
 
     /// A lab whose files are written.

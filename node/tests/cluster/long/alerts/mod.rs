@@ -15,7 +15,7 @@ use super::super::{
         http::{Addresses, Answer, wall_seconds},
         wait_until,
     },
-    logout::{logout, tell},
+    logout::{logout, post_logout},
     revocation::World,
 };
 use crate::harness::{process::Process, wait::retry};
@@ -215,7 +215,7 @@ impl Drill {
 
     fn log_out(&mut self) {
         let token = logout(&self.world, HOME, &json!({}));
-        wait_until("a logout", || tell(&self.world, &token).status == 200);
+        wait_until("a logout", || post_logout(&self.world, &token).status == 200);
         self.catch_up(EXPIRING);
     }
 

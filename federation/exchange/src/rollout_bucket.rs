@@ -1,4 +1,4 @@
-//! Finds the place of a request's subject in a roll-out of rules, before the request is decided.
+//! Finds the bucket of a request's subject in a roll-out of rules, before the request is decided.
 
 use exequatur_core::oauth::TYP_IDENTITY_ASSERTION;
 use exequatur_policy::{
@@ -10,26 +10,26 @@ use exequatur_policy::{
 use exequatur_verify::jose::UnverifiedJws;
 
 use crate::{
-    decision::Evidence,
+    decision::GrantInput,
     party::KnownParty,
     verified::{Presented, VerifiedToken, subject_at_home},
 };
 
-/// Returns the place of the subject. It is the same for all tokens of a person, and for the refresh
-/// tokens of their logins. A client that requests a token for itself has a place too.
+/// Returns the bucket of the subject. It is the same for all tokens of a person, and for the refresh
+/// tokens of their logins. A client that requests a token for itself has a bucket too.
 ///
-/// The token may not be verified yet. An altered token has another place, and is refused later, and
+/// The token may not be verified yet. An altered token has another bucket, and is refused later, and
 /// so is a user of another region.
 #[must_use]
-pub fn place(
+pub fn bucket(
     policy: &RegionPolicy,
     client: &str,
-    evidence: &Evidence<'_>,
+    grant_input: &GrantInput<'_>,
     pairwise: &PairwiseKey,
     version: &RulesVersion,
 ) -> u16 {
     let at = |issuer: &str, value: &str| {
-        pairwise.place(version, &Subject { issuer, tenant: None, value })
+        pairwise.bucket(version, &Subject { issuer, tenant: None, value })
     };
     let of_claims = |issuer: &str, claims: &GlobalClaims, is_assertion: bool| {
         subject_at_home(policy, issuer, claims, is_assertion).map(|value| at(issuer, value))
@@ -44,20 +44,20 @@ pub fn place(
         // Another region issued it, with a pseudonym.
         Some(at(issuer, jws.payload().get("sub")?.as_str()?))
     };
-    let found = match evidence {
-        Evidence::Tokens { subject, .. } => match &subject.presented {
+    let found = match grant_input {
+        GrantInput::Tokens { subject, .. } => match &subject.presented {
             Presented::Read(read) => read.as_ref().ok().and_then(of_jws),
             Presented::Verified(token) | Presented::Known(token) => of_token(token),
             Presented::Introspected(token) => token.as_deref().and_then(of_token),
         },
-        Evidence::Grant { assertion, .. } => assertion.as_ref().ok().and_then(of_jws),
-        Evidence::Call { subject, .. } => subject.as_ref().map(|stored| match &stored.party {
+        GrantInput::Grant { assertion, .. } => assertion.as_ref().ok().and_then(of_jws),
+        GrantInput::Call { subject, .. } => subject.as_ref().map(|stored| match &stored.party {
             KnownParty::Client(client) => at(&policy.issuer, client.as_str()),
             KnownParty::Person { issuer, value, .. }
             | KnownParty::Service { issuer, value, .. } => at(issuer, value),
         }),
-        Evidence::Login { login, .. } => login.as_ref().and_then(|login| of_token(login.token())),
-        Evidence::Nothing => None,
+        GrantInput::Login { login, .. } => login.as_ref().and_then(|login| of_token(login.token())),
+        GrantInput::Nothing => None,
     };
     found.unwrap_or_else(|| at(&policy.issuer, client))
 }

@@ -13,7 +13,7 @@ const QUIET: Duration = Duration::from_secs(10);
 
 /// The state of an endpoint.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum EndpointState {
     /// The endpoint has not responded yet.
     #[default]
     Unknown,
@@ -31,7 +31,7 @@ pub(super) enum Standing {
     },
 }
 
-impl Standing {
+impl EndpointState {
     /// Returns true if a request may be sent now.
     pub(super) fn may_ask(&mut self, now: Duration) -> bool {
         let Self::RefusesRegion { ask_from } = self else { return true };
@@ -74,27 +74,31 @@ mod tests {
 
     #[test]
     fn an_outage_ends_after_ten_seconds_without_a_failure() {
-        let mut standing = Standing::default();
+        let mut endpoint_state = EndpointState::default();
         let silent = Unanswered::from(FetchError::Status { status: 503 });
         for second in 0..100 {
-            standing.failed(&silent, at(second));
-            standing.answered(at(second));
-            assert!(matches!(standing, Standing::Fails { .. }), "every second request fails");
-            assert!(standing.may_ask(at(second)), "the next may succeed");
+            endpoint_state.failed(&silent, at(second));
+            endpoint_state.answered(at(second));
+            assert!(
+                matches!(endpoint_state, EndpointState::Fails { .. }),
+                "every second request fails"
+            );
+            assert!(endpoint_state.may_ask(at(second)), "the next may succeed");
         }
-        standing.answered(at(108));
-        assert!(matches!(standing, Standing::Fails { .. }));
-        standing.answered(at(109));
-        assert_eq!(standing, Standing::Answers);
+        endpoint_state.answered(at(108));
+        assert!(matches!(endpoint_state, EndpointState::Fails { .. }));
+        endpoint_state.answered(at(109));
+        assert_eq!(endpoint_state, EndpointState::Answers);
     }
 
     #[test]
     fn refused_credentials_are_tried_again_once_in_ten_seconds() {
-        let mut standing = Standing::default();
-        standing.failed(&Unanswered::RegionRefused, at(0));
-        let asked: Vec<u64> = (0..30).filter(|second| standing.may_ask(at(*second))).collect();
+        let mut endpoint_state = EndpointState::default();
+        endpoint_state.failed(&Unanswered::RegionRefused, at(0));
+        let asked: Vec<u64> =
+            (0..30).filter(|second| endpoint_state.may_ask(at(*second))).collect();
         assert_eq!(asked, [10, 20]);
-        standing.answered(at(21));
-        assert_eq!(standing, Standing::Answers);
+        endpoint_state.answered(at(21));
+        assert_eq!(endpoint_state, EndpointState::Answers);
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use exequatur_core::{oauth::GRANT_TOKEN_EXCHANGE, refusal};
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
-    decision::{Evidence, TokenFacts},
+    decision::{GrantInput, TokenFacts},
     grants::{EarlierUse, RegionalSubject, StoredLogin},
     requested_grant::Asked,
     stored_subject::StoredSubject,
@@ -92,15 +92,17 @@ impl Sent {
     }
 
     /// Returns what the decision reads.
-    pub(super) fn evidence(self, ledger: &Ledger) -> Evidence<'_> {
+    pub(super) fn grant_input(self, ledger: &Ledger) -> GrantInput<'_> {
         match self {
             Self::Tokens(subject, actor) => {
-                Evidence::Tokens { subject: *subject, actor: actor.map(|actor| *actor) }
+                GrantInput::Tokens { subject: *subject, actor: actor.map(|actor| *actor) }
             }
-            Self::Call(token, subject, has_actor) => Evidence::Call { token, subject, has_actor },
-            Self::Grant(assertion, keys) => Evidence::Grant { assertion: *assertion, keys, ledger },
-            Self::Login(login, used) => Evidence::Login { login, used },
-            Self::Nothing => Evidence::Nothing,
+            Self::Call(token, subject, has_actor) => GrantInput::Call { token, subject, has_actor },
+            Self::Grant(assertion, keys) => {
+                GrantInput::Grant { assertion: *assertion, keys, ledger }
+            }
+            Self::Login(login, used) => GrantInput::Login { login, used },
+            Self::Nothing => GrantInput::Nothing,
         }
     }
 }
