@@ -9,8 +9,8 @@ use std::{
 
 use clap::{Args, Subcommand, ValueEnum};
 use exequatur_core::time::Ttl;
-use exequatur_exchange::revocation::{Party, RevocationMode, RevocationTarget};
-use exequatur_operator::{AdminClient, Revocation};
+use exequatur_exchange::revocation::{RevocationMode, RevocationTarget, RevokedParty};
+use exequatur_operator::{AdminClient, RequestedRevocation};
 use exequatur_verify::status_list::ListId;
 use zeroize::Zeroizing;
 
@@ -214,29 +214,32 @@ impl Revoke {
             Self::Client(client) => {
                 let target = RevocationTarget::Client(&client.client);
                 let (measure, home) = (client.how.measure()?, client.home.home.as_deref());
-                (Revocation { measure, home, ..cutoff(target) }, &client.change)
+                (RequestedRevocation { measure, home, ..cutoff(target) }, &client.change)
             }
             Self::Lift(lift) => {
                 let home = lift.home.home.as_deref();
                 let lifted = cutoff(lift.target(&mut text)?);
-                (Revocation { measure: RevocationMode::Lift, home, ..lifted }, &lift.change)
+                (
+                    RequestedRevocation { measure: RevocationMode::Lift, home, ..lifted },
+                    &lift.change,
+                )
             }
             Self::List(list) => (cutoff(RevocationTarget::List(list.list)), &list.change),
             Self::Region(region) => {
                 let target = RevocationTarget::Region(&region.region);
                 let reason = region.why.reason.as_deref();
-                (Revocation { reason, ..cutoff(target) }, &region.change)
+                (RequestedRevocation { reason, ..cutoff(target) }, &region.change)
             }
             Self::Session(session) => {
                 let target = RevocationTarget::Session(session.of.read(false, &mut text)?);
                 let home = session.home.home.as_deref();
-                (Revocation { home, ..cutoff(target) }, &session.change)
+                (RequestedRevocation { home, ..cutoff(target) }, &session.change)
             }
             Self::Subject(subject) => {
                 let party = subject.of.read(subject.service, &mut text)?;
                 let (measure, home) = (subject.how.measure()?, subject.home.home.as_deref());
                 let target = RevocationTarget::Subject(party);
-                (Revocation { measure, home, ..cutoff(target) }, &subject.change)
+                (RequestedRevocation { measure, home, ..cutoff(target) }, &subject.change)
             }
             Self::Token(token) => {
                 let target = RevocationTarget::TokenText(value(&token.from, &mut text)?);
@@ -250,15 +253,15 @@ impl Revoke {
 /// Sends a revocation to a node, and reports the result.
 pub(super) fn ask(
     output: &mut Output<'_>,
-    revocation: &Revocation<'_>,
+    revocation: &RequestedRevocation<'_>,
     change: &Change,
 ) -> Result<(), CliError> {
     let ask = async |client: &mut AdminClient, id| client.revoke(id, revocation).await;
     revoked::answer(output, revocation, &change.ask(ask)?)
 }
 
-pub(super) const fn cutoff(target: RevocationTarget<'_>) -> Revocation<'_> {
-    Revocation { target, measure: RevocationMode::Cutoff, home: None, reason: None }
+pub(super) const fn cutoff(target: RevocationTarget<'_>) -> RequestedRevocation<'_> {
+    RequestedRevocation { target, measure: RevocationMode::Cutoff, home: None, reason: None }
 }
 
 impl How {
@@ -280,9 +283,9 @@ impl Of {
         &'a self,
         service: bool,
         text: &'a mut Zeroizing<String>,
-    ) -> Result<Party<'a>, CliError> {
+    ) -> Result<RevokedParty<'a>, CliError> {
         let (tenant, value) = (self.tenant.as_deref(), value(&self.from, text)?);
-        Ok(Party { upstream: &self.upstream, tenant, value, service })
+        Ok(RevokedParty { upstream: &self.upstream, tenant, value, service })
     }
 }
 
@@ -293,7 +296,7 @@ impl Lift {
     ) -> Result<RevocationTarget<'a>, CliError> {
         match (&self.client, &self.upstream, &self.from) {
             (Some(client), ..) => Ok(RevocationTarget::Client(client)),
-            (None, Some(upstream), Some(from)) => Ok(RevocationTarget::Subject(Party {
+            (None, Some(upstream), Some(from)) => Ok(RevocationTarget::Subject(RevokedParty {
                 upstream,
                 tenant: self.tenant.as_deref(),
                 value: value(from, text)?,

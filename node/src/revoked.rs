@@ -2,8 +2,8 @@
 
 use std::io;
 
-use exequatur_exchange::revocation::{Party, RevocationMode, RevocationTarget};
-use exequatur_operator::{Effect, Revocation, Revoked};
+use exequatur_exchange::revocation::{RevocationMode, RevocationTarget, RevokedParty};
+use exequatur_operator::{RequestedRevocation, RevocationEffect, Revoked};
 use serde::Serialize;
 
 use super::{CliError, Exit, Output, output::counted};
@@ -15,14 +15,14 @@ struct Said<'a> {
     receipt: &'a str,
     may_return: bool,
     #[serde(flatten)]
-    effect: Option<&'a Effect>,
+    effect: Option<&'a RevocationEffect>,
 }
 
 /// Writes the result. Returns an error if a region does not have the revocation yet, or if no known
 /// token matched.
 pub(super) fn answer(
     output: &mut Output<'_>,
-    revocation: &Revocation<'_>,
+    revocation: &RequestedRevocation<'_>,
     revoked: &Revoked,
 ) -> Result<(), CliError> {
     let Revoked { receipt, agreed, may_return, effect } = revoked;
@@ -44,7 +44,7 @@ pub(super) fn answer(
 
 fn write(
     out: &mut dyn io::Write,
-    revocation: &Revocation<'_>,
+    revocation: &RequestedRevocation<'_>,
     revoked: &Revoked,
 ) -> io::Result<()> {
     let Revoked { receipt, agreed, may_return, effect } = revoked;
@@ -61,9 +61,9 @@ fn write(
         }
     }
     match effect {
-        Some(Effect { region, known: false, .. }) if *agreed => {
+        Some(RevocationEffect { region, known: false, .. }) if *agreed => {
             let whose = match revocation.target.party() {
-                Some(Party { service: true, .. }) => "services",
+                Some(RevokedParty { service: true, .. }) => "services",
                 Some(_) => "people at home",
                 None => "tokens",
             };
@@ -75,10 +75,11 @@ fn write(
     if !receipt.is_empty() {
         writeln!(out, "receipt: {receipt}")?;
     }
-    let RevocationTarget::Subject(Party { upstream, service, .. }) = revocation.target else {
+    let RevocationTarget::Subject(RevokedParty { upstream, service, .. }) = revocation.target
+    else {
         return Ok(());
     };
-    if let Some(Effect { elsewhere, .. }) = known
+    if let Some(RevocationEffect { elsewhere, .. }) = known
         && service
         && !elsewhere.is_empty()
     {
@@ -103,7 +104,7 @@ fn write(
 }
 
 /// Explains why no known token matched, and what to do.
-fn unknown(revocation: &Revocation<'_>, effect: &Effect) -> String {
+fn unknown(revocation: &RequestedRevocation<'_>, effect: &RevocationEffect) -> String {
     let is_block = matches!(revocation.measure, RevocationMode::Block(_));
     if effect.ended.is_none() {
         return "the region's database did not answer in time, so the effect is unknown. Run the command again"
@@ -114,7 +115,7 @@ fn unknown(revocation: &Revocation<'_>, effect: &Effect) -> String {
                 The URI in `status` of a token names the region that issued it: revoke there"
             .to_owned();
     };
-    let Party { upstream, service, .. } = party;
+    let RevokedParty { upstream, service, .. } = party;
     let (whom, key) = if matches!(revocation.target, RevocationTarget::Session(_)) {
         ("session", "session")
     } else if service {
@@ -150,7 +151,7 @@ fn unknown(revocation: &Revocation<'_>, effect: &Effect) -> String {
 }
 
 /// Returns the command that repeats the revocation in another region. The value stays in its file.
-fn command(revocation: &Revocation<'_>, party: &Party<'_>) -> String {
+fn command(revocation: &RequestedRevocation<'_>, party: &RevokedParty<'_>) -> String {
     let is_session = matches!(revocation.target, RevocationTarget::Session(_));
     let kind = if is_session { "session" } else { "subject" };
     let mut command = format!("exequatur revoke {kind} --upstream {}", party.upstream);
@@ -190,26 +191,30 @@ mod tests {
         RevocationTarget::Subject(party(service))
     }
 
-    const fn party(service: bool) -> Party<'static> {
-        Party { upstream: "global", tenant: None, value: "carl@example.com", service }
+    const fn party(service: bool) -> RevokedParty<'static> {
+        RevokedParty { upstream: "global", tenant: None, value: "carl@example.com", service }
     }
 
     #[expect(clippy::unnecessary_wraps, reason = "the table has a case without one")]
-    fn effect(ended: impl Into<Option<u64>>, known: bool, elsewhere: &[&str]) -> Option<Effect> {
+    fn effect(
+        ended: impl Into<Option<u64>>,
+        known: bool,
+        elsewhere: &[&str],
+    ) -> Option<RevocationEffect> {
         let (region, elsewhere) =
             ("us-east".to_owned(), elsewhere.iter().map(ToString::to_string).collect());
-        Some(Effect { region, ended: ended.into(), known, is_home: true, elsewhere })
+        Some(RevocationEffect { region, ended: ended.into(), known, is_home: true, elsewhere })
     }
 
     fn said(
         format: Format,
         target: RevocationTarget<'_>,
         measure: RevocationMode,
-        effect: Option<Effect>,
+        effect: Option<RevocationEffect>,
         agreed: bool,
         may_return: bool,
     ) -> (String, String) {
-        let revocation = Revocation { target, measure, home: None, reason: None };
+        let revocation = RequestedRevocation { target, measure, home: None, reason: None };
         let revoked = Revoked { receipt: "r-1".to_owned(), agreed, may_return, effect };
         let mut out = Vec::new();
         let ended = answer(&mut Output::new(format, &mut out), &revocation, &revoked);
@@ -288,7 +293,7 @@ mod tests {
     #[test]
     fn the_only_possible_home_region_is_named() {
         let effect = effect(0, false, &["eu-central"]);
-        let effect = effect.map(|effect| Effect { is_home: false, ..effect });
+        let effect = effect.map(|effect| RevocationEffect { is_home: false, ..effect });
         let session = RevocationTarget::Session(party(false));
         let (_, message) = said(Format::Text, session, CUT, effect, true, false);
         let expected = "The home region of the session is `eu-central`, and nothing has ended: run \

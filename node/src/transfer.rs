@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_exchange::revocation::{RevocationMode, RevocationTarget};
-use exequatur_operator::Revocation;
+use exequatur_operator::RequestedRevocation;
 use exequatur_policy::region_policy::RegionPolicy;
 use serde::Serialize;
 
@@ -125,8 +125,8 @@ impl Transfer {
     }
 }
 
-const fn revocation(rule: &str, measure: RevocationMode) -> Revocation<'_> {
-    Revocation { target: RevocationTarget::Rule(rule), measure, home: None, reason: None }
+const fn revocation(rule: &str, measure: RevocationMode) -> RequestedRevocation<'_> {
+    RequestedRevocation { target: RevocationTarget::Rule(rule), measure, home: None, reason: None }
 }
 
 impl<'a> Borders<'a> {

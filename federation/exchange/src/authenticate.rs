@@ -114,7 +114,7 @@ pub fn needs_newer_keys(policy: &RegionPolicy, assertion: &str, keys: &JwkSet) -
 
 /// The client credentials of a request.
 #[derive(Clone)]
-pub enum Credentials {
+pub enum ClientCredentials {
     /// No credentials.
     Absent,
     /// `client_assertion` and its type, and the `client_id` parameter if sent.
@@ -135,7 +135,7 @@ pub enum Credentials {
         /// `client_id`
         client_id: String,
         /// The certificate.
-        certificate: ClientCertificate,
+        certificate: ProvedCertificate,
     },
     /// A client secret, from the `Authorization` header or the body.
     Secret {
@@ -152,7 +152,7 @@ pub enum Credentials {
 
 /// A TLS client certificate. The peer has proved possession of its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClientCertificate {
+pub struct ProvedCertificate {
     /// SHA-256 of its DER form.
     pub sha256: [u8; 32],
     /// The names in the certificate.
@@ -162,7 +162,7 @@ pub struct ClientCertificate {
     pub signed_for_client: bool,
 }
 
-impl fmt::Debug for Credentials {
+impl fmt::Debug for ClientCredentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Absent => "Absent",
@@ -245,20 +245,20 @@ impl<'policy> AuthenticatedClient<'policy> {
 /// Returns the refusal. An unknown client and a wrong secret have the same id.
 pub fn authenticate<'policy>(
     policy: &'policy RegionPolicy,
-    credentials: &Credentials,
+    credentials: &ClientCredentials,
     now: UnixTime,
 ) -> Result<AuthenticatedClient<'policy>, Refusal> {
     match credentials {
-        Credentials::Absent => Err(refusal::CLIENT_AUTHENTICATION_MISSING.into()),
-        Credentials::Several => Err(refusal::CLIENT_AUTHENTICATION_REPEATED.into()),
-        Credentials::Certificate { client_id, certificate } => {
+        ClientCredentials::Absent => Err(refusal::CLIENT_AUTHENTICATION_MISSING.into()),
+        ClientCredentials::Several => Err(refusal::CLIENT_AUTHENTICATION_REPEATED.into()),
+        ClientCredentials::Certificate { client_id, certificate } => {
             by_certificate(policy, client_id, certificate)
         }
-        Credentials::Secret { client_id, secret, in_body } => {
+        ClientCredentials::Secret { client_id, secret, in_body } => {
             by_secret(policy, client_id, secret, *in_body)
         }
-        Credentials::Attestation(brought) => attested::by_attestation(policy, brought, now),
-        Credentials::Assertion { kind, assertion, client_id, published } => {
+        ClientCredentials::Attestation(brought) => attested::by_attestation(policy, brought, now),
+        ClientCredentials::Assertion { kind, assertion, client_id, published } => {
             let jws = UnverifiedJws::parse(assertion).map_err(|fault| failed(fault.to_string()))?;
             let (client_id, keys) = (client_id.as_deref(), published.as_deref());
             // A client that signs its own assertions is both issuer and subject.
@@ -288,7 +288,7 @@ fn failed(cause: impl Into<RefusalCause>) -> Refusal {
 fn by_certificate<'policy>(
     policy: &'policy RegionPolicy,
     client_id: &str,
-    certificate: &ClientCertificate,
+    certificate: &ProvedCertificate,
 ) -> Result<AuthenticatedClient<'policy>, Refusal> {
     let client = policy.clients.get(&ClientId::new(client_id));
     let client = client.ok_or_else(|| failed(UNKNOWN_CLIENT))?;

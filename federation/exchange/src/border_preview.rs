@@ -15,7 +15,7 @@ use crate::{grants::border_redemption::carried, token::UnsignedToken};
 
 /// The scopes and claims that a user receives at one service.
 #[derive(Clone, Debug)]
-pub struct Arrival<'policy> {
+pub struct ServicePreview<'policy> {
     /// The service.
     pub resource: &'policy Resource,
     /// The scopes.
@@ -33,7 +33,7 @@ pub fn arrivals<'policy>(
     policy: &'policy RegionPolicy,
     from: &RegionId,
     grant: &UnsignedToken,
-) -> Result<Vec<Arrival<'policy>>, Refusal> {
+) -> Result<Vec<ServicePreview<'policy>>, Refusal> {
     let client = policy.clients.get(&grant.client).ok_or(refusal::GRANT_OF_ANOTHER_CLIENT)?;
     if !client.grants.contains(&Grant::JwtBearer) {
         return Err(refusal::GRANT_NOT_ALLOWED.into());
@@ -49,8 +49,8 @@ pub fn arrivals<'policy>(
             carried(&resource.scopes, &payload).into_iter().filter(taken).collect();
         let claims = rule.take(&payload).only(&resource.claims);
         let gets_a_token = resource.scopes.is_empty() || !scopes.is_empty();
-        gets_a_token.then_some(Arrival { resource, scopes, claims })
+        gets_a_token.then_some(ServicePreview { resource, scopes, claims })
     };
-    let arrivals: Vec<Arrival<'_>> = services.filter_map(at).collect();
+    let arrivals: Vec<ServicePreview<'_>> = services.filter_map(at).collect();
     if arrivals.is_empty() { Err(refusal::SCOPE_NOT_ALLOWED.into()) } else { Ok(arrivals) }
 }

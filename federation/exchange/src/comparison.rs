@@ -18,7 +18,7 @@ const EXAMPLES_MAX: usize = 3;
 
 /// A difference between two versions, for the requests of a client for a target.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Difference {
+pub struct VersionDifference {
     /// The client.
     pub client: String,
     /// The service, or the issuer of the other region or server.
@@ -57,16 +57,16 @@ pub struct Comparison {
     /// The number of requests that both versions decided.
     pub compared: u64,
     /// The differences, the most frequent first.
-    pub differences: Vec<Counted>,
+    pub differences: Vec<CountedDifference>,
     /// The number of differences that are not listed, because there are too many kinds.
     pub unlisted: u64,
 }
 
 /// A difference with its frequency.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Counted {
+pub struct CountedDifference {
     /// The difference.
-    pub difference: Difference,
+    pub difference: VersionDifference,
     /// The number of requests with this difference.
     pub count: u64,
     /// The ids of some of these requests.
@@ -75,9 +75,9 @@ pub struct Counted {
 
 /// Collects differences.
 #[derive(Clone, Debug, Default)]
-pub struct Tally {
+pub struct DifferenceTally {
     compared: u64,
-    differences: BTreeMap<Difference, (u64, Vec<String>)>,
+    differences: BTreeMap<VersionDifference, (u64, Vec<String>)>,
     unlisted: u64,
 }
 
@@ -87,7 +87,7 @@ pub fn differences(
     client: &str,
     old: Result<&UnsignedToken, &Refusal>,
     new: Result<&UnsignedToken, &Refusal>,
-) -> Vec<Difference> {
+) -> Vec<VersionDifference> {
     let (target, changes) = match (old, new) {
         (Ok(old), Ok(new)) => (&old.audience, between(old, new)),
         (Ok(old), Err(refusal)) => (&old.audience, vec![Change::Refused(reason(refusal))]),
@@ -95,7 +95,7 @@ pub fn differences(
         (Err(_), Err(_)) => return Vec::new(),
     };
     let difference =
-        |change| Difference { client: client.to_owned(), target: target.clone(), change };
+        |change| VersionDifference { client: client.to_owned(), target: target.clone(), change };
     changes.into_iter().map(difference).collect()
 }
 
@@ -137,9 +137,9 @@ pub(crate) fn scopes_beyond(some: &str, others: &str, change: fn(String) -> Chan
     beyond.map(|scope| change(scope.to_owned())).collect()
 }
 
-impl Tally {
+impl DifferenceTally {
     /// Adds the differences for one request.
-    pub fn add(&mut self, request_id: &str, differences: Vec<Difference>) {
+    pub fn add(&mut self, request_id: &str, differences: Vec<VersionDifference>) {
         self.compared = self.compared.saturating_add(1);
         for difference in differences {
             let is_full = self.differences.len() >= KINDS_MAX;
@@ -158,18 +158,19 @@ impl Tally {
     /// Returns the result.
     #[must_use]
     pub fn comparison(&self) -> Comparison {
-        let counted = self.differences.iter().map(|(difference, (count, examples))| Counted {
-            difference: difference.clone(),
-            count: *count,
-            examples: examples.clone(),
-        });
-        let mut differences: Vec<Counted> = counted.collect();
+        let counted =
+            self.differences.iter().map(|(difference, (count, examples))| CountedDifference {
+                difference: difference.clone(),
+                count: *count,
+                examples: examples.clone(),
+            });
+        let mut differences: Vec<CountedDifference> = counted.collect();
         differences.sort_by_key(|counted| std::cmp::Reverse(counted.count));
         Comparison { compared: self.compared, differences, unlisted: self.unlisted }
     }
 }
 
-impl fmt::Display for Difference {
+impl fmt::Display for VersionDifference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { client, target, change } = self;
         match change {
@@ -206,14 +207,14 @@ impl fmt::Display for Difference {
 mod tests {
     use super::*;
 
-    fn difference(target: &str) -> Difference {
+    fn difference(target: &str) -> VersionDifference {
         let change = Change::Released("roles".to_owned());
-        Difference { client: "gateway".to_owned(), target: target.to_owned(), change }
+        VersionDifference { client: "gateway".to_owned(), target: target.to_owned(), change }
     }
 
     #[test]
     fn differences_are_counted_with_examples_and_the_most_frequent_comes_first() {
-        let mut tally = Tally::default();
+        let mut tally = DifferenceTally::default();
         tally.add("r0", vec![difference("rare")]);
         (1..=5).for_each(|n| tally.add(&format!("r{n}"), vec![difference("often")]));
         tally.add("r6", Vec::new());
@@ -227,7 +228,7 @@ mod tests {
 
     #[test]
     fn many_kinds_are_only_counted() {
-        let mut tally = Tally::default();
+        let mut tally = DifferenceTally::default();
         (0..KINDS_MAX + 7).for_each(|n| tally.add("r", vec![difference(&n.to_string())]));
         let found = tally.comparison();
         assert_eq!((found.differences.len(), found.unlisted), (KINDS_MAX, 7));

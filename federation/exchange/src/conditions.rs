@@ -6,14 +6,14 @@
 use exequatur_core::refusal::{self, Refusal};
 use exequatur_policy::{
     claims::GlobalClaims,
-    conditions::{Authentication, ConditionPolicy, Effect, Facts, Principal, RequestedTarget},
+    conditions::{ConditionPolicy, Effect, Facts, LoginFacts, Principal, RequestedTarget},
     trust::Upstream,
 };
 use serde_json::Value;
 
 use crate::{
     checks::{
-        Target,
+        TokenTarget,
         authentication::{Floor, Login},
     },
     decision::{Exchanged, Origin},
@@ -36,7 +36,7 @@ struct Subject<'a> {
 /// Restricts a token by the conditions that apply. Also returns their names.
 pub(crate) fn restrict(
     context: &IssueContext<'_>,
-    target: Target<'_>,
+    target: TokenTarget<'_>,
     content: TokenContent,
     origin: &Origin,
 ) -> Result<(TokenContent, Vec<String>), Refusal> {
@@ -55,12 +55,14 @@ pub(crate) fn restrict(
         claims,
         client: context.client.client().id.as_str(),
         target: match &target {
-            Target::Resource(resource) => RequestedTarget::Resource(&resource.id),
-            Target::Beyond(crossing) => RequestedTarget::Destination(crossing.rule.to.as_str()),
+            TokenTarget::Resource(resource) => RequestedTarget::Resource(&resource.id),
+            TokenTarget::Beyond(crossing) => {
+                RequestedTarget::Destination(crossing.rule.to.as_str())
+            }
         },
         scope: &content.scope,
         purpose: content.purpose.as_ref().map(|purpose| purpose.name.as_str()),
-        authentication: Authentication {
+        authentication: LoginFacts {
             class: subject.login.acr,
             age: subject.login.age(context.now),
             methods: subject.methods.as_deref(),

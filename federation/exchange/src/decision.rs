@@ -18,7 +18,7 @@ use exequatur_policy::{
     claims::RegionalClaims,
     freshness::{self, DataScope, Freshness, ViewFacts},
     region_policy::RegionPolicy,
-    residency::{Destination, Effect, TransferRule},
+    residency::{Destination, RuleEffect, TransferRule},
 };
 use exequatur_verify::{
     jose::{JwsError, KeyId, SigningInput, UnverifiedJws},
@@ -28,7 +28,7 @@ use exequatur_verify::{
 use crate::{
     authenticate::Replay,
     binding::token_type,
-    checks::{Target, actor, requester, revocation_check},
+    checks::{TokenTarget, actor, requester, revocation_check},
     grants::{
         Continuation, EarlierUse, RegionalSubject, StoredLogin, border_grant, border_redemption,
         call, client_credentials, identity_assertion, onward, refresh_token,
@@ -41,7 +41,8 @@ use crate::{
     stored_subject::StoredSubject,
     token::{Authentication, RegionalToken, TokenId, TokenKind, UnsignedToken},
     verified::{
-        Admitted, IssuerKeys, Party, Presented, Role, VerifiedToken, admit, is_identity_assertion,
+        Admitted, IssuerKeys, Party, Presented, TokenRole, VerifiedToken, admit,
+        is_identity_assertion,
     },
 };
 
@@ -195,7 +196,7 @@ pub struct Exchanged {
     /// The actor, if the request had an actor token.
     pub actor: Option<Actor>,
     /// The effects of the claim rules, for the record.
-    pub effects: Vec<Effect>,
+    pub effects: Vec<RuleEffect>,
     /// The transfer rule and its destination, if the token leaves the region.
     pub transfer: Option<(String, Destination)>,
     /// True if the client used a refresh token.
@@ -311,7 +312,7 @@ impl Origin {
     pub(crate) fn exchange(
         subject: Admitted<'_>,
         actor: Option<Admitted<'_>>,
-        effects: Vec<Effect>,
+        effects: Vec<RuleEffect>,
         rule: Option<&TransferRule>,
     ) -> Self {
         Self::Exchange(Box::new(Exchanged {
@@ -362,10 +363,10 @@ pub fn decide(
                 return Err(refusal::ACTOR_TOKEN_TYPE_UNSUPPORTED.into());
             }
             let IssueContext { policy, now, .. } = *context;
-            let subject = admit(policy, Role::Subject, asked.subject_type, subject, now)?;
+            let subject = admit(policy, TokenRole::Subject, asked.subject_type, subject, now)?;
             requester::check_subject(context, &subject)?;
             let actor = match asked.actor_type.zip(actor) {
-                Some((kind, token)) => Some(admit(policy, Role::Actor, kind, token, now)?),
+                Some((kind, token)) => Some(admit(policy, TokenRole::Actor, kind, token, now)?),
                 None => None,
             };
             if let Some(actor) = &actor {
@@ -428,13 +429,13 @@ pub(crate) fn exchange(
     let keeps = refresh_token::keeps(context, &asked.target, &subject, actor.as_ref());
     let context = &IssueContext { login: context.login.filter(|_| keeps), ..*context };
     match asked.target {
-        Target::Resource(resource) => {
+        TokenTarget::Resource(resource) => {
             let scopes = Scopes::OfToken;
             let mut token = token_exchange::issue(context, resource, subject, actor, scopes)?;
             token.continuation = refresh_token::begin(context, &token, asked.subject_type);
             Ok(token)
         }
-        Target::Beyond(crossing) => {
+        TokenTarget::Beyond(crossing) => {
             revocation_check::check_border(context, &crossing)?;
             border_grant::issue(context, crossing, subject, actor)
         }

@@ -25,7 +25,7 @@ const SPARE: Ttl = Ttl::from_seconds(30);
 
 /// The conditions in a gateway's configuration for the requests to a service.
 #[derive(Clone, Debug)]
-pub struct Conditions<'policy> {
+pub struct GatewayConditions<'policy> {
     /// The issuer of this region.
     issuer: &'policy str,
     resource: &'policy Resource,
@@ -61,7 +61,7 @@ pub enum Denial {
     Misconfigured,
 }
 
-impl<'policy> Conditions<'policy> {
+impl<'policy> GatewayConditions<'policy> {
     /// Checks the conditions that a gateway has sent. `resource` is the identifier or the short
     /// name of a service. All `scopes` and `roles` are required. The subject is not known yet, so
     /// the conditions can follow `other`, a version of the rules that applies to some subjects.
@@ -158,7 +158,7 @@ impl<'policy> Conditions<'policy> {
 }
 
 /// Returns whether a wrong clock of this node can be the cause of a refusal of
-/// [`Conditions::check`]: the token has expired, or the time of its proof is not accepted.
+/// [`GatewayConditions::check`]: the token has expired, or the time of its proof is not accepted.
 #[must_use]
 pub fn depends_on_clock(refusal: &Refusal) -> bool {
     let mut members = refusal.cause.iter().flat_map(|cause| cause.members());

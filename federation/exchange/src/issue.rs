@@ -10,7 +10,7 @@ use exequatur_policy::{
     details::Detail,
     freshness::{self, Bounds, DataScope, Freshness, ViewFacts},
     region_policy::{RegionPolicy, Resource, TokenForm},
-    residency::{ProjectionInput, Purpose},
+    residency::{ProjectionInput, TransferPurpose},
     subject::PairwiseKey,
 };
 use exequatur_verify::{
@@ -22,7 +22,7 @@ use serde_json::Value;
 use crate::{
     authenticate::AuthenticatedClient,
     binding::ProvedKey,
-    checks::Target,
+    checks::TokenTarget,
     conditions,
     decision::{Authorization, Origin},
     grants::Drawn,
@@ -86,7 +86,7 @@ pub(crate) struct TokenContent {
     pub(crate) authentication: Authentication,
     /// All claims that the region releases. The target gets those that its rule lists.
     pub(crate) claims: RegionalClaims,
-    pub(crate) purpose: Option<Purpose>,
+    pub(crate) purpose: Option<TransferPurpose>,
     pub(crate) details: Vec<Detail>,
     /// The subject of a token that belongs to a chain of calls. Its claims follow from the token.
     pub(crate) chain: Option<Box<StoredSubject>>,
@@ -124,7 +124,7 @@ impl IssueContext<'_> {
     /// Builds the token and its signing input. This is the only place where tokens are built.
     pub(crate) fn issue(
         &self,
-        target: Target<'_>,
+        target: TokenTarget<'_>,
         content: TokenContent,
         sealed: Sealed,
         freshness: Freshness,
@@ -134,22 +134,22 @@ impl IssueContext<'_> {
         let granted = self.login.map(|_| content.scope.clone());
         let (content, conditions) = conditions::restrict(self, target, content, &origin)?;
         let (form, typ, audience, client) = match target {
-            Target::Resource(resource) => {
+            TokenTarget::Resource(resource) => {
                 (resource.form, resource.typ, resource.id.as_str(), &self.client.client().id)
             }
-            Target::Beyond(crossing) => {
+            TokenTarget::Beyond(crossing) => {
                 (TokenForm::Jwt, content.kind.typ(), crossing.issuer, crossing.client)
             }
         };
         let given = match target {
-            Target::Resource(resource) => &resource.claims,
-            Target::Beyond(crossing) => &crossing.rule.claims,
+            TokenTarget::Resource(resource) => &resource.claims,
+            TokenTarget::Beyond(crossing) => &crossing.rule.claims,
         };
         let claims = content.claims.only(given);
         let txn = content.chain.as_ref().map(|chain| chain.txn);
         // The last token of a chain cannot be exchanged, so nothing is stored for it.
         let is_exchanged =
-            matches!(target, Target::Resource(resource) if !resource.calls.is_empty());
+            matches!(target, TokenTarget::Resource(resource) if !resource.calls.is_empty());
         let stored = content.chain.filter(|_| is_exchanged).map(|mut stored| {
             stored.claims = claims.clone();
             stored

@@ -36,7 +36,7 @@ use crate::{
     seal::{DigestKey, ReaderKey, SealKeys, Versions},
     sealing::Sealing,
     token::{RegionalToken, TokenId, UnsignedToken},
-    verified::{Admitted, IssuerKeys, Party, Presented, Role, admit, admit_unsigned},
+    verified::{Admitted, IssuerKeys, Party, Presented, TokenRole, admit, admit_unsigned},
 };
 
 /// The input of a rehearsal.
@@ -263,7 +263,7 @@ fn admit_subject(
         Some(keys) => {
             let keys = Some(IssuerKeys::Available(keys));
             let token = TokenFacts { presented: Presented::Read(subject), keys };
-            admit(policy, Role::Subject, kind, token, now)
+            admit(policy, TokenRole::Subject, kind, token, now)
         }
     }
 }

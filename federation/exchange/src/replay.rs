@@ -3,7 +3,8 @@
 //! A record contains the client, the target, the names of the claims, the scopes and the time, and
 //! no value of a claim. So a replay knows which claims the target would gain or lose, which scopes
 //! it would lose, and whether the token would end earlier. It applies the conditions that read only
-//! these facts. It names the [others](Replay::skipped), and the [keys](Replay::unjudged) whose
+//! these facts. It names the [others](PolicyReplay::skipped), and the
+//! [keys](PolicyReplay::unjudged) whose
 //! change it cannot judge. Refused requests cannot be decided again, because their records do not
 //! say what they asked for.
 
@@ -13,13 +14,13 @@ use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_policy::{
     claims::RegionalClaims,
     client::{Client, ClientId},
-    conditions::{Authentication, Conditions, Effect, Facts, Principal, RequestedTarget},
+    conditions::{Conditions, Effect, Facts, LoginFacts, Principal, RequestedTarget},
     region_policy::{RegionPolicy, Resource},
-    residency::{Action, ClaimRule, TransferRule},
+    residency::{ClaimAction, ClaimRule, TransferRule},
 };
 use serde::Deserialize;
 
-use crate::comparison::{Change, Difference, scopes_beyond};
+use crate::comparison::{Change, VersionDifference, scopes_beyond};
 
 /// The facts that a record contains. Conditions that read others are skipped.
 const RECORDED: [&str; 8] =
@@ -67,7 +68,7 @@ struct Kind<'r> {
 
 /// Two versions of the rules, prepared for many records.
 #[derive(Debug)]
-pub struct Replay<'p> {
+pub struct PolicyReplay<'p> {
     old: &'p RegionPolicy,
     new: &'p RegionPolicy,
     conditions: Conditions,
@@ -97,13 +98,13 @@ impl RecordedToken {
     }
 }
 
-impl<'p> Replay<'p> {
+impl<'p> PolicyReplay<'p> {
     /// Prepares a replay. `old` is the version that decided the records.
     #[must_use]
     pub fn new(old: &'p RegionPolicy, new: &'p RegionPolicy) -> Self {
         let (conditions, skipped) = new.conditions.reading_only(&RECORDED);
         let by_claim = |policy: &RegionPolicy| -> BTreeMap<(Option<String>, String), String> {
-            let releasing = policy.rules.iter().filter(|rule| rule.action != Action::Drop);
+            let releasing = policy.rules.iter().filter(|rule| rule.action != ClaimAction::Drop);
             let key = |rule: &ClaimRule| (rule.upstream.clone(), rule.to.clone());
             releasing.map(|rule| (key(rule), meaning(rule))).collect()
         };
@@ -144,12 +145,12 @@ impl<'p> Replay<'p> {
 
     /// Returns what the new version would decide differently.
     #[must_use]
-    pub fn decide(&self, token: &RecordedToken) -> Vec<Difference> {
+    pub fn decide(&self, token: &RecordedToken) -> Vec<VersionDifference> {
         let changes = match (permitted(self.old, token), permitted(self.new, token)) {
             (_, Err(why)) => vec![Change::Refused(why)],
             (old, Ok(new)) => self.between(token, old.ok().as_ref(), &new),
         };
-        let difference = |change| Difference {
+        let difference = |change| VersionDifference {
             client: token.client.clone(),
             target: token.resource.clone(),
             change,
@@ -241,7 +242,7 @@ impl<'p> Replay<'p> {
             },
             scope: &token.scope,
             purpose: border.map(|border| border.purpose.as_str()),
-            authentication: Authentication::default(),
+            authentication: LoginFacts::default(),
             now: token.at,
             network: None,
             view_age: None,
@@ -277,10 +278,9 @@ fn permitted<'p>(policy: &'p RegionPolicy, token: &RecordedToken) -> Result<Perm
         }
     };
     let is_released = |claim: &&String| match &token.upstream {
-        Some(upstream) => policy
-            .rules
-            .iter()
-            .any(|rule| rule.to == **claim && rule.action != Action::Drop && rule.is_for(upstream)),
+        Some(upstream) => policy.rules.iter().any(|rule| {
+            rule.to == **claim && rule.action != ClaimAction::Drop && rule.is_for(upstream)
+        }),
         None => policy.imports.values().any(|import| import.claims.contains(*claim)),
     };
     let claims = listed.iter().filter(is_released).map(String::as_str).collect();
@@ -381,7 +381,7 @@ mod tests {
 
     fn replayed(new: &str, change: &Value) -> Vec<Change> {
         let (old, new) = (policy(REGION), policy(new));
-        let found = Replay::new(&old, &new).decide(&record(change));
+        let found = PolicyReplay::new(&old, &new).decide(&record(change));
         found.into_iter().map(|difference| difference.change).collect()
     }
 
@@ -421,9 +421,12 @@ mod tests {
             "parent_sha256": null, "parent_token_id": "t", "expires": 1_782_000_010,
         }));
         let (old, new) = (policy(&permitted), policy(&format!("{REGION}{service}")));
-        assert_eq!(Replay::new(&old, &old).decide(&record), []);
-        let found = Replay::new(&old, &new).decide(&record);
-        assert!(matches!(&found[..], [Difference { change: Change::Refused(_), .. }]), "{found:?}");
+        assert_eq!(PolicyReplay::new(&old, &old).decide(&record), []);
+        let found = PolicyReplay::new(&old, &new).decide(&record);
+        assert!(
+            matches!(&found[..], [VersionDifference { change: Change::Refused(_), .. }]),
+            "{found:?}"
+        );
     }
 
     #[test]
@@ -444,8 +447,8 @@ mod tests {
             "parent_sha256": null, "parent_token_id": "t", "expires": 1_782_000_010,
         }));
         let (old, new) = (giving("\"read\", \"write\""), giving("\"write\""));
-        assert_eq!(Replay::new(&old, &old).decide(&record), []);
-        let found = Replay::new(&old, &new).decide(&record);
+        assert_eq!(PolicyReplay::new(&old, &old).decide(&record), []);
+        let found = PolicyReplay::new(&old, &new).decide(&record);
         let changes: Vec<Change> = found.into_iter().map(|difference| difference.change).collect();
         assert_eq!(changes, [Change::ScopeRemoved("read".to_owned())]);
     }
@@ -464,13 +467,13 @@ mod tests {
         assert_eq!(found, [Change::Refused(why)]);
         assert_eq!(replayed(&new, &json!({"at": 1_782_086_400, "expires": 1_782_086_700})), []);
         let (old, new) = (policy(REGION), policy(&new));
-        assert_eq!(Replay::new(&old, &new).skipped(), ["c/vpn", "c/mfa"]);
+        assert_eq!(PolicyReplay::new(&old, &new).skipped(), ["c/vpn", "c/mfa"]);
     }
 
     #[test]
     fn changed_keys_that_no_record_is_sufficient_for_are_named() {
         let (old, orders) = (policy(REGION), "https://api.eu.example/orders");
-        assert_eq!(Replay::new(&old, &old).unjudged(), Vec::<String>::new());
+        assert_eq!(PolicyReplay::new(&old, &old).unjudged(), Vec::<String>::new());
         let mut new = policy(REGION);
         let service = new.resources.get_mut(orders).unwrap();
         service.acr = Some("urn:example:other".to_owned());
@@ -480,9 +483,9 @@ mod tests {
         service.ttl = Some(Ttl::from_seconds(3_600));
         let keys = ["acr", "auth_age_max", "require_sender_constraint", "scopes", "ttl"];
         let named = keys.map(|key| format!("`{key}` of {orders}"));
-        assert_eq!(Replay::new(&old, &new).unjudged(), named);
+        assert_eq!(PolicyReplay::new(&old, &new).unjudged(), named);
         // A replay finds fewer scopes and a shorter lifetime.
-        assert_eq!(Replay::new(&new, &old).unjudged(), named[..3]);
+        assert_eq!(PolicyReplay::new(&new, &old).unjudged(), named[..3]);
     }
 
     #[test]

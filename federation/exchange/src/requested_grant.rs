@@ -17,7 +17,7 @@ use exequatur_verify::jose::UnverifiedJws;
 
 use crate::{
     authenticate::AuthenticatedClient,
-    checks::{Target, scope, target},
+    checks::{TokenTarget, scope, target},
     decision::ExchangeRequest,
     grants::{AskedCall, Crossing, RegionalSubject, call},
 };
@@ -45,7 +45,7 @@ pub struct AskedExchange<'policy> {
     /// Declared kind of the actor token.
     pub actor_type: Option<TokenType>,
     /// The target.
-    pub target: Target<'policy>,
+    pub target: TokenTarget<'policy>,
 }
 
 impl<'policy> AskedExchange<'policy> {
@@ -58,8 +58,8 @@ impl<'policy> AskedExchange<'policy> {
             return Err(refusal::ACTOR_TOKEN_TYPE_UNSUPPORTED.into());
         }
         match self.target {
-            Target::Beyond(crossing) => Ok(crossing),
-            Target::Resource(_) => Err(refusal::SUBJECT_TOKEN_UNTRUSTED
+            TokenTarget::Beyond(crossing) => Ok(crossing),
+            TokenTarget::Resource(_) => Err(refusal::SUBJECT_TOKEN_UNTRUSTED
                 .because("the subject token is a border grant, and the target is a service")),
         }
     }
@@ -70,7 +70,7 @@ impl Asked<'_> {
     /// region. Returns `None` for any other subject token.
     #[must_use]
     pub fn onward_grant(&self, subject_token: &str) -> Option<UnverifiedJws> {
-        let Self::Exchange(AskedExchange { target: Target::Beyond(_), .. }) = self else {
+        let Self::Exchange(AskedExchange { target: TokenTarget::Beyond(_), .. }) = self else {
             return None;
         };
         let grant = UnverifiedJws::parse(subject_token).ok()?;
@@ -81,14 +81,14 @@ impl Asked<'_> {
     #[must_use]
     pub fn freshness(&self, policy: &RegionPolicy, view: &ViewFacts) -> Freshness {
         let (bounds, data_scope) = match self {
-            Self::Exchange(AskedExchange { target: Target::Resource(resource), .. }) => {
+            Self::Exchange(AskedExchange { target: TokenTarget::Resource(resource), .. }) => {
                 (&resource.freshness, DataScope::Resident)
             }
-            Self::Call(call @ AskedCall { target: Target::Resource(resource), .. }) => {
+            Self::Call(call @ AskedCall { target: TokenTarget::Resource(resource), .. }) => {
                 (&resource.freshness, call.data_scope())
             }
-            Self::Exchange(AskedExchange { target: Target::Beyond(_), .. })
-            | Self::Call(AskedCall { target: Target::Beyond(_), .. }) => {
+            Self::Exchange(AskedExchange { target: TokenTarget::Beyond(_), .. })
+            | Self::Call(AskedCall { target: TokenTarget::Beyond(_), .. }) => {
                 (&policy.freshness, DataScope::Border)
             }
             // A refresh does not ask the provider. It therefore needs a current view of the other
@@ -109,7 +109,7 @@ impl Asked<'_> {
         matches!(
             self,
             Self::Exchange(AskedExchange {
-                target: Target::Beyond(Crossing { there: None, .. }),
+                target: TokenTarget::Beyond(Crossing { there: None, .. }),
                 ..
             })
         )
@@ -119,16 +119,18 @@ impl Asked<'_> {
     #[must_use]
     pub fn key_purpose(&self) -> KeyPurpose {
         match self {
-            Self::Exchange(AskedExchange { target: Target::Beyond(crossing), .. })
-            | Self::Call(AskedCall { target: Target::Beyond(crossing), .. })
+            Self::Exchange(AskedExchange { target: TokenTarget::Beyond(crossing), .. })
+            | Self::Call(AskedCall { target: TokenTarget::Beyond(crossing), .. })
                 if crossing.there.is_some() =>
             {
                 KeyPurpose::BorderGrant
             }
-            Self::Exchange(AskedExchange { target: Target::Beyond(_), .. })
-            | Self::Call(AskedCall { target: Target::Beyond(_), .. }) => KeyPurpose::AccessToken,
-            Self::Exchange(AskedExchange { target: Target::Resource(resource), .. })
-            | Self::Call(AskedCall { target: Target::Resource(resource), .. })
+            Self::Exchange(AskedExchange { target: TokenTarget::Beyond(_), .. })
+            | Self::Call(AskedCall { target: TokenTarget::Beyond(_), .. }) => {
+                KeyPurpose::AccessToken
+            }
+            Self::Exchange(AskedExchange { target: TokenTarget::Resource(resource), .. })
+            | Self::Call(AskedCall { target: TokenTarget::Resource(resource), .. })
             | Self::Redemption(resource)
             | Self::Own(resource)
             | Self::Refresh(resource) => KeyPurpose::of_tokens(resource.algorithm),
@@ -175,12 +177,12 @@ pub fn precheck<'policy>(
         },
         Grant::JwtBearer | Grant::ClientCredentials => {
             match target::resolve(policy, client.client(), request)? {
-                Target::Resource(resource) if grant == Grant::JwtBearer => {
+                TokenTarget::Resource(resource) if grant == Grant::JwtBearer => {
                     Asked::Redemption(resource)
                 }
-                Target::Resource(resource) => Asked::Own(resource),
+                TokenTarget::Resource(resource) => Asked::Own(resource),
                 // Only a token exchange can lead to another region.
-                Target::Beyond(_) => return Err(refusal::TRANSFER_NOT_ALLOWED.into()),
+                TokenTarget::Beyond(_) => return Err(refusal::TRANSFER_NOT_ALLOWED.into()),
             }
         }
     };
@@ -199,7 +201,7 @@ fn refresh<'policy>(
     if client.client().refresh_for.is_none() {
         return Err(refusal::GRANT_NOT_ALLOWED.into());
     }
-    let Target::Resource(resource) = target::resolve(policy, client.client(), request)? else {
+    let TokenTarget::Resource(resource) = target::resolve(policy, client.client(), request)? else {
         return Err(refusal::TRANSFER_NOT_ALLOWED.into());
     };
     scope::check_grammar(request.scope.as_deref())?;
@@ -221,9 +223,9 @@ fn exchange<'policy>(
     };
     let target = target::resolve(policy, client.client(), request)?;
     let issued = match target {
-        Target::Resource(_) => TokenType::AccessToken.urn(),
-        Target::Beyond(Crossing { there: Some(_), .. }) => TokenType::Jwt.urn(),
-        Target::Beyond(Crossing { there: None, .. }) => TOKEN_TYPE_IDENTITY_ASSERTION,
+        TokenTarget::Resource(_) => TokenType::AccessToken.urn(),
+        TokenTarget::Beyond(Crossing { there: Some(_), .. }) => TokenType::Jwt.urn(),
+        TokenTarget::Beyond(Crossing { there: None, .. }) => TOKEN_TYPE_IDENTITY_ASSERTION,
     };
     if request.requested_token_type.as_ref().is_some_and(|requested| requested != issued) {
         return Err(refusal::REQUESTED_TOKEN_TYPE_UNSUPPORTED.into());

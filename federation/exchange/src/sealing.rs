@@ -13,7 +13,7 @@ use exequatur_policy::subject::Subject;
 use serde_json::Value;
 
 use crate::{
-    checks::Target,
+    checks::TokenTarget,
     grants::border_redemption::Grant,
     issue::IssueContext,
     party::Identity,
@@ -44,15 +44,15 @@ pub(crate) struct Sealed {
 pub(crate) fn of_login(
     context: &IssueContext<'_>,
     subject: Option<&Admitted<'_>>,
-    target: Target<'_>,
+    target: TokenTarget<'_>,
 ) -> Result<Sealed, Refusal> {
     let client = client_of(context);
     let region = context.policy.region_number;
     let login = context.login.map(|of| Ancestor { region, status: of.reference, client });
     let (there, others, rule) = match target {
-        Target::Resource(resource) => (None, &resource.introspect_in, None),
+        TokenTarget::Resource(resource) => (None, &resource.introspect_in, None),
         // Regions to which the subject may continue check revocations too, so they are readers.
-        Target::Beyond(crossing) => {
+        TokenTarget::Beyond(crossing) => {
             (crossing.there, &crossing.rule.onward, Some(crossing.rule_reference()))
         }
     };
@@ -69,7 +69,7 @@ pub(crate) fn of_call(
     parent: &RegionalToken,
     trailer: &Trailer,
     subject: Option<Identity<'_>>,
-    target: Target<'_>,
+    target: TokenTarget<'_>,
 ) -> Result<Sealed, Refusal> {
     // The issuing region, which may stand in for the region of the policy.
     let region = context.sealing.keys.region;
@@ -77,22 +77,22 @@ pub(crate) fn of_call(
     let ancestors = std::iter::once(parent).chain(trailer.ancestors.items().iter().copied());
     let ancestors: Vec<Ancestor> = ancestors.collect();
     match target {
-        Target::Resource(_) if trailer.rule.is_some() => {
+        TokenTarget::Resource(_) if trailer.rule.is_some() => {
             // Only the home region can compute digests for other regions.
             let (position, client) = (context.sealing.position, client_of(context));
             let ancestors = List::new(ancestors).map_err(|_| refusal::CHAIN_TOO_LONG)?;
             let own = Trailer { position, client, ancestors, ..trailer.clone() };
             sealed(context, own, &BTreeMap::new())
         }
-        Target::Resource(resource) => {
+        TokenTarget::Resource(resource) => {
             let others = numbers(context, &resource.introspect_in);
             of_resident(context, subject, ancestors, None, others)
         }
         // The border grant will be an ancestor itself.
-        Target::Beyond(_) if ancestors.len() >= ANCESTORS_MAX => {
+        TokenTarget::Beyond(_) if ancestors.len() >= ANCESTORS_MAX => {
             Err(refusal::CHAIN_TOO_LONG.into())
         }
-        Target::Beyond(crossing) => {
+        TokenTarget::Beyond(crossing) => {
             let rule = Some(crossing.rule_reference());
             of_resident(context, subject, ancestors, rule, crossing.there)
         }
@@ -145,7 +145,7 @@ fn of_resident(
 pub(crate) fn of_grant(
     context: &IssueContext<'_>,
     grant: &Grant<'_>,
-    target: Target<'_>,
+    target: TokenTarget<'_>,
 ) -> Result<Sealed, Refusal> {
     let position = context.sealing.position;
     let trailer = &grant.trailer;
@@ -154,8 +154,8 @@ pub(crate) fn of_grant(
     let ancestors: Vec<Ancestor> = ancestors.collect();
     let client = client_of(context);
     let (onward, own_entry) = match target {
-        Target::Resource(_) => (None, 0),
-        Target::Beyond(crossing) => (Some(crossing.rule_reference()).zip(crossing.there), 1),
+        TokenTarget::Resource(_) => (None, 0),
+        TokenTarget::Beyond(crossing) => (Some(crossing.rule_reference()).zip(crossing.there), 1),
     };
     if ancestors.len() + own_entry > ANCESTORS_MAX {
         return Err(refusal::CHAIN_TOO_LONG.into());

@@ -13,7 +13,7 @@ use exequatur_core::{
 };
 use exequatur_policy::{
     claims::RegionalClaims, client::ClientId, details::Detail, region_policy::TokenForm,
-    residency::Purpose,
+    residency::TransferPurpose,
 };
 use exequatur_verify::{
     jose::{
@@ -27,7 +27,7 @@ use serde_json::{Map, Value};
 use crate::{
     binding::Confirmation,
     revocation::Revocable,
-    seal::{OpenError, SEALED_CLAIM, SealKeys, TokenName, Trailer},
+    seal::{SEALED_CLAIM, SealKeys, TokenName, Trailer, UnsealError},
 };
 
 pub use opaque::{OpaqueToken, OpaqueUse};
@@ -166,7 +166,7 @@ pub struct UnsignedToken {
     /// Claims that the region releases to this resource or region.
     pub claims: RegionalClaims,
     /// The purpose of a border crossing; `None` without one.
-    pub purpose: Option<Purpose>,
+    pub purpose: Option<TransferPurpose>,
     /// The authorization details for the resource (RFC 9396).
     pub details: Vec<Detail>,
     /// The key that a user of the token must prove; `None` for a bearer token.
@@ -234,7 +234,7 @@ pub struct RegionalToken {
     token_id: String,
     expires: UnixTime,
     status: StatusReference,
-    sealed: Result<Trailer, OpenError>,
+    sealed: Result<Trailer, UnsealError>,
 }
 
 impl RegionalToken {
@@ -323,7 +323,7 @@ impl RegionalToken {
             expires: time("exp")?.max(time("exq_until").unwrap_or_default()),
             status: StatusReference::from_claim(payload.get("status")?, issuer)?,
             payload,
-            sealed: Err(OpenError::Untried),
+            sealed: Err(UnsealError::Untried),
         })
     }
 
@@ -414,7 +414,7 @@ impl RegionalToken {
     /// # Errors
     /// The trailer could not be opened. The revocation state of the token is then unknown, and it
     /// must not be accepted.
-    pub const fn sealed(&self) -> Result<&Trailer, OpenError> {
+    pub const fn sealed(&self) -> Result<&Trailer, UnsealError> {
         match &self.sealed {
             Ok(trailer) => Ok(trailer),
             Err(error) => Err(*error),

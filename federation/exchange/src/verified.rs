@@ -138,7 +138,7 @@ pub enum IssuerKeys {
 
 /// The role of a token in a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum TokenRole {
     /// `subject_token`
     Subject,
     /// `actor_token`
@@ -232,7 +232,7 @@ impl Admitted<'_> {
 /// The refusal for the first check that fails; its id names the role.
 pub fn admit(
     policy: &RegionPolicy,
-    role: Role,
+    role: TokenRole,
     kind: TokenType,
     token: TokenFacts,
     now: UnixTime,
@@ -244,7 +244,7 @@ pub fn admit(
 
 /// Returns the refusal of a subject token that cannot be parsed.
 pub(crate) fn unreadable(fault: JwsError) -> Refusal {
-    Ids::of(Role::Subject).of_text(fault)
+    Ids::of(TokenRole::Subject).of_text(fault)
 }
 
 /// Admits a subject token without verifying its signature. Only for rehearsals, which issue
@@ -255,7 +255,7 @@ pub(crate) fn admit_unsigned(
     read: Result<UnverifiedJws, JwsError>,
     now: UnixTime,
 ) -> Result<Admitted<'_>, Refusal> {
-    let ids = Ids::of(Role::Subject);
+    let ids = Ids::of(TokenRole::Subject);
     let jws = read.map_err(|fault| ids.of_text(fault))?;
     let upstream = policy.upstreams.get(jws.issuer().unwrap_or_default());
     let upstream = upstream.ok_or_else(|| ids.untrusted.because(cause::of_issuer(policy)))?;
@@ -273,7 +273,7 @@ pub(crate) fn admit_kept(
     token: Arc<VerifiedToken>,
     expires: UnixTime,
 ) -> Result<Admitted<'_>, Refusal> {
-    let ids = Ids::of(Role::Subject);
+    let ids = Ids::of(TokenRole::Subject);
     let upstream = policy.upstreams.get(token.issuer());
     let upstream = upstream.ok_or_else(|| ids.untrusted.because(cause::of_issuer(policy)))?;
     let service = addressed(policy, &ids, kind, upstream, &token, |_| Ok(()))?;

@@ -22,7 +22,7 @@ pub struct StateDigest {
 
 /// The result of comparing a node's state digest with the leader's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum DigestVerdict {
     /// The leader has not applied the node's last entry, or no longer knows its own digest there.
     Unknown,
     /// The node's digest equals the leader's.
@@ -70,10 +70,15 @@ impl Agreement {
 
     /// Returns the verdict on a node other than the leader.
     #[must_use]
-    pub fn verdict(&self, node: NodeId, leader: NodeId, voters: &BTreeSet<NodeId>) -> Verdict {
+    pub fn verdict(
+        &self,
+        node: NodeId,
+        leader: NodeId,
+        voters: &BTreeSet<NodeId>,
+    ) -> DigestVerdict {
         let index = match self.reports.get(&node) {
-            None => return Verdict::Unknown,
-            Some(Reported::Same(_)) => return Verdict::Same,
+            None => return DigestVerdict::Unknown,
+            Some(Reported::Same(_)) => return DigestVerdict::Same,
             Some(Reported::Differs(index)) => *index,
         };
         let agrees = |voter: &&NodeId| {
@@ -81,15 +86,15 @@ impl Agreement {
                 || matches!(self.reports.get(voter), Some(Reported::Same(known)) if *known >= index)
         };
         if is_most(voters.iter().filter(agrees).count(), voters) {
-            Verdict::Minority { index }
+            DigestVerdict::Minority { index }
         } else {
-            Verdict::Differs
+            DigestVerdict::Differs
         }
     }
 
     /// Returns the leader's verdict on itself.
     #[must_use]
-    pub fn verdict_of_leader(&self, leader: NodeId, voters: &BTreeSet<NodeId>) -> Verdict {
+    pub fn verdict_of_leader(&self, leader: NodeId, voters: &BTreeSet<NodeId>) -> DigestVerdict {
         let others =
             self.reports.iter().filter(|(node, _)| voters.contains(node) && **node != leader);
         let differing: Vec<u64> = others
@@ -99,8 +104,10 @@ impl Agreement {
             })
             .collect();
         match differing.iter().max() {
-            Some(index) if is_most(differing.len(), voters) => Verdict::Minority { index: *index },
-            _ => Verdict::Same,
+            Some(index) if is_most(differing.len(), voters) => {
+                DigestVerdict::Minority { index: *index }
+            }
+            _ => DigestVerdict::Same,
         }
     }
 }
@@ -136,7 +143,7 @@ mod tests {
         agreement
     }
 
-    fn verdicts(agreement: &Agreement, voters: &BTreeSet<NodeId>) -> Vec<Verdict> {
+    fn verdicts(agreement: &Agreement, voters: &BTreeSet<NodeId>) -> Vec<DigestVerdict> {
         let leader = node(LEADER);
         let others = voters.iter().filter(|voter| **voter != leader);
         std::iter::once(agreement.verdict_of_leader(leader, voters))
@@ -148,18 +155,25 @@ mod tests {
     fn one_of_three_that_differs_is_the_minority_once_the_third_is_known_to_agree() {
         let voters = voters(1..=3);
         let alone = agreement_of(&[(3, 10, false)]);
-        assert_eq!(verdicts(&alone, &voters), [Verdict::Same, Verdict::Unknown, Verdict::Differs]);
+        assert_eq!(
+            verdicts(&alone, &voters),
+            [DigestVerdict::Same, DigestVerdict::Unknown, DigestVerdict::Differs]
+        );
         let behind = agreement_of(&[(3, 10, false), (2, 9, true)]);
-        assert_eq!(verdicts(&behind, &voters), [Verdict::Same, Verdict::Same, Verdict::Differs]);
+        assert_eq!(
+            verdicts(&behind, &voters),
+            [DigestVerdict::Same, DigestVerdict::Same, DigestVerdict::Differs]
+        );
         let known = agreement_of(&[(3, 10, false), (3, 20, false), (2, 10, true)]);
-        let minority = Verdict::Minority { index: 10 };
-        assert_eq!(verdicts(&known, &voters), [Verdict::Same, Verdict::Same, minority]);
+        let minority = DigestVerdict::Minority { index: 10 };
+        assert_eq!(verdicts(&known, &voters), [DigestVerdict::Same, DigestVerdict::Same, minority]);
     }
 
     #[test]
     fn a_leader_that_differs_from_both_others_is_the_minority() {
         let agreement = agreement_of(&[(2, 10, false), (3, 12, false)]);
-        let expected = [Verdict::Minority { index: 12 }, Verdict::Differs, Verdict::Differs];
+        let expected =
+            [DigestVerdict::Minority { index: 12 }, DigestVerdict::Differs, DigestVerdict::Differs];
         assert_eq!(verdicts(&agreement, &voters(1..=3)), expected);
     }
 
@@ -167,7 +181,12 @@ mod tests {
     fn no_node_stops_without_a_majority_on_either_side() {
         let agreement = agreement_of(&[(2, 10, true), (3, 10, false), (4, 10, false)]);
         let verdicts = verdicts(&agreement, &voters(1..=4));
-        let expected = [Verdict::Same, Verdict::Same, Verdict::Differs, Verdict::Differs];
+        let expected = [
+            DigestVerdict::Same,
+            DigestVerdict::Same,
+            DigestVerdict::Differs,
+            DigestVerdict::Differs,
+        ];
         assert_eq!(verdicts, expected);
     }
 
@@ -175,18 +194,18 @@ mod tests {
     fn a_learner_counts_for_no_side_but_gets_a_verdict() {
         let voters = voters(1..=3);
         let learner = agreement_of(&[(9, 10, false), (8, 10, true)]);
-        assert_eq!(learner.verdict(node(9), node(LEADER), &voters), Verdict::Differs);
+        assert_eq!(learner.verdict(node(9), node(LEADER), &voters), DigestVerdict::Differs);
         let learner = agreement_of(&[(9, 10, false), (2, 10, true)]);
         let verdict = learner.verdict(node(9), node(LEADER), &voters);
-        assert_eq!(verdict, Verdict::Minority { index: 10 });
+        assert_eq!(verdict, DigestVerdict::Minority { index: 10 });
         let learners = agreement_of(&[(7, 1, false), (8, 1, false), (9, 1, false)]);
-        assert_eq!(learners.verdict_of_leader(node(LEADER), &voters), Verdict::Same);
+        assert_eq!(learners.verdict_of_leader(node(LEADER), &voters), DigestVerdict::Same);
     }
 
     #[test]
     fn a_node_whose_ledger_was_replaced_by_a_snapshot_is_the_same_again() {
         let agreement = agreement_of(&[(2, 10, true), (3, 10, false), (3, 30, true)]);
-        assert_eq!(verdicts(&agreement, &voters(1..=3)), [Verdict::Same; 3]);
+        assert_eq!(verdicts(&agreement, &voters(1..=3)), [DigestVerdict::Same; 3]);
         let late = agreement_of(&[(2, 10, true), (3, 10, false), (3, 30, true), (3, 11, false)]);
         assert_eq!(late, agreement);
     }

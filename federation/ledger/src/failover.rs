@@ -35,7 +35,7 @@ pub const DRILL_SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The reason why a node does not bring its region back from a drill yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hold {
+pub enum ReturnDelay {
     /// The node's audit log accepts no authorizations, so the region could not issue tokens.
     NoAuditLog,
     /// The drill runs on this node.
@@ -46,7 +46,7 @@ pub enum Hold {
     None,
 }
 
-impl Hold {
+impl ReturnDelay {
     /// Returns the reason that remains when no node has confirmed for this time that it runs the
     /// drill.
     #[must_use]
@@ -64,18 +64,25 @@ pub struct DrillWitness {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Seen {
     InService,
-    Drill(Hold),
+    Drill(ReturnDelay),
 }
 
 impl DrillWitness {
     /// Returns who runs the drill, from what the node sees now: whether the ledger has the region
     /// in a drill, and whether the drill runs on this node.
-    pub const fn look(&mut self, in_drill: bool, runs_here: bool) -> Hold {
+    pub const fn look(&mut self, in_drill: bool, runs_here: bool) -> ReturnDelay {
         let hold = match (in_drill, runs_here, self.last) {
-            (_, true, _) => Hold::Here,
-            (true, false, Some(Seen::InService | Seen::Drill(Hold::Elsewhere))) => Hold::Elsewhere,
-            (true, false, Some(Seen::Drill(Hold::Here | Hold::NoAuditLog | Hold::None)) | None)
-            | (false, false, _) => Hold::None,
+            (_, true, _) => ReturnDelay::Here,
+            (true, false, Some(Seen::InService | Seen::Drill(ReturnDelay::Elsewhere))) => {
+                ReturnDelay::Elsewhere
+            }
+            (
+                true,
+                false,
+                Some(Seen::Drill(ReturnDelay::Here | ReturnDelay::NoAuditLog | ReturnDelay::None))
+                | None,
+            )
+            | (false, false, _) => ReturnDelay::None,
         };
         self.last = Some(if in_drill || runs_here { Seen::Drill(hold) } else { Seen::InService });
         hold
@@ -108,17 +115,22 @@ impl Ledger {
     /// A region that serves may propose it too. The answer then shows that an earlier command
     /// without an answer no longer takes the region out of service.
     #[must_use]
-    pub fn may_return(&self, own: RegionNumber, hold: Hold, now: UnixTime) -> Option<bool> {
+    pub fn may_return(&self, own: RegionNumber, hold: ReturnDelay, now: UnixTime) -> Option<bool> {
         let in_drill = self.drill(own).is_some();
         let is_agreed = !in_drill || self.return_agreed_at(own).is_some();
-        let may = hold == Hold::None && is_agreed;
+        let may = hold == ReturnDelay::None && is_agreed;
         (in_drill || self.serves(own)).then(|| may && self.is_in_step(own, now))
     }
 
     /// Returns the commands that a node of region `own` must propose for a failover at `now`, by
     /// its clock. A node whose clock is wrong proposes none: its region could not issue tokens.
     #[must_use]
-    pub fn due_in_failover(&self, own: RegionNumber, hold: Hold, now: UnixTime) -> Vec<Command> {
+    pub fn due_in_failover(
+        &self,
+        own: RegionNumber,
+        hold: ReturnDelay,
+        now: UnixTime,
+    ) -> Vec<Command> {
         if self.id().is_none() || !self.is_in_step(own, now) {
             return Vec::new();
         }
@@ -132,7 +144,7 @@ impl Ledger {
     }
 
     /// Returns whether a region must now return to service by its own proposal.
-    fn returns(&self, own: RegionNumber, hold: Hold) -> bool {
+    fn returns(&self, own: RegionNumber, hold: ReturnDelay) -> bool {
         let away = |row: &RegionRow| {
             row.state != RegionState::Active && row.stand_in.is_some() && !row.revoked
         };
@@ -141,11 +153,11 @@ impl Ledger {
         let is_only_node = self.members().filter(|(_, row)| row.region == own).nth(1).is_none();
         self.region(own).is_some_and(away)
             && match hold {
-                Hold::Here | Hold::NoAuditLog => false,
+                ReturnDelay::Here | ReturnDelay::NoAuditLog => false,
                 // If the region has no other node, the command that began the drill took effect
                 // only after it had failed.
-                Hold::Elsewhere => is_over || is_only_node,
-                Hold::None => true,
+                ReturnDelay::Elsewhere => is_over || is_only_node,
+                ReturnDelay::None => true,
             }
     }
 

@@ -17,7 +17,9 @@ use super::{
     Batch, KeyThumbprint, Kind, LedgerId, LogName, Objection, Outcome, PolicyVersion, Proposal,
     rules::{self, Admission, BatchTime, Verdict},
     snapshot::{self, Begin, SnapshotError, SnapshotHead},
-    state::{ConfigRow, KeyRow, KeyState, LogRow, MemberRow, Owner, RegionRow, Revoked, State},
+    state::{
+        ConfigRow, KeyRow, KeyState, LogRow, MemberRow, Owner, RegionRow, SharedRevocations, State,
+    },
 };
 use crate::membership::{EpochNotice, NodeId};
 
@@ -348,8 +350,8 @@ impl Ledger {
 
     /// Returns the revocations of all regions. They are shared with the ledger.
     #[must_use]
-    pub fn revoked(&self) -> Revoked {
-        Revoked {
+    pub fn revoked(&self) -> SharedRevocations {
+        SharedRevocations {
             regions: Arc::clone(&self.state.regions),
             owners: Arc::clone(&self.state.revocations),
         }

@@ -31,7 +31,7 @@ mod state;
 mod usage;
 
 pub use admission::{Bearer, CLOCK_SECONDS_APART_MAX, admit};
-pub use agreement::{Agreement, StateDigest, Verdict};
+pub use agreement::{Agreement, DigestVerdict, StateDigest};
 pub use batch::{BATCH_BYTES_MAX, Batch, BatchBuilder};
 pub use clocks::clocks_agree;
 pub use command::{
@@ -48,7 +48,7 @@ pub use entry::{
     Vote,
 };
 pub use envelope::{EnvelopeError, Kind};
-pub use failover::{DRILL_MAX, DRILL_SILENCE_MAX, DrillWitness, Hold, LOST_AFTER};
+pub use failover::{DRILL_MAX, DRILL_SILENCE_MAX, DrillWitness, LOST_AFTER, ReturnDelay};
 pub use issuance::{IssuanceBlocked, NoStandIn};
 pub use key::{
     IdentityKey, IdentityKeyError, KeyPurpose, KeyThumbprint, LedgerKey, Signature, with_low_s,
@@ -70,7 +70,7 @@ pub use snapshot::{SnapshotError, SnapshotHead, TABLE_BYTES_MAX};
 pub use state::{
     ConfigRow, Cosigner, CutRow, EndedLogin, FederationRow, Head, Indexes, KeyRow, KeyState,
     LedgerPosition, ListRow, LogRow, Logouts, MarkedHead, MemberRow, Owner, PendingAction,
-    PendingRow, Quota, ROWS_PER_SHARD_MAX, RegionRow, Revoked, SHARDS, Sharded, Spread, Staged,
-    Window, login_key,
+    PendingRow, Quota, ROWS_PER_SHARD_MAX, RegionRow, SHARDS, Sharded, SharedRevocations, Spread,
+    Staged, Window, login_key,
 };
 pub use usage::TableUsage;

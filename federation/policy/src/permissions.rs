@@ -10,7 +10,7 @@ use crate::{
     calls::{CALLS_MAX, Callee},
     client::{ActsAs, BoundSubject, Client, Grant, UpstreamIds},
     region_policy::{RegionPolicy, Resource},
-    residency::{Action, ClaimRule, Coarsening, TransferRule},
+    residency::{ClaimAction, ClaimRule, Coarsening, TransferRule},
     trust::Marker,
 };
 
@@ -327,7 +327,7 @@ fn names(client: &Client, ids: &UpstreamIds, at: &str, say: &mut impl FnMut(Stri
 fn sources<'l>(policy: &'l RegionPolicy, claim: &str) -> impl Iterator<Item = String> + use<'l> {
     let claim = claim.to_owned();
     let releases =
-        move |rule: &&ClaimRule| rule.to == claim && !matches!(rule.action, Action::Drop);
+        move |rule: &&ClaimRule| rule.to == claim && !matches!(rule.action, ClaimAction::Drop);
     policy.rules.iter().filter(releases).map(|rule| {
         let from: Vec<&str> = rule.from.iter().map(|from| from.as_str()).collect();
         let of = rule.upstream.as_ref().map_or_else(String::new, |name| format!(" of {name}"));
@@ -344,23 +344,23 @@ fn sources<'l>(policy: &'l RegionPolicy, claim: &str) -> impl Iterator<Item = St
 }
 
 /// Describes an action with all its parameters.
-fn described(action: &Action) -> String {
+fn described(action: &ClaimAction) -> String {
     let with = match action {
-        Action::Coarsen(Coarsening::AgeOver { years }) => years.to_string(),
-        Action::Coarsen(Coarsening::Country { countries: among })
-        | Action::Coarsen(Coarsening::EmailDomain { domains: among })
-        | Action::Coarsen(Coarsening::PostalPrefix { prefixes: among }) => among.join(", "),
-        Action::Constant(value) => value.to_string(),
-        Action::Map(map) => {
+        ClaimAction::Coarsen(Coarsening::AgeOver { years }) => years.to_string(),
+        ClaimAction::Coarsen(Coarsening::Country { countries: among })
+        | ClaimAction::Coarsen(Coarsening::EmailDomain { domains: among })
+        | ClaimAction::Coarsen(Coarsening::PostalPrefix { prefixes: among }) => among.join(", "),
+        ClaimAction::Constant(value) => value.to_string(),
+        ClaimAction::Map(map) => {
             let pairs: Vec<String> =
                 map.iter().map(|(from, to)| format!("{from} = {to}")).collect();
             pairs.join(", ")
         }
-        Action::Coarsen(Coarsening::Year)
-        | Action::Drop
-        | Action::Keep
-        | Action::Pseudonymise(_)
-        | Action::Rename => return action.as_str().to_owned(),
+        ClaimAction::Coarsen(Coarsening::Year)
+        | ClaimAction::Drop
+        | ClaimAction::Keep
+        | ClaimAction::Pseudonymise(_)
+        | ClaimAction::Rename => return action.as_str().to_owned(),
     };
     format!("{}: {with}", action.as_str())
 }

@@ -29,7 +29,7 @@ pub struct Authority {
 }
 
 /// A certificate with its private key, as PEM.
-pub struct Certified {
+pub struct CertificateWithKey {
     /// The certificate.
     pub certificate: String,
     /// The private key.
@@ -54,7 +54,7 @@ impl Authority {
     ///
     /// # Errors
     /// The library failed.
-    pub(crate) fn server(&self, now: UnixTime) -> Result<Certified, rcgen::Error> {
+    pub(crate) fn server(&self, now: UnixTime) -> Result<CertificateWithKey, rcgen::Error> {
         let mut server = parameters(&HOSTS, "Exequatur demo region", now)?;
         server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         self.sign(server)
@@ -64,7 +64,7 @@ impl Authority {
     ///
     /// # Errors
     /// The URI is invalid, or the library failed.
-    pub fn node(&self, uri: &str, now: UnixTime) -> Result<Certified, rcgen::Error> {
+    pub fn node(&self, uri: &str, now: UnixTime) -> Result<CertificateWithKey, rcgen::Error> {
         let mut node = parameters(&[], "Exequatur demo node", now)?;
         node.subject_alt_names = vec![SanType::URI(uri.try_into()?)];
         node.extended_key_usages =
@@ -72,12 +72,12 @@ impl Authority {
         self.sign(node)
     }
 
-    fn sign(&self, mut parameters: CertificateParams) -> Result<Certified, rcgen::Error> {
+    fn sign(&self, mut parameters: CertificateParams) -> Result<CertificateWithKey, rcgen::Error> {
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         parameters.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate()?;
         let certificate = parameters.signed_by(&key, &self.issuer)?.pem();
-        Ok(Certified { certificate, key: Zeroizing::new(key.serialize_pem()) })
+        Ok(CertificateWithKey { certificate, key: Zeroizing::new(key.serialize_pem()) })
     }
 }
 

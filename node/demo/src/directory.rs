@@ -20,7 +20,7 @@ const FILE_MODE: u32 = 0o600;
 
 /// The demo's directory. If it is temporary, it is removed when this value is dropped.
 #[derive(Debug)]
-pub struct Directory {
+pub struct DemoDirectory {
     path: PathBuf,
     temporary: bool,
 }
@@ -49,7 +49,7 @@ pub enum FilesError {
     Port(#[source] io::Error),
 }
 
-impl Directory {
+impl DemoDirectory {
     /// Returns the directory `named`, which is created if it does not exist, or a new one in the
     /// system's directory for temporary files.
     pub fn prepare(named: Option<&Path>, entropy: &dyn Entropy) -> Result<Self, FilesError> {
@@ -129,7 +129,7 @@ impl Directory {
     }
 }
 
-impl Drop for Directory {
+impl Drop for DemoDirectory {
     fn drop(&mut self) {
         if self.temporary
             && let Err(error) = fs::remove_dir_all(&self.path)
@@ -170,20 +170,20 @@ mod tests {
     #[test]
     fn a_directory_made_for_the_run_goes_with_it_and_a_named_one_stays() {
         let entropy = SystemEntropy::default();
-        let temporary = Directory::prepare(None, &entropy).unwrap();
+        let temporary = DemoDirectory::prepare(None, &entropy).unwrap();
         let path = temporary.path().to_owned();
         assert!(path.is_dir());
         drop(temporary);
         assert!(!path.exists());
 
         let outer = tempfile::tempdir().unwrap();
-        drop(Directory::prepare(Some(outer.path()), &entropy).unwrap());
+        drop(DemoDirectory::prepare(Some(outer.path()), &entropy).unwrap());
         assert!(outer.path().is_dir());
     }
 
     #[test]
     fn a_directory_that_is_kept_stays() {
-        let mut kept = Directory::prepare(None, &SystemEntropy::default()).unwrap();
+        let mut kept = DemoDirectory::prepare(None, &SystemEntropy::default()).unwrap();
         kept.keep();
         let path = kept.path().to_owned();
         drop(kept);
@@ -194,7 +194,8 @@ mod tests {
     fn refuses_a_directory_that_holds_something() {
         let outer = tempfile::tempdir().unwrap();
         fs::write(outer.path().join("region.toml"), "mine").unwrap();
-        let error = Directory::prepare(Some(outer.path()), &SystemEntropy::default()).unwrap_err();
+        let error =
+            DemoDirectory::prepare(Some(outer.path()), &SystemEntropy::default()).unwrap_err();
         assert!(matches!(error, FilesError::NotEmpty { .. }), "{error}");
         assert_eq!(fs::read_to_string(outer.path().join("region.toml")).unwrap(), "mine");
     }
@@ -203,7 +204,7 @@ mod tests {
     fn refuses_a_path_that_would_need_quoting() {
         let outer = tempfile::tempdir().unwrap();
         let path = outer.path().join("a \"b\"");
-        let error = Directory::prepare(Some(&path), &SystemEntropy::default()).unwrap_err();
+        let error = DemoDirectory::prepare(Some(&path), &SystemEntropy::default()).unwrap_err();
         assert!(matches!(error, FilesError::Path { .. }), "{error}");
     }
 }

@@ -13,9 +13,9 @@ use zeroize::Zeroizing;
 
 use super::{
     bound::KeyClient,
-    certificate::{Authority, Certified},
+    certificate::{Authority, CertificateWithKey},
     configuration::{self, Site},
-    directory::{Directory, FilesError},
+    directory::{DemoDirectory, FilesError},
     http::Credentials,
     key::Es256Key,
     softhsm::Slot,
@@ -64,7 +64,7 @@ pub(crate) struct FileValues<'a> {
 #[derive(Debug)]
 pub(crate) struct Place {
     pub(crate) site: Site,
-    pub(crate) directory: Directory,
+    pub(crate) directory: DemoDirectory,
     pub(crate) slot: Option<Slot>,
 }
 
@@ -72,7 +72,7 @@ pub(crate) struct Place {
 /// shared files and of the regions' directories. `authority` certifies the region's server, and is
 /// `None` over plain HTTP.
 pub(crate) fn write(
-    above: &Directory,
+    above: &DemoDirectory,
     place: &Place,
     values: &FileValues<'_>,
     authority: Option<&Authority>,
@@ -82,7 +82,7 @@ pub(crate) fn write(
     let port = || free_port().map_err(FilesError::Port);
     let [public, operations, peer] = [port()?, port()?, port()?];
     if let Some(authority) = authority {
-        let Certified { certificate, key } = authority.server(seams.clock.now())?;
+        let CertificateWithKey { certificate, key } = authority.server(seams.clock.now())?;
         directory.write("tls.pem", &certificate)?;
         directory.write("tls.key", &key)?;
     }
@@ -125,7 +125,7 @@ pub(crate) fn write(
 /// # Errors
 /// Returns [`FilesError::Io`] if the file cannot be written.
 pub(crate) fn write_credentials(
-    directory: &Directory,
+    directory: &DemoDirectory,
     credentials: &Credentials,
 ) -> Result<(), FilesError> {
     let line = Zeroizing::new(format!("user = \"{}:{}\"\n", credentials.id, *credentials.secret));
@@ -139,7 +139,7 @@ pub(crate) fn write_credentials(
 /// # Errors
 /// The key cannot be created, or a file cannot be written.
 pub(crate) fn new_key_client(
-    directory: &Directory,
+    directory: &DemoDirectory,
     id: &'static str,
 ) -> Result<KeyClient, FilesError> {
     let key = Es256Key::generate()?;
@@ -192,7 +192,8 @@ mod tests {
     #[test]
     fn a_client_s_credentials_stand_in_a_file_that_curl_reads() {
         let outer = tempfile::tempdir().unwrap();
-        let directory = Directory::prepare(Some(outer.path()), &SystemEntropy::default()).unwrap();
+        let directory =
+            DemoDirectory::prepare(Some(outer.path()), &SystemEntropy::default()).unwrap();
         let secret = Zeroizing::new("s3cret".to_owned());
         write_credentials(&directory, &Credentials { id: "orders-api", secret }).unwrap();
         let line = fs::read_to_string(outer.path().join("orders-api.curl")).unwrap();

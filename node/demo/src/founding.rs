@@ -7,9 +7,9 @@ use exequatur_core::time::UnixTime;
 
 use super::{
     DemoError,
-    certificate::{Authority, Certified},
+    certificate::{Authority, CertificateWithKey},
     configuration::{FEDERATION, Member, NodeMade, federation},
-    directory::{Directory, FilesError},
+    directory::{DemoDirectory, FilesError},
     files::{FEDERATION_FILE, Layout, Place},
     program::Program,
 };
@@ -22,7 +22,7 @@ pub(crate) struct Seat {
 }
 
 /// Writes a first version of `federation.toml`, before any region has a key.
-pub(crate) fn draft(above: &Directory, layouts: &[&Layout]) -> Result<(), FilesError> {
+pub(crate) fn draft(above: &DemoDirectory, layouts: &[&Layout]) -> Result<(), FilesError> {
     let members: Vec<Member> = layouts.iter().map(|layout| member(layout, None)).collect();
     above.write(FEDERATION_FILE, &federation(&members))?;
     Ok(())
@@ -33,7 +33,7 @@ pub(crate) fn draft(above: &Directory, layouts: &[&Layout]) -> Result<(), FilesE
 /// # Errors
 /// A file cannot be written, or a command fails.
 pub(crate) async fn found(
-    above: &Directory,
+    above: &DemoDirectory,
     seats: &[Seat],
     now: UnixTime,
 ) -> Result<(), DemoError> {
@@ -48,7 +48,8 @@ pub(crate) async fn found(
             .map_err(FilesError::from)?;
         authorities.write(&format!("{name}-ca.pem"), &authority.pem)?;
         let uri = format!("spiffe://{FEDERATION}/region/{name}/node/{}", node.id);
-        let Certified { certificate, key } = authority.node(&uri, now).map_err(FilesError::from)?;
+        let CertificateWithKey { certificate, key } =
+            authority.node(&uri, now).map_err(FilesError::from)?;
         place.directory.write("peer.pem", &certificate)?;
         place.directory.write("peer.key", &key)?;
         members.push(member(layout, Some(node)));
@@ -71,7 +72,7 @@ pub(crate) async fn found(
 }
 
 /// Gives a region the key with which another region seals data for it, as `introspect_in` requires.
-async fn hand_over_key(above: &Directory, from: &Seat, to: &Seat) -> Result<(), DemoError> {
+async fn hand_over_key(above: &DemoDirectory, from: &Seat, to: &Seat) -> Result<(), DemoError> {
     let name = to.layout.site.name;
     let [offer, key] =
         ["offer", "key"].map(|kind| text(&above.path().join(format!("{name}.{kind}"))));

@@ -8,7 +8,7 @@ use exequatur_platform::entropy::{EntropyError, draw};
 use exequatur_policy::{
     claims::GlobalClaims,
     config::{Compiled, Diagnostic, SourceFile, compile},
-    residency::{Cause, ProjectionFault, ProjectionInput, Step, explain},
+    residency::{DropCause, ProjectionFault, ProjectionInput, Step, explain},
     subject::{PairwiseKey, Subject},
 };
 use exequatur_server::node::Seams;
@@ -60,7 +60,7 @@ pub(crate) fn steps(
 pub(crate) fn described(step: &Step) -> &'static str {
     match (step.rule, step.cause) {
         (Some(_), _) => step.action,
-        (None, Some(Cause::Protocol)) => "protocol",
+        (None, Some(DropCause::Protocol)) => "protocol",
         (None, _) => "drop",
     }
 }

@@ -13,7 +13,7 @@ use exequatur_platform::entropy::{Entropy, EntropyError, draw};
 use tokio::process::Command;
 use zeroize::Zeroizing;
 
-use super::directory::{Directory, FilesError};
+use super::directory::{DemoDirectory, FilesError};
 
 /// The environment variable that names SoftHSM's configuration file.
 pub const ENVIRONMENT: &str = "SOFTHSM2_CONF";
@@ -62,7 +62,7 @@ pub enum SoftHsmError {
 /// Creates a slot in a region's directory. The label of its token is the region's name.
 pub async fn make_slot(
     label: &'static str,
-    directory: &Directory,
+    directory: &DemoDirectory,
     entropy: &dyn Entropy,
 ) -> Result<Slot, SoftHsmError> {
     let module = installed_module(&MODULES)?;
@@ -139,7 +139,7 @@ mod tests {
     async fn a_slot_is_made_in_the_demo_s_own_directory() {
         let outer = tempfile::tempdir().unwrap();
         let entropy = SystemEntropy::default();
-        let directory = Directory::prepare(Some(outer.path()), &entropy).unwrap();
+        let directory = DemoDirectory::prepare(Some(outer.path()), &entropy).unwrap();
         let slot = make_slot("eu-central", &directory, &entropy).await.unwrap();
         assert!(slot.module.exists());
         assert_eq!(std::fs::read_to_string(&slot.pin_file).unwrap().len(), 16);

@@ -13,7 +13,7 @@ use super::{
     commands::Commands,
     configuration::{BILLING_API, GATEWAY, INTROSPECTOR, ORDERS_API, SITES, SecretHashes, Site},
     custody::Custody,
-    directory::{Directory, FilesError},
+    directory::{DemoDirectory, FilesError},
     federation::{Agreed, Failover, LogoutEntry, Regions},
     files::{self, FileValues, Layout, Place},
     founding::{self, Seat},
@@ -65,7 +65,7 @@ impl Stage<'_> {
         signals: &mut Signals,
     ) -> Result<(), DemoError> {
         let mut directory =
-            Directory::prepare(self.options.dir.as_deref(), self.seams.entropy.as_ref())?;
+            DemoDirectory::prepare(self.options.dir.as_deref(), self.seams.entropy.as_ref())?;
         let Streams { out, progress } = streams;
         let mut progress = Page::new(progress, false);
         let prepared = tokio::select! {
@@ -104,7 +104,11 @@ impl Stage<'_> {
     }
 
     /// Writes the files, creates the regions' keys and databases, and founds the federation.
-    async fn prepare(&self, above: &Directory, page: &mut Page<'_>) -> Result<Prepared, DemoError> {
+    async fn prepare(
+        &self,
+        above: &DemoDirectory,
+        page: &mut Page<'_>,
+    ) -> Result<Prepared, DemoError> {
         story::opening(page)?;
         story::up(page, "global issuer", &self.issuer, None)?;
         let now = self.seams.clock.now();
@@ -157,7 +161,7 @@ impl Stage<'_> {
     }
 
     /// Creates a region's directory, and its slot if keys are in SoftHSM.
-    async fn place(&self, site: Site, above: &Directory) -> Result<Place, DemoError> {
+    async fn place(&self, site: Site, above: &DemoDirectory) -> Result<Place, DemoError> {
         let directory = above.below(site.name)?;
         let slot = match self.options.hsm {
             true => {
@@ -225,7 +229,7 @@ impl Stage<'_> {
         &self,
         results: &StoryResult,
         prepared: &Prepared,
-        directory: &Directory,
+        directory: &DemoDirectory,
         out: &mut dyn Write,
     ) -> Result<(), DemoError> {
         let home = prepared.seats.first().ok_or(DemoError::NoRegion)?;

@@ -4,14 +4,14 @@
 
 use std::{collections::BTreeSet, io, time::Duration};
 
-use exequatur_policy::residency::{Cause, Outcome, Step, is_protocol_claim};
+use exequatur_policy::residency::{ClaimOutcome, DropCause, Step, is_protocol_claim};
 use serde_json::{Map, Value};
 
 use super::{
     border::Border,
     commands::Commands,
     configuration::{GATEWAY, INTROSPECTOR, OTHER_REGION},
-    directory::Directory,
+    directory::DemoDirectory,
     journey::{Exchange, Journey},
     page::{COLUMNS, Cell, Page, Tone, cut},
     propagation::Spread,
@@ -126,7 +126,7 @@ pub(crate) fn federation(page: &mut Page<'_>, output: &StoryResult) -> io::Resul
 }
 
 /// Prints the last line, after all processes ended.
-pub(crate) fn ended(page: &mut Page<'_>, directory: &Directory) -> io::Result<()> {
+pub(crate) fn ended(page: &mut Page<'_>, directory: &DemoDirectory) -> io::Result<()> {
     let files = if directory.is_kept() { "is kept" } else { "is removed" };
     page.heading(&format!("Stopped. {} {files}.", directory.path().display()))?;
     page.flush()
@@ -173,7 +173,7 @@ fn rules(page: &mut Page<'_>, journey: &Journey) -> io::Result<()> {
         Cell::new("result", Tone::Dim, result),
     ])?;
     let (protocol, rest): (Vec<&Step>, Vec<&Step>) =
-        journey.steps.iter().partition(|step| step.cause == Some(Cause::Protocol));
+        journey.steps.iter().partition(|step| step.cause == Some(DropCause::Protocol));
     for step in rest {
         rule(page, step, journey)?;
     }
@@ -187,7 +187,7 @@ fn rules(page: &mut Page<'_>, journey: &Journey) -> io::Result<()> {
 fn rule(page: &mut Page<'_>, step: &Step, journey: &Journey) -> io::Result<()> {
     let number = step.line.map_or_else(|| "-".to_owned(), |line| line.to_string());
     let (result, tone) = match (step.outcome, &step.to, step.cause) {
-        (Outcome::Released, Some(to), _) => match journey.regional.claims.get(to) {
+        (ClaimOutcome::Released, Some(to), _) => match journey.regional.claims.get(to) {
             Some(value) => (format!("{to} = {}", text(value)), Tone::Good),
             None => (format!("{to}, not for this resource"), Tone::Dim),
         },

@@ -3,7 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use exequatur_platform::entropy::SystemEntropy;
-use exequatur_policy::residency::{Cause, Outcome, Step};
+use exequatur_policy::residency::{ClaimOutcome, DropCause, Step};
 use exequatur_server::node::Seams;
 use http::StatusCode;
 use serde_json::{Map, Value, json};
@@ -13,7 +13,7 @@ use super::{
     certificate::Authority,
     commands::Commands,
     configuration::{BILLING_API, ORDERS_API, SITES, SecretHashes},
-    directory::Directory,
+    directory::DemoDirectory,
     federation::{Agreed, Failover, LogoutEntry},
     files::{self, FileValues, Layout, Place},
     founding,
@@ -30,7 +30,7 @@ pub(crate) fn seams() -> Seams {
 /// Writes the files of all regions, as they are before `exequatur init`. The story's region is the
 /// first.
 pub(crate) fn written(outer: &Path, plain_http: bool) -> Vec<Layout> {
-    let above = Directory::prepare(Some(outer), &SystemEntropy::default()).unwrap();
+    let above = DemoDirectory::prepare(Some(outer), &SystemEntropy::default()).unwrap();
     let hash = format!("sha256:{}:{}", "A".repeat(22), "A".repeat(43));
     let secret_hashes = SecretHashes { gateway: &hash, introspector: &hash };
     for id in [ORDERS_API, BILLING_API] {
@@ -94,10 +94,10 @@ pub(crate) fn journey() -> Journey {
         steps: vec![
             step("/realm_access/roles", Some((38, "map")), Ok("roles")),
             step("/email", Some((50, "coarsen to email-domain")), Ok("email_domain")),
-            step("/name", Some((62, "drop")), Err(Cause::ByRule)),
-            step("/iss", None, Err(Cause::Protocol)),
-            step("/phone_number", None, Err(Cause::NoRule)),
-            step("/sid", None, Err(Cause::Protocol)),
+            step("/name", Some((62, "drop")), Err(DropCause::ByRule)),
+            step("/iss", None, Err(DropCause::Protocol)),
+            step("/phone_number", None, Err(DropCause::NoRule)),
+            step("/sid", None, Err(DropCause::Protocol)),
         ],
         exchange: Exchange {
             access_token: "eyJhbGciOiJFUzI1NiJ9.e30.c2ln".to_owned(),
@@ -182,14 +182,18 @@ pub(crate) fn results() -> StoryResult {
     }
 }
 
-fn step(claim: &str, rule: Option<(usize, &'static str)>, released: Result<&str, Cause>) -> Step {
+fn step(
+    claim: &str,
+    rule: Option<(usize, &'static str)>,
+    released: Result<&str, DropCause>,
+) -> Step {
     Step {
         claim: claim.to_owned(),
         rule: rule.map(|_| 0),
         line: rule.map(|(line, _)| line),
         action: rule.map_or("none", |(_, action)| action),
         to: released.ok().map(str::to_owned),
-        outcome: if released.is_ok() { Outcome::Released } else { Outcome::Dropped },
+        outcome: if released.is_ok() { ClaimOutcome::Released } else { ClaimOutcome::Dropped },
         cause: released.err(),
     }
 }

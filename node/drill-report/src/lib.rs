@@ -12,6 +12,6 @@ pub use charts::{Charts, Traffic};
 pub use history::{History, Overdue, date, files};
 pub use live::{ClientFigures, Figures, Interrupted, Live, Observation, PROMISES, RequestFigures};
 pub use report::{
-    Availability, Class, Control, Criterion, Files, Line, Lost, Objective, Percentiles, Report,
-    Verdict, milliseconds_at, rounded,
+    Availability, Class, Control, Criterion, Line, Lost, Objective, Percentiles, Report,
+    ReportFiles, Verdict, milliseconds_at, rounded,
 };

@@ -171,7 +171,7 @@ pub struct Report {
 
 /// The report that a region signs, and the path of the signed statement.
 #[derive(Debug)]
-pub struct Files {
+pub struct ReportFiles {
     /// `report.json`.
     pub json: PathBuf,
     /// `report.jwt`, which does not exist yet.
@@ -275,7 +275,7 @@ impl Report {
     ///
     /// # Errors
     /// A file cannot be written.
-    pub fn write(&self, folder: &Path, charts: &Charts<'_>) -> io::Result<Files> {
+    pub fn write(&self, folder: &Path, charts: &Charts<'_>) -> io::Result<ReportFiles> {
         fs::create_dir_all(folder)?;
         // Nodes run in their own folders, so they need an absolute path.
         let folder = &folder.canonicalize()?;
@@ -288,7 +288,7 @@ impl Report {
         fs::write(folder.join("report.md"), self.markdown())?;
         fs::write(folder.join("junit.xml"), self.junit())?;
         fs::write(folder.join("report.html"), self.html(charts))?;
-        Ok(Files { json, statement })
+        Ok(ReportFiles { json, statement })
     }
 }
 

@@ -10,7 +10,7 @@ use exequatur_core::time::UnixTime;
 use exequatur_exchange::{
     decision::Authorization,
     grants::StoredLogin,
-    seal::{OpenError, SealError, SealKeys},
+    seal::{SealError, SealKeys, UnsealError},
     stored_subject::StoredSubject,
     token::{OpaqueToken, UnsignedToken, presented_subject_id, stored_id, stored_subject_id},
 };
@@ -38,7 +38,7 @@ pub struct StoredTokens {
 
 /// The party whose text causes a lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sender {
+pub enum LookupSender {
     /// An authenticated client that exchanges, refreshes or revokes a token.
     Client,
     /// Any party, whose text a service or a gateway passes on.
@@ -60,7 +60,7 @@ pub enum StoredTokenError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error("cannot decrypt the stored data of a token: {0}")]
-    Open(#[from] OpenError),
+    Open(#[from] UnsealError),
     #[error(transparent)]
     Seal(#[from] SealError),
     #[error("the stored data of a token is not valid JSON")]
@@ -129,11 +129,11 @@ impl StoredTokens {
         &self,
         id: [u8; 32],
         now: UnixTime,
-        sender: Sender,
+        sender: LookupSender,
     ) -> Result<Option<Map<String, Value>>, StoredTokenError> {
         let lookups = match sender {
-            Sender::Client => &self.clients,
-            Sender::Stranger => &self.strangers,
+            LookupSender::Client => &self.clients,
+            LookupSender::Stranger => &self.strangers,
         };
         self.look(lookups, id, now).await
     }

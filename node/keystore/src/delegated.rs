@@ -14,8 +14,8 @@ use exequatur_platform::sync::lock;
 use exequatur_verify::jose::{Algorithm, KeyId};
 
 use super::{
-    Custody, Health, HeldKey, KeyStore, KeyStoreError, Purpose, Records, Revision, Secret32,
-    Signer, software,
+    Custody, HeldKey, KeyStore, KeyStoreError, KeyStoreHealth, Purpose, Records, Revision,
+    Secret32, Signer, software,
 };
 
 /// A key store with additional keys in memory.
@@ -92,11 +92,11 @@ impl KeyStore for Delegating {
         self.inner.check()
     }
 
-    fn health(&self) -> Health {
+    fn health(&self) -> KeyStoreHealth {
         let health = self.inner.health();
         let rejected = self.rejected.load(Ordering::Relaxed);
         let signatures_rejected = health.signatures_rejected.saturating_add(rejected);
-        Health { signatures_rejected, ..health }
+        KeyStoreHealth { signatures_rejected, ..health }
     }
 
     fn custody(&self) -> Custody {

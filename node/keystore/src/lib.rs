@@ -351,7 +351,7 @@ pub trait KeyStore: Send + Sync {
     fn check(&self) -> Result<(), KeyStoreError>;
 
     /// Returns the health for readiness and metrics, without access to the device.
-    fn health(&self) -> Health;
+    fn health(&self) -> KeyStoreHealth;
 
     /// Returns the location and protection of the keys.
     fn custody(&self) -> Custody;
@@ -394,7 +394,7 @@ pub struct Custody {
 
 /// The health of a key store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Health {
+pub struct KeyStoreHealth {
     /// True if calls are allowed; `false` while the breaker is open after repeated failures.
     pub available: bool,
     /// The number of threads that are currently stuck in the device beyond the deadline.

@@ -27,7 +27,7 @@ use self::{
     sealed_file::{Content, SealedFile, StoredKey, StoredSecret},
 };
 use super::{
-    Custody, Defect, Health, HeldKey, KeyStore, KeyStoreError, Purpose, Revision, Secret32,
+    Custody, Defect, HeldKey, KeyStore, KeyStoreError, KeyStoreHealth, Purpose, Revision, Secret32,
     SignError, Signer, Signing, checked_secret_name,
 };
 
@@ -199,9 +199,9 @@ impl KeyStore for SoftwareKeyStore {
         self.file.load()?.keys.iter().try_for_each(|stored| self.signer(stored).map(drop))
     }
 
-    fn health(&self) -> Health {
+    fn health(&self) -> KeyStoreHealth {
         let signatures_rejected = self.rejected.load(Ordering::Relaxed);
-        Health { available: true, signatures_rejected, ..Health::default() }
+        KeyStoreHealth { available: true, signatures_rejected, ..KeyStoreHealth::default() }
     }
 
     fn custody(&self) -> Custody {

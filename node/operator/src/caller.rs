@@ -2,7 +2,7 @@
 //! socket, or by the only SAN URI of the client certificate. `exequatur_policy::operator` maps the
 //! caller to a role.
 
-use exequatur_platform::net::listener::{Origin, Remote};
+use exequatur_platform::net::listener::{Remote, RemoteOrigin};
 use exequatur_policy::operator::{NoRole, Operator, Roles};
 use rustls_pki_types::CertificateDer;
 use x509_parser::{extensions::GeneralName, prelude::X509Certificate};
@@ -10,8 +10,8 @@ use x509_parser::{extensions::GeneralName, prelude::X509Certificate};
 /// Returns the operator at the other end of a connection.
 pub(super) fn operator(remote: &Remote, roles: &Roles, own_uid: u32) -> Result<Operator, NoRole> {
     match remote.origin {
-        Origin::Local { uid } => Operator::local(uid, own_uid),
-        Origin::Network(_) => {
+        RemoteOrigin::Local { uid } => Operator::local(uid, own_uid),
+        RemoteOrigin::Network(_) => {
             let chain = remote.certificates.as_deref();
             let leaf = chain.and_then(<[_]>::first).ok_or(NoRole::NoCertificate)?;
             with_uris(leaf, |uris| roles.certified(uris))

@@ -11,7 +11,8 @@ use exequatur_policy::{drill::DrillPlan, rollout::StopLimits};
 use tonic::{Response, Status, transport::Channel};
 
 use super::{
-    Cause, ConnectError, RequestId, Revocation, Revoked, Target, connect, convert,
+    Cause, ConnectError, OperatorEndpoint, OperatorRequestId, RequestedRevocation, Revoked,
+    connect, convert,
     wire::{self, act_request::Action, admin_client::AdminClient as Stub},
 };
 
@@ -64,7 +65,7 @@ pub struct AdminClient(Stub<Channel>);
 
 impl AdminClient {
     /// Connects to an operator service.
-    pub async fn connect(target: &Target) -> Result<Self, ConnectError> {
+    pub async fn connect(target: &OperatorEndpoint) -> Result<Self, ConnectError> {
         connect::stub(target).await.map(Self)
     }
 
@@ -79,7 +80,7 @@ impl AdminClient {
     /// Allows the ticket's node to join as a learner, and returns its invitation.
     pub async fn invite(
         &mut self,
-        id: RequestId,
+        id: OperatorRequestId,
         ticket: &NodeTicket,
     ) -> Result<Invited, CallError> {
         let reply = self.act(id, Action::Invite(ticket.seal().into())).await?;
@@ -92,7 +93,7 @@ impl AdminClient {
     /// Promotes a learner to voter, and demotes the voter that it replaces, if any.
     pub async fn promote(
         &mut self,
-        id: RequestId,
+        id: OperatorRequestId,
         node: NodeId,
         replacing: Option<NodeId>,
         accept_reduced_survival: bool,
@@ -105,7 +106,7 @@ impl AdminClient {
     /// Demotes a voter to learner.
     pub async fn demote(
         &mut self,
-        id: RequestId,
+        id: OperatorRequestId,
         node: NodeId,
         accept_reduced_survival: bool,
     ) -> Result<Done, CallError> {
@@ -116,7 +117,7 @@ impl AdminClient {
     /// Removes a node permanently.
     pub async fn remove(
         &mut self,
-        id: RequestId,
+        id: OperatorRequestId,
         node: NodeId,
         accept_reduced_survival: bool,
     ) -> Result<Done, CallError> {
@@ -127,14 +128,14 @@ impl AdminClient {
     /// Transfers the leadership to a voter. Without `to`, the node chooses the voter.
     pub async fn transfer_leader(
         &mut self,
-        id: RequestId,
+        id: OperatorRequestId,
         to: Option<NodeId>,
     ) -> Result<Done, CallError> {
         self.done(id, Action::TransferLeader(to.map_or(0, NodeId::bits))).await
     }
 
     /// Prepares the node to stop.
-    pub async fn drain(&mut self, id: RequestId) -> Result<Done, CallError> {
+    pub async fn drain(&mut self, id: OperatorRequestId) -> Result<Done, CallError> {
         self.done(id, Action::Drain(wire::Empty {})).await
     }
 
@@ -148,33 +149,37 @@ impl AdminClient {
     }
 
     /// Writes a snapshot.
-    pub async fn snapshot(&mut self, id: RequestId) -> Result<Done, CallError> {
+    pub async fn snapshot(&mut self, id: OperatorRequestId) -> Result<Done, CallError> {
         self.done(id, Action::Snapshot(wire::Empty {})).await
     }
 
     /// Activates a staged version of the federation's policy.
     pub async fn activate_policy(
         &mut self,
-        id: RequestId,
+        id: OperatorRequestId,
         version: u64,
     ) -> Result<Done, CallError> {
         self.done(id, Action::ActivatePolicy(version)).await
     }
 
     /// Raises the federation's feature level by one.
-    pub async fn raise_level(&mut self, id: RequestId, level: u16) -> Result<Done, CallError> {
+    pub async fn raise_level(
+        &mut self,
+        id: OperatorRequestId,
+        level: u16,
+    ) -> Result<Done, CallError> {
         self.done(id, Action::RaiseLevel(level.into())).await
     }
 
     /// Starts a new audit log in place of a halted one.
-    pub async fn new_origin(&mut self, id: RequestId) -> Result<Done, CallError> {
+    pub async fn new_origin(&mut self, id: OperatorRequestId) -> Result<Done, CallError> {
         self.done(id, Action::NewOrigin(wire::Empty {})).await
     }
 
     /// Takes a region out of service, or returns it to service.
     pub async fn set_region(
         &mut self,
-        id: RequestId,
+        id: OperatorRequestId,
         change: &RegionChange,
     ) -> Result<Done, CallError> {
         let change = wire::RegionChange {
@@ -186,7 +191,11 @@ impl AdminClient {
     }
 
     /// Records the SHA-256 digest of a file in the node's audit log.
-    pub async fn attest(&mut self, id: RequestId, digest: &Digest) -> Result<Done, CallError> {
+    pub async fn attest(
+        &mut self,
+        id: OperatorRequestId,
+        digest: &Digest,
+    ) -> Result<Done, CallError> {
         let digest = digest.bytes().to_vec().into();
         self.done(id, Action::Attest(wire::Attestation { digest, region: None })).await
     }
@@ -195,7 +204,7 @@ impl AdminClient {
     /// has signed.
     pub async fn attest_in(
         &mut self,
-        id: RequestId,
+        id: OperatorRequestId,
         region: &RegionId,
         digest: &Digest,
     ) -> Result<String, CallError> {
@@ -209,7 +218,7 @@ impl AdminClient {
     /// Begins a drill on the node.
     pub async fn begin_drill(
         &mut self,
-        id: RequestId,
+        id: OperatorRequestId,
         plan: &DrillPlan,
     ) -> Result<Done, CallError> {
         self.done(id, Action::BeginDrill(convert::drill_plan(plan))).await
@@ -221,14 +230,14 @@ impl AdminClient {
     }
 
     /// Ends the current drill.
-    pub async fn end_drill(&mut self, id: RequestId) -> Result<Done, CallError> {
+    pub async fn end_drill(&mut self, id: OperatorRequestId) -> Result<Done, CallError> {
         self.done(id, Action::EndDrill(wire::Empty {})).await
     }
 
     /// Ends the node's reports that another node has lost data.
     pub async fn acknowledge_loss(
         &mut self,
-        id: RequestId,
+        id: OperatorRequestId,
         node: NodeId,
     ) -> Result<Done, CallError> {
         self.done(id, Action::AcknowledgeLoss(node.bits())).await
@@ -243,7 +252,7 @@ impl AdminClient {
     /// Applies the next version of the region's rules to a share of its subjects.
     pub async fn roll_out(
         &mut self,
-        id: RequestId,
+        id: OperatorRequestId,
         version: &str,
         share: u16,
         limits: StopLimits,
@@ -261,7 +270,7 @@ impl AdminClient {
     /// Withdraws the next version of the region's rules.
     pub async fn revert_rules(
         &mut self,
-        id: RequestId,
+        id: OperatorRequestId,
         reason: Option<String>,
     ) -> Result<Done, CallError> {
         self.done(id, Action::RevertRules(wire::Revert { reason })).await
@@ -270,18 +279,22 @@ impl AdminClient {
     /// Revokes an object, or ends a block.
     pub async fn revoke(
         &mut self,
-        id: RequestId,
-        revocation: &Revocation<'_>,
+        id: OperatorRequestId,
+        revocation: &RequestedRevocation<'_>,
     ) -> Result<Revoked, CallError> {
         Ok(answer(self.0.revoke(revocation.to_message(id)).await)?.into())
     }
 
-    async fn act(&mut self, id: RequestId, action: Action) -> Result<wire::Done, CallError> {
+    async fn act(
+        &mut self,
+        id: OperatorRequestId,
+        action: Action,
+    ) -> Result<wire::Done, CallError> {
         let request = wire::ActRequest { request_id: id.to_bytes(), action: Some(action) };
         answer(self.0.act(request).await)
     }
 
-    async fn done(&mut self, id: RequestId, action: Action) -> Result<Done, CallError> {
+    async fn done(&mut self, id: OperatorRequestId, action: Action) -> Result<Done, CallError> {
         let wire::Done { repeated, .. } = self.act(id, action).await?;
         Ok(Done { repeated })
     }

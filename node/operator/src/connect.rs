@@ -43,7 +43,7 @@ const CALL_MAX: Duration = Duration::from_secs(75);
 
 /// The address of an operator service, and the credentials for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Target {
+pub enum OperatorEndpoint {
     /// A Unix socket. The kernel identifies the caller.
     Unix(PathBuf),
     /// A TCP address. A certificate identifies the caller.
@@ -51,13 +51,13 @@ pub enum Target {
         /// `host:port`.
         address: String,
         /// The files for the TLS connection.
-        credentials: Credentials,
+        credentials: OperatorCredentials,
     },
 }
 
 /// The files with the credentials of an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Credentials {
+pub struct OperatorCredentials {
     /// The PEM file of the certificate chain, leaf first.
     pub certificate: PathBuf,
     /// The PEM file of the private key.
@@ -96,15 +96,17 @@ pub enum ConnectError {
 }
 
 /// Connects within [`CONNECT_MAX`].
-pub(super) async fn stub(target: &Target) -> Result<Stub<Channel>, ConnectError> {
+pub(super) async fn stub(target: &OperatorEndpoint) -> Result<Stub<Channel>, ConnectError> {
     let place = match target {
-        Target::Unix(path) => path.display().to_string(),
-        Target::Tcp { address, .. } => address.clone(),
+        OperatorEndpoint::Unix(path) => path.display().to_string(),
+        OperatorEndpoint::Tcp { address, .. } => address.clone(),
     };
     let connected = timeout(CONNECT_MAX, async {
         match target {
-            Target::Unix(path) => over(unix(path).await?).await,
-            Target::Tcp { address, credentials } => over(tls(address, credentials).await?).await,
+            OperatorEndpoint::Unix(path) => over(unix(path).await?).await,
+            OperatorEndpoint::Tcp { address, credentials } => {
+                over(tls(address, credentials).await?).await
+            }
         }
     });
     connected.await.unwrap_or(Err(ConnectError::Slow { place }))
@@ -126,7 +128,7 @@ async fn unix(path: &Path) -> Result<UnixStream, ConnectError> {
 
 async fn tls(
     address: &str,
-    credentials: &Credentials,
+    credentials: &OperatorCredentials,
 ) -> Result<tokio_rustls::client::TlsStream<TcpStream>, ConnectError> {
     let no_address = || ConnectError::Address { address: address.to_owned() };
     let (host, port) = address.rsplit_once(':').ok_or_else(no_address)?;
@@ -140,7 +142,7 @@ async fn tls(
     connector.connect(name, stream).await.map_err(unreachable)
 }
 
-fn client_config(files: &Credentials) -> Result<ClientConfig, ConnectError> {
+fn client_config(files: &OperatorCredentials) -> Result<ClientConfig, ConnectError> {
     let file = |path: &Path| {
         let path = path.to_owned();
         move |source| ConnectError::File { path, source }

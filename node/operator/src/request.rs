@@ -10,9 +10,9 @@ use super::cause::{Cause, Unmet};
 
 /// A request id of 128 random bits. A node runs a request with the same id only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RequestId(Fixed<16>);
+pub struct OperatorRequestId(Fixed<16>);
 
-impl RequestId {
+impl OperatorRequestId {
     /// Generates a new id.
     pub fn draw(entropy: &dyn Entropy) -> Result<Self, EntropyError> {
         Ok(Self(Fixed(draw(entropy)?)))
@@ -38,7 +38,7 @@ impl RequestId {
     }
 }
 
-impl fmt::Display for RequestId {
+impl fmt::Display for OperatorRequestId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }

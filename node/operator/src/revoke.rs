@@ -7,7 +7,7 @@ use std::{future::Future, pin::Pin};
 
 use exequatur_cluster::consensus::control::ControlError;
 use exequatur_core::{fixed::Fixed, time::Ttl};
-use exequatur_exchange::revocation::{OrderError, Party, RevocationMode, RevocationTarget};
+use exequatur_exchange::revocation::{OrderError, RevocationMode, RevocationTarget, RevokedParty};
 use exequatur_issuance::{audit::RecordError, stored_tokens::StoredTokenError};
 use exequatur_ledger::Objection;
 use exequatur_platform::entropy::EntropyError;
@@ -17,14 +17,14 @@ use serde::Serialize;
 use zeroize::Zeroize as _;
 
 use super::{
-    RequestId,
+    OperatorRequestId,
     cause::{Cause, Unmet},
     wire::{self, revoke_request::Target},
 };
 
 /// A revocation that an operator requests. It has no `Debug`, because a value may be personal data.
 #[derive(Clone, Copy)]
-pub struct Revocation<'a> {
+pub struct RequestedRevocation<'a> {
     /// The object to revoke.
     pub target: RevocationTarget<'a>,
     /// The kind of revocation.
@@ -47,12 +47,12 @@ pub struct Revoked {
     /// True if a person or service that logged in before the cut-off may get tokens again.
     pub may_return: bool,
     /// The effect on tokens, or `None` for a region, a key, a transfer rule and the end of a block.
-    pub effect: Option<Effect>,
+    pub effect: Option<RevocationEffect>,
 }
 
 /// The effect of a revocation on the tokens that the requested region has issued.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Effect {
+pub struct RevocationEffect {
     /// The region that the client, list, token, session or subject belongs to.
     pub region: String,
     /// The number of tokens and border grants that were valid until the revocation, or `None` if
@@ -104,8 +104,8 @@ pub trait Revoker: Send + Sync {
     fn revoke<'a>(
         &'a self,
         operator: &'a Operator,
-        id: RequestId,
-        revocation: &'a Revocation<'a>,
+        id: OperatorRequestId,
+        revocation: &'a RequestedRevocation<'a>,
     ) -> Revoking<'a>;
 }
 
@@ -113,9 +113,11 @@ pub trait Revoker: Send + Sync {
 const REASON_CHARS_MAX: usize = 200;
 
 /// Parses a revocation request.
-pub(super) fn read(message: &wire::RevokeRequest) -> Result<(RequestId, Revocation<'_>), Unmet> {
+pub(super) fn read(
+    message: &wire::RevokeRequest,
+) -> Result<(OperatorRequestId, RequestedRevocation<'_>), Unmet> {
     let malformed = |why: &str| Unmet::new(Cause::Malformed, why);
-    let id = RequestId::read(&message.request_id)?;
+    let id = OperatorRequestId::read(&message.request_id)?;
     let measure = match (message.mode(), message.seconds) {
         (wire::RevokeMode::Cutoff, None) => RevocationMode::Cutoff,
         (wire::RevokeMode::Block, Some(seconds)) => {
@@ -151,12 +153,12 @@ pub(super) fn read(message: &wire::RevokeRequest) -> Result<(RequestId, Revocati
         return Err(malformed(&why));
     }
     let (home, reason) = (message.home.as_deref(), message.reason.as_deref());
-    Ok((id, Revocation { target, measure, home, reason }))
+    Ok((id, RequestedRevocation { target, measure, home, reason }))
 }
 
-fn party(message: &wire::Party) -> Party<'_> {
+fn party(message: &wire::Party) -> RevokedParty<'_> {
     let wire::Party { upstream, tenant, value, service } = message;
-    Party { upstream, tenant: tenant.as_deref(), value, service: *service }
+    RevokedParty { upstream, tenant: tenant.as_deref(), value, service: *service }
 }
 
 /// Wipes personal values and tokens.
@@ -173,9 +175,9 @@ impl Drop for wire::RevokeRequest {
     }
 }
 
-impl Revocation<'_> {
+impl RequestedRevocation<'_> {
     /// Converts the revocation into its message.
-    pub(super) fn to_message(self, id: RequestId) -> wire::RevokeRequest {
+    pub(super) fn to_message(self, id: OperatorRequestId) -> wire::RevokeRequest {
         let (mode, seconds) = match self.measure {
             RevocationMode::Cutoff => (wire::RevokeMode::Cutoff, None),
             RevocationMode::Block(length) => (wire::RevokeMode::Block, Some(length.seconds())),
@@ -194,7 +196,7 @@ impl Revocation<'_> {
 
 /// Converts a target, or returns `None` for one that only a node can name.
 fn to_target(target: RevocationTarget<'_>) -> Option<Target> {
-    let party = |party: Party<'_>| wire::Party {
+    let party = |party: RevokedParty<'_>| wire::Party {
         upstream: party.upstream.to_owned(),
         tenant: party.tenant.map(str::to_owned),
         value: party.value.to_owned(),
@@ -223,7 +225,7 @@ impl From<Revoked> for wire::RevokeReply {
     fn from(revoked: Revoked) -> Self {
         let Revoked { receipt, agreed, may_return, effect } = revoked;
         let effect = effect.map(|effect| {
-            let Effect { region, ended, known, is_home, elsewhere } = effect;
+            let RevocationEffect { region, ended, known, is_home, elsewhere } = effect;
             wire::Effect { region, ended, known, is_home, elsewhere }
         });
         Self { receipt, agreed, may_return, effect }
@@ -235,7 +237,7 @@ impl From<wire::RevokeReply> for Revoked {
         let wire::RevokeReply { receipt, agreed, may_return, effect } = reply;
         let effect = effect.map(|effect| {
             let wire::Effect { region, ended, known, is_home, elsewhere } = effect;
-            Effect { region, ended, known, is_home, elsewhere }
+            RevocationEffect { region, ended, known, is_home, elsewhere }
         });
         Self { receipt, agreed, may_return, effect }
     }

@@ -25,7 +25,7 @@ use tokio::{
 use tonic::{Extensions, Request, Response, Status, service::Routes};
 
 use super::{
-    AdminWorkers, RequestId, Revoker,
+    AdminWorkers, OperatorRequestId, Revoker,
     action::{self, Order, Returned, drill_plan},
     caller,
     cause::{Cause, Unmet},
@@ -153,7 +153,7 @@ impl AdminService {
     async fn carry_out(
         &self,
         operator: Operator,
-        id: RequestId,
+        id: OperatorRequestId,
         order: Order,
     ) -> Result<Carried, Unmet> {
         let (answer, answered) = oneshot::channel();
@@ -183,7 +183,7 @@ impl AdminService {
         &self,
         operator: &Operator,
         action: Action,
-        read: Option<(RequestId, Order)>,
+        read: Option<(OperatorRequestId, Order)>,
         unmet: Unmet,
     ) -> Unmet {
         let (id, order) = read.unzip();
@@ -223,7 +223,7 @@ impl wire::admin_server::Admin for AdminService {
         let wire::ActRequest { request_id, action } = request.into_inner();
         let unknown = || Status::unimplemented("this node does not support the action");
         let (action, order) = action::read(action.ok_or_else(unknown)?);
-        let read = order.and_then(|order| Ok((RequestId::read(&request_id)?, order)));
+        let read = order.and_then(|order| Ok((OperatorRequestId::read(&request_id)?, order)));
         if let Err(unmet) = permitted(&operator, action) {
             return Err(self.refuse(&operator, action, read.ok(), unmet).await.into());
         }

@@ -12,7 +12,7 @@ use std::{
 
 use exequatur_platform::{
     entropy::{Entropy, EntropyError, draw},
-    net::listener::{Listener, Origin},
+    net::listener::{Listener, RemoteOrigin},
 };
 use tokio::net::{UnixListener, UnixStream};
 
@@ -184,10 +184,10 @@ impl Identity {
 impl Listener for OperatorSocket {
     type Io = UnixStream;
 
-    async fn accept(&mut self) -> io::Result<(UnixStream, Origin)> {
+    async fn accept(&mut self) -> io::Result<(UnixStream, RemoteOrigin)> {
         let (stream, _) = self.listener.accept().await?;
         let uid = stream.peer_cred()?.uid();
-        Ok((stream, Origin::Local { uid }))
+        Ok((stream, RemoteOrigin::Local { uid }))
     }
 }
 
@@ -234,7 +234,7 @@ mod tests {
         assert_eq!(entries(directory.path()), 1, "what it was prepared in is gone");
         let _client = UnixStream::connect(&path).await.unwrap();
         let (_, origin) = socket.accept().await.unwrap();
-        assert_eq!(origin, Origin::Local { uid: rustix::process::getuid().as_raw() });
+        assert_eq!(origin, RemoteOrigin::Local { uid: rustix::process::getuid().as_raw() });
         drop(socket);
         assert_eq!(entries(directory.path()), 0);
     }

@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use super::{
-    RequestId,
+    OperatorRequestId,
     action::{Order, Returned},
     cause::{Cause, Unmet},
 };
@@ -34,7 +34,7 @@ const REMEMBERED_MAX: usize = 128;
 #[derive(Debug)]
 pub(super) struct Job {
     pub(super) operator: Operator,
-    pub(super) id: RequestId,
+    pub(super) id: OperatorRequestId,
     pub(super) order: Order,
     pub(super) answer: oneshot::Sender<Result<Carried, Unmet>>,
 }
@@ -73,7 +73,7 @@ pub(super) struct AdminWorker {
 /// A completed request.
 struct Remembered {
     operator: String,
-    id: RequestId,
+    id: OperatorRequestId,
     order: Order,
     returned: Returned,
 }
@@ -105,7 +105,7 @@ impl AdminWorker {
     async fn serve(
         &mut self,
         operator: &Operator,
-        id: RequestId,
+        id: OperatorRequestId,
         order: Order,
     ) -> Result<Carried, Unmet> {
         let known = self.remembered.iter().find(|r| r.id == id && r.operator == operator.name());
@@ -145,7 +145,7 @@ impl AdminWorker {
     async fn record_acting(
         &self,
         operator: &Operator,
-        id: RequestId,
+        id: OperatorRequestId,
         order: &Order,
     ) -> Result<(), Unmet> {
         let (replaced, accepts_reduced_survival) = order.change_of_voters();
@@ -165,7 +165,7 @@ impl AdminWorker {
     async fn record_acted(
         &self,
         operator: &Operator,
-        id: RequestId,
+        id: OperatorRequestId,
         order: &Order,
         outcome: &Result<Returned, Unmet>,
     ) {
@@ -189,7 +189,7 @@ impl AdminWorker {
 pub(super) async fn record(
     audit: &AuditLog,
     clock: &dyn Clock,
-    id: Option<RequestId>,
+    id: Option<OperatorRequestId>,
     event: Event,
 ) -> Result<(), Unmet> {
     let record = AuditRecord::new(clock.now(), id.map(|id| id.to_string()), event);

@@ -38,13 +38,13 @@ pub trait Fetch: Send + Sync {
     fn fetch<'a>(
         &'a self,
         url: &'a RemoteUrl,
-        form: Option<Form>,
+        form: Option<PostForm>,
     ) -> BoxFuture<'a, Result<Bytes, FetchError>>;
 }
 
 /// The body of a POST request.
 #[derive(Clone)]
-pub struct Form {
+pub struct PostForm {
     /// The `Authorization` header. It is never printed.
     pub authorization: Option<HeaderValue>,
     /// The encoded form.
@@ -131,7 +131,7 @@ where
     fn fetch<'a>(
         &'a self,
         url: &'a RemoteUrl,
-        form: Option<Form>,
+        form: Option<PostForm>,
     ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
         let limit = self.limits.deadline;
         Box::pin(async move {
@@ -149,7 +149,7 @@ where
     C::Error: Into<Box<dyn StdError + Send + Sync>>,
     C::Future: Send,
 {
-    async fn exchange(&self, url: &RemoteUrl, form: Option<Form>) -> Result<Bytes, FetchError> {
+    async fn exchange(&self, url: &RemoteUrl, form: Option<PostForm>) -> Result<Bytes, FetchError> {
         let stream = self
             .connector
             .clone()
@@ -187,11 +187,11 @@ where
     }
 }
 
-fn request(url: &RemoteUrl, form: Option<Form>) -> Result<Request<Full<Bytes>>, FetchError> {
+fn request(url: &RemoteUrl, form: Option<PostForm>) -> Result<Request<Full<Bytes>>, FetchError> {
     let target = url.uri().path_and_query().map_or("/", http::uri::PathAndQuery::as_str);
     let (mut request, body) = match form {
         None => (Request::get(target), Bytes::new()),
-        Some(Form { authorization, body, .. }) => {
+        Some(PostForm { authorization, body, .. }) => {
             let mut request = Request::post(target)
                 .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
             if let Some(authorization) = authorization {

@@ -9,7 +9,7 @@ use rustls_pki_types::PrivateKeyDer;
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::{
-    Fetch as _, FetchError, FetchLimits, Form, HttpFetcher, RemoteUrl, TrustRoots,
+    Fetch as _, FetchError, FetchLimits, HttpFetcher, PostForm, RemoteUrl, TrustRoots,
     testing::{Answer, Server, trace},
 };
 
@@ -124,7 +124,7 @@ async fn a_server_that_refuses_the_credentials_of_a_question_is_told_from_one_th
         server.answer("/doc", Answer::Whole(status, Vec::new(), body.to_owned()));
         let fetcher = HttpFetcher::new(TrustRoots::none().connector(PATIENT).unwrap(), PATIENT);
         for is_question in [true, false] {
-            let form = Form { authorization: None, body: "token=x".into(), is_question };
+            let form = PostForm { authorization: None, body: "token=x".into(), is_question };
             let found = fetcher.fetch(&server.url("/doc"), Some(form)).await;
             let expected = match refuses && is_question {
                 true => FetchError::BadCredentials { status },

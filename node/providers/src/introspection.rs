@@ -26,7 +26,7 @@ use lru::LruCache;
 use zeroize::Zeroizing;
 
 use super::{
-    Fetch, FetchError, Form, RemoteUrl, UrlError,
+    Fetch, FetchError, PostForm, RemoteUrl, UrlError,
     endpoint_state::EndpointState,
     questions::{QUESTIONS_MAX, Questions},
 };
@@ -250,7 +250,7 @@ impl Introspector {
     }
 
     /// Returns an introspection request (RFC 7662 section 2.1).
-    fn form(&self, token: &str) -> Form {
+    fn form(&self, token: &str) -> PostForm {
         let mut body = Serializer::new(String::new())
             .append_pair("token", token)
             .append_pair("token_type_hint", "access_token")
@@ -263,7 +263,7 @@ impl Introspector {
                 None
             }
         };
-        Form { authorization, body: body.into(), is_question: true }
+        PostForm { authorization, body: body.into(), is_question: true }
     }
 
     fn note(&self, error: Option<&Unanswered>) {

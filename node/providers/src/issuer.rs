@@ -34,14 +34,14 @@ pub(super) const WAITING_MAX: usize = 512;
 
 /// The maximum ages of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Freshness {
+pub struct KeyAges {
     /// The age at which a key set is fetched again in the background.
     pub refresh_after: Duration,
     /// The age above which a key set is not used, even if the issuer cannot be reached.
     pub stale_max: Duration,
 }
 
-impl Freshness {
+impl KeyAges {
     /// The limits in production: a key that an issuer withdrew is rejected after ten minutes, and
     /// an issuer may be unavailable for a day.
     pub const STANDARD: Self = Self {
@@ -73,7 +73,7 @@ pub(super) struct Snapshot {
 /// The keys of one issuer.
 pub(super) struct Issuer {
     source: IssuerSource,
-    freshness: Freshness,
+    freshness: KeyAges,
     clock: Arc<dyn Clock>,
     begun: Arc<Notify>,
     cached: ArcSwapOption<CachedKeys>,
@@ -114,7 +114,7 @@ impl Issuer {
     /// that a background loop can complete the fetch even if the request is cancelled.
     pub(super) fn new(
         source: IssuerSource,
-        freshness: Freshness,
+        freshness: KeyAges,
         clock: Arc<dyn Clock>,
         begun: Arc<Notify>,
     ) -> Self {

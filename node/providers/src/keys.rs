@@ -10,12 +10,12 @@ use futures_util::future::join_all;
 use tokio::sync::Notify;
 
 use super::{
-    Freshness, IssuerSource, RefreshError,
+    IssuerSource, KeyAges, RefreshError,
     issuer::{Issuer, Snapshot, Unavailable},
 };
 
 /// The signing keys of all configured issuers, by the exact name of the issuer.
-pub struct IssuerKeys {
+pub struct KeySets {
     issuers: BTreeMap<String, Arc<Issuer>>,
     clock: Arc<dyn Clock>,
     begun: Arc<Notify>,
@@ -102,11 +102,11 @@ impl KeyRequest<'_> {
     }
 }
 
-impl IssuerKeys {
+impl KeySets {
     /// Creates a cache for the keys of these issuers, without fetching them.
     pub fn new(
         sources: impl IntoIterator<Item = IssuerSource>,
-        freshness: Freshness,
+        freshness: KeyAges,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, DuplicateIssuer> {
         let begun = Arc::new(Notify::new());
@@ -131,7 +131,7 @@ impl IssuerKeys {
     /// Returns the keys of `issuer` to verify a token.
     ///
     /// Cached keys are returned immediately if they meet the request and are not older than
-    /// [`Freshness::stale_max`]. Otherwise the caller waits for one fetch that all callers share.
+    /// [`KeyAges::stale_max`]. Otherwise the caller waits for one fetch that all callers share.
     /// If the issuer has no such keys, its current set is returned.
     pub async fn keys_for(
         &self,
@@ -183,7 +183,7 @@ impl IssuerKeys {
     }
 }
 
-impl fmt::Debug for IssuerKeys {
+impl fmt::Debug for KeySets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("IssuerKeys").field(&self.status()).finish()
     }

@@ -29,8 +29,8 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use super::{
-    DuplicateIssuer, Fetch, FetchError, FetchLimits, Form, Freshness, HttpFetcher, IssuerKeys,
-    IssuerSource, IssuerStatus, KeyRequest, KeysError, RefreshError, RemoteUrl, Sender, TrustRoots,
+    DuplicateIssuer, Fetch, FetchError, FetchLimits, HttpFetcher, IssuerSource, IssuerStatus,
+    KeyAges, KeyRequest, KeySets, KeysError, PostForm, RefreshError, RemoteUrl, Sender, TrustRoots,
     issuer::WAITING_MAX,
     testing::{Answer, Pages, Server, jwk, jwks, trace},
 };
@@ -44,14 +44,14 @@ const DAY: u64 = 24 * 3_600;
 struct Bench {
     pages: Arc<Pages>,
     clock: Arc<HandClock>,
-    keys: Arc<IssuerKeys>,
+    keys: Arc<KeySets>,
 }
 
 impl Bench {
     fn new(pages: Arc<Pages>) -> Self {
         let source = IssuerSource::new(ISSUER, Some(JWKS), Arc::clone(&pages) as _).unwrap();
         let clock = Arc::new(HandClock::default());
-        let keys = IssuerKeys::new([source], Freshness::STANDARD, Arc::clone(&clock) as _);
+        let keys = KeySets::new([source], KeyAges::STANDARD, Arc::clone(&clock) as _);
         Self { pages, clock, keys: Arc::new(keys.unwrap()) }
     }
 
@@ -127,7 +127,7 @@ async fn a_fetch_belongs_to_the_trace_of_the_request_that_began_it() {
     let fetch = HttpFetcher::new(TrustRoots::none().connector(limits).unwrap(), limits);
     let source = IssuerSource::new(&issuer, Some(jwks_uri.as_str()), Arc::new(fetch)).unwrap();
     let clock = Arc::new(HandClock::default());
-    let keys = IssuerKeys::new([source], Freshness::STANDARD, clock).unwrap();
+    let keys = KeySets::new([source], KeyAges::STANDARD, clock).unwrap();
     let (trace, sent) = trace();
     let request = by_client(Some("a"));
     let mut first = traced(trace, keys.keys_for(&issuer, &request)).boxed();
@@ -448,7 +448,7 @@ async fn one_issuer_never_answers_with_the_keys_of_another() {
     let sources = [(ISSUER, JWKS), (other, "https://other.example/jwks")]
         .map(|(i, j)| IssuerSource::new(i, Some(j), Arc::clone(&pages) as _).unwrap());
     let clock = Arc::new(HandClock::default());
-    let keys = IssuerKeys::new(sources, Freshness::STANDARD, clock).unwrap();
+    let keys = KeySets::new(sources, KeyAges::STANDARD, clock).unwrap();
     keys.refresh_due().await;
     assert!(!has(&keys.keys_for(ISSUER, &by_client(Some("theirs"))).await, "theirs"));
     assert!(has(&keys.keys_for(other, &by_client(Some("theirs"))).await, "theirs"));
@@ -463,7 +463,7 @@ fn an_issuer_given_twice_and_an_unacceptable_address_are_refused() {
     let source = |jwks| IssuerSource::new(ISSUER, jwks, Pages::open());
     let twice = [source(None).unwrap(), source(Some(JWKS)).unwrap()];
     let clock = Arc::new(HandClock::default());
-    let found = IssuerKeys::new(twice, Freshness::STANDARD, clock).err();
+    let found = KeySets::new(twice, KeyAges::STANDARD, clock).err();
     assert_eq!(found, Some(DuplicateIssuer { issuer: ISSUER.to_owned() }));
     assert!(source(Some("http://login.example.com/jwks")).is_err());
     assert!(IssuerSource::new("http://login.example.com", None, Pages::open()).is_err());
@@ -475,7 +475,7 @@ async fn the_address_of_the_keys_is_discovered_kept_and_asked_for_again_when_it_
     let metadata = |uri: &str| json!({"issuer": ISSUER, "jwks_uri": uri}).to_string();
     let source = IssuerSource::new(ISSUER, None, Arc::clone(&pages) as _).unwrap();
     let clock = Arc::new(HandClock::default());
-    let keys = IssuerKeys::new([source], Freshness::STANDARD, Arc::clone(&clock) as _).unwrap();
+    let keys = KeySets::new([source], KeyAges::STANDARD, Arc::clone(&clock) as _).unwrap();
     pages.put(METADATA, metadata(JWKS));
     pages.put(JWKS, jwks(&["a"]));
     keys.refresh_due().await;
@@ -501,7 +501,7 @@ async fn metadata_of_another_issuer_gives_no_keys() {
     let pages = Pages::open();
     let source = IssuerSource::new(ISSUER, None, Arc::clone(&pages) as _).unwrap();
     let clock = Arc::new(HandClock::default());
-    let keys = IssuerKeys::new([source], Freshness::STANDARD, clock).unwrap();
+    let keys = KeySets::new([source], KeyAges::STANDARD, clock).unwrap();
     pages.put(METADATA, json!({"issuer": "https://evil.example", "jwks_uri": JWKS}).to_string());
     pages.put(JWKS, jwks(&["a"]));
     let found = keys.keys_for(ISSUER, &by_client(Some("a"))).await;
@@ -566,9 +566,8 @@ async fn whatever_an_issuer_does_cached_keys_last_a_day_and_then_nothing_is_acce
             let source =
                 IssuerSource::new(&issuer, Some(jwks_uri.as_str()), Arc::clone(&fetch) as _);
             let clock = Arc::new(HandClock::default());
-            let freshness = Freshness::STANDARD;
-            let keys =
-                IssuerKeys::new([source.unwrap()], freshness, Arc::clone(&clock) as _).unwrap();
+            let freshness = KeyAges::STANDARD;
+            let keys = KeySets::new([source.unwrap()], freshness, Arc::clone(&clock) as _).unwrap();
             assert!(has(&keys.keys_for(&issuer, &by_client(Some("a"))).await, "a"), "{what}");
 
             server.answer("/jwks", failure);
@@ -610,7 +609,7 @@ impl Fetch for Changing {
     fn fetch<'a>(
         &'a self,
         url: &'a RemoteUrl,
-        _: Option<Form>,
+        _: Option<PostForm>,
     ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
         let [first, later] = &self.fetchers;
         if self.changed.load(Ordering::SeqCst) {
@@ -639,7 +638,7 @@ async fn the_background_loop_refreshes_retries_and_sees_abandoned_fetches_throug
     let pages = Pages::closed();
     let source = IssuerSource::new(ISSUER, Some(JWKS), Arc::clone(&pages) as _).unwrap();
     let clock = Arc::new(RuntimeClock(tokio::time::Instant::now()));
-    let keys = IssuerKeys::new([source], Freshness::STANDARD, clock).unwrap();
+    let keys = KeySets::new([source], KeyAges::STANDARD, clock).unwrap();
     let script = async {
         let seconds = |s| tokio::time::sleep(Duration::from_secs(s));
         pages.let_pass(8);

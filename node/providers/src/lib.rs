@@ -20,10 +20,10 @@ mod source;
 pub use exequatur_policy::url::{RemoteUrl, UrlError};
 
 pub use discovery::{DiscoveryError, IssuerMetadata, discover};
-pub use fetch::{Fetch, FetchError, FetchLimits, Form, HttpFetcher};
+pub use fetch::{Fetch, FetchError, FetchLimits, HttpFetcher, PostForm};
 pub use introspection::{Introspector, IntrospectorError, Unanswered};
-pub use issuer::Freshness;
-pub use keys::{DuplicateIssuer, IssuerKeys, IssuerStatus, KeyRequest, KeysError, Sender};
+pub use issuer::KeyAges;
+pub use keys::{DuplicateIssuer, IssuerStatus, KeyRequest, KeySets, KeysError, Sender};
 pub use roots::{RootsError, TrustRoots};
 pub use source::{IssuerSource, RefreshError, SourceError};
 

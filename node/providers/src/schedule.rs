@@ -4,7 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{Freshness, RefreshError, RemoteUrl, Sender};
+use super::{KeyAges, RefreshError, RemoteUrl, Sender};
 
 /// The minimum time between two fetches that requests of the same kind of sender cause while keys
 /// are cached. It prevents forged tokens from flooding the issuer with requests.
@@ -60,7 +60,7 @@ impl Schedule {
     pub(super) fn succeeded(
         &mut self,
         now: Duration,
-        freshness: Freshness,
+        freshness: KeyAges,
         discovered: Option<RemoteUrl>,
     ) {
         if let Some(url) = discovered {
@@ -135,7 +135,7 @@ mod tests {
         assert_eq!(pauses[..8], [1, 2, 4, 8, 16, 32, 60, 60]);
         assert!(pauses[8..].iter().all(|p| *p == 60), "{pauses:?}");
         assert_eq!(schedule.due_at(), at(60));
-        schedule.succeeded(at(60), Freshness::STANDARD, None);
+        schedule.succeeded(at(60), KeyAges::STANDARD, None);
         assert_eq!(schedule.pause(at(60), false, Sender::Client), at(0));
         assert_eq!(schedule.due_at(), at(660));
         schedule.failed(at(660), Arc::new(RefreshError::Pending));
@@ -149,7 +149,7 @@ mod tests {
         {
             let mut schedule = Schedule::default();
             schedule.begin_for_request(at(100), first);
-            schedule.succeeded(at(101), Freshness::STANDARD, None);
+            schedule.succeeded(at(101), KeyAges::STANDARD, None);
             assert_eq!(schedule.pause(at(101), true, first), at(29));
             assert_eq!(schedule.pause(at(101), true, other), at(0));
             assert_eq!(schedule.pause(at(130), true, first), at(0));
@@ -164,11 +164,11 @@ mod tests {
     fn an_address_is_asked_for_again_after_an_hour_or_a_failure() {
         let url = RemoteUrl::configured("https://login.example.com/jwks").unwrap();
         let mut schedule = Schedule::default();
-        schedule.succeeded(at(0), Freshness::STANDARD, Some(url.clone()));
-        schedule.succeeded(at(600), Freshness::STANDARD, None);
+        schedule.succeeded(at(0), KeyAges::STANDARD, Some(url.clone()));
+        schedule.succeeded(at(600), KeyAges::STANDARD, None);
         assert_eq!(schedule.location(at(3_599)), Some(&url));
         assert_eq!(schedule.location(at(3_600)), None);
-        schedule.succeeded(at(3_600), Freshness::STANDARD, Some(url.clone()));
+        schedule.succeeded(at(3_600), KeyAges::STANDARD, Some(url.clone()));
         assert_eq!(schedule.location(at(7_000)), Some(&url));
         schedule.failed(at(7_000), Arc::new(RefreshError::Pending));
         assert_eq!(schedule.location(at(7_000)), None);

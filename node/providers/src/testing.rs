@@ -26,7 +26,7 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-use super::{Fetch, FetchError, Form, RemoteUrl};
+use super::{Fetch, FetchError, PostForm, RemoteUrl};
 
 /// Returns the trace of a client's request, and the header that identifies it.
 pub(super) fn trace() -> (Option<TraceParent>, &'static str) {
@@ -56,7 +56,7 @@ pub(super) fn jwks(kids: &[&str]) -> String {
 /// Documents in memory, and a list of the requested URLs with the forms that were sent.
 pub(super) struct Pages {
     pages: Mutex<BTreeMap<String, Result<String, FetchError>>>,
-    asked: Mutex<Vec<(String, Option<Form>)>>,
+    asked: Mutex<Vec<(String, Option<PostForm>)>>,
     gate: Semaphore,
 }
 
@@ -93,7 +93,7 @@ impl Pages {
     }
 
     /// Returns the last form that was sent.
-    pub(super) fn last_form(&self) -> Option<Form> {
+    pub(super) fn last_form(&self) -> Option<PostForm> {
         self.asked.lock().unwrap().iter().rev().find_map(|(_, form)| form.clone())
     }
 
@@ -106,7 +106,7 @@ impl Fetch for Pages {
     fn fetch<'a>(
         &'a self,
         url: &'a RemoteUrl,
-        form: Option<Form>,
+        form: Option<PostForm>,
     ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
         Box::pin(async move {
             self.asked.lock().unwrap().push((url.to_string(), form));

@@ -10,7 +10,7 @@ use exequatur_ledger::Revoke;
 use exequatur_store::{IssuedToken, Store, StoreError};
 
 /// A revocation, with the data needed to count its effect.
-pub struct Tally<'a> {
+pub struct RevocationTally<'a> {
     /// The revocations to count.
     pub revocations: &'a [Revoke],
     /// The region that issued the tokens.
@@ -31,7 +31,7 @@ pub struct Ended {
     pub known: bool,
 }
 
-impl Tally<'_> {
+impl RevocationTally<'_> {
     /// Counts the affected tokens among those that expire at `past` or later.
     pub async fn count(&self, store: &dyn Store, past: UnixTime) -> Result<Ended, StoreError> {
         let named: PendingRevocations = self.revocations.iter().copied().collect();
@@ -124,7 +124,7 @@ mod tests {
     }
 
     async fn ended(before: &RevocationView, target: Target) -> (u64, bool) {
-        let tally = Tally {
+        let tally = RevocationTally {
             revocations: &[cutoff(target)],
             issuer: region(),
             before,

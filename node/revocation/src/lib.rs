@@ -22,7 +22,7 @@ mod view_age;
 
 pub use abroad::entries_abroad;
 pub use cascade::Cascade;
-pub use ended::{Ended, Tally};
+pub use ended::{Ended, RevocationTally};
 pub use feed::{FEEDS_A_CLIENT_MAX, FEEDS_MAX, Feed, Mark, Position, TooManyFeeds};
 pub use indexes::{DrawnList, IndexError, ReservedIndex, StatusIndexes};
 pub use isolation::Isolation;

@@ -10,7 +10,7 @@
 use std::{sync::Arc, time::Duration};
 
 use exequatur_cluster::consensus::{ReadIndexError, ReadsIndex};
-use exequatur_ledger::{LogId, Verdict};
+use exequatur_ledger::{DigestVerdict, LogId};
 use exequatur_platform::{
     clock::every,
     telemetry::metrics::{Metrics, ProbeMeters},
@@ -89,9 +89,9 @@ impl Prober {
             }
         };
         match confirmation.verdict {
-            Verdict::Unknown | Verdict::Same => {}
-            Verdict::Differs => return self.differs(),
-            Verdict::Minority { index } => {
+            DigestVerdict::Unknown | DigestVerdict::Same => {}
+            DigestVerdict::Differs => return self.differs(),
+            DigestVerdict::Minority { index } => {
                 self.differs();
                 self.diverged.send_replace(Some(Diverged { index }));
                 return;

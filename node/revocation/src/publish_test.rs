@@ -17,7 +17,7 @@ use exequatur_platform::{
     blocking::BlockingPool, entropy::SystemEntropy, telemetry::metrics::Metrics,
 };
 use exequatur_policy::freshness::AsOf;
-use exequatur_store::{Access, Binding, Location, LogId, create, open};
+use exequatur_store::{Binding, Location, LogId, OpenMode, create, open};
 use exequatur_verify::{
     jose::{Algorithm, from_base64url, parse_object},
     status_list::{ARRAY_BYTES_MAX, LIST_SIZE, StatusReference, uri},
@@ -175,7 +175,7 @@ async fn store(directory: &Path) -> Arc<dyn Store> {
     let location = Location::Sqlite { path: directory.join("region.db") };
     let binding = Binding::of_node(RegionId::new("eu-central").unwrap(), LogId(1));
     create(&location, &binding).await.unwrap();
-    open(&location, &binding, Access::Write).await.unwrap()
+    open(&location, &binding, OpenMode::Write).await.unwrap()
 }
 
 fn signer(directory: &Path) -> Arc<dyn Signer> {

@@ -20,7 +20,7 @@ use clap::{Args, Subcommand};
 use exequatur_core::time::UnixTime;
 use exequatur_issuance::audit::PersonalKeys;
 use exequatur_server::node::{location, log_binding, node_id, own_keys};
-use exequatur_store::{Access, Binding, LogId, PAGE_RECORDS_MAX, Store, StoredRecord, open};
+use exequatur_store::{Binding, LogId, OpenMode, PAGE_RECORDS_MAX, Store, StoredRecord, open};
 
 use super::{CliError, Files, Output, keys::key_store, run::runtime};
 
@@ -119,7 +119,7 @@ impl Log {
             None => log_binding(region, node_id(&configured)?),
         };
         runtime()?.block_on(async {
-            let store: Arc<dyn Store> = open(&place, &binding, Access::Read).await?;
+            let store: Arc<dyn Store> = open(&place, &binding, OpenMode::Read).await?;
             let outcome = then(store.as_ref()).await;
             store.close().await;
             outcome

@@ -4,7 +4,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use exequatur_ledger::membership::NodeId;
-use exequatur_operator::{AdminClient, CallError, Credentials, RequestId, Target};
+use exequatur_operator::{
+    AdminClient, CallError, OperatorCredentials, OperatorEndpoint, OperatorRequestId,
+};
 use exequatur_platform::entropy::SystemEntropy;
 use exequatur_policy::config::AdminAddress;
 use exequatur_server::node::resolve;
@@ -48,7 +50,7 @@ pub(crate) struct Change {
     /// Repeat a request whose outcome is unknown. The error message names its id. The same node
     /// does not apply a request twice.
     #[arg(long, value_name = "ID", value_parser = request_id)]
-    request_id: Option<RequestId>,
+    request_id: Option<OperatorRequestId>,
 }
 
 /// Confirmation for a change of voters.
@@ -85,7 +87,7 @@ impl Connection {
 
     fn call<T>(
         &self,
-        id: Option<RequestId>,
+        id: Option<OperatorRequestId>,
         call: impl AsyncFnOnce(&mut AdminClient) -> Result<T, CallError>,
     ) -> Result<T, CliError> {
         let target = self.target()?;
@@ -96,13 +98,15 @@ impl Connection {
         })
     }
 
-    fn target(&self) -> Result<Target, CliError> {
+    fn target(&self) -> Result<OperatorEndpoint, CliError> {
         if let Some(address) = &self.remote.address {
             return self.remote.tcp(address.clone());
         }
         let configured = self.files.load()?;
         match &configured.compiled.settings.listen.admin {
-            AdminAddress::Unix(path) => Ok(Target::Unix(resolve(&configured.directory, path))),
+            AdminAddress::Unix(path) => {
+                Ok(OperatorEndpoint::Unix(resolve(&configured.directory, path)))
+            }
             AdminAddress::Tcp(address) => self.remote.tcp(address.to_string()),
         }
     }
@@ -114,15 +118,15 @@ impl Remote {
         self.address.is_some() || self.tls_certificate.is_some()
     }
 
-    fn tcp(&self, address: String) -> Result<Target, CliError> {
+    fn tcp(&self, address: String) -> Result<OperatorEndpoint, CliError> {
         match (&self.tls_certificate, &self.tls_key, &self.ca) {
             (Some(certificate), Some(private_key), Some(ca)) => {
-                let credentials = Credentials {
+                let credentials = OperatorCredentials {
                     certificate: certificate.clone(),
                     private_key: private_key.clone(),
                     ca: ca.clone(),
                 };
-                Ok(Target::Tcp { address, credentials })
+                Ok(OperatorEndpoint::Tcp { address, credentials })
             }
             _ => {
                 let text = format_args!(
@@ -162,9 +166,9 @@ impl Change {
     /// Sends a request for a change, with an id that makes it safe to repeat.
     pub(crate) fn ask<T>(
         &self,
-        call: impl AsyncFnOnce(&mut AdminClient, RequestId) -> Result<T, CallError>,
+        call: impl AsyncFnOnce(&mut AdminClient, OperatorRequestId) -> Result<T, CallError>,
     ) -> Result<T, CliError> {
-        let drawn = || RequestId::draw(&SystemEntropy::default());
+        let drawn = || OperatorRequestId::draw(&SystemEntropy::default());
         let id = self.request_id.map_or_else(drawn, Ok)?;
         self.connection.call(Some(id), async |client| call(client, id).await)
     }
@@ -176,7 +180,7 @@ pub(super) fn node_id(text: &str) -> Result<NodeId, String> {
     NodeId::from_hex(text).ok_or_else(none)
 }
 
-fn request_id(text: &str) -> Result<RequestId, String> {
+fn request_id(text: &str) -> Result<OperatorRequestId, String> {
     let none = || "a request id is 32 hexadecimal digits in lower case".to_owned();
-    RequestId::from_hex(text).ok_or_else(none)
+    OperatorRequestId::from_hex(text).ok_or_else(none)
 }

@@ -1,7 +1,7 @@
 //! The outcome of a request, as text and exit code.
 
 use exequatur_ledger::membership::NodeId;
-use exequatur_operator::{CallError, Cause, ConnectError, Done, RequestId};
+use exequatur_operator::{CallError, Cause, ConnectError, Done, OperatorRequestId};
 use exequatur_policy::permissions::Difference;
 use serde::Serialize;
 
@@ -89,7 +89,7 @@ pub(crate) fn unconnected(error: &ConnectError) -> CliError {
 }
 
 /// Converts the error of a request that failed, or whose outcome is unknown.
-pub(crate) fn unmet(error: &CallError, id: Option<RequestId>) -> CliError {
+pub(crate) fn unmet(error: &CallError, id: Option<OperatorRequestId>) -> CliError {
     let (exit, unknown) = match error {
         CallError::Unmet { cause, .. } => (exit(*cause), *cause == Cause::Deadline),
         CallError::Broken { .. } => (Exit::Remote, true),

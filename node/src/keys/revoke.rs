@@ -3,7 +3,7 @@
 use clap::Args;
 use exequatur_exchange::revocation::RevocationTarget;
 use exequatur_ledger::KeyThumbprint;
-use exequatur_operator::Revocation;
+use exequatur_operator::RequestedRevocation;
 use exequatur_verify::jose::base64url;
 
 use super::{
@@ -54,7 +54,7 @@ impl Revoke {
         let mut revoke = |region: &str| {
             let target = RevocationTarget::Key(region, self.kid);
             let reason = self.why.reason.as_deref();
-            ask(output, &Revocation { reason, ..cutoff(target) }, &self.change)
+            ask(output, &RequestedRevocation { reason, ..cutoff(target) }, &self.change)
         };
         // The key of another region can be revoked from a machine without a region file.
         let configured = self.change.files().load();

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_exchange::{
-    comparison::Tally,
-    replay::{RecordedToken, Replay as Versions},
+    comparison::DifferenceTally,
+    replay::{PolicyReplay, RecordedToken},
 };
 use exequatur_store::{PAGE_RECORDS_MAX, Store, StoredRecord};
 use serde_json::json;
@@ -46,9 +46,9 @@ impl Replay {
         let federation = self.log.files().federation_file();
         let new = Files { config: self.new.clone(), federation: Some(federation) };
         let (old, new) = (self.log.files().load()?, new.load()?);
-        let versions = Versions::new(&old.compiled.policy, &new.compiled.policy);
+        let versions = PolicyReplay::new(&old.compiled.policy, &new.compiled.policy);
         let since = system_seams().clock.now().minus(self.since);
-        let mut tally = Tally::default();
+        let mut tally = DifferenceTally::default();
         self.log.read_each(async |store| replay(store, &versions, since, &mut tally).await)?;
         let (comparison, skipped) = (tally.comparison(), versions.skipped());
         let unjudged = versions.unjudged();
@@ -79,9 +79,9 @@ impl Replay {
 /// Decides all tokens again that one log has recorded since a time.
 async fn replay(
     store: &dyn Store,
-    versions: &Versions<'_>,
+    versions: &PolicyReplay<'_>,
     since: UnixTime,
-    tally: &mut Tally,
+    tally: &mut DifferenceTally,
 ) -> Result<(), CliError> {
     let size = store.audit_tail().await?.size();
     let page = u64::from(PAGE_RECORDS_MAX);

@@ -8,14 +8,14 @@ use exequatur_core::{
     time::UnixTime,
 };
 use exequatur_exchange::{
-    border_preview::Arrival,
+    border_preview::ServicePreview,
     rehearsal::{AdmittedSubject, Rehearsal},
     token::UnsignedToken,
 };
 use exequatur_policy::{
     client::Client,
     region_policy::{RegionPolicy, TokenForm},
-    residency::{Cause, Outcome, Step},
+    residency::{ClaimOutcome, DropCause, Step},
 };
 use exequatur_server::facade::ErrorBody;
 use exequatur_verify::jose::UnverifiedJws;
@@ -38,7 +38,7 @@ pub(super) struct Attempt<'a> {
 /// The other region and its decision on the border grant.
 pub(super) struct Arrived<'a> {
     pub(super) region: &'a RegionId,
-    pub(super) services: Result<Vec<Arrival<'a>>, Refusal>,
+    pub(super) services: Result<Vec<ServicePreview<'a>>, Refusal>,
 }
 
 /// Claims with random values, which are not shown.
@@ -53,7 +53,7 @@ pub(super) struct Report<'a> {
     client: &'a str,
     upstream: Option<&'a str>,
     subject: Option<&'static str>,
-    rules: Vec<RuleEffect<'a>>,
+    rules: Vec<ShownEffect<'a>>,
     /// The conditions that restrict the token.
     conditions: Vec<Condition<'a>>,
     /// Payload of the token that would be issued, without `exq`, `jti`, `status` and `txn`.
@@ -99,7 +99,7 @@ enum Signature {
 
 /// The effect of one rule, or a claim without a rule.
 #[derive(Serialize)]
-struct RuleEffect<'a> {
+struct ShownEffect<'a> {
     claim: &'a str,
     action: &'a str,
     rule: Option<usize>,
@@ -252,7 +252,7 @@ impl Signature {
 
 impl<'a> Beyond<'a> {
     fn of(Arrived { region, services }: &'a Arrived<'a>) -> Self {
-        let service = |arrival: &'a Arrival<'a>| Service {
+        let service = |arrival: &'a ServicePreview<'a>| Service {
             resource: &arrival.resource.id,
             scope: arrival.scopes.join(" "),
             claims: arrival.claims.members(),
@@ -284,7 +284,7 @@ impl<'a> Beyond<'a> {
     }
 }
 
-impl RuleEffect<'_> {
+impl ShownEffect<'_> {
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         let line = self.line.map_or_else(|| "no rule".to_owned(), |line| format!("line {line}"));
         let claim = if self.claim.is_empty() { "(none)" } else { self.claim };
@@ -366,23 +366,23 @@ fn payload(token: &UnsignedToken) -> Map<String, Value> {
 fn effects<'a>(
     admitted: &'a AdmittedSubject,
     token: Option<&UnsignedToken>,
-) -> Vec<RuleEffect<'a>> {
+) -> Vec<ShownEffect<'a>> {
     let projection = &admitted.explanation.projection;
     let carried = token.map(|token| token.claims.members());
     let effect = |step: &'a Step| {
         let to = step.to.as_deref();
         let given = |name: &str| carried.map(|claims| claims.contains_key(name));
-        RuleEffect {
+        ShownEffect {
             claim: &step.claim,
             action: step.action,
             rule: step.rule,
             line: step.line,
-            released: step.outcome == Outcome::Released,
+            released: step.outcome == ClaimOutcome::Released,
             to,
             value: to.and_then(|name| projection.claims.members().get(name)),
             given: to.and_then(given),
             cause: step.cause.map(|cause| cause.to_string()),
-            protocol: step.cause == Some(Cause::Protocol),
+            protocol: step.cause == Some(DropCause::Protocol),
         }
     };
     admitted.explanation.steps.iter().map(effect).collect()

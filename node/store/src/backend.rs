@@ -11,7 +11,7 @@ use sqlx::{
 };
 
 use super::{
-    Access, Append, Appended, LogId, MAINTENANCE_ROWS, OutboxKey, OutboxMoment, OutboxState,
+    Append, Appended, LogId, MAINTENANCE_ROWS, OpenMode, OutboxKey, OutboxMoment, OutboxState,
     StoreError,
     column::{self, ChangeCursor, ChangedColumns, IssuedRow},
 };
@@ -59,7 +59,7 @@ pub(super) trait Backend: Send + Sync + 'static {
     /// Runs a statement that changes rows or only reads them, and returns its rows.
     fn rows<C: Columns>(
         &self,
-        access: Access,
+        access: OpenMode,
         text: impl SqlSafeStr + Send,
         values: Vec<Value>,
     ) -> impl Future<Output = Result<Vec<C>, StoreError>> + Send;
@@ -137,7 +137,7 @@ pub(super) async fn page<C: Columns, T>(
     values: Vec<Value>,
     convert: fn(C) -> Result<T, StoreError>,
 ) -> Result<Vec<T>, StoreError> {
-    backend.rows(Access::Read, text, values).await?.into_iter().map(convert).collect()
+    backend.rows(OpenMode::Read, text, values).await?.into_iter().map(convert).collect()
 }
 
 /// Repeats a statement that changes at most `$1` rows until it has changed all, and returns their

@@ -7,12 +7,12 @@ use exequatur_core::time::UnixTime;
 use exequatur_exchange::audit::Frontier;
 
 use super::{
-    Append, AppendOutcome, Appended, IssuedToken, OutboxKey, OutboxRow, Replay, StoredRecord,
+    Append, AppendOutcome, Appended, IssuedToken, OutboxKey, OutboxRow, ReplayEntry, StoredRecord,
     StoredToken,
 };
 
 /// The rest of the batch to write after the new replay entries are known.
-pub struct Admitted {
+pub struct AdmittedBatch {
     /// Records to save, in order.
     pub records: Vec<StoredRecord>,
     /// Rows of the outbox to save, in the order of their primary key.
@@ -45,14 +45,14 @@ pub fn replay_entries(batch: &[Append]) -> BTreeMap<[u8; 32], UnixTime> {
 /// Decides which items are saved, in order. `new` contains the keys of [`replay_entries`] that did
 /// not exist before this transaction.
 #[must_use]
-pub fn admit(base: &Frontier, batch: Vec<Append>, mut new: BTreeSet<[u8; 32]>) -> Admitted {
+pub fn admit(base: &Frontier, batch: Vec<Append>, mut new: BTreeSet<[u8; 32]>) -> AdmittedBatch {
     let mut frontier = base.clone();
     let mut outcomes = Vec::with_capacity(batch.len());
     let mut records = Vec::with_capacity(batch.len());
     let mut outbox = BTreeMap::new();
     let (mut issued, mut stored_tokens, mut taken_back) = (Vec::new(), Vec::new(), Vec::new());
     for mut item in batch {
-        if let Some(Replay { key, .. }) = item.replays.iter().find(|r| !new.contains(&r.key)) {
+        if let Some(ReplayEntry { key, .. }) = item.replays.iter().find(|r| !new.contains(&r.key)) {
             outcomes.push(AppendOutcome::Replayed { key: *key });
             continue;
         }
@@ -73,7 +73,7 @@ pub fn admit(base: &Frontier, batch: Vec<Append>, mut new: BTreeSet<[u8; 32]>) -
         records.push(StoredRecord { seq, recorded_at: item.recorded_at, sealed });
     }
     let appended = Appended { frontier, outcomes };
-    Admitted { records, outbox, issued, stored_tokens, taken_back, orphans: new, appended }
+    AdmittedBatch { records, outbox, issued, stored_tokens, taken_back, orphans: new, appended }
 }
 
 #[cfg(test)]
@@ -84,7 +84,8 @@ mod tests {
 
     fn item(keys: &[u8]) -> Append {
         let salts = Salts { record: [1; 32], personal: [2; 32] };
-        let replay = |key: &u8| Replay { key: [*key; 32], expires_at: UnixTime::from_seconds(9) };
+        let replay =
+            |key: &u8| ReplayEntry { key: [*key; 32], expires_at: UnixTime::from_seconds(9) };
         Append {
             record: Some(seal(b"{}".to_vec(), None, &salts)),
             recorded_at: UnixTime::from_seconds(1),

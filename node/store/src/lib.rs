@@ -34,11 +34,11 @@ use exequatur_verify::status_list::{ListId, StatusReference};
 use futures_util::future::BoxFuture;
 
 pub use anchors::{LEAVES_PAGE, StoredLog};
-pub use batch::{Admitted, admit, replay_entries};
+pub use batch::{AdmittedBatch, admit, replay_entries};
 pub use error::{CopyError, HoldError, OpenError, StoreError};
 pub use notes::{Note, NoteStore};
 pub use open::{
-    Access, Binding, Location, LogId, Sharing, check_free, copy, create, enter, hold,
+    Binding, Location, LogId, OpenMode, Sharing, check_free, copy, create, enter, hold,
     local_address, open, registered,
 };
 pub use outbox::{
@@ -243,7 +243,7 @@ pub struct Append {
     /// The recording time, which determines when personal data is erased.
     pub recorded_at: UnixTime,
     /// Values that may be used only once.
-    pub replays: Vec<Replay>,
+    pub replays: Vec<ReplayEntry>,
     /// Revocations to send to the federation.
     pub outbox: Vec<OutboxRow>,
     /// The issued token, if it can be revoked by anything other than its index.
@@ -327,7 +327,7 @@ impl std::fmt::Debug for IssuedToken {
 
 /// A value that may be used only once before it expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Replay {
+pub struct ReplayEntry {
     /// A digest of the value, its purpose and its issuer.
     pub key: [u8; 32],
     /// The last second for which the entry is kept.

@@ -73,7 +73,7 @@ impl fmt::Display for LogId {
 
 /// The intended access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
+pub enum OpenMode {
     /// Opens the log for writing: takes it over from its previous writer and migrates the tables.
     Write,
     /// Opens the log for reading, which is possible while a node is running.
@@ -159,7 +159,7 @@ pub async fn copy(
     url: &str,
     password_file: Option<&Path>,
 ) -> Result<u64, CopyError> {
-    let source = sqlite::open(path, binding, Access::Write).await?;
+    let source = sqlite::open(path, binding, OpenMode::Write).await?;
     let copied = postgres::copy(source.pool(), url, password_file).await;
     source.close().await;
     copied
@@ -196,7 +196,7 @@ pub async fn create(location: &Location, binding: &Binding) -> Result<(), OpenEr
 pub async fn open(
     location: &Location,
     binding: &Binding,
-    access: Access,
+    access: OpenMode,
 ) -> Result<Arc<dyn Store>, OpenError> {
     Ok(match location {
         Location::Sqlite { path } => Arc::new(sqlite::open(path, binding, access).await?),

@@ -9,10 +9,10 @@ use futures_util::future::BoxFuture;
 use sqlx::AssertSqlSafe;
 
 use super::{
-    Access, Append, Appended, Claim, Erasure, ISSUED_PAGE, IssuedToken, LEAVES_PAGE, LogId,
-    OUTBOX_PAGE, OutboxChanges, OutboxKey, OutboxMoment, OutboxState, Outstanding,
-    PAGE_RECORDS_MAX, Purged, STATUS_LISTS_MAX, StatusList, Store, StoreError, StoredLog,
-    StoredRecord, StoredRegistration, StoredRow, TokenData,
+    Append, Appended, Claim, Erasure, ISSUED_PAGE, IssuedToken, LEAVES_PAGE, LogId, OUTBOX_PAGE,
+    OpenMode, OutboxChanges, OutboxKey, OutboxMoment, OutboxState, Outstanding, PAGE_RECORDS_MAX,
+    Purged, STATUS_LISTS_MAX, StatusList, Store, StoreError, StoredLog, StoredRecord,
+    StoredRegistration, StoredRow, TokenData,
     backend::{
         Backend,
         Value::{Bytes, Number},
@@ -51,7 +51,7 @@ impl<B: Backend> Store for B {
         Box::pin(async move {
             let text = "SELECT size, frontier FROM audit_log WHERE log = $1";
             // With write access, this waits for a batch whose outcome is still unknown.
-            let rows = self.rows(Access::Write, text, vec![log(self.own_log())]).await?;
+            let rows = self.rows(OpenMode::Write, text, vec![log(self.own_log())]).await?;
             let row: Option<(i64, Vec<u8>)> = rows.into_iter().next();
             let (size, frontier) = row.ok_or(StoreError::damaged("a row is missing"))?;
             column::to_frontier(size, &frontier)
@@ -95,7 +95,7 @@ impl<B: Backend> Store for B {
             );
             let limit = Number(limit.min(LEAVES_PAGE).into());
             let values = vec![log(self.own_log()), seq(from), limit];
-            let row = self.rows(Access::Read, AssertSqlSafe(text), values).await?.pop();
+            let row = self.rows(OpenMode::Read, AssertSqlSafe(text), values).await?.pop();
             column::to_leaves(from, row.unwrap_or_default())
         })
     }
@@ -226,7 +226,7 @@ impl<B: Backend> Store for B {
                 let padded = ids.iter().cycle().take(places).map(|id| Bytes(id.to_vec()));
                 let values = std::iter::once(time(now)).chain(padded).collect();
                 let rows: Vec<(Vec<u8>, Vec<u8>)> =
-                    self.rows(Access::Read, select_stored(places), values).await?;
+                    self.rows(OpenMode::Read, select_stored(places), values).await?;
                 for (id, sealed) in rows {
                     found.insert(column::to_digest(&id)?, sealed);
                 }
@@ -262,7 +262,7 @@ impl<B: Backend> Store for B {
         Box::pin(async move {
             // Read the moment first. A row that changes while the pages are read is returned again
             // the next time.
-            let moment: Vec<(String,)> = self.rows(Access::Read, B::MOMENT, Vec::new()).await?;
+            let moment: Vec<(String,)> = self.rows(OpenMode::Read, B::MOMENT, Vec::new()).await?;
             let moment = moment.into_iter().next();
             let (until,) = moment.ok_or(StoreError::damaged("a row is missing"))?;
             let (mut rows, until) = (Vec::new(), OutboxMoment(until));
@@ -300,7 +300,7 @@ impl<B: Backend> Store for B {
                 Number(claim.limit.into()),
                 time(claim.latest_lease()),
             ];
-            let rows = self.rows(Access::Write, AssertSqlSafe(text), values).await?;
+            let rows = self.rows(OpenMode::Write, AssertSqlSafe(text), values).await?;
             rows.into_iter().map(column::to_outbox).collect()
         })
     }

@@ -6,7 +6,7 @@ use exequatur_exchange::audit::PublicRecord;
 use futures_util::future::BoxFuture;
 
 use super::{
-    Access, LogId, PAGE_RECORDS_MAX, StoreError,
+    LogId, OpenMode, PAGE_RECORDS_MAX, StoreError,
     backend::{Backend, Value, log, page, seq, time},
     column,
 };
@@ -78,7 +78,7 @@ impl<B: Backend> StreamStore for B {
     ) -> BoxFuture<'a, Result<Option<u64>, StoreError>> {
         Box::pin(async move {
             let text = "SELECT next_seq FROM audit_stream WHERE stream = $1 AND log = $2";
-            let rows = self.rows(Access::Read, text, vec![name(stream), log(of)]).await?;
+            let rows = self.rows(OpenMode::Read, text, vec![name(stream), log(of)]).await?;
             rows.into_iter().next().map(|(next,)| column::to_seq(next)).transpose()
         })
     }

@@ -6,8 +6,8 @@ use std::{
 };
 
 use exequatur_cluster::identity::{
-    AnchorStore as _, Anchors, Change, DirectoryFacts, DirectoryState, FileAnchor, SlotAnchor,
-    StartRefused,
+    AnchorChange, AnchorStore as _, Anchors, DirectoryFacts, DirectoryState, FileAnchor,
+    SlotAnchor, StartRefused,
 };
 use exequatur_core::{fixed::Fixed, time::UnixTime};
 use exequatur_keystore::{KeyStore as _, Purpose};
@@ -46,7 +46,7 @@ softhsm_test!(
     |lab| {
         assert_eq!(slot(lab, 7).read().unwrap(), None);
         for starts in 1..=5 {
-            anchors(lab).remember(&facts(starts, 9), Change::Promise).unwrap();
+            anchors(lab).remember(&facts(starts, 9), AnchorChange::Promise).unwrap();
         }
         assert_eq!(lab.objects().len(), 1);
     },
@@ -60,9 +60,9 @@ softhsm_test!(
 
 softhsm_test!(a_disk_that_was_restored_together_with_its_anchor_is_noticed_by_the_slot, |lab| {
     let anchors = anchors(lab);
-    anchors.remember(&facts(1, 9), Change::Promise).unwrap();
+    anchors.remember(&facts(1, 9), AnchorChange::Promise).unwrap();
     let backup = std::fs::read(lab.path("anchor")).unwrap();
-    anchors.remember(&facts(2, 9), Change::Promise).unwrap();
+    anchors.remember(&facts(2, 9), AnchorChange::Promise).unwrap();
     std::fs::write(lab.path("anchor"), backup).unwrap();
     let refused = anchors.examine(&DirectoryState::Present(facts(1, 9))).unwrap_err();
     assert!(matches!(refused, StartRefused::Rejoin { .. }), "{refused}");
@@ -76,10 +76,10 @@ softhsm_test!(a_disk_that_was_restored_together_with_its_anchor_is_noticed_by_th
 
 softhsm_test!(progress_alone_does_not_wear_the_slot, |lab| {
     let anchors = anchors(lab);
-    anchors.remember(&facts(1, 9), Change::Promise).unwrap();
+    anchors.remember(&facts(1, 9), AnchorChange::Promise).unwrap();
     let before = lab.objects();
     for index in 10..20 {
-        anchors.remember(&facts(1, index), Change::Progress).unwrap();
+        anchors.remember(&facts(1, index), AnchorChange::Progress).unwrap();
     }
     // Each write makes a new object, so the same one was written once.
     assert_eq!(lab.objects(), before);
@@ -92,11 +92,11 @@ softhsm_test!(a_vote_needs_no_hsm_and_a_start_does, |lab| {
     let slot = || SlotAnchor::new(store.records().unwrap(), NodeId::new(7).unwrap());
     let file = FileAnchor::new(lab.path("anchor"), &lab.path("cluster")).unwrap();
     let anchors = Anchors::new(vec![Box::new(file.clone()), Box::new(slot())]);
-    anchors.remember(&facts(1, 9), Change::Promise).unwrap();
+    anchors.remember(&facts(1, 9), AnchorChange::Promise).unwrap();
     let cast = |term| {
         let vote = facts(1, 9).vote.map(|vote| Vote { term, ..vote });
         let voted = DirectoryFacts { vote, ..facts(1, 9) };
-        anchors.remember(&voted, Change::Vote).unwrap();
+        anchors.remember(&voted, AnchorChange::Vote).unwrap();
         assert_eq!(file.read().unwrap().unwrap().vote, vote);
         voted
     };
@@ -121,13 +121,13 @@ softhsm_test!(a_vote_needs_no_hsm_and_a_start_does, |lab| {
     examine(cast(4));
     assert_eq!(slot().read().unwrap().unwrap().vote, saved, "it is behind");
     lab.break_calls("C_CreateObject return=CKR_DEVICE_ERROR");
-    anchors.remember(&facts(2, 9), Change::Promise).unwrap_err();
+    anchors.remember(&facts(2, 9), AnchorChange::Promise).unwrap_err();
     until_behind(true);
 });
 
 softhsm_test!(a_slot_without_the_anchor_is_no_slot_of_the_node, |lab| {
     let anchors = anchors(lab);
-    anchors.remember(&facts(1, 9), Change::Promise).unwrap();
+    anchors.remember(&facts(1, 9), AnchorChange::Promise).unwrap();
     lab.delete_objects();
     let error = anchors.examine(&DirectoryState::Present(facts(1, 9))).unwrap_err().to_string();
     assert!(error.starts_with("the anchor of node 0000000000000007 is missing"), "{error}");
@@ -148,7 +148,8 @@ softhsm_test!(an_anchor_is_written_while_others_look_for_keys_in_the_slot, |lab|
                 }
             });
         }
-        let kept = (1..=300).try_for_each(|n| anchors.remember(&facts(n, 9), Change::Promise));
+        let kept =
+            (1..=300).try_for_each(|n| anchors.remember(&facts(n, 9), AnchorChange::Promise));
         written.store(true, Relaxed);
         kept.unwrap();
     });

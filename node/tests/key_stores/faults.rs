@@ -13,7 +13,7 @@ use std::{
 use exequatur_core::time::UnixTime;
 use exequatur_keystore::{
     KeyStore as _, KeyStoreError, Outage, Purpose, SignError, Signer,
-    pkcs11::{DEADLINE_DEFAULT, OpenError, Pkcs11Config, Pkcs11KeyStore},
+    pkcs11::{DEADLINE_DEFAULT, Pkcs11Config, Pkcs11KeyStore, Pkcs11OpenError},
 };
 use exequatur_platform::clock::{Clock, SystemClock};
 use exequatur_verify::jose::Algorithm;
@@ -204,8 +204,10 @@ softhsm_test!(a_slot_that_cannot_be_read_hides_no_other_one, |lab| {
         lab.break_calls(&fault);
         lab.try_open(lab.faulty())
     };
-    let refused: Vec<OpenError> = (1..=4).filter_map(|slot| opened(slot).err()).collect();
-    let [OpenError::SlotMissing { seen, .. }] = refused.as_slice() else { panic!("{refused:?}") };
+    let refused: Vec<Pkcs11OpenError> = (1..=4).filter_map(|slot| opened(slot).err()).collect();
+    let [Pkcs11OpenError::SlotMissing { seen, .. }] = refused.as_slice() else {
+        panic!("{refused:?}")
+    };
     for expected in ["`first`", "`second`", "C_GetTokenInfo: CKR_DEVICE_ERROR"] {
         assert!(seen.contains(expected), "{seen}");
     }
@@ -248,7 +250,7 @@ fn a_pin_is_tried_once(lab: &Lab, code: &str, expected: &str) {
     lab.break_calls(&format!("C_Login return={code} times=1"));
     for _ in 0..2 {
         let error = refusal(lab, lab.faulty());
-        assert!(matches!(error, OpenError::PinRefused { .. }), "{code}: {error}");
+        assert!(matches!(error, Pkcs11OpenError::PinRefused { .. }), "{code}: {error}");
         let text = error.to_string();
         assert!(text.contains(code) && text.contains(expected), "{text}");
     }

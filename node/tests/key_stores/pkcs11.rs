@@ -6,7 +6,7 @@ use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPai
 use exequatur_core::{region::RegionId, slot::SlotName};
 use exequatur_keystore::{
     Defect, KeyStore, KeyStoreError, Outage, Purpose, Secret32, SignError, Signer,
-    pkcs11::{OpenError, Pkcs11Config},
+    pkcs11::{Pkcs11Config, Pkcs11OpenError},
     recovery::{OpenCopy, back_up, restore},
 };
 use exequatur_policy::subject::{PairwiseKey, Subject};
@@ -38,7 +38,7 @@ fn outside_key() -> (Vec<u8>, Vec<u8>) {
     (pair.to_pkcs8v1().unwrap().as_ref().to_vec(), id)
 }
 
-pub(crate) fn refusal(lab: &Lab, config: Pkcs11Config) -> OpenError {
+pub(crate) fn refusal(lab: &Lab, config: Pkcs11Config) -> Pkcs11OpenError {
     match lab.try_open(config) {
         Ok(_) => panic!("it opened"),
         Err(error) => error,
@@ -131,7 +131,7 @@ softhsm_test!(sessions_sign_with_copies_of_their_own, |lab| {
 softhsm_test!(a_slot_that_is_missing_is_named_and_the_others_are_listed, |lab| {
     let slot = SlotName::new("us-east").unwrap();
     let error = refusal(lab, Pkcs11Config { slot, ..lab.config() });
-    assert!(matches!(error, OpenError::SlotMissing { .. }), "{error}");
+    assert!(matches!(error, Pkcs11OpenError::SlotMissing { .. }), "{error}");
     let text = error.to_string();
     assert!(text.contains("`us-east`") && text.contains("`eu-central`"), "{text}");
 });
@@ -140,7 +140,7 @@ softhsm_test!(two_slots_of_one_label_are_refused_and_each_opens_by_the_uri_in_th
     lab.make_slot(SLOT);
     let error = refusal(lab, lab.config());
     let text = error.to_string();
-    let OpenError::SlotAmbiguous { choices, .. } = error else { panic!("{text}") };
+    let Pkcs11OpenError::SlotAmbiguous { choices, .. } = error else { panic!("{text}") };
     assert_eq!(choices.len(), 2);
     for uri in choices {
         assert!(text.contains(&format!("`{uri}`")), "{text}");
@@ -156,13 +156,13 @@ softhsm_test!(nss_is_refused_because_it_does_not_report_where_a_key_was_made, |l
     let module = lab.path("libsoftokn3.so");
     fs::write(&module, "").unwrap();
     let error = refusal(lab, Pkcs11Config { module, ..lab.config() });
-    assert!(matches!(error, OpenError::ModuleUnsupported { .. }), "{error}");
+    assert!(matches!(error, Pkcs11OpenError::ModuleUnsupported { .. }), "{error}");
 });
 
 softhsm_test!(a_library_that_does_not_load_is_named, |lab| {
     for module in [lab.path("no.so"), lab.path("pin")] {
         let error = refusal(lab, Pkcs11Config { module: module.clone(), ..lab.config() });
-        assert!(matches!(error, OpenError::Module { .. }), "{error}");
+        assert!(matches!(error, Pkcs11OpenError::Module { .. }), "{error}");
         assert!(error.to_string().contains(&module.display().to_string()), "{error}");
     }
 });
@@ -172,11 +172,11 @@ softhsm_test!(
     |lab| {
         lab.write_pin("wrong-pin");
         let error = refusal(lab, lab.config());
-        assert!(matches!(error, OpenError::PinRefused { .. }), "{error}");
+        assert!(matches!(error, Pkcs11OpenError::PinRefused { .. }), "{error}");
         assert!(!error.to_string().contains("wrong-pin"), "{error}");
         // Were the PIN tried again, the right one would now be accepted.
         lab.write_pin(PIN);
-        assert!(matches!(refusal(lab, lab.config()), OpenError::PinRefused { .. }));
+        assert!(matches!(refusal(lab, lab.config()), Pkcs11OpenError::PinRefused { .. }));
     },
     |lab| drop(lab.open()),
 );
@@ -184,7 +184,7 @@ softhsm_test!(
 softhsm_test!(a_pin_that_others_may_read_is_not_used, |lab| {
     fs::set_permissions(lab.path("pin"), fs::Permissions::from_mode(0o644)).unwrap();
     let error = refusal(lab, lab.config());
-    assert!(matches!(error, OpenError::PinFile(_)), "{error}");
+    assert!(matches!(error, Pkcs11OpenError::PinFile(_)), "{error}");
     lab.write_pin(PIN);
     drop(lab.open());
 });
@@ -196,7 +196,7 @@ softhsm_test!(
         let region = RegionId::new("us-east").unwrap();
         let error = refusal(lab, Pkcs11Config { region, ..lab.config() });
         let text = error.to_string();
-        assert!(matches!(error, OpenError::ForeignKeys { .. }), "{text}");
+        assert!(matches!(error, Pkcs11OpenError::ForeignKeys { .. }), "{text}");
         assert!(text.contains("`us-east`") && text.contains("`eu-central`"), "{text}");
     },
 );

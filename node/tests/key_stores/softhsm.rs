@@ -18,7 +18,7 @@ use std::{
 use exequatur_core::{region::RegionId, slot::SlotName};
 use exequatur_keystore::{
     doctor::{Check, DoctorReport, Examination, ExpectedKeys, examine_pkcs11},
-    pkcs11::{DEADLINE_DEFAULT, OpenError, Pkcs11Config, Pkcs11KeyStore, SESSIONS_DEFAULT},
+    pkcs11::{DEADLINE_DEFAULT, Pkcs11Config, Pkcs11KeyStore, Pkcs11OpenError, SESSIONS_DEFAULT},
 };
 use exequatur_platform::{
     clock::{Clock, SystemClock},
@@ -137,7 +137,7 @@ impl Lab {
         self.try_open(self.config()).unwrap()
     }
 
-    pub(crate) fn try_open(&self, config: Pkcs11Config) -> Result<Pkcs11KeyStore, OpenError> {
+    pub(crate) fn try_open(&self, config: Pkcs11Config) -> Result<Pkcs11KeyStore, Pkcs11OpenError> {
         Pkcs11KeyStore::open(config, Self::entropy(), Self::clock())
     }
 

@@ -22,7 +22,7 @@ use exequatur_ledger::{Mode, Revoke, Target as Revoked};
 use exequatur_platform::clock::{Clock, SystemClock};
 use exequatur_revocation::{Cascade, SharedView, ViewAge};
 use exequatur_store::{
-    Access, Append, Binding, IssuedToken, Location, LogId, OutboxKey, create, open,
+    Append, Binding, IssuedToken, Location, LogId, OpenMode, OutboxKey, create, open,
 };
 use exequatur_verify::status_list::{ListId, StatusReference};
 use serde_json::Value;
@@ -130,7 +130,7 @@ pub(crate) async fn revoke_chains(directory: &Path) -> Result<Duration, RunError
     let location = Location::Sqlite { path: directory.join("chains.db") };
     let binding = Binding::of_node(region, LogId(1));
     create(&location, &binding).await.map_err(io::Error::other)?;
-    let store = open(&location, &binding, Access::Write).await.map_err(io::Error::other)?;
+    let store = open(&location, &binding, OpenMode::Write).await.map_err(io::Error::other)?;
     let length = u32::try_from(SERVICES.len()).unwrap_or(1);
     for begin in (0..CHAINS).step_by(usize::try_from(CHAINS_AT_ONCE).unwrap_or(1)) {
         let chains = begin..begin + CHAINS_AT_ONCE;

@@ -13,7 +13,7 @@ use std::{
 
 use exequatur_demo::{
     SoftHsmError,
-    certificate::{Authority, Certified},
+    certificate::{Authority, CertificateWithKey},
     softhsm::{ENVIRONMENT, Slot},
 };
 use exequatur_platform::{
@@ -308,7 +308,8 @@ impl Federation {
                 continue;
             };
             let uri = format!("spiffe://bench/region/{region}/node/{id}");
-            let Certified { certificate, key } = authority.node(&uri, now).map_err(failed)?;
+            let CertificateWithKey { certificate, key } =
+                authority.node(&uri, now).map_err(failed)?;
             fs::write(home.directory.join("peer.pem"), certificate).map_err(files)?;
             write_private(&home.directory.join("peer.key"), &key).map_err(files)?;
         }

@@ -9,7 +9,7 @@ use std::{
 
 use exequatur_demo::{
     SoftHsmError,
-    directory::Directory,
+    directory::DemoDirectory,
     softhsm::{Slot, make_slot},
 };
 use exequatur_platform::entropy::SystemEntropy;
@@ -20,7 +20,7 @@ pub(crate) const LABEL: &str = "bench";
 /// Creates a slot whose files are in `directory`, which must be new or empty.
 pub(crate) async fn slot(directory: &Path) -> Result<Slot, SoftHsmError> {
     let entropy = SystemEntropy::default();
-    make_slot(LABEL, &Directory::prepare(Some(directory), &entropy)?, &entropy).await
+    make_slot(LABEL, &DemoDirectory::prepare(Some(directory), &entropy)?, &entropy).await
 }
 
 /// Returns the settings for a slot in the `[keys]` table.

@@ -15,8 +15,8 @@ use aws_lc_rs::{
 };
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_keystore::{
-    Custody, Defect, Health, HeldKey, KeyStore, KeyStoreError, Outage, Purpose, Records, Secret32,
-    SignError, Signer, Signing, pkcs11::DEADLINE_DEFAULT,
+    Custody, Defect, HeldKey, KeyStore, KeyStoreError, KeyStoreHealth, Outage, Purpose, Records,
+    Secret32, SignError, Signer, Signing, pkcs11::DEADLINE_DEFAULT,
 };
 use exequatur_server::node::{
     DIGEST, PAIRWISE, TRAILER, border, stand_in_digest, stand_in_pairwise,
@@ -225,8 +225,11 @@ impl KeyStore for Keys {
         Ok(())
     }
 
-    fn health(&self) -> Health {
-        Health { available: !self.device.fails.load(Ordering::Relaxed), ..Health::default() }
+    fn health(&self) -> KeyStoreHealth {
+        KeyStoreHealth {
+            available: !self.device.fails.load(Ordering::Relaxed),
+            ..KeyStoreHealth::default()
+        }
     }
 
     fn custody(&self) -> Custody {

@@ -12,13 +12,13 @@ use std::{
 
 use exequatur_cluster::peer::{
     Directory,
-    transport::{ConnectError, PeerAcceptor, PeerConnector, Secured},
+    transport::{PeerAcceptor, PeerConnectError, PeerConnector, Secured},
 };
 use exequatur_core::{fixed::Fixed, region::RegionNumber};
 use exequatur_ledger::membership::{Certified, NodeId};
 use exequatur_platform::{
     entropy::{Entropy, draw},
-    net::listener::{Listener, Origin},
+    net::listener::{Listener, RemoteOrigin},
 };
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
@@ -39,9 +39,9 @@ impl Port {
 impl Listener for Port {
     type Io = TcpStream;
 
-    async fn accept(&mut self) -> io::Result<(TcpStream, Origin)> {
+    async fn accept(&mut self) -> io::Result<(TcpStream, RemoteOrigin)> {
         let (stream, from) = self.0.accept().await?;
-        Ok((stream, Origin::Network(from)))
+        Ok((stream, RemoteOrigin::Network(from)))
     }
 }
 
@@ -110,11 +110,11 @@ pub(crate) struct Asserting {
 impl PeerConnector for Asserting {
     type Io = Overheard;
 
-    async fn connect(&self, node: NodeId) -> Result<Secured<Overheard>, ConnectError> {
-        let entry = self.directory.nodes.get(&node).ok_or(ConnectError::Unknown { node })?;
+    async fn connect(&self, node: NodeId) -> Result<Secured<Overheard>, PeerConnectError> {
+        let entry = self.directory.nodes.get(&node).ok_or(PeerConnectError::Unknown { node })?;
         let region = self.directory.regions.get(&entry.region);
-        let region = *region.ok_or(ConnectError::Unknown { node })?;
-        let failed = |source| ConnectError::Io { node, address: entry.address.clone(), source };
+        let region = *region.ok_or(PeerConnectError::Unknown { node })?;
+        let failed = |source| PeerConnectError::Io { node, address: entry.address.clone(), source };
         let channel = draw(self.entropy.as_ref()).map_err(|e| failed(io::Error::other(e)))?;
         let mut io = TcpStream::connect(entry.address.as_str()).await.map_err(failed)?;
         let mut hello = self.own.region.number().to_be_bytes().to_vec();

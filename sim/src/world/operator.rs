@@ -8,12 +8,12 @@ use exequatur_core::{
     region::{RegionId, RegionNumber},
     time::Ttl,
 };
-use exequatur_exchange::revocation::{Party, RevocationMode, RevocationTarget};
+use exequatur_exchange::revocation::{RevocationMode, RevocationTarget, RevokedParty};
 use exequatur_issuance::drills::Drills;
 use exequatur_ledger::{
     Command, KeyPurpose, KeyRow, KeyState, RegionState, SetRegionState, membership::NodeId,
 };
-use exequatur_operator::{RequestId, Revocation, Revoker};
+use exequatur_operator::{OperatorRequestId, RequestedRevocation, Revoker};
 use exequatur_platform::entropy::Entropy;
 use exequatur_policy::{
     drill::{Drill, DrillPlan, StandInState},
@@ -174,15 +174,20 @@ impl Operating {
         };
         let asked = elapsed();
         tokens.asked(&concerned, asked);
-        let party = Party { upstream: UPSTREAM, tenant: None, value: &value, service: false };
+        let party =
+            RevokedParty { upstream: UPSTREAM, tenant: None, value: &value, service: false };
         let (kind, target) = if session.is_some() {
             ("session revoked", RevocationTarget::Session(party))
         } else {
             ("person revoked", RevocationTarget::Subject(party))
         };
-        let id = RequestId::draw(entropy).map_err(WorldError::prepared)?;
-        let revocation =
-            Revocation { target, measure: RevocationMode::Cutoff, home: None, reason: None };
+        let id = OperatorRequestId::draw(entropy).map_err(WorldError::prepared)?;
+        let revocation = RequestedRevocation {
+            target,
+            measure: RevocationMode::Cutoff,
+            home: None,
+            reason: None,
+        };
         let done = self.revoker.revoke(operator, id, &revocation).await;
         self.note(kind, &done);
         let how = match done {
@@ -234,10 +239,14 @@ impl Operating {
         tokens.key_ends(&name);
         let asked = elapsed();
         tokens.asked(&tokens.signed_by(&name), asked);
-        let id = RequestId::draw(entropy).map_err(WorldError::prepared)?;
+        let id = OperatorRequestId::draw(entropy).map_err(WorldError::prepared)?;
         let target = RevocationTarget::Key(site.name, kid);
-        let ended =
-            Revocation { target, measure: RevocationMode::Cutoff, home: None, reason: None };
+        let ended = RequestedRevocation {
+            target,
+            measure: RevocationMode::Cutoff,
+            home: None,
+            reason: None,
+        };
         let done = self.revoker.revoke(operator, id, &ended).await;
         self.note("key ended", &done);
         if done.is_ok_and(|ended| ended.agreed) {

@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_providers::{Fetch, FetchError, Form, RemoteUrl};
+use exequatur_providers::{Fetch, FetchError, PostForm, RemoteUrl};
 use futures_util::future::BoxFuture;
 use serde_json::json;
 
@@ -133,7 +133,7 @@ impl Fetch for Provider {
     fn fetch<'a>(
         &'a self,
         url: &'a RemoteUrl,
-        _: Option<Form>,
+        _: Option<PostForm>,
     ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
         Box::pin(async move {
             tokio::time::sleep(ROUND_TRIP).await;

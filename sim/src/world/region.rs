@@ -11,7 +11,7 @@ use std::{
 };
 
 use exequatur_cli::Files;
-use exequatur_cluster::identity::{Change, Founding, make_ticket, sign_command};
+use exequatur_cluster::identity::{AnchorChange, Founding, make_ticket, sign_command};
 use exequatur_core::{fixed::Fixed, region::RegionNumber};
 use exequatur_ledger::{
     LedgerId,
@@ -190,7 +190,7 @@ pub(crate) fn accept(region: &Region, invite: &Invite) -> Result<(), WorldError>
 /// Records in the anchor that the node is about to start.
 fn promise(open: &OpenIdentity) -> Result<(), WorldError> {
     let pin = open.directory.pin().map_err(WorldError::prepared)?;
-    open.anchors.remember(&open.unstarted(pin), Change::Promise).map_err(WorldError::prepared)
+    open.anchors.remember(&open.unstarted(pin), AnchorChange::Promise).map_err(WorldError::prepared)
 }
 
 /// Creates regions in `directory`, which must outlive them, and founds their federation. Returns

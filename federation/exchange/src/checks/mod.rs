@@ -7,4 +7,4 @@ pub(crate) mod revocation_check;
 pub(crate) mod scope;
 pub(crate) mod target;
 
-pub use target::Target;
+pub use target::TokenTarget;

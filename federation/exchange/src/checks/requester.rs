@@ -8,7 +8,7 @@ use exequatur_core::{
 use exequatur_policy::{claims::Pointer, client::BoundSubject};
 
 use crate::{
-    authenticate::AuthenticatedClient, cause, checks::Target, issue::IssueContext,
+    authenticate::AuthenticatedClient, cause, checks::TokenTarget, issue::IssueContext,
     verified::Admitted,
 };
 
@@ -82,12 +82,12 @@ fn may_use_bound(context: &IssueContext<'_>, subject: &Admitted<'_>) -> bool {
 /// serve all.
 pub(crate) fn check_tenants(
     client: &AuthenticatedClient<'_>,
-    target: &Target<'_>,
+    target: &TokenTarget<'_>,
     tenant: Option<&String>,
 ) -> Result<(), Refusal> {
     let of_target = match target {
-        Target::Resource(resource) => resource.tenant.as_ref(),
-        Target::Beyond(_) => None,
+        TokenTarget::Resource(resource) => resource.tenant.as_ref(),
+        TokenTarget::Beyond(_) => None,
     };
     let bounds = [client.client().tenant.as_ref(), of_target];
     if bounds.into_iter().flatten().all(|bound| tenant == Some(bound)) {

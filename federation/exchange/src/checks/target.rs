@@ -19,7 +19,7 @@ use crate::{
 
 /// The target of a token.
 #[derive(Clone, Copy, Debug)]
-pub enum Target<'policy> {
+pub enum TokenTarget<'policy> {
     /// A service of this region.
     Resource(&'policy Resource),
     /// Another region, or a server outside the federation.
@@ -35,7 +35,7 @@ pub(crate) fn resolve<'policy>(
     policy: &'policy RegionPolicy,
     client: &Client,
     request: &ExchangeRequest,
-) -> Result<Target<'policy>, Refusal> {
+) -> Result<TokenTarget<'policy>, Refusal> {
     let details = request.authorization_details.as_deref();
     let mut named = request.resource.iter().chain(&request.audience);
     if let Some(issuer) = named.clone().find(|name| is_beyond(policy, name)) {
@@ -45,7 +45,7 @@ pub(crate) fn resolve<'policy>(
         let purpose =
             requested_purpose(details).map_err(|_| refusal::AUTHORIZATION_DETAILS_UNSUPPORTED)?;
         let crossing = border::crossing(policy, client, issuer, purpose.as_deref())?;
-        return Ok(Target::Beyond(crossing));
+        return Ok(TokenTarget::Beyond(crossing));
     }
     let resource = resource(policy, client, request)?;
     // Only a token exchange can request authorization details.
@@ -55,7 +55,7 @@ pub(crate) fn resolve<'policy>(
         &DetailTypes::default()
     };
     known.read(details)?;
-    Ok(Target::Resource(resource))
+    Ok(TokenTarget::Resource(resource))
 }
 
 fn resource<'policy>(

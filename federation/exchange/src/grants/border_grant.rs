@@ -16,7 +16,7 @@ use exequatur_policy::{
     client::{Client, ClientId},
     freshness::{DataScope, Freshness},
     region_policy::RegionPolicy,
-    residency::{Destination, Purpose, TransferRule, project},
+    residency::{Destination, TransferPurpose, TransferRule, project},
     subject::Subject,
 };
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ use serde_json::{Value, json};
 use crate::{
     cause,
     checks::{
-        Target,
+        TokenTarget,
         actor::Actors,
         authentication::{Floor, Login},
         scope,
@@ -126,7 +126,7 @@ pub(crate) fn issue(
     let sector = sector(rule);
     let pseudonyms = Pseudonyms::beyond(&sector, pairwise);
     let actors = Actors::of_exchange(&subject, actor.as_ref(), None)?;
-    let target = Target::Beyond(crossing);
+    let target = TokenTarget::Beyond(crossing);
     let sealed = sealing::of_login(context, Some(&subject), target)?;
     let ends = subject.expires_with(actor.as_ref());
     let may_act = subject.token.claims().members().get("may_act");
@@ -200,7 +200,7 @@ pub(crate) fn limited(
             acr: rule.limits.acr.clone(),
             time: login.time.map(to_the_minute),
         },
-        purpose: Some(Purpose {
+        purpose: Some(TransferPurpose {
             name: crossing.purpose.to_owned(),
             legal_basis: rule.legal_basis.code,
         }),

@@ -15,7 +15,7 @@ use exequatur_policy::{
     client::{ActsAs, Client},
     freshness::DataScope,
     region_policy::{RegionPolicy, Resource},
-    residency::{ImportRule, Purpose, TransferRule},
+    residency::{ImportRule, TransferPurpose, TransferRule},
     subject::Subject,
     trust::check_times,
 };
@@ -27,7 +27,7 @@ use crate::{
     binding::Bound,
     cause,
     checks::{
-        Target,
+        TokenTarget,
         actor::Actors,
         authentication::{Floor, Login},
         requester, scope,
@@ -38,7 +38,7 @@ use crate::{
     issue::{IssueContext, TokenContent},
     party::{KnownParty, Pseudonyms},
     revocation::Revocable,
-    seal::{Ancestor, OpenError, SEALED_CLAIM, TokenName, Trailer},
+    seal::{Ancestor, SEALED_CLAIM, TokenName, Trailer, UnsealError},
     sealing,
     stored_subject::StoredSubject,
     token::{CALLS_CLAIM, GRANT_PROFILE, ONWARD_CLAIM, ORIGIN_CLAIM},
@@ -60,7 +60,7 @@ pub(crate) struct Grant<'policy> {
     /// The combined sealed data of the regions that the subject came through.
     pub(crate) trailer: Trailer,
     digest: [u8; 32],
-    pub(crate) purpose: Purpose,
+    pub(crate) purpose: TransferPurpose,
     pub(crate) subject: String,
     /// The latest expiry time of a token for this grant.
     pub(crate) until: UnixTime,
@@ -102,7 +102,7 @@ pub(crate) fn accept<'a>(
     let until = until.filter(|until| *until > now).ok_or_else(|| missing("exq_until"))?;
     let subject = text("sub").filter(|sub| (1..=SUBJECT_BYTES_MAX).contains(&sub.len()));
     let subject = subject.ok_or_else(|| missing("sub"))?.to_owned();
-    let purpose = payload.get("authorization_details").and_then(Purpose::from_details);
+    let purpose = payload.get("authorization_details").and_then(TransferPurpose::from_details);
     let purpose = purpose.ok_or_else(|| missing("authorization_details"))?;
     let (region, issuer) = source(policy, &token).ok_or_else(|| missing("iss"))?;
     let rule = policy.imports.get(region).filter(|rule| rule.purposes.contains(&purpose.name));
@@ -145,8 +145,8 @@ fn source<'policy>(
 }
 
 /// Returns the refusal for a sealed block that does not open.
-fn unopened(error: OpenError) -> Refusal {
-    let waits = matches!(error, OpenError::KeyUnknown { .. });
+fn unopened(error: UnsealError) -> Refusal {
+    let waits = matches!(error, UnsealError::KeyUnknown { .. });
     let id = if waits { refusal::SEAL_KEY_MISSING } else { refusal::GRANT_UNACCEPTABLE };
     id.because(error.to_string())
 }
@@ -156,7 +156,7 @@ fn unopened(error: OpenError) -> Refusal {
 fn home<'a>(
     context: &IssueContext<'a>,
     claim: &Value,
-    purpose: &Purpose,
+    purpose: &TransferPurpose,
 ) -> Result<(&'a ImportRule, Trailer), Refusal> {
     let IssueContext { policy, sealing, revocations, .. } = *context;
     let text = |name: &str| claim.get(name).and_then(Value::as_str);
@@ -258,7 +258,7 @@ pub(crate) fn redeem(
     }
     // Tenants do not cross borders: clients and resources of a tenant accept no subject from
     // another region.
-    let target = Target::Resource(resource);
+    let target = TokenTarget::Resource(resource);
     requester::check_tenants(context.client, &target, None)?;
     let floor = Floor::of(resource);
     let login = Login::of_grant(payload, CLOCK_SLACK);

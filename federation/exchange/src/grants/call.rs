@@ -17,7 +17,7 @@ use exequatur_policy::{
     details::DetailTypes,
     freshness::DataScope,
     region_policy::{RegionPolicy, Resource},
-    residency::{Purpose, TransferRule, requested_purpose},
+    residency::{TransferPurpose, TransferRule, requested_purpose},
     trust::Upstream,
 };
 use exequatur_verify::jose::JwsError;
@@ -27,7 +27,7 @@ use crate::{
     binding::Bound,
     cause,
     checks::{
-        Target, actor,
+        TokenTarget, actor,
         authentication::{Floor, Login},
         requester, revocation_check, scope,
     },
@@ -69,7 +69,7 @@ pub struct AskedCall<'policy> {
     caller: &'policy Resource,
     /// The rule that permits the call.
     call: &'policy Call,
-    pub(crate) target: Target<'policy>,
+    pub(crate) target: TokenTarget<'policy>,
     /// True if the user comes from another region.
     is_visitor: bool,
 }
@@ -163,8 +163,8 @@ pub(crate) fn precheck<'policy>(
     let call = find_call(policy, caller, request)?;
     let target = target(policy, client, call, request)?;
     let issued = match target {
-        Target::Resource(_) => TokenType::AccessToken,
-        Target::Beyond(_) => TokenType::Jwt,
+        TokenTarget::Resource(_) => TokenType::AccessToken,
+        TokenTarget::Beyond(_) => TokenType::Jwt,
     };
     if request.requested_token_type.as_ref().is_some_and(|requested| requested != issued.urn()) {
         return Err(refusal::REQUESTED_TOKEN_TYPE_UNSUPPORTED.into());
@@ -221,18 +221,18 @@ fn target<'policy>(
     client: &Client,
     call: &Call,
     request: &ExchangeRequest,
-) -> Result<Target<'policy>, Refusal> {
+) -> Result<TokenTarget<'policy>, Refusal> {
     let details = request.authorization_details.as_deref();
     match &call.to {
         Callee::Resource(id) => {
             DetailTypes::default().read(details)?;
-            Ok(Target::Resource(policy.resources.get(id).ok_or(refusal::TARGET_UNKNOWN)?))
+            Ok(TokenTarget::Resource(policy.resources.get(id).ok_or(refusal::TARGET_UNKNOWN)?))
         }
         Callee::Region(region) => {
             let purpose = requested_purpose(details)
                 .map_err(|_| refusal::AUTHORIZATION_DETAILS_UNSUPPORTED)?;
             let issuer = policy.region_issuers.get(region).ok_or(refusal::TARGET_UNKNOWN)?;
-            Ok(Target::Beyond(crossing(policy, client, issuer, purpose.as_deref())?))
+            Ok(TokenTarget::Beyond(crossing(policy, client, issuer, purpose.as_deref())?))
         }
     }
 }
@@ -285,8 +285,8 @@ pub(crate) fn issue(
     // The exchange begins no login of its own.
     let context = &IssueContext { login: None, ..*context };
     match asked.target {
-        Target::Resource(resource) => for_service(context, &asked, resource, &parent),
-        Target::Beyond(crossing) => for_region(context, &asked, crossing, &parent),
+        TokenTarget::Resource(resource) => for_service(context, &asked, resource, &parent),
+        TokenTarget::Beyond(crossing) => for_region(context, &asked, crossing, &parent),
     }
 }
 
@@ -344,7 +344,8 @@ impl Parent<'_> {
         // A token for authorization details alone has no scope. It must not give access to all of a
         // service without scopes. The purpose of a border crossing is not such a detail.
         let details = payload.get("authorization_details");
-        let has_details = details.is_some_and(|details| Purpose::from_details(details).is_none());
+        let has_details =
+            details.is_some_and(|details| TransferPurpose::from_details(details).is_none());
         let is_bare = had.is_empty() && (has_details || !asked.caller.scopes.is_empty());
         let carried = asked.call.allowed(had, known).filter(|_| !is_bare);
         let carried = carried.ok_or_else(|| {
@@ -393,7 +394,10 @@ fn for_service(
         authentication: floor.disclosed(&login),
         claims: subject.claims.clone(),
         // The purpose with which a user of another region came stays in every token.
-        purpose: token.payload().get("authorization_details").and_then(Purpose::from_details),
+        purpose: token
+            .payload()
+            .get("authorization_details")
+            .and_then(TransferPurpose::from_details),
         chain: Some(Box::new(StoredSubject {
             actors,
             calls: subject.calls + 1,

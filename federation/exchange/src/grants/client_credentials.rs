@@ -5,7 +5,7 @@ use exequatur_policy::{freshness::DataScope, region_policy::Resource};
 
 use crate::{
     checks::{
-        Target,
+        TokenTarget,
         actor::Actors,
         authentication::{Floor, Login},
         requester, scope,
@@ -29,7 +29,7 @@ pub(crate) fn issue(
     let freshness = context.check_freshness(&resource.freshness, DataScope::Resident)?;
     resource.permit_bearer(context.proved.is_some())?;
     let own = context.client.client();
-    let target = Target::Resource(resource);
+    let target = TokenTarget::Resource(resource);
     requester::check_tenants(context.client, &target, own.tenant.as_ref())?;
     Floor::of(resource).check(&Login::none(), [], context.now)?;
     let known = resource.scopes.iter().filter(|name| own.scopes.contains(name));

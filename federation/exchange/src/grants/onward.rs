@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::{
     binding::Bound,
     checks::{
-        Target,
+        TokenTarget,
         authentication::{Floor, Login},
         requester, scope,
     },
@@ -52,7 +52,7 @@ pub(crate) fn issue(
     if !Bound::of(payload).is_held(context.proved) {
         return Err(refusal::GRANT_BOUND.into());
     }
-    let target = Target::Beyond(crossing);
+    let target = TokenTarget::Beyond(crossing);
     requester::check_tenants(context.client, &target, None)?;
     let floor = Floor { acr: rule.limits.acr.as_deref(), age_max: None };
     let login = Login::of_grant(payload, CLOCK_SLACK);

@@ -29,7 +29,7 @@ use serde_json::{Map, Value, json};
 use crate::{
     authenticate::{Replay, replay_key},
     binding::{Bound, Confirmation, ProvedKey},
-    checks::{Target, requester, scope},
+    checks::{TokenTarget, requester, scope},
     decision::{Authorization, Origin},
     grants::token_exchange::{self, Scopes},
     issue::IssueContext,
@@ -271,17 +271,17 @@ impl std::fmt::Debug for StoredLogin {
 /// tokens must name a session, because a logout may name only the session.
 pub(crate) fn keeps(
     context: &IssueContext<'_>,
-    target: &Target<'_>,
+    target: &TokenTarget<'_>,
     subject: &Admitted<'_>,
     actor: Option<&Admitted<'_>>,
 ) -> bool {
     let logs_out = !subject.upstream.logout_audience.is_empty();
     // Under a stale view, the login may already be revoked.
     let is_known_to_stand = match target {
-        Target::Resource(resource) => {
+        TokenTarget::Resource(resource) => {
             !freshness::judge(&resource.freshness, DataScope::Resident, &context.view).is_stale()
         }
-        Target::Beyond(_) => false,
+        TokenTarget::Beyond(_) => false,
     };
     context.client.client().refresh_for.is_some()
         // Such a provider does not report the end of a login.

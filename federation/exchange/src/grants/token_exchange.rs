@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::{
     cause,
     checks::{
-        Target,
+        TokenTarget,
         actor::{self, Actors},
         authentication::{Floor, Login},
         requester, revocation_check, scope,
@@ -44,7 +44,7 @@ pub(crate) fn issue_without_actor(
 ) -> Result<Authorization, Refusal> {
     revocation_check::check(context, [&subject])?;
     actor::check_may_act(context.client.client(), &subject, None)?;
-    let target = Target::Resource(resource);
+    let target = TokenTarget::Resource(resource);
     requester::check_tenants(context.client, &target, subject.upstream.tenant.as_ref())?;
     issue(context, resource, subject, None, scopes)
 }
@@ -90,7 +90,7 @@ pub(crate) fn issue(
         ActsAs::Subject => None,
     };
     let actors = Actors::of_exchange(&subject, actor.as_ref(), acting_client)?;
-    let target = Target::Resource(resource);
+    let target = TokenTarget::Resource(resource);
     let sealed = sealing::of_login(context, Some(&subject), target)?;
     let actor_claim = actors.claim(&pseudonyms);
     let chain = (!resource.calls.is_empty()).then(|| {

@@ -16,7 +16,7 @@ pub use delivery_outcome::DeliveryOutcome;
 pub use lists::{ListStamp, ListView};
 pub use news::{News, reference_key, search_keys};
 pub use order::{
-    BLOCK_MAX, OrderError, Party, RevocationMode, RevocationTarget, SESSION_CUTOFF_LIFETIME,
+    BLOCK_MAX, OrderError, RevocationMode, RevocationTarget, RevokedParty, SESSION_CUTOFF_LIFETIME,
     TOKENS_CUTOFF_LIFETIME, order,
 };
 pub use pending::PendingRevocations;

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use exequatur_core::{fixed::Fixed, region::RegionNumber};
-use exequatur_ledger::{ListRow, Logouts, Owner, RegionRow, Revoked, login_key};
+use exequatur_ledger::{ListRow, Logouts, Owner, RegionRow, SharedRevocations, login_key};
 use exequatur_verify::status_list::{ListId, StatusReference};
 use roaring::RoaringBitmap;
 
@@ -91,7 +91,7 @@ impl News {
     }
 
     /// Adds what was committed to the ledger.
-    pub(super) fn add_agreed(&mut self, now: &Revoked, before: &Revoked) {
+    pub(super) fn add_agreed(&mut self, now: &SharedRevocations, before: &SharedRevocations) {
         let of = |row: &RegionRow| (row.revoked, row.cutoff);
         let is_same = |(region, row): (&RegionNumber, &RegionRow)| {
             before.regions.get(region).is_some_and(|before| of(before) == of(row))

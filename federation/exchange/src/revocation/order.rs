@@ -60,15 +60,15 @@ pub enum RevocationTarget<'a> {
     /// A transfer rule of the region, by its id, with all tokens that any region issued under it.
     Rule(&'a str),
     /// A login session at a provider.
-    Session(Party<'a>),
+    Session(RevokedParty<'a>),
     /// A login session whose end the provider has reported. The provider issues no more tokens for
     /// it except for offline access. If the provider also names the person by this subject, their
     /// logins without a named session end as well.
-    LoggedOut(Party<'a>, Option<&'a str>),
+    LoggedOut(RevokedParty<'a>, Option<&'a str>),
     /// A person whose every login session the provider has ended.
-    LoggedOutPerson(Party<'a>),
+    LoggedOutPerson(RevokedParty<'a>),
     /// A person or a service of a provider.
-    Subject(Party<'a>),
+    Subject(RevokedParty<'a>),
     /// A token of the region.
     Token(&'a RegionalToken),
     /// A token or login of the region, as text. The region must find it before it can revoke it.
@@ -77,7 +77,7 @@ pub enum RevocationTarget<'a> {
 
 /// A subject or session of a provider. It is personal data, which is neither logged nor recorded.
 #[derive(Clone, Copy)]
-pub struct Party<'a> {
+pub struct RevokedParty<'a> {
     /// Name of the `[[upstream]]`.
     pub upstream: &'a str,
     /// The provider's tenant, if it has several.
@@ -127,7 +127,7 @@ pub enum OrderError {
     UnknownUpstream,
 }
 
-impl fmt::Debug for Party<'_> {
+impl fmt::Debug for RevokedParty<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Party").field("upstream", &self.upstream).finish_non_exhaustive()
     }
@@ -152,7 +152,7 @@ impl RevocationTarget<'_> {
 
     /// Returns the subject or session, if the target is one.
     #[must_use]
-    pub const fn party(&self) -> Option<Party<'_>> {
+    pub const fn party(&self) -> Option<RevokedParty<'_>> {
         if let Self::LoggedOut(party, _)
         | Self::LoggedOutPerson(party)
         | Self::Session(party)
@@ -328,7 +328,7 @@ impl Users<'_> {
     /// Returns the revocations after the provider has ended a session.
     fn session_ended(
         &self,
-        party: Party<'_>,
+        party: RevokedParty<'_>,
         person: Option<&str>,
     ) -> Result<Vec<Revoke>, OrderError> {
         let upstream = upstream(self.policy, party).ok_or(OrderError::UnknownUpstream)?;
@@ -338,20 +338,20 @@ impl Users<'_> {
         let Some(value) = person.filter(|_| !names_every_session(upstream)) else {
             return Ok(revocations);
         };
-        let person = subject(self.policy, Party { value, ..party })?;
+        let person = subject(self.policy, RevokedParty { value, ..party })?;
         // Logins are stored only if they name a session, so this need only outlive tokens.
         let kept = upstream.lifetime_max.max(TOKEN_LIFETIME_MAX);
         if hours(kept).is_some() {
             let of = |reader, key: &DigestKey| key.unnamed_session(reader, &person).target();
             revocations.extend(self.logged_out(kept, of));
         } else {
-            revocations.extend(self.person_logged_out(Party { value, ..party })?);
+            revocations.extend(self.person_logged_out(RevokedParty { value, ..party })?);
         }
         Ok(revocations)
     }
 
     /// Returns the revocations after the provider has ended all sessions of a person.
-    fn person_logged_out(&self, party: Party<'_>) -> Result<Vec<Revoke>, OrderError> {
+    fn person_logged_out(&self, party: RevokedParty<'_>) -> Result<Vec<Revoke>, OrderError> {
         let upstream = upstream(self.policy, party).ok_or(OrderError::UnknownUpstream)?;
         let person = subject(self.policy, party)?;
         let kept = self.login_lifetime(upstream);
@@ -413,7 +413,10 @@ fn names_every_session(upstream: &Upstream) -> bool {
 }
 
 /// Returns a session of a provider whose tokens name sessions.
-fn session<'a>(policy: &'a RegionPolicy, party: Party<'a>) -> Result<Subject<'a>, OrderError> {
+fn session<'a>(
+    policy: &'a RegionPolicy,
+    party: RevokedParty<'a>,
+) -> Result<Subject<'a>, OrderError> {
     let session = subject(policy, party)?;
     if upstream(policy, party).is_some_and(|upstream| upstream.profile.session.is_empty()) {
         return Err(OrderError::NoSessions);
@@ -421,13 +424,19 @@ fn session<'a>(policy: &'a RegionPolicy, party: Party<'a>) -> Result<Subject<'a>
     Ok(session)
 }
 
-fn subject<'a>(policy: &'a RegionPolicy, party: Party<'a>) -> Result<Subject<'a>, OrderError> {
+fn subject<'a>(
+    policy: &'a RegionPolicy,
+    party: RevokedParty<'a>,
+) -> Result<Subject<'a>, OrderError> {
     let upstream = upstream(policy, party).ok_or(OrderError::UnknownUpstream)?;
     let tenant = upstream.tenant.as_deref();
     Ok(Subject { issuer: &upstream.issuer, tenant, value: party.value })
 }
 
-pub(super) fn upstream<'a>(policy: &'a RegionPolicy, party: Party<'_>) -> Option<&'a Upstream> {
+pub(super) fn upstream<'a>(
+    policy: &'a RegionPolicy,
+    party: RevokedParty<'_>,
+) -> Option<&'a Upstream> {
     let is = |upstream: &&Upstream| {
         upstream.name == party.upstream && upstream.tenant.as_deref() == party.tenant
     };

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_ledger::{
-    CutRow, EndedLogin, Ledger, LedgerPosition, Mode, Owner, RegionRow, Revoke, Revoked,
+    CutRow, EndedLogin, Ledger, LedgerPosition, Mode, Owner, RegionRow, Revoke, SharedRevocations,
     StatusTarget, Target,
 };
 use exequatur_verify::status_list::{ListId, StatusReference};
@@ -23,7 +23,7 @@ use super::{
 pub struct RevocationView {
     /// This region; `None` in a view of pending revocations only.
     own: Option<RegionNumber>,
-    agreed: Revoked,
+    agreed: SharedRevocations,
     /// Revocations that this node had on disk when it started, and that may be committed.
     overlay: Arc<PendingRevocations>,
     /// Revocations that were requested in this region.

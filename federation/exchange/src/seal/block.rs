@@ -19,7 +19,7 @@ use exequatur_core::region::RegionNumber;
 use zeroize::Zeroizing;
 
 use super::{
-    OpenError, Trailer,
+    Trailer, UnsealError,
     trailer::{TRAILER_BYTES, number},
 };
 
@@ -113,15 +113,16 @@ impl ReaderKey {
         &self,
         token: TokenName<'_>,
         block: &[u8; BLOCK_BYTES],
-    ) -> Result<Trailer, OpenError> {
-        let (head, sealed) = block.split_first_chunk::<HEAD_BYTES>().ok_or(OpenError::Malformed)?;
-        let key = self.key_of(token).ok_or(OpenError::Refused)?;
+    ) -> Result<Trailer, UnsealError> {
+        let (head, sealed) =
+            block.split_first_chunk::<HEAD_BYTES>().ok_or(UnsealError::Malformed)?;
+        let key = self.key_of(token).ok_or(UnsealError::Refused)?;
         let mut sealed = Zeroizing::new(sealed.to_vec());
         let body = key
             .open_in_place(nonce(), Aad::from(head), &mut sealed)
-            .map_err(|_| OpenError::Refused)?;
+            .map_err(|_| UnsealError::Refused)?;
         let body = body.first_chunk().filter(|_| body.len() == TRAILER_BYTES);
-        body.and_then(Trailer::from_bytes).ok_or(OpenError::Content)
+        body.and_then(Trailer::from_bytes).ok_or(UnsealError::Content)
     }
 
     fn key_of(&self, token: TokenName<'_>) -> Option<LessSafeKey> {
@@ -149,15 +150,15 @@ impl Head {
     }
 
     /// Checks the format version. Blocks of a later release may have another length.
-    pub(super) const fn check_version(got: u8) -> Result<(), OpenError> {
-        if got == VERSION { Ok(()) } else { Err(OpenError::Version { got }) }
+    pub(super) const fn check_version(got: u8) -> Result<(), UnsealError> {
+        if got == VERSION { Ok(()) } else { Err(UnsealError::Version { got }) }
     }
 
     /// Reads the head of a block.
-    pub(super) fn of(block: &[u8; BLOCK_BYTES]) -> Result<Self, OpenError> {
+    pub(super) fn of(block: &[u8; BLOCK_BYTES]) -> Result<Self, UnsealError> {
         let [version, r0, r1, k0, k1, ..] = *block;
         Self::check_version(version)?;
-        let key = KeyVersion::new(u16::from_be_bytes([k0, k1])).ok_or(OpenError::Malformed)?;
+        let key = KeyVersion::new(u16::from_be_bytes([k0, k1])).ok_or(UnsealError::Malformed)?;
         Ok(Self { reader: RegionNumber::new(u16::from_be_bytes([r0, r1])), key })
     }
 }

@@ -11,7 +11,7 @@ use exequatur_verify::jose::{base64url, from_base64url};
 use serde_json::Value;
 
 use super::{
-    BLOCK_BYTES, DigestKey, KeyVersion, OpenError, ReaderKey, TokenName, Trailer, block::Head,
+    BLOCK_BYTES, DigestKey, KeyVersion, ReaderKey, TokenName, Trailer, UnsealError, block::Head,
 };
 
 /// The claim that carries sealed trailers.
@@ -117,7 +117,11 @@ impl SealKeys {
     }
 
     /// Opens this region's trailer in the claim `exq` of a token that this region issued.
-    pub fn open(&self, token: TokenName<'_>, claim: Option<&Value>) -> Result<Trailer, OpenError> {
+    pub fn open(
+        &self,
+        token: TokenName<'_>,
+        claim: Option<&Value>,
+    ) -> Result<Trailer, UnsealError> {
         opened(self.region, Some(&self.own), token, claim)
     }
 
@@ -127,7 +131,7 @@ impl SealKeys {
         source: RegionNumber,
         token: TokenName<'_>,
         claim: Option<&Value>,
-    ) -> Result<Trailer, OpenError> {
+    ) -> Result<Trailer, UnsealError> {
         opened(self.region, self.from.get(&source), token, claim)
     }
 }
@@ -159,22 +163,22 @@ fn opened(
     keys: Option<&Versions<ReaderKey>>,
     token: TokenName<'_>,
     claim: Option<&Value>,
-) -> Result<Trailer, OpenError> {
-    let blocks = claim.ok_or(OpenError::Missing)?.as_array().ok_or(OpenError::Malformed)?;
+) -> Result<Trailer, UnsealError> {
+    let blocks = claim.ok_or(UnsealError::Missing)?.as_array().ok_or(UnsealError::Malformed)?;
     if blocks.len() > 1 + FOREIGN_READERS_MAX {
-        return Err(OpenError::Malformed);
+        return Err(UnsealError::Malformed);
     }
     for block in blocks {
-        let bytes = block.as_str().and_then(from_base64url).ok_or(OpenError::Malformed)?;
-        let version = *bytes.first().ok_or(OpenError::Malformed)?;
+        let bytes = block.as_str().and_then(from_base64url).ok_or(UnsealError::Malformed)?;
+        let version = *bytes.first().ok_or(UnsealError::Malformed)?;
         Head::check_version(version)?;
-        let block = <[u8; BLOCK_BYTES]>::try_from(bytes).map_err(|_| OpenError::Malformed)?;
+        let block = <[u8; BLOCK_BYTES]>::try_from(bytes).map_err(|_| UnsealError::Malformed)?;
         let head = Head::of(&block)?;
         if head.reader == Some(reader) {
             let key = keys.and_then(|keys| keys.find(head.key));
-            let key = key.ok_or(OpenError::KeyUnknown { version: head.key })?;
+            let key = key.ok_or(UnsealError::KeyUnknown { version: head.key })?;
             return key.open(token, &block);
         }
     }
-    Err(OpenError::NotForThisRegion)
+    Err(UnsealError::NotForThisRegion)
 }

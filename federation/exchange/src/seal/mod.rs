@@ -22,7 +22,7 @@ pub use handover::{
 };
 pub(crate) use keys::only_block_of;
 pub use keys::{SEALED_CLAIM, SEALED_READER_BYTES, SealError, SealKeys, Versions};
-pub use open_error::OpenError;
+pub use open_error::UnsealError;
 pub use trailer::{
     ANCESTORS_MAX, Ancestor, ClientReference, RuleReference, TRAILER_BYTES, Trailer,
 };

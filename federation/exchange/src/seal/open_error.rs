@@ -5,7 +5,7 @@ use super::KeyVersion;
 /// The reason why a trailer does not open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum OpenError {
+pub enum UnsealError {
     #[error("the trailer's content is invalid")]
     Content,
     #[error("the trailer is sealed with key version {version}, which this node does not have")]

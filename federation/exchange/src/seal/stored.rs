@@ -12,7 +12,7 @@
 use aws_lc_rs::aead::{Aad, NONCE_LEN, Nonce};
 use zeroize::Zeroizing;
 
-use super::{KeyVersion, OpenError, ReaderKey, SealError, Versions, block::TAG_BYTES};
+use super::{KeyVersion, ReaderKey, SealError, UnsealError, Versions, block::TAG_BYTES};
 
 const VERSION: u8 = 1;
 const HEAD_BYTES: usize = 3;
@@ -50,25 +50,27 @@ impl Versions<ReaderKey> {
     ///
     /// # Errors
     /// The data was altered, stored under another id, or sealed under an unknown key: see
-    /// [`OpenError`].
+    /// [`UnsealError`].
     pub fn open_stored(
         &self,
         id: &[u8; 32],
         sealed: &[u8],
-    ) -> Result<Zeroizing<Vec<u8>>, OpenError> {
-        let (head, body) = sealed.split_first_chunk::<HEAD_BYTES>().ok_or(OpenError::Malformed)?;
+    ) -> Result<Zeroizing<Vec<u8>>, UnsealError> {
+        let (head, body) =
+            sealed.split_first_chunk::<HEAD_BYTES>().ok_or(UnsealError::Malformed)?;
         let [version, k0, k1] = *head;
         if version != VERSION {
-            return Err(OpenError::Version { got: version });
+            return Err(UnsealError::Version { got: version });
         }
-        let (nonce, body) = body.split_first_chunk::<NONCE_LEN>().ok_or(OpenError::Malformed)?;
-        let version = KeyVersion::new(u16::from_be_bytes([k0, k1])).ok_or(OpenError::Malformed)?;
-        let key = self.find(version).ok_or(OpenError::KeyUnknown { version })?;
-        let key = key.derive(id, &[PURPOSE.as_bytes()]).ok_or(OpenError::Refused)?;
+        let (nonce, body) = body.split_first_chunk::<NONCE_LEN>().ok_or(UnsealError::Malformed)?;
+        let version =
+            KeyVersion::new(u16::from_be_bytes([k0, k1])).ok_or(UnsealError::Malformed)?;
+        let key = self.find(version).ok_or(UnsealError::KeyUnknown { version })?;
+        let key = key.derive(id, &[PURPOSE.as_bytes()]).ok_or(UnsealError::Refused)?;
         let mut body = Zeroizing::new(body.to_vec());
         let length = key
             .open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(*head), &mut body)
-            .map_err(|_| OpenError::Refused)?
+            .map_err(|_| UnsealError::Refused)?
             .len();
         body.truncate(length);
         Ok(body)
@@ -129,11 +131,11 @@ mod tests {
             keys(&[(1, 7), (2, 8)]).own.open_stored(&id, &sealed).unwrap().as_slice(),
             b"claims"
         );
-        assert_eq!(keys(&[(1, 9)]).own.open_stored(&id, &sealed), Err(OpenError::Refused));
+        assert_eq!(keys(&[(1, 9)]).own.open_stored(&id, &sealed), Err(UnsealError::Refused));
         let version = KeyVersion::FIRST;
         assert_eq!(
             keys(&[(2, 7)]).own.open_stored(&id, &sealed),
-            Err(OpenError::KeyUnknown { version })
+            Err(UnsealError::KeyUnknown { version })
         );
     }
 
@@ -147,6 +149,6 @@ mod tests {
         // The header of a block has five bytes. The header here has three bytes and a nonce.
         let moved = [[VERSION, 0, 1].as_slice(), &[0; NONCE_LEN], &block[5..]].concat();
         let id = <[u8; 32]>::try_from(id.as_bytes()).unwrap();
-        assert_eq!(keys.own.open_stored(&id, &moved), Err(OpenError::Refused));
+        assert_eq!(keys.own.open_stored(&id, &moved), Err(UnsealError::Refused));
     }
 }

@@ -66,7 +66,7 @@ fn sealed(trailer: &Trailer) -> Value {
     keys(region(7)).seal(TOKEN, trailer, &BTreeMap::new()).unwrap()
 }
 
-fn open(token: TokenName<'_>, claim: &Value) -> Result<Trailer, OpenError> {
+fn open(token: TokenName<'_>, claim: &Value) -> Result<Trailer, UnsealError> {
     keys(region(7)).open(token, Some(claim))
 }
 
@@ -109,7 +109,10 @@ fn a_trailer_of_another_token_is_refused() {
         ("https://us-east.id.example", TOKEN.id),
         (TOKEN.id, TOKEN.issuer),
     ] {
-        assert!(open(TokenName { issuer, id }, &claim) == Err(OpenError::Refused), "{issuer} {id}");
+        assert!(
+            open(TokenName { issuer, id }, &claim) == Err(UnsealError::Refused),
+            "{issuer} {id}"
+        );
     }
 }
 
@@ -121,12 +124,12 @@ fn every_flipped_byte_is_refused() {
         let mut block = block.clone();
         block[at] ^= 1 << (at % 8);
         let expected = match at {
-            0 => OpenError::Version { got: block[0] },
-            1..=2 => OpenError::NotForThisRegion,
-            3..=4 => OpenError::KeyUnknown {
+            0 => UnsealError::Version { got: block[0] },
+            1..=2 => UnsealError::NotForThisRegion,
+            3..=4 => UnsealError::KeyUnknown {
                 version: KeyVersion::new(u16::from_be_bytes([block[3], block[4]])).unwrap(),
             },
-            _ => OpenError::Refused,
+            _ => UnsealError::Refused,
         };
         assert!(open(TOKEN, &json!([base64url(&block)])) == Err(expected), "byte {at}");
     }
@@ -139,7 +142,7 @@ fn a_block_under_another_key_than_it_says_is_refused() {
     let mut block = from_base64url(claim[0].as_str().unwrap()).unwrap();
     assert_eq!(block[3..5], [0, 2]);
     block[4] = 1;
-    assert!(open(TOKEN, &json!([base64url(&block)])) == Err(OpenError::Refused));
+    assert!(open(TOKEN, &json!([base64url(&block)])) == Err(UnsealError::Refused));
 }
 
 #[test]
@@ -149,7 +152,7 @@ fn an_unknown_version_of_a_key_has_its_own_error() {
     let head = Head { reader: Some(region(7)), key: version };
     let block = key.seal(head, TOKEN, &full()).unwrap();
     let refused = open(TOKEN, &json!([base64url(&block)]));
-    assert!(refused == Err(OpenError::KeyUnknown { version }));
+    assert!(refused == Err(UnsealError::KeyUnknown { version }));
 }
 
 #[test]
@@ -168,10 +171,10 @@ fn what_is_no_list_of_whole_blocks_is_refused() {
         json!([text, text, text, text, text, text]),
     ];
     for claim in malformed {
-        assert!(open(TOKEN, &claim) == Err(OpenError::Malformed), "{claim}");
+        assert!(open(TOKEN, &claim) == Err(UnsealError::Malformed), "{claim}");
     }
-    assert!(open(TOKEN, &json!([])) == Err(OpenError::NotForThisRegion));
-    assert!(keys(region(7)).open(TOKEN, None) == Err(OpenError::Missing));
+    assert!(open(TOKEN, &json!([])) == Err(UnsealError::NotForThisRegion));
+    assert!(keys(region(7)).open(TOKEN, None) == Err(UnsealError::Missing));
 }
 
 #[test]
@@ -184,9 +187,9 @@ fn each_region_opens_its_own_block_and_no_other() {
     let reader = keys(region(9));
     assert!(reader.open_from(region(7), TOKEN, Some(&claim)) == Ok(other));
     // The wrong source, and a third region.
-    let unknown = OpenError::KeyUnknown { version: KeyVersion::FIRST };
+    let unknown = UnsealError::KeyUnknown { version: KeyVersion::FIRST };
     assert!(reader.open_from(region(8), TOKEN, Some(&claim)) == Err(unknown));
-    let elsewhere = Err(OpenError::NotForThisRegion);
+    let elsewhere = Err(UnsealError::NotForThisRegion);
     assert!(keys(region(8)).open_from(region(7), TOKEN, Some(&claim)) == elsewhere);
     let missing = SealError::KeyMissing { reader: region(8) };
     let others = BTreeMap::from([(region(8), full())]);
@@ -199,7 +202,7 @@ fn the_newest_key_seals_and_an_older_one_still_opens() {
     let claim = older.seal(TOKEN, &full(), &BTreeMap::new()).unwrap();
     assert!(open(TOKEN, &claim) == Ok(full()));
     let newer = older.open(TOKEN, Some(&sealed(&full())));
-    assert!(newer == Err(OpenError::KeyUnknown { version: KeyVersion::new(2).unwrap() }));
+    assert!(newer == Err(UnsealError::KeyUnknown { version: KeyVersion::new(2).unwrap() }));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use exequatur_core::{issuer::publisher, time::UnixTime};
-use exequatur_policy::{details::Detail, region_policy::TokenForm, residency::Purpose};
+use exequatur_policy::{details::Detail, region_policy::TokenForm, residency::TransferPurpose};
 use exequatur_verify::status_list::StatusClaim;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -119,7 +119,7 @@ impl UnsignedToken {
     /// none.
     #[must_use]
     pub fn authorization_details(&self) -> Option<Value> {
-        let purpose = self.purpose.iter().map(Purpose::to_detail);
+        let purpose = self.purpose.iter().map(TransferPurpose::to_detail);
         let details: Vec<Value> =
             purpose.chain(self.details.iter().map(Detail::to_value)).collect();
         (!details.is_empty()).then_some(Value::Array(details))

@@ -18,7 +18,7 @@ use super::{IssuerKeys, SUBJECT_BYTES_MAX, VerifiedToken, signed_by};
 use crate::{
     authenticate::{Replay, replay_key},
     cause,
-    revocation::{Party, RevocationTarget},
+    revocation::{RevocationTarget, RevokedParty},
 };
 
 /// Accepted `typ` values of a logout token. Older providers use the generic `JWT`, or omit `typ`.
@@ -49,7 +49,7 @@ impl<'policy> Logout<'policy> {
     #[must_use]
     pub fn named(&self) -> RevocationTarget<'_> {
         let upstream = self.upstream;
-        let party = |value| Party {
+        let party = |value| RevokedParty {
             upstream: &upstream.name,
             tenant: upstream.tenant.as_deref(),
             value,

@@ -5,7 +5,7 @@ use exequatur_core::refusal::{self, Refusal, RefusalCause, RefusalId};
 use exequatur_policy::trust::{TimeFault, Upstream};
 use exequatur_verify::jose::{JwsError, NotVerified};
 
-use super::Role;
+use super::TokenRole;
 use crate::cause;
 
 /// The refusals of one role.
@@ -64,9 +64,9 @@ impl Ids {
         id.because(cause::of_time(fault, upstream.clock_slack, upstream.lifetime_max))
     }
 
-    pub(super) const fn of(role: Role) -> Self {
+    pub(super) const fn of(role: TokenRole) -> Self {
         match role {
-            Role::Subject => Self {
+            TokenRole::Subject => Self {
                 malformed: refusal::SUBJECT_TOKEN_MALFORMED,
                 white_space: refusal::SUBJECT_TOKEN_WHITE_SPACE,
                 too_large: refusal::SUBJECT_TOKEN_TOO_LARGE,
@@ -82,7 +82,7 @@ impl Ids {
                 claims: refusal::SUBJECT_TOKEN_CLAIMS,
                 nameless: refusal::SUBJECT_TOKEN_SUBJECT_MISSING,
             },
-            Role::Actor => Self {
+            TokenRole::Actor => Self {
                 malformed: refusal::ACTOR_TOKEN_MALFORMED,
                 white_space: refusal::ACTOR_TOKEN_MALFORMED,
                 too_large: refusal::ACTOR_TOKEN_MALFORMED,

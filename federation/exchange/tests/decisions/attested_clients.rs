@@ -7,7 +7,9 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 use exequatur_exchange::{
-    authenticate::{Attestation, AuthenticatedClient, Credentials, authenticate, challenged_until},
+    authenticate::{
+        Attestation, AuthenticatedClient, ClientCredentials, authenticate, challenged_until,
+    },
     binding,
     decision::{ExchangeRequest, GrantInput},
     grants::StoredLogin,
@@ -65,11 +67,11 @@ fn brought(world: &World, attestation: String, proof: String) -> Attestation {
 }
 
 /// Returns valid credentials of an instance.
-pub(crate) fn of(world: &World, instance: &str) -> Credentials {
+pub(crate) fn of(world: &World, instance: &str) -> ClientCredentials {
     let claims = of_instance(instance, world.now.seconds());
     let attestation = signed_by("attester", &attestation_header(), &claims);
     let proof = signed_by(instance, &proof_header(), &proof(world));
-    Credentials::Attestation(brought(world, attestation, proof))
+    ClientCredentials::Attestation(brought(world, attestation, proof))
 }
 
 fn id(result: Result<AuthenticatedClient<'_>, Refusal>) -> &'static str {
@@ -83,7 +85,7 @@ fn tried(changes: &Value, of_proof: &Value) -> &'static str {
     let claims = with(&of_instance("phone", NOW), changes);
     let attestation = signed_by("attester", &attestation_header(), &claims);
     let proof = signed_by("phone", &proof_header(), &with(&proof(&world), of_proof));
-    let credentials = Credentials::Attestation(brought(&world, attestation, proof));
+    let credentials = ClientCredentials::Attestation(brought(&world, attestation, proof));
     id(authenticate(&world.policy, &credentials, world.now))
 }
 
@@ -153,7 +155,7 @@ fn nothing_else_that_is_signed_passes_for_either() {
     let tried = |by: &str, header: &Value, proved_by: &str, of_proof: &Value| {
         let attestation = signed_by(by, header, &claims);
         let proof = signed_by(proved_by, of_proof, &proof(&world));
-        let credentials = Credentials::Attestation(brought(&world, attestation, proof));
+        let credentials = ClientCredentials::Attestation(brought(&world, attestation, proof));
         id(authenticate(&world.policy, &credentials, world.now))
     };
     let (right, proof) = (attestation_header(), proof_header());
@@ -165,10 +167,10 @@ fn nothing_else_that_is_signed_passes_for_either() {
     assert_eq!(tried("attester", &json!({}), "phone", &proof), FAILED);
     assert_eq!(tried("attester", &right, "phone", &json!({"typ": "dpop+jwt"})), FAILED);
 
-    let Credentials::Attestation(good) = of(&world, "phone") else { panic!("another kind") };
+    let ClientCredentials::Attestation(good) = of(&world, "phone") else { panic!("another kind") };
     let named = |id: &str| {
         let brought = Attestation { client_id: Some(id.to_owned()), ..good.clone() };
-        self::id(authenticate(&world.policy, &Credentials::Attestation(brought), world.now))
+        self::id(authenticate(&world.policy, &ClientCredentials::Attestation(brought), world.now))
     };
     assert_eq!([named("wallet"), named("gateway-eu")], ["", FAILED]);
 }

@@ -13,7 +13,7 @@ use exequatur_exchange::{
     binding::{Confirmation, ProvedKey},
     decision::{Authorization, ExchangeRequest, GrantInput},
     introspection::judge_view,
-    revocation::{Party, RevocationMode, RevocationTarget, RevocationView, order},
+    revocation::{RevocationMode, RevocationTarget, RevocationView, RevokedParty, order},
     seal::DigestKey,
     token::RegionalToken,
 };
@@ -377,7 +377,7 @@ fn a_subject_can_be_revoked_after_its_transfer_rule_is_removed() {
     let mut regions = Regions::new();
     let token = regions.token();
     let policy = World::of(REGION, &numbered_federation()).policy;
-    let party = Party { upstream: "global", tenant: None, value: "ada", service: false };
+    let party = RevokedParty { upstream: "global", tenant: None, value: "ada", service: false };
     let (named, mode) = (RevocationTarget::Subject(party), RevocationMode::Cutoff);
     for made in order(&policy, &seal_keys(&policy), named, mode, regions.eu.now).unwrap() {
         assert_eq!(regions.ledger.propose(1, Command::Revoke(made)), Outcome::Applied);

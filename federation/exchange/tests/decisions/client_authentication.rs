@@ -2,17 +2,17 @@
 //! 2.3, RFC 7523). The table in `requests` covers which credentials are accepted.
 
 use exequatur_core::{oauth::CLIENT_ASSERTION_JWT_BEARER, refusal, time::UnixTime};
-use exequatur_exchange::authenticate::{Credentials, Replay, SECRET_CHARS, authenticate};
+use exequatur_exchange::authenticate::{ClientCredentials, Replay, SECRET_CHARS, authenticate};
 use exequatur_policy::{client::SecretHash, config::secret_hash_text};
 use serde_json::{Value, json};
 
 use super::world::{ISSUER, NOW, SECRET, World, signed_by};
 
-fn assertion(client: &str, jti: &str, header: &Value, expires: u64) -> Credentials {
+fn assertion(client: &str, jti: &str, header: &Value, expires: u64) -> ClientCredentials {
     let claims = json!({
         "iss": client, "sub": client, "aud": ISSUER, "iat": NOW, "exp": expires, "jti": jti,
     });
-    Credentials::Assertion {
+    ClientCredentials::Assertion {
         kind: CLIENT_ASSERTION_JWT_BEARER.to_owned(),
         assertion: signed_by(client, header, &claims).into(),
         client_id: None,
@@ -20,9 +20,9 @@ fn assertion(client: &str, jti: &str, header: &Value, expires: u64) -> Credentia
     }
 }
 
-fn secret(secret: &str) -> Credentials {
+fn secret(secret: &str) -> ClientCredentials {
     let secret = secret.to_owned().into();
-    Credentials::Secret { client_id: "weak".to_owned(), secret, in_body: false }
+    ClientCredentials::Secret { client_id: "weak".to_owned(), secret, in_body: false }
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn one_use_of_an_assertion_is_remembered_by_client_and_id_until_it_expires() {
         format!("[[client]]\nid = \"{id}\"\nauth = {{ private_key_jwt = \"{id}\" }}\ngrants = []\n")
     };
     let world = World::with(&(client("signing") + &client("other")));
-    let replay = |credentials: &Credentials| -> Replay {
+    let replay = |credentials: &ClientCredentials| -> Replay {
         authenticate(&world.policy, credentials, world.now).unwrap().replay().unwrap()
     };
     let of = |client: &str, jti: &str| replay(&assertion(client, jti, &json!({}), NOW + 60));

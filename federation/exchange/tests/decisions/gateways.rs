@@ -5,7 +5,7 @@ use exequatur_core::{
     refusal::{self, Hint, Refusal, RefusalId},
 };
 use exequatur_exchange::{
-    gateway::{Conditions, Denial, Presentation, is_of_region, reusable_until},
+    gateway::{Denial, GatewayConditions, Presentation, is_of_region, reusable_until},
     introspection::introspect,
     revocation::RevocationView,
     token::RegionalToken,
@@ -24,10 +24,10 @@ fn conditions<'w>(
     resource: &str,
     scopes: &[&str],
     roles: &[&str],
-) -> Result<Conditions<'w>, Refusal> {
+) -> Result<GatewayConditions<'w>, Refusal> {
     let owned = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect();
     let gateway = world.client("orders-api");
-    Conditions::new(&world.policy, None, &gateway, resource, owned(scopes), owned(roles))
+    GatewayConditions::new(&world.policy, None, &gateway, resource, owned(scopes), owned(roles))
 }
 
 fn check(
@@ -88,7 +88,8 @@ fn a_token_of_another_region_does_not_pass() {
     let mut there = world.policy.clone();
     for (issuer, passes) in [(ISSUER, true), (US_ISSUER, false)] {
         there.issuer = issuer.to_owned();
-        let conditions = Conditions::new(&there, None, &gateway, ORDERS, vec![], vec![]).unwrap();
+        let conditions =
+            GatewayConditions::new(&there, None, &gateway, ORDERS, vec![], vec![]).unwrap();
         let found = conditions.check(&token, &Presentation::Bearer);
         assert_eq!(found.is_ok(), passes, "{issuer}: {found:?}");
     }

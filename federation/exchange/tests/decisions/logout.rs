@@ -5,8 +5,8 @@ use std::sync::Arc;
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::{
     revocation::{
-        Party, PendingRevocations, Revocable, RevocationMode, RevocationTarget, RevocationView,
-        ended_at, order,
+        PendingRevocations, Revocable, RevocationMode, RevocationTarget, RevocationView,
+        RevokedParty, ended_at, order,
     },
     seal::SealKeys,
     verified::{IssuerKeys, LogoutFault, logged_out},
@@ -81,7 +81,8 @@ fn the_session_ends_or_without_one_every_login_of_the_person() {
 #[test]
 fn a_session_that_its_provider_ended_is_remembered_as_long_as_its_tokens_may_live() {
     let world = world();
-    let party = Party { upstream: "global", tenant: None, value: "session-1", service: false };
+    let party =
+        RevokedParty { upstream: "global", tenant: None, value: "session-1", service: false };
     let kept = |named| {
         let (keys, mode) = (seal_keys(&world.policy), RevocationMode::Cutoff);
         let made = order(&world.policy, &keys, named, mode, world.now).unwrap();

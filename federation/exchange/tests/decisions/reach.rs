@@ -4,8 +4,8 @@
 use exequatur_core::time::Ttl;
 use exequatur_exchange::{
     revocation::{
-        OrderError, Party, PendingRevocations, RevocationMode, RevocationTarget, RevocationView,
-        homes, may_return, order,
+        OrderError, PendingRevocations, RevocationMode, RevocationTarget, RevocationView,
+        RevokedParty, homes, may_return, order,
     },
     seal::{DigestKey, KeyVersion, SealKeys, Versions},
 };
@@ -18,8 +18,8 @@ use super::{
     world::{NOW, REGION, World, ada, seal_keys, with},
 };
 
-fn party(upstream: &'static str, service: bool) -> Party<'static> {
-    Party { upstream, tenant: None, value: "ada", service }
+fn party(upstream: &'static str, service: bool) -> RevokedParty<'static> {
+    RevokedParty { upstream, tenant: None, value: "ada", service }
 }
 
 /// Returns the view in which the revocations, made at second `at`, are in force.
@@ -44,7 +44,7 @@ fn possible_homes_are_those_that_the_federation_names() {
     let elsewhere =
         numbered_federation().replacen("fixed = \"eu-central\"", "fixed = \"us-east\"", 1);
     let partner_abroad = World::of(REGION, &elsewhere);
-    let staff = Party { tenant: Some("one"), ..party("staff", false) };
+    let staff = RevokedParty { tenant: Some("one"), ..party("staff", false) };
     let (eu, us, all) = (["eu-central"], ["us-east"], ["eu-central", "us-east"]);
     let of = |upstream, service| RevocationTarget::Subject(party(upstream, service));
     let session = RevocationTarget::Session(party("global", false));
@@ -152,7 +152,8 @@ fn only_a_block_can_be_lifted() {
         world.revocations = agreed(&world, ada, measure, at);
         assert_eq!(lifts(&world), expected, "{measure:?}");
     }
-    let other = RevocationTarget::Subject(Party { value: "grace", ..party("global", false) });
+    let other =
+        RevocationTarget::Subject(RevokedParty { value: "grace", ..party("global", false) });
     world.revocations = agreed(&world, other, hour, NOW);
     assert_eq!(lifts(&world), None);
 }

@@ -8,8 +8,8 @@ use exequatur_exchange::{
     introspection::introspect,
     revocation::RevocationView,
     seal::{
-        ClientReference, DigestKey, KeyVersion, OpenError, ReaderKey, SEALED_READER_BYTES,
-        SealKeys, TokenName, Trailer, Versions,
+        ClientReference, DigestKey, KeyVersion, ReaderKey, SEALED_READER_BYTES, SealKeys,
+        TokenName, Trailer, UnsealError, Versions,
     },
     token::RegionalToken,
 };
@@ -52,7 +52,7 @@ fn in_session(session: &str) -> Value {
 }
 
 /// Opens a token's trailer for `us-east` with the key that it shares with `eu-central`.
-pub(crate) fn opened_abroad(payload: &Value) -> Result<Trailer, OpenError> {
+pub(crate) fn opened_abroad(payload: &Value) -> Result<Trailer, UnsealError> {
     let keys = SealKeys {
         region: region(2),
         digest: Versions::only(DigestKey::new(&[0x77; 32])),
@@ -106,7 +106,7 @@ fn only_a_resource_that_asks_for_it_has_its_tokens_read_abroad() {
     let world = numbered();
     let payload = world.ask(&ada()).to(&["https://api.eu.example/bank"], &[]).payload();
     assert_eq!(payload["exq"].as_array().unwrap().len(), 1);
-    assert!(opened_abroad(&payload) == Err(OpenError::NotForThisRegion));
+    assert!(opened_abroad(&payload) == Err(UnsealError::NotForThisRegion));
     let orders = world.ask(&ada()).payload();
     assert_eq!(orders["exq"].as_array().unwrap().len(), 2);
 }
@@ -250,12 +250,12 @@ fn a_token_whose_trailer_does_not_open_is_not_active() {
     };
     let cut = payload["exq"][0].as_str().unwrap().split_at(100).0;
     let cases = [
-        (json!({ "exq": null }), &seal, OpenError::Missing),
-        (json!({ "exq": [] }), &seal, OpenError::NotForThisRegion),
-        (json!({ "exq": [cut] }), &seal, OpenError::Malformed),
-        (json!({ "exq": others["exq"] }), &seal, OpenError::Refused),
-        (json!({ "jti": others["jti"] }), &seal, OpenError::Refused),
-        (json!({}), &newer, OpenError::KeyUnknown { version: KeyVersion::FIRST }),
+        (json!({ "exq": null }), &seal, UnsealError::Missing),
+        (json!({ "exq": [] }), &seal, UnsealError::NotForThisRegion),
+        (json!({ "exq": [cut] }), &seal, UnsealError::Malformed),
+        (json!({ "exq": others["exq"] }), &seal, UnsealError::Refused),
+        (json!({ "jti": others["jti"] }), &seal, UnsealError::Refused),
+        (json!({}), &newer, UnsealError::KeyUnknown { version: KeyVersion::FIRST }),
     ];
     let caller = world.client("orders-api");
     let view = RevocationView::default();

@@ -11,7 +11,7 @@ use exequatur_core::{
     time::{Moment, UnixTime},
 };
 use exequatur_exchange::{
-    authenticate::{AuthenticatedClient, ClaimedKey, Credentials, KeySource, authenticate},
+    authenticate::{AuthenticatedClient, ClaimedKey, ClientCredentials, KeySource, authenticate},
     binding::ProvedKey,
     decision::{Authorization, ExchangeRequest, Exchanged, GrantInput, Origin, TokenFacts, decide},
     grants::{Drawn, RegionalSubject},
@@ -111,14 +111,14 @@ impl World {
             let claims = json!({
                 "iss": id, "sub": id, "aud": self.policy.issuer, "iat": now, "exp": now + 60, "jti": "1",
             });
-            Credentials::Assertion {
+            ClientCredentials::Assertion {
                 kind: CLIENT_ASSERTION_JWT_BEARER.to_owned(),
                 assertion: signed_by(id, &json!({}), &claims).into(),
                 client_id: None,
                 published: None,
             }
         } else {
-            Credentials::Secret {
+            ClientCredentials::Secret {
                 client_id: id.to_owned(),
                 secret: SECRET.to_owned().into(),
                 in_body: false,
@@ -159,7 +159,7 @@ impl World {
     /// Decides on a request.
     pub(crate) fn decide(&self, request: &Request) -> Result<Authorization, Refusal> {
         let mut credentials = request.credentials.clone();
-        if let Credentials::Assertion { assertion, published, .. } = &mut credentials
+        if let ClientCredentials::Assertion { assertion, published, .. } = &mut credentials
             && let Some(claimed) = ClaimedKey::of(&self.policy, assertion)
             && let KeySource::Provider(issuer) = claimed.source
         {

@@ -2,7 +2,7 @@
 //! RFC 10070).
 
 use exequatur_core::oauth::CLIENT_ASSERTION_JWT_BEARER;
-use exequatur_exchange::authenticate::Credentials;
+use exequatur_exchange::authenticate::ClientCredentials;
 use serde_json::json;
 
 use super::{
@@ -40,16 +40,20 @@ pub(crate) fn authentications(at: &Parties) -> Vec<Case> {
     own.chain(workloads::authentications(at)).collect()
 }
 
-pub(super) fn secret(client: &str, secret: &str, in_body: bool) -> Credentials {
-    Credentials::Secret { client_id: client.to_owned(), secret: secret.to_owned().into(), in_body }
+pub(super) fn secret(client: &str, secret: &str, in_body: bool) -> ClientCredentials {
+    ClientCredentials::Secret {
+        client_id: client.to_owned(),
+        secret: secret.to_owned().into(),
+        in_body,
+    }
 }
 
-fn asserted(assertion: &Jwt, key: &Key) -> Credentials {
+fn asserted(assertion: &Jwt, key: &Key) -> ClientCredentials {
     of_text(assertion.sign_as("ES256", key))
 }
 
-pub(super) fn of_text(assertion: String) -> Credentials {
-    Credentials::Assertion {
+pub(super) fn of_text(assertion: String) -> ClientCredentials {
+    ClientCredentials::Assertion {
         kind: CLIENT_ASSERTION_JWT_BEARER.to_owned(),
         assertion: assertion.into(),
         client_id: None,
@@ -57,7 +61,7 @@ pub(super) fn of_text(assertion: String) -> Credentials {
     }
 }
 
-pub(super) fn by(at: &Parties, credentials: Credentials) -> Request {
+pub(super) fn by(at: &Parties, credentials: ClientCredentials) -> Request {
     Request { credentials, ..at.ask(&at.person()) }
 }
 
@@ -73,8 +77,8 @@ fn by_signer(at: &Parties, assertion: &Jwt) -> Request {
 fn secrets(at: &Parties) -> impl Iterator<Item = Case> {
     let (shorter, longer) = (SECRET.trim_end_matches('Q'), format!("{SECRET}Q"));
     [
-        ("no credentials", Credentials::Absent, MISSING),
-        ("two ways at once", Credentials::Several, REPEATED),
+        ("no credentials", ClientCredentials::Absent, MISSING),
+        ("two ways at once", ClientCredentials::Several, REPEATED),
         ("a secret", secret("gateway", SECRET, false), ""),
         ("the next secret", secret("single", NEXT_SECRET, false), ""),
         ("a secret in the body", secret("single", SECRET, true), ""),
@@ -195,7 +199,7 @@ fn assertions(at: &Parties) -> impl Iterator<Item = Case> {
         ("no token", MARKER.to_owned(), FAILED),
     ]
     .map(|(name, text, refusal)| (format!("an assertion: {name}"), of_text(text), refusal));
-    let named = |id: &str, kind: &str| Credentials::Assertion {
+    let named = |id: &str, kind: &str| ClientCredentials::Assertion {
         kind: kind.to_owned(),
         assertion: honest().into(),
         client_id: Some(id.to_owned()),

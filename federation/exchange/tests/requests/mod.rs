@@ -13,7 +13,7 @@ mod subject_texts;
 mod targets;
 pub(crate) mod workloads;
 
-use exequatur_exchange::{authenticate::Credentials, decision::ExchangeRequest};
+use exequatur_exchange::{authenticate::ClientCredentials, decision::ExchangeRequest};
 use serde_json::{Value, json};
 
 pub(crate) use self::{clients::authentications, parties::Parties};
@@ -33,7 +33,7 @@ pub(crate) struct Case {
 /// A token request, in the form that a decision reads.
 #[derive(Clone)]
 pub(crate) struct Request {
-    pub(crate) credentials: Credentials,
+    pub(crate) credentials: ClientCredentials,
     pub(crate) parameters: ExchangeRequest,
     pub(crate) subject_token: String,
     pub(crate) actor_token: Option<String>,

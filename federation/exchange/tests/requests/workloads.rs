@@ -2,7 +2,7 @@
 //! 2.2, draft-ietf-oauth-spiffe-client-auth), and as subject token of a service.
 
 use exequatur_core::oauth::{CLIENT_ASSERTION_JWT_SPIFFE, TokenType};
-use exequatur_exchange::authenticate::Credentials;
+use exequatur_exchange::authenticate::ClientCredentials;
 use serde_json::{Value, json};
 
 use super::{
@@ -63,7 +63,10 @@ pub(super) fn authentications(at: &Parties) -> Vec<Case> {
         let assertion = issued(at, platform, ISSUER).into();
         let client_id = client_id.map(str::to_owned);
         let kind = kind.to_owned();
-        clients::by(at, Credentials::Assertion { kind, assertion, client_id, published: None })
+        clients::by(
+            at,
+            ClientCredentials::Assertion { kind, assertion, client_id, published: None },
+        )
     };
     let forged = token(at, github, ISSUER).sign(&at.keys.rsa);
     let svid = CLIENT_ASSERTION_JWT_SPIFFE;

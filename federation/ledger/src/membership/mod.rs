@@ -19,8 +19,8 @@ pub use hello::{End, Greeting, HELLO_BYTES_MAX, Hello, HelloRefused, PEER_PROTOC
 pub use judgement::{Certified, Judgement, KnownKey, PeerStatus, Witnessed, thumbprint};
 pub use loss::{Loss, Losses};
 pub use new_region::{
-    Applicant, Host, NewRegion, RegionInvitation, RegionInvite, RegionInviteError, RegionRequest,
-    RegionRequestError, fingerprint,
+    Applicant, HostFederation, NewRegion, RegionInvitation, RegionInvite, RegionInviteError,
+    RegionRequest, RegionRequestError, fingerprint,
 };
 pub use node::{Build, ClusterId, LEVELS, LevelRange, NodeId};
 pub use recovery::{

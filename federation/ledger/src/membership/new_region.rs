@@ -143,7 +143,7 @@ pub enum RegionRequestError {
 
 /// The federation that a region asks to join, as one of its nodes knows it.
 #[derive(Clone, Copy, Debug)]
-pub struct Host<'a> {
+pub struct HostFederation<'a> {
     /// SHA-256 of the federation's name.
     pub federation: Digest,
     /// The ledger of the federation.
@@ -215,7 +215,7 @@ impl Applicant {
 impl RegionRequest {
     /// Checks whether the request is unchanged, fits the federation and, last, has not expired. The
     /// names in it are compared with `federation.toml` when the region is added there.
-    pub fn check(&self, host: &Host<'_>) -> Result<(), RegionRequestError> {
+    pub fn check(&self, host: &HostFederation<'_>) -> Result<(), RegionRequestError> {
         let Applicant { region, approval, expires_at, identity, node: registration } =
             &self.applicant;
         let RegisteredNode { ticket, address, .. } = &registration.node;
@@ -321,7 +321,7 @@ mod tests {
         let nodes = [host.registers(1, 0, "192.0.2.1:8445")];
         let identities = BTreeMap::from([(RegionNumber::new(1).unwrap(), host.identity())]);
         let node = region.registers(2, 0, "198.51.100.1:8445");
-        let facts = Host {
+        let facts = HostFederation {
             federation: node.node.ticket.description.federation,
             ledger: node.node.ledger(),
             genesis: node.node.genesis,
@@ -343,16 +343,16 @@ mod tests {
         let name = || "us-east".to_owned();
         let with = |node| request(&region, Applicant { node, ..applicant.clone() });
         let expired = Err(RegionRequestError::Expired { region: name(), seconds: 0 });
-        assert_eq!(right.check(&Host { now: END, ..facts }), expired);
+        assert_eq!(right.check(&HostFederation { now: END, ..facts }), expired);
         let longer = Applicant { expires_at: UnixTime::from_seconds(200), ..applicant.clone() };
         let refused = Err(RegionRequestError::NotInvited { region: name() });
         assert_eq!(request(&region, longer).check(&facts), refused);
         let later = LedgerId { epoch: 1, ..facts.ledger };
         let strange = Err(RegionRequestError::OtherFederation { region: name() });
         for facts in [
-            Host { federation: Fixed([9; 32]), ..facts },
-            Host { ledger: later, ..facts },
-            Host { genesis: Fixed([9; 32]), ..facts },
+            HostFederation { federation: Fixed([9; 32]), ..facts },
+            HostFederation { ledger: later, ..facts },
+            HostFederation { genesis: Fixed([9; 32]), ..facts },
         ] {
             assert_eq!(right.check(&facts), strange);
         }

@@ -25,7 +25,7 @@ const CHOSEN_MAX: usize = 5;
 
 /// A machine, as the leader knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Machine {
+pub struct KnownMachine {
     /// The machine's node.
     pub node: NodeId,
     /// The machine's region.
@@ -155,15 +155,15 @@ pub fn check_membership(
 /// vote until another one can have it, because fewer voters would survive less. For the same
 /// reason, a region shares its votes only when machines of three regions are ready.
 #[must_use]
-pub fn chosen(leader: NodeId, machines: &[Machine]) -> BTreeSet<NodeId> {
-    let rank = |machine: &Machine| match machine {
-        Machine { node, votes: true, .. } if *node == leader => 0,
-        Machine { votes: true, is_lost: false, .. } => 1,
-        Machine { votes: false, .. } => 2,
-        Machine { votes: true, is_lost: true, .. } => 3,
+pub fn chosen(leader: NodeId, machines: &[KnownMachine]) -> BTreeSet<NodeId> {
+    let rank = |machine: &KnownMachine| match machine {
+        KnownMachine { node, votes: true, .. } if *node == leader => 0,
+        KnownMachine { votes: true, is_lost: false, .. } => 1,
+        KnownMachine { votes: false, .. } => 2,
+        KnownMachine { votes: true, is_lost: true, .. } => 3,
     };
     let able = machines.iter().filter(|machine| machine.votes || machine.is_ready);
-    let mut able: Vec<&Machine> = able.collect();
+    let mut able: Vec<&KnownMachine> = able.collect();
     able.sort_by_key(|machine| (rank(machine), machine.node));
     let mut regions = BTreeSet::new();
     let mut chosen = able.clone();
@@ -307,7 +307,7 @@ mod tests {
     /// Returns the numbers of the chosen voters. Each word is a region, and each letter a machine:
     /// `v` votes, `x` votes and is lost, `r` is ready, `l` still learns. The first machine leads.
     fn chosen_of(federation: &str) -> Vec<u64> {
-        let machine = |region: u16, id: u64, kind: char| Machine {
+        let machine = |region: u16, id: u64, kind: char| KnownMachine {
             node: NodeId::new(id).unwrap(),
             region: RegionNumber::new(region).unwrap(),
             votes: "vx".contains(kind),

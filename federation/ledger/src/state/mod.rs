@@ -32,7 +32,7 @@ pub(super) type Table<K, V> = Arc<BTreeMap<K, V>>;
 
 /// The states and revocations of all regions, shared with the ledger.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Revoked {
+pub struct SharedRevocations {
     /// The regions.
     pub regions: Arc<BTreeMap<RegionNumber, RegionRow>>,
     /// The revocations of each region.

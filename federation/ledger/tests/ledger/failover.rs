@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use exequatur_ledger::{
-    Command, DRILL_MAX, DRILL_SILENCE_MAX, DrillWitness, Hold, LOST_AFTER, Outcome, RegionState,
-    Tick,
+    Command, DRILL_MAX, DRILL_SILENCE_MAX, DrillWitness, LOST_AFTER, Outcome, RegionState,
+    ReturnDelay, Tick,
 };
 
 use super::{
@@ -12,7 +12,7 @@ use super::{
     world::{World, at, region},
 };
 
-fn due(world: &World, number: u16, hold: Hold) -> Vec<Command> {
+fn due(world: &World, number: u16, hold: ReturnDelay) -> Vec<Command> {
     world.ledger.due_in_failover(region(number), hold, at(world.now))
 }
 
@@ -33,15 +33,15 @@ fn other_regions_confirm_the_loss_of_a_silent_region() {
     let mut world = World::new(3, 1);
     world.pass(30, 3);
     let lost = set(1, RegionState::Evacuated, Some(2));
-    assert_eq!(due(&world, 3, Hold::None), [], "no region has asked");
+    assert_eq!(due(&world, 3, ReturnDelay::None), [], "no region has asked");
     assert_eq!(world.propose(2, lost.clone()), Outcome::Pending);
     pass(&mut world, u64::from(LOST_AFTER.seconds()) - 1, &[2, 3]);
-    assert_eq!(due(&world, 3, Hold::None), [], "region 1 may have missed one report");
+    assert_eq!(due(&world, 3, ReturnDelay::None), [], "region 1 may have missed one report");
     pass(&mut world, 1, &[2, 3]);
-    assert_eq!(due(&world, 2, Hold::None), [], "it has asked, and cannot confirm itself");
-    assert_eq!(due(&world, 3, Hold::None), std::slice::from_ref(&lost));
+    assert_eq!(due(&world, 2, ReturnDelay::None), [], "it has asked, and cannot confirm itself");
+    assert_eq!(due(&world, 3, ReturnDelay::None), std::slice::from_ref(&lost));
     assert_eq!(world.propose(3, lost), Outcome::Applied);
-    assert_eq!(due(&world, 3, Hold::None), []);
+    assert_eq!(due(&world, 3, ReturnDelay::None), []);
 }
 
 #[test]
@@ -51,9 +51,9 @@ fn a_node_that_was_cut_off_confirms_no_loss() {
     let lost = set(1, RegionState::Evacuated, Some(2));
     assert_eq!(world.propose(2, lost.clone()), Outcome::Pending);
     world.now += 25;
-    assert_eq!(due(&world, 3, Hold::None), [], "its ledger has no report of any region");
+    assert_eq!(due(&world, 3, ReturnDelay::None), [], "its ledger has no report of any region");
     pass(&mut world, 0, &[2]);
-    assert_eq!(due(&world, 3, Hold::None), [lost]);
+    assert_eq!(due(&world, 3, ReturnDelay::None), [lost]);
 }
 
 #[test]
@@ -63,10 +63,10 @@ fn a_region_accepts_its_return_when_another_one_asks() {
     for number in [2, 3] {
         world.propose(number, set(1, RegionState::Evacuated, Some(2)));
     }
-    assert!([1, 2, 3].iter().all(|number| due(&world, *number, Hold::None).is_empty()));
+    assert!([1, 2, 3].iter().all(|number| due(&world, *number, ReturnDelay::None).is_empty()));
     assert_eq!(world.propose(2, back(1)), Outcome::Pending);
-    assert_eq!(due(&world, 3, Hold::None), [], "the region itself must agree");
-    assert_eq!(due(&world, 1, Hold::None), [back(1)]);
+    assert_eq!(due(&world, 3, ReturnDelay::None), [], "the region itself must agree");
+    assert_eq!(due(&world, 1, ReturnDelay::None), [back(1)]);
     assert_eq!(world.propose(1, back(1)), Outcome::Applied);
     assert!(world.ledger.is_active(region(1)));
 }
@@ -77,13 +77,13 @@ fn without_a_stand_in_operators_of_both_regions_must_ask() {
     world.pass(30, 3);
     world.propose(2, set(1, RegionState::Evacuated, None));
     pass(&mut world, 60, &[2, 3]);
-    assert_eq!(due(&world, 3, Hold::None), []);
+    assert_eq!(due(&world, 3, ReturnDelay::None), []);
     for state in [RegionState::Draining, RegionState::Evacuated] {
         assert_eq!(world.propose(1, set(1, state, None)), Outcome::Applied);
-        assert_eq!(due(&world, 2, Hold::None), [], "{state:?} is no drill");
+        assert_eq!(due(&world, 2, ReturnDelay::None), [], "{state:?} is no drill");
     }
     assert_eq!(world.propose(2, back(1)), Outcome::Pending);
-    assert_eq!(due(&world, 1, Hold::None), []);
+    assert_eq!(due(&world, 1, ReturnDelay::None), []);
 }
 
 #[test]
@@ -93,22 +93,22 @@ fn a_region_in_a_drill_returns_alone_once_another_one_has_agreed() {
     assert_eq!(world.propose(1, set(1, RegionState::Draining, Some(2))), Outcome::Applied);
     assert_eq!(world.ledger.drill(region(1)), Some(region(2)));
     assert_eq!([1, 2].map(|own| world.ledger.is_other_in_drill(region(own))), [false, true]);
-    assert_eq!(due(&world, 1, Hold::None), [], "no other region has agreed yet");
+    assert_eq!(due(&world, 1, ReturnDelay::None), [], "no other region has agreed yet");
     for number in [2, 3] {
-        assert_eq!(due(&world, number, Hold::None), [back(1)]);
+        assert_eq!(due(&world, number, ReturnDelay::None), [back(1)]);
     }
     assert_eq!(world.propose(3, back(1)), Outcome::Pending);
-    assert_eq!(due(&world, 2, Hold::None), [], "one agreement is enough");
-    assert_eq!(due(&world, 1, Hold::Here), []);
-    assert_eq!(due(&world, 1, Hold::Elsewhere), []);
-    assert_eq!(due(&world, 1, Hold::NoAuditLog), [], "the region could not issue tokens");
-    assert_eq!(due(&world, 1, Hold::None), [back(1)]);
+    assert_eq!(due(&world, 2, ReturnDelay::None), [], "one agreement is enough");
+    assert_eq!(due(&world, 1, ReturnDelay::Here), []);
+    assert_eq!(due(&world, 1, ReturnDelay::Elsewhere), []);
+    assert_eq!(due(&world, 1, ReturnDelay::NoAuditLog), [], "the region could not issue tokens");
+    assert_eq!(due(&world, 1, ReturnDelay::None), [back(1)]);
     // A node that only saw the drill begin ends it when it must be over.
     for _ in 0..DRILL_MAX.seconds() / 60 {
         pass(&mut world, 60, &[1, 2, 3]);
     }
-    assert_eq!(due(&world, 1, Hold::Here), []);
-    assert_eq!(due(&world, 1, Hold::Elsewhere), [back(1)]);
+    assert_eq!(due(&world, 1, ReturnDelay::Here), []);
+    assert_eq!(due(&world, 1, ReturnDelay::Elsewhere), [back(1)]);
     assert_eq!(world.propose(1, back(1)), Outcome::Applied, "the other regions need not answer");
     assert_eq!(world.ledger.drill(region(1)), None);
 }
@@ -119,8 +119,8 @@ fn the_only_node_of_a_region_ends_a_drill_that_it_does_not_run() {
     world.pass(30, 3);
     world.propose(1, set(1, RegionState::Draining, Some(2)));
     world.propose(2, back(1));
-    assert_eq!(due(&world, 1, Hold::Here), []);
-    assert_eq!(due(&world, 1, Hold::Elsewhere), [back(1)]);
+    assert_eq!(due(&world, 1, ReturnDelay::Here), []);
+    assert_eq!(due(&world, 1, ReturnDelay::Elsewhere), [back(1)]);
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn a_region_that_asks_first_returns_when_another_one_agrees() {
     world.propose(1, set(1, RegionState::Draining, Some(2)));
     // The drill ends before any other region has agreed.
     assert_eq!(world.propose(1, back(1)), Outcome::Pending);
-    assert_eq!(due(&world, 2, Hold::None), [back(1)]);
+    assert_eq!(due(&world, 2, ReturnDelay::None), [back(1)]);
     assert_eq!(world.propose(2, back(1)), Outcome::Applied);
     assert!(world.ledger.is_active(region(1)));
 }
@@ -143,7 +143,7 @@ fn an_evacuation_ends_a_drill_and_its_region_stays_out_of_service() {
     assert_eq!(world.propose(2, back(1)), Outcome::Pending);
     assert_eq!(world.propose(1, set(1, RegionState::Evacuated, None)), Outcome::Applied);
     assert_eq!(world.ledger.drill(region(1)), None);
-    assert!([1, 2, 3].iter().all(|number| due(&world, *number, Hold::None).is_empty()));
+    assert!([1, 2, 3].iter().all(|number| due(&world, *number, ReturnDelay::None).is_empty()));
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn a_region_with_a_wrong_clock_waits_with_its_return() {
     world.propose(1, set(1, RegionState::Draining, Some(2)));
     world.propose(2, back(1));
     pass(&mut world, 60, &[2, 3]);
-    let by_clock = |now| world.ledger.due_in_failover(region(1), Hold::None, at(now));
+    let by_clock = |now| world.ledger.due_in_failover(region(1), ReturnDelay::None, at(now));
     assert_eq!(by_clock(world.now + 300), []);
     assert_eq!(by_clock(world.now), [back(1)]);
 }
@@ -161,9 +161,9 @@ fn a_region_with_a_wrong_clock_waits_with_its_return() {
 #[test]
 fn the_other_nodes_end_a_drill_that_none_of_them_has_run_for_a_minute() {
     let just = DRILL_SILENCE_MAX.saturating_sub(Duration::from_millis(1));
-    assert_eq!(Hold::Elsewhere.after(just), Hold::Elsewhere);
-    assert_eq!(Hold::Elsewhere.after(DRILL_SILENCE_MAX), Hold::None);
-    for hold in [Hold::Here, Hold::NoAuditLog] {
+    assert_eq!(ReturnDelay::Elsewhere.after(just), ReturnDelay::Elsewhere);
+    assert_eq!(ReturnDelay::Elsewhere.after(DRILL_SILENCE_MAX), ReturnDelay::None);
+    for hold in [ReturnDelay::Here, ReturnDelay::NoAuditLog] {
         assert_eq!(hold.after(DRILL_SILENCE_MAX), hold);
     }
 }
@@ -173,7 +173,7 @@ fn a_node_that_ends_a_drill_waits_for_an_agreement_its_clock_and_its_audit_log()
     let mut world = World::new(3, 1);
     world.pass(30, 3);
     let may = |world: &World, ahead| {
-        world.ledger.may_return(region(1), Hold::None, at(world.now + ahead))
+        world.ledger.may_return(region(1), ReturnDelay::None, at(world.now + ahead))
     };
     assert_eq!(may(&world, 0), Some(true), "an earlier command may have no answer yet");
     world.propose(1, set(1, RegionState::Draining, Some(2)));
@@ -181,7 +181,7 @@ fn a_node_that_ends_a_drill_waits_for_an_agreement_its_clock_and_its_audit_log()
     world.propose(2, back(1));
     pass(&mut world, 60, &[2, 3]);
     assert_eq!((may(&world, 0), may(&world, 300)), (Some(true), Some(false)));
-    let without_log = world.ledger.may_return(region(1), Hold::NoAuditLog, at(world.now));
+    let without_log = world.ledger.may_return(region(1), ReturnDelay::NoAuditLog, at(world.now));
     assert_eq!(without_log, Some(false));
     world.propose(1, set(1, RegionState::Evacuated, None));
     assert_eq!(may(&world, 0), None, "an operator keeps the region out of service");
@@ -189,35 +189,35 @@ fn a_node_that_ends_a_drill_waits_for_an_agreement_its_clock_and_its_audit_log()
 
 #[test]
 fn a_node_knows_which_drill_it_must_not_end() {
-    type Look = (bool, bool, Hold);
+    type Look = (bool, bool, ReturnDelay);
     let cases: [(&str, &[Look]); 4] = [
         (
             "the drill runs on this node, and ends",
             &[
-                (false, false, Hold::None),
-                (false, true, Hold::Here),
-                (true, true, Hold::Here),
-                (true, false, Hold::None),
-                (true, false, Hold::None),
+                (false, false, ReturnDelay::None),
+                (false, true, ReturnDelay::Here),
+                (true, true, ReturnDelay::Here),
+                (true, false, ReturnDelay::None),
+                (true, false, ReturnDelay::None),
             ],
         ),
         (
             "the drill runs on another node of the region",
             &[
-                (false, false, Hold::None),
-                (true, false, Hold::Elsewhere),
-                (true, false, Hold::Elsewhere),
-                (false, false, Hold::None),
-                (true, false, Hold::Elsewhere),
+                (false, false, ReturnDelay::None),
+                (true, false, ReturnDelay::Elsewhere),
+                (true, false, ReturnDelay::Elsewhere),
+                (false, false, ReturnDelay::None),
+                (true, false, ReturnDelay::Elsewhere),
             ],
         ),
-        ("the node was restarted during the drill", &[(true, false, Hold::None)]),
+        ("the node was restarted during the drill", &[(true, false, ReturnDelay::None)]),
         (
             "the drill could not begin",
             &[
-                (false, true, Hold::Here),
-                (false, false, Hold::None),
-                (true, false, Hold::Elsewhere),
+                (false, true, ReturnDelay::Here),
+                (false, false, ReturnDelay::None),
+                (true, false, ReturnDelay::Elsewhere),
             ],
         ),
     ];

@@ -26,7 +26,7 @@ pub struct Facts<'a> {
     /// The purpose of the transfer, if there is one.
     pub purpose: Option<&'a str>,
     /// The subject's login.
-    pub authentication: Authentication<'a>,
+    pub authentication: LoginFacts<'a>,
     /// The time of the request.
     pub now: UnixTime,
     /// The address from which the client connects; `None` if it is unknown.
@@ -57,7 +57,7 @@ pub enum RequestedTarget<'a> {
 
 /// The known facts about a login.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Authentication<'a> {
+pub struct LoginFacts<'a> {
     /// The context class (`acr`).
     pub class: Option<&'a str>,
     /// The age in seconds (`auth_time`).

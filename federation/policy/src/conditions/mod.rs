@@ -31,7 +31,7 @@ use cedar as engine;
 use without_cedar as engine;
 
 pub use effect::Effect;
-pub use facts::{Authentication, CallerAddress, Facts, Principal, RequestedTarget};
+pub use facts::{CallerAddress, Facts, LoginFacts, Principal, RequestedTarget};
 pub use policies::{ConditionPolicy, Conditions, NotEvaluated};
 pub(crate) use policies::{Finding, Source};
 pub(crate) use vocabulary::{AttributeType, Vocabulary};

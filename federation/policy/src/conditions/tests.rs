@@ -50,7 +50,7 @@ fn facts(claims: &RegionalClaims) -> Facts<'_> {
         target: RequestedTarget::Resource(ORDERS),
         scope: "orders:read orders:write",
         purpose: None,
-        authentication: Authentication {
+        authentication: LoginFacts {
             class: Some("urn:example:pwd"),
             age: Some(600),
             methods: Some(&[]),
@@ -119,12 +119,12 @@ fn a_request_never_gets_the_result_of_one_with_other_facts() {
         ),
         ("context.scopes.isEmpty()", Facts { scope: "", ..usual }),
         ("context has purpose", Facts { purpose: Some("support"), ..usual }),
-        ("!(context.authentication has class)", with(Authentication { class: None, ..login })),
-        ("context.authentication.age > 600", with(Authentication { age: Some(601), ..login })),
-        ("!(context.authentication has age)", with(Authentication { age: None, ..login })),
+        ("!(context.authentication has class)", with(LoginFacts { class: None, ..login })),
+        ("context.authentication.age > 600", with(LoginFacts { age: Some(601), ..login })),
+        ("!(context.authentication has age)", with(LoginFacts { age: None, ..login })),
         (
             "context.authentication.methods.contains(\"otp\")",
-            with(Authentication { methods: Some(&otp), ..login }),
+            with(LoginFacts { methods: Some(&otp), ..login }),
         ),
         ("context.time.unix > 1781994600", at(1)),
         ("context.time.minute == 31", at(60)),

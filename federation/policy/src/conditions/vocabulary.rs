@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::residency::{Action, ClaimRule, Coarsening, ValueKind};
+use crate::residency::{ClaimAction, ClaimRule, Coarsening, ValueKind};
 
 /// The names in the region's configuration.
 #[derive(Clone, Debug, Default)]
@@ -51,19 +51,19 @@ impl AttributeType {
     pub(crate) fn of(rule: &ClaimRule) -> Option<Self> {
         let one = |kind| Self { kind, is_set: false };
         Some(match &rule.action {
-            Action::Drop => return None,
-            Action::Coarsen(Coarsening::AgeOver { .. }) => one(ValueKind::Flag),
-            Action::Coarsen(Coarsening::Year) => one(ValueKind::Number),
-            Action::Coarsen(
+            ClaimAction::Drop => return None,
+            ClaimAction::Coarsen(Coarsening::AgeOver { .. }) => one(ValueKind::Flag),
+            ClaimAction::Coarsen(Coarsening::Year) => one(ValueKind::Number),
+            ClaimAction::Coarsen(
                 Coarsening::Country { .. }
                 | Coarsening::EmailDomain { .. }
                 | Coarsening::PostalPrefix { .. },
             ) => one(ValueKind::Text),
-            Action::Constant(Value::Bool(_)) => one(ValueKind::Flag),
-            Action::Constant(Value::Number(_)) => one(ValueKind::Number),
-            Action::Constant(_) => one(ValueKind::Text),
-            Action::Map(_) | Action::Pseudonymise(_) => Self::TEXTS,
-            Action::Keep | Action::Rename => {
+            ClaimAction::Constant(Value::Bool(_)) => one(ValueKind::Flag),
+            ClaimAction::Constant(Value::Number(_)) => one(ValueKind::Number),
+            ClaimAction::Constant(_) => one(ValueKind::Text),
+            ClaimAction::Map(_) | ClaimAction::Pseudonymise(_) => Self::TEXTS,
+            ClaimAction::Keep | ClaimAction::Rename => {
                 Self { kind: rule.bounds.kind.unwrap_or(ValueKind::Text), is_set: true }
             }
         })

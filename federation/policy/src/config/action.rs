@@ -1,7 +1,7 @@
 //! The `action` of a claim rule.
 
 use super::{claim::scalar, diagnostic::Report, table::Table};
-use crate::residency::{Action, ClaimClass, Coarsening, Join};
+use crate::residency::{ClaimAction, ClaimClass, Coarsening, Join};
 
 /// Parameters, and the `coarsen` value that uses each.
 const PARAMETERS: [(&str, &str); 4] = [
@@ -16,14 +16,14 @@ pub(super) fn compile(
     claim: &Table<'_>,
     class: Option<ClaimClass>,
     report: &mut Report<'_>,
-) -> Option<Action> {
+) -> Option<ClaimAction> {
     let raw = claim.raw("action")?;
     if let Some(name) = raw.value.as_str() {
         return match name {
-            "drop" => Some(Action::Drop),
-            "keep" => Some(Action::Keep),
-            "pseudonymise" => Some(Action::Pseudonymise(Join::Subject)),
-            "rename" => Some(Action::Rename),
+            "drop" => Some(ClaimAction::Drop),
+            "keep" => Some(ClaimAction::Keep),
+            "pseudonymise" => Some(ClaimAction::Pseudonymise(Join::Subject)),
+            "rename" => Some(ClaimAction::Rename),
             _ => None,
         };
     }
@@ -38,8 +38,10 @@ pub(super) fn compile(
         }
     }
     match kind {
-        "coarsen" => coarsen(&table, &coarsening?, report).map(Action::Coarsen),
-        "constant" => table.raw("constant").and_then(|r| scalar(r.value)).map(Action::Constant),
+        "coarsen" => coarsen(&table, &coarsening?, report).map(ClaimAction::Coarsen),
+        "constant" => {
+            table.raw("constant").and_then(|r| scalar(r.value)).map(ClaimAction::Constant)
+        }
         "map" => map(&table, report),
         "pseudonymise" => pseudonymise(&table, class, report),
         _ => {
@@ -54,7 +56,7 @@ pub(super) fn compile(
     }
 }
 
-fn map(table: &Table<'_>, report: &mut Report<'_>) -> Option<Action> {
+fn map(table: &Table<'_>, report: &mut Report<'_>) -> Option<ClaimAction> {
     let pairs = table.pairs("map");
     if pairs.is_empty() {
         let hint = "write action = \"drop\" if that is meant".to_owned();
@@ -64,16 +66,16 @@ fn map(table: &Table<'_>, report: &mut Report<'_>) -> Option<Action> {
     let pair = |(from, to): (String, super::table::At<&toml::de::DeValue<'_>>)| {
         Some((from, to.value.as_str()?.to_owned()))
     };
-    Some(Action::Map(pairs.into_iter().filter_map(pair).collect()))
+    Some(ClaimAction::Map(pairs.into_iter().filter_map(pair).collect()))
 }
 
 fn pseudonymise(
     table: &Table<'_>,
     class: Option<ClaimClass>,
     report: &mut Report<'_>,
-) -> Option<Action> {
+) -> Option<ClaimAction> {
     if table.text("pseudonymise")?.value == "subject" {
-        return Some(Action::Pseudonymise(Join::Subject));
+        return Some(ClaimAction::Pseudonymise(Join::Subject));
     }
     if matches!(class, Some(ClaimClass::Contact | ClaimClass::Identity)) {
         let message = "pseudonymise = \"region\" is not allowed for contact and identity claims: \
@@ -82,7 +84,7 @@ fn pseudonymise(
         report.error(&table.location_of("pseudonymise"), message, Some(hint));
         return None;
     }
-    Some(Action::Pseudonymise(Join::Region))
+    Some(ClaimAction::Pseudonymise(Join::Region))
 }
 
 fn coarsen(table: &Table<'_>, kind: &str, report: &mut Report<'_>) -> Option<Coarsening> {

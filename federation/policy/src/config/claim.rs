@@ -12,8 +12,8 @@ use super::{
 use crate::{
     claims::Pointer,
     residency::{
-        Action, Bounds, ClaimClass, ClaimRule, Coarsening, Condition, Selector, Separator,
-        ValueKind, is_linking_claim, is_protocol_claim,
+        ClaimAction, ClaimClass, ClaimRule, Coarsening, RuleCondition, Selector, Separator,
+        ValueBounds, ValueKind, is_linking_claim, is_protocol_claim,
     },
 };
 
@@ -32,7 +32,7 @@ pub(super) fn compile(
     let selector = selector(table, report);
     let upstream = upstream(table, upstreams, report);
     let when = table.table("when").filter(|t| t.has("at")).and_then(|t| condition(&t));
-    let bounds = Bounds {
+    let bounds = ValueBounds {
         kind: table.choice("type", &KINDS, kind_name).map(|k| k.value),
         bytes_max: size(table.integer("bytes_max")),
         items_max: size(table.integer("items_max")),
@@ -43,7 +43,7 @@ pub(super) fn compile(
     check_email(table, &action, &from, report);
     let to = to(table, &action, &from, report)?;
     let required = table.flag("required");
-    if required && action == Action::Drop {
+    if required && action == ClaimAction::Drop {
         let message = "`required` has no meaning for a claim that is dropped";
         report.error(&table.location_of("required"), message, None);
     }
@@ -66,7 +66,7 @@ pub(super) fn check_targets(rules: &[(Table<'_>, ClaimRule)], report: &mut Repor
     for (index, (table, rule)) in rules.iter().enumerate() {
         let same = |(_, other): &&(Table<'_>, ClaimRule)| {
             let both = other.upstream.is_none() || rule.upstream.is_none();
-            let releases = other.action != Action::Drop && rule.action != Action::Drop;
+            let releases = other.action != ClaimAction::Drop && rule.action != ClaimAction::Drop;
             releases && other.to == rule.to && (both || other.upstream == rule.upstream)
         };
         if let Some((_, first)) = rules.iter().take(index).find(same) {
@@ -99,10 +99,10 @@ fn size(number: Option<u32>) -> usize {
 
 fn from(
     table: &Table<'_>,
-    action: Option<&Action>,
+    action: Option<&ClaimAction>,
     report: &mut Report<'_>,
 ) -> Option<Vec<Pointer>> {
-    let lone_constant = matches!(action, Some(Action::Constant(_)));
+    let lone_constant = matches!(action, Some(ClaimAction::Constant(_)));
     match (table.has("from"), table.has("first_of")) {
         (true, false) => Some(vec![table.pointer("from")?.value]),
         (false, true) => {
@@ -175,9 +175,9 @@ fn upstream(
     }
 }
 
-fn condition(table: &Table<'_>) -> Option<Condition> {
+fn condition(table: &Table<'_>) -> Option<RuleCondition> {
     let equals = scalar(table.raw("equals")?.value)?;
-    Some(Condition { at: table.pointer("at")?.value, equals })
+    Some(RuleCondition { at: table.pointer("at")?.value, equals })
 }
 
 /// Returns a text, number or flag of the file as a JSON value.
@@ -193,7 +193,7 @@ pub(super) fn scalar(value: &DeValue<'_>) -> Option<Value> {
 /// Returns the regional name of the claim: `to`, or else the claim's own name.
 fn to(
     table: &Table<'_>,
-    action: &Action,
+    action: &ClaimAction,
     from: &[Pointer],
     report: &mut Report<'_>,
 ) -> Option<String> {
@@ -205,7 +205,7 @@ fn to(
     }
     let location = given.as_ref().map_or_else(|| table.location_of("from"), |t| t.location.clone());
     let to = given.map_or_else(|| own.unwrap_or_default().to_owned(), |t| t.value);
-    if *action == Action::Drop {
+    if *action == ClaimAction::Drop {
         return Some(to);
     }
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"_-.:/".contains(&b);
@@ -223,17 +223,19 @@ fn to(
 }
 
 fn naming_problem(
-    action: &Action,
+    action: &ClaimAction,
     own: Option<&str>,
     given: Option<&At<String>>,
 ) -> Option<(&'static str, &'static str)> {
     match (action, given) {
-        (Action::Rename, None) => Some(("`rename` needs a name", "write to = \"name\"")),
-        (Action::Keep, Some(to)) if own != Some(to.value.as_str()) => {
+        (ClaimAction::Rename, None) => Some(("`rename` needs a name", "write to = \"name\"")),
+        (ClaimAction::Keep, Some(to)) if own != Some(to.value.as_str()) => {
             Some(("`keep` keeps the claim's own name", "write action = \"rename\""))
         }
-        (Action::Drop, Some(_)) => Some(("a dropped claim cannot have a new name", "remove `to`")),
-        (Action::Constant(_), None) if own.is_none() => {
+        (ClaimAction::Drop, Some(_)) => {
+            Some(("a dropped claim cannot have a new name", "remove `to`"))
+        }
+        (ClaimAction::Constant(_), None) if own.is_none() => {
             Some(("a constant without `from` needs a name", "write to = \"name\""))
         }
         _ => None,
@@ -242,11 +244,12 @@ fn naming_problem(
 
 fn check_selector(
     table: &Table<'_>,
-    action: &Action,
+    action: &ClaimAction,
     selector: &Selector,
     report: &mut Report<'_>,
 ) {
-    let whole = matches!(action, Action::Coarsen(_) | Action::Constant(_) | Action::Drop);
+    let whole =
+        matches!(action, ClaimAction::Coarsen(_) | ClaimAction::Constant(_) | ClaimAction::Drop);
     if whole && *selector != Selector::Whole {
         let message = format!("`{}` applies to the claim as a whole", action.as_str());
         let key = table.present(&["each", "keys", "split"]).first().copied().unwrap_or("each");
@@ -256,7 +259,7 @@ fn check_selector(
 
 fn check_linking(
     table: &Table<'_>,
-    action: &Action,
+    action: &ClaimAction,
     from: &[Pointer],
     selector: &Selector,
     report: &mut Report<'_>,
@@ -280,8 +283,8 @@ fn check_linking(
 }
 
 /// Requires `/email` as the source of `email-domain`: `email_verified` refers only to that address.
-fn check_email(table: &Table<'_>, action: &Action, from: &[Pointer], report: &mut Report<'_>) {
-    let coarsens = matches!(action, Action::Coarsen(Coarsening::EmailDomain { .. }));
+fn check_email(table: &Table<'_>, action: &ClaimAction, from: &[Pointer], report: &mut Report<'_>) {
+    let coarsens = matches!(action, ClaimAction::Coarsen(Coarsening::EmailDomain { .. }));
     if coarsens && !from.iter().all(|p| p.as_str() == "/email") {
         let message = "`email-domain` can only read `/email`, because `email_verified` refers to \
                        that address";

@@ -11,7 +11,7 @@ use super::{
     diagnostic::Report,
     federation::Federation,
     nodes,
-    settings::{Admin, AdminAddress, Cluster, Listen, NodeSettings, StoreEngine, TlsFiles},
+    settings::{Admin, AdminAddress, ClusterSettings, Listen, NodeSettings, StoreEngine, TlsFiles},
     table::Table,
 };
 use crate::operator::{Role, Roles};
@@ -21,7 +21,7 @@ use crate::operator::{Role, Roles};
 const ROLES_MAX: usize = 256;
 
 /// Reads `[cluster]`.
-pub(super) fn cluster(root: &Table<'_>, report: &mut Report<'_>) -> Option<Cluster> {
+pub(super) fn cluster(root: &Table<'_>, report: &mut Report<'_>) -> Option<ClusterSettings> {
     let table = root.table("cluster")?;
     let (directory, anchor) = (table.text("directory"), table.text("anchor"));
     if let (Some(directory), Some(anchor)) = (&directory, &anchor)
@@ -34,7 +34,7 @@ pub(super) fn cluster(root: &Table<'_>, report: &mut Report<'_>) -> Option<Clust
     }
     let address = table.text("address").and_then(|text| nodes::address(text, report));
     let tls = if table.has("tls") { Some(tls(&table)?) } else { None };
-    Some(Cluster { directory: directory?.value, anchor: anchor?.value, address, tls })
+    Some(ClusterSettings { directory: directory?.value, anchor: anchor?.value, address, tls })
 }
 
 /// Puts files of the node next to an SQLite database if the region file does not place them. The

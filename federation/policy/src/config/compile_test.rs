@@ -16,7 +16,7 @@ use crate::{
     freshness::OnStale,
     permissions::permits,
     region_policy::TokenForm,
-    residency::{Action, Coarsening, Join, Selector},
+    residency::{ClaimAction, Coarsening, Join, Selector},
     trust::{Marker, ScopeRule, ServicesHome, UserHome},
 };
 
@@ -238,11 +238,14 @@ fn a_slot_may_be_a_uri_and_a_pin_in_it_is_refused_and_not_shown() {
 fn the_full_example_reads_as_it_is_written() {
     let Compiled { policy, settings, .. } = compiled_with(EXAMPLES[1], FEDERATION).unwrap();
     let rules: Vec<_> = policy.rules.iter().map(|r| (r.to.as_str(), &r.action)).collect();
-    assert!(matches!(rules[0], ("email_domain", Action::Coarsen(Coarsening::EmailDomain { .. }))));
-    assert!(matches!(rules[1], ("roles", Action::Map(map)) if map["EU-EDIT"] == "editor"));
-    assert_eq!(rules[2].1, &Action::Coarsen(Coarsening::AgeOver { years: 18 }));
-    assert_eq!(rules[3].1, &Action::Pseudonymise(Join::Subject));
-    assert_eq!(rules[4].1, &Action::Drop);
+    assert!(matches!(
+        rules[0],
+        ("email_domain", ClaimAction::Coarsen(Coarsening::EmailDomain { .. }))
+    ));
+    assert!(matches!(rules[1], ("roles", ClaimAction::Map(map)) if map["EU-EDIT"] == "editor"));
+    assert_eq!(rules[2].1, &ClaimAction::Coarsen(Coarsening::AgeOver { years: 18 }));
+    assert_eq!(rules[3].1, &ClaimAction::Pseudonymise(Join::Subject));
+    assert_eq!(rules[4].1, &ClaimAction::Drop);
     let KeyProvider::Pkcs11 { sessions, slot, .. } = &settings.keys.provider else { panic!() };
     assert_eq!((*sessions, slot.as_str()), (4, "eu-central"));
     assert_eq!(settings.listen.admin, AdminAddress::Unix("/run/exequatur/admin.sock".to_owned()));
@@ -1017,7 +1020,7 @@ fn the_only_region_of_a_federation_needs_neither_cluster_nor_number() {
             policy.region_numbers.iter().map(|(id, n)| (id.as_str(), n.number())).collect();
         assert_eq!(numbers, [("eu-central", 1)]);
         let beside = |file: &str| format!("{location}{file}");
-        let Cluster { directory, anchor, address, tls } = settings.cluster;
+        let ClusterSettings { directory, anchor, address, tls } = settings.cluster;
         assert_eq!((directory, anchor), (beside("cluster"), beside("cluster.anchor")));
         assert_eq!((address, tls, settings.listen.peer), (None, None, None));
         assert_eq!(settings.listen.admin, AdminAddress::Unix(beside("admin.sock")));

@@ -73,9 +73,9 @@ pub use preset::preset_for_issuer;
 pub use schema::{federation_schema, region_schema};
 pub use secret::{SecretHashError, parse_secret_hash, secret_hash_text};
 pub use settings::{
-    Admin, AdminAddress, Audit, AuditStream, Cluster, KeyProvider, Keys, Limits, Listen,
-    NodeSettings, StatusLists, Store, StoreEngine, StreamFormat, StreamTarget, TlsFiles, Transport,
-    UpstreamFetch, UpstreamIntrospection,
+    Admin, AdminAddress, Audit, AuditStream, ClusterSettings, EndpointLimits, KeyProvider, Keys,
+    Listen, NodeSettings, StatusLists, StoreEngine, StoreSettings, StreamFormat, StreamTarget,
+    TlsFiles, Transport, UpstreamFetch, UpstreamIntrospection,
 };
 pub use shared_rules::shared_rules;
 

@@ -10,8 +10,8 @@ use super::{
     diagnostic::Report,
     keys::ACCESS_TOKEN_SECONDS_MAX,
     settings::{
-        Audit, AuditStream, KeyProvider, Keys, Limits, StatusLists, Store, StoreEngine,
-        StreamFormat, StreamTarget,
+        Audit, AuditStream, EndpointLimits, KeyProvider, Keys, StatusLists, StoreEngine,
+        StoreSettings, StreamFormat, StreamTarget,
     },
     table::Table,
 };
@@ -58,7 +58,7 @@ pub(super) fn keys(root: &Table<'_>, report: &mut Report<'_>) -> Option<Keys> {
 }
 
 /// Reads `[store]`.
-pub(super) fn store(root: &Table<'_>, report: &mut Report<'_>) -> Option<Store> {
+pub(super) fn store(root: &Table<'_>, report: &mut Report<'_>) -> Option<StoreSettings> {
     let table = root.table("store")?;
     let url = table.text("url")?;
     let engine = match url.value.split_once(':') {
@@ -85,7 +85,7 @@ pub(super) fn store(root: &Table<'_>, report: &mut Report<'_>) -> Option<Store> 
             return None;
         }
     };
-    Some(Store { engine, password_file: table.text("password_file").map(|t| t.value) })
+    Some(StoreSettings { engine, password_file: table.text("password_file").map(|t| t.value) })
 }
 
 /// Reads `[audit]`.
@@ -150,10 +150,10 @@ pub(super) fn status_list(root: &Table<'_>, report: &mut Report<'_>) -> Option<S
 }
 
 /// Reads `[limits]`: quotas and the lifetime of access tokens.
-pub(super) fn limits(root: &Table<'_>, report: &mut Report<'_>) -> Option<(Limits, Ttl)> {
+pub(super) fn limits(root: &Table<'_>, report: &mut Report<'_>) -> Option<(EndpointLimits, Ttl)> {
     let table = root.table("limits")?;
     let ttl = super::resource::token_ttl(&table.duration("access_token_ttl")?, report)?;
-    let limits = Limits {
+    let limits = EndpointLimits {
         connections: table.integer("connections")?,
         requests_in_flight: table.integer("requests_in_flight")?,
     };

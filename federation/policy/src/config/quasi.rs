@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::{diagnostic::Report, region::Tables};
-use crate::residency::{Action, ClaimRule, Coarsening};
+use crate::residency::{ClaimAction, ClaimRule, Coarsening};
 
 /// The number of quasi-identifiers in a token that causes a warning.
 const TOGETHER: usize = 3;
@@ -63,14 +63,14 @@ pub(super) fn check(tables: &Tables<'_>, report: &mut Report<'_>) {
 fn fact(rule: &ClaimRule) -> Option<&'static str> {
     match &rule.action {
         // `age-over` reveals one bit, and a pseudonym reveals nothing about the value.
-        Action::Coarsen(Coarsening::AgeOver { .. } | Coarsening::EmailDomain { .. })
-        | Action::Constant(_)
-        | Action::Drop
-        | Action::Pseudonymise(_) => None,
-        Action::Coarsen(Coarsening::Country { .. }) => Some("country"),
-        Action::Coarsen(Coarsening::PostalPrefix { .. }) => Some("postal code"),
-        Action::Coarsen(Coarsening::Year) => Some("birth date"),
-        Action::Keep | Action::Map(_) | Action::Rename => {
+        ClaimAction::Coarsen(Coarsening::AgeOver { .. } | Coarsening::EmailDomain { .. })
+        | ClaimAction::Constant(_)
+        | ClaimAction::Drop
+        | ClaimAction::Pseudonymise(_) => None,
+        ClaimAction::Coarsen(Coarsening::Country { .. }) => Some("country"),
+        ClaimAction::Coarsen(Coarsening::PostalPrefix { .. }) => Some("postal code"),
+        ClaimAction::Coarsen(Coarsening::Year) => Some("birth date"),
+        ClaimAction::Keep | ClaimAction::Map(_) | ClaimAction::Rename => {
             let names = rule.from.iter().map(|p| p.last_member().to_ascii_lowercase());
             let found = names.filter_map(|n| FACTS.iter().find(|(name, _)| *name == n));
             found.map(|(_, fact)| *fact).next()

@@ -16,7 +16,7 @@ use crate::{
     client::{ClientId, Grant},
     conditions::Conditions,
     region_policy::{FOREIGN_READERS_MAX, Resource},
-    residency::{Action, Destination},
+    residency::{ClaimAction, Destination},
 };
 
 /// Reports every broken or missing reference.
@@ -296,7 +296,7 @@ fn warn_of_unused_claims(tables: &Tables<'_>, conditions: &Conditions, report: &
     let used: BTreeSet<&String> = by_resources.chain(by_transfers).collect();
     for (table, rule) in &tables.rules {
         let is_used = used.contains(&rule.to) || conditions.read(&rule.to);
-        if rule.action != Action::Drop && !is_used {
+        if rule.action != ClaimAction::Drop && !is_used {
             let message =
                 format!("`{}` is not used by any resource, transfer or condition", rule.to);
             let hint = "list it in `claims` of a resource, or remove the rule".to_owned();

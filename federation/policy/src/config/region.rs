@@ -24,7 +24,7 @@ use crate::{
     client::{Client, ClientAuth, ClientId},
     freshness::Bounds,
     region_policy::{RegionPolicy, Resource},
-    residency::{Action, ClaimRule, ImportRule, TransferRule},
+    residency::{ClaimAction, ClaimRule, ImportRule, TransferRule},
     url::RemoteUrl,
 };
 
@@ -62,7 +62,7 @@ impl Tables<'_> {
 
     /// Returns the names of the claims that rules release.
     pub(super) fn targets(&self) -> Vec<&str> {
-        let releasing = self.rules.iter().filter(|(_, r)| r.action != Action::Drop);
+        let releasing = self.rules.iter().filter(|(_, r)| r.action != ClaimAction::Drop);
         releasing.map(|(_, r)| r.to.as_str()).collect()
     }
 

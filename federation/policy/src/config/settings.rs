@@ -22,24 +22,24 @@ pub struct NodeSettings {
     /// The signing keys.
     pub keys: Keys,
     /// The region's database.
-    pub store: Store,
+    pub store: StoreSettings,
     /// The audit log.
     pub audit: Audit,
     /// Publication of status lists.
     pub status_list: StatusLists,
     /// The connection and request limits.
-    pub limits: Limits,
+    pub limits: EndpointLimits,
     /// The settings to fetch the keys of global issuers, by exact issuer.
     pub upstreams: BTreeMap<String, UpstreamFetch>,
     /// The ledger settings.
-    pub cluster: Cluster,
+    pub cluster: ClusterSettings,
     /// The operator's service over TCP, if configured.
     pub admin: Option<Admin>,
 }
 
 /// The ledger settings of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cluster {
+pub struct ClusterSettings {
     /// The directory of the Raft log, the snapshots and the node's key.
     pub directory: String,
     /// The file outside that directory that shows whether the directory was wiped or restored.
@@ -158,7 +158,7 @@ pub enum KeyProvider {
 
 /// The region's database.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Store {
+pub struct StoreSettings {
     /// The database.
     pub engine: StoreEngine,
     /// The file with the password of the database's user.
@@ -239,7 +239,7 @@ pub struct StatusLists {
 
 /// Limits of the public endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct EndpointLimits {
     /// The maximum number of concurrent connections.
     pub connections: u32,
     /// The maximum number of concurrent requests.

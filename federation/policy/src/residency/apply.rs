@@ -9,7 +9,8 @@ use super::coarsen::coarsened;
 use crate::{
     claims::{GlobalClaims, elements},
     residency::{
-        Action, Bounds, Cause, ClaimRule, Join, ProjectionInput, Selector, Separator, ValueKind,
+        ClaimAction, ClaimRule, DropCause, Join, ProjectionInput, Selector, Separator, ValueBounds,
+        ValueKind,
     },
 };
 
@@ -37,21 +38,24 @@ pub(super) fn apply(
     rule: &ClaimRule,
     claims: &GlobalClaims,
     input: &ProjectionInput<'_>,
-) -> Result<Value, Cause> {
+) -> Result<Value, DropCause> {
     if !applies(rule, claims) {
-        return Err(Cause::ConditionUnmet);
+        return Err(DropCause::ConditionUnmet);
     }
-    if let (Action::Constant(constant), []) = (&rule.action, rule.from.as_slice()) {
+    if let (ClaimAction::Constant(constant), []) = (&rule.action, rule.from.as_slice()) {
         return Ok(constant.clone());
     }
-    let value = found(rule, claims).ok_or(Cause::Absent)?;
+    let value = found(rule, claims).ok_or(DropCause::Absent)?;
     match &rule.action {
-        Action::Drop => return Err(Cause::ByRule),
-        Action::Constant(constant) => return Ok(constant.clone()),
-        Action::Coarsen(coarsening) => {
+        ClaimAction::Drop => return Err(DropCause::ByRule),
+        ClaimAction::Constant(constant) => return Ok(constant.clone()),
+        ClaimAction::Coarsen(coarsening) => {
             return coarsened(coarsening, value, claims.members(), input.now);
         }
-        Action::Keep | Action::Map(_) | Action::Pseudonymise(_) | Action::Rename => {}
+        ClaimAction::Keep
+        | ClaimAction::Map(_)
+        | ClaimAction::Pseudonymise(_)
+        | ClaimAction::Rename => {}
     }
     match select(rule, value)? {
         Selected::One(value) => transformed(rule, value, input),
@@ -70,7 +74,7 @@ enum Selected<'v> {
     Many(Vec<Cow<'v, Value>>),
 }
 
-fn select<'v>(rule: &ClaimRule, value: &'v Value) -> Result<Selected<'v>, Cause> {
+fn select<'v>(rule: &ClaimRule, value: &'v Value) -> Result<Selected<'v>, DropCause> {
     let owned = |text: &str| Cow::Owned(Value::from(text));
     let items = elements(value);
     // An empty array has no type.
@@ -80,7 +84,9 @@ fn select<'v>(rule: &ClaimRule, value: &'v Value) -> Result<Selected<'v>, Cause>
             items.iter().map(Cow::Borrowed).collect()
         }
         (Selector::Whole, _) => return Ok(Selected::One(value)),
-        (Selector::Each(Some(_)), _) if is_never(Value::is_object) => return Err(Cause::WrongType),
+        (Selector::Each(Some(_)), _) if is_never(Value::is_object) => {
+            return Err(DropCause::WrongType);
+        }
         (Selector::Each(Some(inner)), _) => {
             let members = items.iter().filter_map(Value::as_object);
             members.filter_map(|m| inner.select(m)).map(Cow::Borrowed).collect()
@@ -90,15 +96,15 @@ fn select<'v>(rule: &ClaimRule, value: &'v Value) -> Result<Selected<'v>, Cause>
             let names: BTreeSet<&String> = members.keys().collect();
             names.into_iter().map(|name| owned(name)).collect()
         }
-        (Selector::Keys, _) => return Err(Cause::WrongType),
-        (Selector::Split(_), _) if is_never(Value::is_string) => return Err(Cause::WrongType),
+        (Selector::Keys, _) => return Err(DropCause::WrongType),
+        (Selector::Split(_), _) if is_never(Value::is_string) => return Err(DropCause::WrongType),
         (Selector::Split(separator), _) => {
             let texts = items.iter().filter_map(Value::as_str);
             texts.flat_map(|text| parts(*separator, text)).map(owned).collect()
         }
     };
     if many.len() > rule.bounds.items_max {
-        return Err(Cause::TooLarge);
+        return Err(DropCause::TooLarge);
     }
     Ok(Selected::Many(many))
 }
@@ -115,9 +121,9 @@ fn transformed_all(
     rule: &ClaimRule,
     values: &[Cow<'_, Value>],
     input: &ProjectionInput<'_>,
-) -> Result<Value, Cause> {
+) -> Result<Value, DropCause> {
     let mut out: Vec<Value> = Vec::with_capacity(values.len());
-    let mut cause = Cause::Absent;
+    let mut cause = DropCause::Absent;
     for value in values {
         match transformed(rule, value, input) {
             Ok(value) if out.contains(&value) => {}
@@ -132,36 +138,38 @@ fn transformed(
     rule: &ClaimRule,
     value: &Value,
     input: &ProjectionInput<'_>,
-) -> Result<Value, Cause> {
+) -> Result<Value, DropCause> {
     check_bounds(&rule.bounds, value)?;
     match &rule.action {
-        Action::Map(map) => {
+        ClaimAction::Map(map) => {
             let listed = map.get(text_of(value).as_ref());
-            listed.map(|text| Value::from(text.as_str())).ok_or(Cause::NotListed)
+            listed.map(|text| Value::from(text.as_str())).ok_or(DropCause::NotListed)
         }
-        Action::Pseudonymise(join) => {
+        ClaimAction::Pseudonymise(join) => {
             let text = text_of(value);
             Ok(Value::from(match join {
                 Join::Region => input.pairwise.claim_of_region(&rule.to, &input.subject, &text),
                 Join::Subject => input.pairwise.claim_of_subject(&rule.to, &input.subject, &text),
             }))
         }
-        Action::Keep | Action::Rename => Ok(value.clone()),
-        Action::Coarsen(_) | Action::Constant(_) | Action::Drop => Err(Cause::ByRule),
+        ClaimAction::Keep | ClaimAction::Rename => Ok(value.clone()),
+        ClaimAction::Coarsen(_) | ClaimAction::Constant(_) | ClaimAction::Drop => {
+            Err(DropCause::ByRule)
+        }
     }
 }
 
 /// Accepts only texts, numbers and flags, because an object could contain members that no rule
 /// names.
-fn check_bounds(bounds: &Bounds, value: &Value) -> Result<(), Cause> {
+fn check_bounds(bounds: &ValueBounds, value: &Value) -> Result<(), DropCause> {
     let kind = match value {
         Value::Bool(_) => ValueKind::Flag,
         Value::Number(_) => ValueKind::Number,
-        Value::String(text) if text.len() > bounds.bytes_max => return Err(Cause::TooLarge),
+        Value::String(text) if text.len() > bounds.bytes_max => return Err(DropCause::TooLarge),
         Value::String(_) => ValueKind::Text,
-        Value::Null | Value::Array(_) | Value::Object(_) => return Err(Cause::WrongType),
+        Value::Null | Value::Array(_) | Value::Object(_) => return Err(DropCause::WrongType),
     };
-    if bounds.kind.is_none_or(|wanted| wanted == kind) { Ok(()) } else { Err(Cause::WrongType) }
+    if bounds.kind.is_none_or(|wanted| wanted == kind) { Ok(()) } else { Err(DropCause::WrongType) }
 }
 
 fn text_of(value: &Value) -> Cow<'_, str> {

@@ -8,7 +8,7 @@ use exequatur_core::time::UnixTime;
 use jiff::{Timestamp, civil::Date, tz::TimeZone};
 use serde_json::{Map, Value, json};
 
-use super::{Cause, Coarsening};
+use super::{Coarsening, DropCause};
 
 /// The result for a value that is not in the list.
 const OTHER: &str = "other";
@@ -27,7 +27,7 @@ pub(super) fn coarsened(
     value: &Value,
     claims: &Map<String, Value>,
     now: UnixTime,
-) -> Result<Value, Cause> {
+) -> Result<Value, DropCause> {
     match coarsening {
         Coarsening::AgeOver { years } => age_over(value, *years, now),
         Coarsening::Country { countries } => country(value, countries),
@@ -37,30 +37,30 @@ pub(super) fn coarsened(
     }
 }
 
-fn birth(value: &Value) -> Result<Birth, Cause> {
-    let text = value.as_str().ok_or(Cause::WrongType)?;
+fn birth(value: &Value) -> Result<Birth, DropCause> {
+    let text = value.as_str().ok_or(DropCause::WrongType)?;
     if text.len() == 4 {
-        let year = text.parse().map_err(|_| Cause::Unreadable)?;
-        return if year > 0 { Ok(Birth { year, month: 12 }) } else { Err(Cause::Unreadable) };
+        let year = text.parse().map_err(|_| DropCause::Unreadable)?;
+        return if year > 0 { Ok(Birth { year, month: 12 }) } else { Err(DropCause::Unreadable) };
     }
     // jiff also accepts `20080615`, but the claim has only one form.
     if text.len() != 10 {
-        return Err(Cause::Unreadable);
+        return Err(DropCause::Unreadable);
     }
-    let date: Date = text.parse().map_err(|_| Cause::Unreadable)?;
+    let date: Date = text.parse().map_err(|_| DropCause::Unreadable)?;
     if date.year() > 0 {
         Ok(Birth { year: date.year(), month: date.month() })
     } else {
-        Err(Cause::Unreadable)
+        Err(DropCause::Unreadable)
     }
 }
 
 /// Returns whether the user has reached an age. A birthday counts from the first day of the next
 /// month, so the answer never changes within a month and is never true too early.
-fn age_over(value: &Value, years: u16, now: UnixTime) -> Result<Value, Cause> {
+fn age_over(value: &Value, years: u16, now: UnixTime) -> Result<Value, DropCause> {
     let birth = birth(value)?;
-    let seconds = i64::try_from(now.seconds()).map_err(|_| Cause::Unreadable)?;
-    let now = Timestamp::from_second(seconds).map_err(|_| Cause::Unreadable)?;
+    let seconds = i64::try_from(now.seconds()).map_err(|_| DropCause::Unreadable)?;
+    let now = Timestamp::from_second(seconds).map_err(|_| DropCause::Unreadable)?;
     let today = TimeZone::UTC.to_datetime(now).date();
     let years = i32::from(years);
     let comes_of_age = (i32::from(birth.year) + years, birth.month);
@@ -71,27 +71,27 @@ fn email_domain(
     value: &Value,
     domains: &[String],
     claims: &Map<String, Value>,
-) -> Result<Value, Cause> {
+) -> Result<Value, DropCause> {
     match claims.get("email_verified") {
         Some(Value::Bool(true)) => {}
-        None | Some(Value::Bool(false) | Value::Null) => return Err(Cause::Unverified),
+        None | Some(Value::Bool(false) | Value::Null) => return Err(DropCause::Unverified),
         Some(Value::Array(_) | Value::Number(_) | Value::Object(_) | Value::String(_)) => {
-            return Err(Cause::VerifiedType);
+            return Err(DropCause::VerifiedType);
         }
     }
-    let address = value.as_str().ok_or(Cause::WrongType)?;
-    let (local, domain) = address.split_once('@').ok_or(Cause::Unreadable)?;
+    let address = value.as_str().ok_or(DropCause::WrongType)?;
+    let (local, domain) = address.split_once('@').ok_or(DropCause::Unreadable)?;
     if local.is_empty() || domain.is_empty() || domain.contains('@') {
-        return Err(Cause::Unreadable);
+        return Err(DropCause::Unreadable);
     }
     let listed = domains.iter().find(|d| d.eq_ignore_ascii_case(domain));
     Ok(json!(listed.map_or(OTHER, String::as_str)))
 }
 
-fn country(value: &Value, countries: &[String]) -> Result<Value, Cause> {
+fn country(value: &Value, countries: &[String]) -> Result<Value, DropCause> {
     let code = member_or_text(value, "country")?.trim().to_ascii_uppercase();
     if code.len() != 2 || !code.bytes().all(|b| b.is_ascii_uppercase()) {
-        return Err(Cause::Unreadable);
+        return Err(DropCause::Unreadable);
     }
     if countries.is_empty() || countries.contains(&code) {
         return Ok(json!(code));
@@ -99,25 +99,27 @@ fn country(value: &Value, countries: &[String]) -> Result<Value, Cause> {
     Ok(json!(OTHER))
 }
 
-fn postal_prefix(value: &Value, prefixes: &[String]) -> Result<Value, Cause> {
+fn postal_prefix(value: &Value, prefixes: &[String]) -> Result<Value, DropCause> {
     let compact = |text: &str| text.replace([' ', '-'], "").to_ascii_uppercase();
     let code = compact(member_or_text(value, "postal_code")?);
     if code.is_empty() {
-        return Err(Cause::Unreadable);
+        return Err(DropCause::Unreadable);
     }
     let listed = prefixes.iter().filter(|p| code.starts_with(&compact(p)));
     Ok(json!(listed.max_by_key(|p| p.len()).map_or(OTHER, String::as_str)))
 }
 
 /// Returns the text itself, or the given member of an OpenID Connect address.
-fn member_or_text<'v>(value: &'v Value, member: &str) -> Result<&'v str, Cause> {
+fn member_or_text<'v>(value: &'v Value, member: &str) -> Result<&'v str, DropCause> {
     match value {
         Value::Object(address) => match address.get(member) {
-            Some(part) => part.as_str().ok_or(Cause::WrongType),
-            None => Err(Cause::Absent),
+            Some(part) => part.as_str().ok_or(DropCause::WrongType),
+            None => Err(DropCause::Absent),
         },
         Value::String(text) => Ok(text),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) => Err(Cause::WrongType),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) => {
+            Err(DropCause::WrongType)
+        }
     }
 }
 
@@ -130,7 +132,7 @@ mod tests {
     /// 2026-07-01T00:00:00Z.
     const JULY_1: u64 = 1_782_864_000;
 
-    fn age_18(birthdate: &str, now: u64) -> Result<Value, Cause> {
+    fn age_18(birthdate: &str, now: u64) -> Result<Value, DropCause> {
         age_over(&json!(birthdate), 18, UnixTime::from_seconds(now))
     }
 
@@ -156,9 +158,9 @@ mod tests {
         for text in
             ["0000-06-15", "0000", "2007-02-29", "20080615", "15.06.2008", "", "2008-06", "٢٠٠٨"]
         {
-            assert_eq!(age_18(text, JULY_1), Err(Cause::Unreadable), "{text}");
+            assert_eq!(age_18(text, JULY_1), Err(DropCause::Unreadable), "{text}");
         }
-        assert_eq!(birth(&json!(2008)).map(|b| b.year), Err(Cause::WrongType));
+        assert_eq!(birth(&json!(2008)).map(|b| b.year), Err(DropCause::WrongType));
     }
 
     #[test]
@@ -171,10 +173,10 @@ mod tests {
         assert_eq!(domain("ada@Example.com", json!(true)), Ok(json!("example.com")));
         assert_eq!(domain("ada@other.example", json!(true)), Ok(json!("other")));
         assert_eq!(domain("ada@sub.example.com", json!(true)), Ok(json!("other")));
-        assert_eq!(domain("ada@example.com", json!(false)), Err(Cause::Unverified));
-        assert_eq!(domain("ada@example.com", json!("true")), Err(Cause::VerifiedType));
+        assert_eq!(domain("ada@example.com", json!(false)), Err(DropCause::Unverified));
+        assert_eq!(domain("ada@example.com", json!("true")), Err(DropCause::VerifiedType));
         for text in ["ada", "@example.com", "ada@", "a@b@example.com"] {
-            assert_eq!(domain(text, json!(true)), Err(Cause::Unreadable), "{text}");
+            assert_eq!(domain(text, json!(true)), Err(DropCause::Unreadable), "{text}");
         }
     }
 
@@ -184,9 +186,9 @@ mod tests {
         assert_eq!(country(&json!({"country": "de", "locality": "X"}), &listed), Ok(json!("DE")));
         assert_eq!(country(&json!("FR"), &listed), Ok(json!("other")));
         assert_eq!(country(&json!("FR"), &[]), Ok(json!("FR")));
-        assert_eq!(country(&json!("Germany"), &[]), Err(Cause::Unreadable));
-        assert_eq!(country(&json!({"locality": "X"}), &[]), Err(Cause::Absent));
-        assert_eq!(country(&json!(["DE"]), &[]), Err(Cause::WrongType));
+        assert_eq!(country(&json!("Germany"), &[]), Err(DropCause::Unreadable));
+        assert_eq!(country(&json!({"locality": "X"}), &[]), Err(DropCause::Absent));
+        assert_eq!(country(&json!(["DE"]), &[]), Err(DropCause::WrongType));
     }
 
     #[test]
@@ -195,6 +197,6 @@ mod tests {
         assert_eq!(postal_prefix(&json!("10115"), &listed), Ok(json!("10")));
         assert_eq!(postal_prefix(&json!({"postal_code": "sw1a 1aa"}), &listed), Ok(json!("SW1")));
         assert_eq!(postal_prefix(&json!("80331"), &listed), Ok(json!("other")));
-        assert_eq!(postal_prefix(&json!(" "), &listed), Err(Cause::Unreadable));
+        assert_eq!(postal_prefix(&json!(" "), &listed), Err(DropCause::Unreadable));
     }
 }

@@ -13,12 +13,12 @@ mod transfer;
 pub use import::ImportRule;
 pub use names::{PRIVATE_PREFIX, is_linking_claim, is_protocol_claim};
 pub use project::{
-    Effect, Explanation, Projection, ProjectionFault, ProjectionInput, explain, project,
+    Explanation, Projection, ProjectionFault, ProjectionInput, RuleEffect, explain, project,
 };
-pub use purpose::{PURPOSE_TYPE, Purpose, UnknownDetails, requested_purpose};
+pub use purpose::{PURPOSE_TYPE, TransferPurpose, UnknownDetails, requested_purpose};
 pub use rule::{
-    Action, Bounds, ClaimClass, ClaimRule, Coarsening, Condition, Join, Selector, Separator,
-    ValueKind,
+    ClaimAction, ClaimClass, ClaimRule, Coarsening, Join, RuleCondition, Selector, Separator,
+    ValueBounds, ValueKind,
 };
-pub use step::{Cause, Outcome, Step};
+pub use step::{ClaimOutcome, DropCause, Step};
 pub use transfer::{Destination, LegalBasis, LegalBasisCode, TransferLimits, TransferRule};

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     claims::{GlobalClaims, Pointer, RegionalClaims},
-    residency::{Action, Cause, ClaimRule, Step},
+    residency::{ClaimAction, ClaimRule, DropCause, Step},
     subject::{PairwiseKey, Subject},
 };
 
@@ -38,16 +38,16 @@ pub struct Projection {
     /// The released claims, under their regional names.
     pub claims: RegionalClaims,
     /// The result of each rule for this upstream, in the order of the file.
-    pub effects: Vec<Effect>,
+    pub effects: Vec<RuleEffect>,
 }
 
 /// The result of a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Effect {
+pub struct RuleEffect {
     /// The position of the rule in the file, from 0.
     pub rule: usize,
     /// The reason why the rule released nothing, or `None` if it released a claim.
-    pub cause: Option<Cause>,
+    pub cause: Option<DropCause>,
 }
 
 /// The reason why no token may be issued for these claims. It names the rule, never a value.
@@ -118,16 +118,16 @@ fn walk<E>(
     let mut released = Map::new();
     let mut effects = Vec::with_capacity(rules.len());
     for (index, rule) in rules.iter().enumerate().filter(|(_, r)| r.is_for(input.upstream)) {
-        let reads = rule.action != Action::Drop && applies(rule, claims);
+        let reads = rule.action != ClaimAction::Drop && applies(rule, claims);
         if reads && reads_elsewhere(rule, claims) {
             on_fault(ProjectionFault::GroupOverage { rule: index })?;
         }
         let result = apply(rule, claims, input);
         let cause = result.as_ref().err().copied();
-        if rule.required && cause.is_some_and(|c| c != Cause::ConditionUnmet) {
+        if rule.required && cause.is_some_and(|c| c != DropCause::ConditionUnmet) {
             on_fault(ProjectionFault::Required { rule: index })?;
         }
-        effects.push(Effect { rule: index, cause });
+        effects.push(RuleEffect { rule: index, cause });
         if let Ok(value) = result {
             released.insert(rule.to.clone(), value);
         }

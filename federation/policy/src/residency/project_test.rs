@@ -5,14 +5,14 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::residency::{
-    Bounds, ClaimClass, Coarsening, Condition, Join, Selector, Separator, ValueKind,
+    ClaimClass, Coarsening, Join, RuleCondition, Selector, Separator, ValueBounds, ValueKind,
     is_linking_claim,
 };
 
 /// 2026-06-20T00:00:00Z.
 const NOW: UnixTime = UnixTime::from_seconds(1_781_913_600);
 
-fn rule(from: &str, action: Action, to: &str) -> ClaimRule {
+fn rule(from: &str, action: ClaimAction, to: &str) -> ClaimRule {
     ClaimRule {
         line: 1,
         upstream: None,
@@ -20,15 +20,15 @@ fn rule(from: &str, action: Action, to: &str) -> ClaimRule {
         class: ClaimClass::Technical,
         when: None,
         selector: Selector::Whole,
-        bounds: Bounds { kind: None, bytes_max: 64, items_max: 4 },
+        bounds: ValueBounds { kind: None, bytes_max: 64, items_max: 4 },
         action,
         to: to.to_owned(),
         required: false,
     }
 }
 
-fn map(pairs: &[(&str, &str)]) -> Action {
-    Action::Map(pairs.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())).collect())
+fn map(pairs: &[(&str, &str)]) -> ClaimAction {
+    ClaimAction::Map(pairs.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())).collect())
 }
 
 fn run(rules: &[ClaimRule], claims: Value) -> Result<Projection, ProjectionFault> {
@@ -61,9 +61,9 @@ fn out(rules: &[ClaimRule], claims: Value) -> Value {
 
 #[test]
 fn an_explanation_goes_on_where_a_projection_stops() {
-    let mut missing = rule("/department", Action::Keep, "department");
+    let mut missing = rule("/department", ClaimAction::Keep, "department");
     missing.required = true;
-    let rules = [missing, rule("/locale", Action::Keep, "locale")];
+    let rules = [missing, rule("/locale", ClaimAction::Keep, "locale")];
     let key = PairwiseKey::new(&[7; 32]);
     let subject = Subject { issuer: "https://login.example", tenant: None, value: "ada" };
     let input = ProjectionInput { upstream: "global", subject, pairwise: &key, now: NOW };
@@ -74,12 +74,12 @@ fn an_explanation_goes_on_where_a_projection_stops() {
     let explained = explain(&rules, &claims, &input);
     assert_eq!(explained.fault, Some(fault));
     let causes: Vec<_> = explained.steps.iter().map(|s| s.cause).collect();
-    assert_eq!(causes, [Some(Cause::Absent), None]);
+    assert_eq!(causes, [Some(DropCause::Absent), None]);
 }
 
 #[test]
 fn nothing_leaves_that_no_rule_names() {
-    let rules = [rule("/locale", Action::Keep, "locale")];
+    let rules = [rule("/locale", ClaimAction::Keep, "locale")];
     let claims = json!({"locale": "de", "email": "a@b.example", "sub": "ada"});
     assert_eq!(out(&rules, claims), json!({"locale": "de"}));
     assert_eq!(out(&[], json!({"email": "a@b.example"})), json!({}));
@@ -102,14 +102,14 @@ fn map_drops_values_that_it_does_not_list_and_joins_equal_results() {
 
 #[test]
 fn an_object_or_a_nested_array_never_passes_whole() {
-    let rules = [rule("/a", Action::Keep, "a")];
+    let rules = [rule("/a", ClaimAction::Keep, "a")];
     assert_eq!(out(&rules, json!({"a": {"sid": "s"}})), json!({}));
     assert_eq!(out(&rules, json!({"a": [["s"], {"sid": 1}, null, "x"]})), json!({"a": ["x"]}));
 }
 
 #[test]
 fn values_beyond_the_bounds_are_dropped() {
-    let mut bounded = rule("/a", Action::Keep, "a");
+    let mut bounded = rule("/a", ClaimAction::Keep, "a");
     bounded.bounds.kind = Some(ValueKind::Text);
     let rules = [bounded];
     assert_eq!(out(&rules, json!({"a": "x".repeat(64)})), json!({"a": "x".repeat(64)}));
@@ -121,7 +121,7 @@ fn values_beyond_the_bounds_are_dropped() {
 
 #[test]
 fn selectors_take_a_value_apart_and_refuse_other_types() {
-    let with = |selector| ClaimRule { selector, ..rule("/a", Action::Keep, "a") };
+    let with = |selector| ClaimRule { selector, ..rule("/a", ClaimAction::Keep, "a") };
     let each = with(Selector::Each(Some(Pointer::new("/name").unwrap())));
     let claims = json!({"a": [{"name": "x", "id": 1}, {"id": 2}, "y"]});
     assert_eq!(out(std::slice::from_ref(&each), claims), json!({"a": ["x"]}));
@@ -150,7 +150,7 @@ fn selectors_take_a_value_apart_and_refuse_other_types() {
 #[test]
 fn a_service_gets_an_array_also_if_the_provider_sends_a_single_value() {
     let each = |action| ClaimRule { selector: Selector::Each(None), ..rule("/a", action, "a") };
-    let keep = [each(Action::Keep)];
+    let keep = [each(ClaimAction::Keep)];
     for (sent, released) in [
         (json!("x"), json!(["x"])),
         (json!(["x"]), json!(["x"])),
@@ -170,7 +170,7 @@ fn a_service_gets_an_array_also_if_the_provider_sends_a_single_value() {
 
 #[test]
 fn the_first_place_that_holds_a_value_counts() {
-    let mut first_of = rule("/mail", Action::Rename, "m");
+    let mut first_of = rule("/mail", ClaimAction::Rename, "m");
     first_of.from.push(Pointer::new("/email").unwrap());
     let rules = [first_of];
     assert_eq!(out(&rules, json!({"mail": "1", "email": "2"})), json!({"m": "1"}));
@@ -183,9 +183,9 @@ fn the_first_place_that_holds_a_value_counts() {
 fn a_condition_that_does_not_hold_switches_the_rule_off_even_a_required_one() {
     let at = Pointer::new("/kind").unwrap();
     let conditional = ClaimRule {
-        when: Some(Condition { at, equals: json!("staff") }),
+        when: Some(RuleCondition { at, equals: json!("staff") }),
         required: true,
-        ..rule("/badge", Action::Keep, "badge")
+        ..rule("/badge", ClaimAction::Keep, "badge")
     };
     let rules = [conditional];
     assert_eq!(out(&rules, json!({"kind": "staff", "badge": "7"})), json!({"badge": "7"}));
@@ -196,7 +196,7 @@ fn a_condition_that_does_not_hold_switches_the_rule_off_even_a_required_one() {
 
 #[test]
 fn a_constant_stands_alone_or_in_place_of_a_value() {
-    let constant = || Action::Constant(json!("gold"));
+    let constant = || ClaimAction::Constant(json!("gold"));
     let lone = ClaimRule { from: Vec::new(), ..rule("/x", constant(), "tier") };
     assert_eq!(out(&[lone], json!({})), json!({"tier": "gold"}));
     let in_place = [rule("/x", constant(), "tier")];
@@ -206,8 +206,8 @@ fn a_constant_stands_alone_or_in_place_of_a_value() {
 
 #[test]
 fn pseudonyms_hide_the_value_and_join_only_as_far_as_declared() {
-    let per_subject = [rule("/n", Action::Pseudonymise(Join::Subject), "n")];
-    let per_region = [rule("/n", Action::Pseudonymise(Join::Region), "n")];
+    let per_subject = [rule("/n", ClaimAction::Pseudonymise(Join::Subject), "n")];
+    let per_region = [rule("/n", ClaimAction::Pseudonymise(Join::Region), "n")];
     let claims = json!({"n": "4711"});
     let (a, b) = (out(&per_subject, claims.clone()), out(&per_region, claims));
     assert_ne!(a, b);
@@ -217,14 +217,14 @@ fn pseudonyms_hide_the_value_and_join_only_as_far_as_declared() {
 #[test]
 fn a_claim_that_the_provider_keeps_elsewhere_is_refused_only_if_a_rule_reads_it() {
     let overage = json!({"_claim_names": {"groups": "src1"}, "_claim_sources": {"src1": {}}});
-    let reads = [rule("/roles", Action::Keep, "r"), rule("/groups", Action::Keep, "g")];
+    let reads = [rule("/roles", ClaimAction::Keep, "r"), rule("/groups", ClaimAction::Keep, "g")];
     let fault = ProjectionFault::GroupOverage { rule: 1 };
     assert_eq!(run(&reads, overage.clone()).unwrap_err(), fault);
     assert_eq!(run(&reads, json!({"hasgroups": true})).unwrap_err(), fault);
     assert!(run(&reads[..1], overage.clone()).is_ok());
-    assert!(run(&[rule("/groups", Action::Drop, "groups")], overage).is_ok());
+    assert!(run(&[rule("/groups", ClaimAction::Drop, "groups")], overage).is_ok());
     assert!(run(&reads, json!({"hasgroups": false})).is_ok());
-    let mut first_of = rule("/teams", Action::Rename, "teams");
+    let mut first_of = rule("/teams", ClaimAction::Rename, "teams");
     first_of.from.push(Pointer::new("/groups").unwrap());
     let first_of = [first_of];
     assert!(run(&first_of, json!({"hasgroups": true, "teams": ["a"]})).is_ok());
@@ -233,7 +233,7 @@ fn a_claim_that_the_provider_keeps_elsewhere_is_refused_only_if_a_rule_reads_it(
 
 #[test]
 fn rules_of_another_upstream_do_not_apply() {
-    let mut other = rule("/locale", Action::Keep, "locale");
+    let mut other = rule("/locale", ClaimAction::Keep, "locale");
     other.upstream = Some("elsewhere".to_owned());
     assert_eq!(out(&[other], json!({"locale": "de"})), json!({}));
 }
@@ -242,8 +242,8 @@ fn rules_of_another_upstream_do_not_apply() {
 fn steps_say_what_happened_to_every_claim_and_never_a_value() {
     let rules = [
         rule("/realm_access/roles", map(&[("reader", "reader")]), "roles"),
-        rule("/locale", Action::Drop, "locale"),
-        rule("/zoneinfo", Action::Keep, "zoneinfo"),
+        rule("/locale", ClaimAction::Drop, "locale"),
+        rule("/zoneinfo", ClaimAction::Keep, "zoneinfo"),
     ];
     let claims = json!({
         "sub": "ada-4711", "email": "ada@x.example", "locale": "de",
@@ -255,11 +255,11 @@ fn steps_say_what_happened_to_every_claim_and_never_a_value() {
         found,
         [
             ("/realm_access/roles", "map", None),
-            ("/locale", "drop", Some(Cause::ByRule)),
-            ("/zoneinfo", "keep", Some(Cause::Absent)),
-            ("/email", "none", Some(Cause::NoRule)),
-            ("/realm_access/verify_caller", "none", Some(Cause::NoRule)),
-            ("/sub", "none", Some(Cause::Protocol)),
+            ("/locale", "drop", Some(DropCause::ByRule)),
+            ("/zoneinfo", "keep", Some(DropCause::Absent)),
+            ("/email", "none", Some(DropCause::NoRule)),
+            ("/realm_access/verify_caller", "none", Some(DropCause::NoRule)),
+            ("/sub", "none", Some(DropCause::Protocol)),
         ]
     );
     let text = format!("{steps:?}");
@@ -317,20 +317,20 @@ fn marked(members: Map<String, Value>) -> Map<String, Value> {
     members.into_iter().map(mark).collect()
 }
 
-fn action() -> impl Strategy<Value = Action> {
+fn action() -> impl Strategy<Value = ClaimAction> {
     prop_oneof![
-        Just(Action::Keep),
-        Just(Action::Rename),
-        Just(Action::Drop),
-        Just(Action::Constant(json!("gold"))),
+        Just(ClaimAction::Keep),
+        Just(ClaimAction::Rename),
+        Just(ClaimAction::Drop),
+        Just(ClaimAction::Constant(json!("gold"))),
         Just(map(&[("a", "b")])),
-        Just(Action::Pseudonymise(Join::Region)),
-        Just(Action::Pseudonymise(Join::Subject)),
-        Just(Action::Coarsen(Coarsening::Year)),
-        Just(Action::Coarsen(Coarsening::AgeOver { years: 18 })),
-        Just(Action::Coarsen(Coarsening::Country { countries: Vec::new() })),
-        Just(Action::Coarsen(Coarsening::EmailDomain { domains: Vec::new() })),
-        Just(Action::Coarsen(Coarsening::PostalPrefix { prefixes: vec!["1".to_owned()] })),
+        Just(ClaimAction::Pseudonymise(Join::Region)),
+        Just(ClaimAction::Pseudonymise(Join::Subject)),
+        Just(ClaimAction::Coarsen(Coarsening::Year)),
+        Just(ClaimAction::Coarsen(Coarsening::AgeOver { years: 18 })),
+        Just(ClaimAction::Coarsen(Coarsening::Country { countries: Vec::new() })),
+        Just(ClaimAction::Coarsen(Coarsening::EmailDomain { domains: Vec::new() })),
+        Just(ClaimAction::Coarsen(Coarsening::PostalPrefix { prefixes: vec!["1".to_owned()] })),
     ]
 }
 
@@ -364,7 +364,7 @@ proptest! {
     fn releases_only_declared_targets(rules in rules(), claims in claims()) {
         let projection = run(&rules, Value::Object(claims.into_iter().collect())).unwrap();
         for name in projection.claims.members().keys() {
-            prop_assert!(rules.iter().any(|r| &r.to == name && r.action != Action::Drop));
+            prop_assert!(rules.iter().any(|r| &r.to == name && r.action != ClaimAction::Drop));
         }
     }
 
@@ -409,7 +409,7 @@ proptest! {
         birthdate in "(19|20)[0-9]{2}-(0[1-9]|1[0-2])-(0[1-9]|1[0-9]|2[0-8])",
         years in 1_u16..100, year in 1990_i16..2090, month in 1_i8..=12, day in 1_i8..=28,
     ) {
-        let rules = [rule("/birthdate", Action::Coarsen(Coarsening::AgeOver { years }), "over")];
+        let rules = [rule("/birthdate", ClaimAction::Coarsen(Coarsening::AgeOver { years }), "over")];
         let at = |day| {
             let date = jiff::civil::date(year, month, day).at(12, 0, 0, 0);
             let seconds = date.to_zoned(jiff::tz::TimeZone::UTC).unwrap().timestamp().as_second();

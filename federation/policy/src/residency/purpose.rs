@@ -11,7 +11,7 @@ pub const PURPOSE_TYPE: &str = "exequatur_purpose";
 
 /// The purpose of a transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Purpose {
+pub struct TransferPurpose {
     /// The name of the purpose, as listed in the rule.
     pub name: String,
     /// The legal basis of the transfer.
@@ -25,7 +25,7 @@ pub struct Purpose {
 )]
 pub struct UnknownDetails;
 
-impl Purpose {
+impl TransferPurpose {
     /// Returns the authorization detail for tokens and responses.
     #[must_use]
     pub fn to_detail(&self) -> Value {
@@ -83,8 +83,8 @@ mod tests {
     #[test]
     fn a_purpose_survives_a_token() {
         for legal_basis in LegalBasisCode::ALL {
-            let purpose = Purpose { name: "support".to_owned(), legal_basis };
-            assert_eq!(Purpose::from_details(&json!([purpose.to_detail()])), Some(purpose));
+            let purpose = TransferPurpose { name: "support".to_owned(), legal_basis };
+            assert_eq!(TransferPurpose::from_details(&json!([purpose.to_detail()])), Some(purpose));
         }
     }
 

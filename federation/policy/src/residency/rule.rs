@@ -22,13 +22,13 @@ pub struct ClaimRule {
     /// The class of the claim.
     pub class: ClaimClass,
     /// The condition under which the rule applies.
-    pub when: Option<Condition>,
+    pub when: Option<RuleCondition>,
     /// The way to select the values that the action transforms.
     pub selector: Selector,
     /// The limits for acceptable values.
-    pub bounds: Bounds,
+    pub bounds: ValueBounds,
     /// The action.
-    pub action: Action,
+    pub action: ClaimAction,
     /// The regional name of the released claim. If the claim is dropped, this is its original name.
     pub to: String,
     /// True if a token is refused when the rule applies but releases nothing.
@@ -54,7 +54,7 @@ pub enum ClaimClass {
 
 /// A condition for a rule.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Condition {
+pub struct RuleCondition {
     /// The location of the value.
     pub at: Pointer,
     /// The expected value: a text, a number or a flag.
@@ -86,7 +86,7 @@ pub enum Separator {
 
 /// The limits for acceptable values. Other values are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounds {
+pub struct ValueBounds {
     /// The accepted type, or `None` for every type.
     pub kind: Option<ValueKind>,
     /// The maximum length of a text in bytes.
@@ -108,7 +108,7 @@ pub enum ValueKind {
 
 /// The action of a rule.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Action {
+pub enum ClaimAction {
     /// Releases a less precise value.
     Coarsen(Coarsening),
     /// Releases a constant from the file instead of the value.
@@ -196,7 +196,7 @@ impl ClaimClass {
     }
 }
 
-impl Action {
+impl ClaimAction {
     /// Describes the action in words, for explanations and records.
     #[must_use]
     pub const fn as_str(&self) -> &'static str {

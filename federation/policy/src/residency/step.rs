@@ -25,14 +25,14 @@ pub struct Step {
     /// The regional name of the claim, if it was released.
     pub to: Option<String>,
     /// The outcome.
-    pub outcome: Outcome,
+    pub outcome: ClaimOutcome,
     /// The reason why the claim was dropped.
-    pub cause: Option<Cause>,
+    pub cause: Option<DropCause>,
 }
 
 /// The outcome for a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum ClaimOutcome {
     /// The claim was released, possibly changed.
     Released,
     /// The claim was dropped.
@@ -42,7 +42,7 @@ pub enum Outcome {
 /// The reason why a claim was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum Cause {
+pub enum DropCause {
     #[error("the token does not have it")]
     Absent,
     #[error("the rule drops it")]
@@ -73,7 +73,7 @@ pub(super) fn step_of_rule(
     index: usize,
     rule: &ClaimRule,
     claims: &GlobalClaims,
-    cause: Option<Cause>,
+    cause: Option<DropCause>,
 ) -> Step {
     let holds = |p: &&Pointer| claims.at(p).is_some_and(|v| !v.is_null());
     let place = rule.from.iter().find(holds).or_else(|| rule.from.first());
@@ -83,7 +83,7 @@ pub(super) fn step_of_rule(
         line: Some(rule.line),
         action: rule.action.as_str(),
         to: cause.is_none().then(|| rule.to.clone()),
-        outcome: if cause.is_none() { Outcome::Released } else { Outcome::Dropped },
+        outcome: if cause.is_none() { ClaimOutcome::Released } else { ClaimOutcome::Dropped },
         cause,
     }
 }
@@ -115,8 +115,8 @@ pub(super) fn steps_without_rule(
             line: None,
             action: "none",
             to: None,
-            outcome: Outcome::Dropped,
-            cause: Some(if protocol { Cause::Protocol } else { Cause::NoRule }),
+            outcome: ClaimOutcome::Dropped,
+            cause: Some(if protocol { DropCause::Protocol } else { DropCause::NoRule }),
         });
     }
 }

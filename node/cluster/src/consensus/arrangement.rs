@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use exequatur_ledger::membership::voters::{Machine, chosen};
+use exequatur_ledger::membership::voters::{KnownMachine, chosen};
 use exequatur_platform::clock::every;
 use openraft::async_runtime::{Instant as _, WatchReceiver as _};
 use tokio::time::Instant;
@@ -53,7 +53,7 @@ impl Consensus {
 
     /// Returns the machines as this leader knows them. `led` is the time for which it has led: it
     /// does not know when a machine responded to an earlier leader.
-    fn machines(&self, led: Duration) -> Vec<Machine> {
+    fn machines(&self, led: Duration) -> Vec<KnownMachine> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let voters: Vec<RaftId> = metrics.membership_config.voter_ids().collect();
         let last = metrics.last_log_index.unwrap_or_default();
@@ -61,13 +61,13 @@ impl Consensus {
             let region = member.0.region;
             if id.0 == self.own.node {
                 let votes = voters.contains(id);
-                return Machine { node: id.0, region, votes, is_ready: true, is_lost: false };
+                return KnownMachine { node: id.0, region, votes, is_ready: true, is_lost: false };
             }
             let seen = metrics.heartbeat.as_ref().and_then(|all| all.get(id)).copied().flatten();
             let silence = seen.map_or(led, |at| at.into_inner().elapsed());
             let matched = metrics.replication.as_ref().and_then(|all| all.get(id));
             let matched = matched.and_then(Option::as_ref).map(|id| id.index);
-            Machine {
+            KnownMachine {
                 node: id.0,
                 region,
                 votes: voters.contains(id),

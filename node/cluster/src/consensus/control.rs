@@ -10,7 +10,7 @@ use exequatur_ledger::{
 };
 use exequatur_policy::{
     drill::{Drill, DrillPlan, Obstacle, Scene},
-    freshness::{Bounds, Freshness, Traffic, ViewFacts, judge},
+    freshness::{Bounds, DataScope, Freshness, ViewFacts, judge},
     rollout::StopLimits,
 };
 
@@ -284,7 +284,7 @@ impl ViewStatus {
     /// Returns the status of a view.
     #[must_use]
     pub fn of(bounds: &Bounds, facts: &ViewFacts) -> Self {
-        let (state, local_seconds_left) = match judge(bounds, Traffic::Resident, facts) {
+        let (state, local_seconds_left) = match judge(bounds, DataScope::Resident, facts) {
             Freshness::Fresh => (ViewState::Fresh, None),
             Freshness::Local { left, .. } => (ViewState::Local, Some(left.as_secs())),
             Freshness::Stale => (ViewState::Stale, None),

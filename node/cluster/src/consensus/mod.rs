@@ -41,7 +41,7 @@ mod type_config;
 pub use admission::ComeAgain;
 pub use contact::{Election, LeaderContact};
 pub use convert::{
-    Confirmation, ENTRIES_MAX, Forwarded, GossipAnswer, GossipCall, LeaderAction, Probed,
+    ENTRIES_MAX, Forwarded, GossipAnswer, GossipCall, LeaderAction, ProbeConfirmation, Probed,
     ServedClient, StandInAnswer, StandInQuestion,
 };
 pub use disk::{
@@ -66,7 +66,7 @@ pub use snapshots::{SnapshotFile, Snapshots};
 pub use stand_in::{Answering, StandsIn};
 pub use start::{ConsensusParts, LeaderService, Running, StartRaftError, Task, start};
 pub use state_machine::{
-    LedgerView, Overlay, SNAPSHOT_LOG_BYTES, SharedLedger, SnapshotBuilder, StartError,
+    LedgerView, Overlay, RestoreError, SNAPSHOT_LOG_BYTES, SharedLedger, SnapshotBuilder,
     StateMachine, StateMachineParts,
 };
 pub use type_config::{Outcomes, RaftId, RaftMember, TypeConfig};

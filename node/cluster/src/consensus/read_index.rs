@@ -16,7 +16,7 @@ use std::{
 
 use exequatur_core::fixed::Digest;
 use exequatur_ledger::{
-    Agreement, StateDigest, Verdict,
+    Agreement, DigestVerdict, StateDigest,
     membership::{NodeId, voters::voting},
 };
 use exequatur_platform::{failpoint, sync::lock};
@@ -31,7 +31,8 @@ use tokio::{
 };
 
 use super::{
-    Confirmation, Consensus, Probed, Raft, RaftId, convert::from_vote, state_machine::SharedLedger,
+    Consensus, ProbeConfirmation, Probed, Raft, RaftId, convert::from_vote,
+    state_machine::SharedLedger,
 };
 
 /// The time for which the only voter waits for the region's database before it answers another
@@ -53,7 +54,7 @@ pub enum ReadIndexError {
 
 /// The pending result of a request for the read index.
 pub type ReadingIndex<'a> =
-    Pin<Box<dyn Future<Output = Result<Confirmation, ReadIndexError>> + Send + 'a>>;
+    Pin<Box<dyn Future<Output = Result<ProbeConfirmation, ReadIndexError>> + Send + 'a>>;
 
 /// Requests the read index from the leader.
 pub trait ReadsIndex: Send + Sync {
@@ -91,7 +92,7 @@ impl LeaderReads {
     ) -> Probed {
         failpoint!("probe-without-quorum", {
             let read_index = self.ledger.load().applied.map_or(0, |id| id.index);
-            Probed::Confirmed(Confirmation { read_index, verdict: Verdict::Same })
+            Probed::Confirmed(ProbeConfirmation { read_index, verdict: DigestVerdict::Same })
         });
         let at_next_heartbeat = LinearizerOption::new(Some(Duration::ZERO), false);
         let read = self.raft.get_read_log_id(at_next_heartbeat);
@@ -114,13 +115,13 @@ impl LeaderReads {
         };
         lock(&self.confirmed).insert(node, Instant::now());
         let verdict = self.compare(node, own, state);
-        if matches!(verdict, Verdict::Differs | Verdict::Minority { .. }) {
+        if matches!(verdict, DigestVerdict::Differs | DigestVerdict::Minority { .. }) {
             tracing::error!(%node, ?state, ?verdict, "the ledgers of nodes differ (I-C3)");
         }
-        Probed::Confirmed(Confirmation { read_index: id.log_id().index, verdict })
+        Probed::Confirmed(ProbeConfirmation { read_index: id.log_id().index, verdict })
     }
 
-    fn compare(&self, node: NodeId, own: NodeId, state: Option<&StateDigest>) -> Verdict {
+    fn compare(&self, node: NodeId, own: NodeId, state: Option<&StateDigest>) -> DigestVerdict {
         let metrics = self.raft.server_metrics().borrow_watched().clone();
         let membership = metrics.membership_config;
         let voters: BTreeSet<NodeId> = membership.voter_ids().map(|RaftId(id)| id).collect();
@@ -145,7 +146,7 @@ impl ReadsIndex for Consensus {
         Box::pin(async move {
             failpoint!("view-confirms-itself", {
                 let read_index = self.view().applied.map_or(0, |id| id.index);
-                Ok(Confirmation { read_index, verdict: Verdict::Same })
+                Ok(ProbeConfirmation { read_index, verdict: DigestVerdict::Same })
             });
             let asked = self.clock.monotonic();
             let leader = self.leader.current().ok_or(ReadIndexError::NoLeader)?;

@@ -116,7 +116,7 @@ pub struct Anchors {
 
 /// The reason for a change of the anchor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum AnchorChange {
     /// The node was started, or has pinned a federation.
     Promise,
     /// The node has voted. Storage that wears out is updated later, and may miss votes.
@@ -295,7 +295,11 @@ impl Anchors {
     /// # Errors
     /// An anchor cannot be written. The node must stop, because the anchor could no longer reveal a
     /// directory that was restored from a backup.
-    pub fn remember(&self, facts: &DirectoryFacts, change: Change) -> Result<(), AnchorError> {
+    pub fn remember(
+        &self,
+        facts: &DirectoryFacts,
+        change: AnchorChange,
+    ) -> Result<(), AnchorError> {
         let DirectoryFacts { node, starts, genesis, vote, last } = *facts;
         let anchor = Anchor { node, starts, genesis, vote, flushed: last };
         // Storage that wears out is not updated when entries are cut from the log, so its record
@@ -304,11 +308,11 @@ impl Anchors {
         for store in &self.stores {
             match (store.wears(), change) {
                 (false, _) => store.write(&anchor)?,
-                (true, Change::Promise) => store.write(&without_entry)?,
-                (true, Change::Vote | Change::Progress) => {}
+                (true, AnchorChange::Promise) => store.write(&without_entry)?,
+                (true, AnchorChange::Vote | AnchorChange::Progress) => {}
             }
         }
-        if change == Change::Vote && self.stores.iter().any(|store| store.wears()) {
+        if change == AnchorChange::Vote && self.stores.iter().any(|store| store.wears()) {
             failpoint!("vote-needs-slot", {
                 let mut slots = self.stores.iter().filter(|store| store.wears());
                 slots.try_for_each(|slot| slot.write(&without_entry))
@@ -412,7 +416,7 @@ mod tests {
         let lab = tempfile::tempdir().unwrap();
         let file = FileAnchor::new(lab.path().join("node"), &lab.path().join("cluster")).unwrap();
         let anchors = || Anchors::new(vec![Box::new(file.clone())]);
-        anchors().remember(&facts(3), Change::Promise).unwrap();
+        anchors().remember(&facts(3), AnchorChange::Promise).unwrap();
         let [before, after, other] = [3, 4, 5].map(|byte| Fixed([byte; 32]));
         let next = DirectoryState::Present(DirectoryFacts { genesis: Some(after), ..facts(3) });
         assert!(anchors().examine(&next).is_err());
@@ -434,7 +438,7 @@ mod tests {
         let anchors = Anchors::new(vec![Box::new(file.clone())]);
         assert_eq!(anchors.missing().unwrap().len(), 1);
         for starts in [1, 2] {
-            anchors.remember(&facts(starts), Change::Progress).unwrap();
+            anchors.remember(&facts(starts), AnchorChange::Progress).unwrap();
             assert_eq!(file.read().unwrap().unwrap().starts, starts);
             anchors.examine(&DirectoryState::Present(facts(starts))).unwrap();
         }
@@ -476,9 +480,9 @@ mod tests {
     #[test]
     fn a_log_that_was_cut_since_the_start_fits_the_anchor_in_the_slot() {
         let anchors = Anchors::new(vec![Box::new(Slot::default())]);
-        anchors.remember(&facts(3), Change::Promise).unwrap();
+        anchors.remember(&facts(3), AnchorChange::Promise).unwrap();
         let cut = DirectoryFacts { last: None, ..facts(3) };
-        anchors.remember(&cut, Change::Progress).unwrap();
+        anchors.remember(&cut, AnchorChange::Progress).unwrap();
         anchors.examine(&DirectoryState::Present(cut)).unwrap();
         assert!(anchors.examine(&DirectoryState::Present(facts(2))).is_err(), "an older directory");
     }
@@ -489,7 +493,7 @@ mod tests {
         let anchors = Anchors::new(vec![Box::new(slot.clone())]);
         for fails in [true, false] {
             slot.1.store(fails, Ordering::Relaxed);
-            anchors.remember(&facts(3), Change::Vote).unwrap();
+            anchors.remember(&facts(3), AnchorChange::Vote).unwrap();
             let known = (0..3_000).any(|_| {
                 thread::park_timeout(Duration::from_millis(10));
                 anchors.behind().is_some_and(|behind| behind.starts_with("a slot: ")) == fails
@@ -503,7 +507,9 @@ mod tests {
         let lab = tempfile::tempdir().unwrap();
         let path = lab.path().join("node");
         let file = FileAnchor::new(path.clone(), &lab.path().join("cluster")).unwrap();
-        Anchors::new(vec![Box::new(file.clone())]).remember(&facts(1), Change::Promise).unwrap();
+        Anchors::new(vec![Box::new(file.clone())])
+            .remember(&facts(1), AnchorChange::Promise)
+            .unwrap();
         let frame = fs::read(&path).unwrap();
         for index in 0..frame.len() {
             let mut flipped = frame.clone();

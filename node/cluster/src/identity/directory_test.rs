@@ -13,7 +13,7 @@ use exequatur_ledger::{
 };
 
 use super::*;
-use crate::identity::{Beginning, build};
+use crate::identity::{EpochDocument, build};
 
 struct Lab {
     _place: tempfile::TempDir,
@@ -213,7 +213,7 @@ fn a_node_follows_in_another_directory_also_after_an_attempt_that_did_not_finish
     let lab = Lab::with_node();
     Replacement::begin(&lab.path("policy.toml")).unwrap().commit(b"kept").unwrap();
     let beside = |before: u8, notice: &EpochNotice| {
-        let begins = Beginning::Notice(notice);
+        let begins = EpochDocument::Notice(notice);
         lab.directory.beside(Fixed([before; 32]), begins, 0, &["policy.toml"])
     };
     let first = beside(1, &notice(2)).unwrap();

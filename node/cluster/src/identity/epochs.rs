@@ -37,7 +37,7 @@ const KEPT_BYTES_MAX: usize = 1_024 * 1_024;
 
 /// The document that begins the epoch of a new directory.
 #[derive(Clone, Copy, Debug)]
-pub enum Beginning<'a> {
+pub enum EpochDocument<'a> {
     /// The genesis, for the founder of the epoch.
     Genesis(&'a Proposal),
     /// The notice, for a node that follows.
@@ -145,7 +145,7 @@ impl ClusterDirectory {
     pub fn beside(
         &self,
         before: Digest,
-        begins: Beginning<'_>,
+        begins: EpochDocument<'_>,
         ends: u32,
         kept: &[&str],
     ) -> Result<Self, DirectoryError> {
@@ -176,8 +176,8 @@ impl ClusterDirectory {
             }
         }
         match begins {
-            Beginning::Genesis(genesis) => next.write(GENESIS, &genesis.seal())?,
-            Beginning::Notice(notice) => next.write(EPOCH, &notice.seal())?,
+            EpochDocument::Genesis(genesis) => next.write(GENESIS, &genesis.seal())?,
+            EpochDocument::Notice(notice) => next.write(EPOCH, &notice.seal())?,
         }
         Ok(next)
     }

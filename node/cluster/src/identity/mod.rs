@@ -16,10 +16,12 @@ mod node_key;
 mod rejoin;
 mod ticket;
 
-pub use anchor::{AnchorError, AnchorStore, Anchors, Change, FileAnchor, SlotAnchor, StartRefused};
+pub use anchor::{
+    AnchorChange, AnchorError, AnchorStore, Anchors, FileAnchor, SlotAnchor, StartRefused,
+};
 pub use directory::{ClusterDirectory, Contents, NodeIdentity, Pin, draw_node_id};
 pub use directory_error::DirectoryError;
-pub use epochs::Beginning;
+pub use epochs::EpochDocument;
 pub use genesis::{Founding, FoundingError, GenesisError, check_genesis, sign_command};
 pub use handover::{
     HandoverError, HpkeFault, check_offer, check_share, check_stand_in_share, draw_offered,

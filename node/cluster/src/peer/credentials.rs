@@ -18,7 +18,7 @@ use exequatur_platform::{
     failpoint,
     net::certificate::{
         PairError, PairFiles, gauge,
-        pair::{Contents, Pair, read_bounded},
+        pair::{Pair, PairContents, read_bounded},
     },
     telemetry::metrics::Metrics,
 };
@@ -69,7 +69,7 @@ pub enum NodeAuthority {
 }
 
 /// The credentials for the next handshake.
-pub struct Credentials {
+pub struct PeerCredentials {
     pub(super) federation: String,
     pub(super) own: Arc<CertifiedKey>,
     pub(super) authorities: BTreeMap<RegionId, Authority>,
@@ -84,7 +84,7 @@ pub(super) struct Authority {
 
 /// The credentials for the next handshake. They are updated after each reload.
 #[derive(Debug)]
-pub struct CurrentCredentials(ArcSwap<Credentials>);
+pub struct CurrentCredentials(ArcSwap<PeerCredentials>);
 
 /// Reloads the files, renews the node's own certificate, and updates the current credentials.
 pub struct CredentialWatch {
@@ -130,7 +130,7 @@ pub enum CredentialError {
 impl CurrentCredentials {
     /// Returns the credentials for the next handshake.
     #[must_use]
-    pub fn load(&self) -> Arc<Credentials> {
+    pub fn load(&self) -> Arc<PeerCredentials> {
         self.0.load_full()
     }
 }
@@ -144,7 +144,7 @@ struct Files<'a> {
 
 /// The origin of the node's next certificate.
 enum Own<'a> {
-    Read(&'a PairFiles, Contents),
+    Read(&'a PairFiles, PairContents),
     Identity(&'a dyn Signer),
 }
 
@@ -152,7 +152,7 @@ impl<'a> Files<'a> {
     async fn read(files: &'a CredentialFiles) -> Result<Self, CredentialError> {
         let own = match &files.certificate {
             CertificateSource::Files(paths) => {
-                Own::Read(paths, Contents::read(paths).await.map_err(of_pair)?)
+                Own::Read(paths, PairContents::read(paths).await.map_err(of_pair)?)
             }
             CertificateSource::Identity(signer) => Own::Identity(signer.as_ref()),
         };
@@ -184,7 +184,7 @@ impl<'a> Files<'a> {
         &self,
         files: &CredentialFiles,
         now: Time,
-    ) -> Result<(Credentials, Time), CredentialError> {
+    ) -> Result<(PeerCredentials, Time), CredentialError> {
         let federation = &files.federation;
         let Pair { key, not_after } = match &self.own {
             Own::Read(paths, contents) => contents.pair(paths, now).map_err(of_pair)?,
@@ -198,7 +198,7 @@ impl<'a> Files<'a> {
             authorities.insert(region.clone(), Authority { number: *number, roots });
         }
         let credentials =
-            Credentials { federation: federation.clone(), own: Arc::new(key), authorities };
+            PeerCredentials { federation: federation.clone(), own: Arc::new(key), authorities };
         credentials.check_own(files, now)?;
         Ok((credentials, not_after))
     }
@@ -241,7 +241,7 @@ fn roots(bytes: &[u8]) -> Result<Option<RootCertStore>, pem::Error> {
     Ok((!roots.is_empty()).then_some(roots))
 }
 
-impl Credentials {
+impl PeerCredentials {
     /// Verifies the node's own certificate in the same way as the other nodes.
     fn check_own(&self, files: &CredentialFiles, now: Time) -> Result<(), CredentialError> {
         let now = UnixTime::since_unix_epoch(Duration::from_secs(now.seconds()));
@@ -359,7 +359,7 @@ impl CredentialWatch {
     }
 }
 
-impl fmt::Debug for Credentials {
+impl fmt::Debug for PeerCredentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Credentials")
             .field("authorities", &self.authorities.keys())

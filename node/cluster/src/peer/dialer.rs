@@ -8,7 +8,7 @@ use exequatur_ledger::membership::NodeId;
 use super::{
     greeter::{GreetError, Greeter},
     limits::PeerLimits,
-    transport::{ConnectError, PeerConnector},
+    transport::{PeerConnectError, PeerConnector},
 };
 
 /// Opens connections for calls to other nodes.
@@ -27,7 +27,7 @@ pub struct Dialer<C> {
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum DialError {
     #[error(transparent)]
-    Connect(#[from] ConnectError),
+    Connect(#[from] PeerConnectError),
     #[error("the handshake with node {node} failed")]
     Greet { node: NodeId, source: GreetError },
     /// The node tried to connect to itself. A node that counted its own response would vote twice.

@@ -13,7 +13,7 @@ use exequatur_ledger::{
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::{
-    local_peer_state::{LocalPeerState, NodeKey, NodeKeyError},
+    local_peer_state::{LocalPeerState, NodeKeyError, NodeSigner},
     observations::Observations,
     transport::Secured,
 };
@@ -23,7 +23,7 @@ pub struct Greeter {
     /// This node's knowledge of itself and others.
     pub local_peer_state: Arc<dyn LocalPeerState>,
     /// The key of this node.
-    pub key: Arc<dyn NodeKey>,
+    pub key: Arc<dyn NodeSigner>,
     /// The observations of other nodes.
     pub observations: Arc<Observations>,
 }

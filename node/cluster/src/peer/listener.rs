@@ -14,7 +14,7 @@ use exequatur_ledger::membership::{Certified, NodeId, PeerStatus};
 use exequatur_platform::{
     clock::next_tick,
     net::{
-        listener::{Listener, Origin},
+        listener::{Listener, RemoteOrigin},
         serve::{Drained, OpenConnection, drain, next_connection, report_panic},
     },
     sync::lock,
@@ -43,7 +43,7 @@ const RESET_STREAMS_MAX: usize = 20;
 const ERROR_STREAMS_MAX: usize = 64;
 
 /// Serves the calls of other nodes. Each call carries the [`Certified`] node that makes it.
-pub trait Answers:
+pub trait PeerHandler:
     Service<
         Request<Incoming>,
         Response = Response<Self::Body>,
@@ -60,7 +60,7 @@ pub trait Answers:
         + 'static;
 }
 
-impl<S, B> Answers for S
+impl<S, B> PeerHandler for S
 where
     S: Service<
             Request<Incoming>,
@@ -91,7 +91,7 @@ pub struct PeerServer<A, S> {
     pub meters: ConnectionMeters,
 }
 
-impl<A, S: Answers> PeerServer<A, S> {
+impl<A, S: PeerHandler> PeerServer<A, S> {
     /// Serves connections of `listener` until `stop` resolves, then waits for running calls within
     /// the drain limit. Dropping the future closes all connections.
     pub async fn serve<L>(self, mut listener: L, stop: impl Future<Output = ()>) -> Drained
@@ -173,7 +173,7 @@ impl Drop for Counted {
     }
 }
 
-impl<A, S: Answers> Shared<A, S> {
+impl<A, S: PeerHandler> Shared<A, S> {
     fn new(server: PeerServer<A, S>) -> Self {
         let limits = &server.limits;
         let mut http = http2::Builder::new(TokioExecutor::new());
@@ -194,7 +194,7 @@ impl<A, S: Answers> Shared<A, S> {
     async fn run<Raw>(
         self: Arc<Self>,
         raw: Raw,
-        origin: Origin,
+        origin: RemoteOrigin,
         place: OwnedSemaphorePermit,
         mut stop: watch::Receiver<bool>,
     ) where
@@ -209,8 +209,8 @@ impl<A, S: Answers> Shared<A, S> {
         let refused = |error: &(dyn Error + 'static)| {
             server.meters.handshake_failures.inc();
             let network = match origin {
-                Origin::Network(address) => TruncatedAddress::of(address.ip()).to_string(),
-                Origin::Local { .. } => "this machine".to_owned(),
+                RemoteOrigin::Network(address) => TruncatedAddress::of(address.ip()).to_string(),
+                RemoteOrigin::Local { .. } => "this machine".to_owned(),
             };
             let cause = error.source().map(ToString::to_string);
             if error.is::<GreetError>() {

@@ -37,7 +37,7 @@ pub trait LocalPeerState: Send + Sync + 'static {
 }
 
 /// The node's identity key.
-pub trait NodeKey: Send + Sync + 'static {
+pub trait NodeSigner: Send + Sync + 'static {
     /// Returns the public key.
     fn identity(&self) -> IdentityKey;
 

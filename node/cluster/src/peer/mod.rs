@@ -24,15 +24,15 @@ pub mod transport;
 mod verifier;
 
 pub use credentials::{
-    CertificateSource, CredentialError, CredentialFiles, CredentialWatch, Credentials,
-    CurrentCredentials, NodeAuthority,
+    CertificateSource, CredentialError, CredentialFiles, CredentialWatch, CurrentCredentials,
+    NodeAuthority, PeerCredentials,
 };
 pub use dialer::{DialError, Dialer};
 pub use directory::{Directory, NodeEntry, RegisteredNodes};
 pub use greeter::{GreetError, Greeter};
 pub use identity_certificate::CertifyError;
-pub use listener::{Answers, PeerServer};
-pub use local_peer_state::{LocalPeerState, NodeKey, NodeKeyError};
-pub use name::{NameError, PeerName};
+pub use listener::{PeerHandler, PeerServer};
+pub use local_peer_state::{LocalPeerState, NodeKeyError, NodeSigner};
+pub use name::{PeerName, PeerNameError};
 pub use observations::Observations;
 pub use tls::{TlsAcceptor, TlsConnector};

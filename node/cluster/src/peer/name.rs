@@ -20,7 +20,7 @@ pub struct PeerName {
 /// Reasons why a certificate does not belong to a node of this federation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum NameError {
+pub enum PeerNameError {
     #[error("the certificate cannot be parsed")]
     Malformed,
     #[error("the certificate has {got} URI names, expected exactly one")]
@@ -55,24 +55,24 @@ impl PeerName {
         certificate: &CertificateDer<'_>,
         federation: &str,
         usage: Usage,
-    ) -> Result<Self, NameError> {
-        let (rest, parsed) =
-            x509_parser::parse_x509_certificate(certificate).map_err(|_| NameError::Malformed)?;
+    ) -> Result<Self, PeerNameError> {
+        let (rest, parsed) = x509_parser::parse_x509_certificate(certificate)
+            .map_err(|_| PeerNameError::Malformed)?;
         if !rest.is_empty() {
-            return Err(NameError::Malformed);
+            return Err(PeerNameError::Malformed);
         }
-        let names = parsed.subject_alternative_name().map_err(|_| NameError::Malformed)?;
+        let names = parsed.subject_alternative_name().map_err(|_| PeerNameError::Malformed)?;
         let names = names.map(|extension| &extension.value.general_names);
         let uris: Vec<&str> = names
             .into_iter()
             .flatten()
             .filter_map(|name| if let GeneralName::URI(uri) = name { Some(*uri) } else { None })
             .collect();
-        let &[uri] = uris.as_slice() else { return Err(NameError::Count { got: uris.len() }) };
+        let &[uri] = uris.as_slice() else { return Err(PeerNameError::Count { got: uris.len() }) };
         let name = Self::parse(uri, federation)?;
         // rustls does not reject a certificate without any extended key usage, so this function
         // does.
-        let usages = parsed.extended_key_usage().map_err(|_| NameError::Malformed)?;
+        let usages = parsed.extended_key_usage().map_err(|_| PeerNameError::Malformed)?;
         let meant = usages.is_some_and(|usages| match usage {
             Usage::Server => usages.value.server_auth,
             Usage::Client => usages.value.client_auth,
@@ -81,16 +81,16 @@ impl PeerName {
             Usage::Server => "server",
             Usage::Client => "client",
         };
-        if meant { Ok(name) } else { Err(NameError::Usage { usage: text }) }
+        if meant { Ok(name) } else { Err(PeerNameError::Usage { usage: text }) }
     }
 
-    fn parse(uri: &str, federation: &str) -> Result<Self, NameError> {
+    fn parse(uri: &str, federation: &str) -> Result<Self, PeerNameError> {
         let parts = || {
             let path = uri.strip_prefix("spiffe://")?.strip_prefix(federation)?;
             let (region, node) = path.strip_prefix("/region/")?.split_once("/node/")?;
             Some(Self { region: RegionId::new(region).ok()?, node: NodeId::from_hex(node)? })
         };
-        parts().ok_or_else(|| NameError::Form {
+        parts().ok_or_else(|| PeerNameError::Form {
             got: uri.chars().take(256).collect(),
             expected: format!("spiffe://{federation}/region/<region>/node/<id>"),
         })

@@ -40,9 +40,9 @@ use tokio::{net::TcpListener, sync::oneshot, task::JoinSet};
 
 use self::certificate::{Authority, Pair};
 use super::{
-    Answers, CertificateSource, CredentialFiles, CredentialWatch, CurrentCredentials, Dialer,
-    Directory, Greeter, LocalPeerState, NodeAuthority, NodeEntry, NodeKey, NodeKeyError,
-    Observations, PeerName, PeerServer, TlsAcceptor, TlsConnector, limits::PeerLimits,
+    CertificateSource, CredentialFiles, CredentialWatch, CurrentCredentials, Dialer, Directory,
+    Greeter, LocalPeerState, NodeAuthority, NodeEntry, NodeKeyError, NodeSigner, Observations,
+    PeerHandler, PeerName, PeerServer, TlsAcceptor, TlsConnector, limits::PeerLimits,
 };
 
 pub(crate) const FEDERATION: &str = "example";
@@ -126,7 +126,7 @@ impl LocalPeerState for TestPeerState {
 /// A node's key in memory.
 pub(crate) struct TestKey(pub(crate) Ed25519KeyPair);
 
-impl NodeKey for TestKey {
+impl NodeSigner for TestKey {
     fn identity(&self) -> IdentityKey {
         IdentityKey::Ed25519(Fixed(self.0.public_key().as_ref().try_into().unwrap()))
     }
@@ -291,7 +291,7 @@ impl World {
             Arc::new(TestPeerState { known: Mutex::new(known), flushed: OnceLock::new() });
         let greeter = Arc::new(Greeter {
             local_peer_state: Arc::clone(&local_peer_state) as Arc<dyn LocalPeerState>,
-            key: Arc::clone(&self.keys[&id]) as Arc<dyn NodeKey>,
+            key: Arc::clone(&self.keys[&id]) as Arc<dyn NodeSigner>,
             observations: Arc::new(Observations::default()),
         });
         let directory = Arc::new(self.directory.clone());
@@ -320,12 +320,12 @@ impl TestNode {
         }
     }
 
-    pub(crate) async fn serve<S: Answers>(&self, limits: PeerLimits, service: S) -> Serving {
+    pub(crate) async fn serve<S: PeerHandler>(&self, limits: PeerLimits, service: S) -> Serving {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         self.serve_on(listener, limits, service)
     }
 
-    pub(crate) fn serve_on<S: Answers>(
+    pub(crate) fn serve_on<S: PeerHandler>(
         &self,
         listener: TcpListener,
         limits: PeerLimits,

@@ -21,10 +21,10 @@ use tokio::{
 };
 
 use super::{
-    credentials::{Credentials, CurrentCredentials},
+    credentials::{CurrentCredentials, PeerCredentials},
     directory::Directory,
     name::{PeerName, Usage},
-    transport::{ConnectError, PeerAcceptor, PeerConnector, Secured},
+    transport::{PeerAcceptor, PeerConnectError, PeerConnector, Secured},
     verifier::{AnyNode, Dialled},
 };
 
@@ -78,14 +78,14 @@ impl TlsConnector {
 impl PeerConnector for TlsConnector {
     type Io = tokio_rustls::client::TlsStream<TcpStream>;
 
-    async fn connect(&self, node: NodeId) -> Result<Secured<Self::Io>, ConnectError> {
-        let entry = self.directory.entry(node).ok_or(ConnectError::Unknown { node })?;
+    async fn connect(&self, node: NodeId) -> Result<Secured<Self::Io>, PeerConnectError> {
+        let entry = self.directory.entry(node).ok_or(PeerConnectError::Unknown { node })?;
         let number = self.directory.regions.get(&entry.region).copied();
-        let region = number.ok_or(ConnectError::Unknown { node })?;
+        let region = number.ok_or(PeerConnectError::Unknown { node })?;
         let name = PeerName { region: entry.region.clone(), node };
-        let config = self.config(name).map_err(|source| ConnectError::Tls { node, source })?;
+        let config = self.config(name).map_err(|source| PeerConnectError::Tls { node, source })?;
         let unreachable =
-            |source| ConnectError::Io { node, address: entry.address.clone(), source };
+            |source| PeerConnectError::Io { node, address: entry.address.clone(), source };
         let stream = TcpStream::connect(&entry.address).await.map_err(unreachable)?;
         // Each message is a single write, so Nagle's algorithm would only delay it.
         stream.set_nodelay(true).map_err(unreachable)?;
@@ -99,7 +99,7 @@ impl PeerConnector for TlsConnector {
         let channel = tls
             .export_keying_material([0; 32], EXPORTER_LABEL, None)
             .map(Fixed)
-            .map_err(|source| ConnectError::Tls { node, source })?;
+            .map_err(|source| PeerConnectError::Tls { node, source })?;
         speaks_our_protocol(tls).map_err(unreachable)?;
         Ok(Secured { io, certified: Certified { region, node }, channel })
     }
@@ -147,7 +147,7 @@ where
         // names.
         let now = Time(Arc::clone(&self.clock)).current_time();
         let now = now.ok_or_else(|| io::Error::other("no time"))?;
-        let credentials: Arc<Credentials> = self.credentials.load();
+        let credentials: Arc<PeerCredentials> = self.credentials.load();
         let verified = credentials.verify(leaf, intermediates, Usage::Client, now);
         let (_, certified) = verified.map_err(io::Error::other)?;
         let channel = tls

@@ -36,7 +36,7 @@ pub trait PeerConnector: Send + Sync + 'static {
     fn connect(
         &self,
         node: NodeId,
-    ) -> impl Future<Output = Result<Secured<Self::Io>, ConnectError>> + Send;
+    ) -> impl Future<Output = Result<Secured<Self::Io>, PeerConnectError>> + Send;
 
     /// Returns whether other nodes can be reached at all.
     fn connects(&self) -> bool {
@@ -48,10 +48,10 @@ pub trait PeerConnector: Send + Sync + 'static {
 impl<C: PeerConnector> PeerConnector for Option<C> {
     type Io = C::Io;
 
-    async fn connect(&self, node: NodeId) -> Result<Secured<C::Io>, ConnectError> {
+    async fn connect(&self, node: NodeId) -> Result<Secured<C::Io>, PeerConnectError> {
         match self {
             Some(connector) => connector.connect(node).await,
-            None => Err(ConnectError::NoPeers { node }),
+            None => Err(PeerConnectError::NoPeers { node }),
         }
     }
 
@@ -76,7 +76,7 @@ pub trait PeerAcceptor<Raw>: Send + Sync + 'static {
 /// Reasons why a node cannot be connected.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum ConnectError {
+pub enum PeerConnectError {
     #[error("node {node} cannot be reached, because this node has no `listen.peer`")]
     NoPeers { node: NodeId },
     #[error(

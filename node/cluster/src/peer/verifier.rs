@@ -20,15 +20,15 @@ use rustls::{
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::{
-    credentials::{Credentials, CurrentCredentials},
-    name::{NameError, PeerName, Usage},
+    credentials::{CurrentCredentials, PeerCredentials},
+    name::{PeerName, PeerNameError, Usage},
 };
 
 /// Verifies that the server is the expected node.
 #[derive(Debug)]
 pub(super) struct Dialled {
     pub(super) name: PeerName,
-    pub(super) credentials: Arc<Credentials>,
+    pub(super) credentials: Arc<PeerCredentials>,
 }
 
 /// Verifies that the client is any node of the federation.
@@ -44,7 +44,7 @@ impl AnyNode {
     }
 }
 
-impl Credentials {
+impl PeerCredentials {
     /// Verifies that a chain ends in the CA of the region that the leaf certificate names, and that
     /// the leaf certificate is valid for its end of the connection.
     pub(super) fn verify(
@@ -78,7 +78,7 @@ impl Credentials {
     }
 }
 
-fn not_a_node(error: NameError) -> Error {
+fn not_a_node(error: PeerNameError) -> Error {
     Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(error))))
 }
 
@@ -102,7 +102,7 @@ impl ServerCertVerifier for Dialled {
         let name = PeerName::of(end_entity, federation, Usage::Server).map_err(not_a_node)?;
         if name != self.name {
             let (got, expected) = (name.uri(federation), self.name.uri(federation));
-            return Err(not_a_node(NameError::Other { got, expected }));
+            return Err(not_a_node(PeerNameError::Other { got, expected }));
         }
         self.credentials.verify(end_entity, intermediates, Usage::Server, now)?;
         Ok(ServerCertVerified::assertion())

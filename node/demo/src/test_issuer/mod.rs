@@ -32,7 +32,7 @@ use self::{
     seeded::Scope,
 };
 use super::{
-    directory::{Directory, FilesError},
+    directory::{DemoDirectory, FilesError},
     issuer::{GlobalIssuer, IssuerError},
     signals::Signals,
 };
@@ -111,7 +111,7 @@ pub async fn run(
     let (mut signals, parent) = (Signals::listen()?, getppid());
     let TestIssuerOptions { seed, at, port, algorithm, services } = options;
     // The name of the directory must not follow from the seed: two issuers may have the same.
-    let directory = Directory::prepare(None, machine.entropy.as_ref())?;
+    let directory = DemoDirectory::prepare(None, machine.entropy.as_ref())?;
     let seams = seeded::seams(machine, at);
     let global = GlobalIssuer::bind_as(&seams, Some(PROVIDER)).await?;
     let public: SocketAddr = match port {

@@ -12,10 +12,10 @@ use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::audit::{Frontier, PublicRecord};
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
-    Access, Append, Appended, Binding, Claim, Erasure, IssuedToken, Location, LogId, Note,
-    NoteStore, OutboxChanges, OutboxKey, OutboxMoment, OutboxState, Outstanding, Purged,
-    StatusList, Store, StoreError, StoredLog, StoredRecord, StoredRegistration, StoredRow,
-    StreamPosition, StreamStore, TokenData, create, open,
+    Append, Appended, Binding, Claim, Erasure, IssuedToken, Location, LogId, Note, NoteStore,
+    OpenMode, OutboxChanges, OutboxKey, OutboxMoment, OutboxState, Outstanding, Purged, StatusList,
+    Store, StoreError, StoredLog, StoredRecord, StoredRegistration, StoredRow, StreamPosition,
+    StreamStore, TokenData, create, open,
 };
 use futures_util::future::BoxFuture;
 use tempfile::TempDir;
@@ -51,7 +51,7 @@ impl FaultyStore {
         let log = LogId(1);
         let binding = Binding::of_node(region, log);
         create(&location, &binding).await.unwrap();
-        let real = open(&location, &binding, Access::Write).await.unwrap();
+        let real = open(&location, &binding, OpenMode::Write).await.unwrap();
         Arc::new(Self {
             real,
             log,

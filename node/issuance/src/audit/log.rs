@@ -21,7 +21,7 @@ use exequatur_store::{Append, Head, StoreError};
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::{IssuedToken, OutboxRow, QUEUE_MAX, Replay, StoredToken};
+use super::{IssuedToken, OutboxRow, QUEUE_MAX, ReplayEntry, StoredToken};
 use crate::keyring::thumbprint;
 
 /// The maximum size in bytes of a record with its personal part. It is many times larger than the
@@ -57,7 +57,7 @@ impl AuditItem {
     /// Adds a value that may be used only once.
     #[must_use]
     pub fn once(mut self, used: authenticate::Replay) -> Self {
-        self.append.replays.push(Replay { key: used.key, expires_at: used.expires });
+        self.append.replays.push(ReplayEntry { key: used.key, expires_at: used.expires });
         self
     }
 

@@ -24,7 +24,7 @@ mod writer;
 #[cfg(test)]
 mod writer_test;
 
-pub use exequatur_store::{IssuedToken, OutboxRow, Replay, StoredToken};
+pub use exequatur_store::{IssuedToken, OutboxRow, ReplayEntry, StoredToken};
 pub use head_keeper::HeadKeeper;
 pub use log::{AuditItem, AuditLog, RECORD_BYTES_MAX, RecordError, Recorded, Saved, Trouble};
 pub use refusals::{

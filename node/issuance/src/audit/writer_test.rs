@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 
 use super::{
     AuditItem, AuditLog, AuditWriter, BATCH_MAX, OutboxRow, PersonalKeys, QUEUE_MAX,
-    RECORD_BYTES_MAX, RecordError, Replay, Saved, Trouble, WriterStopped,
+    RECORD_BYTES_MAX, RecordError, ReplayEntry, Saved, Trouble, WriterStopped,
     faulty::{Fault, FaultyStore},
     open_log,
 };
@@ -36,7 +36,7 @@ fn keys() -> PersonalKeys {
 fn once(n: u32, key: u8) -> AuditItem {
     let mut item = item(n);
     let expires_at = UnixTime::from_seconds(99);
-    item.append.replays.push(Replay { key: [key; 32], expires_at });
+    item.append.replays.push(ReplayEntry { key: [key; 32], expires_at });
     item
 }
 

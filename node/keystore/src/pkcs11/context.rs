@@ -33,7 +33,7 @@ use cryptoki::{
 use exequatur_pkcs11_calls::{Library, Token};
 use exequatur_platform::sync::lock;
 
-use super::{OpenError, device::DeviceError, libraries, login::Login, return_code};
+use super::{Pkcs11OpenError, device::DeviceError, libraries, login::Login, return_code};
 
 /// The number of new sessions in a row that fail to sign before the library counts as broken. One
 /// failure can have another cause, and a session that signed before may have lost its key.
@@ -93,22 +93,22 @@ pub(super) enum Access {
 
 impl Module {
     /// Loads and initializes the library, unless this process has already done so.
-    pub(super) fn load(path: &Path) -> Result<Arc<Self>, OpenError> {
+    pub(super) fn load(path: &Path) -> Result<Arc<Self>, Pkcs11OpenError> {
         let (name, said) = (|| path.to_owned(), |error: Error| return_code::described(&error));
         // A library with two names would otherwise be initialized twice. A name without a path is
         // left to the search of the dynamic loader.
         let real = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
         if !libraries::reports_origin(&real) {
-            return Err(OpenError::ModuleUnsupported { path: name() });
+            return Err(Pkcs11OpenError::ModuleUnsupported { path: name() });
         }
         let mut modules = lock(&MODULES);
         if let Some(module) = modules.get(&real) {
             return Ok(Arc::clone(module));
         }
         let pkcs11 = Pkcs11::new(&real)
-            .map_err(|error| OpenError::Module { path: name(), detail: said(error) })?;
+            .map_err(|error| Pkcs11OpenError::Module { path: name(), detail: said(error) })?;
         let requirements = libraries::requirements(&real);
-        initialize(&pkcs11).map_err(|error| OpenError::ModuleIdle {
+        initialize(&pkcs11).map_err(|error| Pkcs11OpenError::ModuleIdle {
             path: name(),
             detail: said(error),
             requirements: requirements.unwrap_or("check the library's own configuration"),
@@ -140,8 +140,8 @@ impl Module {
     }
 
     /// Converts an error of a call before the slot is open.
-    pub(super) fn failed(&self, error: impl Into<DeviceError>) -> OpenError {
-        OpenError::Device { detail: self.explained(error.into().to_string()) }
+    pub(super) fn failed(&self, error: impl Into<DeviceError>) -> Pkcs11OpenError {
+        Pkcs11OpenError::Device { detail: self.explained(error.into().to_string()) }
     }
 
     /// Returns whether new sessions fail to sign, although they can be opened.

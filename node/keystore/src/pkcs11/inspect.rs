@@ -8,7 +8,7 @@ use exequatur_platform::clock::Clock;
 use exequatur_verify::jose::Algorithm;
 
 use super::{
-    super::doctor::Examination, OpenError, Pkcs11Config, context::Module, mechanisms,
+    super::doctor::Examination, Pkcs11Config, Pkcs11OpenError, context::Module, mechanisms,
     slot::OpenSlot, store_key,
 };
 
@@ -40,7 +40,7 @@ pub(in super::super) fn mechanisms_checked(
     let listed = Module::load(&config.module)
         .and_then(|m| OpenSlot::find(m, &config.slot, &config.pin_file, Arc::clone(clock)))
         .and_then(|slot| Ok(slot.mechanisms()?));
-    let supported = listed.map_err(|error: OpenError| error.to_string()).and_then(|listed| {
+    let supported = listed.map_err(|error: Pkcs11OpenError| error.to_string()).and_then(|listed| {
         let mut needed = store_key::needed(&listed).to_vec();
         for mechanism in algorithms.iter().flat_map(|algorithm| mechanisms::needed(*algorithm)) {
             if !needed.contains(&mechanism) {

@@ -12,7 +12,7 @@ use cryptoki::{
 use exequatur_pkcs11_calls::Token;
 use exequatur_platform::private_file::{self, PrivateFileError};
 
-use super::{OpenError, PinRefusal, context::LiveSession, device::DeviceError};
+use super::{PinRefusal, Pkcs11OpenError, context::LiveSession, device::DeviceError};
 
 /// The minimum and maximum length of a PIN in bytes. Devices accept PINs of 4 to about 255 bytes.
 const PIN_BYTES_MIN: usize = 4;
@@ -89,14 +89,14 @@ impl From<PinRefusal> for DeviceError {
 
 /// Reads the PIN. An obviously malformed PIN is not tried, because a slot locks after a few
 /// failures.
-pub(super) fn read_pin(path: &Path) -> Result<AuthPin, OpenError> {
+pub(super) fn read_pin(path: &Path) -> Result<AuthPin, Pkcs11OpenError> {
     let bytes = private_file::read(path, PIN_BYTES_MIN, PIN_BYTES_MAX);
     if let Err(PrivateFileError::Missing { path }) = bytes {
-        return Err(OpenError::PinMissing { path });
+        return Err(Pkcs11OpenError::PinMissing { path });
     }
     let bytes = bytes?;
     let text = std::str::from_utf8(bytes.trim_ascii_end()).ok();
     let text = text.filter(|text| !text.contains(['\r', '\n']));
-    let text = text.ok_or_else(|| OpenError::PinMalformed { path: path.to_owned() })?;
+    let text = text.ok_or_else(|| Pkcs11OpenError::PinMalformed { path: path.to_owned() })?;
     Ok(AuthPin::from(text))
 }

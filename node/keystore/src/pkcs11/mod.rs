@@ -60,12 +60,12 @@ use self::{
     slot::OpenSlot,
 };
 use super::{
-    Custody, Health, HeldKey, KeyStore, KeyStoreError, Purpose, Records, Revision, Secret32,
-    Signer, checked_secret_name,
+    Custody, HeldKey, KeyStore, KeyStoreError, KeyStoreHealth, Purpose, Records, Revision,
+    Secret32, Signer, checked_secret_name,
 };
 
 pub(super) use inspect::{mechanisms_checked, reached};
-pub use open_error::{OpenError, PinRefusal};
+pub use open_error::{PinRefusal, Pkcs11OpenError};
 pub(super) use trial::{Trial, TrialKey};
 
 /// The default number of sessions. A fast device needs four to be busy with one node. With SoftHSM,
@@ -117,7 +117,7 @@ impl Pkcs11KeyStore {
         config: Pkcs11Config,
         entropy: Arc<dyn Entropy>,
         clock: Arc<dyn Clock>,
-    ) -> Result<Self, OpenError> {
+    ) -> Result<Self, Pkcs11OpenError> {
         let module = Module::load(&config.module)?;
         let slot = OpenSlot::find(module, &config.slot, &config.pin_file, Arc::clone(&clock))?;
         slot.log_in(&config.pin_file)?;
@@ -129,7 +129,8 @@ impl Pkcs11KeyStore {
             Arc::new(SlotDevice { slot: Arc::clone(&slot), copies: config.session_copies });
         // A pause of the whole machine is not time that a call spent in the device.
         let running = Arc::new(RunningClock::new(Arc::clone(&clock), settings.deadline / 4));
-        let pool = SessionPool::start(device, running, settings).map_err(OpenError::Thread)?;
+        let pool =
+            SessionPool::start(device, running, settings).map_err(Pkcs11OpenError::Thread)?;
         let (region, path) = (config.region, config.secrets_file);
         let secrets = SealedSecrets { slot: Arc::clone(&slot), region: region.clone(), path };
         let machinery = Arc::new(Machinery { pool, clock, rejected: AtomicU64::new(0) });
@@ -373,9 +374,9 @@ impl KeyStore for Pkcs11KeyStore {
         Some(Arc::new(SlotRecords::of(&self.slot)))
     }
 
-    fn health(&self) -> Health {
+    fn health(&self) -> KeyStoreHealth {
         let Machinery { pool, rejected, .. } = &*self.machinery;
-        Health {
+        KeyStoreHealth {
             available: lock(&self.signers).iter().all(|signer| signer.is_available()),
             workers_hung: pool.workers_hung(),
             deadlines_passed: pool.deadlines_passed(),
@@ -384,11 +385,11 @@ impl KeyStore for Pkcs11KeyStore {
     }
 }
 
-fn refuse_foreign_keys(slot: &OpenSlot, region: &RegionId) -> Result<(), OpenError> {
+fn refuse_foreign_keys(slot: &OpenSlot, region: &RegionId) -> Result<(), Pkcs11OpenError> {
     let session = slot.session(Access::Read)?;
     match keys::foreign_region(&*session.enter()?, region)? {
         None => Ok(()),
-        Some(found) => Err(OpenError::ForeignKeys {
+        Some(found) => Err(Pkcs11OpenError::ForeignKeys {
             slot: slot.label().to_owned(),
             expected: region.to_string(),
             found,

@@ -9,7 +9,7 @@ use super::device::DeviceError;
 /// The reason why a PKCS#11 key store cannot be opened.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum OpenError {
+pub enum Pkcs11OpenError {
     #[error("the HSM failed: {detail}")]
     Device { detail: String },
     #[error(
@@ -103,7 +103,7 @@ impl PinRefusal {
     }
 }
 
-impl From<DeviceError> for OpenError {
+impl From<DeviceError> for Pkcs11OpenError {
     fn from(error: DeviceError) -> Self {
         Self::Device { detail: error.to_string() }
     }

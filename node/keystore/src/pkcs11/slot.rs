@@ -16,7 +16,7 @@ use exequatur_pkcs11_calls::Token;
 use exequatur_platform::{clock::Clock, sync::lock};
 
 use super::{
-    OpenError,
+    Pkcs11OpenError,
     context::{Access, Entered, LiveSession, Module},
     device::DeviceError,
     login::{Login, read_pin},
@@ -72,7 +72,7 @@ impl OpenSlot {
         name: &SlotName,
         pin_file: &Path,
         clock: Arc<dyn Clock>,
-    ) -> Result<Self, OpenError> {
+    ) -> Result<Self, Pkcs11OpenError> {
         let entered = module.enter();
         let (slot, token) = search(&module, &entered, name)?;
         let found = (entered.life(), slot);
@@ -113,18 +113,18 @@ impl OpenSlot {
     }
 
     /// Logs in for the first time. Refuses to try the PIN if a wrong one would lock the slot.
-    pub(super) fn log_in(&self, pin_file: &Path) -> Result<(), OpenError> {
+    pub(super) fn log_in(&self, pin_file: &Path) -> Result<(), Pkcs11OpenError> {
         let slot = || self.label().to_owned();
         let token = self.token(&self.module.enter());
         let token = token.map_err(|error| self.module.failed(error))?;
         if token.is_locked || token.is_at_final_try {
-            return Err(OpenError::PinAtRisk { slot: slot() });
+            return Err(Pkcs11OpenError::PinAtRisk { slot: slot() });
         }
         let Err(error) = self.session(Access::Read) else { return Ok(()) };
         let refusal = lock(&self.login).refusal();
         Err(match (error, refusal) {
             (DeviceError::PinLocked | DeviceError::PinRefused, Some(reason)) => {
-                OpenError::PinRefused { slot: slot(), path: pin_file.to_owned(), reason }
+                Pkcs11OpenError::PinRefused { slot: slot(), path: pin_file.to_owned(), reason }
             }
             (error, _) => self.module.failed(error),
         })
@@ -256,7 +256,7 @@ fn search(
     module: &Module,
     entered: &Entered<'_>,
     name: &SlotName,
-) -> Result<(Slot, Token), OpenError> {
+) -> Result<(Slot, Token), Pkcs11OpenError> {
     let slots = entered.get_slots_with_token().map_err(|error| module.failed(error))?;
     let (mut found, mut seen) = (Vec::new(), Vec::new());
     for slot in slots {
@@ -270,12 +270,15 @@ fn search(
         }
     }
     if found.len() > 1 {
-        return Err(OpenError::SlotAmbiguous { name: name.to_string(), choices: uris(&found) });
+        return Err(Pkcs11OpenError::SlotAmbiguous {
+            name: name.to_string(),
+            choices: uris(&found),
+        });
     }
     found.pop().ok_or_else(|| {
         let nothing = || module.explained("no initialized slot".to_owned());
         let seen = if seen.is_empty() { nothing() } else { seen.join(", ") };
-        OpenError::SlotMissing { name: name.to_string(), seen }
+        Pkcs11OpenError::SlotMissing { name: name.to_string(), seen }
     })
 }
 

@@ -13,7 +13,7 @@ use tokio::{
 
 use super::{
     super::{
-        AdminClient, CallError, Cause, ConnectError, Credentials, Target,
+        AdminClient, CallError, Cause, ConnectError, OperatorCredentials, OperatorEndpoint,
         clients::{ClientsError, ClientsWatch},
     },
     lab::{
@@ -150,13 +150,14 @@ async fn a_client_refuses_a_service_of_another_authority() {
 #[tokio::test]
 async fn files_and_addresses_that_cannot_be_used_are_named() {
     let lab = Lab::remote().await;
-    let credentials = Credentials {
+    let credentials = OperatorCredentials {
         certificate: lab.path("none.pem"),
         private_key: lab.path("none.key"),
         ca: lab.path("ca.pem"),
     };
     let connect = async |address: &str| {
-        let target = Target::Tcp { address: address.to_owned(), credentials: credentials.clone() };
+        let target =
+            OperatorEndpoint::Tcp { address: address.to_owned(), credentials: credentials.clone() };
         AdminClient::connect(&target).await.unwrap_err().to_string()
     };
     assert!(connect(lab.address()).await.contains("none.key` does not exist"));
@@ -170,8 +171,9 @@ async fn files_and_addresses_that_cannot_be_used_are_named() {
 async fn without_a_node_the_client_asks_whether_one_runs() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("admin.sock");
-    let connect =
-        async || AdminClient::connect(&Target::Unix(path.clone())).await.unwrap_err().to_string();
+    let connect = async || {
+        AdminClient::connect(&OperatorEndpoint::Unix(path.clone())).await.unwrap_err().to_string()
+    };
     assert!(connect().await.ends_with("admin.sock`: is the node running?"));
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
     assert!(connect().await.ends_with("admin.sock`: is the node running?"));

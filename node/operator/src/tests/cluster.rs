@@ -25,7 +25,7 @@ use exequatur_ledger::{
         Build, Invitation, Invite, LEVELS, LevelRange, NodeDescription, NodeId, NodeTicket,
     },
 };
-use exequatur_operator::{RequestId, Revocation, Revoked, Revoker, Revoking};
+use exequatur_operator::{OperatorRequestId, RequestedRevocation, Revoked, Revoker, Revoking};
 use exequatur_policy::{
     drill::{Drill, DrillPlan, Obstacle},
     operator::Operator,
@@ -100,8 +100,8 @@ impl Revoker for MemoryCluster {
     fn revoke<'a>(
         &'a self,
         _operator: &'a Operator,
-        _id: RequestId,
-        revocation: &'a Revocation<'a>,
+        _id: OperatorRequestId,
+        revocation: &'a RequestedRevocation<'a>,
     ) -> Revoking<'a> {
         let RevocationTarget::Client(id) = revocation.target else {
             panic!("the tests revoke only clients")

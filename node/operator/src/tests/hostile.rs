@@ -9,7 +9,7 @@ use tokio::{io::AsyncReadExt as _, net::UnixStream, task::JoinSet};
 
 use super::{
     super::{
-        AdminClient, Target,
+        AdminClient, OperatorEndpoint,
         wire::{self, act_request::Action},
     },
     cluster::ticket,
@@ -199,7 +199,7 @@ async fn idle_connections_keep_no_operator_out() {
     for _ in 0..80 {
         open.push(UnixStream::connect(lab.path("admin.sock")).await.unwrap());
     }
-    let target = Target::Unix(lab.path("admin.sock"));
+    let target = OperatorEndpoint::Unix(lab.path("admin.sock"));
     let mut client = AdminClient::connect(&target).await.unwrap();
     client.status().await.unwrap();
     assert!(open[0].read_u8().await.is_err(), "the one that was idle longest has ended");

@@ -30,7 +30,7 @@ use self::certificate::{Authority, Pair};
 use super::{
     super::{
         AdminClient, AdminEndpoint, AdminListener, AdminParts, AdminService, ConnectError,
-        Credentials, RequestId, Target,
+        OperatorCredentials, OperatorEndpoint, OperatorRequestId,
     },
     cluster::MemoryCluster,
 };
@@ -131,7 +131,7 @@ impl Lab {
     }
 
     pub(super) async fn on_socket(&self) -> AdminClient {
-        AdminClient::connect(&Target::Unix(self.path("admin.sock"))).await.unwrap()
+        AdminClient::connect(&OperatorEndpoint::Unix(self.path("admin.sock"))).await.unwrap()
     }
 
     /// Connects with a certificate of the operators' CA for this SAN URI.
@@ -142,13 +142,14 @@ impl Lab {
     /// Connects with this certificate. With TLS 1.3, the client learns only later if the service
     /// refuses it.
     pub(super) async fn with(&self, pair: &Pair) -> Result<AdminClient, ConnectError> {
-        let credentials = Credentials {
+        let credentials = OperatorCredentials {
             certificate: self.path("client.pem"),
             private_key: self.path("client.key"),
             ca: self.path("ca.pem"),
         };
         pair.write(self.directory.path(), "client");
-        AdminClient::connect(&Target::Tcp { address: self.address.clone(), credentials }).await
+        AdminClient::connect(&OperatorEndpoint::Tcp { address: self.address.clone(), credentials })
+            .await
     }
 
     pub(super) fn stop(&mut self) {
@@ -172,6 +173,6 @@ pub(super) fn expired(leaf: &mut CertificateParams) {
     leaf.not_after = date_time_ymd(2021, 1, 1);
 }
 
-pub(super) fn id() -> RequestId {
-    RequestId::draw(&SystemEntropy::default()).unwrap()
+pub(super) fn id() -> OperatorRequestId {
+    OperatorRequestId::draw(&SystemEntropy::default()).unwrap()
 }

@@ -13,7 +13,7 @@ use exequatur_policy::{
 use rcgen::SanType;
 
 use super::{
-    super::{AdminClient, CallError, Cause, Revocation},
+    super::{AdminClient, CallError, Cause, RequestedRevocation},
     cluster::{invite, node, status, ticket},
     lab::{Lab, NODE, OPERATOR, VIEWER, id},
 };
@@ -54,7 +54,7 @@ async fn call(client: &mut AdminClient, action: Action) -> Option<Cause> {
             let target = RevocationTarget::Client("orders");
             let measure = RevocationMode::Block(Ttl::from_seconds(60));
             client
-                .revoke(id(), &Revocation { target, measure, home: None, reason: None })
+                .revoke(id(), &RequestedRevocation { target, measure, home: None, reason: None })
                 .await
                 .map(drop)
         }

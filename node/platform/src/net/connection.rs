@@ -22,7 +22,7 @@ use crate::net::activity::{Activity, Lapse, Watched};
 use crate::net::bodies::Bodies;
 use crate::net::body::RequestBody;
 use crate::net::limits::Limits;
-use crate::net::listener::{Origin, Remote};
+use crate::net::listener::{Remote, RemoteOrigin};
 use crate::net::protocol::builder;
 use crate::net::streaming::kept;
 use crate::net::target::names_one_addressee;
@@ -73,7 +73,7 @@ struct Session<S> {
 pub(crate) async fn serve_connection<S: Answers>(
     shared: Arc<Shared<S>>,
     io: impl Transport,
-    origin: Origin,
+    origin: RemoteOrigin,
     activity: Arc<Activity>,
 ) {
     let Some(acceptor) = &shared.tls else {
@@ -136,7 +136,11 @@ impl<S> Answers for S where
 {
 }
 
-fn handshake_failed(meters: &ConnectionMeters, origin: Origin, error: &dyn std::error::Error) {
+fn handshake_failed(
+    meters: &ConnectionMeters,
+    origin: RemoteOrigin,
+    error: &dyn std::error::Error,
+) {
     meters.handshake_failures.inc();
     tracing::debug!(network = %origin, %error, "TLS handshake failed");
 }

@@ -35,23 +35,23 @@ pub trait Listener: Send {
     ///
     /// # Errors
     /// The connection was lost before it was accepted, or the system is out of resources.
-    fn accept(&mut self) -> impl Future<Output = io::Result<(Self::Io, Origin)>> + Send;
+    fn accept(&mut self) -> impl Future<Output = io::Result<(Self::Io, RemoteOrigin)>> + Send;
 }
 
 impl Listener for TcpListener {
     type Io = TcpStream;
 
-    async fn accept(&mut self) -> io::Result<(TcpStream, Origin)> {
+    async fn accept(&mut self) -> io::Result<(TcpStream, RemoteOrigin)> {
         let (stream, address) = Self::accept(self).await?;
         // A response is one small write, which Nagle's algorithm would only delay.
         stream.set_nodelay(true)?;
-        Ok((stream, Origin::Network(address)))
+        Ok((stream, RemoteOrigin::Network(address)))
     }
 }
 
 /// The origin of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum RemoteOrigin {
     /// The network address of the peer, or of a proxy in front of it.
     Network(SocketAddr),
     /// A process on this machine.
@@ -61,7 +61,7 @@ pub enum Origin {
     },
 }
 
-impl fmt::Display for Origin {
+impl fmt::Display for RemoteOrigin {
     /// Formats the origin for logs. An address is reduced to its network.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -75,7 +75,7 @@ impl fmt::Display for Origin {
 #[derive(Clone, Debug)]
 pub struct Remote {
     /// The origin of the connection.
-    pub origin: Origin,
+    pub origin: RemoteOrigin,
     /// The certificates that the peer proved to own, leaf first, or `None` without TLS client
     /// authentication.
     pub certificates: Option<Arc<[CertificateDer<'static>]>>,
@@ -86,8 +86,8 @@ impl Remote {
     #[must_use]
     pub const fn address(&self) -> Option<IpAddr> {
         match self.origin {
-            Origin::Network(address) => Some(address.ip()),
-            Origin::Local { .. } => None,
+            RemoteOrigin::Network(address) => Some(address.ip()),
+            RemoteOrigin::Local { .. } => None,
         }
     }
 }
@@ -98,9 +98,9 @@ mod tests {
 
     #[test]
     fn an_origin_is_shown_without_the_host() {
-        let network = Origin::Network("192.0.2.77:443".parse().unwrap());
+        let network = RemoteOrigin::Network("192.0.2.77:443".parse().unwrap());
         assert_eq!(network.to_string(), "192.0.2.0/24");
-        assert_eq!(Origin::Local { uid: 7 }.to_string(), "user 7");
+        assert_eq!(RemoteOrigin::Local { uid: 7 }.to_string(), "user 7");
     }
 
     #[tokio::test]

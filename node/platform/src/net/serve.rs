@@ -12,7 +12,7 @@ use crate::net::activity::Activity;
 pub use crate::net::connection::Answers;
 use crate::net::connection::{FAREWELL, Shared, serve_connection};
 use crate::net::limits::Limits;
-use crate::net::listener::{Listener, Origin};
+use crate::net::listener::{Listener, RemoteOrigin};
 use crate::net::tls::Tls;
 use crate::telemetry::metrics::ConnectionMeters;
 
@@ -102,7 +102,10 @@ fn end_idlest(open: &mut HashMap<Id, Arc<Activity>>) -> bool {
 }
 
 /// Waits for the next connection, and retries after errors.
-pub async fn next_connection<L: Listener>(listener: &mut L, limits: &Limits) -> (L::Io, Origin) {
+pub async fn next_connection<L: Listener>(
+    listener: &mut L,
+    limits: &Limits,
+) -> (L::Io, RemoteOrigin) {
     let mut logged = false;
     loop {
         match listener.accept().await {

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::authenticate::ClientCertificate;
+use exequatur_exchange::authenticate::ProvedCertificate;
 use exequatur_platform::net::tls::provider;
 use exequatur_policy::{
     client::{CertificateName, ClientAuth, ClientId, KnownCertificate},
@@ -71,7 +71,7 @@ impl ClientAuthorities {
         client: &str,
         chain: &[CertificateDer<'_>],
         now: UnixTime,
-    ) -> Option<ClientCertificate> {
+    ) -> Option<ProvedCertificate> {
         let (leaf, intermediates) = chain.split_first()?;
         let (_, parsed) = x509_parser::parse_x509_certificate(leaf).ok()?;
         let names = parsed.subject_alternative_name().ok()?;
@@ -89,7 +89,7 @@ impl ClientAuthorities {
         let signed_for_client = self.0.get(&ClientId::new(client)).is_some_and(|authorities| {
             authorities.verify_client_cert(leaf, intermediates, at).is_ok()
         });
-        Some(ClientCertificate { sha256: sha256(leaf), names: names.collect(), signed_for_client })
+        Some(ProvedCertificate { sha256: sha256(leaf), names: names.collect(), signed_for_client })
     }
 }
 

@@ -7,7 +7,7 @@ use base64::{
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
 };
 use exequatur_core::refusal::{self, Refusal};
-use exequatur_exchange::authenticate::{Attestation, Credentials};
+use exequatur_exchange::authenticate::{Attestation, ClientCredentials};
 use http::{
     HeaderMap, HeaderName,
     header::{AUTHORIZATION, PROXY_AUTHORIZATION},
@@ -35,7 +35,7 @@ const ANY_PADDING: GeneralPurposeConfig =
 ///
 /// # Errors
 /// A parameter is repeated, or the Authorization header cannot be read.
-pub(super) fn collect(headers: &HeaderMap, form: &Form) -> Result<Credentials, Refusal> {
+pub(super) fn collect(headers: &HeaderMap, form: &Form) -> Result<ClientCredentials, Refusal> {
     let basic = basic(headers, &AUTHORIZATION)?;
     let client_id = form.optional("client_id")?;
     let secret = form.optional("client_secret")?;
@@ -48,22 +48,22 @@ pub(super) fn collect(headers: &HeaderMap, form: &Form) -> Result<Credentials, R
             if client_id.is_some_and(|named| named != id) {
                 return Err(failed("`client_id` is not the id in the Authorization header"));
             }
-            Ok(Credentials::Secret { client_id: id, secret, in_body: false })
+            Ok(ClientCredentials::Secret { client_id: id, secret, in_body: false })
         }
-        (None, Some(secret), None) => Ok(Credentials::Secret {
+        (None, Some(secret), None) => Ok(ClientCredentials::Secret {
             client_id: client_id
                 .ok_or_else(|| failed("the body has `client_secret` without `client_id`"))?
                 .to_owned(),
             secret: Zeroizing::new(secret.to_owned()),
             in_body: true,
         }),
-        (None, None, Some(assertion)) => Ok(Credentials::Assertion {
+        (None, None, Some(assertion)) => Ok(ClientCredentials::Assertion {
             kind: kind.unwrap_or_default().to_owned(),
             assertion: Zeroizing::new(assertion.to_owned()),
             client_id: client_id.map(str::to_owned),
             published: None,
         }),
-        _ => Ok(Credentials::Several),
+        _ => Ok(ClientCredentials::Several),
     }
 }
 
@@ -72,9 +72,9 @@ pub(super) fn collect(headers: &HeaderMap, form: &Form) -> Result<Credentials, R
 ///
 /// # Errors
 /// The `Proxy-Authorization` header cannot be read.
-pub(super) fn of_gateway(headers: &HeaderMap) -> Result<Credentials, Refusal> {
+pub(super) fn of_gateway(headers: &HeaderMap) -> Result<ClientCredentials, Refusal> {
     let basic = basic(headers, &PROXY_AUTHORIZATION)?;
-    Ok(basic.map_or(Credentials::Absent, |(client_id, secret)| Credentials::Secret {
+    Ok(basic.map_or(ClientCredentials::Absent, |(client_id, secret)| ClientCredentials::Secret {
         client_id,
         secret,
         in_body: false,
@@ -87,7 +87,7 @@ fn failed(cause: &'static str) -> Refusal {
 
 /// Reads a client attestation and its proof. An attestation without a proof is useless, and the
 /// proof of another protocol is not accepted.
-fn attestation(headers: &HeaderMap, client_id: Option<&str>) -> Result<Credentials, Refusal> {
+fn attestation(headers: &HeaderMap, client_id: Option<&str>) -> Result<ClientCredentials, Refusal> {
     let sole = |name: &HeaderName| {
         let mut values = headers.get_all(name).iter();
         match (values.next(), values.next()) {
@@ -100,10 +100,10 @@ fn attestation(headers: &HeaderMap, client_id: Option<&str>) -> Result<Credentia
             (Some(_), Some(_)) => Err(Refusal::from(refusal::CLIENT_AUTHENTICATION_REPEATED)),
         }
     };
-    let Some(attestation) = sole(&ATTESTATION)? else { return Ok(Credentials::Absent) };
+    let Some(attestation) = sole(&ATTESTATION)? else { return Ok(ClientCredentials::Absent) };
     let proof = sole(&ATTESTATION_PROOF)?;
     let proof = proof.ok_or_else(|| failed("the attestation came without a proof"))?;
-    Ok(Credentials::Attestation(Attestation {
+    Ok(ClientCredentials::Attestation(Attestation {
         attestation,
         proof,
         client_id: client_id.map(str::to_owned),
@@ -154,7 +154,7 @@ mod tests {
 
     use super::*;
 
-    fn collected(authorization: Option<&str>, body: &str) -> Result<Credentials, RefusalId> {
+    fn collected(authorization: Option<&str>, body: &str) -> Result<ClientCredentials, RefusalId> {
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, "application/x-www-form-urlencoded".parse().unwrap());
         let form = Form::parse(&headers, body.as_bytes()).unwrap();
@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn decodes_id_and_secret_of_a_basic_header() {
         let collected = collected(Some(&basic_header("a%3Ab:s%2B%20")), "").unwrap();
-        let Credentials::Secret { client_id, secret, in_body: false } = collected else {
+        let ClientCredentials::Secret { client_id, secret, in_body: false } = collected else {
             panic!("{collected:?}")
         };
         assert_eq!((client_id.as_str(), secret.as_str()), ("a:b", "s+ "));
@@ -182,7 +182,7 @@ mod tests {
         for joined in ["a:b", "a:bc", "a:bcd", "ab:\u{3ff}\u{3ff}"] {
             let header = format!("Basic {}", URL_SAFE_NO_PAD.encode(joined));
             let collected = collected(Some(&header), "");
-            assert!(matches!(collected, Ok(Credentials::Secret { .. })), "{joined}");
+            assert!(matches!(collected, Ok(ClientCredentials::Secret { .. })), "{joined}");
         }
     }
 
@@ -191,9 +191,12 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.insert(AUTHORIZATION, "Bearer x".parse().unwrap());
         headers.insert(ATTESTATION, "a.b.c".parse().unwrap());
-        assert!(matches!(of_gateway(&headers), Ok(Credentials::Absent)));
+        assert!(matches!(of_gateway(&headers), Ok(ClientCredentials::Absent)));
         headers.insert(PROXY_AUTHORIZATION, basic_header("a:b").parse().unwrap());
-        assert!(matches!(of_gateway(&headers), Ok(Credentials::Secret { in_body: false, .. })));
+        assert!(matches!(
+            of_gateway(&headers),
+            Ok(ClientCredentials::Secret { in_body: false, .. })
+        ));
         headers.insert(PROXY_AUTHORIZATION, "Bearer x".parse().unwrap());
         let refusal = of_gateway(&headers).unwrap_err();
         assert_eq!(refusal.id, refusal::CLIENT_AUTHENTICATION_FAILED);
@@ -203,10 +206,13 @@ mod tests {
     fn two_ways_at_once_are_several() {
         let header = basic_header("a:b");
         for body in ["client_secret=b&client_id=a", "client_assertion=x"] {
-            assert!(matches!(collected(Some(&header), body), Ok(Credentials::Several)), "{body}");
+            assert!(
+                matches!(collected(Some(&header), body), Ok(ClientCredentials::Several)),
+                "{body}"
+            );
         }
         let both = collected(None, "client_secret=b&client_id=a&client_assertion=x");
-        assert!(matches!(both, Ok(Credentials::Several)));
+        assert!(matches!(both, Ok(ClientCredentials::Several)));
     }
 
     #[test]
@@ -230,8 +236,8 @@ mod tests {
             collect(&headers, &form).map_err(|refusal| refusal.id)
         };
         let both = collected(&[ATTESTATION, ATTESTATION_PROOF]);
-        assert!(matches!(both, Ok(Credentials::Attestation(_))));
-        assert!(matches!(collected(&[ATTESTATION_PROOF]), Ok(Credentials::Absent)));
+        assert!(matches!(both, Ok(ClientCredentials::Attestation(_))));
+        assert!(matches!(collected(&[ATTESTATION_PROOF]), Ok(ClientCredentials::Absent)));
         let failed = collected(&[ATTESTATION]).err();
         assert_eq!(failed, Some(refusal::CLIENT_AUTHENTICATION_FAILED));
         let twice = collected(&[ATTESTATION, ATTESTATION_PROOF, ATTESTATION_PROOF]).err();

@@ -47,9 +47,7 @@ use exequatur_policy::{
     region_policy::RegionPolicy,
     subject::PairwiseKey,
 };
-use exequatur_providers::{
-    Fetch, FetchError, Form, Freshness, IssuerKeys, IssuerSource, RemoteUrl,
-};
+use exequatur_providers::{Fetch, FetchError, IssuerSource, KeyAges, KeySets, PostForm, RemoteUrl};
 use exequatur_revocation::{DrawnList, Feed, IssuedAt, SharedView, StatusIndexes, ViewAge};
 use exequatur_store::Store;
 use exequatur_verify::{
@@ -192,7 +190,7 @@ impl Fetch for Jwks {
     fn fetch<'a>(
         &'a self,
         _: &'a RemoteUrl,
-        _: Option<Form>,
+        _: Option<PostForm>,
     ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
         Box::pin(async { Ok(Bytes::from(self.0.clone())) })
     }
@@ -308,7 +306,7 @@ impl Lab {
         let jwks = json!({"keys": [provider.public.to_jwk(Algorithm::Es256)]});
         let fetch = Arc::new(Jwks(jwks.to_string()));
         let keys = IssuerSource::new(GLOBAL, Some("https://login.example.com/keys"), fetch);
-        let keys = IssuerKeys::new([keys.unwrap()], Freshness::STANDARD, Arc::clone(&time));
+        let keys = KeySets::new([keys.unwrap()], KeyAges::STANDARD, Arc::clone(&time));
         let store = FaultyStore::new().await;
         let database: Arc<dyn Store> = Arc::<FaultyStore>::clone(&store);
         let (audit, writer) =
@@ -321,7 +319,7 @@ impl Lab {
         let rate = |id: &str| (id.to_owned(), ClientRate { per_second: many, burst: many });
         let (own, feeds) = (Arc::<SystemEntropy>::clone(&entropy), metrics.status_lists.clone());
         let feed = Feed::new(&policy.issuer, own, feeds);
-        let client_keys = IssuerKeys::new([], Freshness::STANDARD, Arc::clone(&time)).unwrap();
+        let client_keys = KeySets::new([], KeyAges::STANDARD, Arc::clone(&time)).unwrap();
         let served = Served {
             documents: documents(&policy),
             policy,

@@ -12,7 +12,7 @@ use exequatur_exchange::revocation::Revocation;
 use exequatur_issuance::audit::Counted;
 use exequatur_platform::{
     clock::Clock as _,
-    net::listener::{Origin, Remote},
+    net::listener::{Remote, RemoteOrigin},
     telemetry::{logs::testing::LogLines, metrics::Endpoint},
 };
 use exequatur_policy::client::ClientId;
@@ -107,7 +107,7 @@ async fn a_condition_decides_about_each_request_with_the_same_token() {
         lab.facade.rules.show_complete(policy_of(&format!("{REGION}{condition}")));
         let global_token = lab.provider_token("1");
         let send = async |address: [u8; 4]| {
-            let origin = Origin::Network((address, 443).into());
+            let origin = RemoteOrigin::Network((address, 443).into());
             let query = format!("resource={ORDERS}&swap=true");
             let question = question(&query, &format!("Bearer {global_token}"));
             ask(&lab, question.extension(Remote { origin, certificates: None })).await

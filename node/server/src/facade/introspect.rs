@@ -13,11 +13,11 @@ use exequatur_exchange::{
     introspection::{
         Introspection, introspect, introspect_foreign, introspect_unknown, judge_view,
     },
-    seal::OpenError,
+    seal::UnsealError,
     stored_subject::StoredSubject,
     token::{OpaqueToken, OpaqueUse, RegionalToken},
 };
-use exequatur_issuance::stored_tokens::{Sender, StoredTokenError};
+use exequatur_issuance::stored_tokens::{LookupSender, StoredTokenError};
 use exequatur_ledger::{KeyPurpose, Ledger};
 use exequatur_platform::net::is_media_type;
 use exequatur_policy::freshness::ViewFacts;
@@ -72,7 +72,7 @@ impl TokenLookup {
     /// Looks a text up.
     pub(super) async fn of(facade: &Facade, text: &str) -> Result<Self, Refused> {
         let (found, read) = if OpaqueToken::is_one(OpaqueUse::Access, text) {
-            (find_opaque(facade, text, Sender::Stranger).await?, None)
+            (find_opaque(facade, text, LookupSender::Stranger).await?, None)
         } else {
             find_signed(facade, text)
         };
@@ -167,7 +167,7 @@ pub(super) async fn find(
     text: &str,
 ) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
     if OpaqueToken::is_one(OpaqueUse::Access, text) {
-        find_opaque(facade, text, Sender::Client).await
+        find_opaque(facade, text, LookupSender::Client).await
     } else {
         Ok(find_signed(facade, text).0)
     }
@@ -176,7 +176,7 @@ pub(super) async fn find(
 async fn find_opaque(
     facade: &Facade,
     text: &str,
-    sender: Sender,
+    sender: LookupSender,
 ) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
     let digest = sha256(text.as_bytes());
     if let Some(known) = facade.tokens.find(&digest) {
@@ -197,7 +197,9 @@ async fn completed(
     token: Arc<RegionalToken>,
 ) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
     let Some(id) = token.stored_id() else { return Ok(Some(token)) };
-    let Some(stored) = find_stored(facade, id, Sender::Stranger).await? else { return Ok(None) };
+    let Some(stored) = find_stored(facade, id, LookupSender::Stranger).await? else {
+        return Ok(None);
+    };
     let token = Arc::new(Arc::unwrap_or_clone(token).complete(stored));
     facade.tokens.keep(&sha256(text.as_bytes()), &token);
     Ok(Some(token))
@@ -211,7 +213,8 @@ pub(super) async fn find_login(
     if !OpaqueToken::is_one(OpaqueUse::Refresh, refresh_token) {
         return Ok(None);
     }
-    let stored = find_stored(facade, sha256(refresh_token.as_bytes()), Sender::Client).await?;
+    let stored =
+        find_stored(facade, sha256(refresh_token.as_bytes()), LookupSender::Client).await?;
     Ok(stored.as_ref().and_then(StoredLogin::from_stored))
 }
 
@@ -227,7 +230,7 @@ pub(super) async fn find_subject(
 pub(super) async fn find_stored(
     facade: &Facade,
     id: [u8; 32],
-    sender: Sender,
+    sender: LookupSender,
 ) -> Result<Option<Map<String, Value>>, StoredTokenError> {
     // A token may still be valid although it has expired by this machine's clock, which may be
     // ahead.
@@ -337,7 +340,7 @@ fn find_foreign(
 /// Such a token must not be reported as inactive.
 pub(super) fn refuse_unreadable(token: Option<&RegionalToken>) -> Result<(), Refused> {
     match token.map(RegionalToken::sealed) {
-        Some(Err(error @ OpenError::KeyUnknown { .. })) => {
+        Some(Err(error @ UnsealError::KeyUnknown { .. })) => {
             Err(Refused::because(refusal::SEAL_KEY_MISSING, &error))
         }
         _ => Ok(()),

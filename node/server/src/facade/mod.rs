@@ -71,7 +71,7 @@ use exequatur_platform::{
     clock::Clock, entropy::Entropy, rate::ClientRateLimiter, telemetry::metrics::Metrics,
 };
 use exequatur_policy::{region_policy::RegionPolicy, subject::PairwiseKey};
-use exequatur_providers::{Fetch, Introspector, IssuerKeys};
+use exequatur_providers::{Fetch, Introspector, KeySets};
 use exequatur_revocation::{
     Feed, IssuedAt, Outbox, PublishedLists, SharedView, StatusIndexes, ViewAge,
 };
@@ -156,9 +156,9 @@ pub(crate) struct SharedState {
     /// The refusals of unauthenticated requests, which are recorded as counts.
     pub(crate) counted: Arc<CountedRefusals>,
     /// The keys of global issuers.
-    pub(crate) keys: Arc<IssuerKeys>,
+    pub(crate) keys: Arc<KeySets>,
     /// The keys that clients publish, by URL.
-    pub(crate) client_keys: Arc<IssuerKeys>,
+    pub(crate) client_keys: Arc<KeySets>,
     /// Stored data of tokens.
     pub(crate) stored_tokens: Arc<StoredTokens>,
     /// The region's database, which contains the tokens that a logout ends.

@@ -15,7 +15,7 @@ use exequatur_core::{
     region::{RegionId, RegionNumber},
 };
 use exequatur_exchange::audit::{AuditRecord, Event};
-use exequatur_issuance::{drills::Drills, statement::GrantInput};
+use exequatur_issuance::{drills::Drills, statement::Evidence};
 use exequatur_platform::sync::lock;
 use exequatur_policy::operator::Action;
 
@@ -100,7 +100,7 @@ impl Neighbours {
         let record = AuditRecord::new(now, None, event);
         audit.record_only(&record).await.map_err(|error| failed(&error))?;
         let tail = store.audit_tail().await.map_err(|error| failed(&error))?;
-        let grant_input = GrantInput {
+        let evidence = Evidence {
             iss: self.facade.policy().issuer.clone(),
             iat: now,
             sha256: digest.to_string(),
@@ -109,7 +109,7 @@ impl Neighbours {
             root: Fixed(tail.root()).to_string(),
             requested_by: Some(name.to_string()),
         };
-        let signed = self.facade.issuer.sign_evidence(&grant_input).await;
+        let signed = self.facade.issuer.sign_evidence(&evidence).await;
         Ok(signed.map_err(|error| failed(&error))?.as_str().to_owned())
     }
 

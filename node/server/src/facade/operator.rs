@@ -10,10 +10,12 @@ use exequatur_exchange::{
 };
 use exequatur_issuance::audit::{AuditItem, AuditLog};
 use exequatur_ledger::Revoke;
-use exequatur_operator::{Effect, RequestId, Revocation, RevokeError, Revoked};
+use exequatur_operator::{
+    OperatorRequestId, RequestedRevocation, RevocationEffect, RevokeError, Revoked,
+};
 use exequatur_platform::clock::within;
 use exequatur_policy::operator::Operator;
-use exequatur_revocation::{Draft, Ended, Outbox, Sent, Tally};
+use exequatur_revocation::{Draft, Ended, Outbox, RevocationTally, Sent};
 use exequatur_store::Store;
 use tokio::time::Instant;
 
@@ -41,8 +43,8 @@ impl Facade {
     pub(crate) async fn revoke(
         self: &Arc<Self>,
         operator: &Operator,
-        id: RequestId,
-        revocation: &Revocation<'_>,
+        id: OperatorRequestId,
+        revocation: &RequestedRevocation<'_>,
         store: &dyn Store,
     ) -> Result<Revoked, RevokeError> {
         let (measure, facade) = (revocation.measure, self.of_home(revocation.home)?);
@@ -105,7 +107,7 @@ impl Facade {
         revocations: &[Revoke],
         before: &RevocationView,
         store: &dyn Store,
-    ) -> Effect {
+    ) -> RevocationEffect {
         let now = self.shared.clock.now();
         let of_one = |alive: bool| Some(Ended { tokens: alive.into(), known: true });
         let ended = if let RevocationTarget::Token(token) = named {
@@ -113,7 +115,7 @@ impl Facade {
         } else if let RevocationTarget::Login(login) = named {
             of_one(login.expires > now && !before.is_marked(login.status))
         } else {
-            let tally = Tally { revocations, issuer: self.seal.region, before, now };
+            let tally = RevocationTally { revocations, issuer: self.seal.region, before, now };
             let count = tally.count(store, self.shared.revocations.past(now));
             match within(COUNT_MAX, count).await {
                 Ok(Ok(ended)) => Some(ended),
@@ -126,7 +128,7 @@ impl Facade {
         };
         let mut homes = revocation::homes(&self.policy, named);
         let is_home = homes.remove(&self.policy.region);
-        Effect {
+        RevocationEffect {
             region: self.policy.region.to_string(),
             ended: ended.map(|ended| ended.tokens),
             known: ended.is_some_and(|ended| ended.known)

@@ -18,8 +18,8 @@ use exequatur_core::{
 use exequatur_exchange::{
     audit::{AuditRecord, Event},
     authenticate::{
-        Attestation, AuthenticatedClient, ClaimedKey, Credentials, KeySource, Replay, authenticate,
-        challenged_until, needs_newer_keys,
+        Attestation, AuthenticatedClient, ClaimedKey, ClientCredentials, KeySource, Replay,
+        authenticate, challenged_until, needs_newer_keys,
     },
     binding,
     token::RegionalToken,
@@ -241,22 +241,22 @@ impl<'f> Call<'f> {
         } else {
             credentials::collect(&parts.headers, form)?
         };
-        if matches!(credentials, Credentials::Absent) {
+        if matches!(credentials, ClientCredentials::Absent) {
             credentials = self.certificate(parts, form)?;
         }
         match &mut credentials {
-            Credentials::Assertion { assertion, published, .. } => {
+            ClientCredentials::Assertion { assertion, published, .. } => {
                 *published = self.published_keys(assertion, None).await?;
             }
-            Credentials::Attestation(brought) => {
+            ClientCredentials::Attestation(brought) => {
                 brought.published = self.published_keys(&brought.attestation, None).await?;
                 let nonces = &self.facade.seal.digest;
                 brought.challenged_until = challenged_until(&brought.proof, nonces, self.now);
             }
-            Credentials::Absent
-            | Credentials::Certificate { .. }
-            | Credentials::Secret { .. }
-            | Credentials::Several => {}
+            ClientCredentials::Absent
+            | ClientCredentials::Certificate { .. }
+            | ClientCredentials::Secret { .. }
+            | ClientCredentials::Several => {}
         }
         let mut client = authenticate(self.policy(), &credentials, self.now);
         if client.is_err() && self.renew_published_keys(&mut credentials).await? {
@@ -267,16 +267,21 @@ impl<'f> Call<'f> {
 
     /// Fetches published keys once more if newer ones may verify the assertion.
     /// Returns true if there are newer keys.
-    async fn renew_published_keys(&self, credentials: &mut Credentials) -> Result<bool, Refused> {
+    async fn renew_published_keys(
+        &self,
+        credentials: &mut ClientCredentials,
+    ) -> Result<bool, Refused> {
         let (assertion, published) = match credentials {
-            Credentials::Assertion { assertion, published, .. } => (assertion.as_str(), published),
-            Credentials::Attestation(Attestation { attestation, published, .. }) => {
+            ClientCredentials::Assertion { assertion, published, .. } => {
+                (assertion.as_str(), published)
+            }
+            ClientCredentials::Attestation(Attestation { attestation, published, .. }) => {
                 (attestation.as_str(), published)
             }
-            Credentials::Absent
-            | Credentials::Certificate { .. }
-            | Credentials::Secret { .. }
-            | Credentials::Several => return Ok(false),
+            ClientCredentials::Absent
+            | ClientCredentials::Certificate { .. }
+            | ClientCredentials::Secret { .. }
+            | ClientCredentials::Several => return Ok(false),
         };
         let Some(failed) = published.clone() else { return Ok(false) };
         if !needs_newer_keys(self.policy(), assertion, &failed) {
@@ -317,29 +322,30 @@ impl<'f> Call<'f> {
 
     /// Identifies a client that sends no credentials other than its TLS certificate (RFC 8705
     /// section 2).
-    fn certificate(&self, parts: &Parts, form: &Form) -> Result<Credentials, Refused> {
+    fn certificate(&self, parts: &Parts, form: &Form) -> Result<ClientCredentials, Refused> {
         let remote = parts.extensions.get::<Remote>();
         let chain = remote.and_then(|remote| remote.certificates.as_deref());
         let (Some(chain), Some(client)) = (chain, form.optional("client_id")?) else {
-            return Ok(Credentials::Absent);
+            return Ok(ClientCredentials::Absent);
         };
         let certificate = self.facade.authorities.read(client, chain, self.now);
-        Ok(certificate.map_or(Credentials::Absent, |certificate| Credentials::Certificate {
-            client_id: client.to_owned(),
-            certificate,
+        Ok(certificate.map_or(ClientCredentials::Absent, |certificate| {
+            ClientCredentials::Certificate { client_id: client.to_owned(), certificate }
         }))
     }
 
     /// Returns the refusal of a request without valid credentials. If there are no credentials, RFC
     /// 9701 section 4 requires status 400, and RFC 6749 section 5.2 requires 401.
-    fn unauthenticated(&self, credentials: &Credentials, refusal: Refusal) -> Refusal {
+    fn unauthenticated(&self, credentials: &ClientCredentials, refusal: Refusal) -> Refusal {
         let id = refusal.id;
         let introspects = self.endpoint == Endpoint::Introspect;
         let goes_by_time = match credentials {
-            Credentials::Assertion { .. } => id == refusal::CLIENT_ASSERTION_TIME,
+            ClientCredentials::Assertion { .. } => id == refusal::CLIENT_ASSERTION_TIME,
             // These refusals do not say if the cause was the time.
-            Credentials::Attestation(_) | Credentials::Certificate { .. } => true,
-            Credentials::Absent | Credentials::Secret { .. } | Credentials::Several => false,
+            ClientCredentials::Attestation(_) | ClientCredentials::Certificate { .. } => true,
+            ClientCredentials::Absent
+            | ClientCredentials::Secret { .. }
+            | ClientCredentials::Several => false,
         };
         if introspects && id == refusal::CLIENT_AUTHENTICATION_MISSING {
             refusal::INTROSPECTION_UNAUTHENTICATED.into()

@@ -10,7 +10,9 @@ use exequatur_core::{
 };
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
-    gateway::{Conditions, Denial, Presentation, depends_on_clock, is_of_region, reusable_until},
+    gateway::{
+        Denial, GatewayConditions, Presentation, depends_on_clock, is_of_region, reusable_until,
+    },
     introspection::Introspection,
 };
 use exequatur_policy::region_policy::RegionPolicy;
@@ -114,7 +116,7 @@ fn conditions<'p>(
     client: &AuthenticatedClient<'_>,
     form: &Form,
     is_form: bool,
-) -> Result<Conditions<'p>, Refused> {
+) -> Result<GatewayConditions<'p>, Refused> {
     let is_known = if is_form { form.has_only(&OF_FORM) } else { form.has_only(&OF_URL) };
     if !is_known {
         return Err(refusal::PARAMETER_NOT_ACCEPTED.into());
@@ -123,7 +125,7 @@ fn conditions<'p>(
     let scopes = scopes.map(str::to_owned).collect();
     let roles = form.all("role").map(str::to_owned).collect();
     let resource = form.required("resource")?;
-    Ok(Conditions::new(call.policy(), other, client, resource, scopes, roles)?)
+    Ok(GatewayConditions::new(call.policy(), other, client, resource, scopes, roles)?)
 }
 
 /// Reads the token from the header `Authorization`. Another scheme is for the service.
@@ -170,7 +172,7 @@ fn judge(
 async fn swapped(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
-    conditions: &Conditions<'_>,
+    conditions: &GatewayConditions<'_>,
     sent: &SentToken<'_>,
 ) -> Result<Judged, Refused> {
     let key = conditions.cache_key(client, &decision_digest(call, sent.text));
@@ -228,7 +230,7 @@ fn cached(
 async fn exchange(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
-    conditions: &Conditions<'_>,
+    conditions: &GatewayConditions<'_>,
     key: [u8; 32],
     global_token: &str,
 ) -> Result<Judged, Refused> {
@@ -264,7 +266,7 @@ async fn exchange(
 
 fn check(
     call: &Call<'_>,
-    conditions: &Conditions<'_>,
+    conditions: &GatewayConditions<'_>,
     token: &Introspection,
     sent: &SentToken<'_>,
     headers: &HeaderMap,

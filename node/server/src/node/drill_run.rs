@@ -18,7 +18,7 @@ use exequatur_core::{
 use exequatur_drill_report::{Figures, rounded};
 use exequatur_exchange::audit::{AuditRecord, Event};
 use exequatur_issuance::drills::RunningDrill;
-use exequatur_ledger::{Hold, RegionState};
+use exequatur_ledger::{RegionState, ReturnDelay};
 use exequatur_platform::{
     clock::{Clock, every},
     telemetry::metrics::Metrics,
@@ -253,7 +253,11 @@ impl DrillRunner {
         let consensus = &self.view.consensus;
         let (own, change) = (consensus.own().region, self.change(RegionState::Active, None));
         loop {
-            let hold = if self.view.audit.authorizes() { Hold::None } else { Hold::NoAuditLog };
+            let hold = if self.view.audit.authorizes() {
+                ReturnDelay::None
+            } else {
+                ReturnDelay::NoAuditLog
+            };
             let may_return = consensus.ledger().may_return(own, hold, self.clock.now());
             let Some(may_return) = may_return else { return false };
             if may_return {

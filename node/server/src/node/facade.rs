@@ -25,7 +25,7 @@ use exequatur_policy::{
     region_policy::RegionPolicy,
     subject::PairwiseKey,
 };
-use exequatur_providers::{Fetch, Freshness, Introspector, IssuerKeys, IssuerSource};
+use exequatur_providers::{Fetch, Introspector, IssuerSource, KeyAges, KeySets};
 use exequatur_revocation::{
     DrawnList, Feed, IssuedAt, Outbox, Publisher, PublisherParts, SharedView, StatusIndexes,
     ViewAge,
@@ -46,8 +46,8 @@ use crate::facade::{ClientAuthorities, Documents, Facade, Served, SharedState};
 pub(super) struct Prepared {
     own: Served,
     stand_ins: Vec<Served>,
-    keys: IssuerKeys,
-    client_keys: IssuerKeys,
+    keys: KeySets,
+    client_keys: KeySets,
     neighbours: Option<Arc<dyn Fetch>>,
     metrics: Arc<Metrics>,
     settings: StatusLists,
@@ -216,7 +216,7 @@ fn rate(rate: Rate) -> ClientRate {
     ClientRate { per_second: at_least_one(rate.per_second), burst: at_least_one(rate.burst) }
 }
 
-fn issuer_keys(configured: &Configured, machine: &impl Machine) -> Result<IssuerKeys, StartError> {
+fn issuer_keys(configured: &Configured, machine: &impl Machine) -> Result<KeySets, StartError> {
     let upstreams = &configured.compiled.settings.upstreams;
     let mut sources = Vec::with_capacity(upstreams.len());
     // Providers with an introspection endpoint need no signing keys.
@@ -226,14 +226,14 @@ fn issuer_keys(configured: &Configured, machine: &impl Machine) -> Result<Issuer
         let fetcher = machine.fetcher(ca_file.as_deref())?;
         sources.push(IssuerSource::new(issuer, fetch.jwks_uri.as_deref(), fetcher)?);
     }
-    Ok(IssuerKeys::new(sources, Freshness::STANDARD, Arc::clone(&machine.seams().clock))?)
+    Ok(KeySets::new(sources, KeyAges::STANDARD, Arc::clone(&machine.seams().clock))?)
 }
 
 /// Creates the cache for keys that clients publish, with each URL only once.
 fn client_keys<'l>(
     policies: impl Iterator<Item = &'l RegionPolicy>,
     machine: &impl Machine,
-) -> Result<IssuerKeys, StartError> {
+) -> Result<KeySets, StartError> {
     let published = policies
         .flat_map(|policy| policy.clients.keys().filter_map(|id| policy.published_keys(id)));
     let source = |address| Ok(IssuerSource::new(address, Some(address), machine.fetcher(None)?)?);
@@ -242,7 +242,7 @@ fn client_keys<'l>(
         .into_iter()
         .map(source)
         .collect::<Result<_, StartError>>()?;
-    Ok(IssuerKeys::new(sources, Freshness::OF_CLIENTS, Arc::clone(&machine.seams().clock))?)
+    Ok(KeySets::new(sources, KeyAges::OF_CLIENTS, Arc::clone(&machine.seams().clock))?)
 }
 
 /// Creates the introspection client for the provider whose tokens need introspection, if there is

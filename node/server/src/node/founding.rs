@@ -33,7 +33,7 @@ use exequatur_platform::{
 };
 use exequatur_policy::config::{Compiled, FederationNode, FederationSettings};
 use exequatur_store::{
-    Access, Binding, Entrance, Hold, Location, LogId, Occupants, OpenError, Sharing, Store,
+    Binding, Entrance, Hold, Location, LogId, Occupants, OpenError, OpenMode, Sharing, Store,
     StoreError, StoredRegistration, check_free, create, enter, hold, open, registered,
 };
 
@@ -361,7 +361,7 @@ async fn register(
     let registry = Registry::new(configured, &identity, &pin, &seams.clock);
     let node = identity.node.ticket.description.node;
     let binding = log_binding(&configured.compiled.policy.region, node);
-    let store = open(place, &binding, Access::Write).await?;
+    let store = open(place, &binding, OpenMode::Write).await?;
     let registered = registry.register(store.as_ref(), "").await;
     store.close().await;
     registered?;
@@ -414,7 +414,7 @@ async fn next_epoch(
     region: RegionNumber,
 ) -> Result<u32, InitialiseError> {
     let held = take(place).await?;
-    let store = open(place, binding, Access::Write).await?;
+    let store = open(place, binding, OpenMode::Write).await?;
     let epoch = begin_epoch(store.as_ref(), binding.log, region).await;
     store.close().await;
     if let Some(held) = held {
@@ -477,7 +477,7 @@ pub async fn has_database(configured: &Configured) -> Result<bool, OpenError> {
     let place = location(&configured.compiled.settings, &configured.directory);
     check_free(&place)?;
     let any = Binding::of_node(configured.compiled.policy.region.clone(), LogId(0));
-    match open(&place, &any, Access::Read).await {
+    match open(&place, &any, OpenMode::Read).await {
         Ok(store) => {
             store.close().await;
             Ok(true)

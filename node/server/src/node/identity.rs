@@ -8,7 +8,7 @@ use std::{
 };
 
 use exequatur_cluster::identity::{
-    AnchorError, AnchorStore, Anchors, Change, ClusterDirectory, Contents, DirectoryError,
+    AnchorChange, AnchorError, AnchorStore, Anchors, ClusterDirectory, Contents, DirectoryError,
     DirectoryFacts, DirectoryState, FileAnchor, LedgerSignError, NodeIdentity, Pin, Rejoin,
     SlotAnchor, StartRefused, build, draw_node_id, federation_digest, make_ticket,
 };
@@ -22,7 +22,7 @@ use exequatur_ledger::{
     membership::{LEVELS, NodeDescription, NodeId, NodeTicket},
 };
 use exequatur_platform::entropy::{Entropy, EntropyError};
-use exequatur_policy::config::{Cluster, Compiled, FederationSettings};
+use exequatur_policy::config::{ClusterSettings, Compiled, FederationSettings};
 use exequatur_verify::jose::Algorithm;
 
 use super::{Configured, IDENTITY_ALGORITHM, Seams, StartError, open_key_store, resolve};
@@ -30,7 +30,7 @@ use super::{Configured, IDENTITY_ALGORITHM, Seams, StartError, open_key_store, r
 /// The part of a configuration that makes a region a member of a federation.
 pub struct Membership<'c> {
     configured: &'c Configured,
-    cluster: &'c Cluster,
+    cluster: &'c ClusterSettings,
     /// The region's number in the ledger.
     pub number: RegionNumber,
 }
@@ -307,7 +307,7 @@ pub async fn initialise_identity(
             let rejoin = Rejoin::AnchorMissing { node: id };
             return Err(StartRefused::Rejoin { place, rejoin }.into());
         }
-        anchors.remember(&new_facts(&node, None), Change::Promise)?;
+        anchors.remember(&new_facts(&node, None), AnchorChange::Promise)?;
     }
     Ok(MadeIdentity { ticket: node.ticket, region, made, pinned })
 }
@@ -392,7 +392,7 @@ impl OpenIdentity {
         self.anchors.examine(&DirectoryState::Present(self.unstarted(None)))?;
         let digest = write(&self.directory)?;
         let pinned = self.directory.pin()?;
-        self.anchors.remember(&self.unstarted(pinned), Change::Promise)?;
+        self.anchors.remember(&self.unstarted(pinned), AnchorChange::Promise)?;
         Ok(digest)
     }
 

@@ -26,7 +26,7 @@ use exequatur_platform::{
     telemetry::metrics::Metrics,
 };
 use exequatur_providers::{Fetch, FetchLimits, HttpFetcher, RootsError, TrustRoots};
-use exequatur_store::{Access, Binding, Hold, Location, OpenError, Sharing, Store};
+use exequatur_store::{Binding, Hold, Location, OpenError, OpenMode, Sharing, Store};
 use tokio::{
     net::TcpListener,
     runtime::{Builder, Runtime},
@@ -178,7 +178,7 @@ impl Machine for Host {
         location: &Location,
         binding: &Binding,
     ) -> Result<Arc<dyn Store>, OpenError> {
-        exequatur_store::open(location, binding, Access::Write).await
+        exequatur_store::open(location, binding, OpenMode::Write).await
     }
 
     fn fetcher(&self, ca_file: Option<&Path>) -> Result<Arc<dyn Fetch>, RootsError> {

@@ -17,7 +17,7 @@ use exequatur_platform::{
         metrics::Metrics,
     },
 };
-use exequatur_providers::{Introspector, IssuerKeys, IssuerStatus};
+use exequatur_providers::{Introspector, IssuerStatus, KeySets};
 use exequatur_revocation::{SharedView, StatusIndexes};
 use exequatur_store::{Erasure, Store, StoreError};
 use futures_util::{StreamExt as _, stream};
@@ -63,7 +63,7 @@ pub(super) struct Maintenance {
     pub(super) audit: AuditLog,
     pub(super) counted: Arc<CountedRefusals>,
     /// The keys of global issuers.
-    pub(super) issuer_keys: Arc<IssuerKeys>,
+    pub(super) issuer_keys: Arc<KeySets>,
     /// The clients that introspect tokens of global issuers.
     pub(super) introspectors: Vec<Arc<Introspector>>,
     pub(super) revocations: Arc<SharedView>,

@@ -14,8 +14,8 @@ use exequatur_exchange::{
 use exequatur_issuance::audit::{faulty::FaultyStore, open_log};
 use exequatur_keystore::software::{SoftwareConfig, SoftwareKeyStore};
 use exequatur_platform::clock::Clock;
-use exequatur_providers::Freshness;
-use exequatur_store::{Append, AppendOutcome, Replay};
+use exequatur_providers::KeyAges;
+use exequatur_store::{Append, AppendOutcome, ReplayEntry};
 
 use super::*;
 
@@ -51,7 +51,7 @@ async fn maintenance_of(ledger: SharedLedger, wall: UnixTime, directory: &Path) 
         passphrase_file: directory.join("passphrase"),
     };
     let keys = SoftwareKeyStore::initialise(config, Arc::clone(&seams.entropy)).unwrap();
-    let issuer_keys = IssuerKeys::new([], Freshness::STANDARD, Arc::clone(&seams.clock)).unwrap();
+    let issuer_keys = KeySets::new([], KeyAges::STANDARD, Arc::clone(&seams.clock)).unwrap();
     let list = draw_list(store.as_ref(), &seams).await.unwrap();
     Maintenance {
         audit,
@@ -75,7 +75,7 @@ fn item(number: u8, at: UnixTime) -> Append {
     Append {
         record: Some(seal(b"{}".to_vec(), Some(b"ada".to_vec()), &salts)),
         recorded_at: at,
-        replays: vec![Replay { key: [number; 32], expires_at: at }],
+        replays: vec![ReplayEntry { key: [number; 32], expires_at: at }],
         ..Append::default()
     }
 }

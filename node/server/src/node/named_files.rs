@@ -12,7 +12,7 @@ use std::{
 use exequatur_core::time::UnixTime;
 use exequatur_platform::{
     error_chain::with_causes,
-    net::certificate::{PairFiles, pair::Contents},
+    net::certificate::{PairFiles, pair::PairContents},
     private_file::{self, PrivateFileError},
 };
 use exequatur_policy::config::{ConfigFile, KeyProvider, Transport};
@@ -224,7 +224,7 @@ pub async fn check_files(configured: &Configured, now: UnixTime) -> Vec<FileFaul
         }
         let [certificates, key] = paths.map(|path| resolve(&configured.directory, path));
         let files = PairFiles { certificates, key };
-        let read = Contents::read(&files).await;
+        let read = PairContents::read(&files).await;
         if let Err(error) = read.and_then(|contents| contents.pair(&files, now)) {
             faults.push(unusable("certificate", certificate, with_causes(&error)));
         }

@@ -11,7 +11,7 @@ use exequatur_keystore::KeyStore;
 use exequatur_ledger::{
     PolicyVersion,
     membership::{
-        Applicant, Host, NewRegion, RegionInvitation, RegionInvite, RegionInviteError,
+        Applicant, HostFederation, NewRegion, RegionInvitation, RegionInvite, RegionInviteError,
         RegionRequest, RegionRequestError, Registration,
     },
 };
@@ -20,7 +20,7 @@ use exequatur_policy::config::{
     NewRegionError, OwnRegion, SourceFile, compile_federation, shared_rules, with_identity,
     with_region,
 };
-use exequatur_store::{Access, OpenError, StoreError, StoredRegistration, open};
+use exequatur_store::{OpenError, OpenMode, StoreError, StoredRegistration, open};
 
 use super::{
     Configured, IdentityError, Membership, OpenIdentity, PolicyRolloutError, RegisterError, Seams,
@@ -224,7 +224,7 @@ pub async fn examine_request(
 ) -> Result<Admission, NewRegionFault> {
     let own = Own::open(configured, keys).await?;
     let pin = own.open.pin.ok_or(NewRegionFault::NotPinned)?;
-    let checked = request.check(&Host {
+    let checked = request.check(&HostFederation {
         federation: federation_digest(&own.configured.compiled.federation.name),
         ledger: pin.ledger,
         genesis: pin.genesis,
@@ -317,7 +317,7 @@ pub(super) async fn ask_to_join(
     let place = location(&configured.compiled.settings, &configured.directory);
     let node = identity.node.ticket.description.node;
     let binding = log_binding(&configured.compiled.policy.region, node);
-    let store = open(&place, &binding, Access::Write).await?;
+    let store = open(&place, &binding, OpenMode::Write).await?;
     let registered = async {
         for known in &invitation.nodes {
             let (node, document) = (known.node.id().bits(), known.seal());

@@ -52,7 +52,7 @@ pub enum StartError {
     #[error(transparent)]
     Listen(#[from] ListenError),
     #[error(transparent)]
-    Pkcs11(#[from] exequatur_keystore::pkcs11::OpenError),
+    Pkcs11(#[from] exequatur_keystore::pkcs11::Pkcs11OpenError),
     #[error(
         "the region has a database, but its key store has no secret `pairwise`: copy the key file \
          and its passphrase from another machine of the region, or restore the key file, or with \

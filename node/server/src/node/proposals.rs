@@ -12,8 +12,8 @@ use exequatur_cluster::{
 use exequatur_core::{fixed::Digest, time::Ttl};
 use exequatur_issuance::{audit::AuditLog, drills::Drills, keyring::KeyRing};
 use exequatur_ledger::{
-    AcknowledgeKey, ActivateKey, Command, DrillWitness, Hold, Join, KeyThumbprint, Kind, Ledger,
-    Outcome, Own, PublishKey, RetireKey, Staged,
+    AcknowledgeKey, ActivateKey, Command, DrillWitness, Join, KeyThumbprint, Kind, Ledger, Outcome,
+    Own, PublishKey, RetireKey, ReturnDelay, Staged,
     membership::{LEVELS, NodeTicket},
 };
 use exequatur_platform::{
@@ -154,13 +154,15 @@ impl RequiredProposals {
     /// Adds what the witness of a drill does not see: whether another node of the region still runs
     /// the drill, and whether this node could issue tokens. `confirmed_at` is the monotonic time at
     /// which the first was last true.
-    async fn hold(&self, hold: Hold, confirmed_at: &mut Duration) -> Hold {
+    async fn hold(&self, hold: ReturnDelay, confirmed_at: &mut Duration) -> ReturnDelay {
         let (region, question) = (self.consensus.own().region, StandInQuestion::default());
-        if hold != Hold::Elsewhere || self.consensus.ask_region(region, question).await.is_ok() {
+        if hold != ReturnDelay::Elsewhere
+            || self.consensus.ask_region(region, question).await.is_ok()
+        {
             *confirmed_at = self.clock.monotonic();
         }
         if !self.audit.authorizes() {
-            return Hold::NoAuditLog;
+            return ReturnDelay::NoAuditLog;
         }
         hold.after(self.clock.monotonic().saturating_sub(*confirmed_at))
     }

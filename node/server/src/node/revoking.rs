@@ -10,7 +10,9 @@ use exequatur_exchange::{
 };
 use exequatur_issuance::audit::{AuditItem, AuditLog};
 use exequatur_ledger::KeyThumbprint;
-use exequatur_operator::{RequestId, Revocation, RevokeError, Revoked, Revoker, Revoking};
+use exequatur_operator::{
+    OperatorRequestId, RequestedRevocation, RevokeError, Revoked, Revoker, Revoking,
+};
 use exequatur_platform::clock::Clock;
 use exequatur_policy::operator::{Action, Operator};
 use exequatur_store::Store;
@@ -46,8 +48,8 @@ impl Revoker for OperatorsRevoker {
     fn revoke<'a>(
         &'a self,
         operator: &'a Operator,
-        id: RequestId,
-        revocation: &'a Revocation<'a>,
+        id: OperatorRequestId,
+        revocation: &'a RequestedRevocation<'a>,
     ) -> Revoking<'a> {
         Box::pin(async move {
             if let RevocationTarget::Region(name) = revocation.target {
@@ -67,10 +69,10 @@ impl OperatorsRevoker {
     async fn region(
         &self,
         operator: &Operator,
-        id: RequestId,
+        id: OperatorRequestId,
         name: &str,
         key: Option<KeyThumbprint>,
-        revocation: &Revocation<'_>,
+        revocation: &RequestedRevocation<'_>,
     ) -> Result<Revoked, RevokeError> {
         if revocation.measure != RevocationMode::Cutoff {
             return Err(OrderError::NotBlockable.into());
@@ -121,7 +123,7 @@ impl OperatorsRevoker {
         Ok(Revoked { receipt: String::new(), agreed: true, may_return: false, effect: None })
     }
 
-    async fn record(&self, id: RequestId, event: Event) -> Result<(), RevokeError> {
+    async fn record(&self, id: OperatorRequestId, event: Event) -> Result<(), RevokeError> {
         let record = AuditRecord::new(self.clock.now(), Some(id.to_string()), event);
         self.audit.record(AuditItem::of(&record)?).await?;
         Ok(())

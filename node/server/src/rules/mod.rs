@@ -17,7 +17,7 @@ use std::{
 use arc_swap::ArcSwap;
 use exequatur_core::refusal::{self, Refusal, RefusalId};
 use exequatur_exchange::{
-    comparison::{Tally, differences},
+    comparison::{DifferenceTally, differences},
     token::UnsignedToken,
 };
 use exequatur_platform::sync::lock;
@@ -74,7 +74,7 @@ struct View {
 struct Measurement {
     /// The next version that was measured.
     version: Option<RulesVersion>,
-    tally: Tally,
+    tally: DifferenceTally,
     /// The measurements since the last change of the roll-out.
     measured: Measured,
     revision: u64,

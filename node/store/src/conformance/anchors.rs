@@ -5,7 +5,7 @@ use exequatur_exchange::audit::Frontier;
 use exequatur_ledger::FinalHead;
 
 use super::fixture::{Fixture, append, at, binding, empty_tail, item};
-use crate::{Access, AppendOutcome, Binding, LogId, OpenError, StoreError, StoredLog, open};
+use crate::{AppendOutcome, Binding, LogId, OpenError, OpenMode, StoreError, StoredLog, open};
 
 fn edges(sizes: impl IntoIterator<Item = u32>) -> Vec<Frontier> {
     let edge = |size| {
@@ -99,9 +99,9 @@ pub(super) async fn a_log_that_continues_another_is_written_from_the_next_start_
         ]
     );
     let old = Binding::exactly(binding("eu-central", 1).region, first);
-    let reader = open(&fixture.location, &old, Access::Read).await.unwrap();
+    let reader = open(&fixture.location, &old, OpenMode::Read).await.unwrap();
     assert_eq!((reader.log(), reader.audit_tail().await.unwrap()), (first, of(2)));
     let none = Binding::exactly(old.region, LogId(3));
-    let error = open(&fixture.location, &none, Access::Read).await.err().unwrap();
+    let error = open(&fixture.location, &none, OpenMode::Read).await.err().unwrap();
     assert!(matches!(error, OpenError::NoLog { .. }), "{error:?}");
 }

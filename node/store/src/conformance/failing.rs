@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use super::fixture::{Fixture, append, binding, item};
-use crate::{Access, AppendOutcome, Location, OpenError, StoreError, open};
+use crate::{AppendOutcome, Location, OpenError, OpenMode, StoreError, open};
 
 async fn connect(fixture: &Fixture) -> PgConnection {
     let Location::Postgres { url, .. } = &fixture.location else { panic!("a server is needed") };
@@ -119,7 +119,7 @@ async fn a_server_without_the_database_says_how_to_make_it() {
             let Location::Postgres { url, .. } = &fixture.location else { panic!("no server") };
             let url = url.replace("exequatur_test_", "exequatur_absent_");
             let location = Location::Postgres { url, password_file: None };
-            let error = open(&location, &binding("eu-central", 1), Access::Write).await;
+            let error = open(&location, &binding("eu-central", 1), OpenMode::Write).await;
             let error = error.err().unwrap();
             assert!(matches!(error, OpenError::NoDatabase { .. }), "{error:?}");
             assert!(error.to_string().contains("createdb"));
@@ -183,7 +183,7 @@ mod long {
 
                 let location = Location::Postgres { url, password_file: None };
                 let store =
-                    open(&location, &binding("eu-central", 1), Access::Write).await.unwrap();
+                    open(&location, &binding("eu-central", 1), OpenMode::Write).await.unwrap();
                 let base = store.audit_tail().await.unwrap();
                 let (mut holder, mut watcher) = (connect(fixture).await, connect(fixture).await);
                 let mut held = holder.begin().await.unwrap();

@@ -16,8 +16,8 @@ use sqlx::{
 use tempfile::TempDir;
 
 use crate::{
-    Access, Append, AppendOutcome, Binding, IssuedToken, Location, LogId, OpenError, Replay, Store,
-    StoredToken, create, open,
+    Append, AppendOutcome, Binding, IssuedToken, Location, LogId, OpenError, OpenMode, ReplayEntry,
+    Store, StoredToken, create, open,
 };
 
 /// The environment variable with the URL of the server on which tests create databases. The URL has
@@ -78,7 +78,7 @@ impl Fixture {
     }
 
     pub(super) async fn open(&self) -> Result<Arc<dyn Store>, OpenError> {
-        open(&self.location, &binding("eu-central", 1), Access::Write).await
+        open(&self.location, &binding("eu-central", 1), OpenMode::Write).await
     }
 
     pub(super) async fn created(&self) -> Arc<dyn Store> {
@@ -145,7 +145,7 @@ pub(super) const fn replayed(key: u8) -> AppendOutcome {
 
 /// Returns the record of [`item`] with replay entries that expire at second 500.
 pub(super) fn once(n: u32, keys: &[u8]) -> Append {
-    let replay = |key: &u8| Replay { key: [*key; 32], expires_at: at(500) };
+    let replay = |key: &u8| ReplayEntry { key: [*key; 32], expires_at: at(500) };
     Append { replays: keys.iter().map(replay).collect(), ..item(n) }
 }
 

@@ -17,7 +17,7 @@ use tokio::{
 
 use super::fixture::{Fixture, append, binding, item};
 use crate::{
-    Access, AppendOutcome, HoldError, Location, OpenError, Sharing, Store, StoreError, hold, open,
+    AppendOutcome, HoldError, Location, OpenError, OpenMode, Sharing, Store, StoreError, hold, open,
 };
 
 /// Ends all connections of the node.
@@ -153,7 +153,7 @@ async fn a_new_password_needs_no_restart_and_open_connections_continue() {
     let test = async |fixture: &Fixture| {
         fixture.create().await.unwrap();
         let gate = Gate::start(fixture, "first").await;
-        let store = open(&gate.location, &binding("eu-central", 1), Access::Write).await.unwrap();
+        let store = open(&gate.location, &binding("eu-central", 1), OpenMode::Write).await.unwrap();
         assert_eq!(append(&*store, vec![item(0)]).await, [AppendOutcome::Saved { seq: 0 }]);
         // The server has a new password before the file has it.
         gate.accept("second");
@@ -212,12 +212,12 @@ async fn a_refused_login_says_what_to_check() {
             (("53300", "too many clients"), "(`53300: too many clients`)"),
         ] {
             gate.door.lock().unwrap().refusal = refusal;
-            let error = open(&gate.location, &own, Access::Write).await.err().unwrap();
+            let error = open(&gate.location, &own, OpenMode::Write).await.err().unwrap();
             let said = format!("{error} {error:?}");
             assert!(said.contains(words) && !said.contains("hunter2"), "{said}");
         }
         std::fs::remove_file(gate.file()).unwrap();
-        let error = open(&gate.location, &own, Access::Write).await.err().unwrap();
+        let error = open(&gate.location, &own, OpenMode::Write).await.err().unwrap();
         assert!(matches!(error, OpenError::PasswordFile(_)), "{error:?}");
     };
     Fixture::postgres().await.run(test).await;
@@ -228,7 +228,7 @@ async fn a_login_sends_only_parameters_that_pgbouncer_accepts() {
     let test = async |fixture: &Fixture| {
         fixture.create().await.unwrap();
         let gate = Gate::start(fixture, "right").await;
-        let store = open(&gate.location, &binding("eu-central", 1), Access::Write).await.unwrap();
+        let store = open(&gate.location, &binding("eu-central", 1), OpenMode::Write).await.unwrap();
         append(&*store, vec![item(0)]).await;
         let startup = gate.door.lock().unwrap().startup.clone();
         let words: Vec<&[u8]> = startup[8..].split(|byte| *byte == 0).collect();

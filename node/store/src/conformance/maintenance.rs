@@ -16,8 +16,8 @@ use super::fixture::{
     storing,
 };
 use crate::{
-    Access, Append, AppendOutcome, Erasure, ISSUED_PAGE, IssuedToken, Purged, Replay, StatusList,
-    StoredRegistration, create, open, registered,
+    Append, AppendOutcome, Erasure, ISSUED_PAGE, IssuedToken, OpenMode, Purged, ReplayEntry,
+    StatusList, StoredRegistration, create, open, registered,
 };
 
 pub(super) async fn living_tokens_are_read_in_order_until_they_expire(fixture: &Fixture) {
@@ -119,7 +119,7 @@ pub(super) async fn a_token_is_found_after_a_restart_and_by_a_reader(fixture: &F
     store.close().await;
     drop(store);
     let store = fixture.open().await.unwrap();
-    let reader = open(&fixture.location, &binding("eu-central", 1), Access::Read).await.unwrap();
+    let reader = open(&fixture.location, &binding("eu-central", 1), OpenMode::Read).await.unwrap();
     append(&*store, vec![issuing(2)]).await;
     assert_eq!(indexes_found(&*store).await, [1, 2]);
     assert_eq!(indexes_found(&*reader).await, [1, 2]);
@@ -198,7 +198,7 @@ pub(super) async fn a_purge_deletes_more_than_one_statement_may(fixture: &Fixtur
         .map(|n| {
             let mut key = [0; 32];
             key[..4].copy_from_slice(&n.to_be_bytes());
-            Replay { key, expires_at: at(u64::from(n % 2) * 1_000) }
+            ReplayEntry { key, expires_at: at(u64::from(n % 2) * 1_000) }
         })
         .collect();
     append(&*store, vec![one]).await;
@@ -236,7 +236,7 @@ pub(super) async fn time_erases_in_the_logs_of_nodes_that_are_gone_as_well(fixtu
     drop(store);
     let next = binding("eu-central", 2);
     create(&fixture.location, &next).await.unwrap();
-    let store = open(&fixture.location, &next, Access::Write).await.unwrap();
+    let store = open(&fixture.location, &next, OpenMode::Write).await.unwrap();
     append(&*store, vec![item(0), item(1)]).await;
     assert_eq!(store.erase_personal(Erasure::Records(0..1)).await.unwrap(), 1);
     assert_eq!(store.erase_personal(Erasure::RecordedBefore(at(1_001))).await.unwrap(), 1);

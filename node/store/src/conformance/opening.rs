@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use exequatur_platform::private_file::{PrivateFileError, Replacement};
 
 use super::fixture::{Fixture, append, binding, item};
-use crate::{Access, AppendOutcome, Location, OpenError, create, open};
+use crate::{AppendOutcome, Location, OpenError, OpenMode, create, open};
 
 pub(super) async fn a_database_that_was_never_made_is_refused_with_the_way_out(fixture: &Fixture) {
     let error = fixture.open().await.err().unwrap();
@@ -23,8 +23,8 @@ pub(super) async fn another_regions_database_is_refused_and_both_are_named(fixtu
     fixture.create().await.unwrap();
     let other = binding("us-east", 1);
     for error in [
-        open(&fixture.location, &other, Access::Write).await.err().unwrap(),
-        open(&fixture.location, &other, Access::Read).await.err().unwrap(),
+        open(&fixture.location, &other, OpenMode::Write).await.err().unwrap(),
+        open(&fixture.location, &other, OpenMode::Read).await.err().unwrap(),
         create(&fixture.location, &other).await.err().unwrap(),
     ] {
         assert!(matches!(error, OpenError::OtherRegion { .. }), "{error:?}");
@@ -36,10 +36,10 @@ pub(super) async fn another_regions_database_is_refused_and_both_are_named(fixtu
 pub(super) async fn another_nodes_log_is_missing_until_it_is_made(fixture: &Fixture) {
     fixture.create().await.unwrap();
     let second = binding("eu-central", 2);
-    let error = open(&fixture.location, &second, Access::Write).await.err().unwrap();
+    let error = open(&fixture.location, &second, OpenMode::Write).await.err().unwrap();
     assert!(matches!(error, OpenError::NoLog { .. }), "{error:?}");
     create(&fixture.location, &second).await.unwrap();
-    let store = open(&fixture.location, &second, Access::Write).await.unwrap();
+    let store = open(&fixture.location, &second, OpenMode::Write).await.unwrap();
     assert_eq!(append(&*store, vec![item(0)]).await, [AppendOutcome::Saved { seq: 0 }]);
 }
 
@@ -49,7 +49,7 @@ pub(super) async fn a_database_of_a_newer_build_is_refused(fixture: &Fixture) {
                  checksum, execution_time FROM _sqlx_migrations WHERE version = 1";
     assert_eq!(fixture.execute(newer).await, 1);
     let own = binding("eu-central", 1);
-    for access in [Access::Write, Access::Read] {
+    for access in [OpenMode::Write, OpenMode::Read] {
         let error = open(&fixture.location, &own, access).await.err().unwrap();
         assert!(matches!(error, OpenError::OtherSchema { .. }), "{error:?}");
         assert!(error.to_string().contains("as new as the database"), "{error}");
@@ -60,7 +60,7 @@ pub(super) async fn a_reader_reads_beside_the_writer_and_cannot_write(fixture: &
     let writer = fixture.created().await;
     append(&*writer, vec![item(0)]).await;
     let own = binding("eu-central", 1);
-    let reader = open(&fixture.location, &own, Access::Read).await.unwrap();
+    let reader = open(&fixture.location, &own, OpenMode::Read).await.unwrap();
     let tail = reader.audit_tail().await.unwrap();
     assert_eq!(reader.audit_page(0, 10).await.unwrap().len(), 1);
     assert!(reader.append(&tail, vec![item(1)]).await.is_err());
@@ -75,7 +75,7 @@ pub(super) async fn a_reader_needs_no_running_node(fixture: &Fixture) {
     writer.close().await;
     drop(writer);
     let own = binding("eu-central", 1);
-    let reader = open(&fixture.location, &own, Access::Read).await.unwrap();
+    let reader = open(&fixture.location, &own, OpenMode::Read).await.unwrap();
     assert_eq!(reader.audit_tail().await.unwrap().size(), 1);
     assert_eq!(reader.audit_page(0, 10).await.unwrap()[0].sealed, item(0).record.unwrap());
     // A reader does not block the writer.
@@ -91,8 +91,8 @@ async fn a_missing_directory_is_named() {
     let own = binding("eu-central", 1);
     for error in [
         create(&location, &own).await.err().unwrap(),
-        open(&location, &own, Access::Write).await.err().unwrap(),
-        open(&location, &own, Access::Read).await.err().unwrap(),
+        open(&location, &own, OpenMode::Write).await.err().unwrap(),
+        open(&location, &own, OpenMode::Read).await.err().unwrap(),
     ] {
         assert!(error.to_string().contains("state` does not exist: create it"), "{error}");
     }
@@ -135,7 +135,7 @@ async fn two_nodes_of_a_region_share_replay_entries_on_postgresql() {
             let first = fixture.created().await;
             let binding = binding("eu-central", 2);
             create(&fixture.location, &binding).await.unwrap();
-            let second = open(&fixture.location, &binding, Access::Write).await.unwrap();
+            let second = open(&fixture.location, &binding, OpenMode::Write).await.unwrap();
             let outcomes = append(&*first, vec![once(0, &[1])]).await;
             assert_eq!(outcomes, [AppendOutcome::Saved { seq: 0 }]);
             let outcomes = append(&*second, vec![once(0, &[1]), once(1, &[2])]).await;

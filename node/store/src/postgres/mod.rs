@@ -22,7 +22,7 @@ use sqlx::{
 use tokio::time::timeout;
 
 use super::{
-    Access, Append, Appended, ISSUED_PAGE, LogId, OUTBOX_PAGE, OutboxKey, OutboxMoment,
+    Append, Appended, ISSUED_PAGE, LogId, OUTBOX_PAGE, OpenMode, OutboxKey, OutboxMoment,
     OutboxState, StoreError,
     backend::{Backend, Columns, Value, delete_expired, query},
     column::{self, ChangeCursor, ChangedColumns, IssuedRow},
@@ -111,7 +111,7 @@ impl Backend for PostgresStore {
 
     async fn rows<C: Columns>(
         &self,
-        _: Access,
+        _: OpenMode,
         text: impl SqlSafeStr + Send,
         values: Vec<Value>,
     ) -> Result<Vec<C>, StoreError> {
@@ -159,7 +159,7 @@ impl Backend for PostgresStore {
             Value::Number(OUTBOX_PAGE.into()),
             Value::Bytes(snapshot.clone().into_bytes()),
         ];
-        self.rows(Access::Read, CHANGED, values).await
+        self.rows(OpenMode::Read, CHANGED, values).await
     }
 
     async fn settle(&self, mut settled: Vec<(OutboxKey, OutboxState)>) -> Result<(), StoreError> {

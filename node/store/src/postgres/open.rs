@@ -11,7 +11,7 @@ use sqlx::{
 
 use super::{CONNECTIONS, Login, PostgresStore, classify};
 use crate::{
-    Access, Binding, LogId, OpenError, StoreError,
+    Binding, LogId, OpenError, OpenMode, StoreError,
     anchors::NEWEST,
     open::{check_region, check_schema, migrator, not_migrated},
 };
@@ -56,22 +56,24 @@ pub(crate) async fn open(
     url: &str,
     password_file: Option<&Path>,
     binding: &Binding,
-    access: Access,
+    access: OpenMode,
 ) -> Result<PostgresStore, OpenError> {
     let login = Login::new(url, password_file).await?;
     let location = login.location();
     let mut connection = login.connect().await?;
     let log = check(&mut connection, binding, access, &location).await?;
     let epoch = match access {
-        Access::Read => -1,
-        Access::Write => take_over(&mut connection, log).await.map_err(|e| failed(&location, e))?,
+        OpenMode::Read => -1,
+        OpenMode::Write => {
+            take_over(&mut connection, log).await.map_err(|e| failed(&location, e))?
+        }
     };
     connection.close().await.map_err(|e| failed(&location, e))?;
     Ok(PostgresStore { pool: pool(login.options(), access), login, log, epoch })
 }
 
-fn pool(options: PgConnectOptions, access: Access) -> PgPool {
-    let read_only = if access == Access::Read { "on" } else { "off" };
+fn pool(options: PgConnectOptions, access: OpenMode) -> PgPool {
+    let read_only = if access == OpenMode::Read { "on" } else { "off" };
     let [statement, lock, transaction] = SESSION;
     let settings = [statement, lock, transaction, ("default_transaction_read_only", read_only)];
     PgPoolOptions::new()
@@ -133,7 +135,7 @@ async fn bind(
 async fn check(
     connection: &mut PgConnection,
     binding: &Binding,
-    access: Access,
+    access: OpenMode,
     location: &str,
 ) -> Result<LogId, OpenError> {
     let error = |e| failed(location, e);
@@ -149,7 +151,7 @@ async fn check(
         .await
         .map_err(error)?;
     check_region(binding, region, location)?;
-    if access == Access::Write {
+    if access == OpenMode::Write {
         migrate(connection, location).await?;
         check_synchronous(connection, location).await?;
     } else {

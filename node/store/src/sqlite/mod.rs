@@ -20,7 +20,8 @@ use sqlx::{
 };
 
 use super::{
-    Access, Append, Appended, LogId, OUTBOX_PAGE, OutboxKey, OutboxMoment, OutboxState, StoreError,
+    Append, Appended, LogId, OUTBOX_PAGE, OpenMode, OutboxKey, OutboxMoment, OutboxState,
+    StoreError,
     backend::{Backend, Columns, Value, delete_expired, query},
     column::{self, ChangeCursor, ChangedColumns, IssuedRow},
     error::without_code,
@@ -90,13 +91,13 @@ impl Backend for SqliteStore {
 
     async fn rows<C: Columns>(
         &self,
-        access: Access,
+        access: OpenMode,
         text: impl SqlSafeStr + Send,
         values: Vec<Value>,
     ) -> Result<Vec<C>, StoreError> {
         let pool = match access {
-            Access::Read => &self.readers,
-            Access::Write => &self.writer,
+            OpenMode::Read => &self.readers,
+            OpenMode::Write => &self.writer,
         };
         let query = query::<Sqlite>(text, values).try_map(|row: SqliteRow| FromRow::from_row(&row));
         query.fetch_all(pool).await.map_err(classify)
@@ -129,7 +130,7 @@ impl Backend for SqliteStore {
             Value::Number(position),
             Value::Number(OUTBOX_PAGE.into()),
         ];
-        self.rows(Access::Read, CHANGED, values).await
+        self.rows(OpenMode::Read, CHANGED, values).await
     }
 
     async fn settle(&self, settled: Vec<(OutboxKey, OutboxState)>) -> Result<(), StoreError> {
@@ -236,7 +237,7 @@ mod tests {
         let region = RegionId::new("eu-central").unwrap();
         let binding = Binding::of_node(region, LogId(1));
         create(&path, &binding).await.unwrap();
-        let store = open(&path, &binding, Access::Write).await.unwrap();
+        let store = open(&path, &binding, OpenMode::Write).await.unwrap();
         (directory, store)
     }
 
@@ -303,7 +304,7 @@ mod tests {
         let make = AssertSqlSafe(format!("VACUUM INTO '{}'", copy.display()));
         sqlx::query(make).execute(&store.writer).await.unwrap();
         let binding = Binding::of_node(RegionId::new("eu-central").unwrap(), LogId(1));
-        open(&copy, &binding, Access::Read).await.unwrap();
+        open(&copy, &binding, OpenMode::Read).await.unwrap();
     }
 
     /// The cost of a batch must depend on its size only, not on the size of the database.

@@ -17,7 +17,7 @@ use sqlx::{
 
 use super::{SqliteStore, append::Statements, classify, search::SearchIndex};
 use crate::{
-    Access, Binding, LogId, OpenError,
+    Binding, LogId, OpenError, OpenMode,
     anchors::NEWEST,
     open::{check_region, check_schema, migrator, not_migrated},
 };
@@ -85,36 +85,36 @@ pub(crate) async fn create(path: &Path, binding: &Binding) -> Result<(), OpenErr
 pub(crate) async fn open(
     path: &Path,
     binding: &Binding,
-    access: Access,
+    access: OpenMode,
 ) -> Result<SqliteStore, OpenError> {
     let location = path.display().to_string();
     if !path.try_exists().map_err(|error| PrivateFileError::of(path, "read", error))? {
         return Err(missing(path));
     }
     let lock = match access {
-        Access::Write => {
+        OpenMode::Write => {
             let lock = FileLock::take(path)?;
             for extension in ["", "-wal", "-shm"] {
                 protect(&beside(path, extension));
             }
             Some(lock)
         }
-        Access::Read => None,
+        OpenMode::Read => None,
     };
     let readers = pool(READERS).connect_lazy_with(options(path).read_only(true));
     let writer = pool(1).connect_lazy_with(match access {
-        Access::Read => options(path).read_only(true),
-        Access::Write => writing(path),
+        OpenMode::Read => options(path).read_only(true),
+        OpenMode::Write => writing(path),
     });
     let log = check(&writer, binding, access, &location).await?;
     let epoch = match access {
-        Access::Read => -1,
-        Access::Write => take_over(&writer, log).await.map_err(|e| failed(&location, e))?,
+        OpenMode::Read => -1,
+        OpenMode::Write => take_over(&writer, log).await.map_err(|e| failed(&location, e))?,
     };
     let (changes, tokens) = last_numbers(&writer).await.map_err(|e| failed(&location, e))?;
     let search_index = match access {
-        Access::Read => None,
-        Access::Write => {
+        OpenMode::Read => None,
+        OpenMode::Write => {
             Some(SearchIndex::read(&writer).await.map_err(|e| OpenError::of(&location, e))?)
         }
     };
@@ -286,7 +286,7 @@ async fn bind(
 async fn check(
     writer: &SqlitePool,
     binding: &Binding,
-    access: Access,
+    access: OpenMode,
     location: &str,
 ) -> Result<LogId, OpenError> {
     let error = |e| failed(location, e);
@@ -304,7 +304,7 @@ async fn check(
         .await
         .map_err(error)?;
     check_region(binding, region, location)?;
-    if access == Access::Write {
+    if access == OpenMode::Write {
         migrate(&mut connection, location).await?;
     } else {
         let applied = sqlx::query_scalar("SELECT max(version) FROM _sqlx_migrations")

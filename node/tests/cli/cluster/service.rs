@@ -22,7 +22,7 @@ use exequatur_platform::{
 };
 use exequatur_policy::operator::{Role, Roles};
 use exequatur_server::node::log_binding;
-use exequatur_store::{Access, Binding, Location, open};
+use exequatur_store::{Binding, Location, OpenMode, open};
 use serde_json::Value;
 use tokio::sync::oneshot;
 
@@ -136,7 +136,8 @@ async fn serve(
 ) {
     let entropy = Arc::new(SystemEntropy::default());
     let clock = Arc::new(SystemClock::start());
-    let store = open(&Location::Sqlite { path: database }, &binding, Access::Write).await.unwrap();
+    let store =
+        open(&Location::Sqlite { path: database }, &binding, OpenMode::Write).await.unwrap();
     let cluster = Arc::new(MemoryCluster::new(Arc::clone(&store)));
     *cluster.status.lock().unwrap() = status();
     let keys = PersonalKeys::only(ReaderKey::new(&[7; 32]));

@@ -12,8 +12,8 @@ use exequatur_core::{
 };
 use exequatur_exchange::{
     revocation::{
-        Login, Party, Revocable, RevocationMode, RevocationStatus, RevocationTarget,
-        RevocationView, order,
+        Login, Revocable, RevocationMode, RevocationStatus, RevocationTarget, RevocationView,
+        RevokedParty, order,
     },
     seal::{Ancestor, ClientReference, DigestKey, ReaderKey, SealKeys, Versions},
 };
@@ -99,7 +99,8 @@ impl Node {
         let home = homes.get(logout.home).ok_or_else(unknown)?;
         let (user, session) =
             (format!("user {}", logout.user), format!("session of {}", logout.user));
-        let party = |value| Party { upstream: PROVIDER, tenant: None, value, service: false };
+        let party =
+            |value| RevokedParty { upstream: PROVIDER, tenant: None, value, service: false };
         let target = if logout.names_session {
             RevocationTarget::LoggedOut(party(&session), Some(user.as_str()))
         } else {

@@ -6,7 +6,7 @@ use exequatur_core::time::UnixTime;
 use exequatur_exchange::audit::Frontier;
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
-    Admitted, Append, Appended, IssuedToken, LogId, Note, OutboxKey, Purged, StatusList,
+    AdmittedBatch, Append, Appended, IssuedToken, LogId, Note, OutboxKey, Purged, StatusList,
     StoreError, StoredRecord, StoredToken, admit, replay_entries,
 };
 
@@ -62,7 +62,7 @@ impl Tables {
         let wanted = replay_entries(&batch);
         let new: BTreeSet<[u8; 32]> =
             wanted.keys().filter(|key| !self.replays.contains_key(*key)).copied().collect();
-        let Admitted { records, outbox, issued, stored_tokens, taken_back, orphans, appended } =
+        let AdmittedBatch { records, outbox, issued, stored_tokens, taken_back, orphans, appended } =
             admit(base, batch, new.clone());
         let used = new.difference(&orphans).filter_map(|key| wanted.get_key_value(key));
         self.replays.extend(used.map(|(key, expires_at)| (*key, *expires_at)));

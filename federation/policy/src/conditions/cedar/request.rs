@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::{
     claims::elements,
     conditions::{
-        AttributeType, Authentication, Facts, Principal, RequestedTarget, Vocabulary, reads::Reads,
+        AttributeType, Facts, LoginFacts, Principal, RequestedTarget, Vocabulary, reads::Reads,
     },
     residency::ValueKind,
 };
@@ -44,14 +44,13 @@ pub(super) struct ReadFacts<'a> {
 impl<'a> ReadFacts<'a> {
     pub(super) fn new(facts: &Facts<'a>, reads: &'a Reads) -> Self {
         let text = |name, text| if reads.contains(name) { text } else { "" };
-        let (Authentication { class, age, methods }, now) =
-            (facts.authentication, facts.now.seconds());
+        let (LoginFacts { class, age, methods }, now) = (facts.authentication, facts.now.seconds());
         let has_login = reads.contains("authentication");
         let facts = Facts {
             client: text("client", facts.client),
             scope: text("scopes", facts.scope),
             purpose: facts.purpose.filter(|_| reads.contains("purpose")),
-            authentication: Authentication {
+            authentication: LoginFacts {
                 class: class.filter(|_| has_login),
                 age: age.filter(|_| reads.has_login_age()),
                 methods: methods.filter(|_| has_login),
@@ -77,7 +76,7 @@ impl<'a> ReadFacts<'a> {
             target,
             scope,
             purpose,
-            authentication: Authentication { class, age, methods },
+            authentication: LoginFacts { class, age, methods },
             now,
             network,
             view_age,
@@ -176,7 +175,7 @@ impl Names {
         Context::from_pairs(members).ok()
     }
 
-    fn authentication(&self, login: &Authentication<'_>) -> Option<RestrictedExpression> {
+    fn authentication(&self, login: &LoginFacts<'_>) -> Option<RestrictedExpression> {
         let class = login.class.map(|class| entity(&self.class, class));
         let class = class.map(RestrictedExpression::new_entity_uid);
         let methods = login.methods.map(|methods| {

@@ -39,7 +39,7 @@ pub(crate) use gossip::{read_gossip, read_gossip_answer, wire_gossip, wire_gossi
 pub(crate) use log_id::{from_log_id, to_log_id};
 pub(crate) use membership::{BadMembership, from_membership, to_membership};
 pub(crate) use offer::{Offer, read_offer, wire_offer};
-pub use probe::{Confirmation, Probed};
+pub use probe::{ProbeConfirmation, Probed};
 pub(crate) use probe::{read_probe, read_probed, wire_probe, wire_probed};
 pub use stand_in::{ServedClient, StandInAnswer, StandInQuestion};
 pub(crate) use stand_in::{read_question, read_stand_in, wire_question, wire_stand_in};

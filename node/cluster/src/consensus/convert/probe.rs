@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use exequatur_core::fixed::Fixed;
-use exequatur_ledger::{StateDigest, Verdict, membership::NodeId};
+use exequatur_ledger::{DigestVerdict, StateDigest, membership::NodeId};
 
 use super::{
     WireError,
@@ -14,7 +14,7 @@ use super::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Probed {
     /// The node is the leader. A quorum has confirmed this since the request arrived.
-    Confirmed(Confirmation),
+    Confirmed(ProbeConfirmation),
     /// The node is not the leader.
     NotLeader {
         /// The leader, if the node knows it.
@@ -26,11 +26,11 @@ pub enum Probed {
 
 /// The leader's confirmation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Confirmation {
+pub struct ProbeConfirmation {
     /// The index of the last entry that may have been acknowledged before the request.
     pub read_index: u64,
     /// The comparison with the ledger of the requesting node.
-    pub verdict: Verdict,
+    pub verdict: DigestVerdict,
 }
 
 /// Encodes a probe with the state of this node's ledger.
@@ -56,12 +56,12 @@ pub(crate) fn read_probe(message: &proto::ProbeRequest) -> Result<Option<StateDi
 /// Encodes the response to a probe.
 pub(crate) fn wire_probed(probed: &Probed) -> proto::ProbeResponse {
     let reply = match probed {
-        Probed::Confirmed(Confirmation { read_index, verdict }) => {
+        Probed::Confirmed(ProbeConfirmation { read_index, verdict }) => {
             let verdict = match verdict {
-                Verdict::Unknown => WireVerdict::Unknown(proto::Empty {}),
-                Verdict::Same => WireVerdict::Same(proto::Empty {}),
-                Verdict::Differs => WireVerdict::Differs(proto::Empty {}),
-                Verdict::Minority { index } => WireVerdict::Minority(*index),
+                DigestVerdict::Unknown => WireVerdict::Unknown(proto::Empty {}),
+                DigestVerdict::Same => WireVerdict::Same(proto::Empty {}),
+                DigestVerdict::Differs => WireVerdict::Differs(proto::Empty {}),
+                DigestVerdict::Minority { index } => WireVerdict::Minority(*index),
             };
             Reply::Confirmed(proto::Confirmed { read_index: *read_index, verdict: Some(verdict) })
         }
@@ -81,12 +81,12 @@ pub(crate) fn read_probed(message: &proto::ProbeResponse) -> Result<Probed, Wire
     Ok(match required("the result of a probe", message.result.as_ref())? {
         Reply::Confirmed(proto::Confirmed { read_index, verdict }) => {
             let verdict = match required("how ledgers compare", verdict.as_ref())? {
-                WireVerdict::Unknown(_) => Verdict::Unknown,
-                WireVerdict::Same(_) => Verdict::Same,
-                WireVerdict::Differs(_) => Verdict::Differs,
-                WireVerdict::Minority(index) => Verdict::Minority { index: *index },
+                WireVerdict::Unknown(_) => DigestVerdict::Unknown,
+                WireVerdict::Same(_) => DigestVerdict::Same,
+                WireVerdict::Differs(_) => DigestVerdict::Differs,
+                WireVerdict::Minority(index) => DigestVerdict::Minority { index: *index },
             };
-            Probed::Confirmed(Confirmation { read_index: *read_index, verdict })
+            Probed::Confirmed(ProbeConfirmation { read_index: *read_index, verdict })
         }
         Reply::NotLeader(proto::NotLeader { leader }) => {
             Probed::NotLeader { leader: leader.and_then(NodeId::new) }
@@ -106,13 +106,13 @@ mod tests {
             assert_eq!(read_probe(&wire_probe(state.as_ref())), Ok(state));
         }
         let verdicts = [
-            Verdict::Unknown,
-            Verdict::Same,
-            Verdict::Differs,
-            Verdict::Minority { index: u64::MAX },
+            DigestVerdict::Unknown,
+            DigestVerdict::Same,
+            DigestVerdict::Differs,
+            DigestVerdict::Minority { index: u64::MAX },
         ];
         let confirmed = verdicts
-            .map(|verdict| Probed::Confirmed(Confirmation { read_index: u64::MAX, verdict }));
+            .map(|verdict| Probed::Confirmed(ProbeConfirmation { read_index: u64::MAX, verdict }));
         let others = [
             Probed::NotLeader { leader: None },
             Probed::NotLeader { leader: NodeId::new(7) },

@@ -7,7 +7,7 @@ use exequatur_ledger::{EnvelopeError, LogEntry, LogId, LogState};
 use exequatur_platform::failpoint;
 use redb::{Database, Durability, ReadTransaction, ReadableDatabase as _, TableDefinition};
 
-use super::queue::Change;
+use super::queue::LogChange;
 
 /// The entries by index, each in its envelope.
 const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
@@ -44,23 +44,23 @@ impl ReadError {
 }
 
 /// Returns the log's state after the changes.
-pub(super) fn after(state: &LogState, changes: &[Change], committed: Option<LogId>) -> LogState {
+pub(super) fn after(state: &LogState, changes: &[LogChange], committed: Option<LogId>) -> LogState {
     let mut next = *state;
     for change in changes {
         match change {
-            Change::Append { last, .. } => next.last = Some(*last),
-            Change::Truncate { after } => {
+            LogChange::Append { last, .. } => next.last = Some(*last),
+            LogChange::Truncate { after } => {
                 let kept = after.map(|id| id.index);
                 if next.last.map(|last| last.index) > kept {
                     next.last = (*after).max(next.purged);
                 }
             }
-            Change::Purge { upto } => {
+            LogChange::Purge { upto } => {
                 next.purged = next.purged.max(Some(*upto));
                 next.last = next.last.max(next.purged);
             }
-            Change::Vote { vote, .. } => next.vote = Some(*vote),
-            Change::Commit { .. } | Change::Anchor { .. } => {}
+            LogChange::Vote { vote, .. } => next.vote = Some(*vote),
+            LogChange::Commit { .. } | LogChange::Anchor { .. } => {}
         }
     }
     // An entry that is not written yet must not be recorded as committed.
@@ -73,7 +73,7 @@ pub(super) fn after(state: &LogState, changes: &[Change], committed: Option<LogI
 /// Writes changes and the state after them in one transaction.
 pub(super) fn commit(
     database: &Database,
-    changes: &[Change],
+    changes: &[LogChange],
     next: &LogState,
 ) -> Result<(), redb::Error> {
     failpoint!("log-write");
@@ -84,17 +84,17 @@ pub(super) fn commit(
         let mut entries = transaction.open_table(ENTRIES)?;
         for change in changes {
             match change {
-                Change::Append { frames, .. } => {
+                LogChange::Append { frames, .. } => {
                     for (index, frame) in frames {
                         entries.insert(index, frame.as_slice())?;
                     }
                 }
-                Change::Truncate { after } => {
+                LogChange::Truncate { after } => {
                     let from = after.map_or(0, |id| id.index + 1);
                     entries.retain_in(from.., |_, _| false)?;
                 }
-                Change::Purge { upto } => entries.retain_in(..=upto.index, |_, _| false)?,
-                Change::Vote { .. } | Change::Commit { .. } | Change::Anchor { .. } => {}
+                LogChange::Purge { upto } => entries.retain_in(..=upto.index, |_, _| false)?,
+                LogChange::Vote { .. } | LogChange::Commit { .. } | LogChange::Anchor { .. } => {}
             }
         }
         transaction.open_table(STATE)?.insert((), next.seal().as_slice())?;

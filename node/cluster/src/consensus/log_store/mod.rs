@@ -34,7 +34,7 @@ use redb::Database;
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use self::{
-    queue::{Change, Queue},
+    queue::{LogChange, Queue},
     writer::WriterState,
 };
 use super::{
@@ -179,7 +179,7 @@ impl LogStore {
     /// The anchor cannot be written, or the store has failed.
     pub async fn anchor_flushed(&self) -> io::Result<()> {
         let (done, finished) = oneshot::channel();
-        self.shared.enqueue(Change::Anchor { done })?;
+        self.shared.enqueue(LogChange::Anchor { done })?;
         finished.await.map_err(|_| gone())?
     }
 
@@ -209,7 +209,7 @@ impl LogStore {
     /// The disk fails.
     pub async fn close(&self) -> io::Result<()> {
         let (done, finished) = oneshot::channel();
-        self.shared.enqueue(Change::Commit { done })?;
+        self.shared.enqueue(LogChange::Commit { done })?;
         finished.await.map_err(|_| gone())??;
         self.anchor_flushed().await?;
         let (done, closed) = oneshot::channel();

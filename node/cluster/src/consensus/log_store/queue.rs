@@ -25,7 +25,7 @@ const TAIL_BYTES_MAX: usize = 2 * 1024 * 1024;
 const TRANSACTION_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// One change of the log.
-pub(super) enum Change {
+pub(super) enum LogChange {
     /// Appends encoded entries in order.
     Append {
         frames: Vec<(u64, Vec<u8>)>,
@@ -55,7 +55,7 @@ pub(super) enum Change {
     },
 }
 
-impl Change {
+impl LogChange {
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Append { frames, .. } => frames.iter().map(|(_, frame)| frame.len()).sum(),
@@ -97,7 +97,7 @@ struct Kept {
 
 /// The queue, and the state of the log after its changes.
 pub(super) struct Queue {
-    changes: VecDeque<Change>,
+    changes: VecDeque<LogChange>,
     /// True if a job that will process the queue is scheduled.
     pub(super) scheduled: bool,
     /// The last entries without a gap, including those that are not written yet.
@@ -142,7 +142,7 @@ impl Queue {
         self.durable_next
     }
 
-    pub(super) fn push(&mut self, change: Change) {
+    pub(super) fn push(&mut self, change: LogChange) {
         self.changes.push_back(change);
     }
 
@@ -180,7 +180,7 @@ impl Queue {
     }
 
     /// Takes the changes for the next transaction.
-    pub(super) fn take(&mut self) -> Vec<Change> {
+    pub(super) fn take(&mut self) -> Vec<LogChange> {
         let mut taken = Vec::new();
         let mut bytes = 0;
         while let Some(change) = self.changes.front() {
@@ -196,12 +196,12 @@ impl Queue {
     /// Marks the taken changes as durable; the log now ends at `last`.
     pub(super) fn written(&mut self, last: Option<u64>) {
         let waiting = self.changes.iter().filter_map(|change| match change {
-            Change::Append { frames, .. } => frames.first().map(|(index, _)| *index),
-            Change::Truncate { after } => Some(after.map_or(0, |id| id.index + 1)),
-            Change::Purge { .. }
-            | Change::Vote { .. }
-            | Change::Commit { .. }
-            | Change::Anchor { .. } => None,
+            LogChange::Append { frames, .. } => frames.first().map(|(index, _)| *index),
+            LogChange::Truncate { after } => Some(after.map_or(0, |id| id.index + 1)),
+            LogChange::Purge { .. }
+            | LogChange::Vote { .. }
+            | LogChange::Commit { .. }
+            | LogChange::Anchor { .. } => None,
         });
         let end = last.map_or(0, |index| index + 1);
         self.durable_next = waiting.min().map_or(end, |first| first.min(end));
@@ -248,7 +248,7 @@ mod tests {
         let entry = revoke(term, index, 5);
         let frame = from_entry(&entry).unwrap().seal();
         queue.keep(entry, frame.len());
-        queue.push(Change::Append {
+        queue.push(LogChange::Append {
             frames: vec![(index, frame)],
             last: from_log_id(&log_id(term, index)),
             done: IOFlushed::noop(),
@@ -273,7 +273,7 @@ mod tests {
         assert_eq!(queue.take().len(), 2);
         // While these are written, another leader replaces the second entry.
         queue.truncate(Some(log_id(1, 0)));
-        queue.push(Change::Truncate { after: Some(from_log_id(&log_id(1, 0))) });
+        queue.push(LogChange::Truncate { after: Some(from_log_id(&log_id(1, 0))) });
         append(&mut queue, 2, 1);
         queue.written(Some(1));
         assert_eq!(queue.durable_next(), 1);

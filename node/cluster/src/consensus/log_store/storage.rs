@@ -11,7 +11,7 @@ use openraft::{
 };
 use tokio::sync::oneshot;
 
-use super::{LogReader, LogStore, QUEUE_BYTES_MAX, gone, queue::Change};
+use super::{LogReader, LogStore, QUEUE_BYTES_MAX, gone, queue::LogChange};
 use crate::consensus::{
     TypeConfig,
     convert::{from_entry, from_log_id, from_vote},
@@ -34,7 +34,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         failpoint!("vote-not-saved", Ok(()));
         failpoint!("vote-save");
         let (done, saved) = oneshot::channel();
-        self.shared.enqueue(Change::Vote { vote: from_vote(vote), done })?;
+        self.shared.enqueue(LogChange::Vote { vote: from_vote(vote), done })?;
         saved.await.map_err(|_| gone())??;
         failpoint!("vote-saved");
         self.shared.queue().vote = Some(*vote);
@@ -90,7 +90,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         for (entry, bytes) in kept {
             queue.keep(entry, bytes);
         }
-        queue.push(Change::Append { frames, last, done: callback, room });
+        queue.push(LogChange::Append { frames, last, done: callback, room });
         self.shared.schedule(queue);
         Ok(())
     }
@@ -104,7 +104,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.shared.check()?;
         let mut queue = self.shared.queue();
         queue.truncate(last_log_id);
-        queue.push(Change::Truncate { after: last_log_id.as_ref().map(from_log_id) });
+        queue.push(LogChange::Truncate { after: last_log_id.as_ref().map(from_log_id) });
         // Do not wait for the write: further entries are written after it, and until then a deleted
         // entry is harmless, because the log never reports it as committed.
         self.shared.schedule(queue);
@@ -116,7 +116,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.shared.check()?;
         let mut queue = self.shared.queue();
         queue.purge(log_id);
-        queue.push(Change::Purge { upto: from_log_id(&log_id) });
+        queue.push(LogChange::Purge { upto: from_log_id(&log_id) });
         // Do not wait for the write: until then, the deleted entries only take up space.
         self.shared.schedule(queue);
         Ok(())

@@ -9,7 +9,7 @@ use std::{
 use exequatur_ledger::{LogId, LogState};
 use exequatur_platform::{error_chain::with_causes, failpoint};
 
-use super::{Shared, durable, queue::Change};
+use super::{Shared, durable, queue::LogChange};
 use crate::consensus::{convert::from_log_id, fault::StorageFault};
 
 /// The writer's knowledge of the disk.
@@ -22,7 +22,7 @@ pub(super) struct WriterState {
 
 impl Shared {
     /// Queues a change, and schedules the writer.
-    pub(super) fn enqueue(self: &Arc<Self>, change: Change) -> io::Result<()> {
+    pub(super) fn enqueue(self: &Arc<Self>, change: LogChange) -> io::Result<()> {
         self.check()?;
         let mut queue = self.queue();
         queue.push(change);
@@ -72,7 +72,7 @@ impl Shared {
                     }
                     failpoint!("log-answer");
                     for change in changes {
-                        let asked = matches!(change, Change::Anchor { .. });
+                        let asked = matches!(change, LogChange::Anchor { .. });
                         change.complete(if asked { self.update_anchor() } else { Ok(()) });
                     }
                 }
@@ -88,7 +88,7 @@ impl Shared {
     }
 
     /// Makes changes durable and updates the anchor after a vote. Returns the last entry.
-    fn write(&self, changes: &[Change], committed: Option<LogId>) -> io::Result<Option<LogId>> {
+    fn write(&self, changes: &[LogChange], committed: Option<LogId>) -> io::Result<Option<LogId>> {
         let mut writer = self.writer();
         let next = durable::after(&writer.state, changes, committed);
         self.lower_anchor(&mut writer, changes)?;
@@ -101,7 +101,7 @@ impl Shared {
                 failpoint!("log-shortened");
             }
         }
-        let voted = changes.iter().any(|change| matches!(change, Change::Vote { .. }));
+        let voted = changes.iter().any(|change| matches!(change, LogChange::Vote { .. }));
         if voted && let Some(vote) = &writer.state.vote {
             failpoint!("anchor-vote");
             self.anchored(self.parts.anchor.vote(vote))?;
@@ -125,9 +125,9 @@ impl Shared {
 
     /// Lowers the anchor before the log is truncated. INVARIANT: the anchor is never ahead of the
     /// log.
-    fn lower_anchor(&self, writer: &mut WriterState, changes: &[Change]) -> io::Result<()> {
+    fn lower_anchor(&self, writer: &mut WriterState, changes: &[LogChange]) -> io::Result<()> {
         failpoint!("anchor-not-lowered", Ok(()));
-        let Some(after) = changes.iter().filter_map(Change::cut).min() else { return Ok(()) };
+        let Some(after) = changes.iter().filter_map(LogChange::cut).min() else { return Ok(()) };
         // Truncating after the end of the log has no effect.
         let after = after.min(writer.state.last);
         // Before the first update of this start, the anchor may contain any entry of the log.
@@ -154,7 +154,7 @@ impl Shared {
 
     /// Commits one durable transaction. After a failed sync, the content of the disk is unknown, so
     /// the disk is not used again.
-    fn commit(&self, changes: &[Change], next: &LogState) -> io::Result<()> {
+    fn commit(&self, changes: &[LogChange], next: &LogState) -> io::Result<()> {
         failpoint!("log-not-written", Ok(()));
         let guard = self.database.read().unwrap_or_else(PoisonError::into_inner);
         let Some(database) = guard.as_ref() else {
@@ -181,6 +181,6 @@ impl Shared {
 }
 
 /// Returns true if the changes do not write to the log.
-fn is_only_anchor(changes: &[Change]) -> bool {
-    changes.iter().all(|change| matches!(change, Change::Anchor { .. }))
+fn is_only_anchor(changes: &[LogChange]) -> bool {
+    changes.iter().all(|change| matches!(change, LogChange::Anchor { .. }))
 }

@@ -40,7 +40,7 @@ use super::{
 pub use builder::SnapshotBuilder;
 pub use demand::SNAPSHOT_LOG_BYTES;
 pub use shared::{LedgerView, Overlay, SharedLedger};
-pub use start::StartError;
+pub use start::RestoreError;
 
 /// The parts of a state machine.
 #[derive(Clone, Debug)]

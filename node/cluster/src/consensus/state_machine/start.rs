@@ -19,7 +19,7 @@ const CHUNK: u64 = 128;
 /// Reasons why a node cannot start from the data on its disk.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum StartError {
+pub enum RestoreError {
     #[error(
         "no usable snapshot: {cause}; the log begins after entry {purged:?} and cannot replace \
          it. Acknowledged votes or entries may be lost: remove the node (`exequatur cluster \
@@ -39,8 +39,8 @@ impl StateMachine {
     ///
     /// # Errors
     /// The data on the disk does not restore the node's state.
-    pub fn open(parts: StateMachineParts) -> Result<Self, StartError> {
-        let found = parts.snapshots.find().map_err(StartError::Read)?;
+    pub fn open(parts: StateMachineParts) -> Result<Self, RestoreError> {
+        let found = parts.snapshots.find().map_err(RestoreError::Read)?;
         let (committed, last) = parts.log.ends();
         let purged = parts.log.purged();
         let valid = usable(found, purged, last)?;
@@ -68,17 +68,17 @@ impl StateMachine {
     ///
     /// # Errors
     /// An entry cannot be read or applied.
-    pub fn to_the_end(mut self) -> Result<(SnapshotHead, Ledger), StartError> {
+    pub fn to_the_end(mut self) -> Result<(SnapshotHead, Ledger), RestoreError> {
         let (_, last) = self.parts.log.ends();
         self.replay(last)?;
         Ok((self.head, self.ledger))
     }
 
-    fn read(&self, from: u64, until: u64) -> Result<Vec<EntryOf<TypeConfig>>, StartError> {
-        self.parts.log.read(from, until.min(from.saturating_add(CHUNK))).map_err(StartError::Read)
+    fn read(&self, from: u64, until: u64) -> Result<Vec<EntryOf<TypeConfig>>, RestoreError> {
+        self.parts.log.read(from, until.min(from.saturating_add(CHUNK))).map_err(RestoreError::Read)
     }
 
-    fn replay(&mut self, committed: Option<LogId>) -> Result<(), StartError> {
+    fn replay(&mut self, committed: Option<LogId>) -> Result<(), RestoreError> {
         failpoint!("ledger-not-replayed", {
             self.head.last = committed;
             Ok(())
@@ -90,14 +90,14 @@ impl StateMachine {
                 return Ok(());
             }
             for entry in &entries {
-                self.apply_entry(entry).map_err(StartError::Apply)?;
+                self.apply_entry(entry).map_err(RestoreError::Apply)?;
             }
         }
     }
 
     /// Returns the revocations in entries that are durable on this node but not known to be
     /// committed.
-    fn beyond_committed(&self) -> Result<Overlay, StartError> {
+    fn beyond_committed(&self) -> Result<Overlay, RestoreError> {
         failpoint!("overlay-forgotten", Ok(Overlay::default()));
         let mut revocations: Vec<(u64, Revoke)> = Vec::new();
         let mut from = self.next();
@@ -123,12 +123,12 @@ fn usable(
     found: Found,
     purged: Option<LogId>,
     last: Option<LogId>,
-) -> Result<Option<Valid>, StartError> {
+) -> Result<Option<Valid>, RestoreError> {
     let purged = purged.map(|id| id.index);
     let log_end = last.map_or(0, |id| id.index + 1);
     let covered =
         found.valid.as_ref().and_then(|valid| valid.head.last).map_or(0, |id| id.index + 1);
-    let refused = |cause: String| Err(StartError::NoSnapshot { cause, purged });
+    let refused = |cause: String| Err(RestoreError::NoSnapshot { cause, purged });
     if let Some((newest, cause)) = &found.damaged
         && log_end < *newest
     {

@@ -83,7 +83,7 @@ pub(crate) struct Node {
     pub(crate) snapshots: Snapshots,
 }
 
-fn try_start(disk: &SimulatedDisk) -> Result<Node, StartError> {
+fn try_start(disk: &SimulatedDisk) -> Result<Node, RestoreError> {
     let log = parts(disk);
     let fault = log.fault.clone();
     let store = LogStore::open(log).unwrap().store;
@@ -320,7 +320,7 @@ async fn without_a_usable_snapshot_a_node_starts_from_the_whole_log_or_not_at_al
     disk.lose_unsynced();
     purge(&disk, 4).await;
     let error = try_start(&disk).err().unwrap();
-    assert!(matches!(error, StartError::NoSnapshot { purged: Some(4), .. }));
+    assert!(matches!(error, RestoreError::NoSnapshot { purged: Some(4), .. }));
     assert!(error.to_string().contains("exequatur cluster join"), "{error}");
 }
 

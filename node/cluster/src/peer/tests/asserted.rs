@@ -15,7 +15,7 @@ use crate::peer::{
     DialError, Dialer, Directory, GreetError, PeerServer,
     limits::PeerLimits,
     testing::{World, node_id},
-    transport::{ConnectError, PeerAcceptor, PeerConnector, Secured},
+    transport::{PeerAcceptor, PeerConnectError, PeerConnector, Secured},
 };
 
 /// A transport that sends the id of its node without any proof.
@@ -32,7 +32,7 @@ const CHANNEL: Fixed<32> = Fixed([5; 32]);
 impl PeerConnector for Asserted {
     type Io = TcpStream;
 
-    async fn connect(&self, node: NodeId) -> Result<Secured<TcpStream>, ConnectError> {
+    async fn connect(&self, node: NodeId) -> Result<Secured<TcpStream>, PeerConnectError> {
         let entry = &self.directory.nodes[&node];
         let region = self.directory.regions[&entry.region];
         let mut io = TcpStream::connect(&entry.address).await.unwrap();

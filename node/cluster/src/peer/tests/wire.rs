@@ -25,13 +25,13 @@ use tokio::{
 use tokio_rustls::client::TlsStream;
 
 use crate::peer::{
-    Answers, LocalPeerState as _,
+    LocalPeerState as _, PeerHandler,
     limits::PeerLimits,
     testing::{Serving, TestNode, World, certificate::Pair},
     transport::PeerIo,
 };
 
-pub(super) fn whoami() -> impl Answers {
+pub(super) fn whoami() -> impl PeerHandler {
     tower::service_fn(|request: Request<Incoming>| async move {
         let caller = request.extensions().get::<Certified>().unwrap();
         Ok::<_, Infallible>(Response::new(Full::new(Bytes::from(caller.node.to_string()))))

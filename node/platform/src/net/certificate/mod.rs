@@ -17,7 +17,7 @@ use rustls::{
     sign::CertifiedKey,
 };
 
-use self::pair::{Contents, Pair};
+use self::pair::{Pair, PairContents};
 use crate::{clock::Clock, telemetry::metrics::Metrics};
 
 pub use self::pair::{PairError, PairFiles};
@@ -76,7 +76,7 @@ impl CertificateWatch {
         metrics: Arc<Metrics>,
         not_after: Gauge,
     ) -> Result<Self, PairError> {
-        let contents = Contents::read(&files).await?;
+        let contents = PairContents::read(&files).await?;
         let pair = contents.pair(&files, clock.now())?;
         not_after.set(gauge(pair.not_after));
         let current = Arc::new(CurrentCertificate(ArcSwap::from_pointee(pair.key)));
@@ -95,7 +95,7 @@ impl CertificateWatch {
     /// The new certificate cannot be used, and the old one stays in use. The same content is
     /// reported only once.
     pub async fn reload_if_changed(&mut self) -> Result<Reload, PairError> {
-        let contents = Contents::read(&self.files).await?;
+        let contents = PairContents::read(&self.files).await?;
         let digest = contents.digest();
         if digest.as_ref() == self.seen.as_ref() {
             return Ok(Reload::Unchanged);

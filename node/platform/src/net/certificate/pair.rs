@@ -77,12 +77,12 @@ pub struct Pair {
 }
 
 /// The contents of both files.
-pub struct Contents {
+pub struct PairContents {
     certificates: Vec<u8>,
     key: Zeroizing<Vec<u8>>,
 }
 
-impl Contents {
+impl PairContents {
     /// Reads both files. Other users must not be able to read the key.
     ///
     /// # Errors

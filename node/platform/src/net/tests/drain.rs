@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 use super::harness::{Running, SHORT, ask, echo, metrics, patient, read_to_close};
 use crate::net::limits::Limits;
-use crate::net::listener::{Listener, Origin};
+use crate::net::listener::{Listener, RemoteOrigin};
 use crate::net::serve::{Drained, Server};
 use crate::net::tls::Tls;
 
@@ -78,9 +78,11 @@ struct Scripted(VecDeque<io::Result<DuplexStream>>);
 impl Listener for Scripted {
     type Io = DuplexStream;
 
-    async fn accept(&mut self) -> io::Result<(DuplexStream, Origin)> {
+    async fn accept(&mut self) -> io::Result<(DuplexStream, RemoteOrigin)> {
         match self.0.pop_front() {
-            Some(result) => Ok((result?, Origin::Network(SocketAddr::from(([192, 0, 2, 1], 443))))),
+            Some(result) => {
+                Ok((result?, RemoteOrigin::Network(SocketAddr::from(([192, 0, 2, 1], 443)))))
+            }
             None => std::future::pending().await,
         }
     }

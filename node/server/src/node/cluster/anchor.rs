@@ -4,7 +4,7 @@ use std::{io, sync::Mutex};
 
 use exequatur_cluster::{
     consensus::AnchorSink,
-    identity::{Anchors, Change, DirectoryFacts, DirectoryState, StartRefused},
+    identity::{AnchorChange, Anchors, DirectoryFacts, DirectoryState, StartRefused},
 };
 use exequatur_ledger::{LogId, Vote};
 use exequatur_platform::sync::lock;
@@ -30,7 +30,7 @@ impl Remembering {
     /// must have been written before.
     pub(super) fn change(
         &self,
-        kind: Change,
+        kind: AnchorChange,
         change: impl FnOnce(&mut DirectoryFacts),
     ) -> io::Result<()> {
         let mut facts = lock(&self.facts);
@@ -46,10 +46,10 @@ impl Remembering {
 
 impl AnchorSink for Remembering {
     fn vote(&self, vote: &Vote) -> io::Result<()> {
-        self.change(Change::Vote, |facts| facts.vote = Some(*vote))
+        self.change(AnchorChange::Vote, |facts| facts.vote = Some(*vote))
     }
 
     fn flushed(&self, last: Option<LogId>) -> io::Result<()> {
-        self.change(Change::Progress, |facts| facts.last = last)
+        self.change(AnchorChange::Progress, |facts| facts.last = last)
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use exequatur_cluster::{
     consensus::{LogReader, SharedLedger},
     identity::{self, build},
-    peer::{LocalPeerState, NodeKey, NodeKeyError, RegisteredNodes},
+    peer::{LocalPeerState, NodeKeyError, NodeSigner, RegisteredNodes},
 };
 use exequatur_core::{
     fixed::Digest,
@@ -170,7 +170,7 @@ impl LocalPeerState for NodePeerState {
 /// The node's key from the cluster directory.
 pub(super) struct LocalKey(pub(super) identity::NodeKey);
 
-impl NodeKey for LocalKey {
+impl NodeSigner for LocalKey {
     fn identity(&self) -> IdentityKey {
         self.0.public()
     }

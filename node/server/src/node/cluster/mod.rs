@@ -13,8 +13,7 @@ use std::{fmt, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use exequatur_cluster::{
     consensus::{
-        Consensus, FaultSignal, OlderThanLedger, OpenLogError, StartError as MachineError,
-        StartRaftError, Task,
+        Consensus, FaultSignal, OlderThanLedger, OpenLogError, RestoreError, StartRaftError, Task,
     },
     identity::{DirectoryError, StartRefused},
     peer::{CredentialError, PeerServer, limits::PeerLimits},
@@ -81,7 +80,7 @@ pub enum ClusterError {
     #[error(transparent)]
     LogOpen(#[from] OpenLogError),
     #[error(transparent)]
-    Machine(#[from] MachineError),
+    Machine(#[from] RestoreError),
     #[error(
         "the federation has other nodes, but this one has no `listen.peer` for connections with \
          them: add it to the region file"

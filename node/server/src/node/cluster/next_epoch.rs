@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use exequatur_cluster::{
     consensus::{Consensus, FaultSignal, LogStore, OpenLogError, Opened},
-    identity::{Beginning, ClusterDirectory, DirectoryFacts, Pin, build},
+    identity::{ClusterDirectory, DirectoryFacts, EpochDocument, Pin, build},
     peer::{
         Dialer, Greeter, LocalPeerState, Observations, RegisteredNodes, limits::PeerLimits,
         transport::PeerConnector,
@@ -273,7 +273,7 @@ async fn move_on<M: Machine>(
 ) -> Result<(), ClusterError> {
     let Following { directory, pin, .. } = following;
     let start = &notice.start;
-    let (begins, kept) = (Beginning::Notice(notice), stored_policies::KEPT);
+    let (begins, kept) = (EpochDocument::Notice(notice), stored_policies::KEPT);
     let next = directory.beside(pin.genesis, begins, start.epoch.saturating_sub(1), &kept)?;
     let log = LogState {
         node: found.node,

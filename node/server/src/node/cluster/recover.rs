@@ -7,8 +7,8 @@ use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc};
 use exequatur_cluster::{
     consensus::{FaultSignal, LogStore, OpenLogError, Opened, Snapshots},
     identity::{
-        Beginning, Change, ClusterDirectory, DirectoryError, DirectoryFacts, FoundingError,
-        LedgerSignError, NodeKey, make_ticket, sign_command, sign_for_ledger,
+        AnchorChange, ClusterDirectory, DirectoryError, DirectoryFacts, EpochDocument,
+        FoundingError, LedgerSignError, NodeKey, make_ticket, sign_command, sign_for_ledger,
     },
 };
 use exequatur_core::fixed::{Digest, Fixed, List, TooMany};
@@ -185,7 +185,7 @@ impl<'c, M: Machine> Survivor<'c, M> {
             // the ballot.
             let starts = self.store.begin_start().map_err(ClusterError::Log)?;
             let counted = DirectoryFacts { starts, ..self.facts };
-            let counting = self.remembering.change(Change::Promise, |facts| *facts = counted);
+            let counting = self.remembering.change(AnchorChange::Promise, |facts| *facts = counted);
             counting.map_err(ClusterError::Anchor)?;
             let signature = self.key.sign(&yielding.signing_bytes()).ok_or(RecoverError::Ballot)?;
             self.directory.write_ballot(&Ballot { yielding, signature })?;
@@ -242,8 +242,12 @@ impl<'c, M: Machine> Survivor<'c, M> {
             LogState { node, starts, genesis: pinned, vote, committed: last, purged: last, last };
         send_again(self.configured, self.machine, node, epoch, committed).await?;
         let (before, ends) = (self.ledger.genesis(), epoch.saturating_sub(1));
-        let next =
-            directory.beside(before, Beginning::Genesis(&genesis), ends, &stored_policies::KEPT)?;
+        let next = directory.beside(
+            before,
+            EpochDocument::Genesis(&genesis),
+            ends,
+            &stored_policies::KEPT,
+        )?;
         next.write_mandate(mandate)?;
         let disk = Arc::new(self.machine.disk(next.path()));
         let worker = self.machine.disk_worker("raft-snapshots").map_err(ClusterError::Thread)?;

@@ -8,7 +8,9 @@ use exequatur_cluster::{
         Network, OpenLogError, Opened, RaftId, RaftMember, Running, SharedLedger, Snapshots,
         StateMachine, StateMachineParts, Task, start,
     },
-    identity::{Anchors, Change, ClusterDirectory, DirectoryFacts, NodeIdentity, Pin, make_ticket},
+    identity::{
+        AnchorChange, Anchors, ClusterDirectory, DirectoryFacts, NodeIdentity, Pin, make_ticket,
+    },
     peer::{
         CertificateSource, CredentialFiles, Dialer, Directory, Greeter, LocalPeerState,
         NodeAuthority, NodeEntry, Observations, PeerName, RegisteredNodes, limits::PeerLimits,
@@ -229,7 +231,7 @@ fn open_disk<M: Machine>(
     let starts = store.begin_start().map_err(ClusterError::Log)?;
     // INVARIANT: write the directory first, then the anchor (see `identity::rejoin`).
     remembering
-        .change(Change::Promise, |facts| *facts = DirectoryFacts { starts, ..present })
+        .change(AnchorChange::Promise, |facts| *facts = DirectoryFacts { starts, ..present })
         .map_err(ClusterError::Anchor)?;
     let (snapshots, state) = open_state(machine, data, &store, place.pin.genesis, fault)?;
     Ok(Disk { store, snapshots, state, starts, anchors: remembering })

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use exequatur_operator::check_socket_path;
 use exequatur_platform::{error_chain::with_causes, telemetry::metrics::Metrics};
 use exequatur_policy::config::{AdminAddress, ConfigFile, KeyProvider, StoreEngine};
-use exequatur_store::{Access, Binding, LogId, OpenError, open};
+use exequatur_store::{Binding, LogId, OpenError, OpenMode, open};
 
 use super::{
     super::{
@@ -80,7 +80,7 @@ async fn open_database(configured: &Configured) -> Result<(), OpenError> {
         Err(_) => Binding::of_node(region.clone(), LogId(0)),
     };
     let place = location(&configured.compiled.settings, &configured.directory);
-    match open(&place, &binding, Access::Read).await {
+    match open(&place, &binding, OpenMode::Read).await {
         Ok(store) => {
             store.close().await;
             Ok(())

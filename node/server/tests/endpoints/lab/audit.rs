@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use exequatur_server::node::{log_binding, node_id};
-use exequatur_store::{Access, Location, PAGE_RECORDS_MAX, open, verify};
+use exequatur_store::{Location, OpenMode, PAGE_RECORDS_MAX, open, verify};
 use serde_json::Value;
 
 use super::node::{configuration, database, runtime};
@@ -28,7 +28,7 @@ impl Log {
         let node = node_id(&configured).unwrap();
         let binding = log_binding(&configured.compiled.policy.region, node);
         runtime().block_on(async {
-            let store = open(location, &binding, Access::Read).await.unwrap();
+            let store = open(location, &binding, OpenMode::Read).await.unwrap();
             verify(store.as_ref(), None).await.unwrap();
             let (mut records, mut personal) = (Vec::new(), 0);
             loop {

@@ -1,7 +1,7 @@
 //! OAuth requests: a valid one to start from, and every way to bend it.
 
 use exequatur_core::oauth::CLIENT_ASSERTION_JWT_BEARER;
-use exequatur_exchange::authenticate::Credentials;
+use exequatur_exchange::authenticate::ClientCredentials;
 
 use super::{
     TOKEN,
@@ -151,19 +151,21 @@ impl From<&Request> for OAuthRequest {
         let form =
             single.chain(several).fold(Self::new(TOKEN), |form, (name, v)| form.add(name, v));
         match &request.credentials {
-            Credentials::Absent => form,
-            Credentials::Several => form.basic("gateway", SECRET).set("client_secret", SECRET),
-            Credentials::Secret { client_id, secret, in_body: false } => {
+            ClientCredentials::Absent => form,
+            ClientCredentials::Several => {
+                form.basic("gateway", SECRET).set("client_secret", SECRET)
+            }
+            ClientCredentials::Secret { client_id, secret, in_body: false } => {
                 form.basic(&escape(client_id), &escape(secret))
             }
-            Credentials::Secret { client_id, secret, in_body: true } => {
+            ClientCredentials::Secret { client_id, secret, in_body: true } => {
                 form.set("client_id", client_id).set("client_secret", secret)
             }
-            Credentials::Assertion { kind, assertion, client_id, .. } => {
+            ClientCredentials::Assertion { kind, assertion, client_id, .. } => {
                 let form = client_id.iter().fold(form, |form, id| form.set("client_id", id));
                 form.set("client_assertion_type", kind).set("client_assertion", assertion)
             }
-            Credentials::Attestation(_) | Credentials::Certificate { .. } => {
+            ClientCredentials::Attestation(_) | ClientCredentials::Certificate { .. } => {
                 panic!("no request of the table has these credentials")
             }
         }

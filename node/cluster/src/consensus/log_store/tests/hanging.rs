@@ -15,14 +15,14 @@ use crate::{
         disk::simulated::{Event, SimulatedDisk},
     },
     peer::{
-        Answers,
+        PeerHandler,
         limits::PeerLimits,
         testing::{World, node_id, until},
     },
 };
 
 /// A service without calls.
-fn service() -> impl Answers {
+fn service() -> impl PeerHandler {
     tower::service_fn(|_: Request<Incoming>| async {
         Ok::<_, Infallible>(Response::new(Empty::<Bytes>::new()))
     })

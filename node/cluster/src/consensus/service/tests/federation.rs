@@ -12,8 +12,8 @@ use std::{
 
 use exequatur_core::{fixed::Fixed, time::UnixTime};
 use exequatur_ledger::{
-    Batch, BatchBuilder, Command, Header, Ledger, Proposal, SnapshotHead, StateDigest, Tick,
-    Verdict,
+    Batch, BatchBuilder, Command, DigestVerdict, Header, Ledger, Proposal, SnapshotHead,
+    StateDigest, Tick,
     membership::{Certified, NodeId},
 };
 use exequatur_platform::clock::SystemClock;
@@ -31,8 +31,8 @@ use super::{
 };
 use crate::{
     consensus::{
-        Answer, Confirmation, ENTRIES_MAX, Forwarded, Forwarder, LeaderAction, LeaderContact,
-        Leads, Network, OlderThanLedger, Parts, PeerService, Probed, RaftId, RaftMember,
+        Answer, ENTRIES_MAX, Forwarded, Forwarder, LeaderAction, LeaderContact, Leads, Network,
+        OlderThanLedger, Parts, PeerService, ProbeConfirmation, Probed, RaftId, RaftMember,
         StandInAnswer, StandInQuestion, TypeConfig, control::ControlError, network::Followers,
     },
     peer::{
@@ -92,9 +92,9 @@ impl Leads for Proposer {
 
     async fn probed(&self, _from: Certified, _state: Option<StateDigest>) -> Probed {
         match self.0.get_read_log_id(ReadPolicy::ReadIndex).await {
-            Ok((id, _)) => Probed::Confirmed(Confirmation {
+            Ok((id, _)) => Probed::Confirmed(ProbeConfirmation {
                 read_index: id.log_id().index,
-                verdict: Verdict::Unknown,
+                verdict: DigestVerdict::Unknown,
             }),
             Err(error) => match error.api_error() {
                 Some(LinearizableReadError::QuorumNotEnough(_)) => Probed::NoQuorum,

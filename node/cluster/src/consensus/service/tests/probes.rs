@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use exequatur_ledger::Verdict;
+use exequatur_ledger::DigestVerdict;
 
 use super::{federation::Federation, proxy::Path};
 use crate::{
-    consensus::{Confirmation, Probed, ReadIndexError},
+    consensus::{ProbeConfirmation, Probed, ReadIndexError},
     peer::testing::node_id,
 };
 
@@ -27,7 +27,7 @@ impl Federation {
 
     /// Probes the leader until a quorum has confirmed it. After a pause of the machine, one of
     /// `others` may lead.
-    async fn confirmation(&self, others: [u64; 2]) -> Confirmation {
+    async fn confirmation(&self, others: [u64; 2]) -> ProbeConfirmation {
         for _ in 0..600 {
             let leader = self.leader().await;
             let asking = if leader == others[0] { others[1] } else { others[0] };
@@ -46,7 +46,9 @@ async fn a_leader_says_how_far_the_ledger_goes_and_others_say_who_leads() {
     let (leader, [asking, other]) = roles(&federation).await;
     let index = federation.write(1).await;
     let probed = federation.probe(asking, leader).await.unwrap();
-    let Probed::Confirmed(Confirmation { read_index, verdict: Verdict::Unknown }) = probed else {
+    let Probed::Confirmed(ProbeConfirmation { read_index, verdict: DigestVerdict::Unknown }) =
+        probed
+    else {
         panic!("{probed:?}")
     };
     assert!(read_index >= index, "{read_index}, and {index} was acknowledged");
