@@ -1,5 +1,8 @@
 //! Creates and opens the region's database. Creation is explicit. A database stores the name of its
 //! region and rejects any other, and only one process at a time writes to a log.
+//!
+//! The functions return boxed futures. An `async fn` is compiled again in each crate that awaits it,
+//! together with both database drivers.
 
 use std::{
     fmt,
@@ -9,6 +12,7 @@ use std::{
 };
 
 use exequatur_core::region::RegionId;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 use sqlx::{
     AssertSqlSafe, SqlSafeStr,
     migrate::{MigrateError, Migration, MigrationType, Migrator},
@@ -96,13 +100,18 @@ pub enum Sharing {
 /// Returns [`OpenError::Released`] after waiting for another node, because data that the caller has
 /// read before may be out of date. Returns other errors if the database does not exist or does not
 /// respond.
-pub async fn hold(location: &Location, sharing: Sharing) -> Result<Option<Hold>, OpenError> {
-    match location {
-        Location::Sqlite { .. } => Ok(None),
-        Location::Postgres { url, password_file } => {
-            postgres::hold(url, password_file.as_deref(), sharing).await.map(Some)
+pub fn hold(
+    location: &Location,
+    sharing: Sharing,
+) -> BoxFuture<'_, Result<Option<Hold>, OpenError>> {
+    Box::pin(async move {
+        match location {
+            Location::Sqlite { .. } => Ok(None),
+            Location::Postgres { url, password_file } => {
+                postgres::hold(url, password_file.as_deref(), sharing).await.map(Some)
+            }
         }
-    }
+    })
 }
 
 /// Checks that no other process has the database open, if only one can. A database that does not
@@ -122,13 +131,15 @@ pub fn check_free(location: &Location) -> Result<(), OpenError> {
 ///
 /// # Errors
 /// Another machine has the lock, or the database does not exist or does not respond.
-pub async fn enter(location: &Location) -> Result<Option<Entrance>, OpenError> {
-    match location {
-        Location::Sqlite { .. } => Ok(None),
-        Location::Postgres { url, password_file } => {
-            postgres::enter(url, password_file.as_deref()).await.map(Some)
+pub fn enter(location: &Location) -> BoxFuture<'_, Result<Option<Entrance>, OpenError>> {
+    Box::pin(async move {
+        match location {
+            Location::Sqlite { .. } => Ok(None),
+            Location::Postgres { url, password_file } => {
+                postgres::enter(url, password_file.as_deref()).await.map(Some)
+            }
         }
-    }
+    })
 }
 
 /// Returns the registrations in a region's database, without the ones of removed nodes. There are
@@ -136,16 +147,21 @@ pub async fn enter(location: &Location) -> Result<Option<Entrance>, OpenError> {
 ///
 /// # Errors
 /// The database belongs to another region, or does not respond.
-pub async fn registered(location: &Location, region: &RegionId) -> Result<Vec<Vec<u8>>, OpenError> {
-    match location {
-        Location::Sqlite { path } => sqlite::registered(path).await,
-        Location::Postgres { url, password_file } => {
-            let mut entrance = postgres::enter(url, password_file.as_deref()).await?;
-            let occupants = entrance.occupants(region).await;
-            entrance.release().await;
-            Ok(occupants?.unwrap_or_default().registrations)
+pub fn registered<'a>(
+    location: &'a Location,
+    region: &'a RegionId,
+) -> BoxFuture<'a, Result<Vec<Vec<u8>>, OpenError>> {
+    Box::pin(async move {
+        match location {
+            Location::Sqlite { path } => sqlite::registered(path).await,
+            Location::Postgres { url, password_file } => {
+                let mut entrance = postgres::enter(url, password_file.as_deref()).await?;
+                let occupants = entrance.occupants(region).await;
+                entrance.release().await;
+                Ok(occupants?.unwrap_or_default().registrations)
+            }
         }
-    }
+    })
 }
 
 /// Copies a region's database from an SQLite file to an empty PostgreSQL database, and returns the
@@ -153,16 +169,18 @@ pub async fn registered(location: &Location, region: &RegionId) -> Result<Vec<Ve
 ///
 /// # Errors
 /// See [`CopyError`]. Nothing was changed then.
-pub async fn copy(
-    path: &Path,
-    binding: &Binding,
-    url: &str,
-    password_file: Option<&Path>,
-) -> Result<u64, CopyError> {
-    let source = sqlite::open(path, binding, OpenMode::Write).await?;
-    let copied = postgres::copy(source.pool(), url, password_file).await;
-    source.close().await;
-    copied
+pub fn copy<'a>(
+    path: &'a Path,
+    binding: &'a Binding,
+    url: &'a str,
+    password_file: Option<&'a Path>,
+) -> LocalBoxFuture<'a, Result<u64, CopyError>> {
+    Box::pin(async move {
+        let source = sqlite::open(path, binding, OpenMode::Write).await?;
+        let copied = postgres::copy(source.pool(), url, password_file).await;
+        source.close().await;
+        copied
+    })
 }
 
 /// Returns the address from which this machine reaches the server of the region's database. There is
@@ -179,13 +197,18 @@ pub async fn local_address(location: &Location) -> Option<IpAddr> {
 ///
 /// # Errors
 /// The log exists, the database belongs to another region, or it cannot be created.
-pub async fn create(location: &Location, binding: &Binding) -> Result<(), OpenError> {
-    match location {
-        Location::Sqlite { path } => sqlite::create(path, binding).await,
-        Location::Postgres { url, password_file } => {
-            postgres::create(url, password_file.as_deref(), binding).await
+pub fn create<'a>(
+    location: &'a Location,
+    binding: &'a Binding,
+) -> LocalBoxFuture<'a, Result<(), OpenError>> {
+    Box::pin(async move {
+        match location {
+            Location::Sqlite { path } => sqlite::create(path, binding).await,
+            Location::Postgres { url, password_file } => {
+                postgres::create(url, password_file.as_deref(), binding).await
+            }
         }
-    }
+    })
 }
 
 /// Opens a database that [`create`] has created.
@@ -193,17 +216,19 @@ pub async fn create(location: &Location, binding: &Binding) -> Result<(), OpenEr
 /// # Errors
 /// The database does not exist, belongs to another region or version, is in use, or does not
 /// respond.
-pub async fn open(
-    location: &Location,
-    binding: &Binding,
+pub fn open<'a>(
+    location: &'a Location,
+    binding: &'a Binding,
     access: OpenMode,
-) -> Result<Arc<dyn Store>, OpenError> {
-    Ok(match location {
-        Location::Sqlite { path } => Arc::new(sqlite::open(path, binding, access).await?),
-        Location::Postgres { url, password_file } => {
-            let password_file = password_file.as_deref();
-            Arc::new(postgres::open(url, password_file, binding, access).await?)
-        }
+) -> LocalBoxFuture<'a, Result<Arc<dyn Store>, OpenError>> {
+    Box::pin(async move {
+        Ok::<Arc<dyn Store>, _>(match location {
+            Location::Sqlite { path } => Arc::new(sqlite::open(path, binding, access).await?),
+            Location::Postgres { url, password_file } => {
+                let password_file = password_file.as_deref();
+                Arc::new(postgres::open(url, password_file, binding, access).await?)
+            }
+        })
     })
 }
 

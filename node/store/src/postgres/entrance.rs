@@ -5,6 +5,7 @@
 use std::{path::Path, time::Duration};
 
 use exequatur_core::region::RegionId;
+use futures_util::future::BoxFuture;
 use sqlx::PgConnection;
 
 use super::{
@@ -65,45 +66,50 @@ impl Entrance {
     ///
     /// # Errors
     /// The database belongs to another region, or does not respond.
-    pub async fn occupants(&mut self, region: &RegionId) -> Result<Option<Occupants>, OpenError> {
-        let (location, session) = (self.location.as_str(), &mut self.session);
-        let error = |error| failed(location, error);
-        let (has_region, has_nodes): (bool, bool) = sqlx::query_as(
-            "SELECT to_regclass('region') IS NOT NULL, to_regclass('registration') IS NOT NULL",
-        )
-        .fetch_one(&mut *session)
-        .await
-        .map_err(error)?;
-        if !has_region {
-            return Ok(None);
-        }
-        let name: Option<String> = sqlx::query_scalar("SELECT name FROM region")
-            .fetch_optional(&mut *session)
-            .await
-            .map_err(error)?;
-        if let Some(got) = name.filter(|name| name != region.as_str()) {
-            let (location, expected) = (location.to_owned(), region.clone());
-            return Err(OpenError::OtherRegion { location, expected, got });
-        }
-        let mut registrations: Vec<Vec<u8>> = Vec::new();
-        if has_nodes {
-            registrations = sqlx::query_scalar(
-                "SELECT document FROM registration WHERE length(document) > 0 ORDER BY node",
+    pub fn occupants<'a>(
+        &'a mut self,
+        region: &'a RegionId,
+    ) -> BoxFuture<'a, Result<Option<Occupants>, OpenError>> {
+        Box::pin(async move {
+            let (location, session) = (self.location.as_str(), &mut self.session);
+            let error = |error| failed(location, error);
+            let (has_region, has_nodes): (bool, bool) = sqlx::query_as(
+                "SELECT to_regclass('region') IS NOT NULL, to_regclass('registration') IS NOT NULL",
             )
-            .fetch_all(&mut *session)
+            .fetch_one(&mut *session)
             .await
             .map_err(error)?;
-        }
-        let in_use: bool = sqlx::query_scalar(
-            "SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND granted \
+            if !has_region {
+                return Ok(None);
+            }
+            let name: Option<String> = sqlx::query_scalar("SELECT name FROM region")
+                .fetch_optional(&mut *session)
+                .await
+                .map_err(error)?;
+            if let Some(got) = name.filter(|name| name != region.as_str()) {
+                let (location, expected) = (location.to_owned(), region.clone());
+                return Err(OpenError::OtherRegion { location, expected, got });
+            }
+            let mut registrations: Vec<Vec<u8>> = Vec::new();
+            if has_nodes {
+                registrations = sqlx::query_scalar(
+                    "SELECT document FROM registration WHERE length(document) > 0 ORDER BY node",
+                )
+                .fetch_all(&mut *session)
+                .await
+                .map_err(error)?;
+            }
+            let in_use: bool = sqlx::query_scalar(
+                "SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND granted \
              AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
              AND classid::bigint = $1 AND objid = to_regclass('region')::oid AND objsubid = 2)",
-        )
-        .bind(i64::from(NODES))
-        .fetch_one(&mut *session)
-        .await
-        .map_err(error)?;
-        Ok(Some(Occupants { registrations, in_use }))
+            )
+            .bind(i64::from(NODES))
+            .fetch_one(&mut *session)
+            .await
+            .map_err(error)?;
+            Ok(Some(Occupants { registrations, in_use }))
+        })
     }
 
     /// Releases the lock.

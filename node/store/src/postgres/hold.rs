@@ -10,6 +10,7 @@ use std::{path::Path, time::Duration};
 
 use exequatur_core::time::UnixTime;
 use exequatur_platform::clock::within;
+use futures_util::future::BoxFuture;
 use sqlx::{ConnectOptions, Connection, PgConnection};
 
 use super::{
@@ -93,30 +94,36 @@ impl Hold {
     ///
     /// # Errors
     /// Another node has taken the database or the log, or the server does not respond.
-    pub async fn confirm(&mut self, log: LogId, writer_epoch: i64) -> Result<UnixTime, HoldError> {
-        let session = match &mut self.session {
-            Some(session) => session,
-            None => {
-                let session = answered(self.take_again()).await??;
-                self.session.insert(session)
-            }
-        };
-        // If the caller drops this future, the session remains, and keeps the lock until the node
-        // has finished writing.
-        let row = sqlx::query_as(
-            "SELECT writer_epoch, extract(epoch FROM clock_timestamp())::bigint \
+    pub fn confirm(
+        &mut self,
+        log: LogId,
+        writer_epoch: i64,
+    ) -> BoxFuture<'_, Result<UnixTime, HoldError>> {
+        Box::pin(async move {
+            let session = match &mut self.session {
+                Some(session) => session,
+                None => {
+                    let session = answered(self.take_again()).await??;
+                    self.session.insert(session)
+                }
+            };
+            // If the caller drops this future, the session remains, and keeps the lock until the node
+            // has finished writing.
+            let row = sqlx::query_as(
+                "SELECT writer_epoch, extract(epoch FROM clock_timestamp())::bigint \
              FROM audit_log WHERE log = $1",
-        )
-        .bind(log.0.cast_signed())
-        .fetch_one(session);
-        match answered(row).await.and_then(|row: Result<(i64, i64), _>| row.map_err(classify)) {
-            Ok((epoch, time)) if epoch == writer_epoch => Ok(to_time(time)?),
-            Ok(_) => Err(self.taken()),
-            Err(error) => {
-                self.session = None;
-                Err(error.into())
+            )
+            .bind(log.0.cast_signed())
+            .fetch_one(session);
+            match answered(row).await.and_then(|row: Result<(i64, i64), _>| row.map_err(classify)) {
+                Ok((epoch, time)) if epoch == writer_epoch => Ok(to_time(time)?),
+                Ok(_) => Err(self.taken()),
+                Err(error) => {
+                    self.session = None;
+                    Err(error.into())
+                }
             }
-        }
+        })
     }
 
     /// Releases the lock.
