@@ -3,6 +3,7 @@
 //! starts and windows alternate, so that a change of the machine's speed affects both.
 
 use std::{
+    fs,
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -93,7 +94,9 @@ async fn measure(plan: &Plan, base: Option<&Path>) -> Result<Report, RunError> {
 }
 
 impl Installed {
-    /// Writes the files of a region, and lets the program create its keys and its database.
+    /// Copies the program, writes the files of a region, and lets the program create its keys and
+    /// its database. The kernel maps up to a quarter more of a file that the linker has just
+    /// written, so both programs are copies.
     fn new(
         parent: &Path,
         name: &'static str,
@@ -101,7 +104,9 @@ impl Installed {
         parties: &Parties,
     ) -> Result<Self, RunError> {
         let missing = |cause| DrivenError::File { path: program.to_owned(), cause };
-        let program = program.canonicalize().map_err(missing)?;
+        let copy = parent.join(format!("{name}-exequatur"));
+        let program =
+            fs::copy(program, &copy).and_then(|_| copy.canonicalize()).map_err(missing)?;
         let region = write_region(parent, name, Keys::Software, parties)?.without_calls(parties)?;
         region.init(&program)?;
         Ok(Self { name, program, region })
