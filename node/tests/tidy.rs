@@ -17,6 +17,7 @@ mod tidy {
     mod lexer;
     mod links;
     mod manifests;
+    mod names;
     mod refusals;
     #[path = "../harness/repository.rs"]
     mod repository;
