@@ -151,7 +151,7 @@ pub struct Authorization {
     pub signing_input: SigningInput,
     /// The freshness of the view of revocations at the decision.
     pub freshness: Freshness,
-    /// The kind of traffic that the token belongs to.
+    /// The scope of the data that the token concerns.
     pub data_scope: DataScope,
     /// The id of the signing key.
     pub key: KeyId,

@@ -4,9 +4,8 @@
 //! no value of a claim. So a replay knows which claims the target would gain or lose, which scopes
 //! it would lose, and whether the token would end earlier. It applies the conditions that read only
 //! these facts. It names the [others](PolicyReplay::skipped), and the
-//! [keys](PolicyReplay::unjudged) whose
-//! change it cannot judge. Refused requests cannot be decided again, because their records do not
-//! say what they asked for.
+//! [keys](PolicyReplay::unjudged) whose change it cannot judge. Refused requests cannot be decided
+//! again, because their records do not say what they asked for.
 
 use std::collections::{BTreeMap, BTreeSet};
 

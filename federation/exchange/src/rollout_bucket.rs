@@ -15,11 +15,11 @@ use crate::{
     verified::{Presented, VerifiedToken, subject_at_home},
 };
 
-/// Returns the bucket of the subject. It is the same for all tokens of a person, and for the refresh
-/// tokens of their logins. A client that requests a token for itself has a bucket too.
+/// Returns the bucket of the subject. It is the same for all tokens of a person, and for the
+/// refresh tokens of their logins. A client that requests a token for itself has a bucket too.
 ///
-/// The token may not be verified yet. An altered token has another bucket, and is refused later, and
-/// so is a user of another region.
+/// The token may not be verified yet. An altered token has another bucket, and is refused later,
+/// and so is a user of another region.
 #[must_use]
 pub fn bucket(
     policy: &RegionPolicy,

@@ -116,8 +116,8 @@ pub struct Measured {
 }
 
 impl PairwiseKey {
-    /// Returns the bucket of a subject in the roll-out of a version. Each version has other buckets,
-    /// so that the same people are not always the first.
+    /// Returns the bucket of a subject in the roll-out of a version. Each version has other
+    /// buckets, so that the same people are not always the first.
     #[must_use]
     pub fn bucket(&self, version: &RulesVersion, subject: &Subject<'_>) -> u16 {
         let [a, b, c, d, ..] = self.rollout_digest(version.as_str(), subject);

@@ -85,8 +85,8 @@ pub enum CopyError {
     },
 }
 
-/// Reasons why a database could not be created or opened. `location` is the file, or the server and the
-/// database.
+/// Reasons why a database could not be created or opened. `location` is the file, or the server and
+/// the database.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum OpenError {

@@ -1,8 +1,8 @@
 //! Creates and opens the region's database. Creation is explicit. A database stores the name of its
 //! region and rejects any other, and only one process at a time writes to a log.
 //!
-//! The functions return boxed futures. An `async fn` is compiled again in each crate that awaits it,
-//! together with both database drivers.
+//! The functions return boxed futures. An `async fn` is compiled again in each crate that awaits
+//! it, together with both database drivers.
 
 use std::{
     fmt,

@@ -21,8 +21,8 @@ pub struct PublicRecord {
     pub log: u64,
     /// The number of the record in the log, from zero.
     pub seq: u64,
-    /// The salted digest of the record, which tells it from another one with the same number.
-    /// Numbers occur again after the database was restored from a backup.
+    /// The salted digest of the record, which distinguishes it from another one with the same
+    /// number. Numbers occur again after the database was restored from a backup.
     pub leaf: [u8; 32],
     /// The record as JSON.
     pub json: Vec<u8>,

@@ -137,7 +137,7 @@ impl RegionalSubject {
 }
 
 impl AskedCall<'_> {
-    /// Returns the kind of traffic that the request belongs to.
+    /// Returns the scope of the data that the request concerns.
     pub(crate) const fn data_scope(&self) -> DataScope {
         if self.is_visitor { DataScope::Border } else { DataScope::Resident }
     }

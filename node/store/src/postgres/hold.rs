@@ -107,8 +107,8 @@ impl Hold {
                     self.session.insert(session)
                 }
             };
-            // If the caller drops this future, the session remains, and keeps the lock until the node
-            // has finished writing.
+            // If the caller drops this future, the session remains, and keeps the lock until the
+            // node has finished writing.
             let row = sqlx::query_as(
                 "SELECT writer_epoch, extract(epoch FROM clock_timestamp())::bigint \
              FROM audit_log WHERE log = $1",

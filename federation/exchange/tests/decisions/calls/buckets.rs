@@ -1,5 +1,5 @@
-//! Tests the bucket of a subject in a roll-out of rules. It is the same in each request, so that the
-//! same version applies.
+//! Tests the bucket of a subject in a roll-out of rules. It is the same in each request, so that
+//! the same version applies.
 
 use exequatur_core::oauth::GRANT_CLIENT_CREDENTIALS;
 use exequatur_exchange::{decision::GrantInput, rollout_bucket::bucket};
