@@ -112,8 +112,10 @@ pub fn read(path: &Path, min: usize, max: usize) -> Result<Zeroizing<Vec<u8>>, P
     let failed = |source| PrivateFileError::of(path, "read", source);
     let file = open(path)?;
     // The buffer has its final size from the start, because a growing buffer would leave copies in
-    // memory.
-    let mut bytes = Zeroizing::new(Vec::with_capacity(max.saturating_add(1)));
+    // memory. It is no larger than the file, because all of it is wiped. A pipe has no length.
+    let length = usize::try_from(file.metadata().map_err(failed)?.len()).unwrap_or(max);
+    let expected = if length == 0 { max } else { length.min(max) };
+    let mut bytes = Zeroizing::new(Vec::with_capacity(expected.saturating_add(1)));
     let limit = u64::try_from(max).unwrap_or(u64::MAX).saturating_add(1);
     file.take(limit).read_to_end(&mut bytes).map_err(failed)?;
     let got = bytes.len();
@@ -354,6 +356,14 @@ mod tests {
         assert_eq!(length(101, 200), Some(100));
         assert_eq!(length(1, 50), Some(51));
         assert_eq!(length(100, 100), None);
+    }
+
+    #[test]
+    fn a_small_file_is_read_into_a_small_buffer() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("secret");
+        write(&path, &[7; 100]);
+        assert_eq!(read(&path, 1, 1 << 20).unwrap().capacity(), 101);
     }
 
     #[test]
