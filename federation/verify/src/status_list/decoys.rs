@@ -11,6 +11,7 @@
 use std::fmt;
 
 use aws_lc_rs::hmac;
+use roaring::RoaringBitmap;
 
 use crate::status_list::LIST_SIZE;
 
@@ -42,7 +43,7 @@ impl DecoySeed {
     /// Returns all indexes that are reserved for decoys, in the order in which they are marked.
     #[must_use]
     pub fn indexes(&self) -> Vec<u32> {
-        let mut taken = vec![false; LIST_SIZE as usize];
+        let mut taken = RoaringBitmap::new();
         let mut indexes = Vec::with_capacity(DECOYS_MAX);
         for block in 0_u64.. {
             let bytes = self.block("index", block);
@@ -50,9 +51,7 @@ impl DecoySeed {
             for word in words {
                 // `LIST_SIZE` is a power of two, so all indexes are equally likely.
                 let index = u32::from_be_bytes(*word) % LIST_SIZE;
-                if let Some(place) = taken.get_mut(index as usize)
-                    && !std::mem::replace(place, true)
-                {
+                if taken.insert(index) {
                     indexes.push(index);
                 }
                 if indexes.len() == DECOYS_MAX {
