@@ -190,9 +190,17 @@ impl<'a> Generator<'a> {
         Ok(series)
     }
 
-    /// Measures one window with new subject tokens, and returns the exchanges per second.
-    pub(crate) async fn rate(&self, row: &'static str, node: &Server<'_>) -> Result<u64, RunError> {
-        Ok(self.window_of_new(row, node).await?.shown(row))
+    /// Measures a window of each node with new subject tokens, and returns the exchanges per second.
+    /// Both windows are prepared first, so that they follow each other at once.
+    pub(super) async fn rates(
+        &self,
+        nodes: [(&'static str, &Server<'_>); 2],
+    ) -> Result<[u64; 2], RunError> {
+        let [(first_row, first), (second_row, second)] = nodes;
+        let loads = (self.load_of_new(first)?, self.load_of_new(second)?);
+        let first = window(first_row, first, &loads.0).await?;
+        let second = window(second_row, second, &loads.1).await?;
+        Ok([first.shown(first_row), second.shown(second_row)])
     }
 
     /// Measures one window of all nodes at the same time, with new subject tokens. Returns the CPU
@@ -221,9 +229,12 @@ impl<'a> Generator<'a> {
         row: &'static str,
         node: &Server<'_>,
     ) -> Result<Window, RunError> {
-        let count = self.needed(self.ceiling);
-        let requests = Requests::Once(self.fresh(Method::Secret, &node.target, count)?);
-        window(row, node, &self.load(node, requests, TOKEN_ANSWER)).await
+        window(row, node, &self.load_of_new(node)?).await
+    }
+
+    fn load_of_new(&self, node: &Server<'_>) -> Result<Load, KeyError> {
+        let requests = self.fresh(Method::Secret, &node.target, self.needed(self.ceiling))?;
+        Ok(self.load(node, Requests::Once(requests), TOKEN_ANSWER))
     }
 
     /// Measures windows with the same subject token in all requests.

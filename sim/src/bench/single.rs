@@ -18,14 +18,12 @@ use super::{
     program::Program,
     region::{Keys, Parties, Region},
     report::{median, mib, number, rounded},
-    rows::{Generator, Server},
+    rows::{Generator, PAIRS, Server},
     site::{warn_if_busy, write_region},
 };
 
 /// Number of measured restarts of each program. Odd, so that the median is one of them.
 const RESTARTS: usize = 7;
-/// Number of pairs of windows. Odd, for the same reason.
-const PAIRS: usize = 7;
 /// Time until a node is idle after its start.
 const CALM: Duration = Duration::from_secs(10);
 /// Duration of the observation of idle nodes. The kernel counts their time in hundredths of a
@@ -175,18 +173,17 @@ async fn exchange_ratio(
     let programs = (base.start().await?.0, new.start().await?.0);
     let base = Server::node(&base.region, &programs.0);
     let new = Server::node(&new.region, &programs.1);
-    let generator = Generator::new(plan, parties, &base).await?;
+    let generator = Generator::new(plan, parties, &base).await?.short();
     let mut ratios = Vec::new();
     for pair in 0..PAIRS {
         // The order changes too, so that a steady change of the machine's speed has no effect.
-        let (base, new) = if pair.is_multiple_of(2) {
-            let base = generator.rate("base", &base).await?;
-            (base, generator.rate("new", &new).await?)
+        let (base, new) = (("base", &base), ("new", &new));
+        let [base, new] = if pair.is_multiple_of(2) {
+            generator.rates([base, new]).await?
         } else {
-            let new = generator.rate("new", &new).await?;
-            (generator.rate("base", &base).await?, new)
+            let [new, base] = generator.rates([new, base]).await?;
+            [base, new]
         };
-        eprintln!("exchanges: base {base}/s, new {new}/s");
         ratios.push(number(new) / number(base.max(1)));
     }
     Ok(rounded(median(ratios)))
