@@ -74,8 +74,14 @@ async fn measure(plan: &Plan, base: Option<&Path>) -> Result<Report, RunError> {
     let new = install("new", &binaries.exequatur)?;
     let all: Vec<&Installed> = base.iter().chain([&new]).collect();
 
-    let restarts = restarts(&all).await?;
+    // Each start adds a status list, which the node then publishes for 70 minutes. The nodes are
+    // therefore observed before they have a list for each of the measured restarts.
+    for installed in &all {
+        // A new region first publishes its keys.
+        installed.start().await?.0.end().await;
+    }
     let idle = idle(&all).await?;
+    let restarts = restarts(&all).await?;
     let memory: Vec<f64> = idle.iter().map(|idle| idle.mib).collect();
     let exchange_ratio = match &base {
         Some(base) => Some(exchange_ratio(plan, &parties, base, &new).await?),
@@ -121,16 +127,13 @@ impl Installed {
 /// Returns the median time until each program is ready after a restart, in milliseconds.
 async fn restarts(all: &[&Installed]) -> Result<Vec<f64>, RunError> {
     let mut times = vec![Vec::new(); all.len()];
-    for start in 0..=RESTARTS {
+    for start in 1..=RESTARTS {
         for (installed, times) in all.iter().zip(&mut times) {
             let (program, took) = installed.start().await?;
             program.end().await;
             let took = took.as_secs_f64() * 1_000.0;
             eprintln!("{}: start {start}, ready after {took:.0} ms", installed.name);
-            // A new region first publishes its keys.
-            if start > 0 {
-                times.push(took);
-            }
+            times.push(took);
         }
     }
     Ok(times.into_iter().map(median).collect())
@@ -159,6 +162,9 @@ async fn idle(all: &[&Installed]) -> Result<Vec<Idle>, RunError> {
         eprintln!("{}: idle, {mib:.1} MiB, {core_percent} % of a core", installed.name);
         eprint!("{threads}");
         found.push(Idle { mib, core_percent });
+    }
+    for program in programs {
+        program.end().await;
     }
     Ok(found)
 }
