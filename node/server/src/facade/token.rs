@@ -2,6 +2,8 @@
 //! refresh tokens (RFC 6749 sections 4.4 and 6). The order of the steps matters for security:
 //! collect, decide, record, sign, respond.
 
+use std::sync::Arc;
+
 use exequatur_core::refusal::{self, Refusal, RefusalId};
 use exequatur_exchange::{
     audit::{AuditRecord, Event},
@@ -18,6 +20,7 @@ use exequatur_issuance::{
     audit::{AuditItem, RecordError},
     issuer::{IssueError, Issued},
 };
+use exequatur_ledger::KeyPurpose;
 use exequatur_platform::{entropy::draw, failpoint};
 use exequatur_policy::region_policy::TokenForm;
 use exequatur_revocation::ReservedIndex;
@@ -27,7 +30,7 @@ use http::HeaderMap;
 use super::{
     Facade,
     form::Form,
-    grant_input::{SubjectToken, gather},
+    grant_input::{Sent, SubjectToken, gather},
     pipeline::{Answer, Call, PROOF, Refused, unrecorded, unsigned},
     revoke::end_reused,
     staged::{Prechecked, decide_staged, note_rules, permit_to_leave, precheck_staged, select},
@@ -105,7 +108,7 @@ async fn issue_checked(
     subject: Option<SubjectToken>,
     checked: &Prechecked<'_>,
 ) -> Result<Issued, Refused> {
-    let (facade, shared, asked) = (call.facade, call.shared, checked.asked);
+    let (facade, asked) = (call.facade, checked.asked);
     // Refuse the request if the view cannot be used, before a provider's keys are fetched. This may
     // take long, so the decision judges a newer view.
     asked.freshness(call.policy(), &call.view()).permit()?;
@@ -116,6 +119,57 @@ async fn issue_checked(
     let proved = headers.map(|headers| proved(call, client, headers)).transpose()?.flatten();
     let sent = gather(call, client, form, &asked, subject).await?;
     let first_seen = sent.is_first_seen();
+    let keeps_login = headers.is_some() && client.client().refresh_for.is_some();
+    let Decided { rules, signed_by, mut authorization } =
+        decide(call, client, request, checked, sent, proved.as_ref(), keeps_login)?;
+    let is_opaque = authorization.token.form == TokenForm::Opaque;
+    let opaque = is_opaque.then(|| drawn(facade, OpaqueUse::Access)).transpose()?;
+    failpoint!("token-record");
+    let item = audit_item(call, &rules, &authorization, opaque.as_ref())?;
+    if let Origin::Exchange(exchanged) = &mut authorization.origin {
+        let token = &mut exchanged.subject_token;
+        if first_seen {
+            facade.subjects.keep(token.digest(), token);
+        }
+        // Many requests wait for the disk together. Their claims would displace other data from
+        // the CPU's caches. A gateway still needs the expiry time.
+        if let Some(token) = Arc::get_mut(token).filter(|_| headers.is_some()) {
+            token.drop_claims();
+        }
+    }
+    let issued = record_and_issue(call, authorization, item, opaque).await?;
+    note(facade, &issued.authorization.origin);
+    // This is the last check, so nothing that takes time may follow it.
+    match permit_to_leave(call, &rules, signed_by, &issued) {
+        Ok(()) => {
+            failpoint!("token-leave");
+            facade.count_issued(&client.client().id);
+            Ok(issued)
+        }
+        Err(refusal) => Err(withheld(call, &issued, refusal).await),
+    }
+}
+
+/// A permitted request.
+struct Decided {
+    /// The version of the rules that permitted it.
+    rules: Selection,
+    signed_by: KeyPurpose,
+    authorization: Box<Authorization>,
+}
+
+/// Collects the remaining facts of a request, and decides it. Nothing here waits, so the views that
+/// it reads are released before the record is saved.
+fn decide(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    request: &ExchangeRequest,
+    checked: &Prechecked<'_>,
+    sent: Sent,
+    proved: Option<&ProvedKey>,
+    keeps_login: bool,
+) -> Result<Decided, Refused> {
+    let (facade, shared, asked) = (call.facade, call.shared, checked.asked);
     // Read the age of the view first, then the ledger position for the new token, then the
     // revocations. A revocation that arrives in between has a later position than the token, and so
     // applies to it.
@@ -135,7 +189,6 @@ async fn issue_checked(
     let signed_by = asked.key_purpose();
     let (key, algorithm) = signing_key(facade, &asked)?;
     let status = shared.indexes.reserve().map_err(|_| refusal::INTERNAL_FAULT)?;
-    let keeps_login = headers.is_some() && client.client().refresh_for.is_some();
     let login = keeps_login.then(|| draw_login(facade)).transpose()?;
     let context = IssueContext {
         policy: &rules.policy,
@@ -150,7 +203,7 @@ async fn issue_checked(
             .map(|(index, refresh_tokens)| Drawn { reference: index.reference(), refresh_tokens }),
         view,
         network: call.network,
-        proved: proved.as_ref(),
+        proved,
         key: &key,
         algorithm,
         pairwise: &facade.pairwise,
@@ -164,20 +217,7 @@ async fn issue_checked(
         return Err(refusal.into());
     }
     assign(status, login, &authorization);
-    let is_opaque = authorization.token.form == TokenForm::Opaque;
-    let opaque = is_opaque.then(|| drawn(facade, OpaqueUse::Access)).transpose()?;
-    failpoint!("token-record");
-    let issued = record_and_issue(call, &rules, authorization, opaque).await?;
-    note(facade, &issued.authorization.origin, first_seen);
-    // This is the last check, so nothing that takes time may follow it.
-    match permit_to_leave(call, &rules, signed_by, &issued) {
-        Ok(()) => {
-            failpoint!("token-leave");
-            facade.count_issued(&client.client().id);
-            Ok(issued)
-        }
-        Err(refusal) => Err(withheld(call, &issued, refusal).await),
-    }
+    Ok(Decided { rules, signed_by, authorization })
 }
 
 /// Returns the key that will sign the requested token.
@@ -188,16 +228,10 @@ fn signing_key(facade: &Facade, asked: &Asked<'_>) -> Result<(KeyId, Algorithm),
     signing.ok_or(refusal::SIGNING_KEY_WAITS)
 }
 
-/// Counts a token by its origin, and caches the global token that it was issued for.
-fn note(facade: &Facade, origin: &Origin, first_seen: bool) {
+/// Counts a token by its origin.
+fn note(facade: &Facade, origin: &Origin) {
     match origin {
-        Origin::Exchange(exchanged) => {
-            facade.logins.note(exchanged);
-            if first_seen {
-                let token = &exchanged.subject_token;
-                facade.subjects.keep(token.digest(), token);
-            }
-        }
+        Origin::Exchange(exchanged) => facade.logins.note(exchanged),
         Origin::Call(_) => {
             facade.shared.metrics.calls.inc();
         }
@@ -255,32 +289,44 @@ pub(super) fn proofs(headers: &HeaderMap) -> Result<Vec<&str>, Refusal> {
     })
 }
 
-async fn record_and_issue(
+/// Returns the record of a token with all data that is saved with it, unless its signer is
+/// overloaded.
+fn audit_item(
     call: &Call<'_>,
     rules: &Selection,
-    authorization: Box<Authorization>,
-    opaque: Option<OpaqueToken>,
-) -> Result<Issued, Refused> {
+    authorization: &Authorization,
+    opaque: Option<&OpaqueToken>,
+) -> Result<AuditItem, Refused> {
     let (facade, shared) = (call.facade, call.shared);
-    if opaque.is_none() && facade.issuer.is_overloaded(&authorization) {
+    if opaque.is_none() && facade.issuer.is_overloaded(authorization) {
         return Err(refusal::OVERLOADED.into());
     }
-    let record = AuditRecord::of_authorization(&rules.policy, &authorization, &call.request_id);
-    let stored = shared.stored_tokens.seal(&authorization.token, opaque.as_ref());
+    let record = AuditRecord::of_authorization(&rules.policy, authorization, &call.request_id);
+    let stored = shared.stored_tokens.seal(&authorization.token, opaque);
     let login = match &authorization.continuation {
         Some(Continuation { refresh_token, login: Some(login) }) => {
             shared.stored_tokens.seal_login(login, refresh_token).map(Some)
         }
         _ => Ok(None),
     };
-    let subject = shared.stored_tokens.seal_subject(&authorization, opaque.as_ref());
+    let subject = shared.stored_tokens.seal_subject(authorization, opaque);
     let stored = stored.and_then(|stored| Ok(stored.into_iter().chain(login?).chain(subject?)));
     let stored = stored.map_err(|_| refusal::INTERNAL_FAULT)?;
     let item = AuditItem::of(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
-    let mut item = item.storing(stored).issuing(&authorization);
+    let mut item = item.storing(stored).issuing(authorization);
     for replay in &authorization.replays {
         item = item.once(*replay);
     }
+    Ok(item)
+}
+
+async fn record_and_issue(
+    call: &Call<'_>,
+    authorization: Box<Authorization>,
+    item: AuditItem,
+    opaque: Option<OpaqueToken>,
+) -> Result<Issued, Refused> {
+    let (facade, shared) = (call.facade, call.shared);
     let replays = authorization.replays.clone();
     let recorded = shared.audit.record_authorization(authorization, item).await;
     let recorded = match recorded {
