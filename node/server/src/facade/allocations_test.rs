@@ -16,12 +16,12 @@ use super::{
 /// because threads do not always hand values over in the same way. Lower a limit when a request needs
 /// fewer. Raise it only with a reason in the commit.
 const LIMITS: [(&str, u64); 6] = [
-    ("exchange of a new token", 152),
-    ("exchange of a known token", 110),
-    ("exchange for an opaque token", 140),
-    ("refused exchange", 47),
-    ("introspection", 63),
-    ("introspection of a malformed token", 29),
+    ("exchange of a new token", 120),
+    ("exchange of a known token", 76),
+    ("exchange for an opaque token", 114),
+    ("refused exchange", 38),
+    ("introspection", 58),
+    ("introspection of a malformed token", 24),
 ];
 
 /// Requests of each kind. The smallest count is compared, because maps and queues sometimes grow.
