@@ -72,8 +72,9 @@ pub(crate) fn restrict(
         view_age: context.view.age().map(|age| age.as_secs()),
     };
     let applying = conditions.applying(&facts);
-    let applying =
-        applying.map_err(|fault| refusal::CONDITION_NOT_MET.because_of_error(fault.to_string()))?;
+    let applying = applying.map_err(|fault| {
+        refusal::CONDITION_NOT_MET.because_of_error(fault.to_string(), fault.unreadable)
+    })?;
     if let Some(policy) = applying.iter().find(|policy| policy.effect.refuses()) {
         let text = format!("the policy `{}` refuses the request", policy.name);
         return Err(refusal::CONDITION_NOT_MET.because(text));

@@ -167,6 +167,8 @@ pub struct Authorization {
     pub(crate) granted: Option<String>,
     /// The names of the conditions that have restricted the token.
     pub conditions: Vec<String>,
+    /// The names of the claims that could not be read. No condition that applies reads them.
+    pub unreadable: Vec<String>,
 }
 
 /// The origin of a token.

@@ -1,7 +1,7 @@
 //! The facts about one grant, and the token that is built from them.
 
 use exequatur_core::{
-    refusal::{Refusal, RefusalId},
+    refusal::{self, Refusal, RefusalId},
     time::UnixTime,
 };
 use exequatur_policy::{
@@ -10,7 +10,7 @@ use exequatur_policy::{
     details::Detail,
     freshness::{self, Bounds, DataScope, Freshness, ViewFacts},
     region_policy::{RegionPolicy, Resource, TokenForm},
-    residency::{ProjectionInput, TransferPurpose},
+    residency::{Projection, ProjectionInput, TransferPurpose, project},
     subject::PairwiseKey,
 };
 use exequatur_verify::{
@@ -22,7 +22,8 @@ use serde_json::Value;
 use crate::{
     authenticate::AuthenticatedClient,
     binding::ProvedKey,
-    checks::TokenTarget,
+    cause,
+    checks::{TokenTarget, authentication},
     conditions,
     decision::{Authorization, Origin},
     grants::Drawn,
@@ -121,6 +122,18 @@ impl IssueContext<'_> {
         }
     }
 
+    /// Applies the claim rules to a global token, and marks the facts of its login that cannot be
+    /// read.
+    pub(crate) fn project(&self, subject: &Admitted<'_>) -> Result<Projection, Refusal> {
+        let input = self.projection_input(subject);
+        let Projection { claims, effects } =
+            project(&self.policy.rules, subject.token.claims(), &input).map_err(|fault| {
+                refusal::SUBJECT_TOKEN_CLAIMS.because(cause::of_rule(self.policy, fault))
+            })?;
+        let claims = claims.with_unreadable(authentication::unreadable_claims(subject, self.now));
+        Ok(Projection { claims, effects })
+    }
+
     /// Builds the token and its signing input. This is the only place where tokens are built.
     pub(crate) fn issue(
         &self,
@@ -145,6 +158,7 @@ impl IssueContext<'_> {
             TokenTarget::Resource(resource) => &resource.claims,
             TokenTarget::Beyond(crossing) => &crossing.rule.claims,
         };
+        let unreadable = content.claims.unreadable().iter().cloned().collect();
         let claims = content.claims.only(given);
         let txn = content.chain.as_ref().map(|chain| chain.txn);
         // The last token of a chain cannot be exchanged, so nothing is stored for it.
@@ -192,6 +206,7 @@ impl IssueContext<'_> {
             continuation: None,
             granted,
             conditions,
+            unreadable,
         })
     }
 }

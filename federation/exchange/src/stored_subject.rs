@@ -134,8 +134,8 @@ impl StoredSubject {
             "auth_time": authenticated,
             "may_act": may_act,
             "actors": actors.to_stored(),
-            "claims": claims.members(),
-            "released": released.members(),
+            "claims": claims.to_stored(),
+            "released": released.to_stored(),
             "amr": methods,
             "calls": calls,
             "txn": txn.as_str(),
@@ -152,7 +152,7 @@ impl StoredSubject {
     pub fn from_stored(stored: &Map<String, Value>) -> Option<Self> {
         let text = |name: &str| stored.get(name).and_then(Value::as_str).map(str::to_owned);
         let number = |name: &str| stored.get(name).and_then(Value::as_u64);
-        let claims = |name: &str| Some(RegionalClaims::new(stored.get(name)?.as_object()?.clone()));
+        let claims = |name: &str| RegionalClaims::from_stored(stored.get(name)?);
         let methods = stored
             .get("amr")
             .and_then(Value::as_array)

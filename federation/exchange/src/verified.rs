@@ -214,8 +214,7 @@ impl Admitted<'_> {
     /// Returns the login session at the provider, if it names one.
     #[must_use]
     pub fn session(&self) -> Option<&str> {
-        let session = self.token.claims().first_text(&self.upstream.profile.session);
-        session.filter(|session| !session.is_empty())
+        session(self.upstream, self.token.claims()).and_then(Value::as_str)
     }
 
     /// Returns the scopes of the token.
@@ -444,6 +443,12 @@ fn audience_members(upstream: &Upstream, kind: TokenType) -> Vec<&str> {
     }
 }
 
+/// Returns the first value that names a session. `null` and an empty text name none.
+fn session<'c>(upstream: &Upstream, claims: &'c GlobalClaims) -> Option<&'c Value> {
+    let mut values = upstream.profile.session.iter().filter_map(|at| claims.at(at));
+    values.find(|value| !value.is_null() && *value != "")
+}
+
 /// Returns the subject of a token, or the reason why the token names none.
 fn party(upstream: &Upstream, claims: &GlobalClaims, service: bool) -> Result<Party, RefusalCause> {
     let text = |pointers: &[Pointer], bytes_max: usize| -> Result<String, String> {
@@ -461,6 +466,12 @@ fn party(upstream: &Upstream, claims: &GlobalClaims, service: bool) -> Result<Pa
     {
         let text = format!("`{at}` is not the tenant of the issuer, `{tenant}`");
         return Err(RefusalCause::from(text).at([at.as_str()]));
+    }
+    // No logout and no revocation could end such a session.
+    if session(upstream, claims).is_some_and(|session| !session.is_string()) {
+        let places = cause::listed(&profile.session);
+        let text = format!("the session at {places} is not a text; correct `profile.session`");
+        return Err(RefusalCause::from(text).at(profile.session.iter().map(Pointer::as_str)));
     }
     let party = if service {
         text(&profile.client, SERVICE_BYTES_MAX).map(Party::Service)

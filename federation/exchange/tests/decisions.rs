@@ -53,6 +53,7 @@ mod decisions {
     mod sealed;
     mod service_formats;
     mod stand_in;
+    mod unreadable;
     mod view;
     mod world;
 }

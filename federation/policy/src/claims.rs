@@ -3,12 +3,15 @@
 //! Both types contain personal data. They do not implement `Serialize`, their `Debug` output is
 //! redacted, and the name of each method that returns claims says where they go.
 
-use std::fmt;
+use std::{borrow::Cow, collections::BTreeSet, fmt};
 
 use serde_json::{Map, Value};
 
 /// The maximum length of a JSON Pointer in a rule, in bytes.
 const POINTER_BYTES_MAX: usize = 256;
+
+/// The member of a border grant, or of stored claims, that lists the names of unreadable claims.
+pub const UNREADABLE_CLAIM: &str = "exq_unreadable";
 
 /// A JSON Pointer (RFC 6901) to a member of an object. Array indexes are not supported, because
 /// providers reorder arrays.
@@ -26,6 +29,11 @@ pub struct Pointer {
 pub struct PointerError {
     text: String,
 }
+
+/// The error for a path that leads through a value which is neither an object nor `null`. Whether
+/// the member exists is unknown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct NotAnObject;
 
 impl Pointer {
     /// Reads a pointer.
@@ -45,8 +53,28 @@ impl Pointer {
     /// Returns the value at the pointer, if every member of the path exists.
     #[must_use]
     pub fn select<'v>(&self, object: &'v Map<String, Value>) -> Option<&'v Value> {
-        let (first, rest) = self.members.split_first()?;
-        rest.iter().try_fold(object.get(first)?, |value, member| value.as_object()?.get(member))
+        self.read(object).ok().flatten()
+    }
+
+    /// Returns the value at the pointer, or `None` if a member of the path does not exist.
+    pub(crate) fn read<'v>(
+        &self,
+        object: &'v Map<String, Value>,
+    ) -> Result<Option<&'v Value>, NotAnObject> {
+        let Some((first, rest)) = self.members.split_first() else { return Ok(None) };
+        rest.iter().try_fold(object.get(first), |value, member| match value {
+            None | Some(Value::Null) => Ok(None),
+            Some(value) => Ok(value.as_object().ok_or(NotAnObject)?.get(member)),
+        })
+    }
+
+    /// Returns whether the provider omitted the claim and sent only a reference to it (OpenID
+    /// Connect Core section 5.6.2; Entra's `hasgroups`).
+    pub(crate) fn is_distributed(&self, payload: &Map<String, Value>) -> bool {
+        let member = self.first_member();
+        let is_true = |value: &Value| *value == true || *value == "true";
+        payload.get("_claim_names").is_some_and(|names| names.get(member).is_some())
+            || (member == "groups" && payload.get("hasgroups").is_some_and(is_true))
     }
 
     /// Returns the names of the members on the path, outermost first.
@@ -56,7 +84,7 @@ impl Pointer {
     }
 
     /// Returns the name of the outermost member.
-    pub(crate) fn first_member(&self) -> &str {
+    fn first_member(&self) -> &str {
         self.members.first().map_or("", String::as_str)
     }
 
@@ -103,6 +131,16 @@ pub(crate) fn elements(value: &Value) -> &[Value] {
     value.as_array().map_or_else(|| std::slice::from_ref(value), Vec::as_slice)
 }
 
+/// Returns a text itself, and any other value as JSON. A whole number has no fraction, because JSON
+/// does not distinguish `7` from `7.0`.
+pub(crate) fn text_of(value: &Value) -> Cow<'_, str> {
+    match (value.as_str(), value.as_f64().filter(|_| value.is_f64())) {
+        (Some(text), _) => Cow::Borrowed(text),
+        (None, Some(number)) if number.fract() == 0.0 => Cow::Owned(format!("{:.0}", number + 0.0)),
+        (None, _) => Cow::Owned(value.to_string()),
+    }
+}
+
 /// The payload of a global token whose signature was verified.
 #[derive(Clone, PartialEq)]
 pub struct GlobalClaims(Map<String, Value>);
@@ -140,33 +178,79 @@ impl GlobalClaims {
 }
 
 /// The claims that a region allows, under their regional names. They never include protocol claims.
+///
+/// A claim is *unreadable* if the token had a value for it that could not be read completely. It
+/// then lacks some or all of its values, and a condition must not take them for absent. The facts of
+/// a login can be unreadable too, under the names `acr`, `amr` and `auth_time`.
 #[derive(Clone, Default, PartialEq)]
-pub struct RegionalClaims(Map<String, Value>);
+pub struct RegionalClaims {
+    members: Map<String, Value>,
+    unreadable: BTreeSet<String>,
+}
 
 impl RegionalClaims {
     /// Creates the claims from members with regional names.
     #[must_use]
     pub const fn new(members: Map<String, Value>) -> Self {
-        Self(members)
+        Self { members, unreadable: BTreeSet::new() }
+    }
+
+    /// Marks the claims with these names as unreadable.
+    #[must_use]
+    pub fn with_unreadable<'n>(mut self, names: impl IntoIterator<Item = &'n str>) -> Self {
+        self.unreadable.extend(names.into_iter().map(str::to_owned));
+        self
     }
 
     /// Returns only the claims with the given names.
     #[must_use]
-    pub fn only(mut self, names: &[String]) -> Self {
-        self.0.retain(|name, _| names.contains(name));
+    pub fn only(self, names: &[String]) -> Self {
+        self.filter(|name| names.iter().any(|listed| listed == name))
+    }
+
+    /// Returns only the claims whose names `keeps` accepts. An unreadable `auth_time` stays marked,
+    /// because every border grant states the time of the login.
+    #[must_use]
+    pub fn filter(mut self, keeps: impl Fn(&str) -> bool) -> Self {
+        self.members.retain(|name, _| keeps(name));
+        self.unreadable.retain(|name| keeps(name) || name == "auth_time");
         self
     }
 
     /// Converts the claims into members of the token that this region is issuing.
     #[must_use]
     pub fn into_token_members(self) -> Map<String, Value> {
-        self.0
+        self.members
     }
 
     /// Returns the members, to explain a projection to an operator of this region.
     #[must_use]
     pub const fn members(&self) -> &Map<String, Value> {
-        &self.0
+        &self.members
+    }
+
+    /// Returns the names of the unreadable claims. They are names of the configuration.
+    #[must_use]
+    pub const fn unreadable(&self) -> &BTreeSet<String> {
+        &self.unreadable
+    }
+
+    /// Returns the data for the region's own database: the members, and [`UNREADABLE_CLAIM`].
+    #[must_use]
+    pub fn to_stored(&self) -> Map<String, Value> {
+        let mut stored = self.members.clone();
+        if !self.unreadable.is_empty() {
+            stored.insert(UNREADABLE_CLAIM.to_owned(), self.unreadable.iter().cloned().collect());
+        }
+        stored
+    }
+
+    /// Reads the result of [`to_stored`](Self::to_stored); `None` if it has another form.
+    #[must_use]
+    pub fn from_stored(stored: &Value) -> Option<Self> {
+        let mut members = stored.as_object()?.clone();
+        let unreadable = members.remove(UNREADABLE_CLAIM).map(serde_json::from_value);
+        Some(Self { members, unreadable: unreadable.transpose().ok()?.unwrap_or_default() })
     }
 }
 

@@ -373,7 +373,7 @@ mod tests {
     #[test]
     fn errors_and_refusals_have_separate_limits() {
         let refusal = CONDITION_NOT_MET.because("a policy applies");
-        let error = CONDITION_NOT_MET.because_of_error("an attribute is missing".to_owned());
+        let error = CONDITION_NOT_MET.because_of_error("an attribute is missing".to_owned(), None);
         for (refusals, errors, found, ends) in [
             (BUCKETS, 10, &refusal, false),
             (BUCKETS, 10, &error, true),

@@ -129,7 +129,7 @@ pub enum Marker {
     All(Vec<Self>),
     /// The member exists.
     Present(Pointer),
-    /// The member does not exist.
+    /// The member does not exist. A member that cannot be read is not absent.
     Absent(Pointer),
     /// The member equals this text.
     Equals(Pointer, String),
@@ -155,7 +155,7 @@ impl Marker {
         match self {
             Self::All(all) => all.iter().all(|marker| marker.holds(payload)),
             Self::Present(p) => p.select(payload).is_some(),
-            Self::Absent(p) => p.select(payload).is_none(),
+            Self::Absent(p) => p.read(payload) == Ok(None) && !p.is_distributed(payload),
             Self::Equals(p, wanted) => text(p) == Some(wanted),
             Self::OneOf(p, wanted) => text(p).is_some_and(|t| wanted.iter().any(|w| w == t)),
             Self::EndsWith(p, end) => text(p).is_some_and(|t| t.ends_with(end.as_str())),

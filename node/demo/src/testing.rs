@@ -195,6 +195,7 @@ fn step(
         to: released.ok().map(str::to_owned),
         outcome: if released.is_ok() { ClaimOutcome::Released } else { ClaimOutcome::Dropped },
         cause: released.err(),
+        defect: None,
     }
 }
 

@@ -111,6 +111,8 @@ struct ShownEffect<'a> {
     /// True if the target gets the claim. Null if no token would be issued.
     given: Option<bool>,
     cause: Option<String>,
+    /// The reason why the claim, or a part of it, could not be read.
+    unreadable: Option<String>,
     /// True for a protocol claim, which no rule may write.
     #[serde(skip)]
     protocol: bool,
@@ -294,7 +296,11 @@ impl ShownEffect<'_> {
         }
         let (to, value) = (self.to.unwrap_or_default(), self.value.unwrap_or(&Value::Null));
         let kept_back = if self.given == Some(false) { "  (not sent to the target)" } else { "" };
-        writeln!(out, "{:<24} {to} = {value}{kept_back}", self.action)
+        write!(out, "{:<24} {to} = {value}{kept_back}", self.action)?;
+        match &self.unreadable {
+            Some(cause) => writeln!(out, "  (a part is dropped: {cause})"),
+            None => writeln!(out),
+        }
     }
 }
 
@@ -382,6 +388,7 @@ fn effects<'a>(
             value: to.and_then(|name| projection.claims.members().get(name)),
             given: to.and_then(given),
             cause: step.cause.map(|cause| cause.to_string()),
+            unreadable: step.defect.map(|cause| cause.to_string()),
             protocol: step.cause == Some(DropCause::Protocol),
         }
     };

@@ -61,7 +61,8 @@ fn a_program_reads_the_same_as_json() {
         *first,
         json!({"claim": "/email", "action": "coarsen to email-domain", "rule": 0, "line": 23,
                "released": true, "to": "email_domain", "value": "example.com", "given": true,
-               "cause": null})
+               "cause": null,
+               "unreadable": null})
     );
 }
 

@@ -44,6 +44,8 @@ pub struct RefusalCause {
     members: Vec<String>,
     /// True if a rule could not be evaluated.
     is_error: bool,
+    /// The name of the claim that a condition could not read.
+    unreadable: Option<String>,
 }
 
 impl Refusal {
@@ -51,6 +53,12 @@ impl Refusal {
     #[must_use]
     pub fn is_error(&self) -> bool {
         self.cause.as_ref().is_some_and(|cause| cause.is_error)
+    }
+
+    /// Returns the regional name of the claim that a condition could not read, if that is the cause.
+    #[must_use]
+    pub fn unreadable_claim(&self) -> Option<&str> {
+        self.cause.as_ref()?.unreadable.as_deref()
     }
 
     /// Puts the name of the configured party that the refusal concerns in front of the cause.
@@ -76,10 +84,11 @@ impl RefusalId {
         Refusal { cause: Some(Box::new(cause.into())), ..self.into() }
     }
 
-    /// Returns the refusal of a request for which a rule could not be evaluated.
+    /// Returns the refusal of a request for which a rule could not be evaluated. `unreadable` is
+    /// the name of the claim that it could not read, if that is the reason.
     #[must_use]
-    pub fn because_of_error(self, error: String) -> Refusal {
-        self.because(RefusalCause { is_error: true, ..RefusalCause::from(error) })
+    pub fn because_of_error(self, error: String, unreadable: Option<String>) -> Refusal {
+        self.because(RefusalCause { is_error: true, unreadable, ..RefusalCause::from(error) })
     }
 
     /// Returns the refusal of a request with a missing or repeated parameter.
@@ -114,13 +123,13 @@ impl RefusalCause {
 
 impl From<&'static str> for RefusalCause {
     fn from(text: &'static str) -> Self {
-        Self { text: text.into(), members: Vec::new(), is_error: false }
+        Self { text: text.into(), members: Vec::new(), is_error: false, unreadable: None }
     }
 }
 
 impl From<String> for RefusalCause {
     fn from(text: String) -> Self {
-        Self { text: text.into(), members: Vec::new(), is_error: false }
+        Self { text: text.into(), members: Vec::new(), is_error: false, unreadable: None }
     }
 }
 

@@ -77,6 +77,26 @@ impl<'a> Login<'a> {
     }
 }
 
+/// Returns the names of the claims about the login that a global token has, but that cannot be read.
+pub(crate) fn unreadable_claims(
+    subject: &Admitted<'_>,
+    now: UnixTime,
+) -> impl Iterator<Item = &'static str> {
+    let (upstream, claims) = (subject.upstream, subject.token.claims());
+    let value = |name: &str| claims.members().get(name).filter(|value| !value.is_null());
+    let is_texts = |value: &Value| {
+        value.as_array().map_or(value.is_string(), |items| items.iter().all(Value::is_string))
+    };
+    let methods = value("amr").is_some_and(|methods| !is_texts(methods));
+    let class = match claims.first(&upstream.profile.acr) {
+        None | Some(Value::Null) => methods && !upstream.acr_of_methods.is_empty(),
+        Some(class) => !class.is_string(),
+    };
+    let time = value("auth_time").is_some() && Login::of_subject(subject).age(now).is_none();
+    let all = [("acr", class), ("amr", methods), ("auth_time", time)];
+    all.into_iter().filter_map(|(name, is_unreadable)| is_unreadable.then_some(name))
+}
+
 fn time(members: &Map<String, Value>) -> Option<UnixTime> {
     members.get("auth_time").and_then(numeric_date)
 }

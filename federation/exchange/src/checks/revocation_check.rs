@@ -107,12 +107,17 @@ pub(crate) fn check_border(
 /// Returns the revocation status of a party's login, under every version of the digest key.
 fn login(context: &IssueContext<'_>, here: RegionNumber, party: &Admitted<'_>) -> RevocationStatus {
     let time = |name| party.token.claims().members().get(name).and_then(numeric_date);
-    let authenticated = time("auth_time");
-    let untimed = authenticated.is_none() && party.session().is_none();
-    // If the time of the login is unknown, the token's age is used instead. Where the time is
-    // required, an unreadable one counts as older than every cut-off.
-    let issued = || time("iat").filter(|_| !party.upstream.requires_login_time());
-    let authenticated = authenticated.or_else(issued).unwrap_or_default();
+    let is_timed = party.token.claims().members().get("auth_time").is_some_and(|it| !it.is_null());
+    let untimed = !is_timed && party.session().is_none();
+    // If the token does not state the time of the login, its age is used instead. A time that is
+    // required or stated, but cannot be read, counts as older than every cut-off.
+    let authenticated = if is_timed || party.upstream.requires_login_time() {
+        let latest = context.now.plus(UNTIMED_SLACK);
+        time("auth_time").filter(|time| *time <= latest)
+    } else {
+        time("iat")
+    };
+    let authenticated = authenticated.unwrap_or_default();
     let identity = Identity::of(party);
     let asked = context.sealing.keys.digest.all().map(|key| {
         let (subject, session) = digests(key, here, &identity);

@@ -16,13 +16,12 @@ use exequatur_policy::{
     client::{Client, ClientId},
     freshness::{DataScope, Freshness},
     region_policy::RegionPolicy,
-    residency::{Destination, TransferPurpose, TransferRule, project},
+    residency::{Destination, TransferPurpose, TransferRule},
     subject::Subject,
 };
 use serde_json::{Value, json};
 
 use crate::{
-    cause,
     checks::{
         TokenTarget,
         actor::Actors,
@@ -118,9 +117,7 @@ pub(crate) fn issue(
     let is_person = matches!(subject.party, Party::Person(_));
     let orders = [subject.upstream.acr_order.as_slice()];
     let freshness = permit(context, rule, is_person, &login, orders)?;
-    let input = context.projection_input(&subject);
-    let projection = project(&policy.rules, subject.token.claims(), &input)
-        .map_err(|fault| refusal::SUBJECT_TOKEN_CLAIMS.because(cause::of_rule(policy, fault)))?;
+    let projection = context.project(&subject)?;
     let carried = scope::carried(&rule.scopes, &subject);
     let scope = scope::narrow(context.scope, &rule.scopes, carried)?;
     let sector = sector(rule);

@@ -225,9 +225,8 @@ impl Grant<'_> {
     /// Returns the claims that the import rule accepts. For users from a third region, both rules
     /// must name them.
     pub(crate) fn taken(&self) -> RegionalClaims {
-        let mut taken = self.rule.take(self.payload()).into_token_members();
-        taken.retain(|name, _| self.home.is_none_or(|home| home.claims.contains(name)));
-        RegionalClaims::new(taken)
+        let taken = self.rule.take(self.payload());
+        taken.filter(|name| self.home.is_none_or(|home| home.claims.contains(name)))
     }
 
     /// Returns the grant's data for the record. `rule` is the transfer rule under which the subject

@@ -1,14 +1,12 @@
 //! Exchanges a global token for an access token of this region.
 
-use exequatur_core::refusal::{self, Refusal};
+use exequatur_core::refusal::Refusal;
 use exequatur_policy::{
-    client::ActsAs, freshness::DataScope, region_policy::Resource, residency::project,
-    trust::ScopeRule,
+    client::ActsAs, freshness::DataScope, region_policy::Resource, trust::ScopeRule,
 };
 use serde_json::Value;
 
 use crate::{
-    cause,
     checks::{
         TokenTarget,
         actor::{self, Actors},
@@ -62,11 +60,7 @@ pub(crate) fn issue(
     let floor = Floor::of(resource);
     let login = Login::of_subject(&subject);
     floor.check(&login, [subject.upstream.acr_order.as_slice()], context.now)?;
-    let input = context.projection_input(&subject);
-    let projection =
-        project(&context.policy.rules, subject.token.claims(), &input).map_err(|fault| {
-            refusal::SUBJECT_TOKEN_CLAIMS.because(cause::of_rule(context.policy, fault))
-        })?;
+    let projection = context.project(&subject)?;
     // Details of a stored login have not been checked against the current policy yet.
     let details = resource.details.read(context.details)?;
     let details = resource.details.grant(&details, carried_details(&subject))?;

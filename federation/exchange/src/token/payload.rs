@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use exequatur_core::{issuer::publisher, time::UnixTime};
-use exequatur_policy::{details::Detail, region_policy::TokenForm, residency::TransferPurpose};
+use exequatur_policy::{
+    claims::UNREADABLE_CLAIM, details::Detail, region_policy::TokenForm, residency::TransferPurpose,
+};
 use exequatur_verify::status_list::StatusClaim;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -107,6 +109,9 @@ impl UnsignedToken {
             }
             if let Some(origin) = origin {
                 put(ORIGIN_CLAIM, Member::Value(origin));
+            }
+            if !self.claims.unreadable().is_empty() {
+                put(UNREADABLE_CLAIM, Made(json!(self.claims.unreadable())));
             }
             if *calls > 0 {
                 put(CALLS_CLAIM, Made(json!(calls)));

@@ -592,3 +592,35 @@ fn no_grant_is_issued_for_a_revoked_region() {
     regions.look();
     assert_eq!(regions.ask().refusal(), "target_region_closed");
 }
+
+#[test]
+fn a_claim_beyond_the_bounds_of_an_import_is_not_absent() {
+    let rule = "[[claim]]\nupstream = \"global\"\nfrom = \"/teams\"\nclass = \"entitlement\"\n\
+                action = \"keep\"\nitems_max = 100\nbytes_max = 300\n";
+    let teams = |file: &str| file.replacen("[\"roles\"", "[\"teams\"", 1);
+    let condition = "[[condition]]\nid = \"test\"\npolicies = '''\n\
+                     forbid (principal is Person, action, resource)\n\
+                     when { principal has teams && principal.teams.contains(\"7\") };\n'''\n";
+    let us = teams(US).replace("[\"roles\"]", "[]") + condition;
+    let regions = Regions::with(&(teams(TRANSFER) + rule), &us);
+    let many: Vec<String> = (0..65).map(|number| number.to_string()).collect();
+    for (teams, expected) in [
+        (json!(["1"]), ""),
+        (json!(many), "condition_not_met"),
+        (json!(["7", "x".repeat(257)]), "condition_not_met"),
+    ] {
+        let ask = regions.ask_for(&with(&person(), &json!({ "teams": teams })));
+        let grant = signed_as_issued(&ask.decide().unwrap());
+        assert_eq!(refused(regions.redeem(&grant)), expected, "{teams}");
+    }
+}
+
+#[test]
+fn a_grant_names_only_unreadable_claims_that_may_cross() {
+    let claims = json!({"realm_access": "reader", "email": 7, "amr": [7]});
+    let regions = Regions::new();
+    let grant = regions.ask_for(&with(&person(), &claims)).decide().unwrap();
+    assert_eq!(payload(&grant)["exq_unreadable"], json!(["roles"]));
+    let token = regions.redeem(&signed_as_issued(&grant)).unwrap();
+    assert!(!payload(&token).contains_key("exq_unreadable"));
+}

@@ -164,3 +164,27 @@ fn while_a_revocation_is_proposed_nothing_is_issued_that_it_may_concern() {
     revoke(&mut world, other, Mode::Cutoff, NOW, false);
     assert!(world.ask(&logged_in()).decide().is_ok());
 }
+
+#[test]
+fn a_login_time_that_cannot_be_read_is_older_than_every_cut_off() {
+    let mut world = numbered();
+    let target = person(&world, "ada");
+    revoke(&mut world, target, Mode::Cutoff, NOW - 300, true);
+    let renewed = |time: Value| with(&logged_in(), &json!({"auth_time": time, "iat": NOW}));
+    assert_eq!(world.ask(&renewed(Value::Null)).refusal(), "");
+    for time in [json!("yesterday"), json!([NOW - 900]), json!((NOW - 900) * 1_000)] {
+        assert_eq!(world.ask(&renewed(time.clone())).refusal(), "login_revoked", "{time}");
+    }
+}
+
+#[test]
+fn an_empty_location_does_not_hide_the_session() {
+    let mut world = numbered();
+    let target = session(&world, "s1");
+    revoke(&mut world, target, Mode::Block, NOW, true);
+    for empty in [json!(""), Value::Null] {
+        let mut claims = with(&logged_in(), &json!({"session_state": "s1"}));
+        claims["sid"] = empty;
+        assert_eq!(world.ask(&claims).refusal(), "login_revoked", "{claims}");
+    }
+}

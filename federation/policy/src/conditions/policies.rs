@@ -37,6 +37,8 @@ pub struct ConditionPolicy {
 pub struct NotEvaluated {
     pub(super) policy: String,
     pub(super) reason: String,
+    /// The name of the unreadable claim that the policy reads, if that is the reason.
+    pub unreadable: Option<String>,
 }
 
 /// The text of the policies of one `[[condition]]`.
@@ -87,8 +89,8 @@ impl Conditions {
     /// Returns the policies that apply to a request, in the order of the configuration.
     ///
     /// # Errors
-    /// A policy cannot be evaluated: it reads an attribute that the request does not have, or
-    /// computes a number that is too large.
+    /// A policy cannot be evaluated: it reads an attribute that the request does not have,
+    /// reads or tests for an unreadable claim, or computes a number that is too large.
     pub fn applying(&self, facts: &Facts<'_>) -> Result<Vec<&ConditionPolicy>, NotEvaluated> {
         let Some(evaluation) = &self.evaluation else { return Ok(Vec::new()) };
         let applying = evaluation.applying(&self.policies, &self.vocabulary, facts)?;

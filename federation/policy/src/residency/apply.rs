@@ -1,36 +1,47 @@
-//! Applies a claim rule to the claims of a user: selects the value, checks its limits, and
-//! transforms it.
+//! Applies a claim rule to the claims of a user: selects the values, transforms them, and checks
+//! the limits of the result.
 
-use std::{borrow::Cow, collections::BTreeSet};
+use std::{borrow::Cow, collections::BTreeSet, mem::discriminant};
 
 use serde_json::Value;
 
 use super::coarsen::coarsened;
 use crate::{
-    claims::{GlobalClaims, elements},
+    claims::{GlobalClaims, NotAnObject, Pointer, elements, text_of},
     residency::{
-        ClaimAction, ClaimRule, DropCause, Join, ProjectionInput, Selector, Separator, ValueBounds,
-        ValueKind,
+        ClaimAction, ClaimRule, DropCause, Join, ProjectionInput, RuleCondition, Selector,
+        Separator, ValueBounds, ValueKind,
     },
 };
 
-/// Returns whether the rule's condition is met.
-pub(super) fn applies(rule: &ClaimRule, claims: &GlobalClaims) -> bool {
-    rule.when.as_ref().is_none_or(|when| claims.at(&when.at) == Some(&when.equals))
+/// The value that a rule releases.
+pub(super) struct ReleasedValue {
+    pub(super) value: Value,
+    /// The reason why a part of the claim could not be read, if there is one.
+    pub(super) defect: Option<DropCause>,
+}
+
+/// One of several values that a rule reads, or the reason why it cannot be read.
+type Element<'v> = Result<Cow<'v, Value>, DropCause>;
+
+/// Checks the rule's condition. A value of another type neither meets it nor fails to meet it.
+pub(super) fn check_condition(rule: &ClaimRule, claims: &GlobalClaims) -> Result<(), DropCause> {
+    let Some(RuleCondition { at, equals }) = &rule.when else { return Ok(()) };
+    match read(at, claims)? {
+        None if at.is_distributed(claims.members()) => Err(DropCause::Unreadable),
+        Some(found) if discriminant(found) != discriminant(equals) => Err(DropCause::WrongType),
+        Some(found) if found == equals => Ok(()),
+        // JSON does not distinguish `1` from `1.0`.
+        Some(found) if found.is_f64() && found.as_f64() == equals.as_f64() => Ok(()),
+        Some(_) | None => Err(DropCause::ConditionUnmet),
+    }
 }
 
 /// Returns whether the provider omitted the claim that the rule reads and sent only a reference to
 /// it.
 pub(super) fn reads_elsewhere(rule: &ClaimRule, claims: &GlobalClaims) -> bool {
-    let payload = claims.members();
-    let distributed = payload.get("_claim_names").and_then(Value::as_object);
-    let hidden_groups = payload.get("hasgroups").is_some_and(|v| *v == true || *v == "true");
-    let holds = |value: Option<&Value>| value.is_some_and(|v| !v.is_null());
-    rule.from.iter().take_while(|pointer| !holds(claims.at(pointer))).any(|pointer| {
-        let member = pointer.first_member();
-        distributed.is_some_and(|names| names.contains_key(member))
-            || (hidden_groups && member == "groups")
-    })
+    let mut empty = rule.from.iter().take_while(|at| !matches!(read(at, claims), Ok(Some(_))));
+    empty.any(|at| at.is_distributed(claims.members()))
 }
 
 /// Returns the value that the rule releases, or the reason why it releases nothing.
@@ -38,75 +49,91 @@ pub(super) fn apply(
     rule: &ClaimRule,
     claims: &GlobalClaims,
     input: &ProjectionInput<'_>,
-) -> Result<Value, DropCause> {
-    if !applies(rule, claims) {
-        return Err(DropCause::ConditionUnmet);
-    }
+) -> Result<ReleasedValue, DropCause> {
+    check_condition(rule, claims)?;
     if let (ClaimAction::Constant(constant), []) = (&rule.action, rule.from.as_slice()) {
-        return Ok(constant.clone());
+        return Ok(ReleasedValue { value: constant.clone(), defect: None });
     }
-    let value = found(rule, claims).ok_or(DropCause::Absent)?;
-    match &rule.action {
-        ClaimAction::Drop => return Err(DropCause::ByRule),
-        ClaimAction::Constant(constant) => return Ok(constant.clone()),
+    let (value, mut defect) = find(rule, claims);
+    let released = value.ok_or(DropCause::Absent).and_then(|value| match &rule.action {
+        ClaimAction::Drop => Err(DropCause::ByRule),
+        ClaimAction::Constant(constant) => Ok(constant.clone()),
         ClaimAction::Coarsen(coarsening) => {
-            return coarsened(coarsening, value, claims.members(), input.now);
+            coarsened(coarsening, value, claims.members(), input.now)
         }
         ClaimAction::Keep
         | ClaimAction::Map(_)
         | ClaimAction::Pseudonymise(_)
-        | ClaimAction::Rename => {}
-    }
-    match select(rule, value)? {
-        Selected::One(value) => transformed(rule, value, input),
-        Selected::Many(values) => transformed_all(rule, &values, input),
-    }
+        | ClaimAction::Rename => match select(rule, value)? {
+            Selected::One(value) => transformed(rule, value, input),
+            Selected::Many(values) => transformed_all(rule, values, input, &mut defect),
+        },
+    });
+    // A defect outranks an omission.
+    released.map(|value| ReleasedValue { value, defect }).map_err(|cause| defect.unwrap_or(cause))
 }
 
-/// Returns the first value at a location of the rule. `null` does not count as a value.
-fn found<'c>(rule: &ClaimRule, claims: &'c GlobalClaims) -> Option<&'c Value> {
-    rule.from.iter().filter_map(|p| claims.at(p)).find(|v| !v.is_null())
+/// Returns the value at a location. `null` does not count as a value.
+fn read<'c>(at: &Pointer, claims: &'c GlobalClaims) -> Result<Option<&'c Value>, DropCause> {
+    let value = at.read(claims.members()).map_err(|NotAnObject| DropCause::WrongType)?;
+    Ok(value.filter(|value| !value.is_null()))
+}
+
+/// Returns the first value at a location of the rule, and the defect of an earlier location.
+fn find<'c>(rule: &ClaimRule, claims: &'c GlobalClaims) -> (Option<&'c Value>, Option<DropCause>) {
+    let mut mistyped: Vec<&Pointer> = Vec::new();
+    let mut found = None;
+    for at in &rule.from {
+        match read(at, claims) {
+            Ok(None) => {}
+            Ok(Some(value)) => {
+                // A rule for `/address/country` and `/address` expects both forms.
+                mistyped.retain(|inner| !inner.members().starts_with(at.members()));
+                found = Some(value);
+                break;
+            }
+            Err(_) => mistyped.push(at),
+        }
+    }
+    (found, (!mistyped.is_empty()).then_some(DropCause::WrongType))
 }
 
 /// The input of the action.
 enum Selected<'v> {
     One(&'v Value),
-    Many(Vec<Cow<'v, Value>>),
+    Many(Vec<Element<'v>>),
 }
 
 fn select<'v>(rule: &ClaimRule, value: &'v Value) -> Result<Selected<'v>, DropCause> {
-    let owned = |text: &str| Cow::Owned(Value::from(text));
-    let items = elements(value);
-    // An empty array has no type.
-    let is_never = |expected: fn(&Value) -> bool| !items.is_empty() && !items.iter().any(expected);
-    let many: Vec<Cow<'v, Value>> = match (&rule.selector, value) {
+    let owned = |text: &str| Ok(Cow::Owned(Value::from(text)));
+    let items = elements(value).iter();
+    Ok(Selected::Many(match (&rule.selector, value) {
         (Selector::Whole, Value::Array(_)) | (Selector::Each(None), _) => {
-            items.iter().map(Cow::Borrowed).collect()
+            items.map(|item| Ok(Cow::Borrowed(item))).collect()
         }
         (Selector::Whole, _) => return Ok(Selected::One(value)),
-        (Selector::Each(Some(_)), _) if is_never(Value::is_object) => {
-            return Err(DropCause::WrongType);
-        }
-        (Selector::Each(Some(inner)), _) => {
-            let members = items.iter().filter_map(Value::as_object);
-            members.filter_map(|m| inner.select(m)).map(Cow::Borrowed).collect()
-        }
+        (Selector::Each(Some(inner)), _) => items.map(|item| member(inner, item)).collect(),
         (Selector::Keys, Value::Object(members)) => {
             // The order of members means nothing.
             let names: BTreeSet<&String> = members.keys().collect();
             names.into_iter().map(|name| owned(name)).collect()
         }
         (Selector::Keys, _) => return Err(DropCause::WrongType),
-        (Selector::Split(_), _) if is_never(Value::is_string) => return Err(DropCause::WrongType),
         (Selector::Split(separator), _) => {
-            let texts = items.iter().filter_map(Value::as_str);
-            texts.flat_map(|text| parts(*separator, text)).map(owned).collect()
+            let split = |item: &Value| match item.as_str() {
+                Some(text) => parts(*separator, text).into_iter().map(owned).collect(),
+                None => vec![Err(DropCause::WrongType)],
+            };
+            items.flat_map(split).collect()
         }
-    };
-    if many.len() > rule.bounds.items_max {
-        return Err(DropCause::TooLarge);
-    }
-    Ok(Selected::Many(many))
+    }))
+}
+
+/// Returns the member of an element that a pointer names.
+fn member<'v>(at: &Pointer, item: &'v Value) -> Element<'v> {
+    let found = item.as_object().ok_or(NotAnObject).and_then(|object| at.read(object));
+    let found = found.map_err(|NotAnObject| DropCause::WrongType)?;
+    found.filter(|value| !value.is_null()).map(Cow::Borrowed).ok_or(DropCause::Absent)
 }
 
 fn parts(separator: Separator, text: &str) -> Vec<&str> {
@@ -117,17 +144,21 @@ fn parts(separator: Separator, text: &str) -> Vec<&str> {
 }
 
 /// Transforms each value. Unacceptable values are omitted, and duplicate results are removed.
+/// `defect` becomes the reason why a value could not be read, if there is one.
 fn transformed_all(
     rule: &ClaimRule,
-    values: &[Cow<'_, Value>],
+    values: Vec<Element<'_>>,
     input: &ProjectionInput<'_>,
+    defect: &mut Option<DropCause>,
 ) -> Result<Value, DropCause> {
-    let mut out: Vec<Value> = Vec::with_capacity(values.len());
+    let mut out: Vec<Value> = Vec::with_capacity(values.len().min(rule.bounds.items_max));
     let mut cause = DropCause::Absent;
     for value in values {
-        match transformed(rule, value, input) {
+        match value.and_then(|value| transformed(rule, &value, input)) {
             Ok(value) if out.contains(&value) => {}
+            Ok(_) if out.len() >= rule.bounds.items_max => return Err(DropCause::TooLarge),
             Ok(value) => out.push(value),
+            Err(reason) if reason.is_defect() => *defect = Some(reason),
             Err(reason) => cause = reason,
         }
     }
@@ -139,7 +170,7 @@ fn transformed(
     value: &Value,
     input: &ProjectionInput<'_>,
 ) -> Result<Value, DropCause> {
-    check_bounds(&rule.bounds, value)?;
+    check_type(&rule.bounds, value)?;
     match &rule.action {
         ClaimAction::Map(map) => {
             let listed = map.get(text_of(value).as_ref());
@@ -152,7 +183,11 @@ fn transformed(
                 Join::Subject => input.pairwise.claim_of_subject(&rule.to, &input.subject, &text),
             }))
         }
-        ClaimAction::Keep | ClaimAction::Rename => Ok(value.clone()),
+        // Only these actions release a text whose length the token determines.
+        ClaimAction::Keep | ClaimAction::Rename => match value.as_str() {
+            Some(text) if text.len() > rule.bounds.bytes_max => Err(DropCause::TooLarge),
+            Some(_) | None => Ok(value.clone()),
+        },
         ClaimAction::Coarsen(_) | ClaimAction::Constant(_) | ClaimAction::Drop => {
             Err(DropCause::ByRule)
         }
@@ -161,17 +196,12 @@ fn transformed(
 
 /// Accepts only texts, numbers and flags, because an object could contain members that no rule
 /// names.
-fn check_bounds(bounds: &ValueBounds, value: &Value) -> Result<(), DropCause> {
+fn check_type(bounds: &ValueBounds, value: &Value) -> Result<(), DropCause> {
     let kind = match value {
         Value::Bool(_) => ValueKind::Flag,
         Value::Number(_) => ValueKind::Number,
-        Value::String(text) if text.len() > bounds.bytes_max => return Err(DropCause::TooLarge),
         Value::String(_) => ValueKind::Text,
         Value::Null | Value::Array(_) | Value::Object(_) => return Err(DropCause::WrongType),
     };
     if bounds.kind.is_none_or(|wanted| wanted == kind) { Ok(()) } else { Err(DropCause::WrongType) }
-}
-
-fn text_of(value: &Value) -> Cow<'_, str> {
-    value.as_str().map_or_else(|| Cow::Owned(value.to_string()), Cow::Borrowed)
 }

@@ -113,8 +113,8 @@ fn postal_prefix(value: &Value, prefixes: &[String]) -> Result<Value, DropCause>
 fn member_or_text<'v>(value: &'v Value, member: &str) -> Result<&'v str, DropCause> {
     match value {
         Value::Object(address) => match address.get(member) {
+            None | Some(Value::Null) => Err(DropCause::Absent),
             Some(part) => part.as_str().ok_or(DropCause::WrongType),
-            None => Err(DropCause::Absent),
         },
         Value::String(text) => Ok(text),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) => {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use exequatur_core::region::RegionId;
 use serde_json::{Map, Value};
 
-use crate::claims::{RegionalClaims, elements};
+use crate::claims::{RegionalClaims, UNREADABLE_CLAIM, elements};
 
 /// The maximum length in bytes of a text from another region. It equals the default of claim rules.
 const TEXT_BYTES_MAX: usize = 256;
@@ -29,16 +29,26 @@ pub struct ImportRule {
 
 impl ImportRule {
     /// Returns the accepted claims of a border grant. Only texts, numbers, flags and arrays of
-    /// these are accepted, because an object could contain members that no rule names.
+    /// these are accepted, because an object could contain members that no rule names. Any other
+    /// value is unreadable, and so is a claim that the other region could not read.
     #[must_use]
     pub fn take(&self, payload: &Map<String, Value>) -> RegionalClaims {
-        let taken = self.claims.iter().filter_map(|name| {
-            let value = payload.get(name)?;
+        let marked = payload.get(UNREADABLE_CLAIM).map_or(&[][..], elements);
+        let is_marked =
+            |name: &&str| marked.iter().any(|it| it.as_str().is_none_or(|it| it == *name));
+        let names = self.claims.iter().map(String::as_str);
+        let mut unreadable: Vec<&str> = names.chain(["auth_time"]).filter(is_marked).collect();
+        let mut taken = Map::new();
+        for name in &self.claims {
+            let Some(value) = payload.get(name) else { continue };
             let items = elements(value);
-            let is_accepted = items.len() <= ITEMS_MAX && items.iter().all(is_plain);
-            is_accepted.then(|| (name.clone(), value.clone()))
-        });
-        RegionalClaims::new(taken.collect())
+            if items.len() <= ITEMS_MAX && items.iter().all(is_plain) {
+                taken.insert(name.clone(), value.clone());
+            } else {
+                unreadable.push(name);
+            }
+        }
+        RegionalClaims::new(taken).with_unreadable(unreadable)
     }
 }
 
@@ -71,6 +81,7 @@ mod tests {
             "deep": [{"email": "a@b.example"}], "many": vec![1; 65], "nothing": null,
         });
         let taken = rule.take(payload.as_object().unwrap());
+        assert!(taken.unreadable().iter().eq(["deep", "long", "many", "nothing"]));
         assert_eq!(
             Value::Object(taken.into_token_members()),
             json!({"adult": true, "roles": ["reader"]})

@@ -10,7 +10,7 @@ use exequatur_core::time::UnixTime;
 use serde_json::Map;
 
 use super::{
-    apply::{applies, apply, reads_elsewhere},
+    apply::{ReleasedValue, apply, check_condition, reads_elsewhere},
     step::{step_of_rule, steps_without_rule},
 };
 use crate::{
@@ -48,6 +48,8 @@ pub struct RuleEffect {
     pub rule: usize,
     /// The reason why the rule released nothing, or `None` if it released a claim.
     pub cause: Option<DropCause>,
+    /// The reason why the rule could not read its claim, or a part of it.
+    pub defect: Option<DropCause>,
 }
 
 /// The reason why no token may be issued for these claims. It names the rule, never a value.
@@ -118,28 +120,31 @@ fn walk<E>(
     let mut released = Map::new();
     let mut effects = Vec::with_capacity(rules.len());
     for (index, rule) in rules.iter().enumerate().filter(|(_, r)| r.is_for(input.upstream)) {
-        let reads = rule.action != ClaimAction::Drop && applies(rule, claims);
-        if reads && reads_elsewhere(rule, claims) {
+        let releases = rule.action != ClaimAction::Drop;
+        if releases && check_condition(rule, claims).is_ok() && reads_elsewhere(rule, claims) {
             on_fault(ProjectionFault::GroupOverage { rule: index })?;
         }
-        let result = apply(rule, claims, input);
-        let cause = result.as_ref().err().copied();
+        let (cause, defect) = match apply(rule, claims, input) {
+            Ok(ReleasedValue { value, defect }) => {
+                released.insert(rule.to.clone(), value);
+                (None, defect)
+            }
+            Err(cause) => (Some(cause), (releases && cause.is_defect()).then_some(cause)),
+        };
         if rule.required && cause.is_some_and(|c| c != DropCause::ConditionUnmet) {
             on_fault(ProjectionFault::Required { rule: index })?;
         }
-        effects.push(RuleEffect { rule: index, cause });
-        if let Ok(value) = result {
-            released.insert(rule.to.clone(), value);
-        }
+        effects.push(RuleEffect { rule: index, cause, defect });
     }
     released.sort_keys();
-    Ok(Projection { claims: RegionalClaims::new(released), effects })
+    let unreadable = effects.iter().filter(|effect| effect.defect.is_some());
+    let unreadable = unreadable.filter_map(|effect| Some(rules.get(effect.rule)?.to.as_str()));
+    Ok(Projection { claims: RegionalClaims::new(released).with_unreadable(unreadable), effects })
 }
 
 fn steps(rules: &[ClaimRule], claims: &GlobalClaims, projection: &Projection) -> Vec<Step> {
     let applied = || projection.effects.iter().filter_map(|e| Some((e, rules.get(e.rule)?)));
-    let mut steps: Vec<Step> =
-        applied().map(|(e, rule)| step_of_rule(e.rule, rule, claims, e.cause)).collect();
+    let mut steps: Vec<Step> = applied().map(|(e, rule)| step_of_rule(*e, rule, claims)).collect();
     let named: Vec<&str> =
         applied().flat_map(|(_, r)| r.from.iter().map(Pointer::as_str)).collect();
     steps_without_rule(claims.members(), "", &named, &mut steps);

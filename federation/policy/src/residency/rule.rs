@@ -89,9 +89,9 @@ pub enum Separator {
 pub struct ValueBounds {
     /// The accepted type, or `None` for every type.
     pub kind: Option<ValueKind>,
-    /// The maximum length of a text in bytes.
+    /// The maximum length of a text that is released unchanged, in bytes.
     pub bytes_max: usize,
-    /// The maximum number of elements of an array.
+    /// The maximum number of elements of the released array.
     pub items_max: usize,
 }
 

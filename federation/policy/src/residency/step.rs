@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use crate::{
     claims::{GlobalClaims, Pointer},
-    residency::{ClaimRule, is_protocol_claim},
+    residency::{ClaimRule, RuleEffect, is_protocol_claim},
 };
 
 /// The result for a claim.
@@ -28,6 +28,8 @@ pub struct Step {
     pub outcome: ClaimOutcome,
     /// The reason why the claim was dropped.
     pub cause: Option<DropCause>,
+    /// The reason why the claim, or a part of it, could not be read.
+    pub defect: Option<DropCause>,
 }
 
 /// The outcome for a claim.
@@ -68,13 +70,26 @@ pub enum DropCause {
     WrongType,
 }
 
-/// Returns the step of a rule. `cause` is the reason why the rule released nothing.
-pub(super) fn step_of_rule(
-    index: usize,
-    rule: &ClaimRule,
-    claims: &GlobalClaims,
-    cause: Option<DropCause>,
-) -> Step {
+impl DropCause {
+    /// Returns whether the value could not be read. For the other causes, the token lacks the value,
+    /// or the rule omits it on purpose.
+    pub(super) const fn is_defect(self) -> bool {
+        match self {
+            Self::TooLarge | Self::Unreadable | Self::VerifiedType | Self::WrongType => true,
+            Self::Absent
+            | Self::ByRule
+            | Self::ConditionUnmet
+            | Self::NoRule
+            | Self::NotListed
+            | Self::Protocol
+            | Self::Unverified => false,
+        }
+    }
+}
+
+/// Returns the step of a rule.
+pub(super) fn step_of_rule(effect: RuleEffect, rule: &ClaimRule, claims: &GlobalClaims) -> Step {
+    let RuleEffect { rule: index, cause, defect } = effect;
     let holds = |p: &&Pointer| claims.at(p).is_some_and(|v| !v.is_null());
     let place = rule.from.iter().find(holds).or_else(|| rule.from.first());
     Step {
@@ -85,6 +100,7 @@ pub(super) fn step_of_rule(
         to: cause.is_none().then(|| rule.to.clone()),
         outcome: if cause.is_none() { ClaimOutcome::Released } else { ClaimOutcome::Dropped },
         cause,
+        defect,
     }
 }
 
@@ -117,6 +133,7 @@ pub(super) fn steps_without_rule(
             to: None,
             outcome: ClaimOutcome::Dropped,
             cause: Some(if protocol { DropCause::Protocol } else { DropCause::NoRule }),
+            defect: None,
         });
     }
 }

@@ -403,13 +403,19 @@ impl Lab {
 
     /// Returns a token that the provider has just issued.
     pub(super) fn provider_token(&self, id: &str) -> String {
+        self.provider_token_with(id, &json!({}))
+    }
+
+    /// Returns such a token with some claims replaced.
+    pub(super) fn provider_token_with(&self, id: &str, changes: &Value) -> String {
         let now = self.clock.now().seconds();
-        let claims: Map<String, Value> = serde_json::from_value(json!({
+        let mut claims: Map<String, Value> = serde_json::from_value(json!({
             "iss": GLOBAL, "aud": "https://exequatur.example", "sub": "ada", "typ": "Bearer",
             "azp": "gateway", "home_region": "eu", "iat": now, "auth_time": now, "exp": now + 3_600,
             "jti": format!("onrtac:{id}"), "scope": "openid profile", "preferred_username": "ada",
         }))
         .unwrap();
+        claims.extend(changes.as_object().unwrap().clone());
         let input = SigningInput::new(Algorithm::Es256, "JWT", &self.provider.id, &claims).unwrap();
         let signed = input.with_signature(&self.provider.signature(input.as_bytes()));
         signed.as_str().to_owned()

@@ -8,10 +8,11 @@ use exequatur_policy::{
     region_policy::RegionPolicy,
     rollout::{BUCKETS, StopLimits},
 };
+use serde_json::json;
 use tokio::{sync::Notify, task::JoinSet};
 
 use super::freshness_test::{
-    FEDERATION, Lab, ORDERS, REGION, RELAY, completed, policy, signer_jwks,
+    FEDERATION, Lab, ORDERS, REGION, RELAY, completed, policy, policy_of, signer_jwks,
 };
 use crate::rules::{RuleVersions, RulesControl, RulesFile, RulesReport, RulesWatch, WatchParts};
 
@@ -174,5 +175,28 @@ async fn refused_requests_withdraw_the_new_version() {
         let why = why.await;
         assert!(why.ends_with(reason), "{why}");
         assert_eq!(lab.exchange_token(&token, ORDERS).await.status, 200);
+    }
+}
+
+#[tokio::test]
+async fn unreadable_claims_are_counted() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    lab.facade.rules.show_complete(policy_of(&format!(
+        "{REGION}[[claim]]\nfrom = \"/roles\"\nclass = \"entitlement\"\naction = \"keep\"\n\
+         [[condition]]\nid = \"c\"\npolicies = '''\n\
+         forbid (principal is Person, action, resource == Resource::\"{BANK}\")\n\
+         when {{ principal has roles && principal.roles.contains(\"suspended\") }};\n'''\n"
+    )));
+    let token = lab.provider_token_with("1", &json!({"roles": [["suspended"]]}));
+    for (resource, status) in [(ORDERS, 200), (ORDERS, 200), (BANK, 400)] {
+        assert_eq!(lab.exchange_token(&token, resource).await.status, status);
+    }
+    assert_eq!(lab.exchange(BANK).await.status, 200);
+    let metrics = lab.facade.shared.metrics.text().unwrap();
+    for (result, count) in [("dropped", 2), ("refused", 1)] {
+        let line =
+            format!("_unreadable_claims_total{{claim=\"roles\",result=\"{result}\"}} {count}\n");
+        assert!(metrics.contains(&line), "{line}");
     }
 }

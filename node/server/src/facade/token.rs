@@ -210,14 +210,24 @@ fn decide(
         sealing: Sealing { keys: &facade.seal, position },
         revocations: &revocations,
     };
-    let mut authorization =
-        Box::new(decide_staged(call, &rules, request, selected, grant_input, context)?);
+    let decided = decide_staged(call, &rules, request, selected, grant_input, context);
+    count_unreadable(facade, &decided);
+    let mut authorization = Box::new(decided?);
     note_rules(&rules, &mut authorization);
     if let Some(refusal) = facade.issuance_gate.refusal_unasked() {
         return Err(refusal.into());
     }
     assign(status, login, &authorization);
     Ok(Decided { rules, signed_by, authorization })
+}
+
+/// Counts the claims that a decision could not read.
+fn count_unreadable(facade: &Facade, decided: &Result<Authorization, Refusal>) {
+    let count = |claim: &str| facade.shared.metrics.count_unreadable_claim(claim, decided.is_err());
+    match decided {
+        Ok(authorization) => authorization.unreadable.iter().for_each(|claim| count(claim)),
+        Err(refusal) => refusal.unreadable_claim().into_iter().for_each(count),
+    }
 }
 
 /// Returns the key that will sign the requested token.

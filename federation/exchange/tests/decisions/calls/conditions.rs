@@ -88,3 +88,41 @@ fn an_unknown_method_refuses_a_user_from_another_region() {
         assert_eq!(refused(regions.redeem(&grant, |_| ())), expected, "{fact}");
     }
 }
+
+const EDITOR: &str = "principal has roles && principal.roles.contains(\"editor\")";
+
+#[test]
+fn a_claim_stays_unreadable_in_a_chain() {
+    let sms = "context.authentication.methods.contains(\"sms\")";
+    for (condition, claims) in [
+        (EDITOR, json!({"realm_access": {"roles": [["EU-EDIT"]]}})),
+        (sms, json!({"amr": ["otp", ["sms"]]})),
+    ] {
+        let regions = under("principal is Person", condition);
+        assert_eq!(called(&regions, &claims), "condition_not_met", "{condition}");
+    }
+}
+
+#[test]
+fn a_claim_stays_unreadable_in_another_region() {
+    let old = "context.authentication has age && context.authentication.age > 3600";
+    let roles = |roles: Value| json!({"realm_access": {"roles": roles}});
+    for (condition, claims, expected) in [
+        (EDITOR, roles(json!(["reader", "unlisted"])), ""),
+        (EDITOR, roles(json!([["EU-EDIT"]])), "condition_not_met"),
+        (EDITOR, roles(json!(["reader", {"name": "EU-EDIT"}])), "condition_not_met"),
+        (old, json!({ "auth_time": null }), ""),
+        (old, json!({"auth_time": "yesterday"}), "condition_not_met"),
+    ] {
+        let mut regions = Regions::new();
+        regions.us = Region::new(&format!(
+            "{}\n[[condition]]\nid = \"test\"\npolicies = '''\n\
+             forbid (principal is Person, action, resource) when {{ {condition} }};\n'''\n",
+            include_str!("us-east.toml"),
+        ));
+        regions.look();
+        let first = regions.first_of(&with(&person(), &claims));
+        let grant = regions.grant(&regions.eu.call("orders-api", &first, BILLING).unwrap());
+        assert_eq!(refused(regions.redeem(&grant, |_| ())), expected, "{claims}");
+    }
+}

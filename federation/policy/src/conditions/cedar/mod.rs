@@ -2,6 +2,7 @@
 
 mod annotations;
 mod compile;
+mod guard;
 mod quick;
 mod request;
 mod results;
@@ -9,14 +10,13 @@ mod schema;
 
 use std::collections::BTreeSet;
 
-use cedar_policy::{
-    AuthorizationError, Authorizer, Entities, EvaluationError, Policy, PolicyId, PolicySet, Request,
-};
+use cedar_policy::{AuthorizationError, Authorizer, EvaluationError, Policy, PolicyId, PolicySet};
 use serde_json::Value;
 
 use super::{ConditionPolicy, Facts, NotEvaluated, Vocabulary, reads::Reads};
+use guard::guard_all;
 use quick::any_of;
-use request::{Names, ReadFacts};
+use request::{CedarRequest, Names, ReadFacts};
 use results::Results;
 
 pub(super) use compile::compile;
@@ -29,6 +29,8 @@ pub(super) struct Evaluation {
     all: PolicySet,
     /// A policy that applies if any of the others does.
     any: Option<PolicySet>,
+    /// The policies for requests with unreadable facts.
+    guarded: PolicySet,
     results: Results,
 }
 
@@ -43,12 +45,14 @@ impl Evaluation {
         let forms = forms?;
         let mut reads = Reads::default();
         forms.iter().for_each(|form| reads.add(form));
+        let guarded = guard_all(policies.iter().map(Policy::id).zip(&forms))?;
         let all = PolicySet::from_policies(policies).ok()?;
         Some(Self {
             names: Names::new()?,
             reads,
             all,
             any: any_of(&forms),
+            guarded,
             results: Results::default(),
         })
     }
@@ -79,25 +83,21 @@ impl Evaluation {
         vocabulary: &Vocabulary,
         facts: &Facts<'_>,
     ) -> Result<Vec<usize>, NotEvaluated> {
-        let Self { names, reads, all, any, .. } = self;
-        let request = |reads: &Reads| names.request(&ReadFacts::new(facts, reads), vocabulary);
-        let (request, entities) = request(reads).ok_or_else(|| {
-            let is_cause = |policy: &&ConditionPolicy| {
-                let reads = self.reads_of(policy);
-                reads.is_none_or(|reads| request(&reads).is_none())
-            };
-            let cause = policies.iter().find(is_cause);
-            NotEvaluated {
-                policy: cause.map(|policy| policy.name.clone()).unwrap_or_default(),
-                reason: "a claim that it reads has another type than its rule says".to_owned(),
-            }
+        let Self { names, reads, all, any, guarded, .. } = self;
+        let request = names.request(&ReadFacts::new(facts, reads), vocabulary);
+        let request = request.ok_or_else(|| NotEvaluated {
+            policy: policies.first().map(|policy| policy.name.clone()).unwrap_or_default(),
+            reason: "the request has no form in Cedar".to_owned(),
+            unreadable: None,
         })?;
-        if let Some(any) = any
-            && evaluate(any, &request, &entities).is_ok_and(|applying| applying.is_empty())
-        {
+        let is_unaffected = |any| evaluate(any, &request).is_ok_and(|applying| applying.is_empty());
+        let applying = if !request.unreadable.is_empty() {
+            evaluate(guarded, &request)?
+        } else if any.as_ref().is_some_and(is_unaffected) {
             return Ok(Vec::new());
-        }
-        let applying = evaluate(all, &request, &entities)?;
+        } else {
+            evaluate(all, &request)?
+        };
         let policies = policies.iter().enumerate();
         Ok(policies.filter(|(_, it)| applying.contains(&it.name)).map(|(at, _)| at).collect())
     }
@@ -119,10 +119,9 @@ impl Evaluation {
 /// Returns the names of the policies that apply.
 fn evaluate(
     policies: &PolicySet,
-    request: &Request,
-    entities: &Entities,
+    request: &CedarRequest<'_>,
 ) -> Result<BTreeSet<String>, NotEvaluated> {
-    let response = Authorizer::new().is_authorized(request, policies, entities);
+    let response = Authorizer::new().is_authorized(&request.request, policies, &request.entities);
     let diagnostics = response.diagnostics();
     let name = |id: &PolicyId| {
         let name: &str = id.as_ref();
@@ -130,7 +129,8 @@ fn evaluate(
     };
     let fault = |error: &AuthorizationError| {
         let AuthorizationError::PolicyEvaluationError(error) = error;
-        NotEvaluated { policy: name(error.policy_id()), reason: reason(error.inner()) }
+        let (reason, unreadable) = reason(error.inner(), request);
+        NotEvaluated { policy: name(error.policy_id()), reason, unreadable }
     };
     // Policies are evaluated in any order, but the same request must have the same result.
     if let Some(first) = diagnostics.errors().map(fault).min_by(|a, b| a.policy.cmp(&b.policy)) {
@@ -139,18 +139,27 @@ fn evaluate(
     Ok(diagnostics.reason().map(name).collect())
 }
 
-/// Describes an error without values of the request, which some of Cedar's messages contain.
-fn reason(error: &EvaluationError) -> String {
+/// Describes an error without values of the request, which some of Cedar's messages contain. Also
+/// returns the name of the unreadable claim that caused it.
+fn reason(error: &EvaluationError, request: &CedarRequest<'_>) -> (String, Option<String>) {
     let is_absent = matches!(
         error,
         EvaluationError::EntityAttrDoesNotExist(_) | EvaluationError::RecordAttrDoesNotExist(_)
     );
-    if is_absent {
-        format!("{error}; test for it with `has`, if it may be missing")
-    } else if matches!(error, EvaluationError::IntegerOverflow(_)) {
-        "a number is too large".to_owned()
-    } else {
-        "an expression has no value".to_owned()
+    if matches!(error, EvaluationError::IntegerOverflow(_)) {
+        return ("a number is too large".to_owned(), None);
+    } else if !is_absent {
+        return ("an expression has no value".to_owned(), None);
+    }
+    // Cedar names the attribute only in its message.
+    let message = error.to_string();
+    let is_named = |attribute: &str| message.ends_with(&format!("`{attribute}`"));
+    match request.unreadable.iter().find(|(attribute, _)| is_named(attribute)) {
+        Some((_, claim)) => {
+            let reason = format!("it reads `{claim}`, whose value is too large or of another type");
+            (reason, Some((*claim).to_owned()))
+        }
+        None => (format!("{message}; test for it with `has`, if it may be missing"), None),
     }
 }
 

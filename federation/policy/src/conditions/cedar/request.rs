@@ -9,8 +9,9 @@ use exequatur_core::time::UnixTime;
 use exequatur_verify::jose::sha256;
 use serde_json::Value;
 
+use super::guard::marker;
 use crate::{
-    claims::elements,
+    claims::{elements, text_of},
     conditions::{
         AttributeType, Facts, LoginFacts, Principal, RequestedTarget, Vocabulary, reads::Reads,
     },
@@ -19,6 +20,18 @@ use crate::{
 
 /// The id of every subject. Policies know attributes, and never who a person is.
 const SUBJECT: &str = "subject";
+
+/// The members of `context.authentication`, with the claims that they come from.
+const LOGIN_CLAIMS: [(&str, &str); 3] =
+    [("age", "auth_time"), ("class", "acr"), ("methods", "amr")];
+
+/// A request with its subject.
+pub(super) struct CedarRequest<'a> {
+    pub(super) request: Request,
+    pub(super) entities: Entities,
+    /// The attributes that contain a marker in place of their value, each with its claim.
+    pub(super) unreadable: Vec<(&'a str, &'a str)>,
+}
 
 /// The names of the schema, parsed once.
 #[derive(Clone, Debug)]
@@ -67,6 +80,19 @@ impl<'a> ReadFacts<'a> {
         self.facts.claims.members().iter().filter(|(name, _)| self.reads.contains(name))
     }
 
+    /// Returns the names of the unreadable claims that are attributes of the subject.
+    fn unreadable_claims(&self) -> impl Iterator<Item = &'a str> {
+        let names = self.facts.claims.unreadable().iter().map(String::as_str);
+        names.filter(|name| self.reads.contains(name))
+    }
+
+    /// Returns the unreadable members of `context.authentication`, each with its claim.
+    fn unreadable_login(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let unreadable = self.facts.claims.unreadable();
+        let members = LOGIN_CLAIMS.into_iter().filter(|(_, claim)| unreadable.contains(*claim));
+        members.filter(|_| self.reads.contains("authentication"))
+    }
+
     /// Returns a digest that is equal only for equal facts. `None` never occurs.
     pub(super) fn digest(&self) -> Option<[u8; 32]> {
         let Facts {
@@ -90,7 +116,8 @@ impl<'a> ReadFacts<'a> {
             RequestedTarget::Destination(name) => ("destination", name),
             RequestedTarget::Resource(id) => ("resource", id),
         };
-        let claims: Vec<_> = self.claims().collect();
+        let unreadable = self.facts.claims.unreadable();
+        let claims = (self.claims().collect::<Vec<_>>(), unreadable);
         let (login, network) = ((class, age, methods), network.map(|address| address.0));
         let all =
             (principal, claims, client, target, scope, purpose, login, now, network, view_age);
@@ -122,12 +149,12 @@ impl Names {
     }
 
     /// Converts facts to a request. Returns `None` if they have no form in Cedar.
-    pub(super) fn request(
+    pub(super) fn request<'a>(
         &self,
-        read: &ReadFacts<'_>,
+        read: &ReadFacts<'a>,
         vocabulary: &Vocabulary,
-    ) -> Option<(Request, Entities)> {
-        let ReadFacts { facts, reads } = read;
+    ) -> Option<CedarRequest<'a>> {
+        let facts = &read.facts;
         let principal = match facts.principal {
             Principal::Client(id) => entity(&self.client, id),
             Principal::Person => self.person.clone(),
@@ -137,20 +164,29 @@ impl Names {
             RequestedTarget::Destination(name) => entity(&self.destination, name),
             RequestedTarget::Resource(id) => entity(&self.resource, id),
         };
-        let known = read.claims().filter_map(|(name, value)| {
-            let of = vocabulary.attributes.get(name)?;
-            Some(of.read(value).map(|value| (name.clone(), value)))
-        });
-        // A value of another type must not count as missing, because policies may permit that.
-        let attributes: Vec<_> = known.collect::<Option<_>>()?;
+        let mut unreadable: Vec<&str> = read.unreadable_claims().collect();
+        let mut attributes = Vec::new();
+        for (name, value) in read.claims() {
+            match vocabulary.attributes.get(name).map(|of| of.read(value)) {
+                _ if unreadable.contains(&name.as_str()) => {}
+                Some(Some(value)) => attributes.push((name.clone(), value)),
+                // A value of another type must not count as missing: policies may permit that.
+                Some(None) => unreadable.push(name),
+                None => {}
+            }
+        }
+        attributes.extend(unreadable.iter().map(|name| marked(name)));
         let subject = Entity::new_with_tags(principal.clone(), attributes, [], []).ok()?;
         let entities = Entities::from_entities([subject], None).ok()?;
-        let context = self.context(facts, reads)?;
+        let context = self.context(read)?;
         let request = Request::new(principal, self.issue.clone(), resource, context, None).ok()?;
-        Some((request, entities))
+        let unreadable = unreadable.into_iter().map(|name| (name, name));
+        let unreadable = unreadable.chain(read.unreadable_login()).collect();
+        Some(CedarRequest { request, entities, unreadable })
     }
 
-    fn context(&self, facts: &Facts<'_>, reads: &Reads) -> Option<Context> {
+    fn context(&self, read: &ReadFacts<'_>) -> Option<Context> {
+        let ReadFacts { facts, reads } = read;
         let of = |kind: &EntityTypeName, id: &str| {
             RestrictedExpression::new_entity_uid(entity(kind, id))
         };
@@ -162,7 +198,7 @@ impl Names {
                 members.push((name.to_owned(), value));
             }
         };
-        add("authentication", &|| self.authentication(&facts.authentication));
+        add("authentication", &|| self.authentication(read));
         add("client", &|| Some(of(&self.client, facts.client)));
         add("network", &|| facts.network.map(|of| RestrictedExpression::new_ip(of.0.to_string())));
         add("purpose", &|| facts.purpose.map(|purpose| of(&self.purpose, purpose)));
@@ -175,14 +211,22 @@ impl Names {
         Context::from_pairs(members).ok()
     }
 
-    fn authentication(&self, login: &LoginFacts<'_>) -> Option<RestrictedExpression> {
+    fn authentication(&self, read: &ReadFacts<'_>) -> Option<RestrictedExpression> {
+        let login = &read.facts.authentication;
         let class = login.class.map(|class| entity(&self.class, class));
         let class = class.map(RestrictedExpression::new_entity_uid);
         let methods = login.methods.map(|methods| {
             let methods = methods.iter().cloned().map(RestrictedExpression::new_string);
             RestrictedExpression::new_set(methods)
         });
-        record([("age", login.age.and_then(long)), ("class", class), ("methods", methods)])
+        let members = [("age", login.age.and_then(long)), ("class", class), ("methods", methods)];
+        let members = members.into_iter().filter_map(|(name, value)| {
+            if read.unreadable_login().any(|(member, _)| member == name) {
+                return Some(marked(name));
+            }
+            Some((name.to_owned(), value?))
+        });
+        RestrictedExpression::new_record(members).ok()
     }
 }
 
@@ -204,7 +248,7 @@ impl AttributeType {
             ValueKind::Text => match value {
                 Value::String(text) => Some(RestrictedExpression::new_string(text.clone())),
                 Value::Bool(_) | Value::Number(_) if self.is_set => {
-                    Some(RestrictedExpression::new_string(value.to_string()))
+                    Some(RestrictedExpression::new_string(text_of(value).into_owned()))
                 }
                 Value::Null
                 | Value::Bool(_)
@@ -235,6 +279,11 @@ fn record<const N: usize>(
 ) -> Option<RestrictedExpression> {
     let present = members.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
     RestrictedExpression::new_record(present).ok()
+}
+
+/// Returns the attribute that stands in place of an unreadable one.
+fn marked(name: &str) -> (String, RestrictedExpression) {
+    (marker(name), RestrictedExpression::new_bool(true))
 }
 
 fn long(number: u64) -> Option<RestrictedExpression> {

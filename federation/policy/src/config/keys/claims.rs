@@ -64,9 +64,14 @@ pub(super) static CLAIM: Shape = Shape {
             "bytes_max",
             Kind::Integer(1, 1024),
             "256",
-            "Maximum length of a text, in bytes.",
+            "Maximum length of a text that is released unchanged, in bytes.",
         ),
-        defaulted("items_max", Kind::Integer(1, 256), "64", "Maximum number of array elements."),
+        defaulted(
+            "items_max",
+            Kind::Integer(1, 256),
+            "64",
+            "Maximum number of elements that are released.",
+        ),
         optional(
             "each",
             Kind::Either(&[Kind::Flag, Kind::Pointer]),

@@ -62,6 +62,7 @@ pub struct Metrics {
     caches: Family<CacheLabels, Counter>,
     upstream_fetches: Family<UpstreamLabels, Counter>,
     invariant_violations: Family<InvariantLabels, Counter>,
+    unreadable_claims: Family<ClaimLabels, Counter>,
     connections: ConnectionFamilies,
     audit_streams: StreamFamilies,
     /// The number of tokens that were issued for tokens that services have received.
@@ -140,6 +141,7 @@ impl Metrics {
                 "invariant_violations",
                 "Violations by invariant; must be 0",
             ),
+            unreadable_claims: add(r, "unreadable_claims", "Requests with an unreadable claim"),
             connections: ConnectionFamilies::register(r),
             audit_streams: StreamFamilies::register(r),
             calls: add(r, "calls", "Tokens issued for tokens that services have received"),
@@ -208,6 +210,15 @@ impl Metrics {
         self.upstream_fetches.get_or_create_owned(&UpstreamLabels { outcome })
     }
 
+    /// Counts a token request with a claim that could not be read. `claim` is its name in the
+    /// configuration, and `refused` says whether a condition refused the request for that reason.
+    pub fn count_unreadable_claim(&self, claim: &str, refused: bool) {
+        let result = if refused { "refused" } else { "dropped" };
+        self.unreadable_claims
+            .get_or_create(&ClaimLabels { claim: claim.to_owned(), result })
+            .inc();
+    }
+
     /// Counts a violation of the invariant `id` (such as `I-R1`).
     pub fn invariant_violated(&self, id: &'static str) {
         self.invariant_violations.get_or_create(&InvariantLabels { id }).inc();
@@ -259,6 +270,12 @@ impl AuditMeters {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct CacheLabels {
     cache: &'static str,
+    result: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ClaimLabels {
+    claim: String,
     result: &'static str,
 }
 

@@ -1,0 +1,211 @@
+//! Tests that a value which cannot be read never counts as absent.
+
+use serde_json::{Value, json};
+
+use super::world::{BANK, NOW, ORDERS, World, ada, with};
+
+const EDITORS: &str = "@id(\"editors\") @acr(\"urn:example:mfa\")\n\
+                       forbid (principal is Person, action, resource)\n\
+                       when { principal has roles && principal.roles.contains(\"editor\") };";
+
+/// Returns the region with further tables, and these policies as its only condition.
+fn under(tables: &str, policies: &str) -> World {
+    World::with(&format!("{tables}\n[[condition]]\nid = \"test\"\npolicies = '''\n{policies}\n'''"))
+}
+
+/// Returns the id of the refusal for a user with these claims, or an empty text.
+fn refusal(world: &World, claims: &Value) -> &'static str {
+    world.ask(&with(&ada(), claims)).refusal()
+}
+
+fn roles(roles: impl Into<Value>) -> Value {
+    json!({"realm_access": {"roles": roles.into()}, "acr": "urn:example:pwd"})
+}
+
+/// Returns `count` roles that no rule lists, followed by `last`.
+fn many(count: usize, last: &str) -> Vec<String> {
+    (0..count).map(|number| format!("group-{number}")).chain([last.to_owned()]).collect()
+}
+
+#[test]
+fn a_map_reads_any_number_of_values_of_any_length() {
+    let world = under("", EDITORS);
+    let long = "x".repeat(300);
+    for count in [64, 199, 500] {
+        let editor = roles(many(count, "EU-EDIT"));
+        assert_eq!(refusal(&world, &editor), "authentication_insufficient", "{count}");
+        let reader = with(&ada(), &roles(many(count, "reader")));
+        assert_eq!(world.ask(&reader).payload()["roles"], json!(["reader"]), "{count}");
+    }
+    assert_eq!(refusal(&world, &roles(json!([long, "reader"]))), "");
+    assert_eq!(refusal(&world, &roles(json!([long, "EU-EDIT"]))), "authentication_insufficient");
+}
+
+#[test]
+fn values_that_a_rule_omits_on_purpose_never_refuse() {
+    let world = under("", EDITORS);
+    for claims in [
+        roles(many(200, "unlisted")),
+        roles(json!([])),
+        roles(Value::Null),
+        json!({"realm_access": {}}),
+        json!({ "realm_access": null }),
+    ] {
+        assert_eq!(refusal(&world, &claims), "", "{claims}");
+    }
+}
+
+#[test]
+fn a_mistyped_value_refuses_where_a_condition_reads_it() {
+    let world = under("", EDITORS);
+    for claims in [
+        roles(json!({"EU-EDIT": true})),
+        roles(json!([["EU-EDIT"]])),
+        roles(json!(["reader", {"name": "EU-EDIT"}])),
+        json!({"realm_access": ["EU-EDIT"]}),
+        json!({"realm_access": "{\"roles\":[\"EU-EDIT\"]}"}),
+    ] {
+        let refused = world.ask(&with(&ada(), &claims)).decide().unwrap_err();
+        assert_eq!(refused.id.as_str(), "condition_not_met", "{claims}");
+        let cause = refused.cause.unwrap().to_string();
+        assert!(cause.contains("`test/editors`") && cause.contains("`roles`"), "{cause}");
+        assert_eq!(refusal(&World::new(), &claims), "", "no condition reads it");
+    }
+}
+
+#[test]
+fn each_kind_of_rule_reports_what_it_cannot_read() {
+    let long = "x".repeat(257);
+    let keep = "action = \"rename\"";
+    for (rule, readable, unreadable) in [
+        (keep, json!(many(63, "a")), json!(many(64, "a"))),
+        (keep, json!(["a"]), json!(["a", long])),
+        (keep, json!("a"), json!(long)),
+        ("action = \"rename\"\ntype = \"text\"", json!(["a"]), json!(["a", 7])),
+        ("action = \"rename\"\neach = \"/name\"", json!([{"id": 1}]), json!([{"name": "a"}, "b"])),
+        ("action = \"rename\"\nsplit = \"space\"", json!(["a b"]), json!(["a b", ["c"]])),
+        ("action = \"rename\"\nkeys = true", json!({"a": 1}), json!(["a"])),
+        ("action = \"pseudonymise\"", json!([long]), json!(many(64, "a"))),
+        ("action = { coarsen = \"year\" }", json!("1990-04-12"), json!("12.04.1990")),
+        ("action = { coarsen = \"country\" }", json!({ "country": null }), json!("Germany")),
+    ] {
+        let rule = format!(
+            "[[claim]]\nupstream = \"global\"\nfrom = \"/it\"\nclass = \"technical\"\n\
+             to = \"value\"\n{rule}"
+        );
+        let policy = "@lifetime(\"1m\") forbid (principal is Person, action, resource)\n\
+                      unless { principal has value };";
+        let world = under(&rule, policy);
+        assert_eq!(refusal(&world, &json!({ "it": readable })), "", "{rule}");
+        assert_eq!(refusal(&world, &json!({ "it": unreadable })), "condition_not_met", "{rule}");
+    }
+}
+
+#[test]
+fn a_mistyped_value_does_not_switch_a_rule_off() {
+    let rule = "[[claim]]\nupstream = \"global\"\nclass = \"technical\"\nto = \"locked\"\n\
+                action = { constant = true }\nwhen = { at = \"/state/locked\", equals = true }";
+    let world = under(
+        rule,
+        "forbid (principal is Person, action, resource) when { principal has locked };",
+    );
+    for (claims, expected) in [
+        (json!({}), ""),
+        (json!({"state": {"locked": false}}), ""),
+        (json!({"state": {"locked": true}}), "condition_not_met"),
+        (json!({"state": {"locked": "true"}}), "condition_not_met"),
+        (json!({"state": {"locked": [true]}}), "condition_not_met"),
+        (json!({"state": "locked"}), "condition_not_met"),
+        (json!({"_claim_names": {"state": "source"}}), "condition_not_met"),
+    ] {
+        assert_eq!(refusal(&world, &claims), expected, "{claims}");
+    }
+}
+
+#[test]
+fn only_a_condition_that_applies_and_reads_the_claim_refuses() {
+    let editor = "principal has roles && principal.roles.contains(\"editor\")";
+    let claims = with(&ada(), &roles(json!([["EU-EDIT"]])));
+    let bank = format!("resource == Resource::\"{BANK}\"");
+    for policy in [
+        format!("forbid (principal is Person, action, {bank}) when {{ {editor} }};"),
+        format!("forbid (principal is Person, action, resource) when {{ {bank} && {editor} }};"),
+    ] {
+        let world = under("", &policy);
+        assert_eq!(world.ask(&claims).to(&[ORDERS], &[]).refusal(), "", "{policy}");
+        assert_eq!(world.ask(&claims).to(&[BANK], &[]).refusal(), "condition_not_met", "{policy}");
+    }
+    let other = "forbid (principal is Person, action, resource)\n\
+                 unless { principal has email_domain };";
+    assert_eq!(under("", other).ask(&claims).refusal(), "");
+}
+
+#[test]
+fn a_result_for_an_absent_claim_is_not_used_for_an_unreadable_one() {
+    let world = under("", EDITORS);
+    assert_eq!(refusal(&world, &roles(json!([]))), "");
+    assert_eq!(refusal(&world, &roles(json!([["EU-EDIT"]]))), "condition_not_met");
+    assert_eq!(refusal(&world, &roles(json!([]))), "");
+}
+
+#[test]
+fn facts_of_the_login_that_cannot_be_read_refuse() {
+    let login = "context.authentication";
+    let methods = format!("{login} has methods && {login}.methods.contains(\"sms\")");
+    let nested = format!("context has authentication.methods && {login}.methods.contains(\"sms\")");
+    let class = format!("{login} has class && {login}.class == Class::\"urn:example:pwd\"");
+    let age = format!("{login} has age && {login}.age > 3600");
+    for (condition, readable, unreadable) in [
+        (&methods, json!({"amr": ["otp"]}), json!({"amr": ["otp", {"method": "sms"}]})),
+        (&nested, json!({}), json!({"amr": {"sms": true}})),
+        (&class, json!({"amr": [7]}), json!({"acr": ["urn:example:pwd"]})),
+        (&age, json!({}), json!({"auth_time": "yesterday"})),
+        (&age, json!({"auth_time": NOW - 60}), json!({"auth_time": (NOW - 7_200) * 1_000})),
+    ] {
+        let world =
+            under("", &format!("forbid (principal, action, resource) when {{ {condition} }};"));
+        assert_eq!(refusal(&world, &readable), "", "{condition}");
+        assert_eq!(refusal(&world, &unreadable), "condition_not_met", "{unreadable}");
+    }
+}
+
+#[test]
+fn a_claim_that_must_be_absent_is_not_absent_if_it_cannot_be_read() {
+    let required = "required_claims = [{ at = \"/flags/suspended\", present = false }]";
+    let world =
+        World::edited("preset = \"keycloak\"", &format!("preset = \"keycloak\"\n{required}"));
+    for (claims, expected) in [
+        (json!({"flags": {}}), ""),
+        (json!({"flags": ["suspended"]}), "claims_not_accepted"),
+        (json!({"flags": "suspended"}), "claims_not_accepted"),
+        (json!({"_claim_names": {"flags": "source"}}), "claims_not_accepted"),
+    ] {
+        assert_eq!(refusal(&world, &claims), expected, "{claims}");
+    }
+}
+
+/// No logout and no revocation could end such a session.
+#[test]
+fn a_session_that_cannot_be_read_refuses() {
+    for session in [json!(7), json!(["s1"]), json!({"id": "s1"})] {
+        let claims = json!({ "sid": session });
+        assert_eq!(refusal(&World::new(), &claims), "subject_token_claims", "{session}");
+    }
+}
+
+#[test]
+fn a_whole_number_is_read_in_every_notation() {
+    let policy = "forbid (principal is Person, action, resource)\n\
+                  when { principal has value && principal.value.contains(\"70\") };";
+    for action in ["{ map = { 70 = \"70\" } }", "\"rename\""] {
+        let rule = format!(
+            "[[claim]]\nupstream = \"global\"\nfrom = \"/it\"\nclass = \"technical\"\n\
+             to = \"value\"\naction = {action}"
+        );
+        let world = under(&rule, policy);
+        for value in [json!("70"), json!(70), json!(70.0), json!([1, 7e1])] {
+            assert_eq!(refusal(&world, &json!({ "it": value })), "condition_not_met", "{value}");
+        }
+        assert_eq!(refusal(&world, &json!({"it": 70.5})), "");
+    }
+}
