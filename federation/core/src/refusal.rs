@@ -188,6 +188,9 @@ catalogue! {
     SERVICE_NOT_ALLOWED = "service_not_allowed", 400 InvalidRequest,
         "Tokens of services are not accepted from this provider.",
         "Set `services` of the upstream's `home_region` in federation.toml. If the token is a person's, correct `service` in `upstream.profile`.";
+    SUBJECT_AMBIGUOUS = "subject_ambiguous", 400 InvalidRequest,
+        "The token may be a person's or a service's. The region's `upstream.profile.service` and `upstream.profile.person` do not decide it.",
+        "`exequatur try TOKEN` names the marks of the token. In the `[[upstream]]`, set `profile.service` to marks that only services have, or `profile.person` to marks that only people have.";
     CLAIMS_NOT_ACCEPTED = "claims_not_accepted", 400 InvalidRequest,
         "The token does not meet the conditions that this region sets for tokens of its provider.",
         "Compare the token's claims with `required_claims` of the `[[upstream]]`. `exequatur try TOKEN` names the condition.";

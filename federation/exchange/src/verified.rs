@@ -231,7 +231,7 @@ impl Admitted<'_> {
 /// Verifies and admits a presented token.
 ///
 /// INVARIANT: until `at_home` succeeds, nothing is read but `iss`, `aud`, `exp`, the home member,
-/// and the protocol members by which the profile distinguishes kinds of tokens and services.
+/// and the marks by which the profile distinguishes kinds of tokens, and people from services.
 ///
 /// # Errors
 /// The refusal for the first check that fails; its id names the role.
@@ -297,7 +297,7 @@ pub(crate) fn subject_at_home<'c>(
     is_assertion: bool,
 ) -> Option<&'c str> {
     let upstream = policy.upstreams.get(issuer)?;
-    let service = !is_assertion && is_service(upstream, claims);
+    let service = !is_assertion && is_service(upstream, claims).ok()?;
     at_home(policy, upstream, claims, service).ok()?;
     let profile = &upstream.profile;
     claims.first_text(if service { &profile.client } else { &profile.subject })
@@ -326,7 +326,7 @@ fn addressed(
         let members = audience_members(upstream, kind);
         return Err(ids.audience.because(RefusalCause::from(text).at(members)));
     }
-    let service = is_service(upstream, claims);
+    let service = is_service(upstream, claims)?;
     at_home(policy, upstream, claims, service)?;
     Ok(service)
 }

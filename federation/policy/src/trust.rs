@@ -117,8 +117,53 @@ pub struct Profile {
     pub acr: Vec<Pointer>,
     /// Conditions that identify a token of a service. One of them is sufficient.
     pub service: Vec<Marker>,
+    /// Conditions that tokens of services meet, but that do not identify one. Such a token belongs
+    /// to a person only if it has a mark of a person.
+    pub possibly_service: Vec<Marker>,
+    /// Conditions that identify a token of a person. One of them is sufficient.
+    pub person: Vec<Marker>,
     /// The location of a claim that must equal the tenant.
     pub tenant: Option<Pointer>,
+}
+
+/// The marks of a token that do not decide whether its subject is a person or a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Ambiguity<'p> {
+    /// The token has marks of both.
+    #[error(
+        "the token has a mark of a service ({service}) and one of a person ({person}); in the \
+         `[[upstream]]`, set `profile.service` to marks that no person has, or `profile.person` to \
+         marks that no service has"
+    )]
+    Both {
+        /// The mark of a service.
+        service: &'p Marker,
+        /// The mark of a person.
+        person: &'p Marker,
+    },
+    /// The token has only a mark that both can have.
+    #[error(
+        "the token has no mark of a person, and only a mark of a service that people can have too \
+         ({0}); in the `[[upstream]]`, set `profile.service` to marks that no person has"
+    )]
+    Weak(&'p Marker),
+}
+
+impl Profile {
+    /// Returns whether the subject of a token is a service, not a person. All services of a client
+    /// have one name, so people who were taken for services would share a `sub`.
+    ///
+    /// # Errors
+    /// The marks of the token contradict each other, or do not suffice.
+    pub fn is_service(&self, payload: &Map<String, Value>) -> Result<bool, Ambiguity<'_>> {
+        let holds = |marker: &&Marker| marker.holds(payload);
+        let person = || self.person.iter().find(holds);
+        if let Some(service) = self.service.iter().find(holds) {
+            return person().map_or(Ok(true), |person| Err(Ambiguity::Both { service, person }));
+        }
+        let weak = self.possibly_service.iter().find(holds).filter(|_| person().is_none());
+        weak.map_or(Ok(false), |marker| Err(Ambiguity::Weak(marker)))
+    }
 }
 
 /// A condition on a payload. It distinguishes one kind of token from another, or accepted tokens from
@@ -143,6 +188,8 @@ pub enum Marker {
     StartsOtherwise(Pointer, String),
     /// Both members exist and are equal.
     Same(Pointer, Pointer),
+    /// The first member is this beginning followed by the text of the second member, in any case.
+    SameWithBeginning(Pointer, Pointer, String),
     /// The first member is the text of the second member followed by this ending.
     SameWithEnding(Pointer, Pointer, String),
 }
@@ -167,6 +214,10 @@ impl Marker {
                 let found = a.select(payload);
                 found.is_some() && found == b.select(payload)
             }
+            Self::SameWithBeginning(a, b, start) => {
+                let stem = text(a).and_then(|t| t.strip_prefix(start.as_str()));
+                stem.zip(text(b)).is_some_and(|(stem, other)| stem.eq_ignore_ascii_case(other))
+            }
             Self::SameWithEnding(a, b, end) => {
                 let stem = text(a).and_then(|t| t.strip_suffix(end.as_str()));
                 stem.is_some() && stem == text(b)
@@ -187,6 +238,7 @@ impl Marker {
             | Self::StartsWith(p, _)
             | Self::StartsOtherwise(p, _)
             | Self::Same(p, _)
+            | Self::SameWithBeginning(p, _, _)
             | Self::SameWithEnding(p, _, _) => Some(p),
         }
     }
@@ -211,6 +263,7 @@ impl Marker {
             | Self::StartsWith(..)
             | Self::StartsOtherwise(..)
             | Self::Same(..)
+            | Self::SameWithBeginning(..)
             | Self::SameWithEnding(..) => None,
         }
     }
@@ -231,6 +284,9 @@ impl fmt::Display for Marker {
             Self::StartsWith(p, start) => write!(f, "`{p}` starts with `{start}`"),
             Self::StartsOtherwise(p, start) => write!(f, "`{p}` does not start with `{start}`"),
             Self::Same(a, b) => write!(f, "`{a}` equals `{b}`"),
+            Self::SameWithBeginning(a, b, start) => {
+                write!(f, "`{a}` is `{start}` followed by `{b}`")
+            }
             Self::SameWithEnding(a, b, end) => write!(f, "`{a}` is `{b}` followed by `{end}`"),
         }
     }

@@ -23,7 +23,7 @@ subject        = ["/sub"]
 session        = ["/sid"]                        # the session that a logout ends. If access tokens have none,
                                                  # the logout token must contain the user (`sub`)
 scope          = ["/scope"]
-service        = [{ at = "/sub", same_as = "/client_id" }] # the token of a program, not of a user
+# `service` and `person` list the marks that tell the tokens of programs from those of users.
 "#;
 
 /// The condition on the owner of jobs, which the check of the file requires.

@@ -1,6 +1,6 @@
 //! Checks whether this region is the home region of a token's subject. It reads only the claim that
-//! names the home region and the markers of services, and records nothing. Then it checks the
-//! conditions on other claims.
+//! names the home region and the marks of services and people, and records nothing. Then it checks
+//! the conditions on other claims.
 
 use exequatur_core::{
     oauth::TokenType,
@@ -17,9 +17,11 @@ use serde_json::Value;
 use super::check_kind;
 use crate::cause;
 
-/// Returns whether the subject of a token is a service, not a person.
-pub(super) fn is_service(upstream: &Upstream, claims: &GlobalClaims) -> bool {
-    upstream.profile.service.iter().any(|m| m.holds(claims.members()))
+/// Returns whether the subject of a token is a service, not a person. Refuses a token whose marks do
+/// not decide it.
+pub(super) fn is_service(upstream: &Upstream, claims: &GlobalClaims) -> Result<bool, Refusal> {
+    let decided = upstream.profile.is_service(claims.members());
+    decided.map_err(|marks| refusal::SUBJECT_AMBIGUOUS.because(marks.to_string()))
 }
 
 /// Returns whether a payload is that of a provider's token for a service, given `typ` of the header.
@@ -29,7 +31,7 @@ pub(crate) fn is_token_of_service(
     claims: &GlobalClaims,
 ) -> bool {
     check_kind(upstream, TokenType::Jwt, typ, claims.members()).is_ok()
-        && is_service(upstream, claims)
+        && is_service(upstream, claims) == Ok(true)
 }
 
 /// Refuses users of other regions, and names the issuer of their home region. Refuses tokens that do

@@ -164,3 +164,74 @@ fn services_have_names_of_up_to_2048_bytes() {
     assert_ne!(longest, subject(2_047).unwrap());
     assert_eq!(subject(2_049).unwrap_err().id.as_str(), "subject_token_claims");
 }
+
+/// Returns `sub` of the token for a changed fixture, or the id of the refusal.
+fn subject(preset: &str, case: &str, change: &Value) -> String {
+    let key = Key::rsa();
+    let (_, _, text) = EXAMPLES.iter().find(|f| f.0 == preset && f.1 == case).unwrap();
+    let mut fixture: Value = serde_json::from_str(text).unwrap();
+    fixture["claims"] = with(&fixture["claims"], change);
+    let urn = format!("urn:ietf:params:oauth:token-type:{}", fixture["expected"]["kind"]);
+    let world = world_of(preset, &fixture, &key);
+    let decided = world.ask_with(&signed(&fixture, &key)).of_type(&urn.replace('"', "")).decide();
+    decided.map_or_else(|refusal| refusal.id.to_string(), |issued| issued.token.subject)
+}
+
+/// RFC 9068 section 2.2 requires `client_id` in the tokens of users too.
+#[test]
+fn a_user_whose_token_names_the_client_keeps_the_pseudonym() {
+    let person = |preset, change: &Value| subject(preset, "access_person", change);
+    let pseudonym = person("keycloak", &json!({}));
+    for change in [
+        json!({"client_id": "gateway"}),
+        json!({"clientId": "gateway"}),
+        json!({"client_id": "gateway", "auth_time": null, "preferred_username": null}),
+        json!({"client_id": "gateway", "auth_time": null, "sid": null}),
+    ] {
+        assert_eq!(person("keycloak", &change), pseudonym, "{change}");
+    }
+    let user = json!({"idtyp": "user", "sub": "d4c3b2a1", "oid": "d4c3b2a1"});
+    assert_eq!(person("entra", &user), person("entra", &json!({"oid": "d4c3b2a1"})));
+}
+
+#[test]
+fn a_token_of_a_person_or_a_service_is_refused_if_its_marks_do_not_decide() {
+    let bare = json!({
+        "client_id": "gateway", "auth_time": null, "sid": null, "preferred_username": null,
+        "email": null, "name": null, "given_name": null, "family_name": null,
+    });
+    let named = json!({"client_id": "gateway", "preferred_username": "service-account-gateway"});
+    let unmarked = json!({"client_id": null, "clientHost": null, "clientAddress": null});
+    let public = json!({"idtyp": null, "roles": null, "azpacr": "0"});
+    for (preset, case, change) in [
+        ("keycloak", "access_person", bare),
+        ("keycloak", "access_person", named),
+        ("keycloak", "access_service", json!({"auth_time": 1_781_999_940})),
+        ("keycloak", "access_service", unmarked),
+        ("entra", "access_person", json!({"sub": "d4c3b2a1", "oid": "d4c3b2a1"})),
+        ("entra", "access_service", json!({"scp": "orders.read"})),
+        ("entra", "access_service", public),
+        (
+            "entra",
+            "access_service",
+            json!({"idtyp": null, "name": "Ada", "emails": ["a@b.example"]}),
+        ),
+        ("entra", "access_service", json!({"idtyp": null, "unique_name": "ada"})),
+        ("keycloak", "access_service", json!({"email": "a@b.example"})),
+        ("auth0", "access_service", json!({"email": "a@b.example"})),
+        ("auth0", "access_service", json!({"sid": "s1"})),
+        ("cognito", "access_person", json!({"sub": "xxxxxxxxxxxxexample"})),
+        ("okta", "access_service", json!({"auth_time": 1_781_999_940})),
+        ("google", "id_person", json!({"azp": "1234@developer.gserviceaccount.com"})),
+    ] {
+        let found = subject(preset, case, &change);
+        assert_eq!(found, "subject_ambiguous", "{preset} {case} {change}");
+    }
+}
+
+/// Keycloak gives a service a session if it gets refresh tokens.
+#[test]
+fn a_service_of_keycloak_may_have_a_session() {
+    let change = json!({"sid": "s1", "session_state": "s1"});
+    assert_eq!(subject("keycloak", "access_service", &change), "client:idp:batch");
+}

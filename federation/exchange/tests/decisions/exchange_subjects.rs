@@ -4,7 +4,7 @@
 use exequatur_core::oauth::TokenType;
 use serde_json::{Value, json};
 
-use super::world::{GLOBAL, NOW, PARTNER, World, ada, jwks, signed_by, with};
+use super::world::{GLOBAL, NOW, PARTNER, World, ada, batch, jwks, signed_by, with};
 
 #[test]
 fn a_token_lives_as_long_as_its_provider_gives() {
@@ -107,4 +107,43 @@ fn what_the_rules_release_must_leave_the_token_small() {
     };
     assert_eq!(refusal(16), "");
     assert_eq!(refusal(60), "subject_token_claims");
+}
+
+#[test]
+fn the_settings_that_the_refusal_names_resolve_an_ambiguous_token() {
+    let refreshed = with(&batch(), &json!({"sid": "s1"}));
+    let bare = with(&ada(), &json!({"client_id": "gateway", "email": null}));
+    for (claims, setting, marks, is_service) in [
+        (&refreshed, "profile.person", "[{ at = \"/auth_time\", present = true }]", true),
+        (&bare, "profile.service", "[{ at = \"/clientHost\", present = true }]", false),
+    ] {
+        let refusal = World::new().ask(claims).decide().unwrap_err();
+        assert_eq!(refusal.id.as_str(), "subject_ambiguous");
+        assert!(refusal.cause.unwrap().to_string().contains(setting), "{setting}");
+        let preset = "preset = \"keycloak\"";
+        let world = World::edited(preset, &format!("{preset}\n{setting} = {marks}"));
+        let subject = world.ask(claims).decide().unwrap().token.subject;
+        assert_eq!(subject.starts_with("client:"), is_service, "{setting}");
+    }
+}
+
+#[test]
+fn services_of_a_provider_without_a_preset_are_not_people() {
+    let person = json!({"iss": PARTNER, "client_id": "gateway", "azp": null, "email": null});
+    let subject = |change: &Value| {
+        let decided = World::new().ask(&with(&with(&ada(), &person), change)).decide();
+        decided.map(|issued| issued.token.subject).map_err(|refusal| refusal.id.as_str())
+    };
+    let service = subject(&json!({"sub": "gateway"}));
+    assert_eq!(service, Err("home_region_elsewhere"), "the services of this provider are abroad");
+    assert!(subject(&json!({})).is_ok());
+    for change in [
+        json!({"sub": "gateway@clients"}),
+        json!({"sub": "7", "idtyp": "app"}),
+        json!({"sub": "7", "gty": "client-credentials"}),
+        json!({"sub": "7", "grant_type": "client_credentials"}),
+    ] {
+        assert_eq!(subject(&change), service, "{change}");
+    }
+    assert_eq!(subject(&json!({"sub": "gateway", "sid": "s1"})), Err("subject_ambiguous"));
 }

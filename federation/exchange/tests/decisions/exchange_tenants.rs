@@ -3,7 +3,7 @@
 use exequatur_exchange::{introspection::introspect, revocation::RevocationView};
 use serde_json::{Value, json};
 
-use super::world::{NOW, World, signed_by, with};
+use super::world::{BANK, NOW, World, signed_by, with};
 
 fn staff(tenant: &str) -> Value {
     json!({
@@ -14,7 +14,7 @@ fn staff(tenant: &str) -> Value {
 }
 
 fn service(tenant: &str) -> Value {
-    with(&staff(tenant), &json!({"scp": "orders:read", "sub": "o-1"}))
+    with(&staff(tenant), &json!({"scp": null, "sub": "o-1", "azpacr": "1"}))
 }
 
 fn bound(client: &str, resource: &str) -> World {
@@ -33,7 +33,7 @@ fn bound(client: &str, resource: &str) -> World {
 #[test]
 fn one_subject_in_two_tenants_is_two_people() {
     let world = World::new();
-    let sub = |claims: &Value| world.ask(claims).payload()["sub"].clone();
+    let sub = |claims: &Value| world.ask(claims).to(&[BANK], &[]).payload()["sub"].clone();
     assert_ne!(sub(&staff("one")), sub(&staff("two")));
     assert_eq!(sub(&staff("one")), sub(&staff("one")));
     assert_eq!(sub(&service("one")), "client:staff:one:gateway");

@@ -362,7 +362,7 @@ pub(crate) fn batch() -> Value {
         &ada(),
         &json!({
             "sub": "0d9b7a11", "azp": "batch", "client_id": "batch", "home_region": null,
-            "email": null, "email_verified": null,
+            "email": null, "email_verified": null, "clientHost": "192.0.2.10",
             "aud": ["https://exequatur.example", "gateway"],
         }),
     )

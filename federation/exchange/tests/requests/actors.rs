@@ -52,15 +52,26 @@ fn tokens(at: &Parties) -> impl Iterator<Item = Case> {
         all("requester_not_allowed", json!([{"azp": MARKER}])),
         all(KIND, json!([{"typ": "ID"}])),
         all(UNTRUSTED, json!([{"iss": at.elsewhere}])),
-        // Without a client id, the subject is a person.
-        all(CLAIMS, json!([{"azp": "", "client_id": ""}, {"client_id": null, "sub": null}])),
-        all("home_region_elsewhere", json!([{"client_id": null, "region": "us"}])),
-        all("home_region_unknown", json!([{"client_id": null, "region": null}])),
+        all(CLAIMS, json!([{"azp": "", "client_id": ""}])),
+        all("subject_ambiguous", json!([{"clientHost": null}, {"sid": MARKER}])),
+        // Without the marks of a service, the subject is a person.
+        all(CLAIMS, json!([{"client_id": null, "clientHost": null, "sub": null}])),
+        all(
+            "home_region_elsewhere",
+            json!([{"client_id": null, "clientHost": null, "region": "us"}]),
+        ),
+        all(
+            "home_region_unknown",
+            json!([{"client_id": null, "clientHost": null, "region": null}]),
+        ),
     ];
     let of_service = changed("an actor", of_service.concat(), |change| {
         acting(at.ask(&at.person()), at.service().with(change).sign(&at.keys.es))
     });
-    let refused_service = at.partner().claim("sub", "gateway-upstream");
+    let refused_service = at
+        .partner()
+        .claim("sub", "gateway-upstream")
+        .with(&json!({"sid": null, "auth_time": null, "email": null}));
     let others = [
         ("opaque", MARKER.to_owned(), MALFORMED),
         ("too large", MARKER.repeat(2_000), MALFORMED),

@@ -145,7 +145,9 @@ impl Parties {
 
     /// Returns a token of a service, which every region accepts.
     pub(crate) fn service(&self) -> Jwt {
-        self.person().claim("client_id", format!("service-{MARKER}"))
+        let client = format!("service-{MARKER}");
+        let marks = json!({"client_id": client, "clientHost": MARKER, "sid": null, "auth_time": null, "email": null});
+        self.person().with(&marks)
     }
 
     /// Returns a valid ID token of the same person.

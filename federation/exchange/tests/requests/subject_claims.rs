@@ -156,7 +156,7 @@ fn subjects() -> Changes {
         // The region does not restrict the characters of a subject.
         each("sub", "", json!(["s".repeat(255), "\u{0}\u{202e}person"])),
         each("sub", CLAIMS, others),
-        all(CLAIMS, json!([{"client_id": "", "azp": ""}])),
+        all("subject_ambiguous", json!([{"clientHost": MARKER}])),
         each("cnf", BOUND, json!([{"jkt": MARKER}, {"x5t#S256": MARKER}, {}, MARKER])),
         each("typ", KIND, json!(["Refresh", "bearer", ""])),
         each("events", KIND, json!([{logout: {}}])),
@@ -195,8 +195,13 @@ fn homes(now: u64) -> Changes {
     let abroad = abroad.concat().into_iter();
     let abroad = abroad.map(|(fault, refusal)| (with(&fault, &json!({"region": "us"})), refusal));
     // A service is accepted in every region.
-    let services =
-        json!([{"client_id": MARKER, "region": null}, {"client_id": MARKER, "region": "us"}]);
+    let service = json!({"client_id": MARKER, "clientHost": MARKER, "sid": null, "auth_time": null, "email": null});
+    let services = [json!(null), json!("us")].map(|region| {
+        let mut claims = service.clone();
+        claims["region"] = region;
+        claims
+    });
+    let services = json!(services);
     [each("region", HOME_UNKNOWN, unknown), abroad.collect(), all("", services)].concat()
 }
 

@@ -98,8 +98,19 @@ fn rs256(profile: Profile) -> Preset {
 }
 
 /// RFC 9068 access tokens and OpenID Connect ID tokens. The `sub` of a service's token is its
-/// client id (RFC 9068 section 2.2).
+/// client id (RFC 9068 section 2.2). Other providers name the grant or the kind of subject, or add
+/// `@clients` to the id. Only the tokens of people describe a login or a person.
 fn standard() -> Profile {
+    let service = [
+        same("/sub", "/client_id"),
+        same("/sub", "/azp"),
+        equals("/idtyp", "app"),
+        equals("/gty", "client-credentials"),
+        equals("/gty", "client_credentials"),
+        equals("/grant_type", "client_credentials"),
+        same_with_ending("/sub", "/azp", "@clients"),
+        same_with_ending("/sub", "/client_id", "@clients"),
+    ];
     Profile {
         access_typ: texts(&["at+jwt"]),
         access_typ_absent: false,
@@ -112,32 +123,55 @@ fn standard() -> Profile {
         session: at(&["/sid"]),
         scope: at(&["/scope"]),
         acr: at(&["/acr"]),
-        service: same("/sub", "/client_id"),
+        service: service.concat(),
+        possibly_service: same("/sub", "/cid"),
+        person: personal(&["/sid", "/email"]),
         tenant: None,
     }
 }
 
 /// The header `typ` is `JWT`, or `at+jwt` if the client is configured that way. The payload's own
-/// `typ` distinguishes access tokens from ID tokens. Only tokens of the client credentials grant
-/// have `client_id` (`clientId` before version 21). `preferred_username` does not identify
-/// services, because users can choose a name that looks like a service's.
+/// `typ` distinguishes access tokens from ID tokens. Tokens of the client credentials grant have
+/// `clientHost`, `clientAddress` and `client_id` (`clientId` before version 21), and their user is
+/// named after the client. `client_id` alone does not identify a service, because a mapper can add it
+/// to every token. The name alone does not either, because users can choose theirs.
 fn keycloak() -> Profile {
+    const ACCOUNT: &str = "service-account-";
+    let ids = ["/client_id", "/clientId"];
+    let named = |id| pair("/preferred_username", id, ACCOUNT, Marker::SameWithBeginning);
+    let user = at(&["/preferred_username"]).into_iter();
+    let user = user.map(|name| Marker::StartsOtherwise(name, ACCOUNT.to_owned())).collect();
+    let notes = all_present(&["/clientHost", "/clientAddress"]);
+    // A service that gets refresh tokens has a session too. It must then have both of its marks.
+    let mut sessions = Vec::new();
+    for session in all_present(&["/sid", "/session_state"]) {
+        let lacking = absent(&["/clientHost", "/preferred_username"]).into_iter();
+        sessions.extend(lacking.map(|mark| Marker::All(vec![session.clone(), mark])));
+    }
     Profile {
         access_typ: texts(&["jwt", "at+jwt"]),
         access_markers: equals("/typ", "Bearer"),
         id_markers: equals("/typ", "ID"),
         client: at(&["/azp", "/client_id"]),
         session: at(&["/sid", "/session_state"]),
-        service: [present("/client_id"), present("/clientId")].concat(),
+        service: [notes, ids.map(named).concat(), same("/sub", "/client_id")].concat(),
+        possibly_service: [all_present(&ids), named("/azp")].concat(),
+        person: [personal(&["/email"]), user, sessions].concat(),
         ..standard()
     }
 }
 
 /// Tokens of version 2.0. Only access tokens have `azp`. `sub` differs by application, so the
 /// directory's `oid` is the subject. `idtyp` is an optional claim that must be enabled. Without it,
-/// a token belongs to a service if its `sub` equals its `oid`; a user's `sub` and `oid` always
-/// differ.
+/// the token of a service has a `sub` that equals its `oid`, and roles or a client that has
+/// authenticated (`azpacr`). Users of Azure AD B2C have such a `sub` too, but their tokens have `scp`.
 fn entra() -> Profile {
+    let unmarked = [same("/sub", "/oid"), absent(&["/idtyp"])].concat();
+    let evidence = [present("/roles"), equals("/azpacr", "1"), equals("/azpacr", "2")].concat();
+    let application = |evidence| Marker::All([unmarked.clone(), vec![evidence]].concat());
+    let applications: Vec<Marker> = evidence.into_iter().map(application).collect();
+    let login = personal(&["/sid", "/scp", "/tfp", "/acr"]);
+    let names = all_present(&["/email", "/emails", "/preferred_username", "/unique_name", "/upn"]);
     Profile {
         access_typ: texts(&["jwt"]),
         access_markers: present("/azp"),
@@ -145,7 +179,9 @@ fn entra() -> Profile {
         client: at(&["/azp"]),
         subject: at(&["/oid"]),
         scope: at(&["/scp"]),
-        service: [equals("/idtyp", "app"), same("/sub", "/oid")].concat(),
+        service: [equals("/idtyp", "app"), applications].concat(),
+        possibly_service: same("/sub", "/oid"),
+        person: [equals("/idtyp", "user"), login, names].concat(),
         tenant: Pointer::new("/tid").ok(),
         ..standard()
     }
@@ -164,6 +200,7 @@ fn okta() -> Profile {
         subject: at(&["/uid", "/sub"]),
         scope: at(&["/scp"]),
         service: vec![Marker::All([same("/sub", "/cid"), absent(&["/uid"])].concat())],
+        person: personal(&["/sid", "/uid"]),
         ..standard()
     }
 }
@@ -173,23 +210,17 @@ fn okta() -> Profile {
 /// is its client id followed by `@clients`. A user of an enterprise connection may also have a
 /// `sub` with this ending, but without the client id.
 fn auth0() -> Profile {
-    let service = [
-        equals("/gty", "client-credentials"),
-        same_with_ending("/sub", "/azp", "@clients"),
-        same_with_ending("/sub", "/client_id", "@clients"),
-    ];
     Profile {
         access_typ: texts(&["jwt", "at+jwt"]),
         access_markers: present("/scope"),
         id_markers: absent(&["/scope", "/gty", "/client_id"]),
         client: at(&["/azp", "/client_id"]),
-        service: service.concat(),
         ..standard()
     }
 }
 
 /// Tokens have no `typ`. Access tokens have no `aud` unless the request named a resource. All
-/// tokens of a login have the same `origin_jti`.
+/// tokens of a login have the same `origin_jti`. Tokens of services have `auth_time` too.
 fn cognito() -> Profile {
     Profile {
         access_typ: texts(&["jwt", "at+jwt"]),
@@ -200,6 +231,7 @@ fn cognito() -> Profile {
         client: at(&["/client_id"]),
         session: at(&["/origin_jti"]),
         service: same("/sub", "/client_id"),
+        person: all_present(&["/username", "/cognito:username"]),
         ..standard()
     }
 }
@@ -215,6 +247,7 @@ fn google() -> Profile {
         client: at(&["/azp"]),
         session: Vec::new(),
         service: service.concat(),
+        person: personal(&["/sid"]),
         ..standard()
     }
 }
@@ -229,7 +262,18 @@ fn at(all: &[&str]) -> Vec<Pointer> {
 }
 
 fn present(pointer: &str) -> Vec<Marker> {
-    at(&[pointer]).into_iter().map(Marker::Present).collect()
+    all_present(&[pointer])
+}
+
+fn all_present(pointers: &[&str]) -> Vec<Marker> {
+    at(pointers).into_iter().map(Marker::Present).collect()
+}
+
+/// Returns the marks of a login and of a person's name (OpenID Connect Core sections 2 and 5.1),
+/// followed by further ones.
+fn personal(more: &[&str]) -> Vec<Marker> {
+    let standard = ["/auth_time", "/amr", "/nonce", "/name", "/given_name", "/family_name"];
+    all_present(&[&standard, more].concat())
 }
 
 fn absent(pointers: &[&str]) -> Vec<Marker> {
@@ -249,8 +293,16 @@ fn same(a: &str, b: &str) -> Vec<Marker> {
 }
 
 fn same_with_ending(a: &str, b: &str, end: &str) -> Vec<Marker> {
-    let pairs = at(&[a]).into_iter().zip(at(&[b]));
-    pairs.map(|(a, b)| Marker::SameWithEnding(a, b, end.to_owned())).collect()
+    pair(a, b, end, Marker::SameWithEnding)
+}
+
+fn pair(
+    a: &str,
+    b: &str,
+    text: &str,
+    marker: fn(Pointer, Pointer, String) -> Marker,
+) -> Vec<Marker> {
+    at(&[a]).into_iter().zip(at(&[b])).map(|(a, b)| marker(a, b, text.to_owned())).collect()
 }
 
 #[cfg(test)]

@@ -49,8 +49,8 @@ fn every_preset_tells_access_tokens_from_id_tokens() {
 fn every_preset_tells_people_from_services() {
     for (name, case, fixture) in fixtures() {
         let profile = preset(Some(name)).profile;
-        let service = profile.service.iter().any(|m| m.holds(claims(&fixture)));
-        assert_eq!(service, fixture["expected"]["principal"] == "service", "{name} {case}");
+        let expected = fixture["expected"]["principal"] == "service";
+        assert_eq!(profile.is_service(claims(&fixture)), Ok(expected), "{name} {case}");
     }
 }
 
@@ -100,21 +100,22 @@ fn no_pointer_of_a_preset_was_lost() {
     let counts = PRESETS.map(|name| {
         let p = preset(Some(name)).profile;
         let pointers = [&p.audience, &p.client, &p.subject, &p.session, &p.scope, &p.acr];
-        let markers = [&p.access_markers, &p.id_markers, &p.service];
+        let markers =
+            [&p.access_markers, &p.id_markers, &p.service, &p.possibly_service, &p.person];
         let sum = pointers.iter().map(|l| l.len()).sum::<usize>();
         (name, sum, markers.map(|l| l.len()))
     });
     let expected = [
-        ("auth0", 7, [1, 3, 3]),
-        ("cognito", 7, [1, 1, 1]),
-        ("entra", 6, [1, 2, 2]),
-        ("github-actions", 3, [2, 2, 1]),
-        ("gitlab-ci", 3, [2, 2, 1]),
-        ("google", 5, [1, 1, 2]),
-        ("keycloak", 8, [1, 1, 2]),
-        ("kubernetes", 3, [2, 2, 1]),
-        ("okta", 7, [1, 2, 1]),
-        ("spiffe", 3, [1, 1, 1]),
+        ("auth0", 7, [1, 3, 8, 1, 8]),
+        ("cognito", 7, [1, 1, 1, 1, 2]),
+        ("entra", 6, [1, 2, 4, 1, 16]),
+        ("github-actions", 3, [2, 2, 1, 0, 0]),
+        ("gitlab-ci", 3, [2, 2, 1, 0, 0]),
+        ("google", 5, [1, 1, 2, 1, 7]),
+        ("keycloak", 8, [1, 1, 5, 3, 12]),
+        ("kubernetes", 3, [2, 2, 1, 0, 0]),
+        ("okta", 7, [1, 2, 1, 1, 8]),
+        ("spiffe", 3, [1, 1, 1, 0, 0]),
     ];
     assert_eq!(counts, expected);
 }

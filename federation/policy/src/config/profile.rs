@@ -56,6 +56,9 @@ pub(super) fn compile(table: &Table<'_>, base: Profile, report: &mut Report<'_>)
         scope: pointers("scope", base.scope),
         acr: pointers("acr", base.acr),
         service: markers("service", base.service),
+        // The file's marks of a service replace all of the preset's.
+        possibly_service: if own.has("service") { Vec::new() } else { base.possibly_service },
+        person: markers("person", base.person),
         tenant: own.pointer("tenant").map(|p| p.value).or(base.tenant),
     }
 }

@@ -179,6 +179,12 @@ static PROFILE: Shape = Shape {
         optional("scope", POINTERS, "Location of the scope: a text or an array."),
         optional("acr", POINTERS, "Location of the authentication context class."),
         optional("service", MARKERS, "Conditions that identify a service's token. One is enough."),
+        optional(
+            "person",
+            MARKERS,
+            "Conditions that identify a person's token, such as `auth_time` or `sid`. One is \
+            enough. A token that also meets one of `service` is refused.",
+        ),
         optional("tenant", Kind::Pointer, "The claim that must equal the tenant."),
     ],
 };

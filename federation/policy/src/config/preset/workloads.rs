@@ -3,7 +3,7 @@
 
 use exequatur_verify::jose::VerifiableAlgorithm;
 
-use super::{Preset, at, rs256, texts};
+use super::{Preset, all_present, at, rs256, texts};
 use crate::{
     claims::Pointer,
     trust::{Marker, Profile, ScopeRule},
@@ -117,10 +117,6 @@ pub(super) fn for_issuer(issuer: &str, host: &str) -> Option<&'static str> {
     } else {
         None
     }
-}
-
-fn all_present(pointers: &[&str]) -> Vec<Marker> {
-    at(pointers).into_iter().map(Marker::Present).collect()
 }
 
 fn starts_with(pointer: &str, start: &str) -> Vec<Marker> {

@@ -22,9 +22,10 @@ const PROMISES: &[(u16, &str, &str)] = &[
          home_region_elsewhere home_region_unknown introspection_unauthenticated \
          parameter_in_query parameter_missing parameter_repeated request_malformed \
          requested_token_type_unsupported requester_not_allowed service_not_allowed \
-         subject_token_algorithm subject_token_audience subject_token_bound subject_token_claims \
-         subject_token_elsewhere subject_token_expired subject_token_key_ambiguous \
-         subject_token_kind subject_token_lifetime subject_token_malformed subject_token_not_kept \
+         subject_ambiguous subject_token_algorithm subject_token_audience subject_token_bound \
+         subject_token_claims subject_token_elsewhere subject_token_expired \
+         subject_token_key_ambiguous subject_token_kind subject_token_lifetime \
+         subject_token_malformed subject_token_not_kept \
          subject_token_not_yet_valid subject_token_revoked subject_token_subject_missing \
          subject_token_times_invalid subject_token_too_large subject_token_type_unsupported \
          subject_token_untrusted subject_token_white_space",
