@@ -23,7 +23,7 @@ pub mod rehearsal;
 pub mod replay;
 pub mod requested_grant;
 pub mod revocation;
-pub mod rollout_bucket;
+pub mod rollout_subject;
 pub mod seal;
 pub mod sealing;
 mod signing_input;

@@ -6,9 +6,11 @@
 //! the old and the new share are refused until every node has confirmed the change. So no subject
 //! gets two versions at the same time.
 
-use std::{fmt, time::Duration};
+mod limits;
 
-use exequatur_core::{fixed::Fixed, refusal::Refusal};
+use std::fmt;
+
+use exequatur_core::fixed::Fixed;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -16,16 +18,10 @@ use crate::{
     subject::{PairwiseKey, Subject},
 };
 
+pub use limits::{ComparedDecisions, StopLimits, SubjectWindow};
+
 /// The number of buckets of subjects.
 pub const BUCKETS: u16 = 10_000;
-/// The number of decisions by both versions after which the limits of a roll-out apply.
-const COMPARED_MIN: u64 = 100;
-/// The number of decisions after which all earlier ones count half, so that a fault which begins
-/// later still ends the roll-out soon.
-const COMPARED_MAX: u64 = 10_000;
-/// A decision counts with at most this multiple of the limit for additional time, so that a machine
-/// that pauses during a few decisions does not end a roll-out.
-const PAUSE_FACTOR: u64 = 10;
 
 /// The id of a version of a region's rules: the beginning of their digest, in hexadecimal digits.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -75,18 +71,6 @@ pub struct Rollout {
     pub is_over: bool,
 }
 
-/// The limits at which a roll-out ends by itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StopLimits {
-    /// The maximum share of requests that only the new version refuses, in hundredths of a percent.
-    pub refusals: u16,
-    /// The same for requests that it refuses because a condition cannot be evaluated. They do not
-    /// count as refusals.
-    pub errors: u16,
-    /// The maximum additional time of a decision, in microseconds.
-    pub delay_us: u32,
-}
-
 /// The version that applies to a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assigned {
@@ -98,31 +82,25 @@ pub enum Assigned {
     Undecided,
 }
 
-/// The measurements of a roll-out on one node. Recent requests count most.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Measured {
-    /// The number of requests that both versions decided.
-    pub compared: u64,
-    /// The number of requests that the old version permitted.
-    pub permitted: u64,
-    /// The number of these that the new version refused by a rule.
-    pub newly_refused: u64,
-    /// The number of these for which the new version could not evaluate a condition.
-    pub newly_failed: u64,
-    /// The total time of the old version's decisions in microseconds.
-    pub old_us: u64,
-    /// The total time of the new version's decisions in microseconds.
-    pub new_us: u64,
+/// A subject in the roll-out of one version: the beginning of a keyed digest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RolloutSubject(pub u64);
+
+impl RolloutSubject {
+    /// Returns the subject's bucket, which is below [`BUCKETS`].
+    #[must_use]
+    pub fn bucket(self) -> u16 {
+        u16::try_from(self.0 % u64::from(BUCKETS)).unwrap_or_default()
+    }
 }
 
 impl PairwiseKey {
-    /// Returns the bucket of a subject in the roll-out of a version. Each version has other
-    /// buckets, so that the same people are not always the first.
+    /// Returns the digest of a subject in the roll-out of a version. Each version has other digests,
+    /// so that the same people are not always the first.
     #[must_use]
-    pub fn bucket(&self, version: &RulesVersion, subject: &Subject<'_>) -> u16 {
-        let [a, b, c, d, ..] = self.rollout_digest(version.as_str(), subject);
-        // Two bytes would make the lower buckets more likely by a sixth.
-        u16::try_from(u32::from_be_bytes([a, b, c, d]) % u32::from(BUCKETS)).unwrap_or_default()
+    pub fn rollout_subject(&self, version: &RulesVersion, subject: &Subject<'_>) -> RolloutSubject {
+        let [a, b, c, d, e, f, g, h, ..] = self.rollout_digest(version.as_str(), subject);
+        RolloutSubject(u64::from_be_bytes([a, b, c, d, e, f, g, h]))
     }
 }
 
@@ -157,67 +135,6 @@ impl Rollout {
     #[must_use]
     pub const fn is_active(&self) -> bool {
         self.share > 0
-    }
-}
-
-impl Measured {
-    /// Adds a request that both versions have decided in these times. `new_refusal` is `None` if
-    /// the new version permits it.
-    pub fn add(
-        &mut self,
-        limits: &StopLimits,
-        old_permits: bool,
-        new_refusal: Option<&Refusal>,
-        old: Duration,
-        new: Duration,
-    ) {
-        let longest = u64::from(limits.delay_us.max(1)) * PAUSE_FACTOR;
-        let counted =
-            |took: Duration| u64::try_from(took.as_micros()).unwrap_or(u64::MAX).min(longest);
-        if self.compared >= COMPARED_MAX {
-            let Self { compared, permitted, newly_refused, newly_failed, old_us, new_us } = self;
-            let all = [compared, permitted, newly_refused, newly_failed, old_us, new_us];
-            all.into_iter().for_each(|sum| *sum /= 2);
-        }
-        self.compared += 1;
-        self.permitted += u64::from(old_permits);
-        if let Some(refusal) = new_refusal.filter(|_| old_permits) {
-            self.newly_refused += u64::from(!refusal.is_error());
-            self.newly_failed += u64::from(refusal.is_error());
-        }
-        self.old_us = self.old_us.saturating_add(counted(old));
-        self.new_us = self.new_us.saturating_add(counted(new));
-    }
-}
-
-impl StopLimits {
-    /// Returns the reason to withdraw the new version, if a limit is exceeded.
-    #[must_use]
-    pub fn exceeded(&self, measured: &Measured) -> Option<String> {
-        let Measured { compared, permitted, newly_refused, newly_failed, old_us, new_us } =
-            *measured;
-        // Requests that both versions refuse, such as those with expired tokens, do not count.
-        let exceeds = |count: u64, share: u16| {
-            let limit = permitted.saturating_mul(share.into());
-            permitted >= COMPARED_MIN && count.saturating_mul(BUCKETS.into()) > limit
-        };
-        if exceeds(newly_failed, self.errors) {
-            return Some(format!(
-                "the new version cannot evaluate a condition for {newly_failed} of {permitted} \
-                 requests"
-            ));
-        }
-        if exceeds(newly_refused, self.refusals) {
-            return Some(format!(
-                "only the new version refuses {newly_refused} of {permitted} requests"
-            ));
-        }
-        if compared < COMPARED_MIN {
-            return None;
-        }
-        let delay = new_us.saturating_sub(old_us) / compared;
-        (delay > self.delay_us.into())
-            .then(|| format!("a decision by the new version takes {delay} µs longer"))
     }
 }
 
@@ -286,7 +203,6 @@ impl RegionPolicy {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_core::refusal::CONDITION_NOT_MET;
     use proptest::prelude::*;
 
     use super::*;
@@ -335,90 +251,6 @@ mod tests {
     }
 
     #[test]
-    fn limits_apply_after_enough_requests() {
-        let limits = StopLimits { refusals: 100, errors: 10, delay_us: 1_000 };
-        let measured = |compared, newly_refused, new_us| {
-            let permitted = compared;
-            let measured = Measured {
-                compared,
-                permitted,
-                newly_refused,
-                newly_failed: 0,
-                old_us: 1_000,
-                new_us,
-            };
-            limits.exceeded(&measured).is_some()
-        };
-        assert!(!measured(99, 99, 0));
-        assert!(!measured(1_000, 10, 0));
-        assert!(measured(1_000, 11, 0));
-        assert!(!measured(100, 0, 101_000));
-        assert!(measured(100, 0, 102_000));
-    }
-
-    #[test]
-    fn requests_that_both_versions_refuse_hide_no_refusals() {
-        let limits = StopLimits { refusals: 100, errors: 10, delay_us: 1_000 };
-        let mut measured = Measured::default();
-        for request in 0..2_000 {
-            let old_permits = request % 20 == 0;
-            let new_permits = old_permits && request % 400 != 0;
-            let refusal = (!new_permits).then(|| Refusal::from(CONDITION_NOT_MET));
-            measured.add(&limits, old_permits, refusal.as_ref(), Duration::ZERO, Duration::ZERO);
-        }
-        let why = limits.exceeded(&measured);
-        assert_eq!(why.as_deref(), Some("only the new version refuses 5 of 100 requests"));
-    }
-
-    #[test]
-    fn errors_and_refusals_have_separate_limits() {
-        let refusal = CONDITION_NOT_MET.because("a policy applies");
-        let error = CONDITION_NOT_MET.because_of_error("an attribute is missing".to_owned(), None);
-        for (refusals, errors, found, ends) in [
-            (BUCKETS, 10, &refusal, false),
-            (BUCKETS, 10, &error, true),
-            (10, BUCKETS, &refusal, true),
-            (10, BUCKETS, &error, false),
-        ] {
-            let limits = StopLimits { refusals, errors, delay_us: 1_000 };
-            let mut measured = Measured::default();
-            for _ in 0..COMPARED_MIN {
-                measured.add(&limits, true, Some(found), Duration::ZERO, Duration::ZERO);
-            }
-            assert_eq!(limits.exceeded(&measured).is_some(), ends, "{limits:?} {found:?}");
-        }
-    }
-
-    #[test]
-    fn a_fault_that_begins_later_ends_the_roll_out_soon() {
-        let limits = StopLimits { refusals: 100, errors: 10, delay_us: 1_000 };
-        let mut measured = Measured::default();
-        let mut ends_after = |new_permits: bool| {
-            let refusal = (!new_permits).then(|| Refusal::from(CONDITION_NOT_MET));
-            measured.add(&limits, true, refusal.as_ref(), Duration::ZERO, Duration::ZERO);
-            limits.exceeded(&measured).is_some()
-        };
-        assert!(!(0..1_000_000).any(|_| ends_after(true)));
-        assert!((0..200).any(|_| ends_after(false)));
-    }
-
-    #[test]
-    fn a_few_pauses_of_the_machine_end_no_roll_out() {
-        let limits = StopLimits { refusals: 100, errors: 10, delay_us: 1_000 };
-        let ends = |pauses: u64| {
-            let mut measured = Measured::default();
-            for request in 0..100 {
-                let new = Duration::from_secs(if request < pauses { 5 } else { 0 });
-                measured.add(&limits, true, None, Duration::ZERO, new);
-            }
-            limits.exceeded(&measured).is_some()
-        };
-        assert!(!ends(1));
-        assert!(!ends(10));
-        assert!(ends(11), "every tenth decision is slow");
-    }
-
-    #[test]
     fn only_rules_about_subjects_can_be_staged() {
         let installed = policy(REGION);
         let change = |from: &str, to: &str| {
@@ -453,7 +285,7 @@ mod tests {
         let key = PairwiseKey::new(&[7; 32]);
         let bucket = |version: &str, value: &str| {
             let subject = Subject { issuer: "https://login.example.com", tenant: None, value };
-            key.bucket(&RulesVersion(version.to_owned()), &subject)
+            key.rollout_subject(&RulesVersion(version.to_owned()), &subject).bucket()
         };
         let names: Vec<String> = (0..10_000).map(|n| n.to_string()).collect();
         let first = names.iter().filter(|name| bucket("a", name) < 5_000).count();

@@ -69,12 +69,12 @@ pub(super) struct RollOut {
     /// The share, as in `5%` or `0.5%`.
     #[arg(long, value_name = "PERCENT", value_parser = percent)]
     to: u16,
-    /// Withdraw the version if it refuses more than this share of the requests that the installed
-    /// one permits.
+    /// Withdraw the version if it refuses more than this share of the subjects that the installed
+    /// one permits, and at least five. For a rule that is meant to refuse, use 100%.
     #[arg(long, value_name = "PERCENT", value_parser = percent, default_value = "1%")]
     max_refusals: u16,
     /// Withdraw the version if it cannot evaluate a condition for more than this share of these
-    /// requests. They do not count as refusals.
+    /// subjects, and at least five. They do not count as refusals.
     #[arg(long, value_name = "PERCENT", value_parser = percent, default_value = "0.1%")]
     max_errors: u16,
     /// Withdraw the version if its decisions take longer by this time on average, in microseconds.

@@ -10,7 +10,7 @@ use exequatur_exchange::{
     grants::RegionalSubject,
     issue::IssueContext,
     requested_grant::{Asked, precheck},
-    rollout_bucket::bucket,
+    rollout_subject::rollout_subject,
 };
 use exequatur_issuance::issuer::Issued;
 use exequatur_ledger::KeyPurpose;
@@ -55,7 +55,7 @@ pub(super) fn select(
     let (facade, client) = (call.facade, client.client().id.as_str());
     let now = call.shared.clock.moment().boottime;
     let selected = facade.rules.select(now, |version| {
-        bucket(call.policy(), client, grant_input, &facade.pairwise, version)
+        rollout_subject(call.policy(), client, grant_input, &facade.pairwise, version)
     });
     let selected = selected?;
     if let GrantInput::Call { subject: Some(subject), .. } = grant_input {
@@ -96,7 +96,7 @@ pub(super) fn decide_staged(
     let (ours, others) = (measured(&decided, took), measured(&compared, other_took));
     let (installed, next) = if selection.is_installed { (ours, others) } else { (others, ours) };
     let client = context.client.client().id.as_str();
-    call.facade.rules.compare(&call.request_id, client, &installed, &next);
+    call.facade.rules.compare(&call.request_id, client, selection, &installed, &next);
     decided
 }
 

@@ -144,12 +144,12 @@ async fn reported<T>(control: &RulesControl, find: impl Fn(RulesReport) -> Optio
 }
 
 #[tokio::test]
-async fn refused_requests_withdraw_the_new_version() {
+async fn several_refused_subjects_withdraw_the_new_version_and_one_does_not() {
     // The provider's token does not name the methods of the login.
     let failing = "context.authentication.methods.contains(\"sms\")";
     for (condition, refusals, reason) in [
-        ("context.time.unix > 0", 100, "refuses 100 of 100 requests"),
-        (failing, BUCKETS, "cannot evaluate a condition for 100 of 100 requests"),
+        ("context.time.unix > 0", 100, "refuses 5 of 5 subjects"),
+        (failing, BUCKETS, "cannot evaluate a condition for 5 of 5 subjects"),
     ] {
         let lab = Lab::start().await;
         lab.confirm();
@@ -167,7 +167,9 @@ async fn refused_requests_withdraw_the_new_version() {
         let limits = StopLimits { refusals, errors: 10, delay_us: 1_000 };
         control.roll_out(version.as_str(), BUCKETS, limits).await.unwrap();
         let token = lab.provider_token("1");
-        for _ in 0..100 {
+        let others =
+            (0..4).map(|sub| lab.provider_token_with("2", &json!({"sub": sub.to_string()})));
+        for token in std::iter::repeat_n(token.clone(), 200).chain(others) {
             let refused = lab.exchange_token(&token, ORDERS).await;
             assert_eq!(refused.error(), (400, "condition_not_met".to_owned()));
         }

@@ -23,7 +23,7 @@ use exequatur_exchange::{
 use exequatur_platform::sync::lock;
 use exequatur_policy::{
     region_policy::RegionPolicy,
-    rollout::{Assigned, Measured, Rollout, RulesVersion},
+    rollout::{Assigned, ComparedDecisions, Rollout, RolloutSubject, RulesVersion, SubjectWindow},
 };
 
 pub(crate) use control::RulesControl;
@@ -75,8 +75,8 @@ struct Measurement {
     /// The next version that was measured.
     version: Option<RulesVersion>,
     tally: DifferenceTally,
-    /// The measurements since the last change of the roll-out.
-    measured: Measured,
+    /// The effects on subjects since the last change of the roll-out.
+    window: SubjectWindow,
     revision: u64,
 }
 
@@ -90,6 +90,8 @@ pub(crate) struct Selection {
     pub(crate) is_new: bool,
     /// The other version, which decides without effect.
     pub(crate) compared: Option<Version>,
+    /// The subject of the request, during a roll-out.
+    subject: Option<RolloutSubject>,
     /// The number of the state by which the version was selected.
     revision: u64,
 }
@@ -134,25 +136,26 @@ impl RuleVersions {
         }
     }
 
-    /// Selects the version for a request. `now` is the time of the boot clock. `bucket` returns the
-    /// bucket of its subject, and is only called during a roll-out.
+    /// Selects the version for a request. `now` is the time of the boot clock. `subject` identifies
+    /// its subject, and is only called during a roll-out.
     pub(crate) fn select(
         &self,
         now: Duration,
-        bucket: impl FnOnce(&RulesVersion) -> u16,
+        subject: impl FnOnce(&RulesVersion) -> RolloutSubject,
     ) -> Result<Selection, RefusalId> {
         let view = self.view.load();
         if view.is_outdated(now) {
             return Err(refusal::RULES_CHANGING);
         }
         let Some(rollout) = view.open_rollout() else { return Ok(self.installed(&view)) };
-        let (wanted, is_new) = match rollout.assign(bucket(&rollout.version), view.agreed) {
+        let subject = subject(&rollout.version);
+        let (wanted, is_new) = match rollout.assign(subject.bucket(), view.agreed) {
             Assigned::Undecided => return Err(refusal::RULES_CHANGING),
             Assigned::Base => (&rollout.base, false),
             Assigned::New => (&rollout.version, true),
         };
         if *wanted == self.installed.id {
-            return Ok(Selection { is_new, ..self.installed(&view) });
+            return Ok(Selection { is_new, subject: Some(subject), ..self.installed(&view) });
         }
         let next = view.next.as_ref().filter(|next| next.id == *wanted);
         let next = next.ok_or(refusal::RULES_MISSING)?;
@@ -161,6 +164,7 @@ impl RuleVersions {
             is_installed: false,
             is_new,
             compared: Some(self.installed.clone()),
+            subject: Some(subject),
             revision: view.revision,
         })
     }
@@ -203,6 +207,7 @@ impl RuleVersions {
             is_installed: true,
             is_new: false,
             compared: view.next.clone(),
+            subject: None,
             revision: view.revision,
         }
     }
@@ -212,6 +217,7 @@ impl RuleVersions {
         &self,
         request_id: &str,
         client: &str,
+        selection: &Selection,
         installed: &Decided<'_>,
         next: &Decided<'_>,
     ) {
@@ -219,10 +225,10 @@ impl RuleVersions {
         let limits = self.view.load().open_rollout().map(|rollout| rollout.limits);
         let mut measurement = self.measurement();
         measurement.tally.add(request_id, found);
-        if let Some(limits) = limits {
-            let (old_permits, new_refusal) = (installed.outcome.is_ok(), next.outcome.err());
-            let (old, new) = (installed.took, next.took);
-            measurement.measured.add(&limits, old_permits, new_refusal, old, new);
+        if let (Some(limits), Some(subject), Ok(_)) = (limits, selection.subject, installed.outcome)
+        {
+            let (refusal, old, new) = (next.outcome.err(), installed.took, next.took);
+            measurement.window.add(&limits, &ComparedDecisions { subject, refusal, old, new });
         }
     }
 
@@ -235,19 +241,19 @@ impl RuleVersions {
         }
         if measurement.revision != view.revision {
             measurement.revision = view.revision;
-            measurement.measured = Measured::default();
+            measurement.window = SubjectWindow::default();
         }
         drop(measurement);
         self.view.store(Arc::new(view));
     }
 
-    /// Returns the measurements of a roll-out, unless this node compares other versions: it may
-    /// have the new version installed, and that before it as the next one.
-    fn measured(&self, rollout: &Rollout) -> Option<Measured> {
+    /// Returns the reason to withdraw the new version of a roll-out. There is none if this node
+    /// compares other versions: it may have the new one installed, and that before it as the next one.
+    fn exceeded_limit(&self, rollout: &Rollout) -> Option<String> {
         let measurement = self.measurement();
         let compares = self.installed.id == rollout.base
             && measurement.version.as_ref() == Some(&rollout.version);
-        compares.then_some(measurement.measured)
+        measurement.window.exceeds(&rollout.limits).filter(|_| compares && rollout.is_active())
     }
 
     fn measurement(&self) -> MutexGuard<'_, Measurement> {

@@ -64,6 +64,15 @@ impl RuleVersions {
         self.show(View { next, revision: self.revision() + 1, agreed: true, ..View::default() });
     }
 
+    /// Adds a hundred subjects for which the next version takes 2 ms longer.
+    fn add_slow_subjects(&self) {
+        let (old, new) = (Duration::from_millis(1), Duration::from_millis(3));
+        for subject in (0..100).map(RolloutSubject) {
+            let compared = ComparedDecisions { subject, refusal: None, old, new };
+            self.measurement().window.add(&LIMITS, &compared);
+        }
+    }
+
     /// Returns the differences between both versions in words.
     pub(crate) fn differences(&self) -> Vec<String> {
         let found = self.measurement().tally.comparison().differences;
@@ -189,7 +198,7 @@ impl Region {
 impl Node {
     /// Returns the version for a bucket, or the id of the refusal.
     fn assigned(&self, bucket: u16) -> Result<RulesVersion, String> {
-        let selected = self.control.versions.select(self.now(), |_| bucket);
+        let selected = self.control.versions.select(self.now(), |_| RolloutSubject(bucket.into()));
         let selected = selected.map_err(|refusal| refusal.as_str().to_owned())?;
         Ok(RulesVersion::of(&selected.policy))
     }
@@ -265,7 +274,7 @@ async fn a_version_reaches_its_share_and_a_revert_leaves_no_trace() {
     assert_eq!(assigned(&node), [new.clone(), new.clone(), old.clone(), old.clone()]);
     node.roll_out(&next, BUCKETS).await.unwrap();
     assert_eq!(node.assigned(BUCKETS - 1), new);
-    let selected = node.control.versions.select(node.now(), |_| 0).ok().unwrap();
+    let selected = node.control.versions.select(node.now(), |_| RolloutSubject(0)).ok().unwrap();
     node.control.revert(Some("too strict".to_owned())).await.unwrap();
     let checked = node.control.versions.check(&selected, node.now());
     let checked = checked.map_err(|refusal| refusal.as_str());
@@ -356,7 +365,8 @@ async fn a_node_without_the_database_stops_before_others_continue_without_it() {
     look(&node, &mut watch).await;
     // Other nodes also wait no longer for a machine that is suspended.
     for stop in [HandClock::pass, HandClock::sleep] {
-        let selected = node.control.versions.select(node.now(), |_| 0).ok().unwrap();
+        let selected =
+            node.control.versions.select(node.now(), |_| RolloutSubject(0)).ok().unwrap();
         stop(&region.clock, Duration::from_secs(6));
         assert_eq!(node.assigned(0), Err("rules_changing".to_owned()));
         let checked = node.control.versions.check(&selected, node.now());
@@ -459,11 +469,7 @@ async fn a_node_that_compares_other_versions_withdraws_nothing() {
     let rollout = complete(&old, &new);
     assert!(region.store.write_note(state(Some(&rollout), 1)).await.unwrap());
     watch.look().await;
-    let refused = Refusal::from(refusal::TARGET_UNKNOWN);
-    let decided = |took| Decided { outcome: Err(&refused), took: Duration::from_millis(took) };
-    for _ in 0..100 {
-        node.control.versions.compare("r1", "gateway", &decided(1), &decided(3));
-    }
+    node.control.versions.add_slow_subjects();
     watch.look().await;
     assert_eq!(node.control.report(false).rollout, Some(rollout));
 }
@@ -513,11 +519,7 @@ async fn a_version_that_exceeds_a_limit_is_withdrawn_and_recorded() {
     let node = region.start().await;
     let (installed, next) = node.versions();
     node.roll_out(&next, BUCKETS).await.unwrap();
-    let refused = Refusal::from(refusal::TARGET_UNKNOWN);
-    let decided = |took| Decided { outcome: Err(&refused), took: Duration::from_millis(took) };
-    for _ in 0..100 {
-        node.control.versions.compare("r1", "gateway", &decided(1), &decided(3));
-    }
+    node.control.versions.add_slow_subjects();
     until("the installed version", || node.assigned(0) == Ok(installed.clone())).await;
     let rollout = node.control.report(false).rollout.unwrap();
     assert!(rollout.withdrawn.unwrap().contains("2000 µs longer"));

@@ -286,9 +286,7 @@ impl RulesWatch {
             answered(self.parts.store.write_note(end)).await?;
             return Ok(());
         }
-        let measured = versions.measured(rollout).filter(|_| rollout.is_active());
-        let exceeded = measured.and_then(|measured| rollout.limits.exceeded(&measured));
-        let Some(why) = exceeded else { return Ok(()) };
+        let Some(why) = versions.exceeded_limit(rollout) else { return Ok(()) };
         let version = rollout.version.to_string();
         let back = rollout.to_share(0, *agreed, Some(why.clone()));
         if answered(self.parts.store.write_note(state(Some(&back), revision + 1))).await? {

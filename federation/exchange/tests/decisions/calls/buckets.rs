@@ -2,7 +2,7 @@
 //! the same version applies.
 
 use exequatur_core::oauth::GRANT_CLIENT_CREDENTIALS;
-use exequatur_exchange::{decision::GrantInput, rollout_bucket::bucket};
+use exequatur_exchange::{decision::GrantInput, rollout_subject::rollout_subject};
 use exequatur_policy::{rollout::RulesVersion, subject::PairwiseKey};
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::json;
@@ -18,7 +18,8 @@ use super::{
 
 fn bucket_in(region: &Region, client: &str, grant_input: &GrantInput<'_>) -> u16 {
     let policy = &region.world.policy;
-    bucket(policy, client, grant_input, &PairwiseKey::new(&[3; 32]), &RulesVersion::of(policy))
+    let (key, version) = (PairwiseKey::new(&[3; 32]), RulesVersion::of(policy));
+    rollout_subject(policy, client, grant_input, &key, &version).bucket()
 }
 
 /// Returns the bucket of the subject of a token that the orders service exchanges.

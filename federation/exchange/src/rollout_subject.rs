@@ -1,10 +1,10 @@
-//! Finds the bucket of a request's subject in a roll-out of rules, before the request is decided.
+//! Identifies a request's subject in a roll-out of rules, before the request is decided.
 
 use exequatur_core::oauth::TYP_IDENTITY_ASSERTION;
 use exequatur_policy::{
     claims::GlobalClaims,
     region_policy::RegionPolicy,
-    rollout::RulesVersion,
+    rollout::{RolloutSubject, RulesVersion},
     subject::{PairwiseKey, Subject},
 };
 use exequatur_verify::jose::UnverifiedJws;
@@ -15,21 +15,21 @@ use crate::{
     verified::{Presented, VerifiedToken, subject_at_home},
 };
 
-/// Returns the bucket of the subject. It is the same for all tokens of a person, and for the
-/// refresh tokens of their logins. A client that requests a token for itself has a bucket too.
+/// Returns the digest of the subject. It is the same for all tokens of a person, and for the
+/// refresh tokens of their logins. A client that requests a token for itself has one too.
 ///
-/// The token may not be verified yet. An altered token has another bucket, and is refused later,
+/// The token may not be verified yet. An altered token has another digest, and is refused later,
 /// and so is a user of another region.
 #[must_use]
-pub fn bucket(
+pub fn rollout_subject(
     policy: &RegionPolicy,
     client: &str,
     grant_input: &GrantInput<'_>,
     pairwise: &PairwiseKey,
     version: &RulesVersion,
-) -> u16 {
+) -> RolloutSubject {
     let at = |issuer: &str, value: &str| {
-        pairwise.bucket(version, &Subject { issuer, tenant: None, value })
+        pairwise.rollout_subject(version, &Subject { issuer, tenant: None, value })
     };
     let of_claims = |issuer: &str, claims: &GlobalClaims, is_assertion: bool| {
         subject_at_home(policy, issuer, claims, is_assertion).map(|value| at(issuer, value))
