@@ -159,6 +159,7 @@ impl Cascade {
                     tokio::select! {
                         changed = changes.changed() => changed.is_err(),
                         agreed = agreements.changed() => agreed.is_err(),
+                        () = self.age.view_dated() => false,
                     }
                 };
                 match timeout_at(next_tick(LATE / RENEWALS), changed).await {

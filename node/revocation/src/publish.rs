@@ -106,8 +106,6 @@ struct Live {
 struct Signed {
     at: UnixTime,
     key: KeyId,
-    /// True if the list contains the time up to which it is complete.
-    has_age: bool,
     list: Arc<PublishedList>,
 }
 
@@ -151,6 +149,7 @@ impl Publisher {
             let request = tokio::select! {
                 biased;
                 _ = ticks.tick() => None,
+                () = self.parts.view_age.marks_dated() => None,
                 request = self.requests.1.recv() => request,
                 _ = look.tick(), if is_shared => {
                     self.publish_new().await;
@@ -200,14 +199,13 @@ impl Publisher {
         let signer = self.parts.signers.of(KeyPurpose::StatusList);
         for (list, live) in &mut self.lists {
             live.update(*list, &self.parts.view, self.started, now);
-            let has_age = as_of.is_some();
-            if !live.is_due(signer.as_deref(), now, self.parts.settings.ttl, has_age) {
+            if !live.is_due(signer.as_deref(), now, self.parts.settings.ttl, as_of) {
                 continue;
             }
             let marks = live.marks.clone();
             match self.parts.sign(signer.as_deref(), *list, marks, now, as_of).await {
                 Ok((key, list)) => {
-                    live.signed = Some(Signed { at: now, key, has_age, list: Arc::new(list) });
+                    live.signed = Some(Signed { at: now, key, list: Arc::new(list) });
                     live.changed = false;
                     self.parts.meters.published.inc();
                 }
@@ -288,7 +286,7 @@ impl PublisherParts {
         let input = input?;
         failpoint!("list-sign");
         let signature = signer.sign(input.as_bytes()).await?;
-        Ok((signer.key_id().clone(), PublishedList::new(&input.with_signature(&signature))))
+        Ok((signer.key_id().clone(), PublishedList::new(&input.with_signature(&signature), as_of)))
     }
 }
 
@@ -319,12 +317,20 @@ impl Live {
     }
 
     /// Returns true if the list must be signed now. That includes a new signing key, a clock that
-    /// was set back, and an age that was unknown before.
-    fn is_due(&self, signer: Option<&dyn Signer>, now: UnixTime, ttl: Ttl, has_age: bool) -> bool {
+    /// was set back, and an age that was unknown before or lags by a `ttl`, as after a partition.
+    fn is_due(
+        &self,
+        signer: Option<&dyn Signer>,
+        now: UnixTime,
+        ttl: Ttl,
+        as_of: Option<UnixTime>,
+    ) -> bool {
         let Some(signed) = &self.signed else { return true };
         let old = now < signed.at || now.since(signed.at) >= u64::from(ttl.seconds());
         let is_of_another_key = signer.is_some_and(|signer| *signer.key_id() != signed.key);
-        self.changed || old || is_of_another_key || (has_age && !signed.has_age)
+        let lags =
+            as_of.is_some_and(|as_of| signed.list.as_of.is_none_or(|said| said.plus(ttl) <= as_of));
+        self.changed || old || is_of_another_key || lags
     }
 }
 

@@ -229,11 +229,42 @@ async fn a_list_says_as_of_when_it_knows_everything_whenever_it_is_signed() {
     lab.revoke(1, 5, 1_300);
     lab.publish_at(1_080).await;
     assert_eq!(says(&lab), (1_080, Some(1_005)));
-    confirmed(&lab, 1_085);
+    confirmed(&lab, 1_064);
     lab.publish_at(1_090).await;
     assert_eq!(says(&lab), (1_080, Some(1_005)), "it is signed when it is due");
-    lab.publish_at(1_140).await;
-    assert_eq!(says(&lab), (1_140, Some(1_085)));
+    confirmed(&lab, 1_095);
+    lab.publish_at(1_100).await;
+    assert_eq!(says(&lab), (1_100, Some(1_095)), "it lags by a `ttl` when the region is back");
+    confirmed(&lab, 1_150);
+    lab.publish_at(1_150).await;
+    assert_eq!(says(&lab), (1_100, Some(1_095)));
+    lab.publish_at(1_160).await;
+    assert_eq!(says(&lab), (1_160, Some(1_150)));
+}
+
+#[tokio::test]
+async fn a_list_gets_its_age_without_waiting_for_the_next_publication() {
+    let mut lab = Lab::at(1_000).await;
+    lab.draw(1, None).await;
+    lab.publish_at(1_000).await;
+    let list = ListId::new(1);
+    assert!(matches!(lab.published.find_dated(list).await, Found::Undated));
+    lab.publisher.parts.settings.publish_every = Ttl::from_seconds(86_400);
+    let dated = async {
+        let at = Duration::from_secs(999);
+        lab.age.marked(AsOf::Probe(Moment { boottime: at, wall: at }));
+        loop {
+            if let Found::Published(found) = lab.published.find_dated(list).await {
+                return found.as_of;
+            }
+        }
+    };
+    tokio::select! {
+        never = lab.publisher.run() => match never {},
+        as_of = tokio::time::timeout(Duration::from_secs(120), dated) => {
+            assert_eq!(as_of.unwrap(), Some(UnixTime::from_seconds(999)));
+        }
+    }
 }
 
 #[tokio::test]

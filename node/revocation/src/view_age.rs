@@ -7,6 +7,7 @@ use arc_swap::ArcSwap;
 use exequatur_core::time::{Moment, UnixTime};
 use exequatur_platform::{clock::Clock, failpoint};
 use exequatur_policy::freshness::{AsOf, ViewFacts};
+use tokio::sync::Notify;
 
 /// The time after its last confirmation for which a node counts as the holder of its database. It
 /// is shorter than the time after which the database server drops an unresponsive node and admits
@@ -31,6 +32,10 @@ pub struct ViewAge {
     /// The same as `as_of` for the marked indexes, which are all that services see that verify
     /// offline.
     marked: ArcSwap<AsOf>,
+    /// Wakes the cascade when the view gets an age that it lacked.
+    view_dated: Notify,
+    /// Wakes the publisher when the marks get an age that they lacked.
+    marks_dated: Notify,
     clock: Arc<dyn Clock>,
     /// True if the view is complete because the node holds its database.
     holds: bool,
@@ -59,7 +64,8 @@ impl ViewAge {
 
     fn new(as_of: AsOf, clock: Arc<dyn Clock>, holds: bool) -> Self {
         let [as_of, marked, placed] = [as_of, as_of, AsOf::Alone].map(ArcSwap::from_pointee);
-        Self { as_of, placed, marked, clock, holds }
+        let (view_dated, marks_dated) = (Notify::new(), Notify::new());
+        Self { as_of, placed, marked, view_dated, marks_dated, clock, holds }
     }
 
     /// Returns the current state of the view.
@@ -118,7 +124,20 @@ impl ViewAge {
 
     /// Records that all tokens revoked as of this time are marked in the status lists.
     pub fn marked(&self, as_of: AsOf) {
-        self.marked.store(Arc::new(as_of));
+        let before = self.marked.swap(Arc::new(as_of));
+        if is_dated(as_of) && !is_dated(*before) {
+            self.marks_dated.notify_one();
+        }
+    }
+
+    /// Resolves when the view gets an age that it lacked. Only one task may wait.
+    pub(crate) async fn view_dated(&self) {
+        self.view_dated.notified().await;
+    }
+
+    /// Resolves when the marks get an age that they lacked. Only one task may wait.
+    pub(crate) async fn marks_dated(&self) {
+        self.marks_dated.notified().await;
     }
 
     /// Returns the time up to which the marked indexes contain every revocation, or `None` before
@@ -145,7 +164,7 @@ impl ViewAge {
     pub fn confirmed(&self, sent: Moment) {
         failpoint!("age-by-arrival", self.as_of.store(Arc::new(AsOf::Probe(self.now()))));
         let now = self.now();
-        self.as_of.rcu(|as_of| match **as_of {
+        let before = self.as_of.rcu(|as_of| match **as_of {
             AsOf::Probe(known)
                 if known.boottime > sent.boottime
                     || self.is_out_of_touch(&now, known, ABSENT_MAX) =>
@@ -155,7 +174,14 @@ impl ViewAge {
             AsOf::Alone => AsOf::Alone,
             AsOf::Unheld | AsOf::Never | AsOf::Probe(_) => AsOf::Probe(sent),
         });
+        if !is_dated(*before) {
+            self.view_dated.notify_one();
+        }
     }
+}
+
+const fn is_dated(as_of: AsOf) -> bool {
+    matches!(as_of, AsOf::Alone | AsOf::Probe(_))
 }
 
 #[cfg(test)]

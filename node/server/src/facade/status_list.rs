@@ -26,12 +26,18 @@ pub(super) async fn answer(
     if asks_for_the_past(request.uri().query().unwrap_or_default()) {
         return refuse(&facade, &request, refusal::STATUS_LIST_HISTORY);
     }
-    let found = ListId::from_hex(&id).map_or(Found::Unknown, |list| facade.shared.lists.find(list));
+    let (lists, view) = (&facade.shared.lists, facade.shared.view_age.facts());
+    let found = match ListId::from_hex(&id) {
+        Some(list) if view.as_of().is_some() => lists.find_dated(list).await,
+        Some(list) => lists.find(list),
+        None => Found::Unknown,
+    };
     let list = match found {
         Found::Published(list) => list,
         // No publication has succeeded since the list was created, so there is no older version to
         // serve.
         Found::Unsigned => return refuse(&facade, &request, refusal::SIGNING_UNAVAILABLE),
+        Found::Undated => return refuse(&facade, &request, refusal::VIEW_STALE),
         Found::Unknown => return refuse(&facade, &request, refusal::STATUS_LIST_UNKNOWN),
     };
     let mut response = if is_known(request.headers(), &list.etag) {
