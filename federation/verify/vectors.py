@@ -10,10 +10,12 @@ A case is a list of steps in the order in which they happen, at `at` (by default
 - `keys`: this JWK set of the issuer is fetched. If it has no usable key, the library keeps the previous one.
 - `list`: this status list is fetched. If it is not acceptable, the library keeps the previous one.
 - `event`: the feed of the first issuer sends this.
+- `in_service`: the first issuer answers at `/in-service` that it serves (true), or that it does not, or is silent.
 - `request`: a request arrives that needs `scopes`. With `claims`, another library has verified the token already.
 
-`expect` has the answer: `valid`, `revoked`, `unknown` with `since`, or the reason of a refusal. `due` names the
-document that should be fetched: an address of a status list, or the issuer whose keys are meant.
+`expect` has the answer: `valid`, `revoked`, `unknown` with `since`, or the reason of a refusal. `due` lists the
+documents that should be fetched: the address of a status list or of `/in-service`, or the issuer whose keys are meant.
+`proofs_kept` in `config` is the number of used proofs that the library remembers.
 """
 
 import base64
@@ -35,6 +37,7 @@ ORDERS = "https://api.eu.example/orders"
 PATH = "/orders/7"
 LIST_SIZE = 1 << 20
 LIST = "/statuslists/00000000000000ab"
+IN_SERVICE = f"{EU}/in-service"
 ALGORITHMS = "ES256 ES384 ES512 EdDSA PS256 PS384 PS512 RS256 RS384 RS512"
 # Two primes of 1024 bits.
 RSA_PRIMES = (
@@ -203,6 +206,11 @@ STATUS_LISTS = {
     "as_of of long ago": status_list(as_of=NOW - 1000),
     "ttl of ten minutes": status_list(ttl=600, exp=NOW + 3000),
     "an hour later": status_list(iat=NOW + 3600, exp=NOW + 3900, as_of=NOW + 3599),
+    "of the stand-in, for longer": status_list(issuer=US, ttl=600, exp=NOW + 3000),
+    "for two days": status_list(ttl=172_800, exp=NOW + 864_000),
+    "renewed often, for two days": status_list(exp=NOW + 172_800),
+    "without as_of, and with another mark": status_list(marked=((8, 1),), as_of=None),
+    "with `bits` that are no number": status_list(bits=True),
     "of another address": status_list(sub=f"{EU}/statuslists/00000000000000ac"),
     "of another issuer": status_list(iss=US),
     "of another type": status_list(typ="at+jwt"),
@@ -220,6 +228,7 @@ forged["text"] = forged["text"][: forged["text"].rindex(".")] + "." + base64url(
 
 CASES = []
 KNOWN = ({"keys": "region"}, {"list": "list"})
+OF_STAND_IN = ({"keys": "region", "issuer": STAND_IN}, {"list": "of the stand-in, for longer", "issuer": STAND_IN})
 ACCESS = {"subject": "Zx3nq0", "client": "orders-app", "scopes": ["orders:read", "orders:write"], "roles": ["editor"]}
 # The answers that are not a 401 with `invalid_token`.
 STATUSES = {"valid": 200, "scope": 403, "unknown": 503, "unavailable": 503}
@@ -230,12 +239,18 @@ def case(name, *steps, known=KNOWN, **config):
     CASES.append({"name": name} | ({"config": config} if config else {}) | {"steps": [*known, *steps]})
 
 
+def with_documents(expect):
+    """`due` is always a list."""
+    return expect | ({"due": [expect["due"]]} if isinstance(expect.get("due"), str) else {})
+
+
 def ask(answer, text=None, scheme="Bearer", method="GET", path=PATH, needs=(), at=None, said=None, **more):
     """A request and its answer. `said` is the end of the challenge, if it is not the usual one."""
     request = {"method": method, "path": path}
     if text is not None:
         request["authorization"] = f"{scheme} {text}"
-    request |= {name: more.pop(name) for name in ("authorization", "proof", "certificate") if name in more}
+    request |= {name: more.pop(name) for name in ("authorization", "proof", "certificate", "host") if name in more}
+    more = with_documents(more)
     expect = {"answer": answer, "status": STATUSES.get(answer, 401)} | more
     if expect["status"] == 503:
         expect["headers"] = {"Retry-After": "5"}
@@ -285,6 +300,14 @@ def requests_and_texts():
     case("a JWS with two parts", ask("malformed", good.rpartition(".")[0], said=MALFORMED))
     case("a payload that is no JSON object", ask("malformed", sign(REGION, {"typ": "at+jwt"}, "[]"), said=MALFORMED))
     case("a token that is too long", ask("malformed", token(filler="x" * 12_300), said=MALFORMED))
+    payload = compact(claims(exp="END"))
+    for name, value in {"beyond every number": "1e999", "with 400 digits": "9" * 400}.items():
+        text = sign(REGION, {"typ": "at+jwt"}, payload.replace('"END"', value))
+        case(f"an end {name}", ask("malformed", text, said=MALFORMED))
+    case("a subject that is not Unicode", ask("malformed", token(sub="\ud800"), said=MALFORMED))
+    for header in "7", "null", '["alg","b64"]', '"alg b64"':
+        text = f"{base64url(header.encode())}.{good.partition('.')[2]}"
+        case(f"the header `{header}`", ask("malformed", text, said=MALFORMED))
     case("a critical extension", ask("malformed", token(header={"crit": ["exp"], "exp": 1}), said=MALFORMED))
 
 
@@ -347,6 +370,7 @@ def standard_claims():
     case("a token for later", ask("not_yet_valid", token(nbf=NOW + 61), said=EARLY))
     case("no subject", ask("malformed", token(sub=None), said=MALFORMED))
     known = {"keys": "region", "issuer": STAND_IN}, {"list": "of the stand-in", "issuer": STAND_IN}
+    known += ({"in_service": False},)
     served = {"iss": STAND_IN, "exq_home": "eu-central", "status": status(7, US + LIST)}
     ours = {"stand_ins": [STAND_IN]}
     case("a stand-in", ask("valid", token(**served), home="eu-central"), known=known, **ours)
@@ -363,6 +387,13 @@ def scopes():
     wanted = ["orders:read", "orders:delete"]
     case("one scope that the token lacks", ask("scope", token(), needs=wanted, said=SCOPE.format(" ".join(wanted))))
     case("a part of a scope", ask("scope", token(), needs=["orders"], said=SCOPE.format("orders")))
+    for name, blank in {"empty": "", "blank": " "}.items():
+        for scope in "", " ", "orders:read  orders:write":
+            refused = ask("scope", token(scope=scope), needs=[blank], said=SCOPE.format(blank))
+            case(f"a required scope that is {name}, and a token with `{scope}`", refused)
+    for name, space in {"a tab": "\t", "a no-break space": "\u00a0"}.items():
+        refused = ask("scope", token(scope=f"a{space}orders:read"), needs=both[:1], said=SCOPE.format(both[0]))
+        case(f"{name} does not separate scopes", refused)
     case("a token without scopes", ask("valid", token(scope=None), scopes=[]))
     case("a scope that is not a text", ask("valid", token(scope=["orders:read"]), scopes=[]))
     case("roles that are not a list", ask("valid", token(roles="editor"), roles=[]))
@@ -405,6 +436,32 @@ def bindings():
     bound("a proof without a time", "proof_invalid", wrong("`iat`"), iat=None)
     unreadable = wrong("it is not a JWS with a public key")
     bound("a time that is not a number", "proof_invalid", unreadable, payload='{"iat":NaN}')
+    members = compact(json.loads(base64.urlsafe_b64decode(proof(text, iat="IAT").split(".")[1] + "==")))
+    for time in "1e999", "-1e999":
+        bound(f"a proof of the time {time}", "proof_invalid", unreadable, payload=members.replace('"IAT"', time))
+    bound("an id that is not Unicode", "proof_invalid", unreadable, jti="\ud800")
+    bound("an address that is not Unicode", "proof_invalid", unreadable, htu="https://api.eu.example/\udfff")
+    for path in (
+        f"//admin{PATH}",
+        f"/admin/..{PATH}",
+        f"/admin/%2e%2e{PATH}",
+        "/orders\\7",
+        "//[",
+        "//",
+        f"{PATH}#/../../admin",
+        "*",
+    ):
+        bound(f"the proof of another path than `{path}`", "proof_invalid", wrong("`htu`"), path=path)
+    longer = {"path": ".evil.example/", "htu": "https://api.eu.example.evil.example/"}
+    bound("a proof for a host that the path continues", "proof_invalid", wrong("`htu`"), **longer)
+    bound("a proof with a user in its address", "proof_invalid", wrong("`htu`"), htu=f"https://a@api.eu.example{PATH}")
+    bound("a proof for other bytes", "proof_invalid", wrong("`htu`"), path="/%FE", htu="https://api.eu.example/%FF")
+    for host in f"api.eu.example{PATH}#", f"api.eu.example{PATH}?":
+        refused = ask("proof_invalid", text, "DPoP", path="/admin", host=host, proof=proof(text), said=wrong("`htu`"))
+        case(f"the host `{host}` does not choose the path", refused)
+    for base_url in "orders", "https://[":
+        refused = ask("proof_invalid", text, "DPoP", proof=proof(text, htu="x"), said=wrong("`htu`"))
+        case(f"no proof fits a service at `{base_url}`", refused, base_url=base_url)
     bound("a proof without an id", "proof_invalid", wrong("`jti`"), jti="")
     bound("a proof with a long id", "proof_invalid", wrong("`jti`"), jti="x" * 513)
     bound("a proof of another type", "proof_invalid", wrong("`typ`"), header={"typ": "JWT"})
@@ -429,12 +486,53 @@ def bindings():
     case("the token's certificate", ask("valid", text, certificate=shown))
     case("another certificate", ask("certificate", text, certificate=shown[4:], said=other))
     case("no certificate", ask("certificate", text, said=other))
+    text = token(cnf={"x5t#S256": base64url(hashlib.sha256(b"").digest())})
+    case("no certificate is not an empty one", ask("certificate", text, said=other))
     for name, cnf in {
         "two bindings": {"jkt": CLIENT.kid, "x5t#S256": "x"},
         "an unknown binding": {"kid": "x"},
         "an empty binding": {},
     }.items():
         case(name, ask("binding", token(cnf=cnf), said=invalid(BINDING)))
+
+
+def used_proofs():
+    old = unproved("the proof is invalid: `iat`")
+
+    def use(answer, key, jti, iat=NOW):
+        text = token(cnf={"jkt": key.kid})
+        return ask(answer, text, "DPoP", proof=proof(text, key=key, jti=jti, iat=iat), said=old)
+
+    def others(key, iat=NOW):
+        return [use("valid", key, f"other {number}", iat + number) for number in range(3)]
+
+    for name, iat in {"now": NOW, "the past": NOW - 60, "the future": NOW + 59}.items():
+        first, again = use("valid", CLIENT, "p1", iat), use("proof_invalid", CLIENT, "p1", iat)
+        newer = use("valid", CLIENT, "p2", iat + 1)
+        case(f"a proof of {name} is pushed out", first, *others(STRANGER), again, newer, proofs_kept=2)
+    case(
+        "a proof is pushed out before an older one of its key",
+        use("valid", CLIENT, "p1", NOW + 9),
+        *others(CLIENT, NOW - 9)[:2],
+        use("valid", STRANGER, "p2"),
+        use("proof_invalid", CLIENT, "p1", NOW + 9),
+        proofs_kept=2,
+    )
+    case(
+        "proofs from the future do not lock out other keys",
+        *others(STRANGER, NOW + 58),
+        use("valid", CLIENT, "p1"),
+        use("valid", CLIENT, "p2"),
+        proofs_kept=2,
+    )
+    case(
+        "the key of a proof is pushed out too",
+        use("valid", CLIENT, "p1"),
+        *[use("valid", Key("ES256", seed), "p1", NOW + 1) for seed in (10, 11)],
+        use("proof_invalid", CLIENT, "p1"),
+        use("valid", CLIENT, "p2", NOW + 1),
+        proofs_kept=1,
+    )
 
 
 def statuses():
@@ -450,6 +548,8 @@ def statuses():
         case(name, ask("malformed", token(status=status(7, uri)), said=MALFORMED))
     case("an index beyond every list", ask("malformed", token(status=status(LIST_SIZE)), said=MALFORMED))
     case("a negative index", ask("malformed", token(status=status(-1)), said=MALFORMED))
+    for index in 7.5, True, "7":
+        case(f"the index {json.dumps(index)}", ask("malformed", token(status=status(index)), said=MALFORMED))
     keys = {"keys": "region"}
 
     def listed(name, text, *steps, **config):
@@ -470,6 +570,7 @@ def statuses():
         "with more behind",
         "without a ttl",
         "three bits",
+        "with `bits` that are no number",
     ):
         listed(f"a list that is not acceptable: {name}", name, away)
     listed("a token beyond the end of its list", "short", ask("malformed", token(status=status(9)), said=MALFORMED))
@@ -494,9 +595,9 @@ def ages():
     long = token(exp=NOW + 3_000)
     since = {"since": NOW - 6}
     due = {"due": EU + LIST}
-    listed("the last second of a known status", "list", ask("valid", long, at=NOW + 144, **due))
+    listed("the last second of a known status", "list", ask("valid", long, at=NOW + 144, due=[EU + LIST, EU]))
     listed("a status that is too old", "list", ask("unknown", long, at=NOW + 145, **since, **due))
-    listed("less staleness is allowed", "list", ask("unknown", long, at=NOW + 15, **since), max_staleness=20)
+    listed("less staleness is allowed", "list", ask("unknown", long, at=NOW + 15, **since, **due), max_staleness=20)
     listed("as much staleness as is allowed", "list", ask("valid", long, at=NOW + 14), max_staleness=20)
     listed("the region is cut off", "as_of of long ago", ask("unknown", long, since=NOW - 1000))
     listed(
@@ -511,20 +612,15 @@ def ages():
         ask("valid", long, at=NOW + 1224, **due),
         ask("unknown", long, at=NOW + 1225, **since, **due),
     )
-    listed(
-        "keys for five minutes",
-        "ttl of ten minutes",
-        ask("valid", long, at=NOW + 299),
-        ask("valid", long, at=NOW + 300, due=EU),
-    )
     listed("the region does not know the other regions", "without as_of", ask("unknown", long))
     hours = token(exp=NOW + 7200)
     listed(
         "the region is away for an hour, and returns",
         "list",
         ask("valid", hours),
-        ask("unavailable", hours, at=NOW + 3600, **due),
+        ask("unavailable", hours, at=NOW + 3600, due=EU),
         {"keys": "region", "at": NOW + 3600},
+        ask("unavailable", hours, at=NOW + 3600, **due),
         {"list": "an hour later", "at": NOW + 3600},
         ask("valid", hours, at=NOW + 3601),
         accept_unknown=True,
@@ -543,6 +639,128 @@ def ages():
     )
 
 
+def key_ages():
+    long, known = token(exp=NOW + 172_800), ({"keys": "region"}, {"list": "for two days"})
+    case(
+        "keys are renewed after two minutes, and used for five",
+        ask("valid", long, at=NOW + 119),
+        ask("valid", long, at=NOW + 120, due=EU),
+        ask("valid", long, at=NOW + 299, due=EU),
+        ask("unavailable", long, at=NOW + 300, due=EU),
+        {"keys": "region", "at": NOW + 300},
+        ask("valid", long, at=NOW + 300),
+        known=known,
+    )
+    # A thief signs new tokens with a revoked key, at his own pace. Lists are fetched whenever they are due.
+    for gap in 20, 65, 299, 86_400:
+        steps, listed, at = [], NOW, NOW + gap
+        while at < NOW + 300:
+            due = [EU + LIST] * (at >= listed + 60) + [EU] * (at >= NOW + 120)
+            steps.append(ask("valid", token(iat=at, exp=at + 9), at=at, **({"due": due} if due else {})))
+            if EU + LIST in due:
+                steps.append({"list": "renewed often, for two days", "at": (listed := at)})
+            at += gap
+        forged = token(iat=at, exp=at + 9)
+        case(
+            f"a revoked key ends after five minutes, with a request every {gap} s",
+            *steps,
+            ask("unavailable", forged, at=at, due=EU),
+            {"keys": "without the first key", "at": at},
+            ask("key_unknown", forged, at=at, due=EU, said=KEY_UNKNOWN),
+            known=({"keys": "region"}, {"list": "renewed often, for two days"}),
+            max_staleness=172_800,
+        )
+    late = ask("unavailable", long, at=NOW + 300, due=EU)
+    case("keys end also for a service that accepts what is unknown", late, known=known, accept_unknown=True)
+    case("a set without keys renews nothing", {"keys": "none", "at": NOW + 299}, late, known=known)
+    case("the feed does not renew keys", event("as_of", at=NOW + 300, as_of=NOW + 300), late, known=known)
+    unknown = ask("unavailable", token(STRANGER), at=NOW + 300, due=EU)
+    case("keys that are too old do not tell that a key is not published", unknown, known=known)
+    future = {"keys": "region", "at": NOW + 3600}
+    case("keys end when the clock is set back", future, ask("unavailable", long, due=EU), known=known)
+
+
+def restarts():
+    text, due = token(), {"due": EU + LIST}
+    for name, since in {"without as_of": {}, "as_of of long ago": {"since": NOW - 1000}}.items():
+        case(
+            f"a list that is of no use is fetched again after a second: {name}",
+            ask("unknown", text, **since),
+            ask("unknown", text, at=NOW + 1, **since, **due),
+            {"list": "list", "at": NOW + 1},
+            ask("valid", text, at=NOW + 2),
+            known=({"keys": "region"}, {"list": name}),
+        )
+    undated = {"list": "without as_of, and with another mark"}
+    for name, first in {"": (), ", after a reset": (event("reset"),)}.items():
+        case(
+            f"a list without `as_of` adds to the one before it{name}",
+            *first,
+            undated,
+            undated,
+            ask("valid", text),
+            ask("revoked", token(status=status(8)), said=REVOKED),
+            ask("revoked", token(status=status(9)), said=REVOKED),
+            ask("valid", text, at=NOW + 1, **due),
+            ask("unknown", text, at=NOW + 145, since=NOW - 6, **due),
+        )
+
+
+def stand_ins():
+    serves = invalid("the token is from a stand-in, but the home region serves")
+
+    def served(answer, at, iat=None, **more):
+        made = token(iss=STAND_IN, exq_home="eu-central", status=status(7, US + LIST), iat=iat or at, exp=NOW + 3000)
+        return ask(answer, made, at=at, said=serves, **more, **({"home": "eu-central"} if answer == "valid" else {}))
+
+    def home(is_in_service, at):
+        return {"in_service": is_in_service, "at": at}
+
+    def standing(name, *steps, **config):
+        case(name, *steps, known=OF_STAND_IN, stand_ins=[STAND_IN], **config)
+
+    asks = {"due": IN_SERVICE}
+    standing("the home region is asked before a stand-in is believed", served("unavailable", NOW, **asks))
+    standing("also if the service accepts what is unknown", served("unavailable", NOW, **asks), accept_unknown=True)
+    for name, iat in {"new": NOW, "dated back": NOW - 3000, "dated ahead": NOW + 60}.items():
+        refused = served("home_serves", NOW, iat)
+        standing(f"a stand-in's token while the home region serves: {name}", home(True, NOW), refused)
+    standing(
+        "a drill begins",
+        home(True, NOW),
+        served("home_serves", NOW + 1),
+        served("unavailable", NOW + 2, **asks),
+        home(False, NOW + 2),
+        served("valid", NOW + 2),
+        served("valid", NOW + 3, iat=NOW + 60),
+        served("valid", NOW + 7, **asks),
+        served("unavailable", NOW + 8, **asks),
+    )
+    standing(
+        "the home region returns",
+        home(False, NOW),
+        home(True, NOW + 6),
+        served("home_serves", NOW + 6),
+        served("valid", NOW + 6, iat=NOW + 5),
+        {"keys": "region", "issuer": STAND_IN, "at": NOW + 299},
+        home(True, NOW + 299),
+        served("valid", NOW + 299, iat=NOW),
+        served("home_serves", NOW + 300, iat=NOW),
+    )
+    standing(
+        "the keys of a stand-in have their own age",
+        {"keys": "region", "at": NOW + 300},
+        home(False, NOW + 300),
+        served("unavailable", NOW + 300, due=STAND_IN),
+    )
+    standing(
+        "a stand-in needs no document of the home region",
+        {"keys": "region", "issuer": STAND_IN, "at": NOW + 500},
+        home(False, NOW + 500),
+        served("valid", NOW + 500),
+    )
+
+
 def event(name, at=NOW, **data):
     return {"event": name, "data": data, "at": at}
 
@@ -554,6 +772,10 @@ def feed():
     case("the feed reports a token that was seen", ask("valid", text), revoked, ask("revoked", text, said=REVOKED))
     case("the feed reports another token", event("revoked", list=EU + LIST, index=8), ask("valid", text))
     case("the feed reports a token of another issuer", event("revoked", list=US + LIST, index=7), ask("valid", text))
+    for index in 7.5, "7":
+        odd = event("revoked", list=EU + LIST, index=index)
+        case(f"the feed reports the index {json.dumps(index)}", odd, ask("valid", text))
+    case("the feed sends a time that is a text", event("as_of", as_of="now"), ask("valid", text))
     case("the feed sends an event that is not known", event("renamed", list=EU + LIST, index=7), ask("valid", text))
     case(
         "the feed reports a token before the list is there",
@@ -568,7 +790,7 @@ def feed():
     case("a new list does not forget the events", revoked, again, ask("revoked", text, said=REVOKED))
     later = event("as_of", at=NOW + 200, as_of=NOW + 199)
     long = token(exp=NOW + 3_000)
-    case("the feed knows more than the list", later, ask("valid", long, at=NOW + 201, due=EU + LIST))
+    case("the feed knows more than the list", later, ask("valid", long, at=NOW + 201, due=[EU + LIST, EU]))
     case(
         "the feed is interrupted",
         later,
@@ -589,11 +811,23 @@ def other_libraries():
 
     def state(answer, at=None, **more):
         made = claims(**more.pop("changes", {}))
-        step = {"claims": made, "expect": {"answer": answer} | more}
+        step = {"claims": made, "expect": {"answer": answer} | with_documents(more)}
         return step | ({"at": at} if at else {})
 
     case("the status of claims", state("valid"), state("revoked", changes={"status": status(9)}))
-    case("the status of claims, later", state("unknown", at=NOW + 145, since=NOW - 6, due=EU + LIST))
+    case("the status of claims, later", state("unknown", at=NOW + 145, since=NOW - 6, due=[EU + LIST, EU]))
+    late = state("unavailable", at=NOW + 300, due=EU)
+    case("the status of claims, with keys that are too old", {"list": "ttl of ten minutes"}, late)
+    served = {"iss": STAND_IN, "exq_home": "eu-central", "status": status(7, US + LIST)}
+    case(
+        "the status of claims of a stand-in",
+        {"in_service": True},
+        state("home_serves", changes=served),
+        {"in_service": False, "at": NOW + 1},
+        state("valid", at=NOW + 1, changes=served),
+        known=OF_STAND_IN,
+        stand_ins=[STAND_IN],
+    )
     case("the status of claims, without a list", state("unavailable", due=EU + LIST), known=({"keys": "region"},))
     case("the status of claims of another issuer", state("issuer", changes={"iss": US}))
     case("claims without a status", state("malformed", changes={"status": None}))
@@ -606,8 +840,12 @@ def main(path):
         standard_claims,
         scopes,
         bindings,
+        used_proofs,
         statuses,
         ages,
+        key_ages,
+        restarts,
+        stand_ins,
         feed,
         other_libraries,
     ):

@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
+    sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
 };
 
 use exequatur_core::{
@@ -20,7 +20,7 @@ use exequatur_verify::{
 };
 use serde_json::{Map, Value, json};
 
-use crate::refused::Reason;
+use crate::{refused::Reason, service::CLOCKS_APART};
 
 /// The time for which events are remembered. A token lives for an hour at most, and the list
 /// contains its revocation long before that.
@@ -28,6 +28,10 @@ const EVENTS_KEPT: Ttl = Ttl::from_seconds(2 * 3_600);
 /// The additional staleness that is allowed by default: the delay of a list's publication, and
 /// time to fetch it.
 const STALENESS_MARGIN_SECONDS: u64 = 30;
+/// The age in seconds at which keys are fetched again.
+const KEYS_RENEWED_SECONDS: u64 = 120;
+/// The age in seconds from which keys are not used. A revoked key thus ends within five minutes.
+const KEYS_MAX_SECONDS: u64 = 300;
 
 /// The status of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +62,9 @@ pub(crate) struct Issuer {
 struct Published {
     keys: JwkSet,
     keys_fetched: UnixTime,
-    lists: HashMap<ListId, StatusList>,
+    lists: HashMap<ListId, Arc<StatusList>>,
+    /// The last version of each list that had `as_of`. A node that has just started omits it.
+    dated: HashMap<ListId, Arc<StatusList>>,
     /// The indexes that the feed reported, and the time of the last report.
     revoked: HashMap<ListId, (Marks, UnixTime)>,
     as_of: Option<UnixTime>,
@@ -109,13 +115,16 @@ impl Issuer {
         uri(&self.publisher, list)
     }
 
-    pub(crate) fn has_keys(&self) -> bool {
-        !self.read().keys.keys().is_empty()
+    /// Returns whether the keys may be used. They may not after the clock was set back.
+    pub(crate) fn has_current_keys(&self, now: UnixTime) -> bool {
+        let fetched = self.read().keys_fetched;
+        fetched <= now.plus(CLOCKS_APART) && now.since(fetched) < KEYS_MAX_SECONDS
     }
 
-    /// Returns the time when the keys were fetched.
-    pub(crate) fn keys_fetched(&self) -> UnixTime {
-        self.read().keys_fetched
+    /// Returns whether the keys should be fetched again.
+    pub(crate) fn has_old_keys(&self, now: UnixTime) -> bool {
+        let fetched = self.read().keys_fetched;
+        now < fetched || now.since(fetched) >= KEYS_RENEWED_SECONDS
     }
 
     /// Returns the key with a `kid`, and its algorithm.
@@ -130,7 +139,7 @@ impl Issuer {
         self.read().keys.select(Some(kid)).is_some_and(|jwk| jwk.key == *key)
     }
 
-    /// Replaces the keys by those of a JWK set.
+    /// Replaces the keys by those of a JWK set that was requested at `now`.
     ///
     /// # Errors
     /// The text is not a JWK set, or has no usable key. The issuer keeps its keys.
@@ -163,12 +172,16 @@ impl Issuer {
         let (key, algorithm) =
             jws.kid().and_then(|kid| self.key(kid)).ok_or(ListError::KeyUnknown)?;
         jws.verify(&key, algorithm)?;
-        let new = StatusList::read(jws.payload(), now)?;
+        let new = Arc::new(StatusList::read(jws.payload(), now)?);
         if new.expires <= now {
             return Err(ListError::Expired);
         }
         let mut published = self.write();
         published.lists.retain(|_, old| old.expires > now);
+        published.dated.retain(|_, old| old.expires > now);
+        if new.as_of.is_some() {
+            published.dated.insert(list, Arc::clone(&new));
+        }
         published.lists.insert(list, new);
         Ok(())
     }
@@ -200,9 +213,14 @@ impl Issuer {
         }
     }
 
-    /// Returns whether a list does not need to be renewed yet.
-    pub(crate) fn is_current(&self, list: ListId, now: UnixTime) -> bool {
-        self.read().lists.get(&list).is_some_and(|list| !list.is_old(now))
+    /// Returns whether a list was fetched in this second.
+    pub(crate) fn is_new(&self, list: ListId, now: UnixTime) -> bool {
+        self.read().lists.get(&list).is_some_and(|list| list.fetched == now)
+    }
+
+    /// Returns whether the feed has reported the revocation of a token.
+    pub(crate) fn has_reported(&self, token: StatusReference) -> bool {
+        self.read().revoked.get(&token.list).is_some_and(|(marks, _)| marks.contains(token.index))
     }
 
     /// Returns the number of resets. A list that was requested before the last one is too old.
@@ -217,7 +235,7 @@ impl Issuer {
         published.as_of.max(lists)
     }
 
-    /// Returns the status of a token, and whether its list should be renewed.
+    /// Returns the status of a token in its list, and whether the list should be renewed.
     ///
     /// # Errors
     /// Returns [`Reason::Unavailable`] without a current list, and [`Reason::Malformed`] if the
@@ -229,25 +247,24 @@ impl Issuer {
         now: UnixTime,
     ) -> Result<(Status, bool), Reason> {
         let published = self.read();
-        let reported = published.revoked.get(&token.list);
-        if reported.is_some_and(|(marks, _)| marks.contains(token.index)) {
-            return Ok((Status::Revoked, false));
-        }
         let list = published.lists.get(&token.list).filter(|list| now < list.expires);
         let list = list.ok_or(Reason::Unavailable)?;
-        match list.array.status(token.index.into()) {
-            None => return Err(Reason::Malformed),
-            Some(0) => {}
-            Some(_) => return Ok((Status::Revoked, false)),
+        let status = list.array.status(token.index.into()).ok_or(Reason::Malformed)?;
+        // A list with `as_of` is itself the last one that had it.
+        let dated = published.dated.get(&token.list).unwrap_or(list);
+        if status != 0 || dated.array.status(token.index.into()) != Some(0) {
+            return Ok((Status::Revoked, false));
         }
         // A list that does not change is signed once in a `ttl`, and then used for another one.
         let ttl = u64::from(list.ttl.seconds());
         let max_staleness = max_staleness.unwrap_or(2 * ttl + STALENESS_MARGIN_SECONDS);
-        let since = list.as_of.max(published.as_of);
+        let since = dated.as_of.max(published.as_of);
         let is_known = since.is_some_and(|since| now.since(since) <= max_staleness);
         let since = since.map(UnixTime::seconds);
         let status = if is_known { Status::Valid } else { Status::Unknown { since } };
-        Ok((status, list.is_old(now)))
+        // The region may have a better list at any moment.
+        let is_poor = !is_known || list.as_of.is_none();
+        Ok((status, list.is_old(now) || (is_poor && list.fetched != now)))
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Published> {

@@ -27,11 +27,13 @@
 
 mod access;
 mod fetch;
+mod home_status;
 mod issuer;
 mod layer;
 mod refused;
 mod service;
 pub mod testing;
+mod used_proofs;
 #[cfg(test)]
 mod vectors_test;
 mod verifier;
@@ -56,7 +58,8 @@ pub struct Config {
     pub issuer: String,
     /// The `id` of the service's `[[resource]]`.
     pub audience: String,
-    /// Further issuers, from `stand_in_issuers` of the region's metadata.
+    /// Further issuers, from `stand_in_issuers` of the region's metadata. Their tokens are accepted
+    /// while the region is out of service.
     pub stand_ins: Vec<String>,
     /// A client that `introspect_as` of the resource names. With it, the service learns of a
     /// revocation within milliseconds.

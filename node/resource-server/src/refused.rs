@@ -24,6 +24,8 @@ pub enum Reason {
     Certificate,
     /// The token has expired.
     Expired,
+    /// The token is from a stand-in, but the home region serves its users.
+    HomeServes,
     /// The token is from an issuer that is not configured.
     Issuer,
     /// The issuer does not publish the token's key.
@@ -77,11 +79,12 @@ pub(crate) enum Scheme {
 
 impl Reason {
     /// All reasons.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::Audience,
         Self::Binding,
         Self::Certificate,
         Self::Expired,
+        Self::HomeServes,
         Self::Issuer,
         Self::KeyUnknown,
         Self::Malformed,
@@ -112,6 +115,9 @@ impl Reason {
             Self::Binding => ("binding", "the token's `cnf` does not fit the request"),
             Self::Certificate => ("certificate", "the token is bound to another certificate"),
             Self::Expired => ("expired", "the token has expired"),
+            Self::HomeServes => {
+                ("home_serves", "the token is from a stand-in, but the home region serves")
+            }
             Self::Issuer => ("issuer", "the token is from another issuer"),
             Self::KeyUnknown => ("key_unknown", "the issuer does not publish the token's key"),
             Self::Malformed => ("malformed", "the token is malformed"),
@@ -149,6 +155,7 @@ impl Reason {
             | Self::Binding
             | Self::Certificate
             | Self::Expired
+            | Self::HomeServes
             | Self::Issuer
             | Self::KeyUnknown
             | Self::Malformed

@@ -1,9 +1,6 @@
 //! Decides about requests to one service. Nothing here reads a clock or fetches a document.
 
-use std::{
-    collections::{HashSet, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_verify::{
@@ -19,20 +16,18 @@ use serde_json::{Map, Value};
 use crate::{
     Config, ConfigError,
     access::Access,
+    home_status::HomeStatus,
     issuer::{Issuer, Status},
     refused::{Reason, Refused, Scheme},
+    used_proofs::{ProofUse, UsedProofs},
 };
 
 /// How far the clocks of a client, a region and a service may be apart.
-const CLOCKS_APART: Ttl = Ttl::from_seconds(60);
+pub(crate) const CLOCKS_APART: Ttl = Ttl::from_seconds(60);
 /// The prefix of opaque tokens.
 const OPAQUE: &str = "exq_";
-/// The maximum number of proofs that are remembered. At more than 500 proofs a second, the oldest
-/// ones are forgotten before they expire.
-const PROOFS_MAX: usize = 65_536;
-/// The age in seconds at which keys are fetched again. A region publishes a new key for longer than
-/// this before it signs.
-const KEYS_SECONDS: u64 = 300;
+/// The question whether the home region serves. It is the first issuer.
+const IN_SERVICE: Due = Due { issuer: 0, document: Document::InService };
 
 /// What a request presents.
 #[derive(Clone, Copy, Default)]
@@ -45,12 +40,20 @@ pub(crate) struct Presented<'a> {
     pub(crate) certificate: Option<&'a [u8]>,
 }
 
-/// A document that should be fetched: a status list, or the keys of an issuer.
+/// A document that should be fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Due {
     /// The position of the issuer.
     pub(crate) issuer: usize,
-    pub(crate) list: Option<ListId>,
+    pub(crate) document: Document,
+}
+
+/// What an issuer publishes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Document {
+    InService,
+    Keys,
+    List(ListId),
 }
 
 /// What a service accepts, and what it knows of its issuers.
@@ -62,7 +65,8 @@ pub(crate) struct Service {
     max_staleness: Option<u64>,
     accept_unknown: bool,
     tokens: Mutex<LruCache<[u8; 32], Arc<Token>>>,
-    proofs: Mutex<Proofs>,
+    proofs: Mutex<UsedProofs>,
+    home: Mutex<HomeStatus>,
 }
 
 /// A token whose signature, issuer and audience are verified.
@@ -75,15 +79,8 @@ struct Token {
     status: StatusReference,
 }
 
-/// The digests of the proofs that were used, and their expiry times.
-#[derive(Default)]
-struct Proofs {
-    used: HashSet<[u8; 32]>,
-    order: VecDeque<([u8; 32], UnixTime)>,
-}
-
 impl Service {
-    pub(crate) fn new(config: &Config) -> Result<Self, ConfigError> {
+    pub(crate) fn new(config: &Config, proofs_kept: usize) -> Result<Self, ConfigError> {
         let mut issuers = vec![Issuer::new(&config.issuer)];
         for other in &config.stand_ins {
             let issuer = Issuer::standing_in(other);
@@ -101,22 +98,28 @@ impl Service {
             max_staleness: config.max_staleness.map(|longest| longest.as_secs()),
             accept_unknown: config.accept_unknown,
             tokens: Mutex::new(LruCache::new(config.tokens_kept)),
-            proofs: Mutex::default(),
+            proofs: Mutex::new(UsedProofs::new(proofs_kept)),
+            home: Mutex::default(),
         })
     }
 
-    /// Returns who sends a request, and the document that should be renewed.
+    /// Records whether the home region serves its users.
+    pub(crate) fn take_answer(&self, is_in_service: bool, now: UnixTime) {
+        lock(&self.home).take_answer(is_in_service, now);
+    }
+
+    /// Returns who sends a request, and the documents that should be renewed.
     ///
     /// # Errors
-    /// Returns the reason. [`Refused::due`] is a document that could change the answer. If it
-    /// cannot be fetched, `is_settled` is true in the next call.
+    /// Returns the reason. [`Refused::due`] is a document that could change the answer. After an
+    /// attempt to fetch it, it is among `tried`.
     pub(crate) fn verify(
         &self,
         request: &Presented<'_>,
         scopes: &[&str],
         now: UnixTime,
-        is_settled: bool,
-    ) -> Result<(Access, Option<Due>), Refused> {
+        tried: &[Due],
+    ) -> Result<(Access, Vec<Due>), Refused> {
         let (scheme, text) = request.authorization.split_once(' ').ok_or(Reason::Missing)?;
         let scheme = if scheme.eq_ignore_ascii_case("Bearer") {
             Scheme::Bearer
@@ -130,21 +133,21 @@ impl Service {
             return Err(Reason::Missing.into());
         }
         let digest = sha256(text.as_bytes());
-        let verified = self.token(text, digest).and_then(|token| {
+        let verified = self.token(text, digest, now).and_then(|token| {
             let proof = self.check(&token, request, scheme, &digest, now)?;
             let has = |needed: &&str| token.access.scopes().any(|scope| scope == *needed);
             if !scopes.iter().all(has) {
                 return Err(Refused::scope(scopes));
             }
-            let (access, due) = self.judge(&token, now, is_settled)?;
-            proof.map_or(Ok(()), |proof| self.use_once(proof, now))?;
+            let (access, due) = self.judge(&token, now, tried)?;
+            proof.map_or(Ok(()), |proof| lock(&self.proofs).add(proof, now))?;
             Ok((access, due))
         });
         verified.map_err(|refused| refused.under(scheme))
     }
 
     /// Returns a verified token. One that was seen before is not verified again.
-    fn token(&self, text: &str, digest: [u8; 32]) -> Result<Arc<Token>, Refused> {
+    fn token(&self, text: &str, digest: [u8; 32], now: UnixTime) -> Result<Arc<Token>, Refused> {
         let known = lock(&self.tokens).get(&digest).cloned();
         // A key that is no longer published ends its tokens.
         let is_current = |token: &Arc<Token>| {
@@ -154,13 +157,13 @@ impl Service {
         if let Some(token) = known.filter(is_current) {
             return Ok(token);
         }
-        let token = Arc::new(self.read(text)?);
+        let token = Arc::new(self.read(text, now)?);
         lock(&self.tokens).put(digest, Arc::clone(&token));
         Ok(token)
     }
 
-    /// Checks what depends neither on the request nor on the time.
-    fn read(&self, text: &str) -> Result<Token, Refused> {
+    /// Checks what depends neither on the request nor on the times of the token.
+    fn read(&self, text: &str, now: UnixTime) -> Result<Token, Refused> {
         if text.starts_with(OPAQUE) {
             return Err(Reason::Opaque.into());
         }
@@ -185,13 +188,12 @@ impl Service {
         };
         let (position, issuer) =
             issuers.find(|(_, issuer)| is_issuer(issuer)).ok_or(Reason::Issuer)?;
-        let keys = Some(Due { issuer: position, list: None });
-        if !issuer.has_keys() {
-            return Err(Refused::from(Reason::Unavailable).until(keys));
-        }
         let kid = jws.kid().unwrap_or_default().to_owned();
-        let (key, algorithm) =
-            issuer.key(&kid).ok_or_else(|| Refused::from(Reason::KeyUnknown).until(keys))?;
+        let (key, algorithm) = issuer.key(&kid).ok_or_else(|| {
+            let is_known = issuer.has_current_keys(now);
+            let reason = if is_known { Reason::KeyUnknown } else { Reason::Unavailable };
+            Refused::from(reason).until(Some(Due { issuer: position, document: Document::Keys }))
+        })?;
         jws.verify(&key, algorithm).map_err(|_| Reason::Signature)?;
         if !jws.payload().get("aud").is_some_and(|aud| self.is_named_in(aud)) {
             return Err(Reason::Audience.into());
@@ -217,8 +219,7 @@ impl Service {
         is_this(audience) || audience.as_array().is_some_and(|all| all.iter().any(is_this))
     }
 
-    /// Checks the times of a token, and that the sender has its key. Returns the digest of the
-    /// proof.
+    /// Checks the times of a token, and that the sender has its key. Returns the proof.
     fn check(
         &self,
         token: &Token,
@@ -226,7 +227,7 @@ impl Service {
         scheme: Scheme,
         digest: &[u8; 32],
         now: UnixTime,
-    ) -> Result<Option<[u8; 32]>, Refused> {
+    ) -> Result<Option<ProofUse>, Refused> {
         if token.access.expires() <= now.seconds() {
             return Err(Reason::Expired.into());
         }
@@ -246,11 +247,14 @@ impl Service {
                 if proof.key.as_str() != thumbprint {
                     return Err(Refused::proof("`jwk`"));
                 }
+                if !request.path.starts_with('/') || request.path.contains('#') {
+                    return Err(Refused::proof("`htu`"));
+                }
                 let url = &format!("{}{}", self.base_url, request.path);
                 let expected =
                     ProofRequest { method: request.method, url, token: Some(digest), now };
-                let (jti, _) = proof.check(&expected, CLOCKS_APART)?;
-                Ok(Some(sha256(format!("{thumbprint} {jti}").as_bytes())))
+                let (jti, issued) = proof.check(&expected, CLOCKS_APART)?;
+                Ok(Some(ProofUse::new(thumbprint, jti, issued)))
             }
             // RFC 8705 section 3.
             Some(("x5t#S256", thumbprint)) if scheme == Scheme::Bearer => {
@@ -267,70 +271,80 @@ impl Service {
         &self,
         token: &Token,
         now: UnixTime,
-        is_settled: bool,
-    ) -> Result<(Access, Option<Due>), Refused> {
-        let (status, due) = self.status_of(token.issuer, token.status, now)?;
+        tried: &[Due],
+    ) -> Result<(Access, Vec<Due>), Refused> {
+        let (status, due) = self.status_of(token.issuer, token.begins, token.status, now)?;
         let access = match status {
             Status::Valid => token.access.clone(),
             Status::Revoked => return Err(Reason::Revoked.into()),
             Status::Unknown { since } => {
-                if !self.accept_unknown || (due.is_some() && !is_settled) {
-                    return Err(Refused::from(Reason::Unknown).since_when(since).until(due));
+                let list =
+                    Due { issuer: token.issuer, document: Document::List(token.status.list) };
+                let needed = due.contains(&list).then_some(list);
+                if !self.accept_unknown || needed.is_some_and(|list| !tried.contains(&list)) {
+                    return Err(Refused::from(Reason::Unknown).since_when(since).until(needed));
                 }
                 token.access.clone().since_when(since.unwrap_or_default())
             }
         };
-        let fetched = self.issuers.get(token.issuer).map(Issuer::keys_fetched);
-        let are_keys_old = fetched.is_none_or(|fetched| now.since(fetched) >= KEYS_SECONDS);
-        let keys = are_keys_old.then_some(Due { issuer: token.issuer, list: None });
-        Ok((access, due.or(keys)))
+        Ok((access, due))
     }
 
-    /// Returns the status of a token that another library has verified, and the list that should be
-    /// renewed.
+    /// Returns the status of a token that another library has verified, and the documents that
+    /// should be renewed.
     pub(crate) fn status(
         &self,
         claims: &Map<String, Value>,
         now: UnixTime,
-    ) -> Result<(Status, Option<Due>), Refused> {
+    ) -> Result<(Status, Vec<Due>), Refused> {
         let named = claims.get("iss").and_then(Value::as_str);
         let mut issuers = self.issuers.iter().enumerate();
         let issuer = issuers.find(|(_, issuer)| named == Some(issuer.issuer.as_str()));
         let (position, issuer) = issuer.ok_or(Reason::Issuer)?;
         let status = claims.get("status");
         let status = status.and_then(|status| StatusReference::from_claim(status, &issuer.issuer));
-        self.status_of(position, status.ok_or(Reason::Malformed)?, now)
+        let begins = claims.get("iat").map_or(Some(now), numeric_date).ok_or(Reason::Malformed)?;
+        self.status_of(position, begins, status.ok_or(Reason::Malformed)?, now)
     }
 
+    /// Checks what depends on the age of documents. The list is the first one that is due.
     fn status_of(
         &self,
         position: usize,
+        begins: UnixTime,
         token: StatusReference,
         now: UnixTime,
-    ) -> Result<(Status, Option<Due>), Refused> {
-        let list = Some(Due { issuer: position, list: Some(token.list) });
+    ) -> Result<(Status, Vec<Due>), Refused> {
+        let due = |document| Some(Due { issuer: position, document });
+        let (list, keys) = (due(Document::List(token.list)), due(Document::Keys));
         let issuer = self.issuers.get(position).ok_or(Reason::Issuer)?;
+        if issuer.has_reported(token) {
+            return Ok((Status::Revoked, Vec::new()));
+        }
+        let keys = keys.filter(|_| issuer.has_old_keys(now));
+        if keys.is_some() && !issuer.has_current_keys(now) {
+            return Err(Refused::from(Reason::Unavailable).until(keys));
+        }
+        let home = if issuer.home.is_some() { self.check_stand_in(begins, now)? } else { None };
         match issuer.status(token, self.max_staleness, now) {
-            Ok((status, is_old)) => Ok((status, list.filter(|_| is_old))),
+            Ok((Status::Revoked, _)) => Ok((Status::Revoked, Vec::new())),
+            Ok((status, is_old)) => {
+                Ok((status, [list.filter(|_| is_old), keys, home].into_iter().flatten().collect()))
+            }
             Err(Reason::Unavailable) => Err(Refused::from(Reason::Unavailable).until(list)),
             Err(reason) => Err(reason.into()),
         }
     }
 
-    /// Accepts a proof once. It is remembered until its `iat` is too old.
-    fn use_once(&self, proof: [u8; 32], now: UnixTime) -> Result<(), Refused> {
-        let mut proofs = lock(&self.proofs);
-        if !proofs.used.insert(proof) {
-            return Err(Reason::ProofReplayed.into());
+    /// Refuses the token of a stand-in unless the home region was found out of service.
+    fn check_stand_in(&self, begins: UnixTime, now: UnixTime) -> Result<Option<Due>, Refused> {
+        let home = *lock(&self.home);
+        let due = home.is_old(now).then_some(IN_SERVICE);
+        if home.admits(begins, now) {
+            return Ok(due);
         }
-        proofs.order.push_back((proof, now.plus(CLOCKS_APART).plus(CLOCKS_APART)));
-        while let Some((oldest, until)) = proofs.order.front().copied()
-            && (until < now || proofs.order.len() > PROOFS_MAX)
-        {
-            proofs.order.pop_front();
-            proofs.used.remove(&oldest);
-        }
-        Ok(())
+        let reason = if due.is_some() { Reason::Unavailable } else { Reason::HomeServes };
+        Err(Refused::from(reason).until(due))
     }
 }
 

@@ -10,7 +10,8 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     Access, Config, Reason, Refused, Status,
-    service::{Due, Presented, Service},
+    service::{Document, Due, Presented, Service},
+    used_proofs::PROOFS_KEPT,
 };
 
 const VECTORS: &str = include_str!("../../../federation/verify/vectors.json");
@@ -34,6 +35,7 @@ fn config(vectors: &Value, changes: &Value) -> Config {
             "max_staleness" => {
                 config.max_staleness = value.as_u64().map(Duration::from_secs);
             }
+            "proofs_kept" => {}
             "stand_ins" => {
                 config.stand_ins = value.as_array().unwrap().iter().filter_map(text).collect();
             }
@@ -55,6 +57,8 @@ fn take(service: &Service, vectors: &Value, step: &Value, now: UnixTime) {
         let list = &vectors["lists"][name];
         let id = list["uri"].as_str().unwrap().rsplit('/').next().and_then(ListId::from_hex);
         issuer.take_list(id.unwrap(), list["text"].as_str().unwrap(), now).ok();
+    } else if let Some(is_in_service) = step["in_service"].as_bool() {
+        service.take_answer(is_in_service, now);
     } else {
         let name = step["event"].as_str().unwrap();
         issuer.take_event(name, step["data"].as_object().unwrap(), now);
@@ -64,11 +68,11 @@ fn take(service: &Service, vectors: &Value, step: &Value, now: UnixTime) {
 fn ask(service: &Service, step: &Value, now: UnixTime) -> Map<String, Value> {
     let mut given = match step["claims"].as_object() {
         Some(claims) => match service.status(claims, now) {
-            Ok((status, due)) => of_status(service, status, due),
+            Ok((status, due)) => of_status(service, status, &due),
             Err(refused) => of_refused(service, &refused, false),
         },
         None => match verify(service, step, now) {
-            Ok((access, due)) => of_access(service, &access, due),
+            Ok((access, due)) => of_access(service, &access, &due),
             Err(refused) => of_refused(service, &refused, true),
         },
     };
@@ -76,11 +80,7 @@ fn ask(service: &Service, step: &Value, now: UnixTime) -> Map<String, Value> {
     given
 }
 
-fn verify(
-    service: &Service,
-    step: &Value,
-    now: UnixTime,
-) -> Result<(Access, Option<Due>), Refused> {
+fn verify(service: &Service, step: &Value, now: UnixTime) -> Result<(Access, Vec<Due>), Refused> {
     let request = &step["request"];
     let member = |name: &str| request[name].as_str().unwrap_or_default();
     let certificate = request["certificate"].as_str().map(|text| STANDARD.decode(text).unwrap());
@@ -93,13 +93,19 @@ fn verify(
     };
     let scopes: Vec<&str> =
         step["scopes"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    service.verify(&presented, &scopes, now, false)
+    service.verify(&presented, &scopes, now, &[])
 }
 
-fn named(service: &Service, due: Option<Due>) -> Option<String> {
-    let due = due?;
-    let issuer = &service.issuers[due.issuer];
-    Some(due.list.map_or_else(|| issuer.issuer.clone(), |list| issuer.list_uri(list)))
+fn named(service: &Service, due: &[Due]) -> Option<Vec<String>> {
+    let name = |due: &Due| {
+        let issuer = &service.issuers[due.issuer];
+        match due.document {
+            Document::InService => format!("{}/in-service", issuer.issuer),
+            Document::Keys => issuer.issuer.clone(),
+            Document::List(list) => issuer.list_uri(list),
+        }
+    };
+    (!due.is_empty()).then(|| due.iter().map(name).collect())
 }
 
 fn object(value: Value) -> Map<String, Value> {
@@ -107,7 +113,7 @@ fn object(value: Value) -> Map<String, Value> {
     members
 }
 
-fn of_status(service: &Service, status: Status, due: Option<Due>) -> Map<String, Value> {
+fn of_status(service: &Service, status: Status, due: &[Due]) -> Map<String, Value> {
     let (answer, since) = match status {
         Status::Valid => ("valid", None),
         Status::Revoked => ("revoked", None),
@@ -120,7 +126,7 @@ fn of_refused(service: &Service, refused: &Refused, is_request: bool) -> Map<Str
     let mut given = object(json!({
         "answer": refused.reason().as_str(),
         "since": refused.since(),
-        "due": named(service, refused.due()),
+        "due": named(service, refused.due().as_slice()),
     }));
     if is_request {
         given.insert("status".to_owned(), refused.status().as_u16().into());
@@ -139,7 +145,7 @@ fn of_headers(headers: &HeaderMap) -> Value {
     json!({ *name: value.to_str().unwrap() })
 }
 
-fn of_access(service: &Service, access: &Access, due: Option<Due>) -> Map<String, Value> {
+fn of_access(service: &Service, access: &Access, due: &[Due]) -> Map<String, Value> {
     let scopes: BTreeSet<&str> = access.scopes().collect();
     object(json!({
         "answer": "valid",
@@ -158,7 +164,9 @@ fn every_case_has_its_answer() {
     let vectors = vectors();
     let mut wrong = Vec::new();
     for case in vectors["cases"].as_array().unwrap() {
-        let service = Service::new(&config(&vectors, &case["config"])).unwrap();
+        let kept = case["config"]["proofs_kept"].as_u64();
+        let kept = kept.map_or(PROOFS_KEPT, |kept| kept.try_into().unwrap());
+        let service = Service::new(&config(&vectors, &case["config"]), kept).unwrap();
         for step in case["steps"].as_array().unwrap() {
             let now = step["at"].as_u64().or(vectors["now"].as_u64()).unwrap();
             let now = UnixTime::from_seconds(now);

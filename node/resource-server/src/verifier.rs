@@ -25,8 +25,9 @@ use crate::{
     Access, Config, ConfigError, Credentials, Refused, Status,
     fetch::{FetchError, Fetcher},
     issuer::{Issuer, ListError},
-    service::{Due, Presented, Service},
+    service::{Document, Due, Presented, Service},
     testing::Documents,
+    used_proofs::PROOFS_KEPT,
 };
 
 const PROOF: HeaderName = HeaderName::from_static("dpop");
@@ -110,7 +111,7 @@ impl Verifier {
     ) -> Result<Self, ConfigError> {
         config.check()?;
         let known = Known {
-            service: Service::new(config)?,
+            service: Service::new(config, PROOFS_KEPT)?,
             fetcher: Fetcher::new(test)?,
             feed: config.feed.clone(),
             following: Once::new(),
@@ -133,9 +134,9 @@ impl Verifier {
             certificate: request.certificate,
         };
         let service = &self.known.service;
-        let decide = |now, is_settled| service.verify(&presented, scopes, now, is_settled);
+        let decide = |now, tried: &[Due]| service.verify(&presented, scopes, now, tried);
         let (access, due) = self.decide(decide).await?;
-        if let Some(due) = due {
+        for due in due {
             drop(self.renew(due));
         }
         Ok(access)
@@ -148,11 +149,11 @@ impl Verifier {
     pub async fn status(&self, claims: &Map<String, Value>) -> Result<Status, Refused> {
         let service = &self.known.service;
         let (status, due) = self.decide(|now, _| service.status(claims, now)).await?;
-        let Some(due) = due else { return Ok(status) };
-        let renewal = self.renew(due);
-        if status == Status::Valid {
+        // The list is the first document.
+        let renewals: Vec<Renewal> = due.into_iter().map(|due| self.renew(due)).collect();
+        let Some(renewal) = renewals.into_iter().next().filter(|_| status != Status::Valid) else {
             return Ok(status);
-        }
+        };
         finished(renewal, Instant::now() + WAIT).await;
         service.status(claims, now()).map(|(status, _)| status)
     }
@@ -173,20 +174,20 @@ impl Verifier {
     /// Decides. Waits for a document if that could change the answer, and decides again.
     async fn decide<T>(
         &self,
-        decide: impl Fn(UnixTime, bool) -> Result<T, Refused>,
+        decide: impl Fn(UnixTime, &[Due]) -> Result<T, Refused>,
     ) -> Result<T, Refused> {
         self.follow_feed();
         let deadline = Instant::now() + WAIT;
-        let mut fetched = None;
+        let mut tried = Vec::new();
         loop {
-            let refused = match decide(now(), fetched.is_some()) {
+            let refused = match decide(now(), &tried) {
                 Ok(decided) => return Ok(decided),
                 Err(refused) => refused,
             };
-            let Some(due) = refused.due().filter(|due| fetched != Some(*due)) else {
+            let Some(due) = refused.due().filter(|due| !tried.contains(due)) else {
                 return Err(refused);
             };
-            fetched = Some(due);
+            tried.push(due);
             finished(self.renew(due), deadline).await;
         }
     }
@@ -232,25 +233,35 @@ impl Known {
     /// Fetches a document. Returns the time before which it should not be fetched again.
     async fn renew(&self, due: Due) -> Duration {
         let Some(issuer) = self.service.issuers.get(due.issuer) else { return FAILURE_PAUSE };
-        let (renewed, pause) = match due.list {
-            None => (self.fetch_keys(issuer).await, KEYS_PAUSE),
-            Some(list) => (self.fetch_list(issuer, list).await, Duration::ZERO),
+        let (renewed, pause) = match due.document {
+            Document::InService => (self.ask_home(issuer).await, Duration::ZERO),
+            Document::Keys => (self.fetch_keys(issuer).await, KEYS_PAUSE),
+            Document::List(list) => (self.fetch_list(issuer, list).await, Duration::ZERO),
         };
         let Err(error) = renewed else { return pause };
-        tracing::warn!(issuer = issuer.issuer, %error, "cannot renew the documents of an issuer");
+        let (issuer, document) = (&issuer.issuer, due.document);
+        tracing::warn!(issuer, ?document, %error, "cannot renew a document of an issuer");
         FAILURE_PAUSE
+    }
+
+    async fn ask_home(&self, home: &Issuer) -> Result<(), RenewError> {
+        let url = format!("{}/in-service", home.issuer);
+        let is_in_service = self.fetcher.is_in_service(&url).await?;
+        self.service.take_answer(is_in_service, now());
+        Ok(())
     }
 
     async fn fetch_keys(&self, issuer: &Issuer) -> Result<(), RenewError> {
         let url = self.address(issuer, "jwks_uri").await?;
+        let requested = now();
         let keys = self.fetcher.get(&url, DOCUMENT_BYTES_MAX).await?;
-        issuer.take_keys(&keys, now())?;
+        issuer.take_keys(&keys, requested)?;
         Ok(())
     }
 
     async fn fetch_list(&self, issuer: &Issuer, list: ListId) -> Result<(), RenewError> {
         // It may have been renewed after the request that needs it had begun.
-        if issuer.is_current(list, now()) {
+        if issuer.is_new(list, now()) {
             return Ok(());
         }
         loop {

@@ -133,3 +133,28 @@ async fn without_its_region_a_service_answers_that_it_is_unavailable() {
     let verifier = Verifier::new(&Config::new(&issuer, AUDIENCE)).unwrap();
     assert_eq!(refused_now(&verifier, &token).await, Some(Reason::Unavailable));
 }
+
+#[tokio::test]
+async fn the_answer_of_the_home_region_decides_about_the_token_of_a_stand_in() {
+    let (home, other) = (Region::start().await, Region::start().await);
+    let (stand_in, token) = other.stand_in();
+    let verifier = |home: &str| {
+        let config = Config { stand_ins: vec![stand_in.clone()], ..Config::new(home, AUDIENCE) };
+        Verifier::new(&config).unwrap()
+    };
+    for (status, expected) in [
+        (204, Some(Reason::HomeServes)),
+        (429, Some(Reason::Unavailable)),
+        (404, Some(Reason::Unavailable)),
+        (503, None),
+    ] {
+        home.answer_in_service(status);
+        // On a machine that pauses, an answer may be too late.
+        let mut answers = Vec::new();
+        while answers.last() != Some(&expected) {
+            assert!(answers.len() < 10, "{status}: {answers:?}");
+            answers.push(refused_now(&verifier(&home.issuer), &token).await);
+        }
+    }
+    assert_eq!(refused(&verifier("http://127.0.0.1:1"), &token).await, None);
+}

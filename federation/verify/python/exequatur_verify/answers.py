@@ -27,6 +27,7 @@ _REFUSALS = {
     "proof_replayed": (401, "invalid_dpop_proof", "the proof was used before"),
     "scope": (403, "insufficient_scope", "the token lacks a scope"),
     "revoked": (401, "invalid_token", "the token is revoked"),
+    "home_serves": (401, "invalid_token", "the token is from a stand-in, but the home region serves"),
     "unknown": (503, None, "revocations are not known up to now"),
     "unavailable": (503, None, "the issuer's keys or its status list are not available"),
 }
@@ -46,7 +47,7 @@ class Refused(Exception):
         detail: str = "",
         scopes: tuple[str, ...] = (),
         since: int | None = None,
-        due: str | None = None,
+        due: Any = None,
     ):
         self.reason, self.since, self.due = reason, since, due
         self.status, self.error, description = _REFUSALS[reason]

@@ -11,7 +11,8 @@ from typing import Any, NamedTuple
 
 from joserfc.jwk import Key
 
-from .signed import Jws, modern, public_key, seconds, string
+from .proof import CLOCKS_APART_SECONDS
+from .signed import Jws, is_index, modern, public_key, seconds, string
 
 LIST_BYTES_MAX = 2_500_000
 # Ten million statuses of one bit. A few compressed bytes can expand to far more.
@@ -20,6 +21,9 @@ ARRAY_BYTES_MAX = 1_250_000
 LIST_SIZE = 1 << 20
 # A token lives for an hour at most. By then the list contains its revocation.
 EVENTS_KEPT_SECONDS = 2 * 3600
+# Keys are fetched again at the first age, and not used from the second. A revoked key thus ends within five minutes.
+KEYS_RENEWED_SECONDS = 120
+KEYS_MAX_SECONDS = 300
 
 _LIST_PATH = re.compile(r"/statuslists/[0-9a-f]{16}")
 
@@ -50,7 +54,7 @@ class StatusList:
         self.expires, self.ttl = seconds(claims["exp"]), seconds(claims["ttl"])
         self.as_of = seconds(claims["as_of"]) if "as_of" in claims else None
         self._bits = claims["status_list"]["bits"]
-        if self._bits not in (1, 2, 4, 8):
+        if type(self._bits) is not int or self._bits not in (1, 2, 4, 8):
             raise ValueError("`bits` is not 1, 2, 4 or 8")
         lst = claims["status_list"]["lst"]
         stream = zlib.decompressobj()
@@ -85,6 +89,8 @@ class Issuer:
         self.keys: dict[str, PublishedKey] = {}
         self.keys_fetched = 0
         self.lists: dict[str, StatusList] = {}
+        # The last version of each list that had `as_of`. A node that has just started omits it.
+        self.dated: dict[str, StatusList] = {}
         self.as_of: int | None = None
         # A list that was requested before the last reset is too old.
         self.resets = 0
@@ -97,8 +103,16 @@ class Issuer:
             return False
         return _LIST_PATH.fullmatch(uri, len(self.publisher)) is not None
 
+    def has_current_keys(self, now: int) -> bool:
+        """Returns whether the keys may be used. They may not after the clock was set back."""
+        return bool(self.keys) and -CLOCKS_APART_SECONDS <= now - self.keys_fetched < KEYS_MAX_SECONDS
+
+    def has_old_keys(self, now: int) -> bool:
+        """Returns whether the keys should be fetched again."""
+        return not 0 <= now - self.keys_fetched < KEYS_RENEWED_SECONDS
+
     def take_keys(self, text: bytes, now: int) -> None:
-        """Replaces the keys by those of a JWK set. Raises ValueError if it has no usable key."""
+        """Replaces the keys by those of a JWK set that was requested at `now`. Raises ValueError if none is usable."""
         keys = {}
         for jwk in json.loads(text)["keys"]:
             try:
@@ -131,6 +145,8 @@ class Issuer:
             raise ValueError("the status list has expired")
         with self._lock:
             self.lists = {uri: old for uri, old in self.lists.items() if old.expires > now} | {uri: new}
+            dated = {uri: old for uri, old in self.dated.items() if old.expires > now}
+            self.dated = dated if new.as_of is None else dated | {uri: new}
 
     def take_event(self, name: str, data: dict[str, Any], now: int) -> None:
         """Acts on an event of the feed. Ignores unknown names."""
@@ -142,8 +158,8 @@ class Issuer:
             self.lists, self.revoked, self.as_of = {}, {}, None
             self.resets += 1
         elif name == "as_of":
-            self.as_of = data["as_of"]
-        elif name == "revoked" and self.publishes(data["list"]) and 0 <= data["index"] < LIST_SIZE:
+            self.as_of = data["as_of"] if type(data["as_of"]) is int else None
+        elif name == "revoked" and self.publishes(data["list"]) and is_index(data["index"], LIST_SIZE):
             uri, index = data["list"], data["index"]
             marks, _ = self.revoked.get(uri) or (bytearray(LIST_SIZE // 8), now)
             marks[index // 8] |= 1 << index % 8
@@ -154,3 +170,33 @@ class Issuer:
         """Returns whether the feed has reported the revocation of this token."""
         marks = self.revoked.get(uri)
         return marks is not None and marks[0][index // 8] >> index % 8 & 1 == 1
+
+
+class HomeStatus:
+    """What the home region has answered at `/in-service`. It decides whether a stand-in's tokens are accepted."""
+
+    # An answer is used for this long.
+    ANSWER_SECONDS = 2
+    # A token may be issued this long after the region was last found out of service.
+    ISSUED_SECONDS = 5
+    # Such a token is accepted for this long, also if the region has returned: the default lifetime of a token.
+    RETURN_SECONDS = 300
+
+    def __init__(self):
+        self._answered: int | None = None
+        self._away: int | None = None
+
+    def take_answer(self, is_in_service: bool, now: int) -> None:
+        if not is_in_service:
+            self._away = now
+        self._answered = now
+
+    def is_old(self, now: int) -> bool:
+        """Returns whether the region should be asked again."""
+        return self._answered is None or abs(now - self._answered) >= self.ANSWER_SECONDS
+
+    def admits(self, begins: int, now: int) -> bool:
+        """Returns whether the region was out of service when a token began, and that is not long ago."""
+        if self._away is None:
+            return False
+        return min(begins, now) <= self._away + self.ISSUED_SECONDS and abs(now - self._away) < self.RETURN_SECONDS

@@ -5,13 +5,17 @@ from __future__ import annotations
 import base64
 import json
 import ssl
+import urllib.error
 import urllib.request
 from collections.abc import Iterator
+from http.client import HTTPException
 from typing import Any, NamedTuple
 from urllib.parse import quote_plus
 
 DOCUMENT_BYTES_MAX = 256 * 1024
 TIMEOUT_SECONDS = 5
+# A request waits for this answer, and then for a status list.
+IN_SERVICE_TIMEOUT_SECONDS = 1
 # The feed sends something every 5 s.
 SILENCE_SECONDS = 15
 LINE_BYTES_MAX = 4096
@@ -44,6 +48,21 @@ class Http:
         if len(body) > bytes_max:
             raise ValueError(f"the document has more than {bytes_max} bytes")
         return body
+
+    def is_in_service(self, url: str) -> bool:
+        """Returns True for the status 204, and False for a server error or no answer. Other statuses tell nothing."""
+        request = urllib.request.Request(url, headers={"Cache-Control": "no-cache"})
+        try:
+            with self._opener.open(request, timeout=IN_SERVICE_TIMEOUT_SECONDS) as response:
+                status = response.status
+        except urllib.error.HTTPError as error:
+            with error:
+                status = error.code
+        except (OSError, HTTPException):
+            return False
+        if status != 204 and status < 500:
+            raise ValueError(f"the answer has the status {status}, not 204 or 503: let the proxy pass this path")
+        return status == 204
 
     def events(self, url: str, client: str, secret: str, last_id: str | None) -> Iterator[Event]:
         """Yields the events of a feed until it ends."""

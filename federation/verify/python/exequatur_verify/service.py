@@ -3,22 +3,22 @@
 from __future__ import annotations
 
 import hashlib
+import re
 import threading
 from base64 import urlsafe_b64encode
-from collections.abc import Iterable, Mapping
-from itertools import islice
+from collections.abc import Collection, Iterable, Mapping
 from typing import Any, NamedTuple
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 from .answers import Access, Refused
-from .documents import LIST_SIZE, Issuer, PublishedKey
-from .proof import CLOCKS_APART_SECONDS, check_proof
-from .signed import Jws, modern, seconds, string
+from .documents import LIST_SIZE, HomeStatus, Issuer, PublishedKey
+from .proof import CLOCKS_APART_SECONDS, PROOFS_KEPT, Proof, UsedProofs, check_proof
+from .signed import Jws, is_index, modern, seconds, string
 
 TOKEN_BYTES_MAX = 16 * 1024
-PROOFS_KEPT = 65_536
-# A region publishes a new key for longer than this before it signs.
-KEYS_SECONDS = 300
+# RFC 3986 section 3.2, without a user.
+_AUTHORITY = r"[\w.~%:\[\]-]*"
+_TARGET = re.compile(rf"(?:https?://{_AUTHORITY})?(/[^?#]*)(?:\?[^#]*)?", re.IGNORECASE | re.ASCII)
 _SCHEMES = {"bearer": "Bearer", "dpop": "DPoP"}
 
 
@@ -33,10 +33,10 @@ class Request(NamedTuple):
 
 
 class Due(NamedTuple):
-    """A document that should be fetched: a status list, or the keys of an issuer."""
+    """A document that should be fetched: the status list or `/in-service` at `url`, or else the keys of the issuer."""
 
     issuer: Issuer
-    list: str | None = None
+    url: str | None = None
 
 
 class Token(NamedTuple):
@@ -59,7 +59,7 @@ class Status(NamedTuple):
 
 
 _VALID = Status("valid")
-_REVOKED = Status("revoked"), None
+_REVOKED = Status("revoked"), ()
 
 
 class Service:
@@ -76,23 +76,25 @@ class Service:
         max_staleness: int | None = None,
         accept_unknown: bool = False,
         tokens_kept: int = 4096,
+        proofs_kept: int = PROOFS_KEPT,
     ):
         self.issuers = {issuer: Issuer(issuer)} | {other: Issuer(other, True) for other in stand_ins}
+        self.home = HomeStatus()
+        self.in_service = Due(self.issuers[issuer], f"{issuer}/in-service")
         self._audience, self._typ = audience, typ.lower()
         self._base_url = (base_url or "{0.scheme}://{0.netloc}".format(urlsplit(audience))).rstrip("/")
         self._max_staleness, self._accept_unknown = max_staleness, accept_unknown
         self._tokens_kept = tokens_kept
         self._tokens: dict[bytes, Token] = {}
-        self._proofs: dict[tuple[str, str], int] = {}
+        self._proofs = UsedProofs(proofs_kept)
         self._lock = threading.Lock()
 
     def verify(
-        self, request: Any, scopes: tuple[str, ...], now: int, settled: bool = False
-    ) -> tuple[Access, Due | None]:
-        """Returns who sends a request, and the document that should be renewed. Raises Refused.
+        self, request: Any, scopes: tuple[str, ...], now: int, tried: Collection[Due] = ()
+    ) -> tuple[Access, tuple[Due, ...]]:
+        """Returns who sends a request, and the documents that should be renewed. Raises Refused.
 
-        `Refused.due` is a document that could change the answer. If it cannot be fetched, `settled` is True in the
-        next call.
+        `Refused.due` is a document that could change the answer. After an attempt to fetch it, it is among `tried`.
         """
         scheme, _, text = _header(request.headers, "Authorization").partition(" ")
         scheme, text = _SCHEMES.get(scheme.lower()), text.strip()
@@ -103,7 +105,7 @@ class Service:
             token = self._tokens.get(digest)
             # A key that is no longer published ends its tokens.
             if token is None or token.issuer.keys.get(token.key.kid) is not token.key:
-                token = self._read(text)
+                token = self._read(text, now)
                 self._keep(digest, token)
             access = token.access
             if access.expires <= now:
@@ -115,18 +117,18 @@ class Service:
                 proof = self._check_binding(token.bound_to, request, scheme, digest, now)
             if not access.scopes.issuperset(scopes):
                 raise Refused("scope", scopes=scopes)
-            (answer, since), due = self._status(token.issuer, token.list, token.index, now)
+            (answer, since), due = self._status(token.issuer, token.begins, token.list, token.index, now)
             if answer != "valid":
-                if answer == "revoked" or not self._accept_unknown or (due and not settled):
-                    raise Refused(answer, since=since, due=due)
+                listed = Due(token.issuer, token.list)
+                needed = listed if listed in due else None
+                if answer == "revoked" or not self._accept_unknown or (needed and needed not in tried):
+                    raise Refused(answer, since=since, due=needed)
                 access = access._replace(since=since or 0)
             if proof is not None:
-                self._use_once(proof, now)
+                self._proofs.use(proof, now)
         except Refused as refused:
             refused.scheme = scheme
             raise
-        if due is None and token.issuer.keys_fetched + KEYS_SECONDS <= now:
-            due = Due(token.issuer)
         return access, due
 
     def _keep(self, digest: bytes, token: Token) -> None:
@@ -135,8 +137,8 @@ class Service:
             if len(self._tokens) > self._tokens_kept:
                 del self._tokens[next(iter(self._tokens))]
 
-    def _read(self, text: str) -> Token:
-        """Checks what depends neither on the request nor on the time."""
+    def _read(self, text: str, now: int) -> Token:
+        """Checks what depends neither on the request nor on the times of the token."""
         if text.startswith("exq_"):
             raise Refused("opaque")
         try:
@@ -149,11 +151,9 @@ class Service:
         issuer = self.issuers.get(str(claims.get("iss")))
         if issuer is None or claims.get("exq_home") != issuer.home:
             raise Refused("issuer")
-        if not issuer.keys:
-            raise Refused("unavailable", due=Due(issuer))
         key = issuer.keys.get(signed.parameter("kid"))
         if key is None:
-            raise Refused("key_unknown", due=Due(issuer))
+            raise Refused("key_unknown" if issuer.has_current_keys(now) else "unavailable", due=Due(issuer))
         if modern(signed.parameter("alg")) != key.algorithm or not signed.is_signed_with(key.key):
             raise Refused("signature")
         audience = claims.get("aud")
@@ -164,63 +164,87 @@ class Service:
         except (AttributeError, KeyError, TypeError, ValueError):
             raise Refused("malformed") from None
 
-    def _check_binding(
-        self, bound_to: Any, request: Any, scheme: str, digest: bytes, now: int
-    ) -> tuple[str, str] | None:
+    def _check_binding(self, bound_to: Any, request: Any, scheme: str, digest: bytes, now: int) -> Proof | None:
         """Checks that the sender has the token's key (RFC 9449 section 7, RFC 8705 section 3)."""
         match bound_to:
             case {"jkt": str(thumbprint), **others} if not others:
                 proof = _header(request.headers, "DPoP")
                 if scheme != "DPoP" or not proof:
                     raise Refused("proof_missing")
-                # Only the path counts: a stranger can choose the host that the request names.
-                url = self._base_url + urlsplit(str(request.url)).path
-                return thumbprint, check_proof(proof, request.method, url, digest, thumbprint, now)
+                path = _path(request)
+                url = self._base_url + path if path.startswith("/") else ""
+                return check_proof(proof, request.method, url, digest, thumbprint, now)
             case {"x5t#S256": str(thumbprint), **others} if not others and scheme == "Bearer":
-                certificate = hashlib.sha256(getattr(request, "certificate", None) or b"").digest()
-                if urlsafe_b64encode(certificate).rstrip(b"=").decode() != thumbprint:
+                certificate = getattr(request, "certificate", None)
+                shown = certificate and urlsafe_b64encode(hashlib.sha256(certificate).digest()).rstrip(b"=").decode()
+                if not shown or shown != thumbprint:
                     raise Refused("certificate")
                 return None
         raise Refused("binding")
 
-    def _use_once(self, proof: tuple[str, str], now: int) -> None:
-        """Accepts a proof once. It is remembered until its `iat` is too old."""
-        with self._lock:
-            if proof in self._proofs:
-                raise Refused("proof_replayed")
-            self._proofs[proof] = now + 2 * CLOCKS_APART_SECONDS
-            for oldest in list(islice(self._proofs, 2)):
-                if self._proofs[oldest] < now or len(self._proofs) > PROOFS_KEPT:
-                    del self._proofs[oldest]
-
-    def status(self, claims: Mapping[str, Any], now: int) -> tuple[Status, Due | None]:
+    def status(self, claims: Mapping[str, Any], now: int) -> tuple[Status, tuple[Due, ...]]:
         """Returns the status of a token that another library has verified. Raises Refused."""
         issuer = self.issuers.get(str(claims.get("iss")))
         if issuer is None:
             raise Refused("issuer")
         try:
-            return self._status(issuer, *_reference(claims, issuer), now)
-        except (KeyError, TypeError, ValueError):
+            begins, reference = seconds(claims.get("iat", now)), _reference(claims, issuer)
+        except (KeyError, OverflowError, TypeError, ValueError):
             raise Refused("malformed") from None
+        return self._status(issuer, begins, *reference, now)
 
-    def _status(self, issuer: Issuer, uri: str, index: int, now: int) -> tuple[Status, Due | None]:
+    def _status(self, issuer: Issuer, begins: int, uri: str, index: int, now: int) -> tuple[Status, tuple[Due, ...]]:
+        """Checks what depends on the age of documents."""
         if issuer.revoked and issuer.has_reported(uri, index):
             return _REVOKED
+        due: tuple[Due, ...] = ()
+        if issuer.has_old_keys(now):
+            if not issuer.has_current_keys(now):
+                raise Refused("unavailable", due=Due(issuer))
+            due = (Due(issuer),)
+        if issuer.home is not None:
+            due += self._check_stand_in(begins, now)
         known = issuer.lists.get(uri)
         if known is None or known.expires <= now:
             raise Refused("unavailable", due=Due(issuer, uri))
         status = known.status(index)
         if status is None:
             raise Refused("malformed")
-        if status != 0:
+        dated = known if known.as_of is not None else issuer.dated.get(uri, known)
+        if status != 0 or (dated is not known and dated.status(index) != 0):
             return _REVOKED
-        due = Due(issuer, uri) if known.is_old(now) else None
-        since = max(known.as_of or 0, issuer.as_of or 0) or None
+        since = max(dated.as_of or 0, issuer.as_of or 0) or None
         # A list that does not change is signed once in a `ttl`, and then used for another one.
         max_staleness = 2 * known.ttl + 30 if self._max_staleness is None else self._max_staleness
-        if since is None or since + max_staleness < now:
-            return Status("unknown", since), due
-        return _VALID, due
+        is_known = since is not None and now <= since + max_staleness
+        # The region may have a better list at any moment.
+        is_poor = not is_known or known.as_of is None
+        if known.is_old(now) or (is_poor and known.fetched != now):
+            due = (Due(issuer, uri), *due)
+        return _VALID if is_known else Status("unknown", since), due
+
+    def _check_stand_in(self, begins: int, now: int) -> tuple[Due, ...]:
+        """Refuses the token of a stand-in unless the home region was found out of service."""
+        is_old = self.home.is_old(now)
+        if self.home.admits(begins, now):
+            return (self.in_service,) if is_old else ()
+        raise Refused("unavailable", due=self.in_service) if is_old else Refused("home_serves")
+
+
+def _path(request: Any) -> str:
+    """Returns the path by which a request is routed, or an empty text if that is in doubt.
+
+    Frameworks join `url` from `Host` and other headers, with which a sender could choose the path.
+    """
+    scope, environ = getattr(request, "scope", None), getattr(request, "environ", None)
+    if isinstance(scope, Mapping):  # ASGI
+        return quote(scope["path"], errors="surrogatepass")
+    if isinstance(environ, Mapping):  # WSGI
+        return quote(environ.get("SCRIPT_NAME", "") + environ.get("PATH_INFO", ""), encoding="latin-1")
+    url = str(request.url)
+    target = _TARGET.fullmatch(url)
+    is_sound = url.startswith("/") or re.fullmatch(_AUTHORITY, _header(request.headers, "Host"))
+    return target[1] if target and is_sound else ""
 
 
 def _header(headers: Mapping[str, str], name: str) -> str:
@@ -236,7 +260,7 @@ def _token(signed: Jws, issuer: Issuer, key: PublishedKey) -> Token:
     claims = signed.claims
     scope, roles = claims.get("scope"), claims.get("roles")
     subject, client = string(claims["sub"]), string(claims["client_id"])
-    scopes = frozenset(scope.split() if isinstance(scope, str) else ())
+    scopes = frozenset(filter(None, scope.split(" ")) if isinstance(scope, str) else ())
     roles = tuple([role for role in roles if isinstance(role, str)]) if isinstance(roles, list) else ()
     access = Access(subject, client, scopes, roles, seconds(claims["exp"]), signed.payload, issuer.home)
     begins = seconds(claims["iat"])
@@ -249,6 +273,6 @@ def _token(signed: Jws, issuer: Issuer, key: PublishedKey) -> Token:
 def _reference(claims: Mapping[str, Any], issuer: Issuer) -> tuple[str, int]:
     reference = claims["status"]["status_list"]
     uri, index = reference["uri"], reference["idx"]
-    if not issuer.publishes(uri) or not 0 <= index < LIST_SIZE:
+    if not issuer.publishes(uri) or not is_index(index, LIST_SIZE):
         raise ValueError("the status is not in a list of the issuer")
     return uri, index

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
+import sys
 from typing import Any
 
 from joserfc import jws
@@ -12,6 +14,7 @@ from joserfc.jwk import Key, RSAKey, import_key
 _PUBLIC_MEMBERS = {"EC": ("crv", "x", "y"), "OKP": ("crv", "x"), "RSA": ("n", "e")}
 _PRIVATE_MEMBERS = {"d", "p", "q", "dp", "dq", "qi", "oth", "k"}
 _RSA_BITS_MIN = 2048
+_SURROGATE = re.compile("[\ud800-\udfff]")
 
 
 class _Registry(jws.JWSRegistry):
@@ -33,12 +36,19 @@ def modern(algorithm: str) -> str:
     return "Ed25519" if algorithm == "EdDSA" else algorithm
 
 
-def _refuse_constant(name: str):
-    raise ValueError(f"{name} is not JSON")
-
-
-# By default, Python also reads `NaN`, which no comparison refuses.
-_JSON = json.JSONDecoder(parse_constant=_refuse_constant)
+def _require_portable(value: Any) -> None:
+    """Raises ValueError for a number or a text that programs read differently (RFC 7493 section 2)."""
+    if isinstance(value, str):
+        if not value.isascii() and _SURROGATE.search(value):
+            raise ValueError("a text that is not Unicode")
+    elif isinstance(value, dict):
+        for member in value.values():
+            _require_portable(member)
+    elif isinstance(value, list):
+        for element in value:
+            _require_portable(element)
+    elif value is not None and not abs(value) <= sys.float_info.max:  # also `NaN`
+        raise ValueError("a number that is not finite")
 
 
 class Jws:
@@ -54,8 +64,9 @@ class Jws:
             self._parts = jws.extract_compact(text.encode(), registry=_REGISTRY)
             self.header: dict[str, Any] = self._parts.protected
             self.payload: bytes = self._parts.payload
-            self.claims: dict[str, Any] = _JSON.decode(self.payload.decode())
-        except (JoseError, RecursionError) as error:
+            self.claims: dict[str, Any] = json.loads(self.payload.decode())
+            _require_portable(self.claims)
+        except (JoseError, RecursionError, TypeError) as error:
             raise ValueError("not a compact JWS") from error
         if not isinstance(self.header, dict) or not isinstance(self.claims, dict):
             raise ValueError("not a JSON object")
@@ -98,6 +109,11 @@ def seconds(value: Any) -> int:
     if isinstance(value, bool) or not isinstance(value, (int, float)):
         raise TypeError("not a number of seconds")
     return int(value)
+
+
+def is_index(value: Any, size: int) -> bool:
+    """Returns whether the value is a whole number below `size`, and not negative."""
+    return type(value) is int and 0 <= value < size
 
 
 def string(value: Any) -> str:

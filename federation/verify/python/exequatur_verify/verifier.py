@@ -6,7 +6,7 @@ import json
 import logging
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
@@ -43,7 +43,8 @@ class Verifier:
     - `audience`: the `id` of the service's `[[resource]]`.
     - `feed`: id and secret of a client that `introspect_as` of the resource names. With it, the service learns of a
       revocation within milliseconds.
-    - `stand_ins`: further issuers, from `stand_in_issuers` of the region's metadata.
+    - `stand_ins`: further issuers, from `stand_in_issuers` of the region's metadata. Their tokens are accepted while
+      the region is out of service.
     - `typ`: `JWT` if the `[[resource]]` says so.
     - `base_url`: the address of the service's `/`, as clients use it. Proofs (DPoP) name it. By default, it is the
       host of `audience`.
@@ -92,17 +93,17 @@ class Verifier:
         The request is an object with `method`, `url` and `headers`, as in FastAPI and Flask, or a `Request`.
         """
         access, due = self._decide(partial(self._service.verify, request, scopes))
-        if due is not None:
-            self._renewal(due)
+        for document in due:
+            self._renewal(document)
         return access
 
     def status(self, claims: Mapping[str, Any]) -> Status:
         """Returns the status of a token that another library has verified, given its claims."""
         status, due = self._decide(lambda now, _: self._service.status(claims, now))
-        if due is not None:
-            renewal = self._renewal(due)
-            if status.answer == "unknown" and renewal.done.wait(WAIT_SECONDS):
-                status, _ = self._service.status(claims, int(time.time()))
+        renewals = [self._renewal(document) for document in due]
+        # The list is the first document.
+        if status.answer == "unknown" and renewals and renewals[0].done.wait(WAIT_SECONDS):
+            status, _ = self._service.status(claims, int(time.time()))
         return status
 
     @property
@@ -111,24 +112,25 @@ class Verifier:
         lists = [known.as_of or 0 for known in self._home.lists.values()]
         return max(self._home.as_of or 0, min(lists, default=0)) or None
 
-    def _decide(self, decide: Callable[[int, bool], Any]) -> Any:
+    def _decide(self, decide: Callable[[int, Collection[Due]], Any]) -> Any:
         """Decides. Waits for a document if that could change the answer, and decides again."""
         if self._feed is not None:
             self._follow_feed(*self._feed)
-        fetched, deadline = None, 0.0
+        tried: list[Due] = []
+        deadline = 0.0
         while True:
             try:
-                return decide(int(time.time()), fetched is not None)
+                return decide(int(time.time()), tried)
             except Refused as refused:
-                if refused.due is None or refused.due == fetched:
+                if refused.due is None or refused.due in tried:
                     raise
-                fetched = refused.due
+                tried.append(refused.due)
             deadline = deadline or time.monotonic() + WAIT_SECONDS
-            self._renewal(fetched).done.wait(deadline - time.monotonic())
+            self._renewal(tried[-1]).done.wait(deadline - time.monotonic())
 
     def _renewal(self, due: Due) -> _Renewal:
         """Fetches a document in the background, unless that is in progress or was tried a moment ago."""
-        name = (due.issuer.issuer, due.list)
+        name = (due.issuer.issuer, due.url)
         with self._lock:
             last = self._renewals.get(name)
             if last is None or last.next <= time.monotonic():
@@ -139,24 +141,28 @@ class Verifier:
     def _fetch(self, due: Due, renewal: _Renewal) -> None:
         pause = FAILURE_PAUSE_SECONDS
         try:
-            if due.list is None:
+            if due.url is None:
                 self._fetch_keys(due.issuer)
                 pause = KEYS_PAUSE_SECONDS
+            elif due == self._service.in_service:
+                is_in_service = self._http.is_in_service(due.url)
+                self._service.home.take_answer(is_in_service, int(time.time()))
+                pause = 0
             else:
-                self._fetch_list(due.issuer, due.list)
+                self._fetch_list(due.issuer, due.url)
                 pause = 0
         except Exception as error:  # whatever a server answers must not end the service
-            _log.warning("cannot renew %s of %s: %s", due.list or "the keys", due.issuer.issuer, error)
+            _log.warning("cannot renew %s of %s: %s", due.url or "the keys", due.issuer.issuer, error)
         renewal.next = time.monotonic() + pause
         renewal.done.set()
 
     def _fetch_keys(self, issuer: Issuer) -> None:
-        url = self._address(issuer, "jwks_uri")
-        issuer.take_keys(self._http.get(url), int(time.time()))
+        url, requested = self._address(issuer, "jwks_uri"), int(time.time())
+        issuer.take_keys(self._http.get(url), requested)
 
     def _fetch_list(self, issuer: Issuer, uri: str) -> None:
         known = issuer.lists.get(uri)
-        if known is not None and not known.is_old(int(time.time())):
+        if known is not None and known.fetched == int(time.time()):
             return  # it was renewed after the request that needs it had begun
         resets = None
         while resets != issuer.resets:  # after a reset, the version that was on its way is too old

@@ -4,6 +4,7 @@ import base64
 import json
 import time
 import unittest
+from unittest import mock
 
 from exequatur_verify import Refused, Request, Verifier
 from exequatur_verify.http import Http, parse_events
@@ -53,6 +54,30 @@ class Connections(unittest.TestCase):
         first, second = [headers for path, headers in server.asked if path == FEED]
         self.assertEqual(first["Authorization"], "Basic b3JkZXJzLWFwaTpzK2VjcmV0")
         self.assertEqual((first["Last-Event-ID"], second["Last-Event-ID"]), (None, "a-2"))
+
+    def test_the_answer_of_the_home_region_decides_about_the_token_of_a_stand_in(self):
+        for name in "verifier.WAIT_SECONDS", "http.IN_SERVICE_TIMEOUT_SECONDS":
+            self.enterContext(mock.patch(f"exequatur_verify.{name}", 60))
+        self.enterContext(mock.patch("exequatur_verify.verifier._log"))
+        self.enterContext(mock.patch("time.time", return_value=1_782_000_000))
+        home, other = Server(self), Server(self)
+        stand_in = f"{other.url}/for/eu"
+        metadata = json.dumps({"issuer": stand_in, "jwks_uri": f"{stand_in}/jwks"}).encode()
+        other.answers["/for/eu/.well-known/openid-configuration"] = 200, {}, metadata
+        other.answers["/for/eu/jwks"] = 200, {}, other.region.get(f"{other.url}/jwks")
+        token = other.region.token(iss=stand_in, exq_home="eu")
+
+        def answer(issuer):
+            verifying = Verifier(issuer, other.region.audience, stand_ins=[stand_in])
+            try:
+                return verifying.verify(Request("GET", "/", {"Authorization": f"Bearer {token}"})).home
+            except Refused as refused:
+                return refused.reason
+
+        for status, expected in {204: "home_serves", 429: "unavailable", 404: "unavailable", 503: "eu"}.items():
+            home.answers["/in-service"] = status, {}, b""
+            self.assertEqual(answer(home.url), expected, status)
+        self.assertEqual(answer("http://127.0.0.1:1"), "eu")
 
     def test_redirects_and_documents_that_are_too_long_are_refused(self):
         server = Server(self)

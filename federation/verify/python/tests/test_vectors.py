@@ -16,8 +16,8 @@ FILE = pathlib.Path(__file__).parents[2] / "vectors.json"
 VECTORS = json.loads(FILE.read_text())
 
 
-def named(due):
-    return due and (due.list or due.issuer.issuer)
+def named(*documents):
+    return [due.url or due.issuer.issuer for due in documents if due] or None
 
 
 def answer(service, step, now):
@@ -25,9 +25,9 @@ def answer(service, step, now):
     try:
         if "claims" in step:
             status, due = service.status(step["claims"], now)
-            return {"answer": status.answer, "since": status.since, "due": named(due)}
+            return {"answer": status.answer, "since": status.since, "due": named(*due)}
         given = step["request"]
-        headers = {"authorization": given.get("authorization"), "dpop": given.get("proof")}
+        headers = {"authorization": given.get("authorization"), "dpop": given.get("proof"), "host": given.get("host")}
         certificate = base64.b64decode(given["certificate"]) if "certificate" in given else None
         request = Request(given["method"], given["path"], headers, certificate)
         access, due = service.verify(request, tuple(step.get("scopes", ())), now)
@@ -42,7 +42,7 @@ def answer(service, step, now):
         "roles": list(access.roles),
         "home": access.home,
         "since": access.since,
-        "due": named(due),
+        "due": named(*due),
     }
 
 
@@ -63,6 +63,8 @@ def check(case):
             # The next request shows whether a document is used.
             with contextlib.suppress(ValueError):
                 take(issuer, step, now)
+        elif "in_service" in step:
+            service.home.take_answer(step["in_service"], now)
         elif "event" in step:
             issuer.take_event(step["event"], step["data"], now)
         else:

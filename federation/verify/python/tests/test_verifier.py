@@ -1,6 +1,7 @@
 """The verifier: when it fetches documents, and what it does while a region does not answer."""
 
 import base64
+import contextlib
 import threading
 import unittest
 from unittest import mock
@@ -112,8 +113,38 @@ class Verifying(unittest.TestCase):
                 verifying.verify(request)
             for _ in range(10_000):
                 verifying.verify(request)
-            self.assertEqual(len(region.asked), len(DOCUMENTS) + lists)
+            self.assertEqual(sum(path not in DOCUMENTS for path in region.asked), lists)
             now.return_value += 60
+
+    def test_a_revoked_key_ends_within_five_minutes_however_rare_requests_are(self):
+        clock = self.stop_the_clock()
+        self.enterContext(mock.patch("time.time", lambda: 1_782_000_000 + clock.return_value))
+        self.enterContext(mock.patch.object(verifier, "_log"))
+        for gap in 20, 65, 86_400:
+            stolen, following = TestRegion(), TestRegion(seed=1)
+            verifying = stolen.verifier()
+            verifying.verify(bearer(stolen.token()))
+            stolen._jwk = following._jwk
+            for _ in range(gap, 300, gap):
+                clock.return_value += gap
+                with contextlib.suppress(Refused):
+                    verifying.verify(bearer(stolen.token()))
+                for renewal in list(verifying._renewals.values()):
+                    renewal.done.wait()
+            clock.return_value += gap
+            self.assert_refused("key_unknown", verifying, stolen.token())
+
+    def test_a_list_that_is_of_no_use_is_fetched_again_after_a_second(self):
+        now, region = self.enterContext(mock.patch("time.time")), TestRegion()
+        now.return_value = 1_782_000_000
+        # The region tells this verifier nothing.
+        verifying = Verifier(region.issuer, region.audience, http=region)
+        region.cut_off()
+        self.assert_refused("unknown", verifying, region.token())
+        region.reconnect()
+        self.assert_refused("unknown", verifying, region.token())
+        now.return_value += 1
+        verifying.verify(bearer(region.token()))
 
     def test_a_list_that_was_on_its_way_during_a_reset_is_fetched_again(self):
         region = Network()

@@ -24,6 +24,7 @@ const REFUSALS = {
   proof_replayed: [401, 'invalid_dpop_proof', 'the proof was used before'],
   scope: [403, 'insufficient_scope', 'the token lacks a scope'],
   revoked: [401, 'invalid_token', 'the token is revoked'],
+  home_serves: [401, 'invalid_token', 'the token is from a stand-in, but the home region serves'],
   unknown: [503, '', 'revocations are not known up to now'],
   unavailable: [503, '', "the issuer's keys or its status list are not available"],
 } as const;

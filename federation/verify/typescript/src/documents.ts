@@ -2,7 +2,8 @@
 
 import { inflateSync } from 'node:zlib';
 import { type CryptoKey, importJWK } from 'jose';
-import { type Claims, Jws, Unreadable, isObject, older, publicMembers, seconds, string } from './signed.js';
+import { CLOCKS_APART_SECONDS } from './proof.js';
+import { type Claims, Jws, Unreadable, isIndex, isObject, older, publicMembers, seconds, string } from './signed.js';
 
 export const LIST_BYTES_MAX = 2_500_000;
 // Ten million statuses of one bit. A few compressed bytes can expand to far more.
@@ -11,6 +12,15 @@ const ARRAY_BYTES_MAX = 1_250_000;
 export const LIST_SIZE = 1 << 20;
 // A token lives for an hour at most. By then the list contains its revocation.
 const EVENTS_KEPT_SECONDS = 2 * 3600;
+// Keys are fetched again at the first age, and not used from the second. A revoked key thus ends within five minutes.
+const KEYS_RENEWED_SECONDS = 120;
+const KEYS_MAX_SECONDS = 300;
+// An answer of `/in-service` is used for this long.
+const ANSWER_SECONDS = 2;
+// A stand-in's token may be issued this long after the home region was last found out of service.
+const ISSUED_SECONDS = 5;
+// Such a token is accepted for this long, also if the region has returned: the default lifetime of a token.
+const RETURN_SECONDS = 300;
 const LIST_PATH = /^\/statuslists\/[0-9a-f]{16}$/;
 
 /** A list is signed with a key that is not known yet. */
@@ -78,6 +88,8 @@ export class Issuer {
   keys = new Map<string, PublishedKey>();
   keysFetched = 0;
   lists = new Map<string, StatusList>();
+  /** The last version of each list that had `as_of`. A node that has just started omits it. */
+  readonly dated = new Map<string, StatusList>();
   asOf?: number;
   /** A list that was requested before the last reset is too old. */
   resets = 0;
@@ -99,7 +111,18 @@ export class Issuer {
     );
   }
 
-  /** Replaces the keys by those of a JWK set. Throws Unreadable if it has no usable key. */
+  /** Returns whether the keys may be used. They may not after the clock was set back. */
+  hasCurrentKeys(now: number): boolean {
+    const age = now - this.keysFetched;
+    return this.keys.size > 0 && age >= -CLOCKS_APART_SECONDS && age < KEYS_MAX_SECONDS;
+  }
+
+  /** Returns whether the keys should be fetched again. */
+  hasOldKeys(now: number): boolean {
+    return now < this.keysFetched || now - this.keysFetched >= KEYS_RENEWED_SECONDS;
+  }
+
+  /** Replaces the keys by those of a JWK set that was requested at `now`. Throws Unreadable if none is usable. */
   async takeKeys(set: unknown, now: number): Promise<void> {
     const jwks: unknown[] = isObject(set) && Array.isArray(set.keys) ? set.keys : [];
     const read = await Promise.all(jwks.map((jwk) => this.#readKey(jwk).catch(() => undefined)));
@@ -134,8 +157,11 @@ export class Issuer {
     }
     const list = new StatusList(signed.claims, now);
     if (list.expires <= now) throw new Unreadable('the status list has expired');
-    for (const [old, { expires }] of this.lists) if (expires <= now) this.lists.delete(old);
+    for (const lists of [this.lists, this.dated]) {
+      for (const [old, { expires }] of lists) if (expires <= now) lists.delete(old);
+    }
     this.lists.set(uri, list);
+    if (list.asOf !== undefined) this.dated.set(uri, list);
   }
 
   /** Acts on an event of the feed. Ignores unknown names. */
@@ -146,8 +172,8 @@ export class Issuer {
       this.asOf = undefined;
       this.resets += 1;
     } else if (name === 'as_of') {
-      this.asOf = seconds(data.as_of);
-    } else if (name === 'revoked' && this.publishes(data.list) && data.index >= 0 && data.index < LIST_SIZE) {
+      this.asOf = Number.isInteger(data.as_of) ? data.as_of : undefined;
+    } else if (name === 'revoked' && this.publishes(data.list) && isIndex(data.index, LIST_SIZE)) {
       const marks = this.#revoked.get(data.list)?.marks ?? new Uint8Array(LIST_SIZE / 8);
       marks[data.index >> 3]! |= 1 << (data.index & 7);
       this.#revoked.set(data.list, { marks, last: now });
@@ -159,5 +185,26 @@ export class Issuer {
   hasReported(uri: string, index: number): boolean {
     const marks = this.#revoked.get(uri)?.marks;
     return marks !== undefined && ((marks[index >> 3]! >> (index & 7)) & 1) === 1;
+  }
+}
+
+/** What the home region has answered at `/in-service`. It decides whether a stand-in's tokens are accepted. */
+export class HomeStatus {
+  #answered = -Infinity;
+  #away = -Infinity;
+
+  takeAnswer(isInService: boolean, now: number): void {
+    if (!isInService) this.#away = now;
+    this.#answered = now;
+  }
+
+  /** Returns whether the region should be asked again. */
+  isOld(now: number): boolean {
+    return Math.abs(now - this.#answered) >= ANSWER_SECONDS;
+  }
+
+  /** Returns whether the region was out of service when a token began, and that is not long ago. */
+  admits(begins: number, now: number): boolean {
+    return Math.min(begins, now) <= this.#away + ISSUED_SECONDS && Math.abs(now - this.#away) < RETURN_SECONDS;
   }
 }

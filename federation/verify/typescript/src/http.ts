@@ -4,6 +4,8 @@ import type { Claims } from './signed.js';
 
 const DOCUMENT_BYTES_MAX = 256 * 1024;
 const TIMEOUT_MS = 5_000;
+// A request waits for this answer, and then for a status list.
+const IN_SERVICE_TIMEOUT_MS = 1_000;
 // The feed sends something every 5 s.
 const SILENCE_MS = 15_000;
 const EVENT_CHARACTERS_MAX = 4096;
@@ -21,6 +23,19 @@ export async function get(fetch: Fetch, url: string, bytesMax = DOCUMENT_BYTES_M
     if (length > bytesMax) throw new Error(`${url} has more than ${bytesMax} bytes`);
   }
   return Buffer.concat(parts).toString();
+}
+
+/** Returns true for the status 204, and false for a server error or no answer. Other statuses tell nothing. */
+export async function isInService(fetch: Fetch, url: string): Promise<boolean> {
+  const signal = AbortSignal.timeout(IN_SERVICE_TIMEOUT_MS);
+  const headers = { 'cache-control': 'no-cache' };
+  const response = await fetch(url, { headers, redirect: 'manual', signal }).catch(() => undefined);
+  if (!response) return false;
+  void response.body?.cancel().catch(() => {});
+  if (response.status !== 204 && response.status < 500) {
+    throw new Error(`the answer has the status ${response.status}, not 204 or 503: let the proxy pass this path`);
+  }
+  return response.status === 204;
 }
 
 /** Yields the parts of an answer, until it ends or a signal is aborted. */

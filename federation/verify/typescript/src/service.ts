@@ -2,21 +2,24 @@
 
 import { hash } from 'node:crypto';
 import { Access, Refused } from './answers.js';
-import { Issuer, LIST_SIZE, type PublishedKey } from './documents.js';
-import { CLOCKS_APART_SECONDS, checkProof } from './proof.js';
-import { type Claims, Jws, isObject, seconds, string } from './signed.js';
+import { HomeStatus, Issuer, LIST_SIZE, type PublishedKey } from './documents.js';
+import { CLOCKS_APART_SECONDS, PROOFS_KEPT, type Proof, UsedProofs, checkProof } from './proof.js';
+import { type Claims, Jws, isIndex, isObject, seconds, string } from './signed.js';
 
 const TOKEN_BYTES_MAX = 16 * 1024;
-const PROOFS_KEPT = 65_536;
-// A region publishes a new key for longer than this before it signs.
-const KEYS_SECONDS = 300;
+// RFC 3986 section 3.2, without a user.
+const AUTHORITY = /^[\w.~%:[\]-]*$/;
+const TARGET = /^(?:https?:\/\/([^/]*))?(\/[^?#]*)(?:\?[^#]*)?$/i;
 const SCHEMES = new Map<string, 'Bearer' | 'DPoP'>([
   ['bearer', 'Bearer'],
   ['dpop', 'DPoP'],
 ]);
 
 export interface Options {
-  /** Further issuers, from `stand_in_issuers` of the region's metadata. */
+  /**
+   * Further issuers, from `stand_in_issuers` of the region's metadata. Their tokens are accepted while the region is
+   * out of service.
+   */
   standIns?: readonly string[];
   /** `JWT` if the `[[resource]]` says so. */
   typ?: string;
@@ -45,10 +48,15 @@ export interface Request {
   certificate?: Uint8Array;
 }
 
-/** A document that should be fetched: a status list, or the keys of an issuer. */
+/** A document that should be fetched: the status list or `/in-service` at `url`, or else the keys of the issuer. */
 export interface Due {
   issuer: Issuer;
-  list?: string;
+  url?: string;
+}
+
+/** Returns whether a document is one of these. */
+export function isAmong(due: Due, others: readonly Due[]): boolean {
+  return others.some(({ issuer, url }) => issuer === due.issuer && url === due.url);
 }
 
 /** `unknown`: not revoked as far as was known at `since`. */
@@ -72,36 +80,39 @@ interface Token {
 /** What a service accepts, and what it knows of its issuers. */
 export class Service {
   readonly issuers = new Map<string, Issuer>();
+  readonly home = new HomeStatus();
+  readonly inService: Due;
   readonly #audience: string;
   readonly #baseUrl: string;
   readonly #typ: string;
   readonly #options: Options;
   readonly #tokens = new Map<string, Token>();
-  /** Until when each proof is remembered. */
-  readonly #proofs = new Map<string, number>();
+  readonly #proofs: UsedProofs;
 
-  constructor(issuer: string, audience: string, options: Options = {}) {
-    this.issuers.set(issuer, new Issuer(issuer));
+  constructor(issuer: string, audience: string, options: Options = {}, proofsKept = PROOFS_KEPT) {
+    this.inService = { issuer: new Issuer(issuer), url: `${issuer}/in-service` };
+    this.issuers.set(issuer, this.inService.issuer);
     for (const other of options.standIns ?? []) this.issuers.set(other, new Issuer(other, true));
     this.#audience = audience;
     this.#baseUrl = (options.baseUrl ?? (URL.canParse(audience) ? new URL(audience).origin : '')).replace(/\/$/, '');
     this.#typ = (options.typ ?? 'at+jwt').toLowerCase();
     this.#options = options;
+    this.#proofs = new UsedProofs(proofsKept);
   }
 
   /**
-   * Returns who sends a request, and the document that should be renewed. Throws Refused.
+   * Returns who sends a request, and the documents that should be renewed. Throws Refused.
    *
-   * `Refused.due` is a document that could change the answer. If it cannot be fetched, `settled` is true in the next call.
+   * `Refused.due` is a document that could change the answer. After an attempt to fetch it, it is among `tried`.
    */
-  async verify(request: Request, scopes: readonly string[], now: number, settled = false): Promise<[Access, Due?]> {
+  async verify(request: Request, scopes: readonly string[], now: number, tried: Due[] = []): Promise<[Access, Due[]]> {
     const authorization = header(request, 'authorization');
     const space = authorization.indexOf(' ');
     const scheme = SCHEMES.get(authorization.slice(0, Math.max(space, 0)).toLowerCase());
     const text = authorization.slice(space + 1).trim();
     if (!scheme || !text) throw new Refused('missing');
     try {
-      return await this.#verify(request, scheme, text, scopes, now, settled);
+      return await this.#verify(request, scheme, text, scopes, now, tried);
     } catch (error) {
       if (error instanceof Refused) error.scheme = scheme;
       throw error;
@@ -114,13 +125,13 @@ export class Service {
     text: string,
     scopes: readonly string[],
     now: number,
-    settled: boolean,
-  ): Promise<[Access, Due?]> {
+    tried: Due[],
+  ): Promise<[Access, Due[]]> {
     const digest = hash('sha256', text, 'base64url');
     let token = this.#tokens.get(digest);
     // A key that is no longer published ends its tokens.
     if (!token || token.issuer.keys.get(token.key.kid) !== token.key) {
-      token = await this.#read(text);
+      token = await this.#read(text, now);
       this.#tokens.set(digest, token);
       if (this.#tokens.size > (this.#options.tokensKept ?? 4096)) deleteFirst(this.#tokens);
     }
@@ -132,28 +143,27 @@ export class Service {
         ? await this.#checkBinding(token.boundTo, request, scheme, digest, now)
         : undefined;
     if (!scopes.every((scope) => access.scopes.has(scope))) throw new Refused('scope', { scopes });
-    const [{ answer, since }, due] = this.#status(token.issuer, token.list, token.index, now);
+    const [{ answer, since }, due] = this.#status(token.issuer, token.begins, token.list, token.index, now);
     if (answer !== 'valid') {
-      const isAccepted = answer === 'unknown' && this.#options.acceptUnknown && (!due || settled);
-      if (!isAccepted) throw new Refused(answer, { since, due });
+      const needed = due.find(({ url }) => url === token.list);
+      const isAccepted = answer === 'unknown' && this.#options.acceptUnknown && (!needed || isAmong(needed, tried));
+      if (!isAccepted) throw new Refused(answer, { since, due: needed });
       access = access.withSince(since ?? 0);
     }
-    if (proof !== undefined) this.#useOnce(proof, now);
-    const areKeysOld = token.issuer.keysFetched + KEYS_SECONDS <= now;
-    return [access, due ?? (areKeysOld ? { issuer: token.issuer } : undefined)];
+    if (proof) this.#proofs.use(proof, now);
+    return [access, due];
   }
 
-  /** Checks what depends neither on the request nor on the time. */
-  async #read(text: string): Promise<Token> {
+  /** Checks what depends neither on the request nor on the times of the token. */
+  async #read(text: string, now: number): Promise<Token> {
     if (text.startsWith('exq_')) throw new Refused('opaque');
     const signed = orMalformed(() => new Jws(text, TOKEN_BYTES_MAX));
     if (signed.typ !== this.#typ) throw new Refused('wrong_type');
     const { iss, aud, exq_home } = signed.claims;
     const issuer = this.issuers.get(iss);
     if (!issuer || exq_home !== issuer.home) throw new Refused('issuer');
-    if (issuer.keys.size === 0) throw new Refused('unavailable', { due: { issuer } });
     const key = issuer.keys.get(signed.parameter('kid'));
-    if (!key) throw new Refused('key_unknown', { due: { issuer } });
+    if (!key) throw new Refused(issuer.hasCurrentKeys(now) ? 'key_unknown' : 'unavailable', { due: { issuer } });
     if (signed.algorithm !== key.algorithm || !(await signed.isSignedWith(key.key))) throw new Refused('signature');
     if (aud !== this.#audience && !(Array.isArray(aud) && aud.includes(this.#audience))) throw new Refused('audience');
     return orMalformed(() => readToken(signed, issuer, key));
@@ -166,18 +176,15 @@ export class Service {
     scheme: 'Bearer' | 'DPoP',
     digest: string,
     now: number,
-  ): Promise<string | undefined> {
+  ): Promise<Proof | undefined> {
     const [[name, thumbprint] = [], ...others] = isObject(boundTo) ? Object.entries(boundTo) : [];
     if (others.length === 0 && typeof thumbprint === 'string') {
       if (name === 'jkt') {
         const proof = header(request, 'dpop');
         if (scheme !== 'DPoP' || !proof) throw new Refused('proof_missing');
-        // Express removes the path of a router from `url`.
-        const { method = '', url = '', originalUrl = url } = request;
-        // Only the path counts: a stranger can choose the host that the request names.
-        const address = this.#baseUrl + new URL(originalUrl, 'http://service').pathname;
-        const jti = await checkProof(proof, { method, url: address, digest, thumbprint, now });
-        return `${thumbprint} ${jti}`;
+        const path = pathOf(request);
+        const url = path === undefined ? '' : this.#baseUrl + path;
+        return checkProof(proof, { method: request.method ?? '', url, digest, thumbprint, now });
       }
       if (name === 'x5t#S256' && scheme === 'Bearer') {
         const certificate = request.certificate ?? certificateOf(request.socket);
@@ -188,38 +195,52 @@ export class Service {
     throw new Refused('binding');
   }
 
-  /** Accepts a proof once. It is remembered until its `iat` is too old. */
-  #useOnce(proof: string, now: number): void {
-    if (this.#proofs.has(proof)) throw new Refused('proof_replayed');
-    this.#proofs.set(proof, now + 2 * CLOCKS_APART_SECONDS);
-    for (const [oldest, until] of this.#proofs) {
-      if (until >= now && this.#proofs.size <= PROOFS_KEPT) break;
-      this.#proofs.delete(oldest);
-    }
-  }
-
   /** Returns the status of a token that another library has verified. Throws Refused. */
-  status(claims: Claims, now: number): [Status, Due?] {
+  status(claims: Claims, now: number): [Status, Due[]] {
     const issuer = this.issuers.get(claims.iss);
     if (!issuer) throw new Refused('issuer');
     const [list, index] = orMalformed(() => readReference(claims, issuer));
-    return this.#status(issuer, list, index, now);
+    const begins = orMalformed(() => seconds(claims.iat ?? now));
+    return this.#status(issuer, begins, list, index, now);
   }
 
-  #status(issuer: Issuer, uri: string, index: number, now: number): [Status, Due?] {
-    if (issuer.hasReported(uri, index)) return [{ answer: 'revoked' }];
+  /** Checks what depends on the age of documents. */
+  #status(issuer: Issuer, begins: number, uri: string, index: number, now: number): [Status, Due[]] {
+    if (issuer.hasReported(uri, index)) return [{ answer: 'revoked' }, []];
+    if (!issuer.hasCurrentKeys(now)) throw new Refused('unavailable', { due: { issuer } });
+    const due: Due[] = issuer.hasOldKeys(now) ? [{ issuer }] : [];
+    if (issuer.home !== undefined) due.push(...this.#checkStandIn(begins, now));
     const known = issuer.lists.get(uri);
-    if (!known || known.expires <= now) throw new Refused('unavailable', { due: { issuer, list: uri } });
+    if (!known || known.expires <= now) throw new Refused('unavailable', { due: { issuer, url: uri } });
     const status = known.status(index);
     if (status === undefined) throw new Refused('malformed');
-    if (status !== 0) return [{ answer: 'revoked' }];
-    const due = known.isOld(now) ? { issuer, list: uri } : undefined;
-    const since = Math.max(known.asOf ?? 0, issuer.asOf ?? 0) || undefined;
+    const dated = known.asOf === undefined ? (issuer.dated.get(uri) ?? known) : known;
+    if (status !== 0 || dated.status(index) !== 0) return [{ answer: 'revoked' }, []];
+    const since = Math.max(dated.asOf ?? 0, issuer.asOf ?? 0) || undefined;
     // A list that does not change is signed once in a `ttl`, and then used for another one.
     const maxStaleness = this.#options.maxStaleness ?? 2 * known.ttl + 30;
-    if (since === undefined || since + maxStaleness < now) return [{ answer: 'unknown', since }, due];
-    return [{ answer: 'valid' }, due];
+    const isKnown = since !== undefined && now <= since + maxStaleness;
+    // The region may have a better list at any moment.
+    const isPoor = !isKnown || known.asOf === undefined;
+    if (known.isOld(now) || (isPoor && known.fetched !== now)) due.unshift({ issuer, url: uri });
+    return [isKnown ? { answer: 'valid' } : { answer: 'unknown', since }, due];
   }
+
+  /** Refuses the token of a stand-in unless the home region was found out of service. */
+  #checkStandIn(begins: number, now: number): Due[] {
+    const isOld = this.home.isOld(now);
+    if (this.home.admits(begins, now)) return isOld ? [this.inService] : [];
+    throw isOld ? new Refused('unavailable', { due: this.inService }) : new Refused('home_serves');
+  }
+}
+
+/** Returns the path by which a request is routed, or undefined if that is in doubt. */
+function pathOf(request: Request): string | undefined {
+  // Express removes the path of a router from `url`.
+  const [, authority, path] = TARGET.exec(request.originalUrl ?? request.url ?? '') ?? [];
+  // Servers join an absolute URL from `Host`, with which a sender could choose the path.
+  const isSound = authority === undefined || (AUTHORITY.test(authority) && AUTHORITY.test(header(request, 'host')));
+  return isSound ? path : undefined;
 }
 
 function readToken(signed: Jws, issuer: Issuer, key: PublishedKey): Token {
@@ -243,7 +264,7 @@ function readToken(signed: Jws, issuer: Issuer, key: PublishedKey): Token {
 
 function readReference(claims: Claims, issuer: Issuer): [string, number] {
   const { uri, idx } = claims.status.status_list;
-  if (!issuer.publishes(uri) || !Number.isInteger(idx) || idx < 0 || idx >= LIST_SIZE) {
+  if (!issuer.publishes(uri) || !isIndex(idx, LIST_SIZE)) {
     throw new TypeError('the status is not in a list of the issuer');
   }
   return [uri, idx];

@@ -27,6 +27,7 @@ export class Jws {
       this.header = JSON.parse(utf8.decode(base64url.decode(parts[0]!)));
       this.payload = utf8.decode(base64url.decode(parts[1]!));
       this.claims = JSON.parse(this.payload);
+      requirePortable(this.claims);
     } catch (cause) {
       throw new Unreadable('not a compact JWS', { cause });
     }
@@ -62,6 +63,13 @@ export class Jws {
   }
 }
 
+/** Throws for a number or a text that programs read differently (RFC 7493 section 2). */
+function requirePortable(value: unknown): void {
+  if (typeof value === 'string' && /\p{Surrogate}/u.test(value)) throw new Unreadable('a text that is not Unicode');
+  if (typeof value === 'number' && !Number.isFinite(value)) throw new Unreadable('a number that is not finite');
+  if (typeof value === 'object' && value !== null) Object.values(value).forEach(requirePortable);
+}
+
 /** Returns the name of an algorithm that regions use (RFC 9864 gives `EdDSA` another one). */
 export function older(algorithm: string): string {
   return algorithm === 'Ed25519' ? 'EdDSA' : algorithm;
@@ -82,6 +90,11 @@ export function isObject(value: unknown): value is Claims {
 export function seconds(value: unknown): number {
   if (typeof value !== 'number') throw new Unreadable('not a number of seconds');
   return Math.floor(value);
+}
+
+/** Returns whether the value is a whole number below `size`, and not negative. */
+export function isIndex(value: unknown, size: number): value is number {
+  return typeof value === 'number' && Number.isInteger(value) && value >= 0 && value < size;
 }
 
 export function string(value: unknown): string {

@@ -2,8 +2,8 @@
 
 import { type Access, Refused } from './answers.js';
 import { type Issuer, KeyUnknown, LIST_BYTES_MAX } from './documents.js';
-import { type Credentials, type Fetch, events, get } from './http.js';
-import { type Due, type Options, type Request, Service, type Status } from './service.js';
+import { type Credentials, type Fetch, events, get, isInService } from './http.js';
+import { type Due, type Options, type Request, Service, type Status, isAmong } from './service.js';
 import type { Claims } from './signed.js';
 
 // However many tokens name an unknown key, the keys are fetched once in this time.
@@ -57,17 +57,17 @@ export class Verifier {
 
   /** Returns who sends a request. Throws Refused if the token is not valid or lacks one of the scopes. */
   async verify(request: Request, ...scopes: string[]): Promise<Access> {
-    const [access, due] = await this.#decide((now, settled) => this.#service.verify(request, scopes, now, settled));
-    if (due) this.#renew(due);
+    const [access, due] = await this.#decide((now, tried) => this.#service.verify(request, scopes, now, tried));
+    for (const document of due) this.#renew(document);
     return access;
   }
 
   /** Returns the status of a token that another library has verified, given its claims. */
   async status(claims: Claims): Promise<Status> {
     const [status, due] = await this.#decide(async (now) => this.#service.status(claims, now));
-    if (!due) return status;
-    const renewal = this.#renew(due);
-    if (status.answer !== 'unknown') return status;
+    // The list is the first document.
+    const [renewal] = due.map((document) => this.#renew(document));
+    if (status.answer !== 'unknown' || !renewal) return status;
     await within(WAIT_MS, renewal.done);
     return this.#service.status(claims, now())[0];
   }
@@ -89,34 +89,34 @@ export class Verifier {
   }
 
   /** Decides. Waits for a document if that could change the answer, and decides again. */
-  async #decide<T>(decide: (now: number, settled: boolean) => Promise<T>): Promise<T> {
+  async #decide<T>(decide: (now: number, tried: Due[]) => Promise<T>): Promise<T> {
     if (this.#feed && !this.#isFollowing) void this.#follow(this.#feed);
-    let fetched: Due | undefined;
+    const tried: Due[] = [];
     let deadline = 0;
     for (;;) {
       try {
-        return await decide(now(), fetched !== undefined);
+        return await decide(now(), tried);
       } catch (error) {
         const due = error instanceof Refused ? error.due : undefined;
-        if (!due || (due.issuer === fetched?.issuer && due.list === fetched.list)) throw error;
-        fetched = due;
+        if (!due || isAmong(due, tried)) throw error;
+        tried.push(due);
       }
       deadline ||= performance.now() + WAIT_MS;
-      await within(deadline - performance.now(), this.#renew(fetched).done);
+      await within(deadline - performance.now(), this.#renew(tried.at(-1)!).done);
     }
   }
 
   /** Fetches a document in the background, unless that is in progress or was tried a moment ago. */
   #renew(due: Due): Renewal {
-    const name = `${due.issuer.issuer} ${due.list ?? ''}`;
+    const name = `${due.issuer.issuer} ${due.url ?? ''}`;
     const last = this.#renewals.get(name);
     if (last && last.next > performance.now()) return last;
     const renewal: Renewal = { next: Infinity, done: Promise.resolve() };
     renewal.done = this.#fetchDue(due)
       .then(
-        () => (due.list ? 0 : KEYS_PAUSE_MS),
+        () => (due.url ? 0 : KEYS_PAUSE_MS),
         (cause) => {
-          this.#fail(new Error(`cannot renew ${due.list ?? 'the keys'} of ${due.issuer.issuer}: ${cause}`, { cause }));
+          this.#fail(new Error(`cannot renew ${due.url ?? 'the keys'} of ${due.issuer.issuer}: ${cause}`, { cause }));
           return FAILURE_PAUSE_MS;
         },
       )
@@ -127,14 +127,21 @@ export class Verifier {
     return renewal;
   }
 
-  async #fetchDue({ issuer, list }: Due): Promise<void> {
-    if (list === undefined) {
-      const url = await this.#address(issuer, 'jwks_uri');
-      await issuer.takeKeys(JSON.parse(await get(this.#fetch, url)), now());
-      return;
-    }
+  async #fetchDue({ issuer, url }: Due): Promise<void> {
+    if (url === undefined) return this.#fetchKeys(issuer);
+    if (url !== this.#service.inService.url) return this.#fetchList(issuer, url);
+    this.#service.home.takeAnswer(await isInService(this.#fetch, url), now());
+  }
+
+  async #fetchKeys(issuer: Issuer): Promise<void> {
+    const url = await this.#address(issuer, 'jwks_uri');
+    const requested = now();
+    await issuer.takeKeys(JSON.parse(await get(this.#fetch, url)), requested);
+  }
+
+  async #fetchList(issuer: Issuer, list: string): Promise<void> {
     // It may have been renewed after the request that needs it had begun.
-    if (issuer.lists.get(list)?.isOld(now()) === false) return;
+    if (issuer.lists.get(list)?.fetched === now()) return;
     let resets: number | undefined;
     // After a reset, the version that was on its way is too old.
     while (resets !== issuer.resets) {

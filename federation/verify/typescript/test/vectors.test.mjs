@@ -15,7 +15,11 @@ const OPTIONS = {
   accept_unknown: 'acceptUnknown',
   typ: 'typ',
 };
-const named = (due) => due && (due.list ?? due.issuer.issuer);
+function named(documents) {
+  const names = [documents ?? []].flat().map((due) => due.url ?? due.issuer.issuer);
+  return names.length > 0 ? names : undefined;
+}
+
 const sorted = (set) => [...set].sort();
 
 /** Returns the answer in the form of `expect`. */
@@ -25,8 +29,8 @@ async function answer(service, step, now) {
       const [status, due] = service.status(step.claims, now);
       return { ...status, due: named(due) };
     }
-    const { authorization, proof, method, path: url, certificate } = step.request;
-    const request = { method, url, headers: { authorization, dpop: proof } };
+    const { authorization, proof, method, path: url, certificate, host } = step.request;
+    const request = { method, url, headers: { authorization, dpop: proof, host } };
     if (certificate) request.certificate = Buffer.from(certificate, 'base64');
     const [{ subject, client, scopes, roles, home, since }, due] = await service.verify(
       request,
@@ -52,6 +56,7 @@ async function answer(service, step, now) {
 
 async function take(service, step, now) {
   const issuer = service.issuers.get(step.issuer ?? vectors.config.issuer);
+  if ('in_service' in step) return service.home.takeAnswer(step.in_service, now);
   if (step.event) return issuer.takeEvent(step.event, step.data, now);
   // The next request shows whether a document is used.
   if (step.keys) return issuer.takeKeys(vectors.keys[step.keys], now).catch(() => {});
@@ -61,8 +66,9 @@ async function take(service, step, now) {
 
 for (const { name, config, steps } of vectors.cases) {
   test(name, async () => {
-    const options = Object.entries(config ?? {}).map(([key, value]) => [OPTIONS[key], value]);
-    const service = new Service(vectors.config.issuer, vectors.config.audience, Object.fromEntries(options));
+    const { proofs_kept: proofsKept, ...others } = config ?? {};
+    const options = Object.fromEntries(Object.entries(others).map(([key, value]) => [OPTIONS[key], value]));
+    const service = new Service(vectors.config.issuer, vectors.config.audience, options, proofsKept);
     for (const step of steps) {
       const now = step.at ?? vectors.now;
       if (!step.expect) {

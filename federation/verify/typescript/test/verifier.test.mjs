@@ -1,9 +1,11 @@
 // The verifier: when it fetches documents, and what it does while a region does not answer.
 
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { test } from 'node:test';
 import { Refused, Verifier } from '../dist/index.js';
+import { Service } from '../dist/service.js';
 import { TestRegion } from '../dist/testing.js';
 
 const bearer = (token) => ({ method: 'GET', url: '/orders', headers: { authorization: `Bearer ${token}` } });
@@ -54,8 +56,81 @@ test('a list is fetched once in its ttl', async (context) => {
       await new Promise(setImmediate);
     }
     for (let number = 0; number < 10_000; number += 1) await verifying.verify(request);
-    assert.equal(asked.length, 2 + lists);
+    assert.equal(asked.filter((path) => path.startsWith('/statuslists/')).length, lists);
     seconds += 60;
+  }
+});
+
+test('a revoked key ends within five minutes, however rare requests are', async (context) => {
+  const time = clock(context);
+  context.mock.method(Date, 'now', () => 1_782_000_000_000 + time.now);
+  for (const gap of [20, 65, 86_400]) {
+    const [stolen, next] = [new TestRegion(), new TestRegion({ seed: 1 })];
+    let keys = stolen;
+    const fetch = (url) => (url.endsWith('/jwks') ? keys : stolen).fetch(url);
+    const verifying = stolen.verifier({ fetch, onFailure: () => {} });
+    await verifying.verify(bearer(stolen.token()));
+    keys = next;
+    for (let age = gap; age < 300; age += gap) {
+      time.now += 1000 * gap;
+      await verifying.verify(bearer(stolen.token())).catch(() => {});
+    }
+    time.now += 1000 * gap;
+    await refuses(verifying, stolen.token(), 'key_unknown');
+  }
+});
+
+test('a list that is of no use is fetched again after a second', async (context) => {
+  let seconds = 1_782_000_000;
+  context.mock.method(Date, 'now', () => 1000 * seconds);
+  const region = new TestRegion();
+  // The region tells this verifier nothing.
+  const verifying = new Verifier(region.issuer, region.audience, { fetch: region.fetch });
+  region.cutOff();
+  await refuses(verifying, region.token(), 'unknown');
+  region.reconnect();
+  await refuses(verifying, region.token(), 'unknown');
+  seconds += 1;
+  await verifying.verify(bearer(region.token()));
+});
+
+test("the home region's answer decides about a stand-in's token", async () => {
+  const [home, other] = ['https://eu.test', new TestRegion()];
+  const standIn = `${other.issuer}/for/eu`;
+  const token = other.token('', { iss: standIn, exq_home: 'eu' });
+  const answers = { 204: 'home_serves', 429: 'unavailable', 404: 'unavailable', 503: 'valid', 0: 'valid' };
+  for (const [status, expected] of Object.entries(answers)) {
+    const fetch = async (url) => {
+      // No response has the status 0, so this fails like a lost connection.
+      if (url === `${home}/in-service`) return new Response(null, { status: Number(status) });
+      if (url.includes('.well-known')) return Response.json({ issuer: standIn, jwks_uri: `${standIn}/jwks` });
+      return other.fetch(url.replace('/for/eu', ''));
+    };
+    const verifying = new Verifier(home, other.audience, { standIns: [standIn], fetch, onFailure: () => {} });
+    const answer = await verifying.verify(bearer(token)).catch((refused) => refused);
+    assert.equal(answer.reason ?? 'valid', expected, status);
+  }
+});
+
+test('a URL that a server has joined from `Host` does not choose the path of a proof', async () => {
+  const vectors = JSON.parse(readFileSync(new URL('../../vectors.json', import.meta.url)));
+  const { steps } = vectors.cases.find(({ name }) => name === "a proof of the token's key");
+  const { authorization, proof } = steps.at(-1).request;
+  const verify = async (host, path) => {
+    const service = new Service(vectors.config.issuer, vectors.config.audience);
+    const issuer = service.issuers.get(vectors.config.issuer);
+    await issuer.takeKeys(vectors.keys.region, vectors.now);
+    await issuer.takeList(vectors.lists.list.uri, vectors.lists.list.text, vectors.now);
+    const request = new Request(`http://${host}${path}`, { headers: { authorization, dpop: proof, host } });
+    return service.verify(request, [], vectors.now);
+  };
+  await verify('[::1]:8080', '/orders/7?page=2');
+  for (const [host, path] of [
+    ['a/orders/7#', '/admin'],
+    ['a/orders/7?', '/admin'],
+    ['a/orders', '/7'],
+  ]) {
+    await assert.rejects(verify(host, path), refusedAs('proof_invalid'), host);
   }
 });
 

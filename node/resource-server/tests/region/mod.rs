@@ -4,7 +4,7 @@ use std::{
     convert::Infallible,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU32, Ordering},
+        atomic::{AtomicU16, AtomicU32, Ordering},
     },
 };
 
@@ -26,6 +26,7 @@ use tokio::{
 };
 
 pub(crate) const AUDIENCE: &str = "https://api.eu.example/orders";
+const STAND_IN: &str = "/for/eu";
 
 /// A running region. It ends when this value is dropped.
 pub(crate) struct Region {
@@ -39,6 +40,7 @@ struct Published {
     issuer: String,
     region: TestRegion,
     keys_asked: AtomicU32,
+    in_service: AtomicU16,
     events: Mutex<Option<UnboundedReceiver<String>>>,
 }
 
@@ -51,10 +53,12 @@ impl Region {
             issuer: issuer.clone(),
             region: TestRegion::new(&Config::new(&issuer, AUDIENCE), 7).unwrap(),
             keys_asked: AtomicU32::new(0),
+            in_service: AtomicU16::new(204),
             events: Mutex::new(Some(events)),
         });
         let routes = Router::new()
             .route("/revocations", get(revocations))
+            .route("/in-service", get(in_service))
             .fallback(document)
             .with_state(Arc::clone(&state));
         let mut server = JoinSet::new();
@@ -65,6 +69,18 @@ impl Region {
     /// Returns how often the keys were fetched.
     pub(crate) fn keys_asked(&self) -> u32 {
         self.state.keys_asked.load(Ordering::SeqCst)
+    }
+
+    /// Sets the status of `/in-service`.
+    pub(crate) fn answer_in_service(&self, status: u16) {
+        self.state.in_service.store(status, Ordering::SeqCst);
+    }
+
+    /// Returns the issuer with which this region stands in for `eu`, and a token of that issuer.
+    pub(crate) fn stand_in(&self) -> (String, String) {
+        let issuer = format!("{}{STAND_IN}", self.issuer);
+        let token = self.state.region.token_with(&json!({ "iss": issuer, "exq_home": "eu" }));
+        (issuer, token)
     }
 
     pub(crate) fn token(&self, scope: &str) -> String {
@@ -84,8 +100,18 @@ async fn document(State(state): State<Arc<Published>>, uri: Uri) -> Result<Strin
     if uri.path() == "/jwks" {
         state.keys_asked.fetch_add(1, Ordering::SeqCst);
     }
-    let document = state.region.document(&format!("{}{uri}", state.issuer));
-    document.ok_or(StatusCode::NOT_FOUND)
+    let issuer = &state.issuer;
+    let below = uri.path().strip_prefix(STAND_IN);
+    let document = state.region.document(&format!("{issuer}{}", below.unwrap_or(uri.path())));
+    let document = document.ok_or(StatusCode::NOT_FOUND)?;
+    Ok(below.map_or_else(
+        || document.clone(),
+        |_| document.replace(issuer, &format!("{issuer}{STAND_IN}")),
+    ))
+}
+
+async fn in_service(State(state): State<Arc<Published>>) -> StatusCode {
+    StatusCode::from_u16(state.in_service.load(Ordering::SeqCst)).unwrap()
 }
 
 /// Sends what the test sends, to the first client. Others get an empty feed.

@@ -1,0 +1,41 @@
+//! What the home region has answered at `/in-service`. It decides whether the tokens of a stand-in
+//! are accepted.
+
+use exequatur_core::time::{Ttl, UnixTime};
+
+/// The time in seconds for which an answer is used.
+const ANSWER_SECONDS: u64 = 2;
+/// A token may be issued this long after the region was last found out of service.
+const ISSUED: Ttl = Ttl::from_seconds(5);
+/// Such a token is accepted for this many seconds, also if the region has returned: the default
+/// lifetime of a token.
+const RETURN_SECONDS: u64 = 300;
+
+/// The times of the last answer, and of the last one that found the region out of service.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct HomeStatus {
+    answered: Option<UnixTime>,
+    away: Option<UnixTime>,
+}
+
+impl HomeStatus {
+    pub(crate) const fn take_answer(&mut self, is_in_service: bool, now: UnixTime) {
+        if !is_in_service {
+            self.away = Some(now);
+        }
+        self.answered = Some(now);
+    }
+
+    /// Returns whether the region should be asked again.
+    pub(crate) fn is_old(self, now: UnixTime) -> bool {
+        self.answered.is_none_or(|at| at.seconds().abs_diff(now.seconds()) >= ANSWER_SECONDS)
+    }
+
+    /// Returns whether the region was out of service when a token began, and that is not long ago.
+    pub(crate) fn admits(self, begins: UnixTime, now: UnixTime) -> bool {
+        self.away.is_some_and(|away| {
+            begins.min(now) <= away.plus(ISSUED)
+                && away.seconds().abs_diff(now.seconds()) < RETURN_SECONDS
+        })
+    }
+}
