@@ -22,6 +22,7 @@ mod cluster {
     mod killed;
     mod logout;
     mod machines;
+    mod restart;
     mod revocation;
     mod several;
     mod stand_in;

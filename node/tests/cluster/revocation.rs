@@ -157,8 +157,9 @@ impl World {
     }
 
     /// The claims of a token's status list, and whether it marks the token for who verifies offline.
-    fn listed(&self, node: usize, status: StatusReference) -> Option<(Value, bool)> {
-        let answer = self.ask_openly(node, &format!("/statuslists/{}", status.list)).ok()?;
+    pub(super) fn listed(&self, node: usize, status: StatusReference) -> Option<(Value, bool)> {
+        let answer = self.ask_openly(node, &format!("/statuslists/{}", status.list));
+        let answer = answer.ok().filter(|answer| answer.status == 200)?;
         let claims = payload_of(&answer.body);
         let (bits, lst) = (&claims["status_list"]["bits"], &claims["status_list"]["lst"]);
         let (bits, lst) = (bits.as_u64().unwrap(), lst.as_str().unwrap());
