@@ -10,7 +10,7 @@ use exequatur_platform::entropy::{Entropy, EntropyError, SystemEntropy, draw};
 use exequatur_policy::{
     client::SecretHash,
     config::{Compiled, secret_hash_text},
-    trust::UserHome,
+    trust::{Marker, ServicesHome, Upstream, UserHome},
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -73,18 +73,53 @@ fn federation(compiled: &Compiled) -> Value {
         (region.as_str(), json!({ "issuer": issuer, "stand_ins": stand_ins }))
     });
     let regions: BTreeMap<&str, Value> = regions.collect();
-    let homes =
-        upstreams.iter().map(|(issuer, of)| (issuer.as_str(), home_region(&of.home.people)));
+    let homes = upstreams.iter().map(|(issuer, upstream)| (issuer.as_str(), home_region(upstream)));
     let homes: BTreeMap<&str, Value> = homes.collect();
     json!({ "regions": regions, "home_regions": homes })
 }
 
-fn home_region(people: &UserHome) -> Value {
-    match people {
+fn home_region(upstream: &Upstream) -> Value {
+    let mut rule = match &upstream.home.people {
         UserHome::Fixed(region) => json!({ "fixed": region.as_str() }),
         UserHome::Claim { from, map } => {
             let map = map.iter().map(|(value, region)| (value.as_str(), region.as_str()));
             json!({ "from": from.as_str(), "map": map.collect::<BTreeMap<_, _>>() })
+        }
+    };
+    // Under the other settings, all regions give a service the same answer.
+    if let ServicesHome::Region(region) = &upstream.home.services
+        && let Some(members) = rule.as_object_mut()
+    {
+        let any =
+            |marks: &[Marker]| json!({ "any": marks.iter().map(condition).collect::<Value>() });
+        // A token with a mark of a person must not leave that person's home region.
+        let all = [any(&upstream.profile.service), json!({ "not": any(&upstream.profile.person) })];
+        let services = json!({ "fixed": region.as_str(), "when": { "all": all } });
+        members.insert("services".to_owned(), services);
+    }
+    rule
+}
+
+/// Returns a marker in the form that client libraries evaluate.
+fn condition(marker: &Marker) -> Value {
+    match marker {
+        Marker::All(all) => json!({ "all": all.iter().map(condition).collect::<Vec<_>>() }),
+        Marker::Present(at) => json!({ "at": at.as_str() }),
+        Marker::Absent(at) => json!({ "not": { "at": at.as_str() } }),
+        Marker::Equals(at, text) => json!({ "at": at.as_str(), "one_of": [text] }),
+        Marker::OneOf(at, texts) => json!({ "at": at.as_str(), "one_of": texts }),
+        Marker::EndsWith(at, end) => json!({ "at": at.as_str(), "ends_with": end }),
+        Marker::StartsWith(at, start) => json!({ "at": at.as_str(), "starts_with": start }),
+        Marker::StartsOtherwise(at, start) => {
+            let starts = |start: &str| json!({ "at": at.as_str(), "starts_with": start });
+            json!({ "all": [starts(""), { "not": starts(start) }] })
+        }
+        Marker::Same(at, other) => json!({ "at": at.as_str(), "same_as": other.as_str() }),
+        Marker::SameWithBeginning(at, other, start) => {
+            json!({ "at": at.as_str(), "same_as": other.as_str(), "beginning": start })
+        }
+        Marker::SameWithEnding(at, other, end) => {
+            json!({ "at": at.as_str(), "same_as": other.as_str(), "ending": end })
         }
     }
 }
@@ -155,6 +190,20 @@ mod tests {
             },
         });
         assert_eq!(federation(&compiled), expected);
+    }
+
+    #[test]
+    fn the_file_for_clients_has_the_home_region_of_services() {
+        let source = |text: String| SourceFile { name: "x.toml".to_owned(), text };
+        let declared = FEDERATION.replace("services = \"refuse\"", "services = \"eu-central\"");
+        let read = |_: &str| Ok(JWKS.as_bytes().to_vec());
+        let compiled = compile(&source(REGION.to_owned()), &source(declared), &read).unwrap();
+        let staff = "https://login.microsoftonline.com/3f2b1c0d-9a8e-4d7c-b6f5-0e1d2c3b4a59/v2.0";
+        let services = &federation(&compiled)["home_regions"][staff]["services"];
+        assert_eq!(services["fixed"], "eu-central");
+        let marks = &services["when"]["all"];
+        assert_eq!(marks[0]["any"][0], json!({ "at": "/idtyp", "one_of": ["app"] }));
+        assert_eq!(marks[1]["not"]["any"][0], json!({ "at": "/idtyp", "one_of": ["user"] }));
     }
 
     #[test]

@@ -7,7 +7,10 @@ home region first, and no method has a parameter for another destination.
 from __future__ import annotations
 
 import base64
+import hashlib
 import json
+import threading
+import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any
@@ -18,6 +21,11 @@ TOKEN_EXCHANGE = "urn:ietf:params:oauth:grant-type:token-exchange"
 TOKEN_TYPE = "urn:ietf:params:oauth:token-type:"
 SILENCE_SECONDS = 3
 """The seconds without an answer of the home region after which its stand-ins are asked."""
+WRONG_SUBJECTS = 3
+"""The number of subjects in a row for which an entry of the file must name the wrong region before it is paused."""
+WRONG_PAUSE_SECONDS = 60
+"""The time for which such an entry is not used."""
+_ABSENT = object()
 
 
 class HomeRegions:
@@ -25,9 +33,11 @@ class HomeRegions:
 
     def __init__(self, providers: Mapping[str, Any]) -> None:
         self._providers = providers
-        self._wrong: set[tuple[str, str]] = set()
+        self._wrong: dict[Any, set[bytes]] = {}
+        self._paused_until: dict[Any, float] = {}
+        self._lock = threading.Lock()
 
-    def find(self, claims: Mapping[str, Any]) -> tuple[str, tuple[str, str]]:
+    def find(self, claims: Mapping[str, Any], may_be_service: bool) -> tuple[str, Any]:
         """Returns the home region, and the entry that names it: the provider and the value of its claim."""
         issuer = str(claims.get("iss"))
         rule = self._providers.get(issuer)
@@ -36,18 +46,39 @@ class HomeRegions:
                 f"the global token is not sent, because `home_regions` does not contain its issuer `{issuer}`: it has "
                 f"{sorted(self._providers)}. Get the file from a region that accepts this provider"
             )
-        value = member(claims, rule["from"]) if "from" in rule else ""
-        region = rule["map"].get(value) if "from" in rule else rule["fixed"]
-        if region is None or (issuer, value) in self._wrong:
+        if may_be_service and "services" in rule and holds(rule["services"]["when"], claims):
+            value, region = None, rule["services"]["fixed"]
+        elif "from" in rule:
+            value = member(claims, rule["from"])
+            region = rule["map"].get(value) if isinstance(value, str) else None
+        else:
+            value, region = "", rule["fixed"]
+        if region is None:
             raise ExequaturError(
                 "the global token is not sent, because its home region is unknown: compare the claim "
-                f"`{rule.get('from', 'iss')}` with `home_regions`, and get the newest file from the operators"
+                f"`{rule['from']}` with `home_regions`, and get the newest file from the operators"
+            )
+        if time.monotonic() < self._paused_until.get((issuer, value), float("-inf")):
+            raise ExequaturError(
+                f"the global token is not sent, because `{region}` was not the home region of the last "
+                f"{WRONG_SUBJECTS} such subjects, although `home_regions` names it: get the newest file from the "
+                f"operators. The client tries again within {WRONG_PAUSE_SECONDS} s"
             )
         return region, (issuer, value)
 
-    def forget(self, entry: tuple[str, str]) -> None:
-        """Stops using an entry, because the region that it names is not the home region."""
-        self._wrong.add(entry)
+    def confirm(self, entry: Any) -> None:
+        """Records that an entry has named the right region."""
+        with self._lock:
+            self._wrong.pop(entry, None)
+
+    def doubt(self, entry: Any, subject: bytes) -> None:
+        """Records that an entry has named the wrong region. One subject may have moved; several show a wrong file."""
+        with self._lock:
+            subjects = self._wrong.setdefault(entry, set())
+            subjects.add(subject)
+            if len(subjects) >= WRONG_SUBJECTS:
+                del self._wrong[entry]
+                self._paused_until[entry] = time.monotonic() + WRONG_PAUSE_SECONDS
 
 
 class GlobalToken:
@@ -61,14 +92,19 @@ class GlobalToken:
         homes: HomeRegions,
         region: Callable[[str], Region],
     ) -> None:
-        name, self._entry = homes.find(claims_of(text, claims))
+        own = claims_of(text)
+        claims = claims if own is None else own
+        if claims is None:
+            raise ExequaturError("the global token is not a JWT: pass the claims of the person's ID token as `claims`")
+        name, self._entry = homes.find(claims, own is not None)
+        self._subject = hashlib.sha256(ascii(claims.get("sub")).encode()).digest()
         self.home, self._homes = region(name), homes
         self.__form = {"grant_type": TOKEN_EXCHANGE, "subject_token": text, "subject_token_type": TOKEN_TYPE + kind}
 
     def exchange_for_service(self, resource: str, scope: str | None) -> Token:
         """Returns a token for a service of the home region."""
         form = {"resource": resource, "scope": scope, **self.__form}
-        # During an outage, only the first request waits for the home region.
+        # During an outage, the home region gets the question whether it serves, and no token.
         stand_in = self.home.serving_stand_in() if self.home.is_away else None
         if stand_in is None:
             executor = ThreadPoolExecutor(1)
@@ -82,8 +118,8 @@ class GlobalToken:
                     token = answer.result()
                     self.home.is_away = False
                     return token
-            except Unavailable:
-                stand_in = self.home.serving_stand_in()
+            except Unavailable as error:
+                stand_in = self.home.serving_stand_in() if error.is_outage else None
                 if stand_in is None:
                     raise
             self.home.is_away = True
@@ -97,27 +133,58 @@ class GlobalToken:
 
     def _ask_home(self, form: Mapping[str, str | None]) -> Token:
         try:
-            return self.home.request(form)
+            token = self.home.request(form)
         except ExequaturError as error:
             if error.id == "home_region_elsewhere":
-                self._homes.forget(self._entry)
+                self._homes.doubt(self._entry, self._subject)
             raise
+        self._homes.confirm(self._entry)
+        return token
 
 
-def claims_of(token: str, of_opaque: Mapping[str, Any] | None) -> Mapping[str, Any]:
-    """Returns the claims of a JWT, which the home region verifies, or `of_opaque` for another token."""
+def claims_of(token: str) -> Mapping[str, Any] | None:
+    """Returns the claims of a JWT, which the home region verifies, or None for another token."""
     try:
-        return dict(json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "==")))
-    except (IndexError, TypeError, ValueError):
-        claims = of_opaque
-    if claims is None:
-        raise ExequaturError("the global token is not a JWT: pass the claims of the person's ID token as `claims`")
-    return claims
+        claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
+    except (IndexError, RecursionError, ValueError):
+        return None
+    return claims if isinstance(claims, dict) else None
 
 
-def member(claims: Mapping[str, Any], pointer: str) -> str:
-    """Returns the text at a JSON Pointer (RFC 6901), or an empty text."""
+def holds(condition: Mapping[str, Any], claims: Mapping[str, Any]) -> bool:
+    """Returns whether claims meet a condition of the federation's file."""
+    value = member(claims, condition["at"]) if "at" in condition else _ABSENT
+    match condition:
+        case {"any": conditions}:
+            return any(holds(one, claims) for one in conditions)
+        case {"all": conditions}:
+            return all(holds(one, claims) for one in conditions)
+        case {"not": other}:
+            return not holds(other, claims)
+        case {"one_of": texts}:
+            return value in texts
+        case {"starts_with": start}:
+            return isinstance(value, str) and value.startswith(start)
+        case {"ends_with": end}:
+            return isinstance(value, str) and value.endswith(end)
+        case {"same_as": pointer, "ending": end}:
+            stem = member(claims, pointer)
+            return isinstance(stem, str) and value == stem + end
+        case {"same_as": pointer, "beginning": start}:
+            rest = member(claims, pointer)
+            is_begun = isinstance(value, str) and value.startswith(start)
+            return is_begun and isinstance(rest, str) and value[len(start) :].lower() == rest.lower()
+        case {"same_as": pointer}:
+            return value is not _ABSENT and value == member(claims, pointer)
+        case {"at": _, **others} if not others:
+            return value is not _ABSENT
+    raise ExequaturError("the global token is not sent, because `home_regions` has an unknown rule: update the library")
+
+
+def member(claims: Mapping[str, Any], pointer: str) -> Any:
+    """Returns the value at a JSON Pointer (RFC 6901), or `_ABSENT`."""
     found: Any = claims
     for name in pointer.split("/")[1:]:
-        found = found.get(name.replace("~1", "/").replace("~0", "~")) if isinstance(found, Mapping) else None
-    return found if isinstance(found, str) else ""
+        name = name.replace("~1", "/").replace("~0", "~")
+        found = found.get(name, _ABSENT) if isinstance(found, Mapping) else _ABSENT
+    return found

@@ -14,6 +14,7 @@ class Federation:
 
     def __init__(self, home_regions):
         self.requests, self.answers, self.issued, self.standing_in = [], {}, {}, False
+        self.home_says = None
         self.lock, self.stopped = threading.Lock(), threading.Event()
         self.servers = {name: self._start(name) for name in ("eu", "us", "ap")}
         regions = {name: {"issuer": self.url(name), "stand_ins": []} for name in self.servers}
@@ -76,6 +77,8 @@ class Federation:
             handler.wfile.write(body.encode())
 
     def _usual(self, issuer, endpoint, form):
+        if endpoint == "in-service" and issuer == "eu":
+            return self.home_says or {"status": 503 if self.standing_in else 204}
         if endpoint == "in-service":
             return {"status": 204 if self.standing_in else 503}
         if "audience" in form:

@@ -32,13 +32,16 @@ class ClientTest(unittest.TestCase):
         clock = SimpleNamespace(
             monotonic=lambda: self.now, time=lambda: self.now, sleep=lambda seconds: self.assertEqual(seconds, 0)
         )
-        self.enterContext(mock.patch("exequatur_client.client.time", clock))
+        for module in "client", "global_token", "region":
+            self.enterContext(mock.patch(f"exequatur_client.{module}.time", clock))
         # A region does not count as silent because the machine pauses.
         self.enterContext(mock.patch("exequatur_client.global_token.SILENCE_SECONDS", 60))
+        self.enterContext(mock.patch("exequatur_client.region.QUESTION_SECONDS", 60))
 
-    def client(self, secret="a secret", key=None, observe=None):
+    def client(self, secret="a secret", key=None, observe=None, secret_to_stand_ins=True):
         credentials = {name: ("shop", secret) for name in ("eu", "us", "ap")}
-        return Client(self.federation.file, credentials, CASES["services"], key, observe)
+        options = {"secret_to_stand_ins": True} if secret_to_stand_ins else {}
+        return Client(self.federation.file, credentials, CASES["services"], key, observe, **options)
 
     def received(self):
         """Returns the new requests."""
@@ -55,13 +58,14 @@ class Cases(ClientTest):
 
     def run_case(self, case):
         home = {"address": {"home/region": case["home"]}} if "home" in case else {}
-        claims = {"iss": case.get("issuer", "https://login.example"), **home}
-        token = "opaque" if case.get("opaque") else global_token(claims)
         other = {"address": {"home/region": case["with_claims"]}} if isinstance(case.get("with_claims"), str) else {}
-        known = {**claims, **other} if "with_claims" in case else None
-        current = None if case.get("logged_out") else token
-        client, last = self.client(), None
+        client, last = self.client(secret_to_stand_ins=case.get("secret_to_stand_ins", True)), None
         for call in case["calls"]:
+            claims = {"iss": case.get("issuer", "https://login.example"), **home, **call.get("claims", {})}
+            token = "opaque" if case.get("opaque") else global_token(claims)
+            known = {**claims, **other} if "with_claims" in case else None
+            current = None if case.get("logged_out") else token
+            self.federation.home_says = {"status": call["home_says"]} if "home_says" in call else None
             self.now += call.get("after", 0)
             self.federation.answers = copy.deepcopy(call.get("answers", {}))
             self.federation.standing_in = call.get("standing_in", False)
@@ -106,6 +110,30 @@ class Details(ClientTest):
         self.enterContext(mock.patch("exequatur_client.region.TIMEOUT", (3, 600)))
         self.enterContext(mock.patch("exequatur_client.global_token.SILENCE_SECONDS", 0))
         self.assertEqual(self.client().token_for("https://eu.example", token).text, "us/for/eu 1")
+
+    def test_a_silent_home_region_is_asked_every_five_seconds(self):
+        self.federation.answers, self.federation.standing_in = {"eu": [{"hang_up": True}]}, True
+        client, get, asked = self.client(), requests.get, []
+
+        def silent_at_home(url, **options):
+            if url != self.federation.url("eu/in-service"):
+                return get(url, **options)
+            asked.append(self.now)
+            raise requests.ReadTimeout
+
+        with mock.patch("requests.get", silent_at_home):
+            for self.now in 1000, 1004, 1005:
+                token = global_token({"iss": "https://login.example", "address": {"home/region": "EU"}, "n": self.now})
+                self.assertIn("us/for/eu", client.token_for("https://eu.example", token).text)
+        self.assertEqual(asked, [1000, 1005])
+
+    def test_a_client_with_a_key_needs_no_permission_for_a_stand_in(self):
+        jwk = ECKey.generate_key("P-256").as_dict(private=True) | {"alg": "ES256", "kid": "k"}
+        self.federation.answers, self.federation.standing_in = {"eu": [{"hang_up": True}]}, True
+        token = global_token({"iss": "https://login.example", "address": {"home/region": "EU"}})
+        self.client(jwk, secret_to_stand_ins=False).token_for("https://eu.example", token)
+        assertion = self.verified(self.received()[-1]["form"]["client_assertion"], jwk)
+        self.assertEqual(assertion["aud"], self.federation.url("us/for/eu"))
 
     def test_simultaneous_calls_send_one_request(self):
         client, token = self.client(), global_token({"iss": "https://staff.example"})

@@ -64,7 +64,7 @@ def main(plan):
     lead(plan.get("nodes", {}))
     credentials = {region: (plan["client"], plan["secret"]) for region in plan["federation"]["regions"]}
     key = ECKey.generate_key("P-256").as_dict(private=True) | {"alg": "ES256"}
-    client = Client(plan["federation"], credentials, plan["services"], key)
+    client = Client(plan["federation"], credentials, plan["services"], key, secret_to_stand_ins=True)
     if plan.get("repeat"):
         repeat(client, plan["resources"][0])
     people = plan["people"].items()

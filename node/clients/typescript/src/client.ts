@@ -21,6 +21,11 @@ export interface ClientOptions {
   dpop?: DPoPHandle;
   /** Receives the outcome of each attempt that a stand-in can serve, for the report of a drill. */
   observe?: (seen: Observation) => void;
+  /**
+   * A stand-in may receive the client's secret, and could use it in the home region. Without this, only a client with a
+   * key uses stand-ins.
+   */
+  secretToStandIns?: boolean;
 }
 
 /** The outcome of an attempt to get a token: the client's id, and the time in seconds since 1970. */
@@ -72,7 +77,8 @@ export class Client {
     for (const [name, own] of Object.entries(credentials)) {
       const { issuer, stand_ins } = known.get(name)!;
       const region = new Region(name, issuer, own, options.dpop);
-      region.standIns.push(...stand_ins.map((url) => new Region(name, url, own, options.dpop)));
+      const getsSecret = options.secretToStandIns ?? false;
+      region.standIns.push(...stand_ins.map((url) => new Region(name, url, own, options.dpop, getsSecret)));
       this.#regions.set(name, region);
     }
   }

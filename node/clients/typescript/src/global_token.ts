@@ -11,6 +11,10 @@ const TOKEN_EXCHANGE = 'urn:ietf:params:oauth:grant-type:token-exchange';
 const TOKEN_TYPE = 'urn:ietf:params:oauth:token-type:';
 /** The time without an answer after which the home region's stand-ins are asked. */
 const SILENCE_MS = 3_000;
+/** The number of subjects in a row for which an entry of the file must name the wrong region before it is paused. */
+const WRONG_SUBJECTS = 3;
+/** The time for which such an entry is not used. */
+const WRONG_PAUSE_SECONDS = 60;
 
 export type Claims = Record<string, unknown>;
 
@@ -18,21 +22,39 @@ export type Claims = Record<string, unknown>;
 export interface Federation {
   regions: Record<string, { issuer: string; stand_ins: string[] }>;
   /** For each provider, by its issuer, how its tokens name the home region. */
-  home_regions: Record<string, { from: string; map: Record<string, string> } | { fixed: string }>;
+  home_regions: Record<string, HomeRule & { services?: { fixed: string; when: Condition } }>;
+}
+
+type HomeRule = { from: string; map: Record<string, string> } | { fixed: string };
+
+/** A condition on claims. With `at` alone, the claim must exist. */
+interface Condition {
+  any?: Condition[];
+  all?: Condition[];
+  not?: Condition;
+  at?: string;
+  one_of?: string[];
+  starts_with?: string;
+  ends_with?: string;
+  same_as?: string;
+  /** The claim is this text followed by that of `same_as`, in any letter case. */
+  beginning?: string;
+  ending?: string;
 }
 
 /** Says which region is the home region, by `home_regions` of the federation's file. */
 export class HomeRegions {
   readonly #providers: Map<string, Federation['home_regions'][string]>;
-  readonly #wrong = new Set<string>();
+  readonly #wrong = new Map<string, Set<string>>();
+  readonly #pausedUntil = new Map<string, number>();
 
   constructor(providers: Federation['home_regions']) {
     this.#providers = new Map(Object.entries(providers));
   }
 
   /** Returns the home region, and the entry that names it: the provider and the value of its claim. */
-  find(claims: Claims): { name: string; entry: string } {
-    const issuer = String(claims['iss']);
+  find(claims: Claims, mayBeService: boolean): { name: string; entry: string } {
+    const issuer = typeof claims['iss'] === 'string' ? claims['iss'] : '';
     const rule = this.#providers.get(issuer);
     if (!rule) {
       throw new ExequaturError(
@@ -40,21 +62,39 @@ export class HomeRegions {
           `${[...this.#providers.keys()]}. Get the file from a region that accepts this provider`,
       );
     }
-    const value = 'from' in rule ? member(claims, rule.from) : '';
-    const name = 'from' in rule ? new Map(Object.entries(rule.map)).get(value) : rule.fixed;
-    const entry = JSON.stringify([issuer, value]);
-    if (name === undefined || this.#wrong.has(entry)) {
+    const services = mayBeService && rule.services && holds(rule.services.when, claims) ? rule.services : undefined;
+    const applied: HomeRule = services ?? rule;
+    const value = 'from' in applied ? member(claims, applied.from) : Boolean(services);
+    const name = 'from' in applied ? new Map<unknown, string>(Object.entries(applied.map)).get(value) : applied.fixed;
+    if (name === undefined) {
       throw new ExequaturError(
         'the global token is not sent, because its home region is unknown: compare the claim ' +
           `\`${'from' in rule ? rule.from : 'iss'}\` with \`home_regions\`, and get the newest file from the operators`,
       );
     }
+    const entry = JSON.stringify([issuer, value]);
+    if (performance.now() < (this.#pausedUntil.get(entry) ?? -Infinity)) {
+      throw new ExequaturError(
+        `the global token is not sent, because \`${name}\` was not the home region of the last ${WRONG_SUBJECTS} ` +
+          'such subjects, although `home_regions` names it: get the newest file from the operators. The client tries ' +
+          `again within ${WRONG_PAUSE_SECONDS} s`,
+      );
+    }
     return { name, entry };
   }
 
-  /** Stops using an entry, because the region that it names is not the home region. */
-  forget(entry: string): void {
-    this.#wrong.add(entry);
+  /** Records that an entry has named the right region. */
+  confirm(entry: string): void {
+    this.#wrong.delete(entry);
+  }
+
+  /** Records that an entry has named the wrong region. One subject may have moved; several show a wrong file. */
+  doubt(entry: string, subject: string): void {
+    const subjects = (this.#wrong.get(entry) ?? new Set<string>()).add(subject);
+    this.#wrong.set(entry, subjects);
+    if (subjects.size < WRONG_SUBJECTS) return;
+    this.#wrong.delete(entry);
+    this.#pausedUntil.set(entry, performance.now() + 1000 * WRONG_PAUSE_SECONDS);
   }
 }
 
@@ -62,6 +102,7 @@ export class HomeRegions {
 export class GlobalToken {
   readonly home: Region;
   readonly #entry: string;
+  readonly #subject: unknown;
   readonly #homes: HomeRegions;
   readonly #parameters: { subject_token: string; subject_token_type: string };
 
@@ -72,7 +113,13 @@ export class GlobalToken {
     homes: HomeRegions,
     region: (name: string) => Region,
   ) {
-    const { name, entry } = homes.find(claimsOf(text, claims));
+    const own = claimsOf(text);
+    const known = own ?? claims;
+    if (!known) {
+      throw new ExequaturError("the global token is not a JWT: pass the claims of the person's ID token as `claims`");
+    }
+    const { name, entry } = homes.find(known, own !== undefined);
+    this.#subject = known['sub'];
     this.home = region(name);
     this.#entry = entry;
     this.#homes = homes;
@@ -82,7 +129,7 @@ export class GlobalToken {
   /** Returns a token for a service of the home region. */
   async exchangeForService(resource: string, scope: string | undefined): Promise<Token> {
     const parameters = { resource, scope, ...this.#parameters };
-    // During an outage, only the first request waits for the home region.
+    // During an outage, the home region gets the question whether it serves, and no token.
     let standIn = this.home.isAway ? await this.home.servingStandIn() : undefined;
     if (!standIn) {
       try {
@@ -93,7 +140,7 @@ export class GlobalToken {
         }
         standIn = answer;
       } catch (error) {
-        standIn = error instanceof Unavailable ? await this.home.servingStandIn() : undefined;
+        standIn = error instanceof Unavailable && error.isOutage ? await this.home.servingStandIn() : undefined;
         if (!standIn) throw error;
       }
       this.home.isAway = true;
@@ -124,32 +171,65 @@ export class GlobalToken {
 
   async #askHome(parameters: Record<string, string | undefined>): Promise<Token> {
     try {
-      return await this.home.request(TOKEN_EXCHANGE, parameters);
+      const token = await this.home.request(TOKEN_EXCHANGE, parameters);
+      this.#homes.confirm(this.#entry);
+      return token;
     } catch (error) {
-      if (error instanceof ExequaturError && error.id === 'home_region_elsewhere') this.#homes.forget(this.#entry);
+      if (error instanceof ExequaturError && error.id === 'home_region_elsewhere') {
+        const digest = await crypto.subtle.digest('SHA-256', new TextEncoder().encode(JSON.stringify([this.#subject])));
+        this.#homes.doubt(this.#entry, String(new Uint8Array(digest)));
+      }
       throw error;
     }
   }
 }
 
-/** Returns the claims of a JWT, which the home region verifies, or `ofOpaque` for another token. */
-function claimsOf(token: string, ofOpaque: Claims | undefined): Claims {
+/** Returns the claims of a JWT, which the home region verifies, or undefined for another token. */
+function claimsOf(token: string): Claims | undefined {
   try {
     const payload = atob((token.split('.')[1] ?? '').replaceAll('-', '+').replaceAll('_', '/'));
-    return JSON.parse(new TextDecoder().decode(Uint8Array.from(payload, (char) => char.charCodeAt(0))));
+    const claims: unknown = JSON.parse(new TextDecoder().decode(Uint8Array.from(payload, (c) => c.charCodeAt(0))));
+    return isObject(claims) ? claims : undefined;
   } catch {
-    if (ofOpaque) return ofOpaque;
+    return undefined;
   }
-  throw new ExequaturError("the global token is not a JWT: pass the claims of the person's ID token as `claims`");
 }
 
-/** Returns the text at a JSON Pointer (RFC 6901), or an empty text. */
-function member(claims: Claims, pointer: string): string {
+/** Returns whether claims meet a condition of the federation's file. */
+function holds(condition: Condition, claims: Claims): boolean {
+  const { any, all, not, at, one_of, starts_with, ends_with, same_as, beginning, ending } = condition;
+  if (any) return any.some((one) => holds(one, claims));
+  if (all) return all.every((one) => holds(one, claims));
+  if (not) return !holds(not, claims);
+  const value = at === undefined ? undefined : member(claims, at);
+  if (one_of) return typeof value === 'string' && one_of.includes(value);
+  if (starts_with !== undefined) return typeof value === 'string' && value.startsWith(starts_with);
+  if (ends_with !== undefined) return typeof value === 'string' && value.endsWith(ends_with);
+  if (same_as !== undefined) {
+    const other = member(claims, same_as);
+    if (ending !== undefined) return typeof other === 'string' && value === other + ending;
+    if (beginning !== undefined) {
+      if (typeof value !== 'string' || typeof other !== 'string' || !value.startsWith(beginning)) return false;
+      return value.slice(beginning.length).toLowerCase() === other.toLowerCase();
+    }
+    return value !== undefined && JSON.stringify(value) === JSON.stringify(other);
+  }
+  if (at !== undefined && Object.keys(condition).length === 1) return value !== undefined;
+  throw new ExequaturError(
+    'the global token is not sent, because `home_regions` has an unknown rule: update the library',
+  );
+}
+
+/** Returns the value at a JSON Pointer (RFC 6901). */
+function member(claims: Claims, pointer: string): unknown {
   let found: unknown = claims;
   for (const name of pointer.split('/').slice(1)) {
     const key = name.replaceAll('~1', '/').replaceAll('~0', '~');
-    const isObject = typeof found === 'object' && found !== null && Object.hasOwn(found, key);
-    found = isObject ? (found as Claims)[key] : undefined;
+    found = isObject(found) && Object.hasOwn(found, key) ? found[key] : undefined;
   }
-  return typeof found === 'string' ? found : '';
+  return found;
+}
+
+function isObject(value: unknown): value is Claims {
+  return typeof value === 'object' && value !== null && !Array.isArray(value);
 }

@@ -4,6 +4,10 @@ import * as oauth from 'oauth4webapi';
 
 /** The time that a region has to answer. */
 const TIMEOUT_MS = 10_000;
+/** The time that a home region has to say whether it serves. */
+const QUESTION_MS = 2_000;
+/** The time after which a home region that was silent is asked again. */
+const SILENT_PAUSE_MS = 5_000;
 /** A border grant is no access token, and has a type of its own (RFC 8693 section 2.2.1). */
 const GRANT_TYPE = { n_a: () => {} };
 
@@ -24,6 +28,8 @@ export class LoginNeeded extends ExequaturError {
 /** The region cannot answer now. Try again after `retryAfter` seconds, if it is set. */
 export class Unavailable extends ExequaturError {
   retryAfter?: number;
+  /** False if the region only limits this client's requests (status 429). */
+  isOutage = true;
 }
 
 /** An access token, as the region answers. */
@@ -49,12 +55,14 @@ interface Refusal {
 export class Region {
   readonly standIns: Region[] = [];
   isAway = false;
+  #silentUntil = -Infinity;
 
   constructor(
     readonly name: string,
     readonly issuer: string,
     readonly credentials: Credentials,
     readonly dpop: oauth.DPoPHandle | undefined,
+    readonly getsSecret = true,
   ) {
     if (!issuer.startsWith('https://') && !isLocal(issuer)) {
       throw new TypeError(`the issuer of the region \`${name}\` must be an HTTPS address: \`${issuer}\``);
@@ -67,7 +75,7 @@ export class Region {
     const client = { client_id: this.credentials.id };
     const sent = Object.entries(parameters).filter((pair): pair is [string, string] => pair[1] !== undefined);
     const post = () => oauth.genericTokenEndpointRequest(
-      server, client, this.credentials.auth, grantType, new URLSearchParams(sent), {
+      server, client, this.#authenticate, grantType, new URLSearchParams(sent), {
         [oauth.customFetch]: (url, init) => this.#fetch(url, { ...init, redirect: 'manual' } as RequestInit),
         [oauth.allowInsecureRequests]: isLocal(this.issuer),
         ...(this.dpop && { DPoP: this.dpop }),
@@ -88,14 +96,44 @@ export class Region {
     });
   }
 
-  /** Returns the stand-in that serves this region's people now. The question contains nothing of a person. */
+  /** Adds the client's credentials to a request. Throws if they contain a secret that this issuer may not get. */
+  readonly #authenticate: oauth.ClientAuth = async (server, client, body, headers) => {
+    await this.credentials.auth(server, client, body, headers);
+    if (this.getsSecret || !(body.has('client_secret') || headers.has('authorization'))) return;
+    throw new Unavailable(
+      `the region \`${this.name}\` is out of service, and its stand-in ${this.issuer} is not used, because the ` +
+        "client's secret is valid at home too: authenticate with a key, or set `secretToStandIns`",
+    );
+  };
+
+  /**
+   * Returns the stand-in that serves this region's people, unless the region itself does. The questions contain nothing
+   * of a person.
+   */
   async servingStandIn(): Promise<Region | undefined> {
     for (const standIn of this.standIns) {
-      const question = standIn.#fetch(`${standIn.issuer}/in-service`, { redirect: 'manual' });
-      const answer = await question.catch(() => undefined);
-      if (answer?.status === 204) return standIn;
+      const status = await standIn.#askInService(TIMEOUT_MS).catch(() => undefined);
+      if (status === 204) return (await this.#isOutOfService()) ? standIn : undefined;
     }
     return undefined;
+  }
+
+  /** Returns whether the region answers `/in-service` with a server error, or not at all. */
+  async #isOutOfService(): Promise<boolean> {
+    if (performance.now() < this.#silentUntil) return true;
+    try {
+      return (await this.#askInService(QUESTION_MS)) >= 500;
+    } catch (error) {
+      if ((error as Error).name === 'TimeoutError') this.#silentUntil = performance.now() + SILENT_PAUSE_MS;
+      return true;
+    }
+  }
+
+  async #askInService(timeout: number): Promise<number> {
+    const signal = AbortSignal.timeout(timeout);
+    const { status, body } = await fetch(`${this.issuer}/in-service`, { redirect: 'manual', signal });
+    void body?.cancel().catch(() => {});
+    return status;
   }
 
   /** Sends a request, and reads the whole answer in time. */
@@ -116,7 +154,8 @@ export class Region {
     const message = `the region \`${this.name}\` issues no token: ${said} What to do: ${address}`;
     if (status === 429 || status >= 500) {
       const wait = headers.get('retry-after') ?? '';
-      return Object.assign(new Unavailable(message, id), /^\d+$/.test(wait) && { retryAfter: Number(wait) });
+      const retry = /^\d+$/.test(wait) && { retryAfter: Number(wait) };
+      return Object.assign(new Unavailable(message, id), retry, { isOutage: status !== 429 });
     }
     const ended = ['subject_token_expired', 'refresh_token_unacceptable', 'refresh_token_reused'];
     if (refusal.error === 'insufficient_user_authentication' || ended.includes(id ?? '')) {

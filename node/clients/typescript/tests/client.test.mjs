@@ -26,10 +26,10 @@ afterEach(() => {
   federation.stop();
 });
 
-function client(auth = oauth.ClientSecretBasic('a secret'), dpop = undefined, observe = undefined) {
+function client(auth = oauth.ClientSecretBasic('a secret'), dpop = undefined, observe = undefined, isAllowed = true) {
   const credentials = Object.fromEntries(['eu', 'us', 'ap'].map((region) => [region, { id: 'shop', auth }]));
   const options = { services: CASES.services, ...(dpop && { dpop }), ...(observe && { observe }) };
-  return new Client(federation.file, credentials, options);
+  return new Client(federation.file, credentials, { ...options, ...(isAllowed && { secretToStandIns: true }) });
 }
 
 /** Returns the new requests. */
@@ -38,15 +38,18 @@ function received() {
 }
 
 for (const row of CASES.cases) {
-  test(row.name, async () => {
+  test(row.name, async (context) => {
+    // A region does not count as silent because the machine pauses.
+    context.mock.method(AbortSignal, 'timeout', () => new AbortController().signal);
     const address = row.home && { 'home/region': row.home };
-    const claims = { iss: row.issuer ?? 'https://login.example', ...(address && { address }) };
-    const token = row.opaque ? 'opaque' : globalToken(claims);
     const other = typeof row.with_claims === 'string' && { address: { 'home/region': row.with_claims } };
-    const known = row.with_claims && { ...claims, ...other };
-    const shop = client();
+    const shop = client(undefined, undefined, undefined, row.secret_to_stand_ins);
     let last;
     for (const call of row.calls) {
+      const claims = { iss: row.issuer ?? 'https://login.example', ...(address && { address }), ...call.claims };
+      const token = row.opaque ? 'opaque' : globalToken(claims);
+      const known = row.with_claims && { ...claims, ...other };
+      federation.homeSays = call.home_says && { status: call.home_says };
       now += call.after ?? 0;
       federation.answers = structuredClone(call.answers ?? {});
       federation.standingIn = call.standing_in ?? false;
@@ -106,6 +109,37 @@ test('after three seconds without an answer, the stand-in is asked', async () =>
     assert.equal((await pending).access_token, 'us/for/eu 1');
   } finally {
     mock.timers.reset();
+  }
+});
+
+test('a silent home region is asked every five seconds', async (context) => {
+  federation.answers = { eu: [{ hang_up: true }] };
+  federation.standingIn = true;
+  const [shop, connect, asked, start] = [client(), fetch, [], now];
+  context.mock.method(globalThis, 'fetch', async (url, init) => {
+    if (url !== federation.url('eu/in-service')) return connect(url, init);
+    asked.push(now - start);
+    throw new DOMException('too late', 'TimeoutError');
+  });
+  for (now of [start, start + 4, start + 5]) {
+    const token = globalToken({ iss: 'https://login.example', address: { 'home/region': 'EU' }, now });
+    assert.match((await shop.tokenFor('https://eu.example', token)).access_token, /^us\/for\/eu/);
+  }
+  assert.deepEqual(asked, [0, 5]);
+});
+
+test('without permission, a stand-in gets assertions, and no secret in any form', async () => {
+  const { privateKey } = await oauth.generateKeyPair('ES256');
+  const token = globalToken({ iss: 'https://login.example', address: { 'home/region': 'EU' } });
+  federation.standingIn = true;
+  for (const [auth, last] of [
+    [oauth.PrivateKeyJwt(privateKey), 'us/for/eu exchange'],
+    [oauth.ClientSecretPost('a secret'), 'eu in-service'],
+  ]) {
+    federation.answers = { eu: [{ hang_up: true }] };
+    await client(auth, undefined, undefined, false).tokenFor('https://eu.example', token).catch(() => {});
+    const { issuer, kind } = received().at(-1);
+    assert.equal(`${issuer} ${kind}`, last);
   }
 });
 

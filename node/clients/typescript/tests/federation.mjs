@@ -10,6 +10,7 @@ export class Federation {
   answers = {};
   issued = {};
   standingIn = false;
+  homeSays;
   #servers = {};
 
   static async start(homeRegions) {
@@ -57,6 +58,7 @@ export class Federation {
   }
 
   #usual(issuer, endpoint, form) {
+    if (endpoint === 'in-service' && issuer === 'eu') return this.homeSays ?? { status: this.standingIn ? 503 : 204 };
     if (endpoint === 'in-service') return { status: this.standingIn ? 204 : 503 };
     if (form.audience) return { status: 200, body: GRANT };
     this.issued[issuer] = (this.issued[issuer] ?? 0) + 1;

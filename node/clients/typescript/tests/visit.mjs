@@ -40,7 +40,7 @@ async function ask(globalToken, resource, refused) {
 const own = { id: plan.client, auth: oauth.ClientSecretBasic(plan.secret) };
 const credentials = Object.fromEntries(Object.keys(plan.federation.regions).map((region) => [region, own]));
 const dpop = oauth.DPoP({ client_id: plan.client }, await oauth.generateKeyPair('ES256'));
-const client = new Client(plan.federation, credentials, { services: plan.services, dpop });
+const client = new Client(plan.federation, credentials, { services: plan.services, dpop, secretToStandIns: true });
 
 for (let last = '', outcome, token; plan.repeat; last = outcome) {
   [outcome, token] = await ask(Object.values((await readPlan()).people)[0], plan.resources[0], token);
