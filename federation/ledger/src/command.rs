@@ -128,13 +128,24 @@ replicable! {
         Cutoff,
         /// Revokes everything that was issued before this entry, and prevents new tokens until the
         /// block is lifted or expires.
-        Block,
-        /// Ends a block. Everything issued before this entry stays revoked.
-        Lift,
+        Block(BlockId),
+        /// Ends the block with this id, and no other. Everything issued before this entry stays
+        /// revoked.
+        Lift(BlockId),
         /// Ends the logins of a session or person, with everything issued for them before this
         /// entry. The ledger keeps it for this number of hours and in a few bytes, because there
         /// are millions a day. The logins ended as many hours before `expires_at`.
         Logout(u8),
+    }
+}
+
+replicable! {
+    /// Identifies a block among those of its target. A later block has a greater id: the time of
+    /// its request in microseconds since 1970.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    pub struct BlockId {
+        /// The number.
+        pub number: u64,
     }
 }
 
@@ -418,6 +429,14 @@ replicable! {
     }
 }
 
+impl Revoke {
+    /// Returns whether the revocation ends a block. No other one permits more than before.
+    #[must_use]
+    pub const fn is_lift(&self) -> bool {
+        matches!(self.mode, Mode::Lift(_))
+    }
+}
+
 impl Command {
     /// Returns the kind of frame that contains the command.
     #[must_use]
@@ -443,10 +462,14 @@ impl Command {
         }
     }
 
-    /// Returns whether the region's identity key must sign the command. Revocations and ticks are
-    /// accepted without a signature from the authenticated peer that sends them.
+    /// Returns whether the region's identity key must sign the command. Ticks, and revocations
+    /// other than lifts, are accepted without a signature from the authenticated peer that sends
+    /// them.
     #[must_use]
     pub const fn is_signed(&self) -> bool {
-        !matches!(self, Self::Revoke(_) | Self::Tick(_))
+        if let Self::Revoke(revoke) = self {
+            return revoke.is_lift();
+        }
+        !matches!(self, Self::Tick(_))
     }
 }

@@ -35,7 +35,7 @@ pub use agreement::{Agreement, DigestVerdict, StateDigest};
 pub use batch::{BATCH_BYTES_MAX, Batch, BatchBuilder};
 pub use clocks::clocks_agree;
 pub use command::{
-    AcknowledgeKey, ActivateConfig, ActivateKey, AnchorCheckpoint, AnnounceConfig,
+    AcknowledgeKey, ActivateConfig, ActivateKey, AnchorCheckpoint, AnnounceConfig, BlockId,
     COSIGNATURES_MAX, Command, ConfigScope, Cosign, Cosignature, FOUNDERS_MAX, Genesis, Join,
     Leave, LogName, Mode, PROOF_HASHES_MAX, PolicyVersion, PublishKey, REGIONS_MAX, RaiseLevel,
     RegionEntry, RegionState, RetireKey, Revoke, RevokeKey, RevokeRegion, STAND_INS_MAX,

@@ -7,7 +7,7 @@ use exequatur_core::{fixed::Fixed, region::RegionNumber, replicable, time::UnixT
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    Command, EnvelopeError, Kind, Signature,
+    Command, EnvelopeError, Kind, Revoke, Signature,
     envelope::{self, Envelope, FORMAT},
 };
 use crate::membership::{ClusterId, NodeId};
@@ -29,7 +29,8 @@ replicable! {
         /// The proposing node.
         pub node: NodeId,
         /// A counter of the node's proposals, so that a proposal that is sent twice is applied
-        /// once. It is ignored for ticks, and for revocations, which are idempotent by content.
+        /// once. It is ignored for ticks, and for unsigned revocations, which are idempotent by
+        /// content.
         pub serial: u64,
         /// Feature level whose rules the node applies.
         pub level: u16,
@@ -136,6 +137,23 @@ impl Proposal {
             return Err(EnvelopeError::Body);
         };
         Ok(Self { header, command, signature })
+    }
+}
+
+impl Revoke {
+    /// Returns the canonical form of the revocation, as in a proposal.
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        write(&mut bytes, self);
+        bytes
+    }
+
+    /// Reads the result of [`Self::to_bytes`]. Returns `None` for any other bytes.
+    #[must_use]
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let (revoke, rest) = read_canonical(bytes).ok()?;
+        rest.is_empty().then_some(revoke)
     }
 }
 

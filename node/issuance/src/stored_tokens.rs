@@ -159,7 +159,12 @@ impl StoredTokens {
         else {
             return Ok(None);
         };
-        let content = self.keys.own.open_stored(&id, &sealed)?;
+        let content = self.keys.own.open_stored(&id, &sealed).inspect_err(|error| {
+            // Another node may have a newer key.
+            if !matches!(error, UnsealError::KeyUnknown { .. }) {
+                self.store.report_row("stored_token");
+            }
+        })?;
         Ok(Some(serde_json::from_slice(&content)?))
     }
 }

@@ -339,7 +339,7 @@ pub(super) mod tests {
     use exequatur_core::{fixed::List, region::RegionNumber, time::UnixTime};
     use exequatur_exchange::{
         audit::{Frontier, Salts, seal},
-        seal::{Ancestor, ClientReference, SubjectDigest},
+        seal::{Ancestor, ClientReference, RowMac, SubjectDigest},
     };
     use exequatur_issuance::audit::faulty::FaultyStore;
     use exequatur_platform::clock::testing::HandClock;
@@ -368,6 +368,7 @@ pub(super) mod tests {
                 trailer: trailer.to_bytes(),
                 kid: None,
                 abroad: false,
+                mac: RowMac::default(),
             }),
             ..Append::default()
         }

@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 use exequatur_cluster::consensus::{Answer, Consensus};
 use exequatur_core::time::Ttl;
 use exequatur_exchange::revocation::{DeliveryOutcome, Revocation};
-use exequatur_ledger::{Mode, Objection, Proposal, Revoke, StatusTarget, Target};
+use exequatur_ledger::{Mode, Objection, Revoke, StatusTarget, Target};
 use exequatur_platform::{
     clock::Clock,
     entropy::{Entropy, EntropyError, draw},
@@ -101,11 +101,11 @@ impl Outbox {
     /// Creates the rows for the revocations of one request.
     pub fn draft(&self, revocations: Vec<Revoke>) -> Result<Draft, EntropyError> {
         let holder = self.consensus.own().node.bits();
-        let proposals = self.consensus.draft(revocations);
+        let now = self.clock.now();
         let receipt = receipt(self.clock.moment().wall, draw(self.entropy.as_ref())?);
-        let rows = (0..).zip(proposals).filter_map(|(position, proposal)| {
-            let until = proposal.header.proposed_at.plus(LEASE);
-            OutboxRow::new(OutboxKey { receipt, position }, proposal, Lease { holder, until })
+        let lease = Lease { holder, until: now.plus(LEASE) };
+        let rows = (0..).zip(revocations).map(|(position, revoke)| {
+            OutboxRow::new(OutboxKey { receipt, position }, revoke, now, lease)
         });
         Ok(Draft { receipt, rows: rows.collect() })
     }
@@ -117,9 +117,15 @@ impl Outbox {
     /// Returns the first other objection that the ledger would raise now.
     pub fn check(&self, draft: &Draft) -> Result<(), Objection> {
         let view = self.consensus.view();
-        draft.proposals().try_for_each(|proposal| match view.ledger.check(proposal) {
-            Err(Objection::TableFull) => Ok(()),
-            checked => checked,
+        // A lift is signed only when it is sent. It needs the authority of a cut-off of its target.
+        let unsigned = draft.rows.iter().map(|OutboxRow { revoke, .. }| {
+            if revoke.is_lift() { Revoke { mode: Mode::Cutoff, ..*revoke } } else { *revoke }
+        });
+        self.consensus.draft(unsigned).iter().try_for_each(|proposal| {
+            match view.ledger.check(proposal) {
+                Err(Objection::TableFull) => Ok(()),
+                checked => checked,
+            }
         })
     }
 
@@ -156,10 +162,6 @@ impl Draft {
     #[must_use]
     pub fn receipt(&self) -> String {
         base64url(&self.receipt)
-    }
-
-    fn proposals(&self) -> impl Iterator<Item = &Proposal> {
-        self.rows.iter().map(|row| &row.proposal)
     }
 }
 

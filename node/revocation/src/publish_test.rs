@@ -8,7 +8,7 @@ use exequatur_core::{
     region::{RegionId, RegionNumber},
     time::Moment,
 };
-use exequatur_exchange::revocation::Revocation;
+use exequatur_exchange::{revocation::Revocation, seal::RowMac};
 use exequatur_keystore::{
     HeldKey, KeyStore as _, Outage, Purpose, Signing,
     software::{SoftwareConfig, SoftwareKeyStore},
@@ -127,7 +127,13 @@ impl Lab {
 
     async fn draw(&self, list_id: u64, seed: Option<[u8; 32]>) {
         let now = self.clock.now();
-        let list = StatusList { list_id, drawn_at: now, used_at: now, decoy_seed: seed };
+        let list = StatusList {
+            list_id,
+            drawn_at: now,
+            used_at: now,
+            decoy_seed: seed,
+            mac: RowMac::default(),
+        };
         assert!(self.store.draw_status_list(list).await.unwrap());
     }
 

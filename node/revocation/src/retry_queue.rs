@@ -2,11 +2,22 @@
 
 use std::{collections::BTreeMap, ops::Bound};
 
-use exequatur_ledger::{Mode, Rejection, Revoke};
+use exequatur_ledger::{Rejection, Revoke};
 use exequatur_store::OutboxKey;
 
 /// The maximum number of rows that are sent at once. One full ledger entry holds a few hundred.
 const SEND_MAX: usize = 1_024;
+/// The maximum number of lifts that are sent at once. The ledger remembers 64 serials of a node.
+const LIFTS_MAX: usize = 16;
+
+/// The reason why a revocation is postponed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Hindrance {
+    #[error(transparent)]
+    Rejected(Rejection),
+    #[error("the region's identity key cannot sign the lift of a block: check the key store")]
+    Unsigned,
+}
 
 /// The revocations that one node has to send. A revocation that the federation cannot accept now is
 /// postponed, so that rows that wait for days, for example because a table is full, do not delay
@@ -16,7 +27,7 @@ pub(super) struct Waiting {
     due: BTreeMap<OutboxKey, Revoke>,
     put_off: BTreeMap<OutboxKey, Revoke>,
     /// The reason why the last postponed revocation was not accepted.
-    why: Option<Rejection>,
+    why: Option<Hindrance>,
     /// The last postponed revocation that became due again.
     tried: Option<OutboxKey>,
 }
@@ -29,7 +40,7 @@ impl Waiting {
     }
 
     /// Postpones a revocation that the federation did not accept but may accept later.
-    pub(super) fn put_off(&mut self, key: OutboxKey, revoke: Revoke, why: Rejection) {
+    pub(super) fn put_off(&mut self, key: OutboxKey, revoke: Revoke, why: Hindrance) {
         self.due.remove(&key);
         self.put_off.insert(key, revoke);
         self.why = Some(why);
@@ -73,17 +84,13 @@ impl Waiting {
     }
 
     /// Returns the revocations to send next. The leader accepts the lift of a block only once it has
-    /// applied the block, so a batch ends before a lift that follows other revocations.
+    /// applied the block, and no other revocation may wait for the signature of a lift. So a batch
+    /// has only lifts, or none.
     pub(super) fn batch(&self) -> Vec<(OutboxKey, Revoke)> {
-        let mut follows_others = false;
-        let rows = self.due.iter().take(SEND_MAX).map(|(key, revoke)| (*key, *revoke));
-        let fits = |(_, revoke): &(OutboxKey, Revoke)| {
-            let is_lift = revoke.mode == Mode::Lift;
-            let fits = !is_lift || !follows_others;
-            follows_others |= !is_lift;
-            fits
-        };
-        rows.take_while(fits).collect()
+        let has_lifts = self.due.values().next().is_some_and(Revoke::is_lift);
+        let rows = self.due.iter().take(if has_lifts { LIFTS_MAX } else { SEND_MAX });
+        let rows = rows.take_while(|(_, revoke)| revoke.is_lift() == has_lifts);
+        rows.map(|(key, revoke)| (*key, *revoke)).collect()
     }
 
     /// Returns the number of waiting revocations.
@@ -92,7 +99,7 @@ impl Waiting {
     }
 
     /// Returns the reason why the last postponed revocation was postponed, if any is waiting.
-    pub(super) fn hindrance(&self) -> Option<Rejection> {
+    pub(super) fn hindrance(&self) -> Option<Hindrance> {
         self.why.filter(|_| !self.put_off.is_empty())
     }
 }
@@ -100,11 +107,11 @@ impl Waiting {
 #[cfg(test)]
 mod tests {
     use exequatur_core::{fixed::Fixed, region::RegionNumber, time::UnixTime};
-    use exequatur_ledger::{Objection, Target};
+    use exequatur_ledger::{BlockId, Mode, Objection, Target};
 
     use super::*;
 
-    const FULL: Rejection = Rejection::Objection(Objection::TableFull);
+    const FULL: Hindrance = Hindrance::Rejected(Rejection::Objection(Objection::TableFull));
 
     fn row(number: u32) -> (OutboxKey, Revoke) {
         let mut receipt = [0; 16];
@@ -125,14 +132,15 @@ mod tests {
     }
 
     #[test]
-    fn a_lift_is_sent_after_the_block() {
+    fn lifts_are_sent_after_their_blocks_and_apart_from_other_revocations() {
         let mut waiting = Waiting::default();
-        let modes = [Mode::Lift, Mode::Lift, Mode::Block, Mode::Cutoff, Mode::Lift, Mode::Block];
+        let (block, lift) = (Mode::Block(BlockId::default()), Mode::Lift(BlockId::default()));
+        let modes = [lift, lift, block, Mode::Cutoff, lift, block];
         waiting.extend((0..).zip(modes).map(|(number, mode)| {
             let (key, revoke) = row(number);
             (key, Revoke { mode, ..revoke })
         }));
-        for expected in [4, 2] {
+        for expected in [2, 2, 1, 1] {
             let batch = waiting.batch();
             assert_eq!(batch.len(), expected);
             batch.iter().for_each(|(key, _)| waiting.remove(key));

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use exequatur_cluster::consensus::{Answer, Consensus, ProposeError};
 use exequatur_exchange::revocation::DeliveryOutcome;
-use exequatur_ledger::{LedgerPosition, Revoke};
+use exequatur_ledger::{LedgerPosition, Objection, Revoke};
 use exequatur_platform::{
     clock::{Clock, every},
     entropy::Entropy,
@@ -22,7 +22,7 @@ use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 use super::{
     Outbox, SharedView,
     outbox::{LEASE, Notice},
-    retry_queue::Waiting,
+    retry_queue::{Hindrance, Waiting},
 };
 
 /// The maximum number of waiting notices: four times the number of requests that may wait for the
@@ -165,13 +165,19 @@ impl OutboxSender {
                 OutboxState::Committed { index }
             }
             DeliveryOutcome::Again(rejection) => {
-                self.mine.put_off(key, revoke, rejection);
+                self.mine.put_off(key, revoke, Hindrance::Rejected(rejection));
                 return;
             }
             DeliveryOutcome::Refused(objection) => {
-                tracing::error!(%objection,
-                    "the federation refused a revocation, which applies in this region only until \
-                     it expires: make sure that the region may revoke, then revoke again");
+                if revoke.is_lift() {
+                    tracing::error!(%objection,
+                        "the federation refused the lift of a block: it has no effect");
+                } else {
+                    tracing::error!(%objection,
+                        "the federation refused a revocation, which applies in this region only \
+                         until it expires: make sure that the region may revoke, then revoke \
+                         again");
+                }
                 self.rejected.inc();
                 self.refuse(key, index);
                 OutboxState::Rejected { index }
@@ -199,7 +205,17 @@ impl OutboxSender {
             Ok(answers) => {
                 for ((key, revoke), answer) in rows.into_iter().zip(answers) {
                     let (index, delivery_outcome) = self.outbox.delivery_outcome(&revoke, &answer);
+                    // The target has a later block, so the row may have been made pending again.
+                    let is_outdated = DeliveryOutcome::Refused(Objection::WrongState);
+                    if revoke.is_lift() && delivery_outcome == is_outdated {
+                        self.store.report_row("outbox");
+                    }
                     self.decided(key, revoke, index, delivery_outcome);
+                }
+            }
+            Err(ProposeError::Signing(_)) => {
+                for (key, revoke) in rows {
+                    self.mine.put_off(key, revoke, Hindrance::Unsigned);
                 }
             }
             Err(error) => tracing::debug!(%error,

@@ -1,6 +1,6 @@
 //! Reads the data for anchoring an audit log, and lists the logs.
 
-use exequatur_exchange::audit::Frontier;
+use exequatur_exchange::{audit::Frontier, seal::RowMac};
 
 use super::LogId;
 
@@ -24,4 +24,6 @@ pub struct StoredLog {
     pub predecessor: Option<LogId>,
     /// The right edge of its tree.
     pub edge: Frontier,
+    /// The code over `log` and `predecessor`, if it has one.
+    pub mac: RowMac,
 }

@@ -1,12 +1,18 @@
 //! Converts numbers and digests to and from SQL columns: signed 64-bit integers and byte strings.
+//!
+//! Unreadable content of a row with a `mac` is no error, because one forged row must not hide the
+//! others. It becomes a value that fails authentication.
 
-use exequatur_core::time::UnixTime;
-use exequatur_exchange::audit::{Frontier, Personal, SealedRecord};
-use exequatur_ledger::{Command, FinalHead, Proposal};
+use exequatur_core::{region::RegionNumber, time::UnixTime};
+use exequatur_exchange::{
+    audit::{Frontier, Personal, SealedRecord},
+    seal::RowMac,
+};
+use exequatur_ledger::{FinalHead, Mode, Revoke, Target};
 
 use super::{
     IssuedToken, LogId, OutboxKey, OutboxState, StatusList, StoreError, StoredLog, StoredRecord,
-    StoredRow,
+    StoredRow, UNREADABLE_TRAILER,
 };
 
 /// The columns of a record in the order in which both databases select them.
@@ -63,18 +69,18 @@ pub(super) fn to_record(row: RecordRow) -> Result<StoredRecord, StoreError> {
 }
 
 /// The columns of an issued token: `expires_at`, `list_id`, `list_index`, `trailer`, `kid`,
-/// `abroad`.
-pub(super) type IssuedRow = (i64, i64, i64, Vec<u8>, Option<Vec<u8>>, i64);
+/// `abroad`, `mac`.
+pub(super) type IssuedRow = (i64, i64, i64, Vec<u8>, Option<Vec<u8>>, i64, Vec<u8>);
 
 pub(super) fn to_issued(row: IssuedRow) -> Result<IssuedToken, StoreError> {
-    let (expires_at, list_id, index, trailer, kid, abroad) = row;
+    let (expires_at, list_id, index, trailer, kid, abroad, mac) = row;
     let (expires_at, list_id) = (to_time(expires_at)?, list_id.cast_unsigned());
     let index = u32::try_from(index);
     let index = index.map_err(|_| StoreError::damaged("a status index exceeds 32 bits"))?;
-    let trailer = trailer.try_into();
-    let trailer = trailer.map_err(|_| StoreError::damaged("a trailer has the wrong length"))?;
-    let kid = kid.map(|kid| to_digest(&kid)).transpose()?;
-    Ok(IssuedToken { list_id, index, expires_at, trailer, kid, abroad: abroad != 0 })
+    let trailer = trailer.try_into().unwrap_or(UNREADABLE_TRAILER);
+    let kid = kid.map(|kid| to_digest(&kid).unwrap_or_default());
+    let mac = RowMac::from_column(&mac);
+    Ok(IssuedToken { list_id, index, expires_at, trailer, kid, abroad: abroad != 0, mac })
 }
 
 /// Returns the rows by which tokens are found: `expires_at`, `list_id`, `list_index`, `search_key`.
@@ -94,14 +100,17 @@ pub(super) fn from_issued_cursor(after: Option<IssuedToken>, now: UnixTime) -> (
     })
 }
 
-/// Converts (`list_id`, `drawn_at`, `used_at`, `decoy_seed`) to a status list.
-pub(super) fn to_status_list(row: (i64, i64, i64, Vec<u8>)) -> Result<StatusList, StoreError> {
-    let (list_id, drawn_at, used_at, seed) = row;
+/// Converts (`list_id`, `drawn_at`, `used_at`, `decoy_seed`, `mac`) to a status list.
+pub(super) fn to_status_list(
+    row: (i64, i64, i64, Vec<u8>, Vec<u8>),
+) -> Result<StatusList, StoreError> {
+    let (list_id, drawn_at, used_at, seed, mac) = row;
     Ok(StatusList {
         list_id: list_id.cast_unsigned(),
-        drawn_at: to_time(drawn_at)?,
+        drawn_at: to_time(drawn_at).unwrap_or_default(),
         used_at: to_time(used_at)?,
-        decoy_seed: if seed.is_empty() { None } else { Some(to_digest(&seed)?) },
+        decoy_seed: to_digest(&seed).ok(),
+        mac: RowMac::from_column(&mac),
     })
 }
 
@@ -110,40 +119,45 @@ pub(super) fn from_seed(seed: Option<[u8; 32]>) -> Vec<u8> {
     seed.map(Vec::from).unwrap_or_default()
 }
 
-/// The columns of an outbox row: `receipt`, `position`, `proposal`, `state`, `decided_at`,
+/// The columns of an outbox row: `receipt`, `position`, `revocation`, `mac`, `state`, `decided_at`,
 /// `lease_holder`.
-pub(super) type OutboxColumns = (Vec<u8>, i64, Vec<u8>, i64, Option<i64>, i64);
+pub(super) type OutboxColumns = (Vec<u8>, i64, Vec<u8>, Vec<u8>, i64, Option<i64>, i64);
 
 /// The columns of an outbox row after the number of its last change.
-pub(super) type ChangedColumns = (i64, Vec<u8>, i64, Vec<u8>, i64, Option<i64>, i64);
+pub(super) type ChangedColumns = (i64, Vec<u8>, i64, Vec<u8>, Vec<u8>, i64, Option<i64>, i64);
+
+/// Stands for a revocation that cannot be read. It has expired, so it covers nothing.
+const UNREADABLE_REVOCATION: Revoke = Revoke {
+    owner: RegionNumber::FIRST,
+    target: Target::Client(0),
+    mode: Mode::Cutoff,
+    expires_at: UnixTime::from_seconds(0),
+};
 
 pub(super) fn to_outbox(row: OutboxColumns) -> Result<StoredRow, StoreError> {
-    let (receipt, position, proposal, state, decided_at, holder) = row;
+    let (receipt, position, revocation, mac, state, decided_at, holder) = row;
     let receipt = receipt.try_into();
     let receipt = receipt.map_err(|_| StoreError::damaged("a receipt is not 16 bytes long"))?;
     let position = u32::try_from(position)
         .map_err(|_| StoreError::damaged("a position in the outbox exceeds 32 bits"))?;
-    let none = StoreError::damaged("a row of the outbox does not contain a valid revocation");
-    let Ok((Proposal { command: Command::Revoke(revoke), .. }, [])) = Proposal::open(&proposal)
-    else {
-        return Err(none);
-    };
     let decided = decided_at.and_then(|index| u64::try_from(index).ok());
     let state = match (state, decided) {
-        (0, None) => OutboxState::Pending,
-        (1, Some(index)) => OutboxState::Committed { index },
-        (2, Some(index)) => OutboxState::Rejected { index },
-        _ => return Err(StoreError::damaged("a row of the outbox has an unknown state")),
+        (0, None) => Some(OutboxState::Pending),
+        (1, Some(index)) => Some(OutboxState::Committed { index }),
+        (2, Some(index)) => Some(OutboxState::Rejected { index }),
+        _ => None,
     };
-    let holder = holder.cast_unsigned();
-    Ok(StoredRow { key: OutboxKey { receipt, position }, revoke, state, holder })
+    let read = Revoke::from_bytes(&revocation).zip(state);
+    let (revoke, state) = read.unwrap_or((UNREADABLE_REVOCATION, OutboxState::Pending));
+    let (mac, holder) = (RowMac::from_column(&mac), holder.cast_unsigned());
+    Ok(StoredRow { key: OutboxKey { receipt, position }, revoke, mac, state, holder })
 }
 
 /// Converts columns to a row of the outbox, and the position of the row in the order of changes.
 pub(super) fn to_changed(row: ChangedColumns) -> Result<(StoredRow, ChangeCursor), StoreError> {
-    let (changed, receipt, position, proposal, state, decided_at, holder) = row;
+    let (changed, receipt, position, revocation, mac, state, decided_at, holder) = row;
     let cursor = (changed, receipt.clone(), position);
-    let stored = to_outbox((receipt, position, proposal, state, decided_at, holder))?;
+    let stored = to_outbox((receipt, position, revocation, mac, state, decided_at, holder))?;
     Ok((stored, cursor))
 }
 
@@ -176,14 +190,17 @@ pub(super) fn to_leaves(
     }
 }
 
-/// Converts (`log`, `predecessor`, `size`, `frontier`) to an audit log.
-pub(super) fn to_log(row: (i64, Option<i64>, i64, Vec<u8>)) -> Result<StoredLog, StoreError> {
-    let (log, predecessor, size, frontier) = row;
+/// Converts (`log`, `predecessor`, `size`, `frontier`, `mac`) to an audit log.
+pub(super) fn to_log(
+    row: (i64, Option<i64>, i64, Vec<u8>, Option<Vec<u8>>),
+) -> Result<StoredLog, StoreError> {
+    let (log, predecessor, size, frontier, mac) = row;
     let id = |column: i64| LogId(column.cast_unsigned());
     Ok(StoredLog {
         log: id(log),
         predecessor: predecessor.map(id),
         edge: to_frontier(size, &frontier)?,
+        mac: RowMac::from_column(&mac.unwrap_or_default()),
     })
 }
 

@@ -4,8 +4,12 @@
 //! [`Store::append`] saves everything that a request must save in one transaction, or nothing. This
 //! crate does not know the content of records, when they are written, or which requests wait for
 //! them (see `audit`). Replay entries implement RFC 7523 section 3 (`jti`).
+//!
+//! A database saves the `mac` of a row as it is given. A node reads and writes through
+//! [`AuthenticatedStore`], which computes and checks them.
 
 mod anchors;
+mod authenticated;
 mod backend;
 mod batch;
 mod column;
@@ -27,16 +31,17 @@ use exequatur_core::time::UnixTime;
 use exequatur_exchange::{
     audit::{Frontier, SealedRecord},
     revocation::search_keys,
-    seal::{TRAILER_BYTES, Trailer},
+    seal::{RowMac, TRAILER_BYTES, Trailer},
 };
 use exequatur_ledger::FinalHead;
 use exequatur_verify::status_list::{ListId, StatusReference};
 use futures_util::future::BoxFuture;
 
 pub use anchors::{LEAVES_PAGE, StoredLog};
+pub use authenticated::{AuthenticatedStore, ROLLOUT_FILE, RolloutFile};
 pub use batch::{AdmittedBatch, admit, replay_entries};
 pub use error::{CopyError, HoldError, OpenError, StoreError};
-pub use notes::{Note, NoteStore};
+pub use notes::{Note, NoteStore, ROLLOUT_NOTE};
 pub use open::{
     Binding, Location, LogId, OpenMode, Sharing, check_free, copy, create, enter, hold,
     local_address, open, registered,
@@ -67,6 +72,9 @@ const PROOF_BYTES: usize = 64 * 1_024;
 /// The maximum number of rows that one maintenance statement changes, so that token requests never
 /// wait long for it.
 const MAINTENANCE_ROWS: u32 = 1_000;
+
+/// Bytes that are not a trailer. A token with them counts as revoked.
+const UNREADABLE_TRAILER: [u8; TRAILER_BYTES] = [u8::MAX; TRAILER_BYTES];
 
 /// The encrypted data of tokens, by its id.
 pub type TokenData = BTreeMap<[u8; 32], Vec<u8>>;
@@ -143,7 +151,8 @@ pub trait Store: NoteStore + StreamStore + Send + Sync + 'static {
 
     /// Creates an empty log that continues this node's log. The node writes to the new log after
     /// its next start.
-    fn continue_audit_log(&self, next: LogId) -> BoxFuture<'_, Result<(), StoreError>>;
+    fn continue_audit_log(&self, next: LogId, mac: RowMac)
+    -> BoxFuture<'_, Result<(), StoreError>>;
 
     /// Returns all audit logs of the region.
     fn audit_logs(&self) -> BoxFuture<'_, Result<Vec<StoredLog>, StoreError>>;
@@ -228,8 +237,12 @@ pub trait Store: NoteStore + StreamStore + Send + Sync + 'static {
     -> BoxFuture<'_, Result<(), StoreError>>;
 
     /// Returns the region's status lists that were used at `since` or later by any node, newest
-    /// first: at most [`STATUS_LISTS_MAX`].
+    /// first. [`AuthenticatedStore`] returns at most [`STATUS_LISTS_MAX`].
     fn status_lists(&self, since: UnixTime) -> BoxFuture<'_, Result<Vec<StatusList>, StoreError>>;
+
+    /// Raises the alarm for a row of this table that the caller has found to be forged or repeated.
+    /// Only [`AuthenticatedStore`] has an alarm.
+    fn report_row(&self, _table: &'static str) {}
 
     /// Waits for running statements and closes all connections.
     fn close(&self) -> BoxFuture<'_, ()>;
@@ -297,6 +310,8 @@ pub struct IssuedToken {
     pub kid: Option<[u8; 32]>,
     /// True if other regions accept the token, or tokens that were derived from it.
     pub abroad: bool,
+    /// The code over all other fields.
+    pub mac: RowMac,
 }
 
 impl IssuedToken {
@@ -406,6 +421,8 @@ pub struct StatusList {
     pub used_at: UnixTime,
     /// The seed of the list's decoys, or `None` for lists from before decoys existed.
     pub decoy_seed: Option<[u8; 32]>,
+    /// The code over all other fields except `used_at`.
+    pub mac: RowMac,
 }
 
 impl std::fmt::Debug for StatusList {

@@ -8,6 +8,9 @@ use super::{
     column,
 };
 
+/// The name of the note with the state of the roll-out.
+pub const ROLLOUT_NOTE: &[u8] = b"rollout";
+
 /// A value that the nodes of a region share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
@@ -26,7 +29,14 @@ pub trait NoteStore: Send + Sync {
 
     /// Saves the next revision of a note. Returns false and changes nothing if another node has
     /// saved this revision already.
-    fn write_note(&self, note: Note) -> BoxFuture<'_, Result<bool, StoreError>>;
+    fn write_note(&self, note: Note) -> BoxFuture<'_, Result<bool, StoreError>> {
+        let before = note.revision.saturating_sub(1);
+        self.replace_note(note, before)
+    }
+
+    /// Saves a note in place of its revision `before`. The revision 0 means that there is no such
+    /// note. Returns false and changes nothing if the note has another revision.
+    fn replace_note(&self, note: Note, before: u64) -> BoxFuture<'_, Result<bool, StoreError>>;
 }
 
 impl<B: Backend> NoteStore for B {
@@ -41,15 +51,18 @@ impl<B: Backend> NoteStore for B {
         ))
     }
 
-    fn write_note(&self, note: Note) -> BoxFuture<'_, Result<bool, StoreError>> {
+    fn replace_note(&self, note: Note, before: u64) -> BoxFuture<'_, Result<bool, StoreError>> {
+        const DELETE: &str = "DELETE FROM region_note WHERE name = $1 AND revision = $2";
         const BEGIN: &str = "INSERT INTO region_note (name, revision, value) VALUES ($1, $2, $3) \
              ON CONFLICT DO NOTHING";
         const REPLACE: &str = "UPDATE region_note SET revision = $2, value = $3 \
              WHERE name = $1 AND revision = $4";
         Box::pin(async move {
             let Note { name, revision, value } = note;
+            if revision == 0 {
+                return Ok(self.change(DELETE, vec![Value::Bytes(name), seq(before)]).await? == 1);
+            }
             let mut values = vec![Value::Bytes(name), seq(revision), Value::Bytes(value)];
-            let before = revision.saturating_sub(1);
             let text = if before == 0 {
                 BEGIN
             } else {

@@ -2,7 +2,8 @@
 //! pending.
 
 use exequatur_core::time::UnixTime;
-use exequatur_ledger::{CLOCK_SECONDS_APART_MAX, Command, Proposal, Revoke};
+use exequatur_exchange::seal::RowMac;
+use exequatur_ledger::{CLOCK_SECONDS_APART_MAX, Revoke};
 
 /// The maximum number of rows in a response: half a megabyte with about 120 bytes per row.
 pub const OUTBOX_PAGE: u32 = 4_096;
@@ -30,10 +31,10 @@ pub struct Lease {
 pub struct OutboxRow {
     /// The key of the row.
     pub key: OutboxKey,
-    /// The revocation with the node that requested it. It contains no personal data.
-    pub proposal: Proposal,
-    /// The revocation, as in the proposal.
+    /// The revocation. It contains no personal data.
     pub revoke: Revoke,
+    /// The code over `key` and `revoke`.
+    pub mac: RowMac,
     /// The time of the request.
     pub created_at: UnixTime,
     /// The sender's lease.
@@ -47,6 +48,8 @@ pub struct StoredRow {
     pub key: OutboxKey,
     /// The revocation.
     pub revoke: Revoke,
+    /// The code over `key` and `revoke`.
+    pub mac: RowMac,
     /// The delivery state.
     pub state: OutboxState,
     /// The id of the node that sends the row.
@@ -126,12 +129,10 @@ impl Claim {
 }
 
 impl OutboxRow {
-    /// Creates the row of a proposal. Returns `None` if the proposal is not a revocation.
+    /// Creates a row that has no code yet.
     #[must_use]
-    pub fn new(key: OutboxKey, proposal: Proposal, lease: Lease) -> Option<Self> {
-        let Command::Revoke(revoke) = &proposal.command else { return None };
-        let (revoke, created_at) = (*revoke, proposal.header.proposed_at);
-        Some(Self { key, proposal, revoke, created_at, lease })
+    pub fn new(key: OutboxKey, revoke: Revoke, created_at: UnixTime, lease: Lease) -> Self {
+        Self { key, revoke, mac: RowMac::default(), created_at, lease }
     }
 }
 

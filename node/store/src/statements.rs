@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::audit::Frontier;
+use exequatur_exchange::{audit::Frontier, seal::RowMac};
 use exequatur_ledger::FinalHead;
 use futures_util::future::BoxFuture;
 use sqlx::AssertSqlSafe;
@@ -11,8 +11,8 @@ use sqlx::AssertSqlSafe;
 use super::{
     Append, Appended, Claim, Erasure, ISSUED_PAGE, IssuedToken, LEAVES_PAGE, LogId, OUTBOX_PAGE,
     OpenMode, OutboxChanges, OutboxKey, OutboxMoment, OutboxState, Outstanding, PAGE_RECORDS_MAX,
-    Purged, STATUS_LISTS_MAX, StatusList, Store, StoreError, StoredLog, StoredRecord,
-    StoredRegistration, StoredRow, TokenData,
+    Purged, StatusList, Store, StoreError, StoredLog, StoredRecord, StoredRegistration, StoredRow,
+    TokenData,
     backend::{
         Backend,
         Value::{Bytes, Number},
@@ -22,8 +22,9 @@ use super::{
 };
 
 /// Selects a page of issued tokens.
-pub(super) const ISSUED: &str = "SELECT expires_at, list_id, list_index, trailer, kid, abroad \
-     FROM issued_token WHERE expires_at >= $1 AND (expires_at, list_id, list_index) > ($1, $2, $3) \
+pub(super) const ISSUED: &str = "SELECT expires_at, list_id, list_index, trailer, kid, abroad, \
+     mac FROM issued_token WHERE expires_at >= $1 \
+     AND (expires_at, list_id, list_index) > ($1, $2, $3) \
      ORDER BY expires_at, list_id, list_index LIMIT $4";
 
 /// The maximum number of ids in a query for stored data.
@@ -161,18 +162,23 @@ impl<B: Backend> Store for B {
         Box::pin(async move { Ok(page(self, text, values, column::to_final_head).await?.pop()) })
     }
 
-    fn continue_audit_log(&self, next: LogId) -> BoxFuture<'_, Result<(), StoreError>> {
+    fn continue_audit_log(
+        &self,
+        next: LogId,
+        mac: RowMac,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            let text = "INSERT INTO audit_log (log, writer_epoch, size, frontier, predecessor) \
-                 VALUES ($1, 0, 0, $2, $3)";
-            let values = vec![log(next), Bytes(Frontier::empty().to_bytes()), log(self.own_log())];
+            let text = "INSERT INTO audit_log (log, writer_epoch, size, frontier, predecessor, \
+                 mac) VALUES ($1, 0, 0, $2, $3, $4)";
+            let empty = Bytes(Frontier::empty().to_bytes());
+            let values = vec![log(next), empty, log(self.own_log()), Bytes(mac.0.into())];
             self.change(text, values).await?;
             Ok(())
         })
     }
 
     fn audit_logs(&self) -> BoxFuture<'_, Result<Vec<StoredLog>, StoreError>> {
-        let text = "SELECT log, predecessor, size, frontier FROM audit_log ORDER BY log";
+        let text = "SELECT log, predecessor, size, frontier, mac FROM audit_log ORDER BY log";
         Box::pin(page(self, text, Vec::new(), column::to_log))
     }
 
@@ -241,11 +247,13 @@ impl<B: Backend> Store for B {
 
     fn outbox(&self, which: Outstanding) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
         // Two separate queries, so that the frequent one can use its index.
-        const OPEN: &str = "SELECT receipt, position, proposal, state, decided_at, lease_holder \
-             FROM outbox WHERE state <> 1 AND (receipt, position) > ($1, $2) AND expires_at >= $3 \
+        const OPEN: &str = "SELECT receipt, position, revocation, mac, state, decided_at, \
+             lease_holder FROM outbox \
+             WHERE state <> 1 AND (receipt, position) > ($1, $2) AND expires_at >= $3 \
              ORDER BY receipt, position LIMIT $4";
-        const BEYOND: &str = "SELECT receipt, position, proposal, state, decided_at, lease_holder \
-             FROM outbox WHERE (state <> 1 OR decided_at > $5) AND (receipt, position) > ($1, $2) \
+        const BEYOND: &str = "SELECT receipt, position, revocation, mac, state, decided_at, \
+             lease_holder FROM outbox \
+             WHERE (state <> 1 OR decided_at > $5) AND (receipt, position) > ($1, $2) \
              AND expires_at >= $3 ORDER BY receipt, position LIMIT $4";
         let (receipt, position) = column::from_outbox_cursor(which.after);
         let limit = Number(OUTBOX_PAGE.into());
@@ -290,7 +298,7 @@ impl<B: Backend> Store for B {
                  WHERE (receipt, position) IN \
                  (SELECT receipt, position FROM outbox WHERE state <> 1 AND state = 0 \
                  AND (lease_until < $3 OR lease_until > $5) ORDER BY lease_until LIMIT $4{}) \
-                 RETURNING receipt, position, proposal, state, decided_at, lease_holder",
+                 RETURNING receipt, position, revocation, mac, state, decided_at, lease_holder",
                 B::SKIP_LOCKED
             );
             let values = vec![
@@ -352,11 +360,12 @@ impl<B: Backend> Store for B {
 
     fn draw_status_list(&self, list: StatusList) -> BoxFuture<'_, Result<bool, StoreError>> {
         Box::pin(async move {
-            let text = "INSERT INTO status_list (list_id, drawn_at, used_at, decoy_seed) \
-                 VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING";
+            let text = "INSERT INTO status_list (list_id, drawn_at, used_at, decoy_seed, mac) \
+                 VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING";
             let id = Number(list.list_id.cast_signed());
             let seed = Bytes(column::from_seed(list.decoy_seed));
-            let values = vec![id, time(list.drawn_at), time(list.used_at), seed];
+            let mac = Bytes(list.mac.0.into());
+            let values = vec![id, time(list.drawn_at), time(list.used_at), seed, mac];
             Ok(self.change(text, values).await? == 1)
         })
     }
@@ -376,9 +385,9 @@ impl<B: Backend> Store for B {
     fn status_lists(&self, since: UnixTime) -> BoxFuture<'_, Result<Vec<StatusList>, StoreError>> {
         Box::pin(page(
             self,
-            "SELECT list_id, drawn_at, used_at, decoy_seed FROM status_list \
-             WHERE used_at >= $1 ORDER BY drawn_at DESC, list_id LIMIT $2",
-            vec![time(since), Number(STATUS_LISTS_MAX.into())],
+            "SELECT list_id, drawn_at, used_at, decoy_seed, mac FROM status_list \
+             WHERE used_at >= $1 ORDER BY drawn_at DESC, list_id",
+            vec![time(since)],
             column::to_status_list,
         ))
     }

@@ -2,11 +2,11 @@
 //! them.
 
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::audit::PublicRecord;
+use exequatur_exchange::{audit::PublicRecord, seal::RowMac};
 use futures_util::future::BoxFuture;
 
 use super::{
-    LogId, OpenMode, PAGE_RECORDS_MAX, StoreError,
+    LogId, PAGE_RECORDS_MAX, StoreError,
     backend::{Backend, Value, log, page, seq, time},
     column,
 };
@@ -18,6 +18,16 @@ pub struct StreamPosition {
     pub log: LogId,
     /// The number of the first record that the stream has not copied.
     pub next: u64,
+    /// The code over the name of the stream and both other fields.
+    pub mac: RowMac,
+}
+
+impl StreamPosition {
+    /// Creates a position that has no code yet.
+    #[must_use]
+    pub fn new(log: LogId, next: u64) -> Self {
+        Self { log, next, mac: RowMac::default() }
+    }
 }
 
 /// The part of the database that audit streams use. It has no access to personal data.
@@ -34,7 +44,7 @@ pub trait StreamStore: Send + Sync {
         &'a self,
         stream: &'a str,
         log: LogId,
-    ) -> BoxFuture<'a, Result<Option<u64>, StoreError>>;
+    ) -> BoxFuture<'a, Result<Option<StreamPosition>, StoreError>>;
 
     /// Moves a stream from a position to another one in the same log. Without `from`, the stream
     /// begins there. Returns false and changes nothing if the stream has another position.
@@ -75,11 +85,10 @@ impl<B: Backend> StreamStore for B {
         &'a self,
         stream: &'a str,
         of: LogId,
-    ) -> BoxFuture<'a, Result<Option<u64>, StoreError>> {
+    ) -> BoxFuture<'a, Result<Option<StreamPosition>, StoreError>> {
         Box::pin(async move {
-            let text = "SELECT next_seq FROM audit_stream WHERE stream = $1 AND log = $2";
-            let rows = self.rows(OpenMode::Read, text, vec![name(stream), log(of)]).await?;
-            rows.into_iter().next().map(|(next,)| column::to_seq(next)).transpose()
+            let text = "SELECT log, next_seq, mac FROM audit_stream WHERE stream = $1 AND log = $2";
+            Ok(page(self, text, vec![name(stream), log(of)], to_position).await?.pop())
         })
     }
 
@@ -89,12 +98,13 @@ impl<B: Backend> StreamStore for B {
         from: Option<u64>,
         to: StreamPosition,
     ) -> BoxFuture<'a, Result<bool, StoreError>> {
-        const BEGIN: &str = "INSERT INTO audit_stream (stream, log, next_seq) VALUES ($1, $2, $3) \
-             ON CONFLICT DO NOTHING";
-        const MOVE: &str = "UPDATE audit_stream SET next_seq = $3 \
-             WHERE stream = $1 AND log = $2 AND next_seq = $4";
+        const BEGIN: &str = "INSERT INTO audit_stream (stream, log, next_seq, mac) \
+             VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING";
+        const MOVE: &str = "UPDATE audit_stream SET next_seq = $3, mac = $4 \
+             WHERE stream = $1 AND log = $2 AND next_seq = $5";
         Box::pin(async move {
-            let mut values = vec![name(stream), log(to.log), seq(to.next)];
+            let mut values =
+                vec![name(stream), log(to.log), seq(to.next), Value::Bytes(to.mac.0.into())];
             values.extend(from.map(seq));
             let text = if from.is_some() { MOVE } else { BEGIN };
             Ok(self.change(text, values).await? == 1)
@@ -108,16 +118,18 @@ impl<B: Backend> StreamStore for B {
     ) -> BoxFuture<'a, Result<Vec<StreamPosition>, StoreError>> {
         Box::pin(page(
             self,
-            "SELECT audit_stream.log, next_seq FROM audit_stream JOIN audit_record \
+            "SELECT audit_stream.log, next_seq, mac FROM audit_stream JOIN audit_record \
              ON audit_record.log = audit_stream.log AND seq = next_seq \
              WHERE stream = $1 AND audit_stream.log <> $2 AND recorded_at < $3",
             vec![name(stream), log(self.own_log()), time(before)],
-            |(log, next): (i64, i64)| {
-                let log = LogId(log.cast_unsigned());
-                Ok(StreamPosition { log, next: column::to_seq(next)? })
-            },
+            to_position,
         ))
     }
+}
+
+fn to_position((log, next, mac): (i64, i64, Vec<u8>)) -> Result<StreamPosition, StoreError> {
+    let (log, mac) = (LogId(log.cast_unsigned()), RowMac::from_column(&mac));
+    Ok(StreamPosition { log, next: column::to_seq(next)?, mac })
 }
 
 fn name(stream: &str) -> Value {

@@ -16,7 +16,7 @@ use exequatur_core::{
 };
 use exequatur_exchange::{
     audit::Frontier,
-    seal::{Ancestor, ClientReference, Trailer},
+    seal::{Ancestor, ClientReference, RowMac, Trailer},
 };
 use exequatur_ledger::{Mode, Revoke, Target as Revoked};
 use exequatur_platform::clock::{Clock, SystemClock};
@@ -144,6 +144,7 @@ pub(crate) async fn revoke_chains(directory: &Path) -> Result<Duration, RunError
                 trailer: trailer(owner, first, hop).to_bytes(),
                 kid: None,
                 abroad: false,
+                mac: RowMac::default(),
             }),
             ..Append::default()
         });

@@ -16,13 +16,13 @@ use std::{
 };
 
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::audit::Frontier;
+use exequatur_exchange::{audit::Frontier, seal::RowMac};
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
     Append, Appended, Claim, Erasure, ISSUED_PAGE, IssuedToken, LEAVES_PAGE, LogId, OUTBOX_PAGE,
     OutboxChanges, OutboxKey, OutboxMoment, OutboxState, Outstanding, PAGE_RECORDS_MAX, Purged,
-    STATUS_LISTS_MAX, StatusList, Store, StoreError, StoredLog, StoredRecord, StoredRegistration,
-    StoredRow, TokenData,
+    StatusList, Store, StoreError, StoredLog, StoredRecord, StoredRegistration, StoredRow,
+    TokenData,
 };
 use futures_util::future::BoxFuture;
 
@@ -211,9 +211,13 @@ impl Store for Connection {
         })
     }
 
-    fn continue_audit_log(&self, next: LogId) -> BoxFuture<'_, Result<(), StoreError>> {
+    fn continue_audit_log(
+        &self,
+        next: LogId,
+        mac: RowMac,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
         self.transact(move |tables| {
-            let log = Log { predecessor: Some(self.log), ..Log::default() };
+            let log = Log { predecessor: Some(self.log), mac, ..Log::default() };
             tables.logs.insert(next, log);
             Ok(())
         })
@@ -225,6 +229,7 @@ impl Store for Connection {
                 log: *id,
                 predecessor: log.predecessor,
                 edge: log.edge.clone(),
+                mac: log.mac,
             };
             Ok(tables.logs.iter().map(stored).collect())
         })
@@ -421,7 +426,6 @@ impl Store for Connection {
             let mut lists: Vec<StatusList> =
                 tables.lists.values().filter(|list| list.used_at >= since).copied().collect();
             lists.sort_by_key(|list| (std::cmp::Reverse(list.drawn_at), list.list_id));
-            lists.truncate(rows(STATUS_LISTS_MAX));
             Ok(lists)
         })
     }

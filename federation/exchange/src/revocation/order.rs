@@ -13,7 +13,7 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 use exequatur_ledger::{
-    KeyThumbprint, LOGOUT_HOURS_MAX, Mode, Revoke, StatusTarget, Target, logout_lifetime,
+    BlockId, KeyThumbprint, LOGOUT_HOURS_MAX, Mode, Revoke, StatusTarget, Target, logout_lifetime,
 };
 use exequatur_policy::{
     client::{ClientId, REFRESH_FOR_MAX},
@@ -253,7 +253,8 @@ pub fn order(
 }
 
 /// Returns the revocations of one target. A block also needs a cut-off with its own expiry, from
-/// which the time of the cut-off is derived.
+/// which the time of the cut-off is derived. The ids of blocks and lifts follow from the view: see
+/// [`RevocationView::block`](super::RevocationView::block).
 fn measured(
     owner: RegionNumber,
     target: Target,
@@ -268,9 +269,9 @@ fn measured(
         // A block that outlives the cut-off would change the time that is derived from the expiry.
         RevocationMode::Block(length) => {
             let length = length.min(PERSON_CUTOFF_LIFETIME);
-            vec![made, with(Mode::Block, length)]
+            vec![made, with(Mode::Block(BlockId::default()), length)]
         }
-        RevocationMode::Lift => vec![with(Mode::Lift, LIFT_LIFETIME)],
+        RevocationMode::Lift => vec![with(Mode::Lift(BlockId::default()), LIFT_LIFETIME)],
     }
 }
 

@@ -8,7 +8,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use exequatur_core::{region::RegionNumber, time::UnixTime};
-use exequatur_ledger::{LedgerPosition, Mode, Revoke, Sharded, Spread, StatusTarget, Target};
+use exequatur_ledger::{
+    BlockId, LedgerPosition, Mode, Revoke, Sharded, Spread, StatusTarget, Target,
+};
 use exequatur_verify::status_list::{ListId, StatusReference};
 use roaring::RoaringBitmap;
 
@@ -78,7 +80,7 @@ impl Mark {
     }
 
     fn blocks(&self, now: UnixTime) -> bool {
-        self.mode == Mode::Block && now < self.expires_at
+        matches!(self.mode, Mode::Block(_)) && now < self.expires_at
     }
 }
 
@@ -194,10 +196,17 @@ impl PendingRevocations {
         marks.map(of).max().unwrap_or(RevocationStatus::Free)
     }
 
-    /// Returns the end of the last block of a target.
-    pub(super) fn blocked_until(&self, owner: RegionNumber, target: Target) -> Option<UnixTime> {
+    /// Returns the id and the end of each block of a target.
+    pub(super) fn blocks(
+        &self,
+        owner: RegionNumber,
+        target: Target,
+    ) -> impl Iterator<Item = (BlockId, UnixTime)> {
         let marks = self.cuts.get(&CutKey::new(owner, target)).into_iter().flatten();
-        marks.filter(|mark| mark.mode == Mode::Block).map(|mark| mark.expires_at).max()
+        marks.filter_map(|mark| match mark.mode {
+            Mode::Block(id) => Some((id, mark.expires_at)),
+            Mode::Cutoff | Mode::Lift(_) | Mode::Logout(_) => None,
+        })
     }
 
     /// Returns the tokens that these revocations may concern.
@@ -257,7 +266,7 @@ impl PendingRevocations {
     fn push(&mut self, revoke: &Revoke, before: Option<LedgerPosition>) {
         let Revoke { owner, target, mode, expires_at } = *revoke;
         // A lift has no effect until it is committed.
-        if mode == Mode::Lift {
+        if revoke.is_lift() {
             return;
         }
         let mark = Mark { mode, expires_at, before };

@@ -136,7 +136,7 @@ pub enum RevocationStatus {
 pub const fn ended_at(mode: Mode, expires_at: UnixTime) -> UnixTime {
     match mode {
         Mode::Logout(hours) => expires_at.minus(logout_lifetime(hours)),
-        Mode::Cutoff | Mode::Block | Mode::Lift => expires_at.minus(PERSON_CUTOFF_LIFETIME),
+        Mode::Cutoff | Mode::Block(_) | Mode::Lift(_) => expires_at.minus(PERSON_CUTOFF_LIFETIME),
     }
 }
 

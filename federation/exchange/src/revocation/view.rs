@@ -4,12 +4,12 @@
 //! A view consists of a few shared tables. Creating one copies no rows, and an existing view never
 //! changes.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_ledger::{
-    CutRow, EndedLogin, Ledger, LedgerPosition, Mode, Owner, RegionRow, Revoke, SharedRevocations,
-    StatusTarget, Target,
+    BlockId, CutRow, EndedLogin, Ledger, LedgerPosition, Mode, Owner, RegionRow, Revoke,
+    SharedRevocations, StatusTarget, Target,
 };
 use exequatur_verify::status_list::{ListId, StatusReference};
 
@@ -158,19 +158,39 @@ impl RevocationView {
         self.target(owner, Target::TransferRule(number), now)
     }
 
-    /// Returns the lift of a block, or `None` if its target is not blocked. A block that is only
-    /// proposed counts too.
+    /// Gives a block its id: `wall`, the time since 1970, unless an earlier block of the target has
+    /// that id or a greater one. Returns other revocations as they are.
+    #[must_use]
+    pub fn block(&self, revoke: Revoke, wall: Duration) -> Revoke {
+        let Revoke { owner, target, mode: Mode::Block(_), .. } = revoke else { return revoke };
+        let agreed = self.cut(owner, &target).and_then(|cut| cut.block);
+        let last = self.proposed_blocks(owner, target).map(|(id, _)| id).chain(agreed).max();
+        let next = last.and_then(|last| last.number.checked_add(1)).unwrap_or_default();
+        let number = u64::try_from(wall.as_micros()).unwrap_or_default().max(next);
+        Revoke { mode: Mode::Block(BlockId { number }), ..revoke }
+    }
+
+    fn proposed_blocks(
+        &self,
+        owner: RegionNumber,
+        target: Target,
+    ) -> impl Iterator<Item = (BlockId, UnixTime)> {
+        self.local.blocks(owner, target).chain(self.overlay.blocks(owner, target))
+    }
+
+    /// Returns the lift that names the latest block, or `None` if its target is not blocked. A
+    /// block that is only proposed counts too.
     ///
     /// A region keeps a revocation until it ends, and sends it again if the ledger is lost. So the
     /// lift ends no earlier than the block, which would otherwise return alone.
     #[must_use]
     pub fn lift(&self, lift: Revoke, now: UnixTime) -> Option<Revoke> {
         let Revoke { owner, target, .. } = lift;
-        let pending = [&self.local, &self.overlay];
-        let proposed = pending.iter().filter_map(|pending| pending.blocked_until(owner, target));
-        let agreed = self.cut(owner, &target).and_then(|cut| cut.blocked_until);
-        let until = proposed.chain(agreed).max().filter(|until| now < *until)?;
-        Some(Revoke { expires_at: lift.expires_at.max(until), ..lift })
+        let agreed = self.cut(owner, &target).and_then(|cut| cut.block.zip(cut.blocked_until));
+        let blocks = self.proposed_blocks(owner, target).chain(agreed);
+        let (id, until) = blocks.reduce(|one, other| (one.0.max(other.0), one.1.max(other.1)))?;
+        let expires_at = lift.expires_at.max(until);
+        (now < until).then_some(Revoke { mode: Mode::Lift(id), expires_at, ..lift })
     }
 
     /// Returns whether a region is in service according to the ledger.

@@ -9,6 +9,7 @@ mod digest;
 mod handover;
 mod keys;
 mod open_error;
+mod row;
 mod stored;
 mod trailer;
 #[cfg(test)]
@@ -23,6 +24,7 @@ pub use handover::{
 pub(crate) use keys::only_block_of;
 pub use keys::{SEALED_CLAIM, SEALED_READER_BYTES, SealError, SealKeys, Versions};
 pub use open_error::UnsealError;
+pub use row::{RowKey, RowMac};
 pub use trailer::{
     ANCESTORS_MAX, Ancestor, ClientReference, RuleReference, TRAILER_BYTES, Trailer,
 };

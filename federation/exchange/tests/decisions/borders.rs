@@ -18,7 +18,7 @@ use exequatur_exchange::{
     token::RegionalToken,
 };
 use exequatur_ledger::{
-    Command, KeyPurpose, LedgerPosition, Mode, Outcome, RevokeRegion, StatusTarget, Target,
+    BlockId, Command, KeyPurpose, LedgerPosition, Mode, Outcome, RevokeRegion, StatusTarget, Target,
 };
 use exequatur_policy::{
     freshness::{AsOf, Freshness, ViewFacts},
@@ -366,7 +366,7 @@ fn suspending_a_rule_stops_transfers_and_revokes_its_tokens() {
     let (grant, token) = (regions.grant(), regions.token());
     let number = regions.eu.policy.transfers["eu-us-support"].number();
     assert!(!regions.us.revocations.is_revoked(&token.revocable(), regions.us.now));
-    regions.agree(1, Target::TransferRule(number), Mode::Block);
+    regions.agree(1, Target::TransferRule(number), Mode::Block(BlockId::default()));
     assert_eq!(regions.ask().refusal(), "transfer_suspended");
     assert_eq!(refused(regions.redeem(&grant)), "grant_unacceptable");
     assert!(regions.us.revocations.is_revoked(&token.revocable(), regions.us.now));

@@ -9,7 +9,7 @@ use exequatur_exchange::{
     },
     seal::{DigestKey, KeyVersion, SealKeys, Versions},
 };
-use exequatur_ledger::{Mode, Revoke};
+use exequatur_ledger::Revoke;
 use exequatur_verify::status_list::ListId;
 use serde_json::{Value, json};
 
@@ -136,7 +136,7 @@ fn only_a_block_can_be_lifted() {
         let keys = seal_keys(&world.policy);
         let made = order(&world.policy, &keys, ada, RevocationMode::Lift, world.now);
         let made: Vec<Revoke> = made.unwrap();
-        assert!(made.iter().all(|revoke| revoke.mode == Mode::Lift));
+        assert!(made.iter().all(Revoke::is_lift));
         let ends = made.into_iter().filter_map(|lift| world.revocations.lift(lift, world.now));
         ends.map(|lift| lift.expires_at.seconds()).max()
     };

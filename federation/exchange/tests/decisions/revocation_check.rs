@@ -12,7 +12,7 @@ use exequatur_exchange::{
     revocation::{PERSON_CUTOFF_LIFETIME, PendingRevocations, RevocationView},
     seal::DigestKey,
 };
-use exequatur_ledger::{LedgerPosition, Mode, Revoke, Target, logout_lifetime};
+use exequatur_ledger::{BlockId, LedgerPosition, Mode, Revoke, Target, logout_lifetime};
 use exequatur_policy::{client::ClientId, subject::Subject};
 use serde_json::{Value, json};
 
@@ -45,7 +45,7 @@ fn session(world: &World, value: &str) -> Target {
 fn revoke(world: &mut World, target: Target, mode: Mode, at: u64, decided: bool) {
     let end = match mode {
         Mode::Cutoff => UnixTime::from_seconds(at).plus(PERSON_CUTOFF_LIFETIME),
-        Mode::Block | Mode::Lift => UnixTime::from_seconds(at).plus(Ttl::from_seconds(3_600)),
+        Mode::Block(_) | Mode::Lift(_) => UnixTime::from_seconds(at).plus(Ttl::from_seconds(3_600)),
         Mode::Logout(hours) => UnixTime::from_seconds(at).plus(logout_lifetime(hours)),
     };
     let revoke = Revoke { owner: here(), target, mode, expires_at: end };
@@ -117,7 +117,7 @@ fn a_session_that_is_logged_out_stays_so() {
 fn a_blocked_person_gets_no_token_as_subject_or_actor() {
     let mut world = numbered();
     let target = person(&world, "bob");
-    revoke(&mut world, target, Mode::Block, NOW, true);
+    revoke(&mut world, target, Mode::Block(BlockId::default()), NOW, true);
     let bob = with(&logged_in(), &json!({"sub": "bob", "auth_time": NOW}));
     assert_eq!(refused(&world.ask(&bob)).id.as_str(), "login_revoked");
     assert!(world.ask(&logged_in()).decide().is_ok());
@@ -130,10 +130,10 @@ fn a_blocked_person_gets_no_token_as_subject_or_actor() {
 fn a_service_is_no_person_of_the_same_name() {
     let mut world = numbered();
     let of_service = digest_key(&world).service(here(), &named("batch")).target();
-    revoke(&mut world, of_service, Mode::Block, NOW, true);
+    revoke(&mut world, of_service, Mode::Block(BlockId::default()), NOW, true);
     assert_eq!(refused(&world.ask(&batch())).id.as_str(), "login_revoked");
     let namesake = person(&world, "batch");
-    revoke(&mut world, namesake, Mode::Block, NOW, true);
+    revoke(&mut world, namesake, Mode::Block(BlockId::default()), NOW, true);
     assert!(world.ask(&batch()).decide().is_ok());
 }
 
@@ -141,9 +141,9 @@ fn a_service_is_no_person_of_the_same_name() {
 fn a_blocked_client_is_refused_with_its_own_error() {
     let mut world = numbered();
     let number = |id: &str| Target::Client(ClientId::new(id).number());
-    revoke(&mut world, number("gateway-eu"), Mode::Block, NOW, true);
+    revoke(&mut world, number("gateway-eu"), Mode::Block(BlockId::default()), NOW, true);
     assert_eq!(refused(&world.ask(&ada())).id.as_str(), "client_blocked");
-    revoke(&mut world, number("orders-only"), Mode::Block, NOW, true);
+    revoke(&mut world, number("orders-only"), Mode::Block(BlockId::default()), NOW, true);
     assert!(world.ask(&ada()).decide().is_ok());
 }
 
@@ -181,7 +181,7 @@ fn a_login_time_that_cannot_be_read_is_older_than_every_cut_off() {
 fn an_empty_location_does_not_hide_the_session() {
     let mut world = numbered();
     let target = session(&world, "s1");
-    revoke(&mut world, target, Mode::Block, NOW, true);
+    revoke(&mut world, target, Mode::Block(BlockId::default()), NOW, true);
     for empty in [json!(""), Value::Null] {
         let mut claims = with(&logged_in(), &json!({"session_state": "s1"}));
         claims["sid"] = empty;

@@ -12,7 +12,7 @@ use exequatur_exchange::{
     seal::{Ancestor, ClientReference},
 };
 use exequatur_ledger::{
-    Command, LedgerPosition, Mode, Outcome, Revoke, RevokeRegion, Target, login_key,
+    BlockId, Command, LedgerPosition, Mode, Outcome, Revoke, RevokeRegion, Target, login_key,
 };
 use exequatur_verify::status_list::{ListId, StatusReference};
 use proptest::prelude::*;
@@ -145,9 +145,9 @@ fn what_names_another_token_revokes_nothing() {
 fn a_blocked_person_has_no_living_token_whenever_it_was_issued() {
     let mut world = World::new(3, 1);
     let person = Target::Subject(PERSON);
-    world.propose(2, revoke(2, person, Mode::Block, NOW + 300));
+    world.propose(2, revoke(2, person, Mode::Block(BlockId::default()), NOW + 300));
     assert!(is_revoked(&view(&world, 1, &PendingRevocations::default()), u64::MAX));
-    world.propose(2, revoke(2, person, Mode::Lift, NOW + 300));
+    world.propose(2, revoke(2, person, Mode::Lift(BlockId::default()), NOW + 300));
     let lifted = world.index - 1;
     assert!(is_revoked(&view(&world, 1, &PendingRevocations::default()), lifted - 1));
     assert!(!is_revoked(&view(&world, 1, &PendingRevocations::default()), lifted));
@@ -283,11 +283,11 @@ fn news_name_what_was_revoked_in_between() {
         (Target::Subject(PERSON), Mode::Logout(2), person),
         (Target::Subject(PERSON), Mode::Cutoff, person),
         (Target::Session(SESSION), Mode::Logout(24), session),
-        (Target::Session(SESSION), Mode::Block, session),
+        (Target::Session(SESSION), Mode::Block(BlockId::default()), session),
         (Target::Status(status(5, 9)), Mode::Cutoff, Some(reference_key(reference(5, 9)))),
         (Target::List(ListId::new(5)), Mode::Cutoff, None),
         (Target::Client(4), Mode::Cutoff, None),
-        (Target::TransferRule(6), Mode::Block, None),
+        (Target::TransferRule(6), Mode::Block(BlockId::default()), None),
     ] {
         let one = |key| News { everything: false, keys: [key].into() };
         let expected = key.map_or_else(News::everything, one);
@@ -321,11 +321,11 @@ fn a_block_stops_all_tokens_and_the_cut_off_outlasts_it() {
     let none = PendingRevocations::default();
     let person = Target::Subject(PERSON);
     world.propose(2, revoke(2, person, Mode::Cutoff, end(NOW)));
-    world.propose(2, revoke(2, person, Mode::Block, NOW + 86_400));
+    world.propose(2, revoke(2, person, Mode::Block(BlockId::default()), NOW + 86_400));
     assert_eq!(status_of(&world, &none, NOW + 600, NOW + 600), RevocationStatus::Blocked);
     assert_eq!(status_of(&world, &none, NOW + 600, NOW + 86_399), RevocationStatus::Blocked);
     assert_eq!(status_of(&world, &none, NOW + 600, NOW + 86_400), RevocationStatus::Free);
-    world.propose(2, revoke(2, person, Mode::Lift, NOW + 3_600));
+    world.propose(2, revoke(2, person, Mode::Lift(BlockId::default()), NOW + 3_600));
     assert_eq!(status_of(&world, &none, NOW + 600, NOW + 600), RevocationStatus::Free);
     assert_eq!(status_of(&world, &none, NOW, NOW + 600), RevocationStatus::LoggedOut);
 }
@@ -356,7 +356,7 @@ fn while_a_cut_off_is_proposed_it_is_undecided_who_gets_a_token() {
         assert!(pending.is_empty());
     }
     let mut pending = PendingRevocations::default();
-    pending.add(&revoke(Target::Subject(PERSON), Mode::Lift, NOW + 99));
+    pending.add(&revoke(Target::Subject(PERSON), Mode::Lift(BlockId::default()), NOW + 99));
     assert_eq!(
         status_of(&world, &pending, NOW, NOW),
         RevocationStatus::Free,
@@ -377,7 +377,7 @@ fn a_blocked_client_or_rule_gets_nothing_and_a_cut_off_one_goes_on() {
     }
     assert_eq!(ask(&world, &none), [RevocationStatus::Free; 2]);
     for (owner, target) in [(1, Target::Client(4)), (2, Target::TransferRule(6))] {
-        world.propose(owner, revoke(owner, target, Mode::Block, NOW + 300));
+        world.propose(owner, revoke(owner, target, Mode::Block(BlockId::default()), NOW + 300));
     }
     assert_eq!(ask(&world, &none), [RevocationStatus::Blocked; 2]);
 }
@@ -426,8 +426,35 @@ fn target() -> impl Strategy<Value = (u16, Target)> {
     proptest::sample::select(all)
 }
 
+#[test]
+fn a_block_gets_a_later_id_than_all_before_it_and_a_lift_names_the_latest() {
+    let (mut world, mut pending) = (World::new(3, 1), PendingRevocations::default());
+    let (target, id) = (Target::Subject(PERSON), |number| BlockId { number });
+    let of = |mode| Revoke { owner: region(2), target, mode, expires_at: at(NOW + 300) };
+    let next = |view: &RevocationView, micros| {
+        view.block(of(Mode::Block(id(0))), std::time::Duration::from_micros(micros)).mode
+    };
+    let lift = |view: &RevocationView| Some(view.lift(of(Mode::Lift(id(0))), at(NOW))?.mode);
+    assert_eq!(next(&view(&world, 2, &pending), 7), Mode::Block(id(7)));
+    world.propose(2, Command::Revoke(of(Mode::Block(id(7)))));
+    assert_eq!(lift(&view(&world, 2, &pending)), Some(Mode::Lift(id(7))));
+    world.propose(2, Command::Revoke(of(Mode::Lift(id(7)))));
+    // The clock stands still, or was set back.
+    for micros in [7, 3] {
+        assert_eq!(next(&view(&world, 2, &pending), micros), Mode::Block(id(8)));
+    }
+    pending.add(&of(Mode::Block(id(8))));
+    assert_eq!(next(&view(&world, 2, &pending), 3), Mode::Block(id(9)));
+    assert_eq!(lift(&view(&world, 2, &pending)), Some(Mode::Lift(id(8))));
+}
+
 fn mode() -> impl Strategy<Value = Mode> {
-    prop_oneof![Just(Mode::Cutoff), Just(Mode::Block), Just(Mode::Lift), Just(Mode::Logout(2))]
+    prop_oneof![
+        Just(Mode::Cutoff),
+        Just(Mode::Block(BlockId::default())),
+        Just(Mode::Lift(BlockId::default())),
+        Just(Mode::Logout(2))
+    ]
 }
 
 proptest! {

@@ -160,12 +160,14 @@ pub(crate) fn note(state: &mut State, proposal: &Proposal, now: UnixTime, taken:
         federation.time = now;
     }
     if let Some(row) = state.regions.get(&header.region) {
-        let (before, latest) = (row.latest, latest_time(row, header.proposed_at));
+        let signed_at =
+            if proposal.command.is_signed() { header.proposed_at } else { row.signed_at };
+        let times = (latest_time(row, header.proposed_at), signed_at);
         // A table that does not change stays shared with its copies.
-        if latest != before
+        if times != (row.latest, row.signed_at)
             && let Some(row) = Arc::make_mut(&mut state.regions).get_mut(&header.region)
         {
-            row.latest = latest;
+            (row.latest, row.signed_at) = times;
         }
     }
     // A node that has just left no longer has a window.

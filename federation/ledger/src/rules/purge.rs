@@ -1,4 +1,5 @@
-//! Removes expired rows, based on replicated time only.
+//! Removes expired rows, based on replicated time. A leader can forge that time, so a block also
+//! stays until its owner has signed a time after its end.
 //!
 //! Each entry purges at most the part of one minute: the small tables, and the shards whose number
 //! modulo 60 equals the minute modulo 60. Every row is thus checked once an hour, and no entry
@@ -7,7 +8,10 @@
 
 use std::sync::Arc;
 
-use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_core::{
+    region::RegionNumber,
+    time::{Ttl, UnixTime},
+};
 
 use super::{revocations::logout_lifetime, together::is_over};
 use crate::{
@@ -27,6 +31,15 @@ const EVIDENCE_KEPT: Ttl = Ttl::from_seconds(400 * 86_400);
 /// The number of minutes in which every row is checked once.
 const ROUND: u64 = 60;
 
+/// The times by which the rows of one owner expire.
+#[derive(Clone, Copy)]
+struct Times {
+    /// Replicated time.
+    now: UnixTime,
+    /// The time of the owner's last signed proposal.
+    signed_at: UnixTime,
+}
+
 /// Purges the next part, if a minute of replicated time has passed.
 pub(crate) fn purge(state: &mut State) {
     let Some(federation) = &mut state.federation else { return };
@@ -38,11 +51,16 @@ pub(crate) fn purge(state: &mut State) {
     federation.purged = next;
     let now = federation.time;
     small_tables(state, now);
-    if state.revocations.values().any(|owner| holds_expired(owner, next, now)) {
+    let regions = &state.regions;
+    let times = |owner: &RegionNumber| Times {
+        now,
+        signed_at: regions.get(owner).map_or(now, |row| row.signed_at),
+    };
+    if state.revocations.iter().any(|(number, owner)| holds_expired(owner, next, times(number))) {
         let owners = Arc::make_mut(&mut state.revocations);
-        for owner in owners.values_mut() {
-            if holds_expired(owner, next, now) {
-                purge_owner(Arc::make_mut(owner), next, now);
+        for (number, owner) in owners.iter_mut() {
+            if holds_expired(owner, next, times(number)) {
+                purge_owner(Arc::make_mut(owner), next, times(number));
             }
         }
         owners.retain(|_, owner| !owner.is_empty());
@@ -74,8 +92,8 @@ fn is_past(expires_at: UnixTime, now: UnixTime) -> bool {
     expires_at.plus(PURGE_MARGIN) < now
 }
 
-fn is_dead(row: &CutRow, now: UnixTime) -> bool {
-    is_past(row.expires_at, now)
+fn is_dead(row: &CutRow, Times { now, signed_at }: Times) -> bool {
+    is_past(row.expires_at, now) && row.blocked_until.is_none_or(|until| until < signed_at)
 }
 
 fn is_due(shard: u16, minute: u64) -> bool {
@@ -93,32 +111,34 @@ fn is_forgotten(hours: u8, now: UnixTime) -> impl Fn(UnixTime) -> bool {
 
 /// Returns whether there is anything to purge. Without this check, shared tables would be copied
 /// for no reason.
-fn holds_expired(owner: &Owner, minute: u64, now: UnixTime) -> bool {
-    owner.all_lists.as_ref().is_some_and(|row| is_dead(row, now))
-        || owner.clients.values().chain(owner.rules.values()).any(|row| is_dead(row, now))
+fn holds_expired(owner: &Owner, minute: u64, times: Times) -> bool {
+    let now = times.now;
+    owner.all_lists.as_ref().is_some_and(|row| is_dead(row, times))
+        || owner.clients.values().chain(owner.rules.values()).any(|row| is_dead(row, times))
         || shards(minute).any(|shard| {
             owner.lists.any(shard, |row| is_past(row.expires_at, now))
-                || owner.sessions.any(shard, |row| is_dead(row, now))
-                || owner.subjects.any(shard, |row| is_dead(row, now))
+                || owner.sessions.any(shard, |row| is_dead(row, times))
+                || owner.subjects.any(shard, |row| is_dead(row, times))
         })
         || owner.logouts.iter().any(|(hours, logouts)| {
             logouts.holds_expired(|shard| is_due(shard, minute), is_forgotten(*hours, now))
         })
 }
 
-fn purge_owner(owner: &mut Owner, minute: u64, now: UnixTime) {
-    owner.all_lists = owner.all_lists.filter(|row| !is_dead(row, now));
+fn purge_owner(owner: &mut Owner, minute: u64, times: Times) {
+    let now = times.now;
+    owner.all_lists = owner.all_lists.filter(|row| !is_dead(row, times));
     for rows in [&mut owner.clients, &mut owner.rules] {
-        if rows.values().any(|row| is_dead(row, now)) {
-            Arc::make_mut(rows).retain(|_, row| !is_dead(row, now));
+        if rows.values().any(|row| is_dead(row, times)) {
+            Arc::make_mut(rows).retain(|_, row| !is_dead(row, times));
         }
     }
     for shard in shards(minute) {
         let dropped = owner.lists.retain(shard, |row| !is_past(row.expires_at, now));
         let indexes: u64 = dropped.iter().map(|row| row.indexes.len()).sum();
         owner.indexes = owner.indexes.saturating_sub(indexes);
-        owner.sessions.retain(shard, |row| !is_dead(row, now));
-        owner.subjects.retain(shard, |row| !is_dead(row, now));
+        owner.sessions.retain(shard, |row| !is_dead(row, times));
+        owner.subjects.retain(shard, |row| !is_dead(row, times));
     }
     if owner.logouts.is_empty() {
         return;

@@ -93,7 +93,7 @@ pub(super) fn judge(case: &Case<'_>, command: &Revoke) -> Judgement {
     };
     let row = match command.mode {
         Mode::Logout(hours) => logout(case, owner, &command.target, hours, expires_at)?,
-        Mode::Cutoff | Mode::Block | Mode::Lift => {
+        Mode::Cutoff | Mode::Block(_) | Mode::Lift(_) => {
             changed(case, owner, command, expires_at, authority)?
         }
     };
@@ -171,34 +171,35 @@ impl Authority {
 /// A repeated cut-off is a later cut-off, which covers what was issued in between. If it were
 /// treated as a duplicate, tokens would stay valid although their revocation was confirmed. During
 /// a block nothing is issued, so a repeated cut-off changes nothing.
+///
+/// Only a lift removes a block from its row. Replicated time does not, because a leader can forge
+/// it. Blocks of one target merge under the greatest id, so an earlier block that is sent again
+/// does not let its lift end a later one.
 fn cut(
     case: &Case<'_>,
     mode: Mode,
     before: Option<&CutRow>,
     expires_at: UnixTime,
 ) -> Result<Option<CutRow>, Objection> {
-    let blocked = before.and_then(|row| row.blocked_until).filter(|until| *until > case.now);
+    let known = before.copied().unwrap_or_default();
     // The block must hold for every clock. Near its end, a node whose clock is ahead may already
     // issue tokens.
-    let stays_blocked = blocked.is_some_and(|until| until.minus(PURGE_MARGIN) > case.now);
-    let earlier = before.map_or(UnixTime::default(), |row| row.expires_at);
-    let kept = expires_at.max(earlier);
+    let stays_blocked =
+        known.blocked_until.is_some_and(|until| until.minus(PURGE_MARGIN) > case.now);
+    let is_lifted = |id| known.blocked_until.is_none() && known.block == Some(id);
+    let later =
+        CutRow { cutoff: case.position, expires_at: expires_at.max(known.expires_at), ..known };
     let row = match mode {
-        Mode::Cutoff | Mode::Logout(_) => {
-            CutRow { cutoff: case.position, blocked_until: blocked, expires_at: kept }
-        }
-        Mode::Block => CutRow {
-            cutoff: case.position,
-            blocked_until: Some(blocked.map_or(expires_at, |until| until.max(expires_at))),
-            expires_at: kept,
+        Mode::Cutoff | Mode::Logout(_) => later,
+        Mode::Block(id) | Mode::Lift(id) if is_lifted(id) => return Ok(None),
+        Mode::Block(id) => CutRow {
+            blocked_until: known.blocked_until.max(Some(expires_at)),
+            block: known.blocked_until.and(known.block).max(Some(id)),
+            ..later
         },
-        Mode::Lift => {
-            let before = before.ok_or(Objection::Unknown)?;
-            if before.blocked_until.is_none() {
-                return Ok(None);
-            }
-            CutRow { cutoff: case.position, blocked_until: None, expires_at: kept }
-        }
+        Mode::Lift(id) if known.block == Some(id) => CutRow { blocked_until: None, ..later },
+        Mode::Lift(_) if before.is_none() => return Err(Objection::Unknown),
+        Mode::Lift(_) => return Err(Objection::WrongState),
     };
     Ok(match before {
         Some(before) if before.cutoff >= case.position && *before == row => None,
@@ -214,6 +215,7 @@ fn cut(
 /// Returns whether `next` adds nothing to the block in `before`.
 fn is_weaker(before: &CutRow, next: &CutRow) -> bool {
     next.blocked_until.is_some()
+        && next.block == before.block
         && next.blocked_until <= before.blocked_until
         && next.expires_at <= before.expires_at
 }
@@ -306,7 +308,7 @@ fn all_lists(case: &Case<'_>, owner: &Owner, expires_at: UnixTime) -> Row {
     let lists = owner.lists.iter().map(|(_, list)| list.expires_at);
     let before = owner.all_lists.iter().map(|cut| cut.expires_at);
     let last = lists.chain(before).fold(expires_at, UnixTime::max);
-    Row::AllLists(CutRow { cutoff: case.position, blocked_until: None, expires_at: last })
+    Row::AllLists(CutRow { cutoff: case.position, expires_at: last, ..CutRow::default() })
 }
 
 fn room(rows: &Sharded<Fixed<16>, CutRow>, digest: &Fixed<16>) -> Result<(), Objection> {

@@ -12,7 +12,7 @@ use serde::{
 };
 
 use super::{EndedLogin, Logouts, Sharded};
-use crate::{StatusTarget, Target};
+use crate::{BlockId, StatusTarget, Target};
 
 replicable! {
     /// A position in the history of a federation. A token contains the position at which it was
@@ -32,12 +32,14 @@ replicable! {
 
 replicable! {
     /// A cut-off, which revokes everything that was issued before an entry.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
     pub struct CutRow {
         /// The position of the entry. The cut-off covers every token with a smaller position.
         pub cutoff: LedgerPosition,
         /// The time until which no new tokens are issued, if the target is blocked.
         pub blocked_until: Option<UnixTime>,
+        /// The latest block. It was lifted if `blocked_until` is `None`.
+        pub block: Option<BlockId>,
         /// The time at which the last covered token has expired.
         pub expires_at: UnixTime,
     }

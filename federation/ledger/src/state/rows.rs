@@ -64,6 +64,8 @@ replicable! {
         pub revoked: bool,
         /// The latest time that the region has reported, unless its clock was set back since.
         pub latest: UnixTime,
+        /// The time of the region's last signed proposal. A leader cannot forge it.
+        pub signed_at: UnixTime,
         /// The region's recent revocations of other regions' tokens.
         pub quota: Quota,
     }
@@ -266,6 +268,7 @@ impl RegionRow {
             cutoff: None,
             revoked: false,
             latest: at,
+            signed_at: at,
             quota: Quota { hour: 0, used: 0 },
         }
     }

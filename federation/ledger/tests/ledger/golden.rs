@@ -24,9 +24,9 @@ use super::{
     checkpoints::{Log, anchor, cosign, cosignature, name},
     regions::set,
     world::{
-        DAY, LEDGER, LEVELS, NOW, at, batch, description, digest_of, entries, entry, founding,
-        genesis, header, identity, identity_pair, kid, ledger_key, node, pair, policy, proposal,
-        publish, region, revoke, sign, signed, status, ticket, vouched,
+        BLOCK, DAY, LEDGER, LEVELS, LIFT, NOW, at, batch, description, digest_of, entries, entry,
+        founding, genesis, header, identity, identity_pair, kid, ledger_key, node, pair, policy,
+        proposal, publish, region, revoke, sign, signed, status, ticket, vouched,
     },
 };
 
@@ -336,9 +336,7 @@ fn revocations(log: &mut Golden) {
         log.one(2, revoke(1, target, Mode::Cutoff, end));
     }
     let person = Target::Subject(Fixed([6; 16]));
-    for (mode, until) in
-        [(Mode::Lift, end), (Mode::Block, end), (Mode::Lift, end), (Mode::Cutoff, NOW - DAY)]
-    {
+    for (mode, until) in [(LIFT, end), (BLOCK, end), (LIFT, end), (Mode::Cutoff, NOW - DAY)] {
         log.one(2, revoke(2, person, mode, until));
     }
     for (target, hours) in [(person, 2), (Target::Session(Fixed([8; 16])), 24), (person, 0)] {
@@ -394,7 +392,7 @@ fn policies(log: &mut Golden) {
 fn regions(log: &mut Golden) {
     log.one(2, set(2, RegionState::Draining, Some(3)));
     log.one(2, set(2, RegionState::Draining, Some(1)));
-    log.one(3, revoke(2, Target::Client(9), Mode::Block, NOW + 2 * DAY));
+    log.one(3, revoke(2, Target::Client(9), BLOCK, NOW + 2 * DAY));
     log.each([2, 1], |_| set(2, RegionState::Active, None));
     let end = |of| Command::RevokeRegion(RevokeRegion { region: region(of) });
     log.one(1, end(1));

@@ -7,10 +7,10 @@ use exequatur_core::{
     region::RegionNumber,
 };
 use exequatur_ledger::{
-    AcknowledgeKey, ActivateConfig, ActivateKey, AnnounceConfig, Command, ConfigScope, Header,
-    Join, KeyPurpose, KeyRow, Leave, Ledger, LedgerPosition, MemberRow, Mode, Objection, Outcome,
-    PURGE_MARGIN, Proposal, REVOCATION_LIFETIME_MAX, RaiseLevel, RegionRow, RegionState, RetireKey,
-    Revoke, RevokeKey, RevokeRegion, SetRegionState, SnapshotHead, Target, Tick,
+    AcknowledgeKey, ActivateConfig, ActivateKey, AnnounceConfig, BlockId, Command, ConfigScope,
+    Header, Join, KeyPurpose, KeyRow, Leave, Ledger, LedgerPosition, MemberRow, Mode, Objection,
+    Outcome, PURGE_MARGIN, Proposal, REVOCATION_LIFETIME_MAX, RaiseLevel, RegionRow, RegionState,
+    RetireKey, Revoke, RevokeKey, RevokeRegion, SetRegionState, SnapshotHead, Target, Tick,
     membership::{LevelRange, NodeDescription},
 };
 use exequatur_verify::status_list::ListId;
@@ -57,8 +57,8 @@ fn revocation() -> impl Strategy<Value = Command> {
     ];
     let mode = prop_oneof![
         3 => Just(Mode::Cutoff),
-        2 => Just(Mode::Block),
-        2 => Just(Mode::Lift),
+        2 => (0_u64..3).prop_map(|number| Mode::Block(BlockId { number })),
+        2 => (0_u64..3).prop_map(|number| Mode::Lift(BlockId { number })),
         2 => (1_u8..4).prop_map(Mode::Logout),
     ];
     let expiry = prop_oneof![0..2 * DAY, Just(500 * DAY)];

@@ -3,10 +3,10 @@
 
 use exequatur_core::fixed::Fixed;
 use exequatur_ledger::{
-    CLIENTS_PER_REGION_MAX, Command, CutRow, FOREIGN_REVOCATIONS_PER_HOUR_MAX,
+    BlockId, CLIENTS_PER_REGION_MAX, Command, CutRow, FOREIGN_REVOCATIONS_PER_HOUR_MAX,
     INDEXES_PER_REGION_MAX, Kind, LOGOUT_HOURS_MAX, Ledger, LedgerPosition, Mode, Objection,
     Outcome, PURGE_MARGIN, Proposal, REVOCATION_LIFETIME_MAX, ROWS_PER_SHARD_MAX,
-    RULES_PER_REGION_MAX, RegionState, Revoke, Target, envelope,
+    RULES_PER_REGION_MAX, RegionState, Revoke, Target, Tick, envelope,
 };
 use exequatur_verify::{
     jose::sha256,
@@ -15,7 +15,10 @@ use exequatur_verify::{
 
 use super::{
     regions::{evacuate, set},
-    world::{DAY, NOW, World, at, batch, header, position_of, refused, region, revoke, status},
+    world::{
+        BLOCK, DAY, LIFT, NOW, World, at, batch, header, identity_pair, position_of, refused,
+        region, revoke, signed, status,
+    },
 };
 
 fn token(list: u64, index: u32) -> Target {
@@ -50,7 +53,7 @@ fn an_index_beyond_a_list_and_a_mode_that_a_token_has_not_are_refused() {
     let mut world = World::new(3, 1);
     let command = revoke(1, token(5, LIST_SIZE), Mode::Cutoff, NOW + 300);
     assert_eq!(world.propose(1, command), refused(Objection::Invalid));
-    for mode in [Mode::Block, Mode::Lift] {
+    for mode in [BLOCK, LIFT] {
         for target in [token(5, 0), Target::List(ListId::new(5))] {
             let command = revoke(1, target, mode, NOW + 300);
             assert_eq!(world.propose(1, command), refused(Objection::Invalid));
@@ -108,31 +111,104 @@ fn a_block_holds_until_it_is_lifted_or_ends_and_the_cut_off_stays() {
     let mut world = World::new(3, 1);
     let of = |mode, seconds| revoke(1, PERSON, mode, NOW + seconds);
     let cut = |world: &World| *world.ledger.revocations(region(1)).unwrap().cut(&PERSON).unwrap();
-    assert_eq!(world.propose(1, of(Mode::Lift, DAY)), refused(Objection::Unknown));
-    assert_eq!(world.propose(1, of(Mode::Block, DAY)), Outcome::Applied);
+    assert_eq!(world.propose(1, of(LIFT, DAY)), refused(Objection::Unknown));
+    assert_eq!(world.propose(1, of(BLOCK, DAY)), Outcome::Applied);
     let blocked = cut(&world);
     assert_eq!(blocked.blocked_until, Some(at(NOW + DAY)));
     // During a block nothing is issued, so there is nothing new to cut off.
-    assert_eq!(world.propose(1, of(Mode::Block, DAY)), Outcome::Duplicate);
+    assert_eq!(world.propose(1, of(BLOCK, DAY)), Outcome::Duplicate);
     assert_eq!(world.propose(1, of(Mode::Cutoff, DAY)), Outcome::Duplicate);
-    assert_eq!(world.propose(1, of(Mode::Block, 2 * DAY)), Outcome::Applied);
+    assert_eq!(world.propose(1, of(BLOCK, 2 * DAY)), Outcome::Applied);
     assert_eq!(cut(&world).blocked_until, Some(at(NOW + 2 * DAY)));
     // A shorter block does not shorten the existing one.
-    assert_eq!(world.propose(1, of(Mode::Block, 60)), Outcome::Duplicate);
+    assert_eq!(world.propose(1, of(BLOCK, 60)), Outcome::Duplicate);
     let lifted = world.index;
-    assert_eq!(world.propose(1, of(Mode::Lift, 60)), Outcome::Applied);
+    assert_eq!(world.propose(1, of(LIFT, 60)), Outcome::Applied);
     let row = cut(&world);
     assert_eq!((row.cutoff, row.blocked_until), (position_of(lifted), None));
     assert_eq!(row.expires_at, at(NOW + 2 * DAY));
-    assert_eq!(world.propose(1, of(Mode::Lift, 60)), Outcome::Duplicate);
+    assert_eq!(world.propose(1, of(LIFT, 60)), Outcome::Duplicate);
     assert_eq!(world.propose(1, of(Mode::Cutoff, 60)), Outcome::Applied);
+}
+
+const BLOCKABLE: [Target; 4] =
+    [PERSON, Target::Session(Fixed([7; 16])), Target::Client(7), Target::TransferRule(7)];
+
+fn is_blocked(world: &World, target: Target) -> bool {
+    world.ledger.revocations(region(1)).unwrap().cut(&target).unwrap().blocked_until.is_some()
+}
+
+#[test]
+fn a_leader_cannot_lift_a_block_of_another_region() {
+    let mut world = World::new(3, 1);
+    for target in BLOCKABLE {
+        world.propose(1, revoke(1, target, BLOCK, NOW + DAY));
+        let lift = revoke(1, target, LIFT, NOW + DAY);
+        assert_eq!(Proposal::unsigned(header(1, 0, NOW), lift.clone()), None);
+        let forged = signed(header(1, 0, NOW), lift, &identity_pair(2));
+        assert_eq!(world.apply(&forged), refused(Objection::Signature));
+        assert!(is_blocked(&world, target));
+    }
+}
+
+#[test]
+fn a_lift_ends_only_the_block_that_it_names() {
+    let mut world = World::new(3, 1);
+    for target in BLOCKABLE {
+        let of = |mode| revoke(1, target, mode, NOW + DAY);
+        world.propose(1, of(BLOCK));
+        assert_eq!(world.propose(1, of(LIFT)), Outcome::Applied);
+        assert_eq!(world.propose(1, of(BLOCK)), Outcome::Duplicate, "it was lifted");
+        assert!(!is_blocked(&world, target));
+        let later = BlockId { number: 2 };
+        assert_eq!(world.propose(1, of(Mode::Block(later))), Outcome::Applied);
+        assert_eq!(world.propose(1, of(LIFT)), refused(Objection::WrongState));
+        // The earlier block does not make its lift valid again.
+        world.propose(1, revoke(1, target, BLOCK, NOW + 2 * DAY));
+        assert_eq!(world.propose(1, of(LIFT)), refused(Objection::WrongState));
+        // A shorter block is a later one too.
+        let last = BlockId { number: 3 };
+        world.propose(1, revoke(1, target, Mode::Block(last), NOW + 60));
+        assert_eq!(world.propose(1, of(Mode::Lift(later))), refused(Objection::WrongState));
+        assert!(is_blocked(&world, target));
+        assert_eq!(world.propose(1, of(Mode::Lift(last))), Outcome::Applied);
+        assert!(!is_blocked(&world, target));
+    }
+}
+
+#[test]
+fn a_leader_that_forges_the_time_ends_no_block() {
+    let mut world = World::new(3, 1);
+    for target in BLOCKABLE {
+        world.propose(1, revoke(1, target, BLOCK, NOW + DAY));
+    }
+    let later = NOW + 2 * DAY;
+    let purge_all = |world: &mut World, from: u64| {
+        for minute in 0..130 {
+            for number in 1..=3 {
+                let header = header(number, 0, from + 60 * minute);
+                world.apply(&Proposal::unsigned(header, Command::Tick(Tick {})).unwrap());
+            }
+        }
+    };
+    purge_all(&mut world, later);
+    world.now = later + 3 * 3_600;
+    for target in BLOCKABLE {
+        assert!(is_blocked(&world, target), "after a purge");
+        world.propose(1, revoke(1, target, Mode::Cutoff, world.now));
+        assert!(is_blocked(&world, target), "after a cut-off");
+    }
+    // The owner signs a time after the end.
+    world.propose(1, set(1, RegionState::Active, None));
+    purge_all(&mut world, later + DAY);
+    assert!(world.ledger.revocations(region(1)).is_none());
 }
 
 #[test]
 fn a_cut_off_near_the_end_of_a_block_counts_because_issuing_may_resume() {
     let mut world = World::new(3, 1);
     let end = NOW + DAY;
-    world.propose(1, revoke(1, PERSON, Mode::Block, end));
+    world.propose(1, revoke(1, PERSON, BLOCK, end));
     world.pass(DAY - 10, 3);
     let now = world.index;
     let outcome = world.propose(1, revoke(1, PERSON, Mode::Cutoff, end));
@@ -180,12 +256,12 @@ fn others_revoke_single_tokens_within_a_quota_and_nothing_else() {
 fn a_declared_stand_in_revokes_everything_of_a_region_that_goes() {
     let mut world = World::new(3, 1);
     let of = |mode| revoke(1, PERSON, mode, NOW + DAY);
-    assert_eq!(world.propose(2, of(Mode::Block)), refused(Objection::NotAuthorised));
+    assert_eq!(world.propose(2, of(BLOCK)), refused(Objection::NotAuthorised));
     world.propose(1, set(1, RegionState::Draining, None));
-    assert_eq!(world.propose(2, of(Mode::Block)), Outcome::Applied);
-    assert_eq!(world.propose(3, of(Mode::Lift)), refused(Objection::NotAuthorised));
+    assert_eq!(world.propose(2, of(BLOCK)), Outcome::Applied);
+    assert_eq!(world.propose(3, of(LIFT)), refused(Objection::NotAuthorised));
     evacuate(&mut world, 1);
-    assert_eq!(world.propose(2, of(Mode::Lift)), Outcome::Applied);
+    assert_eq!(world.propose(2, of(LIFT)), Outcome::Applied);
 }
 
 #[test]
@@ -355,7 +431,7 @@ fn other_tables_refuse_at_their_cap_and_still_take_what_they_know() {
             }
         }
         flush(&mut world, &mut commands);
-        let of = |n| revoke(1, target(n), Mode::Block, NOW + DAY);
+        let of = |n| revoke(1, target(n), BLOCK, NOW + DAY);
         assert_eq!(world.propose(1, of(max)), refused(Objection::TableFull));
         assert_eq!(world.propose(1, of(0)), Outcome::Applied);
     }
@@ -372,7 +448,7 @@ fn other_tables_refuse_at_their_cap_and_still_take_what_they_know() {
 #[test]
 fn a_cut_off_of_a_later_epoch_covers_every_index_of_an_earlier_one() {
     let cutoff = LedgerPosition { epoch: 1, index: 5 };
-    let row = CutRow { cutoff, blocked_until: None, expires_at: at(NOW) };
+    let row = CutRow { cutoff, expires_at: at(NOW), ..CutRow::default() };
     let of = |epoch, index| LedgerPosition { epoch, index };
     assert!(row.covers(of(0, u64::MAX)) && row.covers(of(1, 4)));
     assert!(!row.covers(cutoff) && !row.covers(of(2, 0)));

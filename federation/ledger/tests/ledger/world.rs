@@ -9,10 +9,10 @@ use exequatur_core::{
     time::UnixTime,
 };
 use exequatur_ledger::{
-    AcknowledgeKey, ActivateKey, Batch, BatchBuilder, Command, Genesis, Header, IdentityKey,
-    KeyPurpose, KeyThumbprint, Ledger, LedgerId, LedgerKey, LedgerPosition, Mode, Objection,
-    Outcome, PolicyVersion, Proposal, PublishKey, RegionEntry, Revoke, Signature, SnapshotHead,
-    StatusTarget, Target, Tick,
+    AcknowledgeKey, ActivateKey, Batch, BatchBuilder, BlockId, Command, Genesis, Header,
+    IdentityKey, KeyPurpose, KeyThumbprint, Ledger, LedgerId, LedgerKey, LedgerPosition, Mode,
+    Objection, Outcome, PolicyVersion, Proposal, PublishKey, RegionEntry, Revoke, Signature,
+    SnapshotHead, StatusTarget, Target, Tick,
     membership::{Build, LevelRange, NodeDescription, NodeId, NodeTicket},
 };
 use exequatur_verify::jose::{PublicKey, from_base64url, sha256};
@@ -20,6 +20,10 @@ use exequatur_verify::status_list::ListId;
 
 pub(crate) const NOW: u64 = 1_800_000_000;
 pub(crate) const DAY: u64 = 86_400;
+
+/// A block, and its lift.
+pub(crate) const BLOCK: Mode = Mode::Block(BlockId { number: 1 });
+pub(crate) const LIFT: Mode = Mode::Lift(BlockId { number: 1 });
 pub(crate) const LEDGER: LedgerId = LedgerId { cluster: Fixed([0xc1; 16]), epoch: 0 };
 pub(crate) const LEVELS: LevelRange = LevelRange { lowest: 1, highest: 1 };
 

@@ -188,17 +188,22 @@ impl Consensus {
     }
 
     /// Proposes many revocations, and returns one answer for each, in the same order. Simultaneous
-    /// proposals share log entries.
+    /// proposals share log entries. The region's identity key signs lifts: if it cannot, nothing is
+    /// proposed.
     pub async fn revoke_many(
         &self,
         revocations: impl IntoIterator<Item = Revoke>,
     ) -> Result<Vec<Answer>, ProposeError> {
         self.refuse_while_draining()?;
-        let commands = revocations.into_iter().map(Command::Revoke);
-        self.proposer.propose(self.maker.unsigned(commands, self.level())).await
+        let commands: Vec<Command> = revocations.into_iter().map(Command::Revoke).collect();
+        let (level, mut proposals) = (self.level(), Vec::with_capacity(commands.len()));
+        for command in commands {
+            proposals.push(self.maker.make(command, level).await?);
+        }
+        self.proposer.propose(proposals).await
     }
 
-    /// Returns the proposals that this node would make for these revocations.
+    /// Returns the proposals that this node would make for these revocations, except for lifts.
     #[must_use]
     pub fn draft(&self, revocations: impl IntoIterator<Item = Revoke>) -> Vec<Proposal> {
         self.maker.unsigned(revocations.into_iter().map(Command::Revoke), self.level())

@@ -2,8 +2,8 @@
 //!
 //! The proposer knows neither the leader nor the log. It passes batches to a [`Submit`] and returns
 //! to each caller the answers to its own proposals. A batch with an unknown result is submitted
-//! again until its deadline. This is safe: revocations are idempotent by content, and all other
-//! commands by serial number.
+//! again until its deadline. This is safe: signed commands are idempotent by serial number, and all
+//! others by content.
 
 use std::{
     collections::VecDeque,

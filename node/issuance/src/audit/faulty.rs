@@ -9,7 +9,10 @@ use std::{
 };
 
 use exequatur_core::{region::RegionId, time::UnixTime};
-use exequatur_exchange::audit::{Frontier, PublicRecord};
+use exequatur_exchange::{
+    audit::{Frontier, PublicRecord},
+    seal::RowMac,
+};
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
     Append, Appended, Binding, Claim, Erasure, IssuedToken, Location, LogId, Note, NoteStore,
@@ -111,7 +114,7 @@ impl StreamStore for FaultyStore {
         &'a self,
         stream: &'a str,
         log: LogId,
-    ) -> BoxFuture<'a, Result<Option<u64>, StoreError>> {
+    ) -> BoxFuture<'a, Result<Option<StreamPosition>, StoreError>> {
         self.real.stream_position(stream, log)
     }
 
@@ -138,7 +141,7 @@ impl NoteStore for FaultyStore {
         self.real.notes()
     }
 
-    fn write_note(&self, note: Note) -> BoxFuture<'_, Result<bool, StoreError>> {
+    fn replace_note(&self, note: Note, before: u64) -> BoxFuture<'_, Result<bool, StoreError>> {
         Box::pin(async move {
             let earlier = self.earlier_note.lock().unwrap().clone();
             if let Some(earlier) = earlier {
@@ -146,7 +149,7 @@ impl NoteStore for FaultyStore {
                 self.real.write_note(earlier).await?;
                 *self.earlier_note.lock().unwrap() = None;
             }
-            self.real.write_note(note).await
+            self.real.replace_note(note, before).await
         })
     }
 }
@@ -223,8 +226,12 @@ impl Store for FaultyStore {
         self.real.final_head(record)
     }
 
-    fn continue_audit_log(&self, next: LogId) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.real.continue_audit_log(next)
+    fn continue_audit_log(
+        &self,
+        next: LogId,
+        mac: RowMac,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.real.continue_audit_log(next, mac)
     }
 
     fn audit_logs(&self) -> BoxFuture<'_, Result<Vec<StoredLog>, StoreError>> {

@@ -12,7 +12,7 @@ use exequatur_exchange::{
     audit::{AuditRecord, Halt},
     authenticate,
     decision::Authorization,
-    seal::SealError,
+    seal::{RowMac, SealError},
     token::{TokenKind, UnsignedToken},
 };
 use exequatur_platform::{clock::within, failpoint};
@@ -79,6 +79,7 @@ impl AuditItem {
             trailer: authorization.trailer.to_bytes(),
             kid: kid.map(|kid| kid.0),
             abroad: is_for_others(sealed),
+            mac: RowMac::default(),
         });
         self
     }

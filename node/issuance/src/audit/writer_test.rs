@@ -9,7 +9,7 @@ use std::{
 
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_exchange::seal::ReaderKey;
-use exequatur_ledger::{Command, Header, Mode, Proposal, Revoke, Target, membership::NodeId};
+use exequatur_ledger::{Mode, Revoke, Target};
 use exequatur_platform::entropy::{Entropy, EntropyError, SystemEntropy};
 use exequatur_store::{Append, Lease, OutboxKey, Store, StoreError, verify};
 use futures_util::future::join_all;
@@ -43,12 +43,9 @@ fn once(n: u32, key: u8) -> AuditItem {
 /// Returns the revocation of a client, as it is sent to the federation.
 fn revoking(position: u32) -> OutboxRow {
     let (owner, at) = (RegionNumber::FIRST, UnixTime::from_seconds(99));
-    let node = NodeId::new(1).unwrap();
-    let header = Header { region: owner, node, serial: 1, level: 1, proposed_at: at };
     let revoke = Revoke { owner, target: Target::Client(7), mode: Mode::Cutoff, expires_at: at };
-    let proposal = Proposal::unsigned(header, Command::Revoke(revoke)).unwrap();
     let key = OutboxKey { receipt: [0; 16], position };
-    OutboxRow::new(key, proposal, Lease { holder: 1, until: at }).unwrap()
+    OutboxRow::new(key, revoke, at, Lease { holder: 1, until: at })
 }
 
 async fn log(store: &Arc<FaultyStore>) -> (AuditLog, AuditWriter) {

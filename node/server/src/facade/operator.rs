@@ -77,6 +77,8 @@ impl Facade {
                 return Err(RevokeError::NotBlocked);
             }
         }
+        let wall = shared.clock.moment().wall;
+        revocations.iter_mut().for_each(|revoke| *revoke = before.block(*revoke, wall));
         let draft = outbox.draft(revocations.clone())?;
         outbox.check(&draft).map_err(RevokeError::Refused)?;
         let event = Event::OperatorRevoked {

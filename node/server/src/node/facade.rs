@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, num::NonZeroU32, sync::Arc};
 
 use exequatur_cluster::consensus::Consensus;
 use exequatur_core::time::Ttl;
-use exequatur_exchange::seal::SealKeys;
+use exequatur_exchange::seal::{RowKey, RowMac, SealKeys};
 use exequatur_issuance::{
     audit::{AuditLog, PersonalKeys},
     issuance_gate::IssuanceGate,
@@ -37,7 +37,7 @@ use super::{
     Configured, Machine, PAIRWISE, Seams, StartError,
     keystore::{RESPONSE_ALGORITHM, held_keys},
     resolve,
-    seal::{seal_keys, stand_in_keys},
+    seal::{row_key, seal_keys, stand_in_keys},
 };
 use crate::facade::{ClientAuthorities, Documents, Facade, Served, SharedState};
 
@@ -55,6 +55,8 @@ pub(super) struct Prepared {
     /// The time for which a replaced key can still verify tokens.
     overlap: Ttl,
     feed: Arc<Feed>,
+    /// The key that authenticates rows of the database.
+    pub(super) row_key: RowKey,
 }
 
 /// The parts that come from the database and the federation.
@@ -118,6 +120,7 @@ impl Prepared {
             settings: settings.status_list,
             held,
             overlap: settings.keys.overlap,
+            row_key: row_key(keys)?,
         })
     }
 
@@ -282,7 +285,13 @@ pub(super) async fn draw_list(store: &dyn Store, seams: &Seams) -> Result<DrawnL
         let list_id = u64::from_be_bytes(draw(seams.entropy.as_ref())?);
         let seed = draw(seams.entropy.as_ref())?;
         let drawn_at = seams.clock.now();
-        let list = StatusList { list_id, drawn_at, used_at: drawn_at, decoy_seed: Some(seed) };
+        let list = StatusList {
+            list_id,
+            drawn_at,
+            used_at: drawn_at,
+            decoy_seed: Some(seed),
+            mac: RowMac::default(),
+        };
         if store.draw_status_list(list).await? {
             let (id, decoys) = (ListId::new(list_id), DecoySeed::new(&seed));
             return Ok(DrawnList { id, drawn_at, decoys });

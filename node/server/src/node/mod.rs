@@ -13,6 +13,7 @@ mod founding;
 mod identity;
 mod key_rotator;
 mod keystore;
+mod known_regions;
 mod listen;
 mod machine;
 mod maintenance;
@@ -42,10 +43,7 @@ use exequatur_issuance::{
 };
 use exequatur_ledger::KeyPurpose;
 use exequatur_operator::Revoker;
-use exequatur_platform::{
-    clock::within,
-    telemetry::{health::Health, metrics::Metrics},
-};
+use exequatur_platform::{clock::within, telemetry::metrics::Metrics};
 use exequatur_policy::{
     config::{Compiled, NodeSettings},
     freshness::ViewFacts,
@@ -233,7 +231,7 @@ impl<M: Machine> Node<M> {
         let consensus = &cluster.consensus;
         let signers = prepared.signers(consensus, &seams);
         let opening = open_region(&configured, &cluster, &prepared, &signers, &metrics, &machine);
-        let (store, opened) = match opening.await {
+        let (store, health, opened) = match opening.await {
             Ok(opened) => opened,
             Err(error) => {
                 cluster.stop().await;
@@ -267,7 +265,7 @@ impl<M: Machine> Node<M> {
             state,
             store,
             key_rotator: Arc::new(key_rotator),
-            health: Arc::new(Health::metered(metrics.conditions.clone())),
+            health: Arc::new(health),
             drills,
             seams,
             audit: settings.audit.clone(),

@@ -65,6 +65,8 @@ pub enum StartError {
     Register(#[from] super::RegisterError),
     #[error(transparent)]
     Regions(#[from] RegionsTableError),
+    #[error("cannot read this node's copy of the state of the roll-out")]
+    RolloutFile(#[source] exequatur_platform::private_file::PrivateFileError),
     #[error(transparent)]
     Roots(#[from] RootsError),
     #[error("the key store has no secret `{name}`: run `exequatur init`")]

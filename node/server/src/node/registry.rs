@@ -18,24 +18,27 @@ use exequatur_cluster::{
 };
 use exequatur_core::{
     fixed::Fixed,
-    region::{RegionId, RegionNumber},
+    region::RegionNumber,
     time::{Ttl, UnixTime},
 };
 use exequatur_keystore::{KeyStore, Signer};
 use exequatur_ledger::{
-    CLOCK_SECONDS_APART_MAX, IdentityKey, LedgerId,
+    CLOCK_SECONDS_APART_MAX, LedgerId,
     membership::{NodeId, RegisteredNode, Registration, voters::stand_for_voters},
 };
 use exequatur_platform::{
     clock::{Clock, every},
     failpoint,
 };
-use exequatur_policy::config::{Compiled, FederationNode, FederationSettings};
+use exequatur_policy::config::{Compiled, FederationNode};
 use exequatur_revocation::ViewAge;
 use exequatur_store::{Store, StoreError, StoredRegistration, local_address, registered};
 use tokio::sync::watch;
 
-use super::{Configured, OpenIdentity, StartError, identity::with_own_identity, location};
+use super::{
+    Configured, OpenIdentity, StartError, identity::with_own_identity, known_regions::KnownRegions,
+    location,
+};
 
 /// The interval at which the registrations are read.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -82,34 +85,6 @@ pub(super) struct Registry {
     /// The time at which the registrations were requested that last contained this node.
     confirmed: watch::Sender<Duration>,
     removed: watch::Sender<bool>,
-}
-
-/// The regions that have a number and an identity key.
-struct KnownRegions(BTreeMap<RegionNumber, (RegionId, IdentityKey)>);
-
-impl KnownRegions {
-    fn of(federation: &FederationSettings) -> Self {
-        let known = federation.regions.iter();
-        let known =
-            known.filter_map(|(id, region)| Some((region.number?, (id.clone(), region.identity?))));
-        Self(known.collect())
-    }
-
-    fn name(&self, region: RegionNumber) -> Option<&RegionId> {
-        self.0.get(&region).map(|(name, _)| name)
-    }
-
-    /// Returns the registrations that the identity key of their region has signed. Others are
-    /// ignored.
-    fn verified<'d>(&self, documents: impl Iterator<Item = &'d [u8]>) -> Vec<Registration> {
-        let known = documents.filter_map(|document| Registration::open(document).ok());
-        known.filter(|known| self.verify(known)).collect()
-    }
-
-    fn verify(&self, known: &Registration) -> bool {
-        let region = self.0.get(&known.node.region());
-        region.is_some_and(|(_, identity)| known.verify(identity))
-    }
 }
 
 impl Registry {
@@ -173,13 +148,12 @@ impl Registry {
     ) -> Result<Registration, RegisterError> {
         let node = RegisteredNode { address: address.to_owned(), ..self.own.clone() };
         let id = node.id().bits();
-        let stored = store.registrations().await?;
+        let stored = self.regions.read(store, &[]).await?;
         if !self.belongs(&stored, self.successor(&stored)) {
             return Err(RegisterError::Removed);
         }
         let known = stored.iter().find(|stored| stored.node == id);
         let known = known.and_then(|stored| Registration::open(&stored.document).ok());
-        let known = known.filter(|known| self.regions.verify(known));
         let last = known.as_ref().map(|known| known.node.registered_at);
         if let (Some(known), Some(registered_at)) = (known, last)
             && known.node == (RegisteredNode { registered_at, ..node.clone() })
@@ -271,7 +245,7 @@ impl Registry {
         seen: &mut Vec<StoredRegistration>,
     ) -> Result<bool, RegisterError> {
         let (asked, moment) = (self.clock.monotonic(), age.map(ViewAge::now));
-        let mut stored = store.registrations().await?;
+        let mut stored = self.regions.read(store, seen).await?;
         let successor = self.successor(&stored);
         if !self.belongs(&stored, successor) {
             return Ok(false);
@@ -481,7 +455,11 @@ fn replaced<'n>(nodes: impl Iterator<Item = &'n RegisteredNode>) -> Option<Strin
 #[cfg(test)]
 mod tests {
     use exequatur_cluster::identity::build;
-    use exequatur_ledger::membership::{LEVELS, NodeDescription, NodeTicket};
+    use exequatur_core::region::RegionId;
+    use exequatur_ledger::{
+        IdentityKey,
+        membership::{LEVELS, NodeDescription, NodeTicket},
+    };
 
     use super::*;
 
@@ -530,6 +508,23 @@ mod tests {
     fn stored(node: RegisteredNode) -> StoredRegistration {
         let (id, registration) = (node.id(), Registration { node, signature: Fixed([0; 64]) });
         StoredRegistration { node: id.bits(), document: registration.seal() }
+    }
+
+    #[test]
+    fn a_row_without_the_signature_of_its_region_or_under_another_id_is_forged() {
+        let name = RegionId::new("eu-central").unwrap();
+        let identity = IdentityKey::Ed25519(Fixed([7; 32]));
+        let regions = KnownRegions([(number(1), (name, identity))].into());
+        let of_unknown_region = stored(registered(1, 2, 7));
+        assert!(regions.is_authentic(&of_unknown_region));
+        assert!(regions.is_authentic(&StoredRegistration { node: 1, document: Vec::new() }));
+        for forged in [
+            stored(registered(1, 1, 7)),
+            StoredRegistration { node: 2, ..of_unknown_region },
+            StoredRegistration { node: 1, document: vec![0] },
+        ] {
+            assert!(!regions.is_authentic(&forged), "{forged:?}");
+        }
     }
 
     #[test]

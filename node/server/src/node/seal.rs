@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use exequatur_core::region::RegionNumber;
-use exequatur_exchange::seal::{DigestKey, KeyVersion, ReaderKey, SealKeys, Versions};
+use exequatur_exchange::seal::{DigestKey, KeyVersion, ReaderKey, RowKey, SealKeys, Versions};
 use exequatur_keystore::{KeyStore, KeyStoreError, Secret32};
 use exequatur_policy::{region_policy::RegionPolicy, subject::PairwiseKey};
 
@@ -92,6 +92,13 @@ pub(super) fn seal_keys(
 pub fn own_keys(store: &dyn KeyStore) -> Result<Versions<ReaderKey>, StartError> {
     let missing = StartError::SecretMissing { name: FIRST_TRAILER };
     versions(store, TRAILER, ReaderKey::new)?.ok_or(missing)
+}
+
+/// Returns the key that authenticates rows of the database. It comes from the first version of its
+/// secret, which every node has, also one that was not restarted since a newer one was made.
+pub(super) fn row_key(store: &dyn KeyStore) -> Result<RowKey, StartError> {
+    let secret = store.secret(FIRST_TRAILER)?;
+    Ok(RowKey::new(secret.ok_or(StartError::SecretMissing { name: FIRST_TRAILER })?.expose()))
 }
 
 /// Returns the newest version of a secret, with its value.

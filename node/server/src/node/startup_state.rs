@@ -7,9 +7,9 @@ use exequatur_issuance::{
     audit::{AuditLog, AuditWriter, OutboxRow, PersonalKeys, open_log},
     keyring::Signers,
 };
-use exequatur_platform::telemetry::metrics::Metrics;
+use exequatur_platform::telemetry::{health::Health, metrics::Metrics};
 use exequatur_revocation::{DrawnList, Outbox, OutboxParts, OutboxSender, SharedView};
-use exequatur_store::Store;
+use exequatur_store::{AuthenticatedStore, RolloutFile, Store};
 
 use super::{
     Configured, Machine, Seams, StartError,
@@ -19,9 +19,11 @@ use super::{
     founding::refuse_outdated,
     location, log_binding,
     registry::own_address,
+    resolve,
 };
 
 /// Opens the region's database, registers the node in it, and reads what the node needs of it.
+/// Also returns the conditions of the node, the first of which reports false rows.
 pub(super) async fn open_region<M: Machine>(
     configured: &Configured,
     cluster: &ClusterPart,
@@ -29,12 +31,20 @@ pub(super) async fn open_region<M: Machine>(
     signers: &Signers,
     metrics: &Arc<Metrics>,
     machine: &Arc<M>,
-) -> Result<(Arc<dyn Store>, Opened), StartError> {
+) -> Result<(Arc<dyn Store>, Health, Opened), StartError> {
     let (consensus, Configured { compiled, directory, .. }) = (&cluster.consensus, configured);
     let binding = log_binding(&compiled.policy.region, consensus.own().node);
     let place = location(&compiled.settings, directory);
-    let store = machine.open_database(&place, &binding).await?;
+    let files = resolve(directory, &compiled.settings.cluster.directory);
+    let file = RolloutFile::open(&files, Arc::clone(&machine.seams().blocking));
+    let (file, key) = (file.map_err(StartError::RolloutFile)?, prepared.row_key.clone());
+    let database = machine.open_database(&place, &binding).await?;
+    let health = Health::metered(metrics.conditions.clone());
+    let store = AuthenticatedStore::new(database, key, file, health.condition("database_rows"));
+    let checked = store.check_log(binding.log).await;
+    let store: Arc<dyn Store> = Arc::new(store);
     let opened = async {
+        checked?;
         if compiled.settings.listen.peer.is_none() {
             refuse_outdated(store.as_ref(), consensus.epoch()).await?;
         }
@@ -46,7 +56,7 @@ pub(super) async fn open_region<M: Machine>(
         Opened::read(&store, personal, consensus, signers, metrics, seams).await
     };
     match opened.await {
-        Ok(opened) => Ok((store, opened)),
+        Ok(opened) => Ok((store, health, opened)),
         Err(error) => {
             store.close().await;
             Err(error)

@@ -9,6 +9,7 @@ use exequatur_platform::private_file::{self, PrivateFileError, Replacement};
 use exequatur_policy::config::{
     Compiled, Diagnostic, FederationSettings, Severity, SourceFile, compile, compile_federation,
 };
+use exequatur_store::ROLLOUT_FILE;
 
 use super::{Configured, read_named_file};
 
@@ -19,7 +20,7 @@ const BEFORE: &str = "policy.before";
 /// The file with a policy that this region has accepted, and that may not be in force yet.
 const ACCEPTED: &str = "policy.next";
 /// The files that a new directory takes over from the previous one.
-pub(super) const KEPT: [&str; 3] = [IN_FORCE, BEFORE, ACCEPTED];
+pub(super) const KEPT: [&str; 4] = [IN_FORCE, BEFORE, ACCEPTED, ROLLOUT_FILE];
 /// The maximum size of a configuration file.
 const TEXT_BYTES_MAX: usize = 1_024 * 1_024;
 

@@ -8,11 +8,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use exequatur_core::time::{Moment, Ttl, UnixTime};
 use exequatur_policy::rollout::RulesVersion;
-use exequatur_store::Note;
+use exequatur_store::{Note, ROLLOUT_NOTE};
 use serde::{Deserialize, Serialize};
 
 /// The name of the note with the state of the roll-out.
-pub(super) const ROLLOUT: &[u8] = b"rollout";
+pub(super) const ROLLOUT: &[u8] = ROLLOUT_NOTE;
 /// The beginning of the name of a node's note. The number of the node's audit log follows.
 const NODE: &str = "rules of ";
 

@@ -2,6 +2,9 @@
 -- federation, status lists and issued tokens. Times are seconds since 1970. Unsigned 64-bit numbers
 -- are stored as the signed integer with the same bits. A released migration never changes: add
 -- another file.
+--
+-- A column `mac` authenticates its row with a key of the region, and so do the last 16 bytes of a
+-- note. Checks keep the keys of rows readable, so that a node can read past a forged one.
 
 -- One row: the region that the database belongs to, and the latest epoch of the federation for which
 -- the region sent revocations again. Its nodes follow into an epoch one after the other, and only the
@@ -23,7 +26,7 @@ CREATE TABLE registration (
 -- rules that each node has. A value is replaced only by a node that has read it.
 CREATE TABLE region_note (
     name BYTEA NOT NULL PRIMARY KEY,
-    revision BIGINT NOT NULL,
+    revision BIGINT NOT NULL CHECK (revision > 0),
     value BYTEA NOT NULL
 );
 
@@ -34,7 +37,8 @@ CREATE TABLE audit_log (
     writer_epoch BIGINT NOT NULL,
     size BIGINT NOT NULL,
     frontier BYTEA NOT NULL,
-    predecessor BIGINT
+    predecessor BIGINT,
+    mac BYTEA
 );
 
 CREATE UNIQUE INDEX audit_log_predecessor ON audit_log (predecessor);
@@ -83,7 +87,8 @@ CREATE INDEX final_head_expires_at ON final_head (expires_at);
 CREATE TABLE audit_stream (
     stream BYTEA NOT NULL,
     log BIGINT NOT NULL,
-    next_seq BIGINT NOT NULL,
+    next_seq BIGINT NOT NULL CHECK (next_seq >= 0),
+    mac BYTEA NOT NULL,
     PRIMARY KEY (stream, log)
 );
 
@@ -95,16 +100,17 @@ CREATE TABLE replay (
 
 CREATE INDEX replay_expiry ON replay (expires_at);
 
--- Revocations of this region on their way to the federation. A row contains a framed proposal without
+-- Revocations of this region on their way to the federation. A row contains a revocation without
 -- personal data. `state` is 0 while it is pending, 1 once the ledger contains it, and 2 if it was
 -- refused. The node that sends a row leases it for a while, so that another node can take over.
 -- `changed` is the transaction that last changed the state. Nodes that share the outbox read only the
 -- rows that changed since they last looked. A counter would not do: a transaction with a lower number
 -- can commit after one with a higher number, and its rows would be missed.
 CREATE TABLE outbox (
-    receipt BYTEA NOT NULL,
-    position BIGINT NOT NULL,
-    proposal BYTEA NOT NULL,
+    receipt BYTEA NOT NULL CHECK (length(receipt) = 16),
+    position BIGINT NOT NULL CHECK (position BETWEEN 0 AND 4294967295),
+    revocation BYTEA NOT NULL,
+    mac BYTEA NOT NULL,
     state BIGINT NOT NULL CHECK (state IN (0, 1, 2)),
     decided_at BIGINT,
     created_at BIGINT NOT NULL,
@@ -128,7 +134,8 @@ CREATE TABLE status_list (
     list_id BIGINT NOT NULL PRIMARY KEY,
     drawn_at BIGINT NOT NULL,
     used_at BIGINT NOT NULL,
-    decoy_seed BYTEA NOT NULL
+    decoy_seed BYTEA NOT NULL,
+    mac BYTEA NOT NULL
 );
 
 -- The unexpired tokens of the region, with the attributes by which they can be revoked. Services that
@@ -138,8 +145,9 @@ CREATE TABLE status_list (
 CREATE TABLE issued_token (
     expires_at BIGINT NOT NULL,
     list_id BIGINT NOT NULL,
-    list_index BIGINT NOT NULL,
+    list_index BIGINT NOT NULL CHECK (list_index BETWEEN 0 AND 4294967295),
     trailer BYTEA NOT NULL,
+    mac BYTEA NOT NULL,
     kid BYTEA,
     abroad BIGINT NOT NULL,
     PRIMARY KEY (expires_at, list_id, list_index)

@@ -2,6 +2,9 @@
 -- federation, status lists and issued tokens. Times are seconds since 1970. Unsigned 64-bit numbers
 -- are stored as the signed integer with the same bits. A released migration never changes: add
 -- another file.
+--
+-- A column `mac` authenticates its row with a key of the region, and so do the last 16 bytes of a
+-- note. Checks keep the keys of rows readable, so that a node can read past a forged one.
 
 -- One row: the region that the database belongs to, and the latest epoch of the federation for which
 -- the region sent revocations again. Its nodes follow into an epoch one after the other, and only the
@@ -23,7 +26,7 @@ CREATE TABLE registration (
 -- rules that each node has. A value is replaced only by a node that has read it.
 CREATE TABLE region_note (
     name BLOB NOT NULL PRIMARY KEY,
-    revision INTEGER NOT NULL,
+    revision INTEGER NOT NULL CHECK (revision > 0),
     value BLOB NOT NULL
 ) STRICT, WITHOUT ROWID;
 
@@ -34,7 +37,8 @@ CREATE TABLE audit_log (
     writer_epoch INTEGER NOT NULL,
     size INTEGER NOT NULL,
     frontier BLOB NOT NULL,
-    predecessor INTEGER
+    predecessor INTEGER,
+    mac BLOB
 ) STRICT;
 
 CREATE UNIQUE INDEX audit_log_predecessor ON audit_log (predecessor);
@@ -83,7 +87,8 @@ CREATE INDEX final_head_expires_at ON final_head (expires_at);
 CREATE TABLE audit_stream (
     stream BLOB NOT NULL,
     log INTEGER NOT NULL,
-    next_seq INTEGER NOT NULL,
+    next_seq INTEGER NOT NULL CHECK (next_seq >= 0),
+    mac BLOB NOT NULL,
     PRIMARY KEY (stream, log)
 ) STRICT, WITHOUT ROWID;
 
@@ -95,15 +100,16 @@ CREATE TABLE replay (
 
 CREATE INDEX replay_expiry ON replay (expires_at);
 
--- Revocations of this region on their way to the federation. A row contains a framed proposal without
+-- Revocations of this region on their way to the federation. A row contains a revocation without
 -- personal data. `state` is 0 while it is pending, 1 once the ledger contains it, and 2 if it was
 -- refused. The node that sends a row leases it for a while, so that another node can take over.
 -- `changed` is the number of the last change of the state. One process makes all changes, so their
 -- numbers are in order.
 CREATE TABLE outbox (
-    receipt BLOB NOT NULL,
-    position INTEGER NOT NULL,
-    proposal BLOB NOT NULL,
+    receipt BLOB NOT NULL CHECK (length(receipt) = 16),
+    position INTEGER NOT NULL CHECK (position BETWEEN 0 AND 4294967295),
+    revocation BLOB NOT NULL,
+    mac BLOB NOT NULL,
     state INTEGER NOT NULL CHECK (state IN (0, 1, 2)),
     decided_at INTEGER,
     created_at INTEGER NOT NULL,
@@ -127,7 +133,8 @@ CREATE TABLE status_list (
     list_id INTEGER NOT NULL PRIMARY KEY,
     drawn_at INTEGER NOT NULL,
     used_at INTEGER NOT NULL,
-    decoy_seed BLOB NOT NULL
+    decoy_seed BLOB NOT NULL,
+    mac BLOB NOT NULL
 ) STRICT;
 
 -- The unexpired tokens of the region, with the attributes by which they can be revoked. Services that
@@ -140,8 +147,9 @@ CREATE TABLE issued_token (
     id INTEGER NOT NULL PRIMARY KEY,
     expires_at INTEGER NOT NULL,
     list_id INTEGER NOT NULL,
-    list_index INTEGER NOT NULL,
+    list_index INTEGER NOT NULL CHECK (list_index BETWEEN 0 AND 4294967295),
     trailer BLOB NOT NULL,
+    mac BLOB NOT NULL,
     kid BLOB,
     abroad INTEGER NOT NULL
 ) STRICT;

@@ -1,10 +1,10 @@
 //! Tests of the data for anchoring an audit log, and of logs that continue others.
 
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::audit::Frontier;
+use exequatur_exchange::{audit::Frontier, seal::RowMac};
 use exequatur_ledger::FinalHead;
 
-use super::fixture::{Fixture, append, at, binding, empty_tail, item};
+use super::fixture::{Fixture, MAC, append, at, binding, empty_tail, item};
 use crate::{AppendOutcome, Binding, LogId, OpenError, OpenMode, StoreError, StoredLog, open};
 
 fn edges(sizes: impl IntoIterator<Item = u32>) -> Vec<Frontier> {
@@ -76,9 +76,9 @@ pub(super) async fn a_log_that_continues_another_is_written_from_the_next_start_
 ) {
     let store = fixture.created().await;
     append(&*store, vec![item(0)]).await;
-    store.continue_audit_log(LogId(u64::MAX)).await.unwrap();
+    store.continue_audit_log(LogId(u64::MAX), MAC).await.unwrap();
     assert_eq!(append(&*store, vec![item(1)]).await, [AppendOutcome::Saved { seq: 1 }]);
-    let again = store.continue_audit_log(LogId(7)).await.unwrap_err();
+    let again = store.continue_audit_log(LogId(7), MAC).await.unwrap_err();
     assert!(matches!(again, StoreError::Refused { .. }), "one log continues another: {again:?}");
     store.close().await;
     drop(store);
@@ -94,8 +94,8 @@ pub(super) async fn a_log_that_continues_another_is_written_from_the_next_start_
     assert_eq!(
         logs,
         [
-            StoredLog { log: last, predecessor: Some(first), edge: of(1) },
-            StoredLog { log: first, predecessor: None, edge: of(2) },
+            StoredLog { log: last, predecessor: Some(first), edge: of(1), mac: MAC },
+            StoredLog { log: first, predecessor: None, edge: of(2), mac: RowMac::default() },
         ]
     );
     let old = Binding::exactly(binding("eu-central", 1).region, first);

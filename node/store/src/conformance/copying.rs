@@ -1,7 +1,8 @@
 //! Tests that a region keeps everything when its database moves from SQLite to PostgreSQL.
 
 use super::fixture::{
-    Fixture, append, at, binding, indexes_found, issuing, item, once, replayed, stored, storing,
+    Fixture, MAC, append, at, binding, indexes_found, issuing, item, once, replayed, stored,
+    storing,
 };
 use crate::{CopyError, Location, Note, OpenError, StatusList, StoredRegistration, copy};
 
@@ -12,8 +13,13 @@ async fn a_region_continues_on_postgresql_where_it_ended_on_sqlite() {
     append(&*old, vec![once(0, &[5]), item(1), storing(2)]).await;
     // More rows than one statement writes.
     append(&*old, (3..1_203).map(issuing).collect()).await;
-    let list =
-        StatusList { list_id: 8, drawn_at: at(1), used_at: at(2), decoy_seed: Some([4; 32]) };
+    let list = StatusList {
+        list_id: 8,
+        drawn_at: at(1),
+        used_at: at(2),
+        decoy_seed: Some([4; 32]),
+        mac: MAC,
+    };
     assert!(old.draw_status_list(list).await.unwrap());
     old.reopen_outbox(3, 0).await.unwrap();
     let registered = StoredRegistration { node: u64::MAX, document: vec![7] };

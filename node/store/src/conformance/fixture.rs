@@ -5,7 +5,7 @@ use std::{str::FromStr, sync::Arc};
 use exequatur_core::{fixed::Fixed, region::RegionId, time::UnixTime};
 use exequatur_exchange::{
     audit::{Frontier, Salts, seal},
-    seal::{SubjectDigest, Trailer},
+    seal::{RowMac, SubjectDigest, Trailer},
 };
 use exequatur_ledger::login_key;
 use exequatur_platform::entropy::{SystemEntropy, draw};
@@ -26,6 +26,9 @@ const POSTGRES_URL: &str = "EXEQUATUR_TEST_POSTGRES_URL";
 
 /// The digest of the person in [`issuing`].
 pub(super) const PERSON: Fixed<16> = Fixed([1; 16]);
+
+/// A code that the database saves as it is.
+pub(super) const MAC: RowMac = RowMac([3; 16]);
 
 pub(super) struct Fixture {
     pub(super) location: Location,
@@ -87,7 +90,8 @@ impl Fixture {
     }
 
     /// Executes a statement without using the store.
-    pub(super) async fn execute(&self, statement: &'static str) -> u64 {
+    pub(super) async fn execute(&self, statement: &str) -> u64 {
+        let statement = AssertSqlSafe(statement.to_owned());
         match &self.location {
             Location::Sqlite { path } => {
                 let options = SqliteConnectOptions::new().filename(path);
@@ -161,7 +165,8 @@ pub(super) fn issuing(n: u32) -> Append {
     let subject = Some(SubjectDigest::from_fixed(PERSON));
     let trailer = Trailer { subject, ..Trailer::default() }.to_bytes();
     let (list_id, expires_at) = (u64::MAX - u64::from(n % 3), at(500 + u64::from(n / 100)));
-    let issued = IssuedToken { list_id, index: n, expires_at, trailer, kid: None, abroad: false };
+    let issued =
+        IssuedToken { list_id, index: n, expires_at, trailer, kid: None, abroad: false, mac: MAC };
     Append { issued: Some(issued), ..item(n) }
 }
 

@@ -12,8 +12,8 @@ use exequatur_ledger::login_key;
 use exequatur_verify::status_list::{ListId, StatusReference};
 
 use super::fixture::{
-    Fixture, PERSON, append, at, binding, indexes_found, issuing, item, once, replayed, stored,
-    storing,
+    Fixture, MAC, PERSON, append, at, binding, indexes_found, issuing, item, once, replayed,
+    stored, storing,
 };
 use crate::{
     Append, AppendOutcome, Erasure, ISSUED_PAGE, IssuedToken, OpenMode, Purged, ReplayEntry,
@@ -29,6 +29,7 @@ pub(super) async fn living_tokens_are_read_in_order_until_they_expire(fixture: &
         trailer: [u8::try_from(n % 251).unwrap(); TRAILER_BYTES],
         kid: n.is_multiple_of(3).then_some([7; 32]),
         abroad: n.is_multiple_of(2),
+        mac: MAC,
     };
     let count = ISSUED_PAGE + 10;
     let issuing = |n: u32| Append { issued: Some(token(n)), ..item(n) };
@@ -75,6 +76,7 @@ pub(super) async fn a_token_is_found_by_each_of_its_search_keys(fixture: &Fixtur
         trailer: trailer.to_bytes(),
         kid: None,
         abroad: index == 2,
+        mac: MAC,
     };
     let tokens = [
         token(1, &of(1, 11, &[])),
@@ -245,7 +247,7 @@ pub(super) async fn time_erases_in_the_logs_of_nodes_that_are_gone_as_well(fixtu
 
 fn list(list_id: u64, drawn_at: u64) -> StatusList {
     let at = at(drawn_at);
-    StatusList { list_id, drawn_at: at, used_at: at, decoy_seed: Some([7; 32]) }
+    StatusList { list_id, drawn_at: at, used_at: at, decoy_seed: Some([7; 32]), mac: MAC }
 }
 
 pub(super) async fn a_removed_node_is_never_registered_again(fixture: &Fixture) {

@@ -5,6 +5,7 @@ mod anchors;
 mod copying;
 mod failing;
 mod fixture;
+mod forging;
 mod holding;
 mod login;
 mod maintenance;
@@ -94,6 +95,16 @@ on_both! {
         a_stream_reads_the_public_parts_of_records,
         a_stream_moves_only_from_its_position,
         a_log_that_nothing_copies_is_found;
+    forging:
+        forged_rows_of_the_outbox_are_left_out_and_hide_no_true_one,
+        a_page_of_forged_rows_hides_no_true_one,
+        a_token_with_an_altered_row_counts_as_revoked,
+        forged_status_lists_are_left_out_and_displace_no_true_one,
+        a_stream_whose_position_was_altered_begins_again,
+        a_forged_continuation_of_the_log_is_refused,
+        a_note_that_was_forged_repeated_or_deleted_is_restored,
+        a_restart_forgets_no_state_of_the_roll_out,
+        a_forged_roll_out_is_not_absent_for_a_node_that_knows_none;
     tampering:
         an_untouched_log_verifies_with_and_without_personal_parts,
         a_flipped_byte_is_found_and_named,

@@ -2,13 +2,11 @@
 //! by one node at a time.
 
 use exequatur_core::region::RegionNumber;
-use exequatur_ledger::{
-    Command, Header, Mode, Proposal, Revoke, StatusTarget, Target, membership::NodeId,
-};
+use exequatur_ledger::{Mode, Revoke, StatusTarget, Target};
 use exequatur_verify::status_list::ListId;
 use sqlx::{Connection as _, PgConnection};
 
-use super::fixture::{Fixture, append, at, item, once, replayed};
+use super::fixture::{Fixture, MAC, append, at, item, once, replayed};
 use crate::{
     Append, AppendOutcome, Claim, Lease, Location, OUTBOX_PAGE, OutboxChanges, OutboxKey,
     OutboxMoment, OutboxRow, OutboxState, Outstanding, Store, StoredRow,
@@ -17,7 +15,7 @@ use crate::{
 const HERE: u64 = u64::MAX - 1;
 const THERE: u64 = 7;
 
-fn key(receipt: u8, position: u32) -> OutboxKey {
+pub(super) fn key(receipt: u8, position: u32) -> OutboxKey {
     OutboxKey { receipt: [receipt; 16], position }
 }
 
@@ -31,28 +29,21 @@ fn revoke(index: u32, expires_at: u64) -> Revoke {
 }
 
 /// Returns a row that this node leases until second 100, and that expires at second 9,000.
-fn row(key: OutboxKey) -> OutboxRow {
+pub(super) fn row(key: OutboxKey) -> OutboxRow {
     row_until(key, 9_000)
 }
 
 fn row_until(key: OutboxKey, expires_at: u64) -> OutboxRow {
-    let header = Header {
-        region: RegionNumber::new(1).unwrap(),
-        node: NodeId::new(HERE).unwrap(),
-        serial: 1,
-        level: 1,
-        proposed_at: at(50),
-    };
-    let command = Command::Revoke(revoke(key.position, expires_at));
-    let proposal = Proposal::unsigned(header, command).unwrap();
-    OutboxRow::new(key, proposal, Lease { holder: HERE, until: at(100) }).unwrap()
+    let (revoke, lease) =
+        (revoke(key.position, expires_at), Lease { holder: HERE, until: at(100) });
+    OutboxRow { mac: MAC, ..OutboxRow::new(key, revoke, at(50), lease) }
 }
 
-fn leaving(n: u32, rows: impl IntoIterator<Item = OutboxRow>) -> Append {
+pub(super) fn leaving(n: u32, rows: impl IntoIterator<Item = OutboxRow>) -> Append {
     Append { outbox: rows.into_iter().collect(), ..item(n) }
 }
 
-const fn outstanding(now: u64) -> Outstanding {
+pub(super) const fn outstanding(now: u64) -> Outstanding {
     Outstanding { after: None, beyond: None, now: at(now) }
 }
 
@@ -61,7 +52,7 @@ async fn read(store: &dyn Store, which: Outstanding) -> Vec<(OutboxKey, OutboxSt
     rows.into_iter().map(|row| (row.key, row.state)).collect()
 }
 
-async fn claim(store: &dyn Store, holder: u64, now: u64) -> Vec<OutboxKey> {
+pub(super) async fn claim(store: &dyn Store, holder: u64, now: u64) -> Vec<OutboxKey> {
     let lease = Lease { holder, until: at(now + 10) };
     let claimed = store.claim_outbox(Claim { lease, now: at(now), limit: 100 }).await.unwrap();
     assert!(claimed.iter().all(|row| row.holder == holder));
@@ -81,6 +72,7 @@ pub(super) async fn a_row_is_saved_with_its_record_or_not_at_all(fixture: &Fixtu
     let expected = |position| StoredRow {
         key: key(2, position),
         revoke: revoke(position, 9_000),
+        mac: MAC,
         state: OutboxState::Pending,
         holder: HERE,
     };
@@ -266,9 +258,9 @@ pub(super) async fn an_expired_row_is_read_no_more_and_sent_until_it_is_deleted(
 /// still find the rows of the earlier one.
 #[tokio::test]
 async fn rows_of_a_transaction_that_commits_late_are_read_on_postgresql() {
-    const LATE: &str = "INSERT INTO outbox (receipt, position, proposal, state, created_at, \
-         expires_at, lease_holder, lease_until) SELECT receipt, position + 50, proposal, state, \
-         created_at, expires_at, lease_holder, lease_until FROM outbox";
+    const LATE: &str = "INSERT INTO outbox (receipt, position, revocation, mac, state, created_at, \
+         expires_at, lease_holder, lease_until) SELECT receipt, position + 50, revocation, mac, \
+         state, created_at, expires_at, lease_holder, lease_until FROM outbox";
     Fixture::postgres()
         .await
         .run(async |fixture| {

@@ -2,7 +2,7 @@
 
 use exequatur_exchange::audit::PublicRecord;
 
-use super::fixture::{Fixture, append, at, item};
+use super::fixture::{Fixture, MAC, append, at, item};
 use crate::{LogId, StreamPosition};
 
 pub(super) async fn a_stream_reads_the_public_parts_of_records(fixture: &Fixture) {
@@ -16,7 +16,9 @@ pub(super) async fn a_stream_reads_the_public_parts_of_records(fixture: &Fixture
             PublicRecord { log: log.0, seq: n.into(), leaf, json }
         })
         .collect();
-    let read = async |log, next| store.public_records(StreamPosition { log, next }).await.unwrap();
+    let read = async |log, next| {
+        store.public_records(StreamPosition { log, next, mac: MAC }).await.unwrap()
+    };
     assert_eq!(read(log, 3).await, expected);
     assert_eq!(read(log, 5).await, []);
     assert_eq!(read(LogId(7), 0).await, []);
@@ -25,7 +27,7 @@ pub(super) async fn a_stream_reads_the_public_parts_of_records(fixture: &Fixture
 pub(super) async fn a_stream_moves_only_from_its_position(fixture: &Fixture) {
     let store = fixture.created().await;
     let log = store.log();
-    let to = |next| StreamPosition { log, next };
+    let to = |next| StreamPosition { log, next, mac: MAC };
     let place = async |stream| store.stream_position(stream, log).await.unwrap();
     assert_eq!(place("soc").await, None);
     assert!(!store.move_stream("soc", Some(0), to(4)).await.unwrap(), "it has not begun");
@@ -33,19 +35,19 @@ pub(super) async fn a_stream_moves_only_from_its_position(fixture: &Fixture) {
     assert!(!store.move_stream("soc", None, to(0)).await.unwrap(), "it begins once");
     assert!(store.move_stream("soc", Some(4), to(9)).await.unwrap());
     assert!(!store.move_stream("soc", Some(4), to(5)).await.unwrap(), "another node moved it");
-    assert_eq!((place("soc").await, place("siem").await), (Some(9), None));
+    assert_eq!((place("soc").await, place("siem").await), (Some(to(9)), None));
     store.close().await;
     drop(store);
     let store = fixture.open().await.unwrap();
-    assert_eq!(store.stream_position("soc", log).await.unwrap(), Some(9));
+    assert_eq!(store.stream_position("soc", log).await.unwrap(), Some(to(9)));
 }
 
 pub(super) async fn a_log_that_nothing_copies_is_found(fixture: &Fixture) {
     let store = fixture.created().await;
     append(&*store, (0..3).map(item).collect()).await;
-    let position = StreamPosition { log: store.log(), next: 2 };
+    let position = StreamPosition { log: store.log(), next: 2, mac: MAC };
     store.move_stream("soc", None, position).await.unwrap();
-    store.continue_audit_log(LogId(7)).await.unwrap();
+    store.continue_audit_log(LogId(7), MAC).await.unwrap();
     let late = at(u64::from(u32::MAX));
     assert_eq!(store.abandoned_streams("soc", late).await.unwrap(), [], "it is this node's log");
     store.close().await;

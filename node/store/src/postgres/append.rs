@@ -178,9 +178,9 @@ pub(super) async fn insert_issued(
     let numbers = |of: fn(&IssuedToken) -> i64| issued.iter().map(of).collect::<Vec<i64>>();
     let trailers: Vec<&[u8]> = issued.iter().map(|token| token.trailer.as_slice()).collect();
     sqlx::query(
-        "INSERT INTO issued_token (expires_at, list_id, list_index, trailer, kid, abroad) \
+        "INSERT INTO issued_token (expires_at, list_id, list_index, trailer, kid, abroad, mac) \
          SELECT * FROM UNNEST($1::bigint[], $2::bigint[], $3::bigint[], $4::bytea[], $5::bytea[], \
-         $6::bigint[])",
+         $6::bigint[], $7::bytea[])",
     )
     .bind(numbers(|token| column::from_time(token.expires_at)))
     .bind(numbers(|token| token.list_id.cast_signed()))
@@ -190,6 +190,7 @@ pub(super) async fn insert_issued(
         issued.iter().map(|token| token.kid.as_ref().map(<[u8; 32]>::as_slice)).collect::<Vec<_>>(),
     )
     .bind(numbers(|token| i64::from(token.abroad)))
+    .bind(issued.iter().map(|token| token.mac.0.as_slice()).collect::<Vec<_>>())
     .execute(&mut **tx)
     .await
     .map_err(classify)?;
@@ -251,21 +252,22 @@ async fn insert_outbox(
     }
     let numbers = |of: fn(&OutboxRow) -> i64| outbox.values().map(of).collect::<Vec<i64>>();
     let receipts: Vec<Vec<u8>> = outbox.keys().map(|key| key.receipt.to_vec()).collect();
-    let proposals: Vec<Vec<u8>> = outbox.values().map(|row| row.proposal.seal()).collect();
+    let revocations: Vec<Vec<u8>> = outbox.values().map(|row| row.revoke.to_bytes()).collect();
     sqlx::query(
-        "INSERT INTO outbox (state, receipt, position, proposal, created_at, expires_at, \
-         lease_holder, lease_until) \
+        "INSERT INTO outbox (state, receipt, position, revocation, created_at, expires_at, \
+         lease_holder, lease_until, mac) \
          SELECT $1, * FROM UNNEST($2::bytea[], $3::bigint[], $4::bytea[], $5::bigint[], \
-         $6::bigint[], $7::bigint[], $8::bigint[])",
+         $6::bigint[], $7::bigint[], $8::bigint[], $9::bytea[])",
     )
     .bind(OutboxState::Pending.columns().0)
     .bind(receipts)
     .bind(numbers(|row| i64::from(row.key.position)))
-    .bind(proposals)
+    .bind(revocations)
     .bind(numbers(|row| column::from_time(row.created_at)))
     .bind(numbers(|row| column::from_time(row.revoke.expires_at)))
     .bind(numbers(|row| row.lease.holder.cast_signed()))
     .bind(numbers(|row| column::from_time(row.lease.until)))
+    .bind(outbox.values().map(|row| row.mac.0.as_slice()).collect::<Vec<_>>())
     .execute(&mut **tx)
     .await
     .map_err(classify)?;

@@ -73,7 +73,8 @@ async fn copy_issued(
     source: &SqlitePool,
     target: &mut Transaction<'_, Postgres>,
 ) -> Result<u64, StoreError> {
-    let text = "SELECT expires_at, list_id, list_index, trailer, kid, abroad FROM issued_token";
+    let text =
+        "SELECT expires_at, list_id, list_index, trailer, kid, abroad, mac FROM issued_token";
     let mut pages = sqlx::query_as(text).fetch(source).try_chunks(ROWS);
     let mut copied = 0;
     while let Some(rows) = pages.try_next().await.map_err(|failed| classify(failed.1))? {

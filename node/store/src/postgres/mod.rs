@@ -141,8 +141,9 @@ impl Backend for PostgresStore {
     ) -> Result<Vec<ChangedColumns>, StoreError> {
         // A database that was restored from a dump may contain numbers of transactions that this
         // server has not reached. The second condition excludes them.
-        const CHANGED: &str = "SELECT changed, receipt, position, proposal, state, decided_at, \
-             lease_holder FROM outbox WHERE (changed, receipt, position) > ($1, $2, $3) \
+        const CHANGED: &str = "SELECT changed, receipt, position, revocation, mac, state, \
+             decided_at, lease_holder FROM outbox \
+             WHERE (changed, receipt, position) > ($1, $2, $3) \
              AND changed < pg_snapshot_xmax(pg_current_snapshot())::text::bigint \
              AND NOT pg_visible_in_snapshot(changed::text::xid8, \
              convert_from($5, 'UTF8')::pg_snapshot) \
@@ -223,7 +224,7 @@ impl Backend for PostgresStore {
         let [expires_at, list_id, index] = after;
         let mut connection = self.connection().await?;
         let rows = sqlx::query_as(
-            "SELECT expires_at, list_id, list_index, trailer, kid, abroad FROM issued_token \
+            "SELECT expires_at, list_id, list_index, trailer, kid, abroad, mac FROM issued_token \
              WHERE (expires_at, list_id, list_index) IN (SELECT expires_at, list_id, list_index \
              FROM issued_token_search WHERE search_key = ANY($1::bigint[]) \
              AND (expires_at, list_id, list_index) > ($2, $3, $4)) \

@@ -37,15 +37,15 @@ impl Statements {
                 "",
             ),
             outbox: Chunked::new(
-                "INSERT OR FAIL INTO outbox (receipt, position, proposal, state, created_at, \
-                 expires_at, lease_holder, lease_until, changed) VALUES",
-                9,
+                "INSERT OR FAIL INTO outbox (receipt, position, revocation, mac, state, \
+                 created_at, expires_at, lease_holder, lease_until, changed) VALUES",
+                10,
                 "",
             ),
             issued: Chunked::new(
                 "INSERT OR FAIL INTO issued_token (id, expires_at, list_id, list_index, trailer, \
-                 kid, abroad) VALUES",
-                7,
+                 kid, abroad, mac) VALUES",
+                8,
                 "",
             ),
             stored_tokens: Chunked::new(
@@ -64,8 +64,8 @@ impl Statements {
             ),
             // `+` prevents SQLite from reading the index of `expires_at` instead of the ids.
             found: Chunked::new(
-                "SELECT expires_at, list_id, list_index, trailer, kid, abroad FROM issued_token \
-                 WHERE id IN (VALUES",
+                "SELECT expires_at, list_id, list_index, trailer, kid, abroad, mac \
+                 FROM issued_token WHERE id IN (VALUES",
                 1,
                 ") AND (+expires_at, list_id, list_index) > (?, ?, ?) ORDER BY +expires_at",
             ),
@@ -206,7 +206,8 @@ impl SqliteStore {
                 query = query
                     .bind(row.key.receipt.to_vec())
                     .bind(row.key.position)
-                    .bind(row.proposal.seal())
+                    .bind(row.revoke.to_bytes())
+                    .bind(row.mac.0.to_vec())
                     .bind(OutboxState::Pending.columns().0)
                     .bind(column::from_time(row.created_at))
                     .bind(column::from_time(row.revoke.expires_at))
@@ -240,7 +241,8 @@ impl SqliteStore {
                     .bind(token.index)
                     .bind(token.trailer.to_vec())
                     .bind(token.kid.map(Vec::from))
-                    .bind(i64::from(token.abroad));
+                    .bind(i64::from(token.abroad))
+                    .bind(token.mac.0.to_vec());
             }
             query.execute(&mut **tx).await.map_err(classify)?;
         }

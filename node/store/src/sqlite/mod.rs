@@ -47,8 +47,8 @@ pub(super) struct SqliteStore {
 }
 
 /// Selects rows of the outbox in the order of their changes.
-const CHANGED: &str = "SELECT changed, receipt, position, proposal, state, decided_at, \
-     lease_holder FROM outbox WHERE (changed, receipt, position) > ($1, $2, $3) \
+const CHANGED: &str = "SELECT changed, receipt, position, revocation, mac, state, \
+     decided_at, lease_holder FROM outbox WHERE (changed, receipt, position) > ($1, $2, $3) \
      ORDER BY changed, receipt, position LIMIT $4";
 
 impl SqliteStore {

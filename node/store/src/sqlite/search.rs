@@ -41,7 +41,7 @@ impl SearchIndex {
         let text = "SELECT id, expires_at, trailer FROM issued_token";
         let mut rows = sqlx::query_as::<_, (i64, i64, Vec<u8>)>(text).fetch(pool);
         while let Some((id, expires_at, trailer)) = rows.try_next().await.map_err(classify)? {
-            // `Store::issued` reports a trailer of the wrong length.
+            // `Store::issued` returns a token whose trailer has the wrong length.
             let keys = trailer.try_into().map(|trailer| crate::search_keys_of(&trailer));
             index.insert(keys.unwrap_or_default(), (expires_at, id));
         }

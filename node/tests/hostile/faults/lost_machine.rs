@@ -23,7 +23,7 @@ fn swap(directory: &Path, from: &str, to: &str) {
 }
 
 /// Revokes the person of the lab's tokens, and returns what the program says.
-fn revoke(lab: &Lab, words: &[&str]) -> String {
+pub(super) fn revoke(lab: &Lab, words: &[&str]) -> String {
     let person = lab.directory().join("person.txt");
     fs::write(&person, format!("person-{MARKER}\n")).unwrap();
     let person = person.display().to_string();

@@ -2,6 +2,7 @@
 //! one of them under a running or starting node, looks at what clients and the log see of it, mends
 //! it, and sees the node recover by itself.
 
+mod database_writer;
 mod erasure;
 mod key_files;
 mod lost_machine;

@@ -8,7 +8,7 @@ use super::{program::ask, wait_until};
 use crate::lab::{Lab, clock::LabClock, region::Variation};
 
 /// It refuses every request.
-const CONDITION: &str = "\n[[condition]]\nid = \"closed\"\npolicies = '''\n\
+pub(super) const CONDITION: &str = "\n[[condition]]\nid = \"closed\"\npolicies = '''\n\
                          forbid (principal, action, resource)\n\
                          when { context.time.weekday > 0 };\n'''\n";
 

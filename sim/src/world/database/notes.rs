@@ -10,11 +10,13 @@ impl NoteStore for Connection {
         self.transact(|tables| Ok(tables.notes.values().cloned().collect()))
     }
 
-    fn write_note(&self, note: Note) -> BoxFuture<'_, Result<bool, StoreError>> {
+    fn replace_note(&self, note: Note, before: u64) -> BoxFuture<'_, Result<bool, StoreError>> {
         self.transact(move |tables| {
             let revision = tables.notes.get(&note.name).map_or(0, |known| known.revision);
-            let follows = note.revision == revision + 1;
-            if follows {
+            let follows = revision == before;
+            if follows && note.revision == 0 {
+                tables.notes.remove(&note.name);
+            } else if follows {
                 tables.notes.insert(note.name.clone(), note);
             }
             Ok(follows)

@@ -14,9 +14,9 @@ pub(super) struct Row {
 
 impl Row {
     pub(super) const fn new(row: &OutboxRow, changed: u64) -> Self {
-        let OutboxRow { key, revoke, lease, .. } = row;
+        let OutboxRow { key, revoke, mac, lease, .. } = row;
         let (state, holder) = (OutboxState::Pending, lease.holder);
-        let stored = StoredRow { key: *key, revoke: *revoke, state, holder };
+        let stored = StoredRow { key: *key, revoke: *revoke, mac: *mac, state, holder };
         Self { stored, expires_at: revoke.expires_at, lease: *lease, changed }
     }
 

@@ -29,7 +29,7 @@ impl StreamStore for Connection {
         &'a self,
         stream: &'a str,
         log: LogId,
-    ) -> BoxFuture<'a, Result<Option<u64>, StoreError>> {
+    ) -> BoxFuture<'a, Result<Option<StreamPosition>, StoreError>> {
         self.transact(move |tables| Ok(tables.streams.get(&(stream.to_owned(), log)).copied()))
     }
 
@@ -41,9 +41,9 @@ impl StreamStore for Connection {
     ) -> BoxFuture<'a, Result<bool, StoreError>> {
         self.transact(move |tables| {
             let place = (stream.to_owned(), to.log);
-            let moves = tables.streams.get(&place).copied() == from;
+            let moves = tables.streams.get(&place).map(|known| known.next) == from;
             if moves {
-                tables.streams.insert(place, to.next);
+                tables.streams.insert(place, to);
             }
             Ok(moves)
         })

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::audit::Frontier;
+use exequatur_exchange::{audit::Frontier, seal::RowMac};
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
     AdmittedBatch, Append, Appended, IssuedToken, LogId, Note, OutboxKey, Purged, StatusList,
-    StoreError, StoredRecord, StoredToken, admit, replay_entries,
+    StoreError, StoredRecord, StoredToken, StreamPosition, admit, replay_entries,
 };
 
 use super::row::Row;
@@ -24,7 +24,7 @@ pub(super) struct Tables {
     pub(super) lists: BTreeMap<u64, StatusList>,
     pub(super) issued: BTreeMap<(UnixTime, u64, u32), IssuedToken>,
     pub(super) stored_tokens: BTreeMap<[u8; 32], StoredToken>,
-    pub(super) streams: BTreeMap<(String, LogId), u64>,
+    pub(super) streams: BTreeMap<(String, LogId), StreamPosition>,
     pub(super) notes: BTreeMap<Vec<u8>, Note>,
     /// The signed documents of nodes. That of a removed node is empty.
     pub(super) registrations: BTreeMap<u64, Vec<u8>>,
@@ -42,6 +42,7 @@ pub(super) struct Log {
     /// The final heads by size, with the times until which they are kept.
     pub(super) final_heads: BTreeMap<u64, (FinalHead, UnixTime)>,
     pub(super) predecessor: Option<LogId>,
+    pub(super) mac: RowMac,
 }
 
 impl Tables {

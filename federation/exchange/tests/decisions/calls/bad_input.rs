@@ -13,7 +13,7 @@ use exequatur_exchange::{
     seal::DigestKey,
     token::{OpaqueToken, OpaqueUse},
 };
-use exequatur_ledger::{Mode, Revoke, Target};
+use exequatur_ledger::{BlockId, Mode, Revoke, Target};
 use exequatur_policy::{client::ClientId, subject::Subject};
 use exequatur_verify::jose::base64url;
 use serde_json::{Value, json};
@@ -120,7 +120,10 @@ const ROWS: &[Row] = &[
         r.eu.refusal("billing-api", &token, |ask| ask.request.resource = vec![ORDERS.to_owned()])
     }),
     ("23 a blocked client", "client_blocked", |r| {
-        r.revoke(Target::Client(ClientId::new("orders-api").number()), Mode::Block);
+        r.revoke(
+            Target::Client(ClientId::new("orders-api").number()),
+            Mode::Block(BlockId::default()),
+        );
         refused_by("orders-api", r, |_| ())
     }),
     ("24 a revocation that is not decided", "revocation_undecided", undecided),
@@ -251,7 +254,7 @@ const ROWS: &[Row] = &[
     ("43 a suspended transfer", "transfer_suspended", |r| {
         let token = r.chain(&[("orders-api", BILLING)]).unwrap();
         let number = r.eu.world.policy.transfers["eu-us-stock"].number();
-        r.revoke(Target::TransferRule(number), Mode::Block);
+        r.revoke(Target::TransferRule(number), Mode::Block(BlockId::default()));
         r.eu.refusal("billing-api", &token, |ask| ask.request.resource = vec![US_ISSUER.to_owned()])
     }),
     ("44 a grant under another key", "grant_bound", |r| {

@@ -195,10 +195,10 @@ impl StreamCopier {
     async fn begin(&self) -> Result<StreamPosition, StreamError> {
         let StreamParts { store, .. } = &self.parts;
         let (stream, log) = (&self.settings.name, store.log());
-        if let Some(next) = store.stream_position(stream, log).await? {
-            return Ok(StreamPosition { log, next });
+        if let Some(position) = store.stream_position(stream, log).await? {
+            return Ok(position);
         }
-        let first = StreamPosition { log, next: self.first };
+        let first = StreamPosition::new(log, self.first);
         match store.move_stream(stream, None, first).await? {
             true => Ok(first),
             false => Err(StreamError::Moved),

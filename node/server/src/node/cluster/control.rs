@@ -7,6 +7,7 @@ use exequatur_cluster::consensus::{
     control::{Acting, Cluster, ClusterStatus, ControlError, RegionChange, ViewStatus},
 };
 use exequatur_core::{fixed::Digest, region::RegionId};
+use exequatur_exchange::seal::RowMac;
 use exequatur_issuance::{audit::AuditLog, drills::Drills};
 use exequatur_ledger::{
     LogEntry,
@@ -140,7 +141,7 @@ impl Cluster for OperatorsView {
             }
             let number = draw(self.entropy.as_ref()).map(u64::from_be_bytes);
             let number = number.map_err(|error| ControlError::Local(error.to_string()))?;
-            match self.store.continue_audit_log(LogId(number)).await {
+            match self.store.continue_audit_log(LogId(number), RowMac::default()).await {
                 Ok(()) => Ok(()),
                 Err(StoreError::Refused { .. }) => {
                     let text = "a new log was begun already: restart the node to use it";

@@ -1,0 +1,60 @@
+//! The columns that the code of each table covers. Each code covers the primary key of its row.
+
+use exequatur_exchange::seal::{RowKey, RowMac};
+use exequatur_ledger::Revoke;
+
+use crate::{IssuedToken, LogId, Note, OutboxKey, StatusList, StreamPosition};
+
+/// Computes the codes of rows.
+pub(super) struct Codes(pub(super) RowKey);
+
+impl Codes {
+    /// The state and the lease are not covered: the database changes them by itself.
+    pub(super) fn outbox(&self, key: OutboxKey, revoke: &Revoke) -> RowMac {
+        self.0.mac("outbox", &[&key.receipt, &key.position.to_be_bytes(), &revoke.to_bytes()])
+    }
+
+    pub(super) fn token(&self, token: &IssuedToken) -> RowMac {
+        let IssuedToken { list_id, index, expires_at, trailer, kid, abroad, mac: _ } = token;
+        let (list, index) = (list_id.to_be_bytes(), index.to_be_bytes());
+        let (end, abroad) = (expires_at.seconds().to_be_bytes(), [u8::from(*abroad)]);
+        self.0.mac("issued_token", &[&list, &index, &end, trailer, or_empty(kid.as_ref()), &abroad])
+    }
+
+    pub(super) fn list(&self, list: &StatusList) -> RowMac {
+        let StatusList { list_id, drawn_at, decoy_seed, used_at: _, mac: _ } = list;
+        let (id, drawn_at) = (list_id.to_be_bytes(), drawn_at.seconds().to_be_bytes());
+        self.0.mac("status_list", &[&id, &drawn_at, or_empty(decoy_seed.as_ref())])
+    }
+
+    pub(super) fn log(&self, log: LogId, predecessor: LogId) -> RowMac {
+        self.0.mac("audit_log", &[&log.0.to_be_bytes(), &predecessor.0.to_be_bytes()])
+    }
+
+    pub(super) fn stream(&self, stream: &str, position: StreamPosition) -> RowMac {
+        let (log, next) = (position.log.0.to_be_bytes(), position.next.to_be_bytes());
+        self.0.mac("audit_stream", &[stream.as_bytes(), &log, &next])
+    }
+
+    /// Returns the note as it is saved: its code follows its value.
+    pub(super) fn seal_note(&self, mut note: Note) -> Note {
+        let mac = self.note(&note);
+        note.value.extend_from_slice(&mac.0);
+        note
+    }
+
+    /// Returns a saved note without its code, or `None` if it is not authentic.
+    pub(super) fn open_note(&self, saved: &Note) -> Option<Note> {
+        let (value, mac) = saved.value.split_last_chunk()?;
+        let note = Note { name: saved.name.clone(), revision: saved.revision, value: value.into() };
+        self.note(&note).matches(&RowMac(*mac)).then_some(note)
+    }
+
+    fn note(&self, Note { name, revision, value }: &Note) -> RowMac {
+        self.0.mac("region_note", &[name, &revision.to_be_bytes(), value])
+    }
+}
+
+fn or_empty(bytes: Option<&[u8; 32]>) -> &[u8] {
+    bytes.map_or(&[], |bytes| bytes)
+}

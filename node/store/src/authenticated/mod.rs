@@ -1,0 +1,333 @@
+//! Authenticates the rows from which a node takes orders, for every kind of database. Without the
+//! region's key, a writer of the database cannot make such a row, alter it, or move it to another
+//! key. A row that fails the check raises the alarm, and hides no other row:
+//!
+//! | table | such a row |
+//! |---|---|
+//! | `outbox`, `status_list` | is left out |
+//! | `issued_token` | counts as a revoked token |
+//! | `audit_stream` | makes the stream copy the log again |
+//! | `audit_log` | prevents the start, if it continues this node's log |
+//! | `region_note` | is replaced by the last true one, and so is an older or a missing one |
+//!
+//! A code does not show that a row is current. The ledger refuses an old lift, and the node
+//! remembers notes.
+
+mod alarm;
+mod codes;
+mod notes;
+mod rollout_file;
+mod streams;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+};
+
+use exequatur_core::{fixed::Fixed, time::UnixTime};
+use exequatur_exchange::{
+    audit::Frontier,
+    seal::{RowKey, RowMac},
+};
+use exequatur_ledger::FinalHead;
+use exequatur_platform::telemetry::health::Condition;
+use futures_util::future::BoxFuture;
+
+use self::{alarm::Alarm, codes::Codes};
+use super::{
+    Append, Appended, Claim, Erasure, IssuedToken, LogId, Note, OutboxChanges, OutboxKey,
+    OutboxMoment, OutboxState, Outstanding, Purged, STATUS_LISTS_MAX, StatusList, Store,
+    StoreError, StoredLog, StoredRecord, StoredRegistration, StoredRow, TokenData,
+    UNREADABLE_TRAILER,
+};
+
+pub use rollout_file::{ROLLOUT_FILE, RolloutFile};
+
+/// A database whose rows are authenticated. It computes the `mac` of each row that it saves,
+/// whatever the caller has given.
+pub struct AuthenticatedStore {
+    database: Arc<dyn Store>,
+    codes: Codes,
+    alarm: Alarm,
+    /// The latest revision of each note that this node has seen.
+    known: Mutex<BTreeMap<Vec<u8>, Note>>,
+    file: Arc<RolloutFile>,
+}
+
+impl AuthenticatedStore {
+    /// Wraps a database. `condition` names the tables with false rows until the node is restarted.
+    #[must_use]
+    pub fn new(
+        database: Arc<dyn Store>,
+        key: RowKey,
+        file: RolloutFile,
+        condition: Condition,
+    ) -> Self {
+        let known = file.at_start().map(|note| (note.name.clone(), note.clone()));
+        Self {
+            database,
+            codes: Codes(key),
+            alarm: Alarm::new(condition),
+            known: Mutex::new(known.into_iter().collect()),
+            file: Arc::new(file),
+        }
+    }
+
+    /// Checks that the opened log is `first`, or that nodes have continued `first` up to it.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Damaged`] for a forged continuation, which would let a node issue
+    /// although its log no longer matches the ledger.
+    pub async fn check_log(&self, first: LogId) -> Result<(), StoreError> {
+        let mut log = self.database.log();
+        let mut logs = if log == first { Vec::new() } else { self.database.audit_logs().await? };
+        while log != first {
+            let stored = logs.extract_if(.., |stored| stored.log == log).next();
+            let before = stored.and_then(|stored| {
+                let is_true = |before: &LogId| self.codes.log(log, *before).matches(&stored.mac);
+                stored.predecessor.filter(is_true)
+            });
+            log = before.ok_or(StoreError::damaged(
+                "a row of `audit_log` continues this node's log and is not authentic: set its \
+                 `predecessor` to NULL, and change the credentials of the database",
+            ))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the authentic ones of these rows.
+    fn true_rows(&self, mut rows: Vec<StoredRow>) -> Vec<StoredRow> {
+        let is_false =
+            |row: &mut StoredRow| !self.codes.outbox(row.key, &row.revoke).matches(&row.mac);
+        let false_rows: Vec<StoredRow> = rows.extract_if(.., is_false).collect();
+        if let Some(first) = false_rows.first() {
+            self.alarm.raise("outbox");
+            tracing::warn!(rows = false_rows.len(), receipt = %Fixed(first.key.receipt),
+                "rows of the outbox are not authentic and are not sent: delete them");
+        }
+        rows
+    }
+
+    /// Makes the tokens whose rows are not authentic count as revoked.
+    fn checked_tokens(&self, mut tokens: Vec<IssuedToken>) -> Vec<IssuedToken> {
+        for token in tokens.iter_mut().filter(|token| !self.codes.token(token).matches(&token.mac))
+        {
+            self.alarm.raise("issued_token");
+            token.trailer = UNREADABLE_TRAILER;
+        }
+        tokens
+    }
+}
+
+impl Store for AuthenticatedStore {
+    fn append<'a>(
+        &'a self,
+        base: &'a Frontier,
+        mut batch: Vec<Append>,
+    ) -> BoxFuture<'a, Result<Appended, StoreError>> {
+        for item in &mut batch {
+            for row in &mut item.outbox {
+                row.mac = self.codes.outbox(row.key, &row.revoke);
+            }
+            if let Some(token) = &mut item.issued {
+                token.mac = self.codes.token(token);
+            }
+        }
+        self.database.append(base, batch)
+    }
+
+    fn continue_audit_log(&self, next: LogId, _: RowMac) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.database.continue_audit_log(next, self.codes.log(next, self.database.log()))
+    }
+
+    fn issued(
+        &self,
+        after: Option<IssuedToken>,
+        now: UnixTime,
+    ) -> BoxFuture<'_, Result<Vec<IssuedToken>, StoreError>> {
+        Box::pin(async move { Ok(self.checked_tokens(self.database.issued(after, now).await?)) })
+    }
+
+    fn issued_with(
+        &self,
+        keys: Vec<u64>,
+        after: Option<IssuedToken>,
+        now: UnixTime,
+    ) -> BoxFuture<'_, Result<Vec<IssuedToken>, StoreError>> {
+        Box::pin(async move {
+            Ok(self.checked_tokens(self.database.issued_with(keys, after, now).await?))
+        })
+    }
+
+    fn outbox(&self, mut which: Outstanding) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
+        Box::pin(async move {
+            // An empty result is the end, so read past pages without a true row.
+            loop {
+                let page = self.database.outbox(which).await?;
+                which.after = page.last().map(|row| row.key);
+                let rows = self.true_rows(page);
+                if !rows.is_empty() || which.after.is_none() {
+                    return Ok(rows);
+                }
+            }
+        })
+    }
+
+    fn outbox_changes(
+        &self,
+        since: Option<OutboxMoment>,
+    ) -> BoxFuture<'_, Result<OutboxChanges, StoreError>> {
+        Box::pin(async move {
+            let OutboxChanges { rows, until } = self.database.outbox_changes(since).await?;
+            Ok(OutboxChanges { rows: self.true_rows(rows), until })
+        })
+    }
+
+    fn claim_outbox(&self, claim: Claim) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
+        Box::pin(async move {
+            // False rows are leased too, so the next claim returns others.
+            loop {
+                let page = self.database.claim_outbox(claim).await?;
+                let is_last = page.is_empty() || page.len() < claim.limit as usize;
+                let rows = self.true_rows(page);
+                if !rows.is_empty() || is_last {
+                    return Ok(rows);
+                }
+            }
+        })
+    }
+
+    fn draw_status_list(&self, list: StatusList) -> BoxFuture<'_, Result<bool, StoreError>> {
+        self.database.draw_status_list(StatusList { mac: self.codes.list(&list), ..list })
+    }
+
+    fn status_lists(&self, since: UnixTime) -> BoxFuture<'_, Result<Vec<StatusList>, StoreError>> {
+        Box::pin(async move {
+            let mut lists = self.database.status_lists(since).await?;
+            let all = lists.len();
+            lists.retain(|list| self.codes.list(list).matches(&list.mac));
+            if lists.len() < all {
+                self.alarm.raise("status_list");
+            }
+            lists.truncate(STATUS_LISTS_MAX as usize);
+            Ok(lists)
+        })
+    }
+
+    fn report_row(&self, table: &'static str) {
+        self.alarm.raise(table);
+    }
+
+    // The rest needs no code. The ledger vouches for the audit log, registrations and final heads
+    // are signed, and the data of tokens is encrypted.
+
+    fn audit_tail(&self) -> BoxFuture<'_, Result<Frontier, StoreError>> {
+        self.database.audit_tail()
+    }
+
+    fn audit_page(
+        &self,
+        from: u64,
+        limit: u32,
+    ) -> BoxFuture<'_, Result<Vec<StoredRecord>, StoreError>> {
+        self.database.audit_page(from, limit)
+    }
+
+    fn audit_leaves(
+        &self,
+        from: u64,
+        limit: u32,
+    ) -> BoxFuture<'_, Result<Vec<[u8; 32]>, StoreError>> {
+        self.database.audit_leaves(from, limit)
+    }
+
+    fn audit_edges(&self) -> BoxFuture<'_, Result<Vec<Frontier>, StoreError>> {
+        self.database.audit_edges()
+    }
+
+    fn keep_audit_edge<'a>(
+        &'a self,
+        edge: &'a Frontier,
+        anchored: u64,
+    ) -> BoxFuture<'a, Result<(), StoreError>> {
+        self.database.keep_audit_edge(edge, anchored)
+    }
+
+    fn keep_final_head(
+        &self,
+        head: FinalHead,
+        expires_at: UnixTime,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.database.keep_final_head(head, expires_at)
+    }
+
+    fn final_head(
+        &self,
+        record: Option<u64>,
+    ) -> BoxFuture<'_, Result<Option<FinalHead>, StoreError>> {
+        self.database.final_head(record)
+    }
+
+    fn audit_logs(&self) -> BoxFuture<'_, Result<Vec<StoredLog>, StoreError>> {
+        self.database.audit_logs()
+    }
+
+    fn erase_personal(&self, which: Erasure) -> BoxFuture<'_, Result<u64, StoreError>> {
+        self.database.erase_personal(which)
+    }
+
+    fn stored_tokens(
+        &self,
+        ids: Vec<[u8; 32]>,
+        now: UnixTime,
+    ) -> BoxFuture<'_, Result<TokenData, StoreError>> {
+        self.database.stored_tokens(ids, now)
+    }
+
+    fn registrations(&self) -> BoxFuture<'_, Result<Vec<StoredRegistration>, StoreError>> {
+        self.database.registrations()
+    }
+
+    fn register(&self, registration: StoredRegistration) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.database.register(registration)
+    }
+
+    fn settle_outbox(
+        &self,
+        settled: Vec<(OutboxKey, OutboxState)>,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.database.settle_outbox(settled)
+    }
+
+    fn reopen_outbox(&self, epoch: u32, index: u64) -> BoxFuture<'_, Result<u32, StoreError>> {
+        self.database.reopen_outbox(epoch, index)
+    }
+
+    fn purge(&self, now: UnixTime) -> BoxFuture<'_, Result<Purged, StoreError>> {
+        self.database.purge(now)
+    }
+
+    fn use_status_list(
+        &self,
+        list_id: u64,
+        now: UnixTime,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.database.use_status_list(list_id, now)
+    }
+
+    fn close(&self) -> BoxFuture<'_, ()> {
+        self.database.close()
+    }
+
+    fn log(&self) -> LogId {
+        self.database.log()
+    }
+
+    fn writer_epoch(&self) -> i64 {
+        self.database.writer_epoch()
+    }
+
+    fn is_shared(&self) -> bool {
+        self.database.is_shared()
+    }
+}

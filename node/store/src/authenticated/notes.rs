@@ -1,0 +1,101 @@
+//! Authenticates notes, and keeps them from going back. The node remembers the latest revision of
+//! each note, and writes it again if the database has a false, an older or no one.
+
+use std::{cmp::Ordering, collections::BTreeMap};
+
+use exequatur_platform::sync::lock;
+use futures_util::future::BoxFuture;
+
+use super::AuthenticatedStore;
+use crate::{Note, NoteStore, ROLLOUT_NOTE, StoreError};
+
+const TABLE: &str = "region_note";
+
+/// What the row of a note is, compared with what the node knows.
+enum Finding {
+    /// The row is true and not older, or rightly missing.
+    Current(Note),
+    /// The row is another true note of the same revision. Each node keeps its own until the next
+    /// revision, because two nodes would replace each other's notes without an end.
+    Forked,
+    /// The row is false, older or missing, and this note belongs in its place.
+    Wrong(Note),
+    /// The row of the roll-out is false, and the node has never seen a true one or its absence.
+    Unknown,
+}
+
+impl AuthenticatedStore {
+    fn examine(&self, name: &[u8], row: Option<&Note>, known: Option<&Note>) -> Finding {
+        let absent = || Note { name: name.to_vec(), revision: 0, value: Vec::new() };
+        let read = row.map_or_else(|| Some(absent()), |row| self.codes.open_note(row));
+        match (read, known) {
+            (Some(read), None) => Finding::Current(read),
+            (Some(read), Some(known)) => match read.revision.cmp(&known.revision) {
+                Ordering::Less => Finding::Wrong(known.clone()),
+                Ordering::Equal if read != *known => Finding::Forked,
+                Ordering::Equal | Ordering::Greater => Finding::Current(read),
+            },
+            (None, Some(known)) => Finding::Wrong(known.clone()),
+            (None, None) if name == ROLLOUT_NOTE => Finding::Unknown,
+            // The node of a true note writes it again.
+            (None, None) => Finding::Wrong(absent()),
+        }
+    }
+
+    async fn remember(&self, note: Note) {
+        let kept = (note.name == ROLLOUT_NOTE).then(|| note.clone());
+        {
+            let mut known = lock(&self.known);
+            if known.get(&note.name).is_none_or(|known| known.revision < note.revision) {
+                known.insert(note.name.clone(), note);
+            }
+        }
+        if let Some(note) = kept {
+            self.file.keep(note).await;
+        }
+    }
+}
+
+impl NoteStore for AuthenticatedStore {
+    fn notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>> {
+        Box::pin(async move {
+            // INVARIANT: copy what is known before the rows are read. The rows may lack a note that
+            // this node saves meanwhile.
+            let known = lock(&self.known).clone();
+            let rows = self.database.notes().await?;
+            let names = known.keys().map(Vec::as_slice).chain([ROLLOUT_NOTE]);
+            let mut all: BTreeMap<&[u8], Option<&Note>> = names.map(|name| (name, None)).collect();
+            all.extend(rows.iter().map(|row| (row.name.as_slice(), Some(row))));
+            for (name, row) in all {
+                match self.examine(name, row, known.get(name)) {
+                    Finding::Current(note) => self.remember(note).await,
+                    Finding::Forked => self.alarm.raise(TABLE),
+                    Finding::Wrong(note) => {
+                        self.alarm.raise(TABLE);
+                        let found = row.map_or(0, |row| row.revision);
+                        // If the row has changed again, the next read examines it.
+                        self.database.replace_note(self.codes.seal_note(note), found).await?;
+                    }
+                    Finding::Unknown => {
+                        self.alarm.raise(TABLE);
+                        self.alarm.set_lacks_rollout(true);
+                        return Err(StoreError::damaged("the note `rollout` is not authentic"));
+                    }
+                }
+            }
+            self.alarm.set_lacks_rollout(false);
+            Ok(lock(&self.known).values().filter(|note| note.revision > 0).cloned().collect())
+        })
+    }
+
+    fn replace_note(&self, note: Note, before: u64) -> BoxFuture<'_, Result<bool, StoreError>> {
+        Box::pin(async move {
+            let sealed = self.codes.seal_note(note.clone());
+            let is_saved = self.database.replace_note(sealed, before).await?;
+            if is_saved {
+                self.remember(note).await;
+            }
+            Ok(is_saved)
+        })
+    }
+}

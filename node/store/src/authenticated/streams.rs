@@ -1,0 +1,72 @@
+//! Authenticates the positions of audit streams. A false position could skip records, so the stream
+//! returns to the beginning of that log.
+
+use exequatur_core::time::UnixTime;
+use exequatur_exchange::audit::PublicRecord;
+use futures_util::future::BoxFuture;
+
+use super::AuthenticatedStore;
+use crate::{LogId, StoreError, StreamPosition, StreamStore};
+
+impl AuthenticatedStore {
+    async fn checked_position(
+        &self,
+        stream: &str,
+        found: StreamPosition,
+    ) -> Result<StreamPosition, StoreError> {
+        if self.codes.stream(stream, found).matches(&found.mac) {
+            return Ok(found);
+        }
+        self.alarm.raise("audit_stream");
+        let first = StreamPosition::new(found.log, 0);
+        // If the row has changed again, the next move fails, and the stream reads it again.
+        self.move_stream(stream, Some(found.next), first).await?;
+        Ok(first)
+    }
+}
+
+impl StreamStore for AuthenticatedStore {
+    fn public_records(
+        &self,
+        from: StreamPosition,
+    ) -> BoxFuture<'_, Result<Vec<PublicRecord>, StoreError>> {
+        self.database.public_records(from)
+    }
+
+    fn stream_position<'a>(
+        &'a self,
+        stream: &'a str,
+        log: LogId,
+    ) -> BoxFuture<'a, Result<Option<StreamPosition>, StoreError>> {
+        Box::pin(async move {
+            match self.database.stream_position(stream, log).await? {
+                Some(found) => self.checked_position(stream, found).await.map(Some),
+                None => Ok(None),
+            }
+        })
+    }
+
+    fn move_stream<'a>(
+        &'a self,
+        stream: &'a str,
+        from: Option<u64>,
+        to: StreamPosition,
+    ) -> BoxFuture<'a, Result<bool, StoreError>> {
+        let to = StreamPosition { mac: self.codes.stream(stream, to), ..to };
+        self.database.move_stream(stream, from, to)
+    }
+
+    fn abandoned_streams<'a>(
+        &'a self,
+        stream: &'a str,
+        before: UnixTime,
+    ) -> BoxFuture<'a, Result<Vec<StreamPosition>, StoreError>> {
+        Box::pin(async move {
+            let mut positions = self.database.abandoned_streams(stream, before).await?;
+            for position in &mut positions {
+                *position = self.checked_position(stream, *position).await?;
+            }
+            Ok(positions)
+        })
+    }
+}

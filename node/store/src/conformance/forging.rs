@@ -1,0 +1,248 @@
+//! Tests that a node obeys no row which a writer without the region's key has forged, altered,
+//! moved or repeated, and that such rows hide no true ones.
+
+use std::sync::Arc;
+
+use exequatur_exchange::seal::{RowKey, Trailer};
+use exequatur_platform::{blocking::BlockingPool, telemetry::health::Health};
+use tempfile::TempDir;
+
+use super::{
+    fixture::{Fixture, MAC, append, at, issuing, item},
+    outbox::{claim, key, leaving, outstanding, row},
+};
+use crate::{
+    AuthenticatedStore, LogId, Note, NoteStore as _, OUTBOX_PAGE, ROLLOUT_NOTE, RolloutFile,
+    STATUS_LISTS_MAX, StatusList, Store, StoreError, StoredRow, StreamPosition, StreamStore as _,
+};
+
+/// A node that has just started.
+struct Node {
+    store: AuthenticatedStore,
+    health: Health,
+    directory: Arc<TempDir>,
+}
+
+impl Node {
+    fn new(database: &Arc<dyn Store>) -> Self {
+        Self::start(database, Arc::new(tempfile::tempdir().unwrap()))
+    }
+
+    fn start(database: &Arc<dyn Store>, directory: Arc<TempDir>) -> Self {
+        let file = RolloutFile::open(directory.path(), Arc::new(BlockingPool)).unwrap();
+        let (health, key) = (Health::new(), RowKey::new(&[1; 32]));
+        let condition = health.condition("rows");
+        let store = AuthenticatedStore::new(Arc::clone(database), key, file, condition);
+        Self { store, health, directory }
+    }
+
+    fn restart(self, database: &Arc<dyn Store>) -> Self {
+        Self::start(database, self.directory)
+    }
+
+    fn reports(&self, table: &str) -> bool {
+        let reason = self.health.readiness().conditions.remove(0).reason;
+        reason.is_some_and(|reason| reason.contains(&format!("`{table}`")))
+    }
+}
+
+fn positions(rows: &[StoredRow]) -> Vec<u32> {
+    rows.iter().map(|row| row.key.position).collect()
+}
+
+fn rollout(revision: u64, value: &str) -> Note {
+    Note { name: ROLLOUT_NOTE.to_vec(), revision, value: value.into() }
+}
+
+pub(super) async fn forged_rows_of_the_outbox_are_left_out_and_hide_no_true_one(fixture: &Fixture) {
+    let database = fixture.created().await;
+    let node = Node::new(&database);
+    let store = &node.store;
+    let since = store.outbox_changes(None).await.unwrap().until;
+    append(store, vec![leaving(0, (0..7).map(|position| row(key(1, position))))]).await;
+    assert_eq!(store.outbox(outstanding(0)).await.unwrap().len(), 7);
+    assert!(!node.reports("outbox"));
+    append(&*database, vec![leaving(1, [row(key(0, 9))])]).await;
+    for (position, change) in [
+        "revocation = (SELECT revocation FROM outbox WHERE position = 6)",
+        "(revocation, mac) = (SELECT revocation, mac FROM outbox WHERE position = 6)",
+        "receipt = (SELECT receipt FROM outbox WHERE position = 9)",
+        "revocation = receipt",
+        "mac = revocation",
+        "decided_at = 1",
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let statement = format!("UPDATE outbox SET {change} WHERE position = {position}");
+        assert_eq!(fixture.execute(&statement).await, 1);
+    }
+    assert_eq!(positions(&store.outbox(outstanding(0)).await.unwrap()), [6]);
+    assert_eq!(positions(&store.outbox_changes(Some(since)).await.unwrap().rows), [6]);
+    assert_eq!(claim(store, 7, 200).await, [key(1, 6)]);
+    assert!(node.reports("outbox") && node.health.readiness().ready);
+}
+
+pub(super) async fn a_page_of_forged_rows_hides_no_true_one(fixture: &Fixture) {
+    let database = fixture.created().await;
+    let store = Node::new(&database).store;
+    let forged = (0..=OUTBOX_PAGE).map(|position| row(key(0, position)));
+    append(&*database, vec![leaving(0, forged)]).await;
+    fixture.execute("UPDATE outbox SET lease_until = 0").await;
+    append(&store, vec![leaving(1, [row(key(1, 0))])]).await;
+    assert_eq!(positions(&store.outbox(outstanding(0)).await.unwrap()), [0]);
+    assert_eq!(claim(&store, 7, 200).await, [key(1, 0)]);
+}
+
+pub(super) async fn a_token_with_an_altered_row_counts_as_revoked(fixture: &Fixture) {
+    let database = fixture.created().await;
+    let node = Node::new(&database);
+    append(&node.store, (0..7).map(issuing).collect()).await;
+    let readable = async || {
+        let tokens = node.store.issued(None, at(0)).await.unwrap();
+        assert_eq!(tokens.len(), 7);
+        tokens.iter().filter(|token| Trailer::from_bytes(&token.trailer).is_some()).count()
+    };
+    assert_eq!(readable().await, 7);
+    assert!(!node.reports("issued_token"));
+    let changes = [
+        "abroad = 1",
+        "kid = mac",
+        "trailer = mac",
+        "list_id = 1",
+        "expires_at = 9",
+        "list_index = 9",
+    ];
+    for (index, change) in changes.into_iter().enumerate() {
+        fixture
+            .execute(&format!("UPDATE issued_token SET {change} WHERE list_index = {index}"))
+            .await;
+        assert_eq!(readable().await, 6 - index, "{change}");
+    }
+    assert!(node.reports("issued_token"));
+}
+
+pub(super) async fn forged_status_lists_are_left_out_and_displace_no_true_one(fixture: &Fixture) {
+    let database = fixture.created().await;
+    let node = Node::new(&database);
+    for list_id in 1..=4 {
+        let (drawn_at, used_at, decoy_seed) = (at(5), at(5), Some([7; 32]));
+        let list = StatusList { list_id, drawn_at, used_at, decoy_seed, mac: MAC };
+        assert!(node.store.draw_status_list(list).await.unwrap());
+    }
+    node.store.use_status_list(1, at(9)).await.unwrap();
+    assert_eq!(node.store.status_lists(at(0)).await.unwrap().len(), 4);
+    assert!(!node.reports("status_list"));
+    for (list, change) in (2..).zip(["drawn_at = -1", "decoy_seed = mac", "list_id = 5"]) {
+        fixture.execute(&format!("UPDATE status_list SET {change} WHERE list_id = {list}")).await;
+    }
+    let newer = format!(
+        "WITH RECURSIVE ids (id) AS (SELECT 10 UNION ALL SELECT id + 1 FROM ids \
+         WHERE id < 10 + {STATUS_LISTS_MAX}) INSERT INTO status_list \
+         SELECT id, 6, 6, decoy_seed, mac FROM ids, status_list WHERE list_id = 1"
+    );
+    assert!(fixture.execute(&newer).await > STATUS_LISTS_MAX.into());
+    let lists = node.store.status_lists(at(0)).await.unwrap();
+    assert_eq!(lists.iter().map(|list| list.list_id).collect::<Vec<_>>(), [1]);
+    assert!(node.reports("status_list"));
+}
+
+pub(super) async fn a_stream_whose_position_was_altered_begins_again(fixture: &Fixture) {
+    let database = fixture.created().await;
+    append(&*database, (0..9).map(item).collect()).await;
+    let (node, log) = (Node::new(&database), database.log());
+    let next = async |stream| node.store.stream_position(stream, log).await.unwrap().unwrap().next;
+    for (stream, next) in [("soc", 2), ("siem", 8)] {
+        assert!(
+            node.store.move_stream(stream, None, StreamPosition::new(log, next)).await.unwrap()
+        );
+    }
+    assert_eq!(next("soc").await, 2);
+    assert!(!node.reports("audit_stream"));
+    for change in [
+        "next_seq = 7",
+        "(next_seq, mac) = (SELECT next_seq, mac FROM audit_stream WHERE next_seq = 8)",
+    ] {
+        fixture.execute(&format!("UPDATE audit_stream SET {change} WHERE next_seq = 2")).await;
+        assert_eq!((next("soc").await, next("siem").await), (0, 8));
+        assert!(node.store.move_stream("soc", Some(0), StreamPosition::new(log, 2)).await.unwrap());
+    }
+    assert!(node.reports("audit_stream"));
+}
+
+pub(super) async fn a_forged_continuation_of_the_log_is_refused(fixture: &Fixture) {
+    let reopen = async |database: Arc<dyn Store>| {
+        database.close().await;
+        drop(database);
+        fixture.open().await.unwrap()
+    };
+    let check = async |database: &Arc<dyn Store>| {
+        Node::new(database).store.check_log(LogId(1)).await.map(|()| database.log())
+    };
+    let database = fixture.created().await;
+    Node::new(&database).store.continue_audit_log(LogId(2), MAC).await.unwrap();
+    let database = reopen(database).await;
+    assert_eq!(check(&database).await, Ok(LogId(2)));
+    let copied = database.audit_logs().await.unwrap()[1].mac;
+    database.continue_audit_log(LogId(3), copied).await.unwrap();
+    let database = reopen(database).await;
+    assert!(matches!(check(&database).await, Err(StoreError::Damaged { .. })));
+    // The step that the error names.
+    fixture.execute("UPDATE audit_log SET predecessor = NULL WHERE log = 3").await;
+    assert_eq!(check(&reopen(database).await).await, Ok(LogId(2)));
+}
+
+/// Ways to change the second revision of the roll-out. The table `earlier` has the first one.
+const CHANGES: [&str; 6] = [
+    "UPDATE region_note SET value = name, revision = 3",
+    "UPDATE region_note SET revision = 9223372036854775807",
+    "UPDATE region_note SET value = (SELECT value FROM earlier)",
+    "UPDATE region_note SET (revision, value) = (SELECT revision, value FROM earlier)",
+    "UPDATE region_note SET name = value",
+    "DELETE FROM region_note",
+];
+
+async fn reverted(fixture: &Fixture) -> (Arc<dyn Store>, Node) {
+    let database = fixture.created().await;
+    let node = Node::new(&database);
+    assert!(node.store.write_note(rollout(1, "begun")).await.unwrap());
+    fixture.execute("CREATE TABLE earlier AS SELECT * FROM region_note").await;
+    assert!(node.store.write_note(rollout(2, "reverted")).await.unwrap());
+    (database, node)
+}
+
+pub(super) async fn a_note_that_was_forged_repeated_or_deleted_is_restored(fixture: &Fixture) {
+    let (database, writer) = reverted(fixture).await;
+    for change in CHANGES {
+        let node = Node::new(&database);
+        assert_eq!(node.store.notes().await.unwrap(), [rollout(2, "reverted")]);
+        assert!(!node.reports("region_note"), "the row was restored before `{change}`");
+        assert_eq!(fixture.execute(change).await, 1);
+        assert_eq!(node.store.notes().await.unwrap(), [rollout(2, "reverted")], "{change}");
+        assert!(node.reports("region_note"), "{change}");
+    }
+    assert!(writer.store.write_note(rollout(3, "next")).await.unwrap());
+}
+
+pub(super) async fn a_restart_forgets_no_state_of_the_roll_out(fixture: &Fixture) {
+    let (database, mut node) = reverted(fixture).await;
+    for change in CHANGES {
+        assert_eq!(fixture.execute(change).await, 1);
+        node = node.restart(&database);
+        assert_eq!(node.store.notes().await.unwrap(), [rollout(2, "reverted")], "{change}");
+        assert!(node.reports("region_note"), "{change}");
+    }
+}
+
+pub(super) async fn a_forged_roll_out_is_not_absent_for_a_node_that_knows_none(fixture: &Fixture) {
+    let database = fixture.created().await;
+    let earlier = Node::new(&database);
+    assert_eq!(earlier.store.notes().await.unwrap(), []);
+    assert!(database.write_note(rollout(1, "begun by an attacker")).await.unwrap());
+    let new = Node::new(&database);
+    assert!(new.store.notes().await.is_err() && !new.health.readiness().ready);
+    // Another node knows that there is none, and deletes the row.
+    assert_eq!(earlier.restart(&database).store.notes().await.unwrap(), []);
+    assert_eq!(new.store.notes().await.unwrap(), []);
+    assert!(new.health.readiness().ready && new.reports("region_note"));
+}

@@ -1,0 +1,201 @@
+//! An attacker writes to the region's database and has no key. The node obeys no row that the
+//! attacker has forged, altered or moved, reports it, and continues with the true ones.
+
+use std::{fs, process::Command};
+
+use exequatur_verify::status_list::{ARRAY_BYTES_MAX, StatusArray, StatusReference};
+use serde_json::{Value, json};
+
+use super::{
+    exchange, lost_machine::revoke, outcome, process, program, readiness, replay::CONDITION,
+    wait_for, wait_until,
+};
+use crate::lab::{
+    LISTS, Lab,
+    http::HttpRequest,
+    jwt::payload_of,
+    region::{ISSUER, Variation},
+};
+
+const BLOCK: [&str; 5] = ["subject", "--mode", "block", "--for", "30d"];
+
+/// Runs statements, and prints the first value of the last one.
+const SQL: &str = "import sqlite3, sys
+database = sqlite3.connect(sys.argv[1], timeout=60)
+for statement in sys.argv[2:]:
+    row = database.execute(statement).fetchone()
+database.commit()
+print(row[0] if row else '')";
+
+/// Makes rows of the outbox pending, with a lease that has ended.
+const PENDING: &str = "SET state = 0, decided_at = NULL, lease_until = 0";
+
+fn sql(lab: &Lab, statements: &[&str]) -> String {
+    let mut command = Command::new("python3");
+    command.args(["-c", SQL]).arg(lab.directory().join("region.db")).args(statements);
+    process::run_to_end(&mut command).trim().to_owned()
+}
+
+/// Returns whether `/readyz` reports a row of this table.
+fn reports(lab: &Lab, table: &str) -> bool {
+    let answer = readiness(lab);
+    let mut conditions = answer.json["conditions"].as_array().unwrap().iter();
+    let rows = conditions.find(|of| of["name"] == "database_rows");
+    rows.and_then(|of| of["reason"].as_str()).is_some_and(|reason| reason.contains(table))
+}
+
+fn is_sent(lab: &Lab) -> bool {
+    sql(lab, &["SELECT count(*) FROM outbox WHERE state = 0"]) == "0"
+}
+
+/// Returns whether a new login of the person gets a token.
+fn gets_token(lab: &Lab) -> bool {
+    lab.clock.advance(120);
+    let answer = wait_for("a decision", || {
+        Some(lab.send(&exchange(lab))).filter(|answer| answer.status != 503)
+    });
+    answer.status == 200
+}
+
+/// Returns a lab whose person was blocked and is free again, with the receipts of block and lift.
+fn lifted() -> (Lab, [String; 2]) {
+    let lab = Lab::start();
+    lab.issued();
+    revoke(&lab, &BLOCK);
+    lab.clock.advance(1);
+    revoke(&lab, &["lift"]);
+    wait_until("an outbox without pending rows", || is_sent(&lab));
+    let receipt = |end| sql(&lab, &[&format!("SELECT quote({end}(receipt)) FROM outbox")]);
+    let receipts = ["min", "max"].map(receipt);
+    assert!(gets_token(&lab) && !reports(&lab, "outbox"));
+    (lab, receipts)
+}
+
+/// Copies the rows of a request to another receipt, as pending ones.
+fn copy_rows(lab: &Lab, receipt: &str) {
+    let copy = format!("CREATE TEMP TABLE copy AS SELECT * FROM outbox WHERE receipt = {receipt}");
+    let change = format!("UPDATE copy {PENDING}, receipt = zeroblob(16)");
+    sql(lab, &[&copy, &change, "INSERT INTO outbox SELECT * FROM copy"]);
+}
+
+#[test]
+fn an_old_lift_does_not_end_a_later_block() {
+    for is_copied in [false, true] {
+        let (lab, [_, lift]) = lifted();
+        revoke(&lab, &BLOCK);
+        if is_copied {
+            copy_rows(&lab, &lift);
+        } else {
+            sql(&lab, &[&format!("UPDATE outbox {PENDING} WHERE receipt = {lift}")]);
+        }
+        wait_until("a node that has seen the row", || reports(&lab, "outbox") || is_sent(&lab));
+        assert!(!gets_token(&lab), "copied: {is_copied}");
+        wait_until("an alarm", || reports(&lab, "outbox"));
+        revoke(&lab, &["lift"]);
+        assert!(gets_token(&lab), "a true lift still works");
+    }
+}
+
+#[test]
+fn a_block_that_was_lifted_does_not_return() {
+    for is_copied in [false, true] {
+        let (lab, [block, _]) = lifted();
+        if is_copied {
+            copy_rows(&lab, &block);
+        } else {
+            sql(&lab, &[&format!("UPDATE outbox {PENDING} WHERE receipt = {block}")]);
+        }
+        wait_until("a node that has seen the row", || reports(&lab, "outbox") || is_sent(&lab));
+        assert_eq!(reports(&lab, "outbox"), is_copied);
+        // A row that is sent again is in force until the node has the ledger's answer.
+        wait_until("a new login of the person", || gets_token(&lab));
+    }
+}
+
+#[test]
+fn a_token_whose_row_names_another_person_is_marked() {
+    let mut lab = Lab::start();
+    let token = lab.issued();
+    let another = lab.person().claim("sub", "another").sign(&lab.keys.es);
+    let another = lab.issued_by(&lab.exchange(&another));
+    let swap = "UPDATE issued_token SET trailer = (SELECT trailer FROM issued_token WHERE id = 2)";
+    sql(&lab, &[swap]);
+    lab.stop();
+    lab.run();
+    let is_marked = |token: &str| {
+        let status = StatusReference::from_claim(&payload_of(token)["status"], ISSUER).unwrap();
+        let path = format!("{LISTS}/{}", status.list);
+        let list = payload_of(&HttpRequest::new("GET", &path).send(lab.public()).body);
+        let packed = list["status_list"]["lst"].as_str().unwrap();
+        let array = StatusArray::decode(1, packed, ARRAY_BYTES_MAX).unwrap();
+        array.status(status.index.into()) == Some(1)
+    };
+    assert!(is_marked(&token) && !is_marked(&another));
+    assert!(reports(&lab, "issued_token"));
+}
+
+fn policy(lab: &Lab, words: &[&str]) -> String {
+    let (code, said, error) = program::ask(lab, &[&["policy"], words].concat());
+    assert_eq!(code, Some(0), "{said}{error}");
+    said
+}
+
+fn rules(lab: &Lab) -> Value {
+    serde_json::from_str(&policy(lab, &["compare", "--output", "json"])).unwrap()
+}
+
+/// Starts a program whose installed rules refuse every request, and whose next rules do not.
+fn closed() -> (Lab, process::Process, String) {
+    let lab = program::lab(Variation::default());
+    let file = lab.directory().join("region.toml");
+    let text = fs::read_to_string(&file).unwrap();
+    fs::write(lab.directory().join("region.next.toml"), &text).unwrap();
+    fs::write(&file, format!("{text}{CONDITION}")).unwrap();
+    program::initialise(program::exequatur(&lab, "init"));
+    let node = program::run(&lab, program::exequatur(&lab, "run"));
+    let next = wait_for("the next version", || rules(&lab)["next"].as_str().map(str::to_owned));
+    (lab, node, next)
+}
+
+/// Waits until the node has read the note, and requires that the installed rules still apply.
+fn stays_closed(lab: &Lab) {
+    wait_until("a node that has seen the note", || {
+        reports(lab, "region_note") || rules(lab)["rollout"]["share"] == 10_000
+    });
+    let answer = wait_for("a decision", || {
+        Some(lab.send(&exchange(lab))).filter(|answer| answer.status != 503)
+    });
+    assert_eq!(answer.status, 400, "{:?}", outcome(&answer));
+    assert!(reports(lab, "region_note"));
+}
+
+#[test]
+fn a_forged_note_begins_no_roll_out() {
+    let (lab, _node, next) = closed();
+    let note = json!({
+        "base": rules(&lab)["installed"], "version": next, "share": 10_000, "changing": [0, 0],
+        "limits": {"refusals": 10_000, "errors": 10_000, "delay_us": 1_000_000},
+        "withdrawn": null, "is_over": false,
+    });
+    let values = format!("CAST('rollout' AS BLOB), 1, CAST('{note}' AS BLOB)");
+    sql(&lab, &[&format!("INSERT INTO region_note (name, revision, value) VALUES ({values})")]);
+    stays_closed(&lab);
+    policy(&lab, &["roll-out", &next, "--to", "100%"]);
+    assert_eq!(lab.send(&exchange(&lab)).status, 200, "a true roll-out still works");
+}
+
+#[test]
+fn an_old_note_undoes_no_revert_not_even_after_a_restart() {
+    for restarts in [false, true] {
+        let (lab, mut node, next) = closed();
+        policy(&lab, &["roll-out", &next, "--to", "100%"]);
+        sql(&lab, &["CREATE TABLE copy AS SELECT * FROM region_note"]);
+        policy(&lab, &["revert"]);
+        if restarts {
+            assert!(node.terminate().success());
+        }
+        sql(&lab, &["REPLACE INTO region_note SELECT * FROM copy"]);
+        let _next = restarts.then(|| program::run(&lab, program::exequatur(&lab, "run")));
+        stays_closed(&lab);
+    }
+}
