@@ -337,6 +337,9 @@ pub struct Border {
     /// The region that the subject comes from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<RegionId>,
+    /// The id that the client has at the destination. Only that client can redeem the grant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client: Option<ClientId>,
     /// The `[[transfer]]` rule, if this region defines it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule: Option<String>,
@@ -353,10 +356,11 @@ impl AuditRecord {
         Self { record: Record { at, request_id, event }, personal: None }
     }
 
-    /// Returns the record of a token that is about to be signed.
+    /// Returns the record of a token that is about to be signed. `client` has sent the request.
     #[must_use]
     pub fn of_authorization(
         policy: &RegionPolicy,
+        client: &ClientId,
         authorization: &Authorization,
         request_id: &str,
     ) -> Self {
@@ -382,12 +386,13 @@ impl AuditRecord {
         let border = token.purpose.as_ref().filter(|_| crosses).map(|purpose| {
             let (rule, to) = transfer.unzip();
             let legal_basis = purpose.legal_basis.as_str();
-            Border { to, from, rule, purpose: purpose.name.clone(), legal_basis }
+            let client = to.as_ref().map(|_| token.client.clone());
+            Border { to, from, client, rule, purpose: purpose.name.clone(), legal_basis }
         });
         let event = Event::TokenAuthorized(Box::new(TokenAuthorized {
             token_id: token.id.to_string(),
             home: token.home.clone(),
-            client: token.client.clone(),
+            client: client.clone(),
             resource: token.audience.clone(),
             form: (token.form != TokenForm::Jwt).then(|| token.form.as_str()),
             scope: token.scope.clone(),

@@ -120,6 +120,7 @@ pub(crate) fn authorized(claims: &[&str]) -> TokenAuthorized {
         border: Some(Border {
             to: Some(Destination::Region(RegionId::new("us-east").unwrap())),
             from: None,
+            client: None,
             rule: Some("eu-us-support".to_owned()),
             purpose: "support".to_owned(),
             legal_basis: "contract",

@@ -9,6 +9,7 @@ use exequatur_core::{
     time::{Moment, UnixTime},
 };
 use exequatur_exchange::{
+    audit::AuditRecord,
     authenticate::Replay,
     binding::{Confirmation, ProvedKey},
     decision::{Authorization, ExchangeRequest, GrantInput},
@@ -21,6 +22,7 @@ use exequatur_ledger::{
     BlockId, Command, KeyPurpose, LedgerPosition, Mode, Outcome, RevokeRegion, StatusTarget, Target,
 };
 use exequatur_policy::{
+    client::ClientId,
     freshness::{AsOf, Freshness, ViewFacts},
     subject::Subject,
 };
@@ -623,4 +625,17 @@ fn a_grant_names_only_unreadable_claims_that_may_cross() {
     assert_eq!(payload(&grant)["exq_unreadable"], json!(["roles"]));
     let token = regions.redeem(&signed_as_issued(&grant)).unwrap();
     assert!(!payload(&token).contains_key("exq_unreadable"));
+}
+
+#[test]
+fn the_record_of_a_grant_names_the_client_that_has_asked_for_it() {
+    for there in ["support", "gateway-us", "gateway-eu"] {
+        let transfer = TRANSFER.replace("= \"support\" }", &format!("= \"{there}\" }}"));
+        let regions = Regions::with(&transfer, US);
+        let (grant, here) = (regions.ask().decide().unwrap(), ClientId::new("gateway-eu"));
+        let record = AuditRecord::of_authorization(&regions.eu.policy, &here, &grant, "r-1");
+        let record: Value = serde_json::from_slice(&record.to_json().unwrap()).unwrap();
+        assert_eq!(record["client"], "gateway-eu");
+        assert_eq!(record["border"]["client"], there);
+    }
 }

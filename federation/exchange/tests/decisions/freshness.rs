@@ -45,8 +45,13 @@ fn a_token_under_a_stale_view_is_short_and_says_so_as_does_its_record() {
     let stale = world.ask(&ada()).under(aged(20)).decide().unwrap();
     assert_eq!(stale.token.expires.since(world.now), 30);
     assert_eq!(stale.token.to_payload()["exq_stale"], json!(true));
-    let mark = |authorization| {
-        let record = AuditRecord::of_authorization(&world.policy, authorization, "r");
+    let mark = |authorization: &exequatur_exchange::decision::Authorization| {
+        let record = AuditRecord::of_authorization(
+            &world.policy,
+            &authorization.token.client,
+            authorization,
+            "r",
+        );
         let record: Value = serde_json::from_slice(&record.to_json().unwrap()).unwrap();
         record.get("stale").cloned()
     };

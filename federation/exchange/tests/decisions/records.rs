@@ -17,7 +17,12 @@ fn parts(record: &AuditRecord) -> (Value, Value) {
 fn a_token_is_recorded_with_its_parents_and_the_rules_behind_its_claims() {
     let world = World::new();
     let authorization = world.ask(&ada()).to(&[BANK], &[]).decide().unwrap();
-    let record = AuditRecord::of_authorization(&world.policy, &authorization, "r-1");
+    let record = AuditRecord::of_authorization(
+        &world.policy,
+        &authorization.token.client,
+        &authorization,
+        "r-1",
+    );
     let (public, personal) = parts(&record);
     assert_eq!(public["event"], "token_authorized");
     assert_eq!(public["request_id"], "r-1");
@@ -38,7 +43,12 @@ fn a_token_is_recorded_with_its_parents_and_the_rules_behind_its_claims() {
 fn only_rules_behind_claims_of_the_token_are_named() {
     let world = World::new();
     let authorization = world.ask(&ada()).decide().unwrap();
-    let record = AuditRecord::of_authorization(&world.policy, &authorization, "r-1");
+    let record = AuditRecord::of_authorization(
+        &world.policy,
+        &authorization.token.client,
+        &authorization,
+        "r-1",
+    );
     let (public, _) = parts(&record);
     assert_eq!((&public["claims"], &public["rules"]), (&json!(["roles"]), &json!([0])));
 }
@@ -47,7 +57,12 @@ fn only_rules_behind_claims_of_the_token_are_named() {
 fn the_record_of_a_service_says_that_it_is_no_person() {
     let world = World::new();
     let authorization = world.ask(&batch()).decide().unwrap();
-    let record = AuditRecord::of_authorization(&world.policy, &authorization, "r-1");
+    let record = AuditRecord::of_authorization(
+        &world.policy,
+        &authorization.token.client,
+        &authorization,
+        "r-1",
+    );
     assert_eq!(parts(&record).0["service"], true);
 }
 
@@ -57,7 +72,12 @@ fn who_acted_is_recorded_in_the_part_that_names_people() {
     let bob = with(&ada(), &json!({"sub": "bob"}));
     for (actor, issuer, name) in [(bob, GLOBAL, "bob"), (batch(), GLOBAL, "batch")] {
         let authorization = world.ask(&ada()).actor(&actor).decide().unwrap();
-        let record = AuditRecord::of_authorization(&world.policy, &authorization, "r-1");
+        let record = AuditRecord::of_authorization(
+            &world.policy,
+            &authorization.token.client,
+            &authorization,
+            "r-1",
+        );
         let (public, personal) = parts(&record);
         assert_eq!(personal["actor"], json!({"issuer": issuer, "subject": name}));
         assert_eq!(public["actor_sha256"].as_str().unwrap().len(), 43);

@@ -125,7 +125,7 @@ async fn issue_checked(
     let is_opaque = authorization.token.form == TokenForm::Opaque;
     let opaque = is_opaque.then(|| drawn(facade, OpaqueUse::Access)).transpose()?;
     failpoint!("token-record");
-    let item = audit_item(call, &rules, &authorization, opaque.as_ref())?;
+    let item = audit_item(call, client, &rules, &authorization, opaque.as_ref())?;
     if let Origin::Exchange(exchanged) = &mut authorization.origin {
         let token = &mut exchanged.subject_token;
         if first_seen {
@@ -303,6 +303,7 @@ pub(super) fn proofs(headers: &HeaderMap) -> Result<Vec<&str>, Refusal> {
 /// overloaded.
 fn audit_item(
     call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
     rules: &Selection,
     authorization: &Authorization,
     opaque: Option<&OpaqueToken>,
@@ -311,7 +312,9 @@ fn audit_item(
     if opaque.is_none() && facade.issuer.is_overloaded(authorization) {
         return Err(refusal::OVERLOADED.into());
     }
-    let record = AuditRecord::of_authorization(&rules.policy, authorization, &call.request_id);
+    let client = &client.client().id;
+    let record =
+        AuditRecord::of_authorization(&rules.policy, client, authorization, &call.request_id);
     let stored = shared.stored_tokens.seal(&authorization.token, opaque);
     let login = match &authorization.continuation {
         Some(Continuation { refresh_token, login: Some(login) }) => {

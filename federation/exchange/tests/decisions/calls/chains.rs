@@ -196,7 +196,12 @@ fn the_record_of_a_token_names_the_one_before_it_and_the_chain() {
     let token = regions.eu.call("orders-api", &first, BILLING).unwrap();
     let recorded = |client, token: &str, to| {
         let issued = regions.eu.decide(&regions.eu.ask(client, token).to(&[to], &[])).unwrap();
-        let record = AuditRecord::of_authorization(&regions.eu.world.policy, &issued, "r-1");
+        let record = AuditRecord::of_authorization(
+            &regions.eu.world.policy,
+            &issued.token.client,
+            &issued,
+            "r-1",
+        );
         let personal = record.personal_to_json().unwrap().unwrap();
         let parts = [record.to_json().unwrap(), personal];
         parts.map(|part| serde_json::from_slice::<Value>(&part).unwrap())
