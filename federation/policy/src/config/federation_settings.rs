@@ -71,6 +71,13 @@ pub enum RegionsTableError {
 }
 
 impl FederationSettings {
+    /// Returns the names of the regions that have a number.
+    #[must_use]
+    pub fn region_names(&self) -> BTreeMap<RegionNumber, String> {
+        let regions = self.regions.iter();
+        regions.filter_map(|(name, region)| Some((region.number?, name.to_string()))).collect()
+    }
+
     /// Gives a region its number if no region of the file has one. The region then has a ledger of
     /// its own.
     pub(super) fn number_only(&mut self, region: &RegionId) {

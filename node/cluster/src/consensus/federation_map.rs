@@ -1,6 +1,9 @@
 //! The data about regions and nodes that consensus needs and the ledger does not contain.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+};
 
 use exequatur_core::region::RegionNumber;
 use exequatur_ledger::membership::NodeId;
@@ -13,6 +16,9 @@ use crate::peer::RegisteredNodes;
 pub struct FederationMap {
     /// The names of the regions.
     pub regions: BTreeMap<RegionNumber, String>,
+    /// The names of the regions in the next policy. The ledger has these regions before the node
+    /// has restarted with that policy.
+    pub next_regions: Arc<Mutex<BTreeMap<RegionNumber, String>>>,
     /// The addresses of the nodes in `federation.toml`.
     pub addresses: BTreeMap<NodeId, String>,
     /// The nodes that registered themselves.

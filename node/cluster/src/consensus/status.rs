@@ -1,12 +1,13 @@
 //! Reports the federation's status, as this node knows it, to operators.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::region::RegionNumber;
 use exequatur_ledger::{
     Drift, KeyRow, KeyState, KeyThumbprint, Ledger, LogName, LogRow, TableUsage,
     membership::{NodeId, voters},
 };
+use exequatur_platform::sync::lock;
 use openraft::{
     ServerState,
     async_runtime::{Instant, WatchReceiver},
@@ -206,8 +207,15 @@ impl Consensus {
         }
     }
 
+    /// Sets the names of the regions in the next policy, for messages.
+    pub fn name_next_regions(&self, names: BTreeMap<RegionNumber, String>) {
+        *lock(&self.map.next_regions) = names;
+    }
+
     pub(super) fn region_name(&self, region: RegionNumber) -> String {
-        self.map.regions.get(&region).cloned().unwrap_or_else(|| region.to_string())
+        let name = self.map.regions.get(&region).cloned();
+        let name = name.or_else(|| lock(&self.map.next_regions).get(&region).cloned());
+        name.unwrap_or_else(|| format!("region number {region}"))
     }
 }
 

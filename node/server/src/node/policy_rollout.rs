@@ -192,6 +192,8 @@ impl PolicyRollout {
             let policy = ledger.policy().digest;
             let missing = self.missing(&ledger);
             self.fetch(missing).await;
+            let names = self.texts.next().as_ref().map(|next| next.settings.region_names());
+            self.consensus.name_next_regions(names.unwrap_or_default());
             // As long as its text is missing, the policy in force cannot be followed.
             let is_known = missing != Some(policy) || self.texts.has(&policy);
             if ledger.id().is_some() && is_known && looked_at.replace(policy) != Some(policy) {

@@ -421,8 +421,8 @@ fn map(
 ) -> FederationMap {
     let arranges_voters = !federation.lists_nodes();
     let mut map = FederationMap { registered, gossip, arranges_voters, ..FederationMap::default() };
-    for (name, region) in &federation.regions {
-        map.regions.extend(region.number.map(|number| (number, name.to_string())));
+    map.regions = federation.region_names();
+    for region in federation.regions.values() {
         for (node, settings) in &region.nodes {
             map.addresses.insert(*node, settings.address.clone());
             if region.prefer_leader && settings.voter {
