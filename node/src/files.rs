@@ -10,7 +10,10 @@ use exequatur_policy::config::{
     Compiled, Diagnostic, FederationSettings, Severity, SourceFile, compile, compile_federation,
 };
 use exequatur_server::{
-    node::{Configured, NextPolicy, StoredPolicies, check_file_access, read_named_file, resolve},
+    node::{
+        Configured, NextPolicy, StoredPolicies, check_file_access, fingerprint_authorities,
+        read_named_file, resolve,
+    },
     rules::RulesFile,
 };
 
@@ -88,7 +91,7 @@ impl Sources {
     /// Adds the directories of the files to what they were compiled to.
     pub(super) fn configured(self, compiled: Compiled) -> Configured {
         let path = PathBuf::from(self.region.name);
-        Configured {
+        let mut configured = Configured {
             compiled,
             directory: self.directory,
             federation_directory: self.federation_directory,
@@ -96,7 +99,9 @@ impl Sources {
             federation_text: self.federation.text,
             next: None,
             rules: Some(RulesFile { path, reports_drift: false }),
-        }
+        };
+        fingerprint_authorities(&mut configured);
+        configured
     }
 
     /// Compiles the files for a node. If the rules of the federation file differ from those that

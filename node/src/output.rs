@@ -71,10 +71,33 @@ impl<'a> Output<'a> {
                 serde_json::to_writer(&mut *self.out, value)?;
                 writeln!(self.out)?;
             }
-            Format::Text => text(self.out)?,
+            Format::Text => {
+                let mut written = Vec::new();
+                text(&mut written)?;
+                self.out
+                    .write_all(escape_controls(&String::from_utf8_lossy(&written)).as_bytes())?;
+            }
         }
         self.out.flush()
     }
+}
+
+/// Escapes the characters with which a text from elsewhere could control the terminal, or reorder
+/// what it shows. Line feeds and tabs stay.
+pub(crate) fn escape_controls(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        let is_layout = matches!(
+            c,
+            '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}'
+        );
+        if is_layout || (c.is_control() && c != '\n' && c != '\t') {
+            escaped.extend(c.escape_unicode());
+        } else {
+            escaped.push(c);
+        }
+    }
+    escaped
 }
 
 /// Returns a number with its noun: `1 client`, `2 clients`.

@@ -7,10 +7,12 @@ use clap::Args;
 use exequatur_core::fixed::Fixed;
 use exequatur_exchange::policy_tests::PolicyTests;
 use exequatur_policy::{
-    config::SourceFile,
+    config::{ChangedValue, SourceFile},
     permissions::{Difference, Permissions},
+    region_policy::RegionPolicy,
     rollout::{Rollout, RulesVersion},
 };
+use exequatur_server::rules::RulesReport;
 use serde::Serialize;
 
 use super::{
@@ -118,33 +120,43 @@ impl Diff {
     fn compare_running(&self, files: Files, output: &mut Output<'_>) -> Result<(), CliError> {
         let policy = files.load()?.compiled.policy;
         let running = report(&Connection::with(files, self.remote.clone()), true)?;
-        let version = RulesVersion::of(&policy);
-        let permissions = running.permissions.unwrap_or_default();
-        show(&permissions.difference(&Permissions::of(&policy)), output)?;
-        let rollout = running.rollout.iter().filter(|rollout| !rollout.is_over);
-        if let Some(other) = rollout.flat_map(Rollout::applied).find(|other| **other != version) {
-            let text = format!(
-                "a roll-out applies the rules {other}, and the file has {version}: complete the \
-                 roll-out, or run `exequatur policy revert`"
-            );
-            return Err(CliError::new(Exit::Degraded, text));
-        }
-        if running.installed_sha256 == Fixed(policy.own_digest).to_string() {
-            return Ok(());
-        }
-        let text = if running.installed == version {
-            "the node has other keys of clients than the files that this one names: install them \
-             and restart the node, or correct them"
-                .to_owned()
-        } else {
-            format!(
-                "the node has the rules {} installed, and the file has {version}: install the file \
-                 and restart the node, or correct the file",
-                running.installed
-            )
-        };
-        Err(CliError::new(Exit::Degraded, text))
+        let drift = drift(&running, &policy);
+        let difference =
+            running.permissions.unwrap_or_default().difference(&Permissions::of(&policy));
+        // The installed rules may equal the file while a roll-out applies others.
+        let is_told = drift.is_none() || !difference.is_empty();
+        output.result(
+            &difference,
+            |out| if is_told { write_text(&difference, out) } else { Ok(()) },
+        )?;
+        drift.map_or(Ok(()), |text| Err(CliError::new(Exit::Degraded, text)))
     }
+}
+
+/// Returns why a node applies other rules than those of a file.
+fn drift(running: &RulesReport, policy: &RegionPolicy) -> Option<String> {
+    let version = RulesVersion::of(policy);
+    let rollout = running.rollout.iter().filter(|rollout| !rollout.is_over);
+    if let Some(other) = rollout.flat_map(Rollout::applied).find(|other| **other != version) {
+        return Some(format!(
+            "a roll-out applies the rules {other}, and the file has {version}: complete the \
+             roll-out, or run `exequatur policy revert`"
+        ));
+    }
+    if running.installed_sha256 == Fixed(policy.own_digest).to_string() {
+        return None;
+    }
+    Some(if running.installed == version {
+        "the node has other keys of clients than the files that this one names: install them and \
+         restart the node, or correct them"
+            .to_owned()
+    } else {
+        format!(
+            "the node has the rules {} installed, and the file has {version}: install the file and \
+             restart the node, or correct the file",
+            running.installed
+        )
+    })
 }
 
 /// Returns the effect that another `federation.toml` has in this region. This also checks that the
@@ -168,15 +180,25 @@ pub(super) fn show(difference: &Difference, output: &mut Output<'_>) -> Result<(
 
 /// Writes the effect of a change as text.
 pub(super) fn write_text(difference: &Difference, out: &mut dyn io::Write) -> io::Result<()> {
-    let Difference { permits, forbids } = difference;
-    if permits.is_empty() && forbids.is_empty() {
+    if difference.is_empty() {
         return writeln!(out, "the change neither permits nor forbids anything");
     }
+    let Difference { permits, forbids, changed } = difference;
     for (title, sentences) in [("this change permits:", permits), ("and no longer:", forbids)] {
         if !sentences.is_empty() {
             writeln!(out, "{title}")?;
         }
-        sentences.iter().try_for_each(|permit| writeln!(out, "  {}", permit.text))?;
+        for permit in sentences {
+            // A name in a sentence must not begin a line of its own.
+            writeln!(out, "  {}", permit.text.replace('\n', "\\n"))?;
+        }
+    }
+    if !changed.is_empty() {
+        writeln!(out, "changed keys:")?;
+    }
+    for ChangedValue { key, old, new } in changed {
+        let [old, new] = [old, new].map(|value| value.as_deref().unwrap_or("not set"));
+        writeln!(out, "  {key}: {old} -> {new}")?;
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     calls::{CALLS_MAX, Callee},
     client::{ActsAs, BoundSubject, Client, Grant, UpstreamIds},
+    config::{ChangedValue, ConfigValues},
     region_policy::{RegionPolicy, Resource},
     residency::{ClaimAction, ClaimRule, Coarsening, TransferRule},
     trust::Marker,
@@ -50,6 +51,16 @@ pub struct Difference {
     pub permits: Vec<Permit>,
     /// The requests and data that are no longer permitted.
     pub forbids: Vec<Permit>,
+    /// All keys with another value. Sentences describe only some of them.
+    pub changed: Vec<ChangedValue>,
+}
+
+impl Difference {
+    /// Returns whether the configurations are equal.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.permits.is_empty() && self.forbids.is_empty() && self.changed.is_empty()
+    }
 }
 
 /// The permissions of a policy, and the requests that its conditions restrict.
@@ -59,13 +70,16 @@ pub struct Permissions {
     pub permits: BTreeSet<Permit>,
     /// See [`restrictions`].
     pub restrictions: BTreeSet<Permit>,
+    /// The values of the configuration.
+    pub values: ConfigValues,
 }
 
 impl Permissions {
     /// Returns the permissions of a policy.
     #[must_use]
     pub fn of(policy: &RegionPolicy) -> Self {
-        Self { permits: permits(policy), restrictions: restrictions(policy) }
+        let values = ConfigValues::clone(&policy.values);
+        Self { permits: permits(policy), restrictions: restrictions(policy), values }
     }
 
     /// Returns the effect of replacing these permissions by others. A condition that is removed
@@ -76,7 +90,11 @@ impl Permissions {
         let permits = permits.chain(self.restrictions.difference(&new.restrictions));
         let forbids = self.permits.difference(&new.permits);
         let forbids = forbids.chain(new.restrictions.difference(&self.restrictions));
-        Difference { permits: permits.cloned().collect(), forbids: forbids.cloned().collect() }
+        Difference {
+            permits: permits.cloned().collect(),
+            forbids: forbids.cloned().collect(),
+            changed: self.values.compare(&new.values),
+        }
     }
 }
 
@@ -99,6 +117,14 @@ pub fn restrictions(policy: &RegionPolicy) -> BTreeSet<Permit> {
 #[must_use]
 pub fn permits(policy: &RegionPolicy) -> BTreeSet<Permit> {
     let mut sentences = Vec::new();
+    for (region, jurisdiction) in &policy.region_jurisdictions {
+        let text = format!("{region} ({jurisdiction}) is a region of the federation");
+        sentences.push((About::Border, text));
+    }
+    for issuer in &policy.stand_in_issuers {
+        let text = format!("{issuer} may serve the users of {}", policy.region);
+        sentences.push((About::Border, text + ", and keeps records of them"));
+    }
     for rule in policy.transfers.values() {
         border(policy, rule, &mut sentences);
     }
@@ -482,11 +508,12 @@ calls = [
             Permissions::of(&compile(&source(region), &source(FEDERATION), &read).unwrap().policy)
         };
         let (free, bound) = (policy(REGION), policy(&format!("{REGION}\n{condition}\n")));
-        let Difference { permits, forbids } = free.difference(&bound);
+        let Difference { permits, forbids, .. } = free.difference(&bound);
         assert_eq!(permits, []);
         assert_eq!(forbids.len(), 1);
         assert!(forbids[0].text.starts_with("requests to which `x/1` applies"), "{forbids:?}");
-        assert_eq!(bound.difference(&free), Difference { permits: forbids, forbids: permits });
+        let back = bound.difference(&free);
+        assert_eq!((back.permits, back.forbids), (forbids, permits));
     }
 
     #[test]

@@ -20,6 +20,7 @@ use crate::{
     calls::Call,
     client::{Client, ClientAuth, ClientId, ClientKeys, Grant},
     conditions::Conditions,
+    config::ConfigValues,
     details::DetailTypes,
     freshness::{Bounds, OnStale},
     residency::{ClaimRule, ImportRule, TransferRule},
@@ -45,6 +46,8 @@ pub struct RegionPolicy {
     pub certificate_base: Option<String>,
     /// The issuers of all regions of the federation, including this one.
     pub region_issuers: BTreeMap<RegionId, String>,
+    /// The jurisdictions of the same regions.
+    pub region_jurisdictions: BTreeMap<RegionId, Jurisdiction>,
     /// This region's number in the ledger.
     pub region_number: RegionNumber,
     /// The numbers of all regions that have one, including this one.
@@ -81,6 +84,8 @@ pub struct RegionPolicy {
     /// The SHA-256 digest of the region's file, `federation.toml` and the client files that they
     /// name. It identifies the policy in audit records.
     pub digest: [u8; 32],
+    /// The values from which the policy and the node's settings were compiled.
+    pub values: Arc<ConfigValues>,
 }
 
 /// The maximum number of other regions that may introspect a token. Each of them makes the token
@@ -195,6 +200,13 @@ impl RegionPolicy {
             resource.freshness.on_stale = OnStale::Refuse;
         }
         self
+    }
+
+    /// Returns whether a region of this jurisdiction may serve the region's users, and so may have
+    /// the secrets that identify them.
+    #[must_use]
+    pub fn may_be_served_under(&self, jurisdiction: &Jurisdiction) -> bool {
+        self.jurisdiction == *jurisdiction || self.served_under.contains(jurisdiction)
     }
 
     /// Returns the issuer whose status lists cover the tokens: a stand-in has no lists of its own.

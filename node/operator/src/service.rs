@@ -39,8 +39,8 @@ use super::{
 pub(super) const REQUEST_BYTES_MAX: usize = 4 * 1024;
 
 /// The maximum size of a response in bytes. The status of a thousand nodes fits, and so do the
-/// permissions of a region with some thousand clients.
-pub(super) const REPLY_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// permissions and values of a region with some thousand clients.
+pub(super) const REPLY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The maximum time of a request, including those queued before it. After that, the caller receives
 /// an error that asks for a check of the status.

@@ -164,8 +164,11 @@ fn state(rollout: &Rollout, agreed: bool) -> String {
 fn differences(comparison: &Comparison, out: &mut dyn std::io::Write) -> std::io::Result<()> {
     let Comparison { compared, differences, unlisted } = comparison;
     writeln!(out, "\nboth versions decided {}", counted(*compared, "request"))?;
+    if *compared == 0 {
+        return writeln!(out, "nothing was compared: `exequatur config diff` shows the change");
+    }
     if differences.is_empty() {
-        return writeln!(out, "there was no difference");
+        return writeln!(out, "there was no difference in these requests");
     }
     for counted in differences {
         writeln!(out, "{:>8}  {}", counted.count, counted.difference)?;
@@ -225,7 +228,10 @@ mod tests {
     fn one_request_has_no_plural() {
         let mut text = Vec::new();
         differences(&Comparison { compared: 1, ..Comparison::default() }, &mut text).unwrap();
-        assert_eq!(text, b"\nboth versions decided 1 request\nthere was no difference\n");
+        assert_eq!(
+            text,
+            b"\nboth versions decided 1 request\nthere was no difference in these requests\n"
+        );
     }
 
     #[test]

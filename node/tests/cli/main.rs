@@ -14,6 +14,7 @@ mod cluster;
 mod cluster_documents;
 mod config;
 mod databases;
+mod diff;
 mod drill;
 mod founding;
 #[path = "../harness/mod.rs"]

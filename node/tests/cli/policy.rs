@@ -38,7 +38,7 @@ fn a_next_version_is_compared_rolled_out_and_reverted() {
     let version = report(&region)["next"].as_str().unwrap().to_owned();
     let text = answered(&region, &["policy", "compare"]).done();
     assert!(text.contains(&format!("next       {version}\n")), "{text}");
-    assert!(text.ends_with("both versions decided 0 requests\nthere was no difference\n"));
+    assert!(text.ends_with("both versions decided 0 requests\nnothing was compared: `exequatur config diff` shows the change\n"));
 
     let unknown = answered(&region, &["policy", "roll-out", "0123456789abcdef", "--to", "5%"]);
     assert!(unknown.failed(3).contains("this node has no next version 0123456789abcdef"));
@@ -55,6 +55,7 @@ fn a_next_version_is_compared_rolled_out_and_reverted() {
     let drift = compared(&region.config());
     let applied = format!("a roll-out applies the rules {version}");
     assert!(drift.failed(4).contains(&applied), "{}", drift.err);
+    assert_eq!(drift.out, "", "the node does not apply the file to all subjects");
     let text = answered(&region, &["policy", "revert", "--reason", "too strict"]).done();
     assert_eq!(text, "the installed version applies to everyone again\n");
     let text = answered(&region, &["policy", "compare"]).done();
@@ -63,18 +64,23 @@ fn a_next_version_is_compared_rolled_out_and_reverted() {
 
     let same = compared(&region.config()).done();
     assert_eq!(same, "the change neither permits nor forbids anything\n");
+    let brief = region.file("brief.toml", &format!("{installed}\n[audit]\nkeep = \"1d\"\n"));
+    assert_eq!(compared(&brief).done(), "changed keys:\n  audit.keep: not set -> \"1d\"\n");
     let other = compared(&next);
     assert!(other.failed(4).contains(&format!("the file has {version}")), "{}", other.err);
     assert!(other.out.contains("requests to which `office/1` applies"), "{}", other.out);
 }
 
 #[test]
-fn a_replay_of_an_empty_log_finds_no_difference() {
+fn a_replay_of_an_empty_log_compares_nothing() {
     let region = Region::new();
     region.run(&["init"]).done();
     let next = region.file("region.next.toml", &format!("{REGION}{CONDITION}"));
     let text = region.run(&["policy", "replay", &next]).done();
-    assert_eq!(text, "\nboth versions decided 0 requests\nthere was no difference\n");
+    assert_eq!(
+        text,
+        "\nboth versions decided 0 requests\nnothing was compared: `exequatur config diff` shows the change\n"
+    );
 }
 
 #[test]

@@ -43,10 +43,11 @@ mod transfer;
 mod upstream;
 mod upstream_ids;
 mod uri;
+mod values;
 mod whole_file;
 mod workload;
 
-use std::cell::RefCell;
+use std::{cell::RefCell, sync::Arc};
 
 use exequatur_verify::jose::sha256;
 use toml::de::DeTable;
@@ -78,6 +79,7 @@ pub use settings::{
     TlsFiles, Transport, UpstreamFetch, UpstreamIntrospection,
 };
 pub use shared_rules::shared_rules;
+pub use values::{ChangedValue, ConfigValues};
 
 /// The maximum size of a configuration file in bytes. A region with a thousand clients needs less.
 const FILE_BYTES_MAX: usize = 1024 * 1024;
@@ -115,6 +117,8 @@ struct Files<'r> {
     read: &'r dyn Fn(&str) -> Result<Vec<u8>, String>,
     /// The digests of the files that were read. The policy's digest includes them.
     seen: RefCell<Vec<[u8; 32]>>,
+    /// The fingerprints of the same files, and the values of the copies of other regions' files.
+    values: RefCell<ConfigValues>,
 }
 
 /// Compiles the files of a region and of its federation. `read` resolves the path of a file that
@@ -142,7 +146,7 @@ fn compile_with(
     let shared = document(federation, &FEDERATION, &mut federation_report, |table, report| {
         federation::compile(&table, report)
     });
-    let files = Files { read, seen: RefCell::new(Vec::new()) };
+    let files = Files { read, seen: RefCell::default(), values: RefCell::default() };
     let mut report = Report::new(region);
     // If `federation.toml` is unreadable, every reference to it would cause another finding.
     let compiled = document(region, &REGION, &mut report, |table, report| {
@@ -171,6 +175,10 @@ fn compile_with(
     };
     shared.number_only(&policy.region);
     policy.digest = digest(region, federation, &files.seen.into_inner());
+    let mut values = files.values.into_inner();
+    values.add_document("", &region.text);
+    values.add_document("federation.toml: ", &federation.text);
+    policy.values = Arc::new(values);
     Ok(Compiled { policy, settings, federation: shared, stand_ins, warnings: findings })
 }
 
@@ -212,6 +220,7 @@ impl Files<'_> {
         // policy.
         let named = [path.as_bytes(), &[0], &sha256(&bytes)].concat();
         self.seen.borrow_mut().push(sha256(&named));
+        self.values.borrow_mut().add_file("file", path, Ok(&bytes));
         Ok(bytes)
     }
 }

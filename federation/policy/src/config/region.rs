@@ -306,6 +306,9 @@ fn policy(
         issuer: identity.issuer,
         // The caller sets this from the listeners.
         certificate_base: None,
+        region_jurisdictions: (federation.regions.iter())
+            .map(|(id, region)| (id.clone(), region.jurisdiction.clone()))
+            .collect(),
         region_issuers: federation
             .regions
             .iter()
@@ -328,6 +331,7 @@ fn policy(
         rules_digest: [0; 32],
         fixed_digest: [0; 32],
         digest: [0; 32],
+        values: Arc::default(),
     }
 }
 

@@ -91,7 +91,9 @@ pub use keystore::{
 };
 pub use listen::ListenError;
 pub use machine::{Host, Machine, PeerLinks};
-pub use named_files::{FileFault, FileFaultKind, check_files, check_machine, read_named_file};
+pub use named_files::{
+    FileFault, FileFaultKind, check_files, check_machine, fingerprint_authorities, read_named_file,
+};
 pub use new_region::{Admission, InvitedRegion, NewRegionFault, examine_request, invite_region};
 pub use paths::{StartError, location, log_binding, resolve};
 pub use registry::{RegisterError, registrations, with_registered_nodes};

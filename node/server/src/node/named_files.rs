@@ -7,6 +7,7 @@ use std::{
     fs::File,
     io::ErrorKind,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use exequatur_core::time::UnixTime;
@@ -15,7 +16,7 @@ use exequatur_platform::{
     net::certificate::{PairFiles, pair::PairContents},
     private_file::{self, PrivateFileError},
 };
-use exequatur_policy::config::{ConfigFile, KeyProvider, Transport};
+use exequatur_policy::config::{ConfigFile, ConfigValues, KeyProvider, Transport};
 use exequatur_providers::TrustRoots;
 
 use super::{Configured, resolve};
@@ -79,6 +80,22 @@ pub enum FileFaultKind {
 /// that of the region file.
 pub fn read_named_file(directory: &Path, path: &str) -> Result<Vec<u8>, String> {
     read_file(&resolve(directory, path)).map_err(|e| e.to_string())
+}
+
+/// Adds the fingerprints of the files with certificate authorities to the values of a
+/// configuration. The compilation does not read these files.
+pub fn fingerprint_authorities(configured: &mut Configured) {
+    let mut values = ConfigValues::clone(&configured.compiled.policy.values);
+    for file in named_files(configured).iter().filter(|file| file.content == Content::Authorities) {
+        let path = file.resolve(configured);
+        // Any other file may be a secret, whose fingerprint would confirm a guess.
+        let is_pem = |bytes: &Vec<u8>| String::from_utf8_lossy(bytes).contains("BEGIN CERTIFICATE");
+        let read = read_file(&path).ok().filter(is_pem);
+        // Two files that cannot be read are equal only if they are the same file.
+        let read = read.ok_or_else(|| format!("`{}` has no readable certificate", path.display()));
+        values.add_file(file.key, file.path, read.as_deref().map_err(String::as_str));
+    }
+    configured.compiled.policy.values = Arc::new(values);
 }
 
 impl NamedFile<'_> {

@@ -115,7 +115,12 @@ fn beside(path: &Path, file: &str) -> PathBuf {
 
 /// Reads a configuration file, or a file that one names.
 pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
-    if std::fs::metadata(path)?.len() > FILE_BYTES_MAX {
+    let found = std::fs::metadata(path)?;
+    // A device or a pipe may have no end.
+    if !found.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    if found.len() > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("larger than {FILE_BYTES_MAX} bytes")));
     }
     std::fs::read(path)

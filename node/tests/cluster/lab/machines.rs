@@ -89,8 +89,8 @@ impl Lab {
                 let (_, version) = said.trim_end().rsplit_once("activate-policy ").unwrap();
                 let said =
                     self.sites[other].exequatur(&["cluster", "activate-policy", version]).done();
-                // A new region changes no rule of another one.
-                assert!(said.contains("neither permits nor forbids anything"), "{said}");
+                let named = format!("{} ({}) is a region", names.name, names.jurisdiction);
+                assert!(said.contains(&named) && said.contains(&issuer), "{said}");
             }
             None => assert!(admitted.done().contains("may join")),
         }

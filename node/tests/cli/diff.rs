@@ -1,0 +1,130 @@
+//! `config diff` names every change, and calls only equal configurations equal.
+
+use std::fs;
+
+use crate::{
+    exequatur,
+    harness::certificate::Authority,
+    region::{FEDERATION, REGION, Region, SECOND_CLIENT},
+};
+
+const EQUAL: &str = "the change neither permits nor forbids anything\n";
+const ISSUER: &str = "issuer = \"https://login.example.com/realms/global\"";
+const HASH: &str = "sha256:BBBBBBBBBBBBBBBBBBBBBA:BBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBA";
+
+fn diff(old: &Region, new: &Region) -> String {
+    exequatur(["config", "diff", &old.config(), &new.config()]).done()
+}
+
+fn at_provider(line: &str) -> String {
+    REGION.replacen(ISSUER, &format!("{ISSUER}\n{line}"), 1)
+}
+
+#[test]
+fn a_changed_key_of_the_region_is_named_with_both_values() {
+    let old = Region::new();
+    assert_eq!(diff(&old, &Region::with(&format!("# moved\n{REGION}"))), EQUAL);
+    for (text, expected) in [
+        (
+            at_provider("jwks_uri = \"https://keys.example\""),
+            "upstream[\"global\"].jwks_uri: not set -> \"https://keys.example\"",
+        ),
+        (at_provider("scopes = \"policy\""), "upstream[\"global\"].scopes: not set -> \"policy\""),
+        (at_provider("clock_slack = \"60s\""), "clock_slack: not set -> \"60s\""),
+        (format!("{REGION}\n[audit]\nkeep = \"1d\"\n"), "audit.keep: not set -> \"1d\""),
+        (
+            REGION.replace("region.db", "other.db"),
+            "store.url: \"sqlite:region.db\" -> \"sqlite:other.db\"",
+        ),
+    ] {
+        let said = diff(&old, &Region::with(&text));
+        assert!(said.contains(expected) && !said.contains(EQUAL), "{expected}\n{said}");
+    }
+}
+
+#[test]
+fn a_change_of_the_federation_is_named() {
+    let region =
+        "\n[[region]]\nname = \"ap\"\njurisdiction = \"SG\"\nissuer = \"https://ap.example\"\n";
+    let (old, new) = (Region::new(), Region::new());
+    for (text, expected) in [
+        (format!("{FEDERATION}{region}"), "ap (SG) is a region of the federation"),
+        (FEDERATION.replace("eu = \"eu-central\"", "eu = \"us-east\""), "home_region.map.eu: "),
+        (FEDERATION.replace("us-east.id.example", "other.example"), "region[\"us-east\"].issuer"),
+        (FEDERATION.replace("\"EU\"", "\"EU\"\nstand_ins = [\"us-east\"]"), "may serve the users"),
+    ] {
+        new.file("federation.toml", &text);
+        for said in [diff(&old, &new), diff(&new, &old)] {
+            assert!(said.contains(expected) && !said.contains(EQUAL), "{expected}\n{said}");
+        }
+    }
+}
+
+#[test]
+fn another_secret_is_named_by_its_fingerprint() {
+    let old = format!("{REGION}{SECOND_CLIENT}");
+    let new =
+        format!("{REGION}{}", SECOND_CLIENT.replace("[\"sha", &format!("[\"{HASH}\", \"sha")));
+    let said = diff(&Region::with(&old), &Region::with(&new));
+    assert!(said.contains("client[\"orders-batch\"].auth.secret_sha256: [fingerprint "), "{said}");
+    assert!(!said.contains("sha256:A") && !said.contains("sha256:B"), "{said}");
+}
+
+#[test]
+fn another_content_of_a_named_file_is_named() {
+    let client =
+        |auth| format!("{REGION}\n[[client]]\nid = \"x\"\ngrants = []\nauth.{auth} = \"named\"\n");
+    let keys = [
+        include_str!("../../../region-configs/clients/orders-api.jwks"),
+        include_str!("../../../region-configs/clients/catalogue-api.jwks"),
+    ];
+    let policies = ["5", "6"].map(|day| {
+        format!("forbid (principal, action, resource) when {{ context.time.weekday > {day} }};")
+    });
+    for (text, contents) in [
+        (client("private_key_jwt"), keys.map(str::to_owned)),
+        (client("secret_hash_file"), [HASH.to_owned(), HASH.replace('B', "A")]),
+        (at_provider("ca_file = \"named\""), ["a", "b"].map(|name| Authority::new(name).pem)),
+        (format!("{REGION}\n[[condition]]\nid = \"x\"\nfile = \"named\"\n"), policies),
+    ] {
+        let (old, new) = (Region::with(&text), Region::with(&text));
+        old.file("named", &contents[0]);
+        new.file("named", &contents[0]);
+        assert_eq!(diff(&old, &new), EQUAL);
+        new.file("named", &contents[1]);
+        let said = diff(&old, &new);
+        assert!(said.contains("\"named\": fingerprint "), "{text}\n{said}");
+    }
+}
+
+#[test]
+fn authorities_that_cannot_be_read_are_not_equal_and_other_files_get_no_fingerprint() {
+    let text = at_provider("ca_file = \"named\"");
+    let (old, new) = (Region::with(&text), Region::with(&text));
+    fs::write(new.path("named"), "1234").unwrap();
+    let said = diff(&old, &new);
+    assert!(
+        said.contains("has no readable certificate") && !said.contains("fingerprint"),
+        "{said}"
+    );
+    assert_eq!(diff(&old, &old), EQUAL);
+}
+
+#[test]
+fn no_control_character_of_a_file_reaches_the_terminal() {
+    let (old, new) = (Region::new(), Region::new());
+    for (escape, raw) in
+        [("\\u001b[2K", "\u{1b}"), ("\\r", "\r"), ("\\u202e", "\u{202e}"), ("\\n", "\nx")]
+    {
+        let valid =
+            FEDERATION.replace("map = {", &format!("map = {{ \"{escape}x\" = \"us-east\","));
+        let invalid =
+            FEDERATION.replace("[federation]", &format!("[federation]\n\"{escape}y\" = 1"));
+        for text in [valid, invalid] {
+            new.file("federation.toml", &text);
+            let answer = exequatur(["config", "diff", &old.config(), &new.config()]);
+            let said = format!("{}{}", answer.out, answer.err);
+            assert!(!said.contains(raw) && !said.contains(EQUAL), "{said:?}");
+        }
+    }
+}
