@@ -128,3 +128,15 @@ acts_as      = "subject"
 {logins}{borders}"#
     )
 }
+
+/// Returns the table with which a region stands in for `home`. All regions have the same services.
+pub(crate) fn stand_in_table(home: &str, file: &str) -> String {
+    format!(
+        r#"
+[[stand_in]]
+region           = "{home}"
+file             = "{file}"
+shared_resources = ["{RESOURCE}", "{BILLING}"]
+"#
+    )
+}

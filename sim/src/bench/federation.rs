@@ -22,7 +22,7 @@ use exequatur_platform::{
 };
 use serde_json::Value;
 
-use crate::services::services;
+use crate::services::{services, stand_in_table};
 
 use super::{
     issuer::AUDIENCE,
@@ -204,7 +204,7 @@ impl Federation {
         self.run(other, &["keys", "take", &people])?;
         let (path, name) = (directory.join("region.toml"), self.name(home));
         let file = self.directory(home).join("region.toml");
-        let table = format!("\n[[stand_in]]\nregion = \"{name}\"\nfile = \"{}\"\n", file.display());
+        let table = stand_in_table(name, &file.display().to_string());
         let written = fs::read_to_string(&path).and_then(|text| fs::write(&path, text + &table));
         written.map_err(|cause| FederationError::Files { directory: path, cause })
     }

@@ -39,7 +39,7 @@ use super::{
 };
 use crate::{
     bench::{issuer::AUDIENCE, request::SecretClient},
-    services::{Borders, services},
+    services::{Borders, services, stand_in_table},
 };
 
 /// The federation's `max_rtt_ms`, which is longer than the longest round trip.
@@ -375,7 +375,7 @@ fn prepare_stand_ins(regions: &[Region]) -> io::Result<()> {
         let Some(other) = regions.get(neighbour(place, regions.len())) else { continue };
         fs::copy(home.directory.join("region.toml"), other.directory.join("home.toml"))?;
         let (path, name) = (other.directory.join("region.toml"), home.site.name);
-        let table = format!("\n[[stand_in]]\nregion = \"{name}\"\nfile   = \"home.toml\"\n");
+        let table = stand_in_table(name, "home.toml");
         let text = fs::read_to_string(&path)?;
         fs::write(path, text + &table)?;
     }

@@ -1138,7 +1138,13 @@ fn stood_in_by(declared: &str, other: &str, ours: &str) -> Result<Compiled, Vec<
     compile(&source(&format!("{}\n{ours}", EXAMPLES[2])), &source(&federation), &read)
 }
 
-const STAND_IN: &str = "[[stand_in]]\nregion = \"eu-central\"\nfile = \"eu/region.toml\"\n";
+const STAND_IN: &str = r#"[[stand_in]]
+region = "eu-central"
+file   = "eu/region.toml"
+files."clients/orders-api.jwks"         = "eu/clients/1"
+files."clients/orders-gateway.jwks"     = "eu/clients/2"
+files."clients/support-gateway-us.jwks" = "eu/clients/3"
+"#;
 const UNDER_US: (&str, &str) = ("[listen]", "served_under = [\"US\"]\n[listen]");
 
 #[test]
@@ -1175,9 +1181,26 @@ fn services_get_what_their_own_region_signs_with_also_from_its_stand_in() {
 }
 
 #[test]
+fn a_stand_in_keeps_the_providers_of_each_region_apart() {
+    let issuer = "https://login.example.com/realms/global";
+    let line = format!("issuer = \"{issuer}\"");
+    let settings = "jwks_uri = \"https://keys.example\"\nca_file = \"/etc/ca.pem\"";
+    let file = EXAMPLES[1].replace(UNDER_US.0, UNDER_US.1);
+    let file = file.replacen(&line, &format!("{line}\n{settings}"), 1);
+    let ours = format!("{STAND_IN}files.\"/etc/ca.pem\" = \"eu/ca.pem\"\n");
+    let compiled = stood_in_by("\"us-east\"", &file, &ours);
+    let settings = compiled.unwrap_or_else(|found| panic!("{}", rendered(&found))).settings;
+    let alone = compiled_with(EXAMPLES[2], FEDERATION).unwrap().settings;
+    assert_eq!(settings.upstreams, alone.upstreams);
+    let theirs = &settings.stand_in_upstreams.values().next().unwrap()[issuer];
+    assert_eq!(theirs.jwks_uri.as_deref(), Some("https://keys.example"));
+    assert_eq!(theirs.ca_file.as_deref(), Some("eu/ca.pem"));
+}
+
+#[test]
 fn an_invalid_stand_in_is_reported_with_its_reason() {
     let twice = STAND_IN.repeat(2);
-    let missing = STAND_IN.replace("eu/", "us/");
+    let missing = STAND_IN.replace("eu/region", "us/region");
     let misnamed = STAND_IN.replace("\"eu-central\"", "\"ap-southeast\"");
     let own = "\"us-east\"";
     for (declared, theirs, ours, expected) in [

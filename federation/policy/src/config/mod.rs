@@ -156,6 +156,7 @@ fn compile_with(
         policy.rules_digest = sha256(&[table.digest(), *policy.conditions.digest()].concat());
         policy.fixed_digest = table.digest_without(&STAGED);
         let mut stand_ins = if stand_ins {
+            stand_in::warn_of_secrets(&table, &policy, report);
             stand_in::compile(&table, &policy, &mut settings, shared, federation, &files, report)
         } else {
             Vec::new()

@@ -275,6 +275,7 @@ fn settings(root: &Table<'_>, report: &mut Report<'_>) -> Option<(NodeSettings, 
         status_list: status_list?,
         limits,
         upstreams: BTreeMap::new(),
+        stand_in_upstreams: BTreeMap::new(),
         cluster: cluster?,
         admin: admin?,
     };

@@ -1,25 +1,31 @@
 //! `[[stand_in]]`: other regions whose users this region serves while they are out of service. Each
-//! table names the file of such a region.
+//! table names a copy of such a region's file.
+//!
+//! Other people write that copy. So its paths are only names, which `files` maps to files of this
+//! region. It selects no credential, and has no effect on the providers of other regions.
 
-use std::path::Path;
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use exequatur_core::region::RegionId;
 use exequatur_verify::jose::Algorithm;
 
 use super::{
     Compiled, Files, SourceFile, cluster, compile_with,
-    diagnostic::{Location, Report, Severity},
+    diagnostic::{Report, Severity},
     federation::{Federation, region_id},
     settings::{NodeSettings, UpstreamFetch, UpstreamIntrospection},
-    table::Table,
+    table::{At, Table},
 };
 use crate::{
-    client::{Client, ClientAuth},
+    client::{Client, ClientAuth, ClientId},
     region_policy::RegionPolicy,
 };
 
 /// Reads the policies of these regions as this region applies them, and adds their providers to
-/// this region's providers.
+/// the settings.
 pub(super) fn compile(
     root: &Table<'_>,
     here: &RegionPolicy,
@@ -29,37 +35,23 @@ pub(super) fn compile(
     files: &Files<'_>,
     report: &mut Report<'_>,
 ) -> Vec<RegionPolicy> {
-    let mut policies: Vec<RegionPolicy> = Vec::new();
+    let mut homes: Vec<(Table<'_>, RegionPolicy)> = Vec::new();
     for table in root.tables("stand_in") {
         let region = region_id(table.text("region"), report);
         let (Some(region), Some(file)) = (region, table.text("file")) else { continue };
         let Some(Compiled { policy, settings: theirs, .. }) =
-            their_policy(&file.value, &file.location, source, files, report)
+            their_policy(&table, &file, source, files, report)
         else {
             continue;
         };
         let location = table.location_of("region");
         if let Some((message, hint)) = objection(&region, &policy, here, federation) {
             report.error(&location, message, Some(hint));
-        } else if policies.iter().any(|known| known.region == region) {
+        } else if homes.iter().any(|(_, known)| known.region == region) {
             report.error(&location, format!("`{region}` is listed twice"), None);
         } else {
-            for (issuer, fetch) in theirs.upstreams {
-                let fetch = moved(fetch, &file.value);
-                let asked = fetch.introspection.is_some();
-                let ours = settings.upstreams.entry(issuer).or_insert(fetch);
-                if ours.introspection.is_some() != asked {
-                    let message = format!(
-                        "only one of `{region}` and this region uses `introspection` for `{}`",
-                        ours.name
-                    );
-                    report.error(
-                        &location,
-                        message,
-                        Some("use it in both regions or in neither".to_owned()),
-                    );
-                }
-            }
+            let upstreams = localise(theirs.upstreams, &table, report);
+            settings.stand_in_upstreams.insert(region.clone(), upstreams);
             let bring = |client: &Client| matches!(client.auth, ClientAuth::Certificate(_));
             if here.certificate_base.is_none() && policy.clients.values().any(bring) {
                 let message = format!(
@@ -75,15 +67,58 @@ pub(super) fn compile(
             for resource in policy.resources.values_mut().filter(|_| rsa) {
                 resource.algorithm = resource.algorithm.or(Some(theirs.keys.algorithm));
             }
-            policies.push(policy);
+            homes.push((table, policy));
         }
     }
+    check_resources(&homes, here, report);
     if let Some(table) = root.tables("stand_in").first().filter(|_| !cluster::has_peers(root)) {
         let message =
             "`[[stand_in]]` needs `listen.peer`: the regions decide when a stand-in takes over";
         report.error(&table.location, message, None);
     }
-    policies
+    homes.into_iter().map(|(_, policy)| policy).collect()
+}
+
+/// Warns of clients with secrets in a region that has stand-ins.
+pub(super) fn warn_of_secrets(root: &Table<'_>, policy: &RegionPolicy, report: &mut Report<'_>) {
+    if policy.stand_in_issuers.is_empty() {
+        return;
+    }
+    for table in root.tables("client") {
+        let client = table.text("id").and_then(|id| policy.clients.get(&ClientId::new(&id.value)));
+        if let Some(Client { id, auth: ClientAuth::Secret { .. }, .. }) = client {
+            let message =
+                format!("`{id}` sends its secret to a stand-in, which can then use it here");
+            let hint = "use `private_key_jwt`: an assertion is valid at one issuer only".to_owned();
+            report.warning(&table.location_of("id"), message, Some(hint));
+        }
+    }
+}
+
+/// Refuses resources that belong to several regions, unless this region's file permits it. The
+/// same key signs the tokens for all of them.
+fn check_resources(
+    homes: &[(Table<'_>, RegionPolicy)],
+    here: &RegionPolicy,
+    report: &mut Report<'_>,
+) {
+    for (table, home) in homes {
+        let shared = table.strings("shared_resources");
+        for id in home.resources.keys().filter(|id| !shared.contains(id)) {
+            let mut all = std::iter::once(here).chain(homes.iter().map(|(_, other)| other));
+            let has_it = |other: &&RegionPolicy| {
+                other.region != home.region && other.resources.contains_key(id)
+            };
+            let Some(other) = all.find(has_it) else { continue };
+            let (home, other) = (&home.region, &other.region);
+            let message = format!("the resource `{id}` of `{home}` is also one of `{other}`");
+            let hint = format!(
+                "give it another id in one region. If `{home}` may decide who gets tokens for it \
+                 here, add it to `shared_resources`"
+            );
+            report.error(&table.location_of("file"), message, Some(hint));
+        }
+    }
 }
 
 /// Returns the reason why this region may not serve another region's users, with a hint.
@@ -104,8 +139,7 @@ fn objection(
         let hint = "add it to `stand_ins` of that region in federation.toml, and activate that policy first";
         return Some((message, hint.to_owned()));
     }
-    if policy.jurisdiction != here.jurisdiction && !policy.served_under.contains(&here.jurisdiction)
-    {
+    if !policy.may_be_served_under(&here.jurisdiction) {
         let (theirs, ours) = (&policy.jurisdiction, &here.jurisdiction);
         let message =
             format!("users of `{region}` are under the jurisdiction {theirs}, not {ours}");
@@ -118,12 +152,13 @@ fn objection(
 }
 
 fn their_policy(
-    file: &str,
-    location: &Location,
+    table: &Table<'_>,
+    file: &At<String>,
     federation: &SourceFile,
     files: &Files<'_>,
     report: &mut Report<'_>,
 ) -> Option<Compiled> {
+    let At { value: file, location } = file;
     let text = (files.read)(file)
         .and_then(|bytes| String::from_utf8(bytes).map_err(|_| "it is not UTF-8 text".to_owned()));
     let text = match text {
@@ -134,31 +169,93 @@ fn their_policy(
         }
     };
     let region = SourceFile { name: file.to_owned(), text };
-    let read = |path: &str| (files.read)(&beside(file, path));
-    match compile_with(&region, federation, &read, false) {
-        Ok(compiled) => Some(compiled),
-        Err(findings) => {
-            let first = findings.iter().find(|finding| finding.severity == Severity::Error);
-            let first = first.map(|finding| finding.message.clone());
-            let message = format!("`{file}` has errors: {}", first.unwrap_or_default());
-            let hint = format!("`exequatur config check --config {file}` shows all of them");
-            report.error(location, message, Some(hint));
-            None
+    let unlisted = RefCell::new(BTreeSet::new());
+    let read = |name: &str| {
+        let Some(path) = local_path(table, name) else {
+            unlisted.borrow_mut().insert(name.to_owned());
+            return Err("it is not in `files`".to_owned());
+        };
+        let bytes = (files.read)(&path).map_err(|error| format!("`{path}`: {error}"))?;
+        files.values.borrow_mut().add_file("file", &path, Ok(&bytes));
+        Ok(bytes)
+    };
+    let findings = match compile_with(&region, federation, &read, false) {
+        Ok(compiled) => {
+            files.values.borrow_mut().add_document(&format!("{file:?}: "), &region.text);
+            return Some(compiled);
         }
+        Err(findings) => findings,
+    };
+    let unlisted = unlisted.into_inner();
+    for name in &unlisted {
+        report_unlisted(table, name, report);
     }
+    if unlisted.is_empty() {
+        let first = findings.iter().find(|finding| finding.severity == Severity::Error);
+        let first = first.map(|finding| finding.message.clone());
+        let message = format!("`{file}` has errors: {}", first.unwrap_or_default());
+        let hint = "run `exequatur config check` in that region, and copy its files again";
+        report.error(location, message, Some(hint.to_owned()));
+    }
+    None
 }
 
-fn moved(fetch: UpstreamFetch, file: &str) -> UpstreamFetch {
-    let ca_file = fetch.ca_file.map(|path| beside(file, &path));
-    let introspection = fetch.introspection.map(|asked| {
-        let secret_file = beside(file, &asked.secret_file);
-        UpstreamIntrospection { secret_file, ..asked }
-    });
-    UpstreamFetch { ca_file, introspection, ..fetch }
+/// Returns the file of this region that replaces a path of the copy.
+fn local_path(table: &Table<'_>, name: &str) -> Option<String> {
+    let files = table.raw("files")?.value.as_table()?;
+    files.get(name)?.get_ref().as_str().map(str::to_owned)
 }
 
-/// Returns a path that `file` names as a path relative to this region's file.
-fn beside(file: &str, path: &str) -> String {
-    let folder = Path::new(file).parent().unwrap_or(Path::new(""));
-    folder.join(path).display().to_string()
+fn report_unlisted(table: &Table<'_>, name: &str, report: &mut Report<'_>) {
+    let message = format!("the copy names the file {name:?}, which is not in `files`");
+    let hint = format!("get the file from that region, and add `files.{name:?} = \"PATH\"`");
+    report.error(&table.location_of("file"), message, Some(hint));
+}
+
+/// Returns the providers of a copy with this region's files and credentials.
+fn localise(
+    mut upstreams: BTreeMap<String, UpstreamFetch>,
+    table: &Table<'_>,
+    report: &mut Report<'_>,
+) -> BTreeMap<String, UpstreamFetch> {
+    let mut unlisted = BTreeSet::new();
+    for fetch in upstreams.values_mut() {
+        if let Some(name) = fetch.ca_file.take() {
+            fetch.ca_file = local_path(table, &name);
+            unlisted.extend(fetch.ca_file.is_none().then_some(name));
+        }
+        let theirs = fetch.introspection.take();
+        fetch.introspection = theirs.and_then(|theirs| credentials(table, &theirs, report));
+    }
+    for name in &unlisted {
+        report_unlisted(table, name, report);
+    }
+    upstreams
+}
+
+/// Returns this region's credentials for the introspection endpoint of a copy.
+fn credentials(
+    table: &Table<'_>,
+    theirs: &UpstreamIntrospection,
+    report: &mut Report<'_>,
+) -> Option<UpstreamIntrospection> {
+    let UpstreamIntrospection { endpoint, post, .. } = theirs;
+    let own = table.table("introspection")?;
+    if own.text("endpoint").is_none_or(|own| own.value != *endpoint) {
+        let message = format!(
+            "the copy introspects tokens at `{endpoint}`, for which this table has no credentials"
+        );
+        let hint = format!(
+            "if that is the region's provider, register this region there, and write \
+             `introspection = {{ endpoint = {endpoint:?}, client_id = \"…\", secret_file = \"…\" }}`"
+        );
+        report.error(&own.location_of("endpoint"), message, Some(hint));
+        return None;
+    }
+    Some(UpstreamIntrospection {
+        endpoint: endpoint.clone(),
+        client_id: own.text("client_id")?.value,
+        secret_file: own.text("secret_file")?.value,
+        post: *post,
+    })
 }

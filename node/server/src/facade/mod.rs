@@ -155,7 +155,7 @@ pub(crate) struct SharedState {
     pub(crate) audit: AuditLog,
     /// The refusals of unauthenticated requests, which are recorded as counts.
     pub(crate) counted: Arc<CountedRefusals>,
-    /// The keys of global issuers.
+    /// The keys of global issuers. Each region whose users are served has its own.
     pub(crate) keys: Arc<KeySets>,
     /// The keys that clients publish, by URL.
     pub(crate) client_keys: Arc<KeySets>,

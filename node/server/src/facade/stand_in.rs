@@ -186,6 +186,11 @@ impl Facade {
         &self.stand_ins
     }
 
+    /// Fetches the keys of this issuer's providers when they are due. Never returns.
+    pub(crate) async fn keep_provider_keys_fresh(self: Arc<Self>) -> Infallible {
+        self.shared.keys.keep_fresh().await
+    }
+
     /// Returns why this issuer does not serve its users now: the refusal that every token request
     /// would get.
     pub(crate) fn out_of_service(&self) -> Option<RefusalId> {

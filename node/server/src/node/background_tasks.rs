@@ -49,8 +49,9 @@ pub(super) struct Serving {
 pub(super) fn of_region(serving: &Serving) -> Tasks {
     let Serving { facade, state, store, key_rotator, health, seams, audit, .. } = serving;
     let mut parts = Tasks::default();
-    let issuer_keys = Arc::clone(&state.keys);
-    parts.forever(async move { issuer_keys.keep_fresh().await });
+    for issuer in std::iter::once(facade).chain(facade.stand_ins()) {
+        parts.forever(Arc::clone(issuer).keep_provider_keys_fresh());
+    }
     let client_keys = Arc::clone(&state.client_keys);
     parts.forever(async move { client_keys.keep_fresh().await });
     let introspectors = facade.introspectors();

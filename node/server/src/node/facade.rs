@@ -21,7 +21,7 @@ use exequatur_platform::{
 };
 use exequatur_policy::{
     client::Rate,
-    config::{Compiled, NodeSettings, StatusLists},
+    config::{Compiled, NodeSettings, StatusLists, UpstreamFetch},
     region_policy::RegionPolicy,
     subject::PairwiseKey,
 };
@@ -45,7 +45,8 @@ use crate::facade::{ClientAuthorities, Documents, Facade, Served, SharedState};
 /// before the database is taken over from another running node.
 pub(super) struct Prepared {
     own: Served,
-    stand_ins: Vec<Served>,
+    /// The parts for other regions' users, each with the keys of that region's providers.
+    stand_ins: Vec<(Served, KeySets)>,
     keys: KeySets,
     client_keys: KeySets,
     neighbours: Option<Arc<dyn Fetch>>,
@@ -104,7 +105,8 @@ impl Prepared {
         let client_keys = client_keys(policies, machine)?;
         let other = |home: &RegionPolicy| {
             let (pairwise, seal) = stand_in_keys(keys, &seal, home)?;
-            served(home, pairwise, seal, &held, configured, machine)
+            let served = served(home, pairwise, seal, &held, configured, machine)?;
+            Ok((served, issuer_keys(home, configured, machine)?))
         };
         let stand_ins = stand_ins.iter().map(other).collect::<Result<_, StartError>>()?;
         let (entropy, meters) =
@@ -115,7 +117,7 @@ impl Prepared {
             stand_ins,
             client_keys,
             neighbours,
-            keys: issuer_keys(configured, machine)?,
+            keys: issuer_keys(policy, configured, machine)?,
             metrics: Arc::clone(metrics),
             settings: settings.status_list,
             held,
@@ -168,16 +170,14 @@ impl Prepared {
             clock: Arc::clone(&shared.clock),
             blocking: Arc::clone(&seams.blocking),
         });
-        let facade = |served: Served, issuance_gate: IssuanceGate, stand_ins: Vec<Arc<Facade>>| {
-            let (signers, shared) = (signers.clone(), shared.clone());
-            Arc::new(Facade::new(served, issuance_gate, signers, shared, stand_ins))
-        };
-        let other = |served: Served| {
+        let other = |(served, keys): (Served, KeySets)| {
             let issuance_gate = issuance_gate.standing_in_for(&served.policy);
-            facade(served, issuance_gate, Vec::new())
+            let shared = SharedState { keys: Arc::new(keys), ..shared.clone() };
+            Arc::new(Facade::new(served, issuance_gate, signers.clone(), shared, Vec::new()))
         };
         let stand_ins = self.stand_ins.into_iter().map(other).collect();
-        (facade(self.own, issuance_gate.clone(), stand_ins), shared, publisher)
+        let own = Facade::new(self.own, issuance_gate, signers, shared.clone(), stand_ins);
+        (Arc::new(own), shared, publisher)
     }
 }
 
@@ -219,11 +219,28 @@ fn rate(rate: Rate) -> ClientRate {
     ClientRate { per_second: at_least_one(rate.per_second), burst: at_least_one(rate.burst) }
 }
 
-fn issuer_keys(configured: &Configured, machine: &impl Machine) -> Result<KeySets, StartError> {
-    let upstreams = &configured.compiled.settings.upstreams;
-    let mut sources = Vec::with_capacity(upstreams.len());
+/// Returns the providers of this region, or of one that it stands in for, by issuer.
+fn upstreams<'c>(
+    policy: &RegionPolicy,
+    configured: &'c Configured,
+) -> impl Iterator<Item = (&'c String, &'c UpstreamFetch)> + use<'c> {
+    let settings = &configured.compiled.settings;
+    let upstreams = if policy.region == configured.compiled.policy.region {
+        Some(&settings.upstreams)
+    } else {
+        settings.stand_in_upstreams.get(&policy.region)
+    };
+    upstreams.into_iter().flatten()
+}
+
+fn issuer_keys(
+    policy: &RegionPolicy,
+    configured: &Configured,
+    machine: &impl Machine,
+) -> Result<KeySets, StartError> {
+    let mut sources = Vec::new();
     // Providers with an introspection endpoint need no signing keys.
-    let signing = upstreams.iter().filter(|(_, fetch)| fetch.introspection.is_none());
+    let signing = upstreams(policy, configured).filter(|(_, fetch)| fetch.introspection.is_none());
     for (issuer, fetch) in signing {
         let ca_file = fetch.ca_file.as_ref().map(|file| resolve(&configured.directory, file));
         let fetcher = machine.fetcher(ca_file.as_deref())?;
@@ -255,13 +272,10 @@ fn introspector(
     configured: &Configured,
     machine: &impl Machine,
 ) -> Result<Option<Arc<Introspector>>, StartError> {
-    let Configured { compiled, directory, .. } = configured;
-    let upstream = policy.introspected_upstream();
-    let fetch = upstream.and_then(|of| compiled.settings.upstreams.get(&of.issuer));
-    let Some((fetch, asked)) = fetch.and_then(|fetch| Some((fetch, fetch.introspection.as_ref()?)))
-    else {
-        return Ok(None);
-    };
+    let directory = &configured.directory;
+    let mut fetches = upstreams(policy, configured);
+    let found = fetches.find_map(|(_, fetch)| Some((fetch, fetch.introspection.as_ref()?)));
+    let Some((fetch, asked)) = found else { return Ok(None) };
     let ca_file = fetch.ca_file.as_ref().map(|file| resolve(directory, file));
     let fetcher = machine.fetcher(ca_file.as_deref())?;
     let (secret, clock) = (resolve(directory, &asked.secret_file), &machine.seams().clock);

@@ -4,6 +4,7 @@
 mod machine;
 
 use std::{
+    collections::BTreeMap,
     fs::File,
     io::ErrorKind,
     path::{Path, PathBuf},
@@ -186,7 +187,8 @@ pub(super) fn named_files(configured: &Configured) -> Vec<NamedFile<'_>> {
     if let Some(admin) = &settings.admin {
         add("client_ca", &admin.client_ca, Content::Authorities);
     }
-    for upstream in settings.upstreams.values() {
+    let of_homes = settings.stand_in_upstreams.values().flat_map(BTreeMap::values);
+    for upstream in settings.upstreams.values().chain(of_homes) {
         if let Some(file) = &upstream.ca_file {
             add("ca_file", file, Content::Authorities);
         }

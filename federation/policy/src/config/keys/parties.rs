@@ -261,8 +261,37 @@ pub(super) static STAND_IN: Shape = Shape {
         required(
             "file",
             Kind::Text,
-            "An unchanged copy of that region's file. The client files that it names are needed \
-            too.",
+            "An unchanged copy of that region's file. The node opens no path that the copy names.",
         ),
+        optional(
+            "files",
+            Kind::MapOf(&Kind::Text),
+            "Table from each path that the copy names for clients, conditions and `ca_file` to the \
+            file that this region reads in its place. None by default.",
+        ),
+        optional(
+            "introspection",
+            Kind::Table(&STAND_IN_CREDENTIALS),
+            "This region's own credentials at the provider that has `introspection` in the copy.",
+        ),
+        optional(
+            "shared_resources",
+            TEXTS,
+            "Resources of the copy that this region, or another one that it stands in for, has too. \
+            The copy then decides who gets tokens for them that this region's key signs. By \
+            default such a resource is an error.",
+        ),
+    ],
+};
+
+static STAND_IN_CREDENTIALS: Shape = Shape {
+    fields: &[
+        required(
+            "endpoint",
+            Kind::Text,
+            "The only URL that gets the secret. The copy must name the same.",
+        ),
+        required("client_id", Kind::Text, "This region's client id at the provider."),
+        required("secret_file", Kind::Text, "File with the client's secret, for its owner alone."),
     ],
 };
