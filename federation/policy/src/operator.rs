@@ -67,6 +67,10 @@ pub enum Action {
     RollOut,
     /// Withdraw the next version of the region's rules.
     RevertRules,
+    /// Record that secrets are about to leave the region's key store.
+    ShareKey,
+    /// Record that secrets of another region are about to enter it.
+    TakeKey,
 }
 
 /// An authenticated operator with a role.
@@ -134,7 +138,9 @@ impl Role {
                 | Action::EndDrill
                 | Action::AcknowledgeLoss
                 | Action::RollOut
-                | Action::RevertRules,
+                | Action::RevertRules
+                | Action::ShareKey
+                | Action::TakeKey,
             ) => false,
         }
     }
@@ -142,7 +148,7 @@ impl Role {
 
 impl Action {
     /// All actions.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 23] = [
         Self::Status,
         Self::Invite,
         Self::Promote,
@@ -164,6 +170,8 @@ impl Action {
         Self::Rules,
         Self::RollOut,
         Self::RevertRules,
+        Self::ShareKey,
+        Self::TakeKey,
     ];
 
     /// Returns the name for audit records.
@@ -191,6 +199,8 @@ impl Action {
             Self::Rules => "rules",
             Self::RollOut => "roll_out",
             Self::RevertRules => "revert_rules",
+            Self::ShareKey => "share_key",
+            Self::TakeKey => "take_key",
         }
     }
 }
@@ -305,6 +315,8 @@ mod tests {
             (Action::Rules, true, true),
             (Action::RollOut, false, true),
             (Action::RevertRules, false, true),
+            (Action::ShareKey, false, true),
+            (Action::TakeKey, false, true),
         ];
         assert_eq!(table.map(|(action, ..)| action), Action::ALL);
         for (action, viewer, operator) in table {

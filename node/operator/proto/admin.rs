@@ -20,7 +20,7 @@ pub struct ActRequest {
     pub request_id: ::prost::bytes::Bytes,
     #[prost(
         oneof = "act_request::Action",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
     )]
     pub action: ::core::option::Option<act_request::Action>,
 }
@@ -79,6 +79,12 @@ pub mod act_request {
         /// Withdraws that version from all subjects.
         #[prost(message, tag = "18")]
         RevertRules(super::Revert),
+        /// Records which secrets are about to leave the key store, and for whom. Does nothing else.
+        #[prost(string, tag = "19")]
+        ShareKey(::prost::alloc::string::String),
+        /// Records which secrets of another region are about to enter it. Does nothing else.
+        #[prost(string, tag = "20")]
+        TakeKey(::prost::alloc::string::String),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -62,6 +62,8 @@ pub(super) enum Order {
         limits: StopLimits,
     },
     RevertRules(Option<String>),
+    /// Records the hand-over of keys that the text describes. The command line carries it out.
+    HandOver(Action, String),
 }
 
 /// What an action returns to its operator.
@@ -92,6 +94,7 @@ impl Order {
             Self::AcknowledgeLoss(_) => Action::AcknowledgeLoss,
             Self::RollOut { .. } => Action::RollOut,
             Self::RevertRules(_) => Action::RevertRules,
+            Self::HandOver(action, _) => *action,
         }
     }
 
@@ -126,6 +129,7 @@ impl Order {
                 Some(format!("{version} to {}.{:02} %", share / 100, share % 100))
             }
             Self::RevertRules(reason) => reason.clone(),
+            Self::HandOver(_, keys) => Some(keys.clone()),
             Self::Drain | Self::Snapshot | Self::NewOrigin | Self::EndDrill => None,
         }
     }
@@ -152,6 +156,7 @@ impl Order {
             | Self::EndDrill
             | Self::AcknowledgeLoss(_)
             | Self::RollOut { .. }
+            | Self::HandOver(..)
             | Self::RevertRules(_) => (None, false),
         }
     }
@@ -194,8 +199,8 @@ impl Order {
                 cluster.roll_out(version, share, limits).await
             }
             Self::RevertRules(reason) => cluster.revert_rules(reason).await,
-            // The audit record is the whole effect of this action.
-            Self::Attest { by: None, .. } => Ok(()),
+            // The audit record is the whole effect of these actions.
+            Self::Attest { by: None, .. } | Self::HandOver(..) => Ok(()),
         }?;
         Ok(Returned::default())
     }
@@ -240,7 +245,15 @@ pub(super) fn read(message: Message) -> (Action, Result<Order, Unmet>) {
             let order = is_line.then_some(Order::RevertRules(reason));
             (Action::RevertRules, order.ok_or_else(|| malformed("a reason is one line of text")))
         }
+        Message::ShareKey(keys) => hand_over(Action::ShareKey, keys),
+        Message::TakeKey(keys) => hand_over(Action::TakeKey, keys),
     }
+}
+
+fn hand_over(action: Action, keys: String) -> (Action, Result<Order, Unmet>) {
+    let is_line = !keys.is_empty() && !keys.contains(char::is_control);
+    let order = is_line.then_some(Order::HandOver(action, keys));
+    (action, order.ok_or_else(|| malformed("one line of text must name the keys")))
 }
 
 fn malformed(message: impl fmt::Display) -> Unmet {

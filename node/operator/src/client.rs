@@ -276,6 +276,22 @@ impl AdminClient {
         self.done(id, Action::RevertRules(wire::Revert { reason })).await
     }
 
+    /// Records that secrets are about to leave the key store. `keys` names them and their
+    /// recipient, in one line.
+    pub async fn share_key(
+        &mut self,
+        id: OperatorRequestId,
+        keys: &str,
+    ) -> Result<Done, CallError> {
+        self.done(id, Action::ShareKey(keys.to_owned())).await
+    }
+
+    /// Records that secrets are about to enter the key store. `keys` names them and their region,
+    /// in one line.
+    pub async fn take_key(&mut self, id: OperatorRequestId, keys: &str) -> Result<Done, CallError> {
+        self.done(id, Action::TakeKey(keys.to_owned())).await
+    }
+
     /// Revokes an object, or ends a block.
     pub async fn revoke(
         &mut self,

@@ -117,9 +117,11 @@ impl AdminWorker {
             }
             return Ok(Carried { returned: known.returned.clone(), repeated: true });
         }
-        if matches!(order, Order::Attest { .. }) && self.audit.halted().is_some() {
+        let is_hand_over = matches!(order, Order::HandOver(..));
+        if (is_hand_over || matches!(order, Order::Attest { .. })) && self.audit.halted().is_some()
+        {
             let text = "the audit log does not match the one anchored in the ledger, so it cannot \
-                        be attested";
+                        attest anything";
             return Err(Unmet::new(Cause::AuditUnavailable, text));
         }
         self.record_acting(operator, id, &order).await?;
@@ -128,7 +130,10 @@ impl AdminWorker {
             Ok(outcome) => outcome.map_err(Unmet::from),
             Err(_late) => Err(Unmet::new(Cause::Deadline, late())),
         };
-        self.record_acted(operator, id, &order, &outcome).await;
+        // The node does not learn the outcome of a hand-over.
+        if !is_hand_over {
+            self.record_acted(operator, id, &order, &outcome).await;
+        }
         let returned = outcome?;
         if self.remembered.len() == REMEMBERED_MAX {
             self.remembered.pop_front();

@@ -8,7 +8,8 @@ use exequatur_platform::private_file;
 use serde_json::json;
 
 use super::{
-    super::{CliError, Files, Output, run::system_seams},
+    super::{CliError, Output, cluster::connection::Connection, run::system_seams},
+    hand_over::HandOverLog,
     key_store, refuse_existing,
 };
 
@@ -17,7 +18,7 @@ use super::{
 The backup is encrypted with a key that is split into two shares. Restoring needs both. Give them
 to two people who store them offline, apart from each other and from the backup, and delete the
 files here. Make a new backup after `exequatur keys new`, `share` and `take`. A backup contains no
-signing keys: these never leave the key store.
+signing keys: these never leave the key store. The audit log records the backup first (`share_key`).
 
 Example:
   exequatur keys back-up eu-central.backup --shares first.share second.share --config region.toml")]
@@ -28,17 +29,23 @@ pub(in super::super) struct BackUp {
     #[arg(long, num_args = 2, required = true, value_names = ["FIRST", "SECOND"])]
     shares: Vec<PathBuf>,
     #[command(flatten)]
-    files: Files,
+    connection: Connection,
 }
 
 impl BackUp {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let configured = self.files.load()?;
+        let configured = self.connection.files().load()?;
         let paths = || std::iter::once(&self.copy).chain(&self.shares);
         paths().try_for_each(|path| refuse_existing(path))?;
         let store = key_store(&configured)?;
         let region = &configured.compiled.policy.region;
         let made = recovery::back_up(store.as_ref(), region, system_seams().entropy.as_ref())?;
+        let log = HandOverLog {
+            connection: &self.connection,
+            configured: &configured,
+            store: store.as_ref(),
+        };
+        log.record_share("all secrets", "a backup")?;
         let documents =
             std::iter::once(&made.sealed).chain(made.shares.iter().map(|share| &**share));
         for (path, document) in paths().zip(documents) {

@@ -4,6 +4,7 @@
 mod back_up;
 mod effect;
 mod export;
+mod hand_over;
 mod list;
 mod new;
 mod offer;
@@ -114,8 +115,7 @@ fn unwritten(path: &Path, why: &dyn std::fmt::Display) -> CliError {
 
 /// Names the option in the error for a file whose name has a default.
 pub(super) fn with_to(error: CliError) -> CliError {
-    let CliError { exit, message } = error;
-    CliError { exit, message: format!("{message} with --to") }
+    CliError { message: format!("{error} with --to"), ..error }
 }
 
 fn refused(path: &Path, why: &dyn std::fmt::Display) -> CliError {

@@ -13,12 +13,14 @@ use exequatur_core::{
     region::{RegionId, RegionNumber},
 };
 use exequatur_exchange::seal::{KeyVersion, Offering, Route};
-use exequatur_keystore::{KeyStore, Signer};
+use exequatur_keystore::Signer;
+use exequatur_policy::config::Compiled;
 use exequatur_server::node::{DIGEST, Membership, PAIRWISE, border, newest_version, next_version};
 use serde_json::json;
 
 use super::{
-    super::{CliError, Exit, Files, Output, run::runtime},
+    super::{CliError, Exit, Output, cluster::connection::Connection, run::runtime},
+    hand_over::HandOverLog,
     identity, key_store, refuse_existing, refused, write,
 };
 
@@ -32,7 +34,9 @@ the nodes here: from then on they encrypt with the key.
 With --stand-in, the other region gets the secrets that it needs to serve this region's users
 while this region is out of service. Users keep their `sub`, and blocked users stay blocked. These
 secrets also let the other region test guesses about who a user is. So only regions in `stand_ins`
-in federation.toml are accepted.
+in federation.toml are accepted, and of another jurisdiction only if `served_under` names it.
+
+The audit log records the hand-over first (`share_key`). Without that record, no file is written.
 
 Examples:
   exequatur keys share us-east.offer --out eu-us.key --config region.toml
@@ -50,13 +54,15 @@ pub(in super::super) struct Share {
     #[arg(long, conflicts_with = "renew")]
     stand_in: bool,
     #[command(flatten)]
-    files: Files,
+    connection: Connection,
 }
 
 impl Share {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         refuse_existing(&self.out)?;
-        let configured = self.files.load()?;
+        let sources = self.connection.files().read()?;
+        // A stand-in must be one by the policy in force, not only by this machine's file.
+        let configured = if self.stand_in { sources.follow()? } else { sources.compile()? };
         let membership = Membership::of(&configured)?;
         let (settings, here) = (membership.federation(), membership.number);
         let frame = read_document(&self.offer)?;
@@ -65,28 +71,29 @@ impl Share {
         let store = key_store(&configured)?;
         let signer = identity(store.as_ref())?;
         let federation = federation_digest(&settings.name);
+        let log = HandOverLog {
+            connection: &self.connection,
+            configured: &configured,
+            store: store.as_ref(),
+        };
         if self.stand_in {
-            let region = settings.regions.get(&configured.compiled.policy.region);
-            if !region.is_some_and(|region| region.stand_ins.contains(reader)) {
-                let text = format_args!(
-                    "`{reader}` is not a stand-in of this region: add it to `stand_ins` in \
-                     federation.toml first"
-                );
-                return Err(CliError::new(Exit::Local, text));
-            }
-            self.share_people(offering, federation, here, store.as_ref(), signer.as_ref())?;
+            check_stand_in(&configured.compiled, reader)?;
+            self.share_people(offering, federation, here, reader, &log, signer.as_ref())?;
             return report_stand_in(output, reader, &self.out);
         }
         let name = border(here, offering.region);
         let newest = newest_version(store.as_ref(), &name)?;
         let kept = newest.filter(|_| !self.renew);
         let made = kept.is_none();
-        let (version, secret): (KeyVersion, _) = match kept {
-            Some(kept) => kept,
-            None => {
-                let (version, name) = next_version(store.as_ref(), &name)?;
-                (version, store.create_secret(&name)?)
-            }
+        let version: KeyVersion = match &kept {
+            Some((version, _)) => *version,
+            None => next_version(store.as_ref(), &name)?.0,
+        };
+        let name = format!("{name}{version}");
+        log.record_share(&name, reader.as_str())?;
+        let secret = match kept {
+            Some((_, secret)) => secret,
+            None => store.create_secret(&name)?,
         };
         let route = Route {
             federation,
@@ -100,7 +107,7 @@ impl Share {
             .block_on(make_share(signer.as_ref(), handover))
             .map_err(|e| CliError::new(Exit::Local, e))?;
         write(&self.out, &share.seal())?;
-        let (region, secret) = (reader.as_str(), format!("{name}{version}"));
+        let (region, secret) = (reader.as_str(), name);
         let key = self.out.display().to_string();
         let shared = json!({ "region": region, "secret": secret, "made": made, "key": key });
         output.result(&shared, |out| {
@@ -123,19 +130,21 @@ impl Share {
         offering: Offering,
         federation: Digest,
         here: RegionNumber,
-        store: &dyn KeyStore,
+        reader: &RegionId,
+        log: &HandOverLog<'_>,
         signer: &dyn Signer,
     ) -> Result<(), CliError> {
+        let store = log.store;
         let secret = |name: &str| {
             let secret = store.secret(name)?;
             secret.ok_or_else(|| CliError::new(Exit::Local, missing(name)))
         };
         let newest = newest_version(store, DIGEST)?;
         let version = newest.map_or(1, |(version, _)| version.number());
-        let mut secrets = vec![secret(PAIRWISE)?];
-        for version in 1..=version {
-            secrets.push(secret(&format!("{DIGEST}{version}"))?);
-        }
+        let digests = (1..=version).map(|version| format!("{DIGEST}{version}"));
+        let names: Vec<String> = std::iter::once(PAIRWISE.to_owned()).chain(digests).collect();
+        let secrets = names.iter().map(|name| secret(name)).collect::<Result<Vec<_>, _>>()?;
+        log.record_share(&names.join(", "), reader.as_str())?;
         let (source, reader, offered) = (here, offering.region, offering.digest());
         let route = Route { federation, source, reader, version, offered };
         let handover = seal_stand_in(&offering, route, &secrets);
@@ -145,6 +154,29 @@ impl Share {
             .map_err(|e| CliError::new(Exit::Local, e))?;
         write(&self.out, &share.seal())
     }
+}
+
+/// Refuses a region that may not serve this region's users.
+fn check_stand_in(compiled: &Compiled, reader: &RegionId) -> Result<(), CliError> {
+    let Compiled { policy, federation, .. } = compiled;
+    let own = federation.regions.get(&policy.region);
+    let is_listed = own.is_some_and(|own| own.stand_ins.contains(reader));
+    let Some(theirs) = policy.region_jurisdictions.get(reader).filter(|_| is_listed) else {
+        let text = format_args!(
+            "`{reader}` is not a stand-in of this region: add it to `stand_ins` in federation.toml, \
+             and activate that policy first"
+        );
+        return Err(CliError::new(Exit::Local, text));
+    };
+    if policy.may_be_served_under(theirs) {
+        return Ok(());
+    }
+    let text = format_args!(
+        "`{reader}` is under the jurisdiction {theirs}, not {}. If it may have the secrets that \
+         identify this region's users, add \"{theirs}\" to `served_under` under [region]",
+        policy.jurisdiction
+    );
+    Err(CliError::new(Exit::Refused, text))
 }
 
 fn missing(name: &str) -> String {
@@ -163,6 +195,7 @@ fn report_stand_in(
             "the secrets for a stand-in are in `{key}`, encrypted for `{reader}`: copy the file there, and run"
         )?;
         writeln!(out, "  exequatur keys take FILE")?;
-        writeln!(out, "then add `[[stand_in]]` to its region file and restart its nodes")
+        writeln!(out, "then add `[[stand_in]]` to its region file and restart its nodes")?;
+        writeln!(out, "`{reader}` keeps these secrets: they cannot be taken back")
     })
 }

@@ -15,7 +15,8 @@ use exequatur_server::node::{
 use serde_json::json;
 
 use super::{
-    super::{CliError, Exit, Files, Output},
+    super::{CliError, Exit, Output, cluster::connection::Connection},
+    hand_over::HandOverLog,
     key_store, refused,
 };
 
@@ -23,7 +24,9 @@ use super::{
 #[command(after_help = "\
 `exequatur keys share` writes the file in the other region. Copy the secrets to every node of this
 region, and restart these nodes before those of the other region. Importing the same file twice
-changes nothing.
+changes no secret.
+
+The audit log records the hand-over first (`take_key`). Without that record, nothing is imported.
 
 Example:
   exequatur keys take eu-us.key --config region.toml")]
@@ -31,12 +34,12 @@ pub(in super::super) struct Take {
     /// The file that the other region made.
     key: PathBuf,
     #[command(flatten)]
-    files: Files,
+    connection: Connection,
 }
 
 impl Take {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let configured = self.files.load()?;
+        let configured = self.connection.files().load()?;
         let membership = Membership::of(&configured)?;
         let frame = read_document(&self.key)?;
         let (federation, here) = (membership.federation(), membership.number);
@@ -46,6 +49,10 @@ impl Take {
             let offered = store.secret(OFFERED)?;
             Ok::<_, CliError>((store, offered.ok_or_else(|| refused(HandoverError::OtherOffer))?))
         };
+        let record = |store: &dyn KeyStore, secrets: &str, source: &RegionId| {
+            let log = HandOverLog { connection: &self.connection, configured: &configured, store };
+            log.record_take(secrets, source.as_str())
+        };
         // If the file is neither, report the error for the more common kind.
         if StandInShare::open(&frame).is_ok() {
             let share = check_stand_in_share(&frame, federation, here);
@@ -53,6 +60,8 @@ impl Take {
             let (store, offered) = key_store()?;
             let (pairwise, digests) = open_stand_in(&handover, &offered).map_err(refused)?;
             let number = handover.route.source;
+            let families = format!("{}, {}", stand_in_pairwise(number), stand_in_digest(number));
+            record(store.as_ref(), &families, source)?;
             return take_people(output, store.as_ref(), source, number, &pairwise, &digests);
         }
         let (handover, source) = check_share(&frame, federation, here).map_err(refused)?;
@@ -60,6 +69,7 @@ impl Take {
         let secret = open_share(&handover, &offered).map_err(refused)?;
         let route = handover.route;
         let name = format!("{}{}", border(route.source, route.reader), route.version);
+        record(store.as_ref(), &name, source)?;
         let taken = keep(store.as_ref(), &name, &secret, || {
             format!("have `{source}` share a new one with `exequatur keys share --renew`")
         })?;

@@ -48,6 +48,8 @@ async fn call(client: &mut AdminClient, action: Action) -> Option<Cause> {
             client.roll_out(id(), "0123456789abcdef", 500, limits).await.map(drop)
         }
         Action::RevertRules => client.revert_rules(id(), None).await.map(drop),
+        Action::ShareKey => client.share_key(id(), "border1_2_1 to us-east").await.map(drop),
+        Action::TakeKey => client.take_key(id(), "border2_1_1 from us-east").await.map(drop),
         Action::SetRegion => client.set_region(id(), &evacuation()).await.map(drop),
         Action::Entry => client.entry(Some(3)).await.map(|entry| assert_eq!(entry.id.index, 3)),
         Action::Revoke => {

@@ -10,6 +10,7 @@ mod drill_run;
 mod facade;
 mod file_access;
 mod founding;
+mod hand_over;
 mod identity;
 mod key_rotator;
 mod keystore;
@@ -81,6 +82,7 @@ pub use file_access::check_file_access;
 pub use founding::{
     Beginning, InitialiseError, MadeNode, begin_epoch, found_alone, has_database, initialise_node,
 };
+pub use hand_over::{HandOverRecordError, is_node_running, record_hand_over};
 pub use identity::{
     IdentityError, MadeIdentity, Membership, OpenIdentity, initialise_identity, node_id,
     open_identity, open_identity_with,

@@ -40,6 +40,15 @@ impl DataDirectory {
         Self { path: path.into() }
     }
 
+    /// Returns whether a running node has locked the log.
+    pub fn is_in_use(&self) -> io::Result<bool> {
+        let file = match open_options().open(self.log_path()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+            file => LogFile::new(file?)?,
+        };
+        file.query_lock_range(Bound::Unbounded, Bound::Unbounded).map_err(io::Error::other)
+    }
+
     fn log_path(&self) -> PathBuf {
         self.path.join(LOG_FILE)
     }

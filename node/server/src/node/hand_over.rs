@@ -1,0 +1,76 @@
+//! Records the hand-over of a key while the node is stopped. A node does not start without some of
+//! these keys, so it cannot write every such record itself.
+
+use std::{io, sync::Arc};
+
+use exequatur_cluster::consensus::DataDirectory;
+use exequatur_exchange::audit::{AuditRecord, Event};
+use exequatur_issuance::audit::{RecordError, WriterStopped, open_log};
+use exequatur_keystore::KeyStore;
+use exequatur_policy::operator::Action;
+use exequatur_store::{OpenError, OpenMode, StoreError, open};
+
+use super::{
+    Configured, IdentityError, Seams, StartError, location, log_binding, node_id, own_keys, resolve,
+};
+
+/// The reason why a hand-over has no record.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum HandOverRecordError {
+    #[error("cannot find out whether the node uses `cluster.directory`")]
+    Directory(#[source] io::Error),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Keys(Box<StartError>),
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Record(#[from] RecordError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Writer(#[from] WriterStopped),
+}
+
+/// Returns whether a process runs the node of this machine, and so writes its audit log.
+pub fn is_node_running(configured: &Configured) -> Result<bool, HandOverRecordError> {
+    let directory = resolve(&configured.directory, &configured.compiled.settings.cluster.directory);
+    DataDirectory::new(directory).is_in_use().map_err(HandOverRecordError::Directory)
+}
+
+/// Appends the record of a hand-over to the log of this machine's node, and waits until it is
+/// durable. Call this only while the node is stopped: it takes the log over from its writer.
+pub async fn record_hand_over(
+    configured: &Configured,
+    keys: &dyn KeyStore,
+    seams: &Seams,
+    action: Action,
+    target: String,
+) -> Result<(), HandOverRecordError> {
+    let event = Event::OperatorActing {
+        operator: format!("unix:{}", rustix::process::geteuid().as_raw()),
+        action,
+        target: Some(target),
+        replaced: None,
+        accepts_reduced_survival: false,
+        reason: None,
+    };
+    let record = AuditRecord::new(seams.clock.now(), None, event);
+    let personal = own_keys(keys).map_err(|error| HandOverRecordError::Keys(Box::new(error)))?;
+    let place = location(&configured.compiled.settings, &configured.directory);
+    let binding = log_binding(&configured.compiled.policy.region, node_id(configured)?);
+    let store = open(&place, &binding, OpenMode::Write).await?;
+    let recorded = Box::pin(async {
+        let entropy = Arc::clone(&seams.entropy);
+        let (log, writer) = open_log(Arc::clone(&store), entropy, personal).await?;
+        tokio::select! {
+            saved = log.record_only(&record) => Ok(saved.map(drop)?),
+            ended = writer.run() => Err(ended.map_or_else(Into::into, |()| RecordError::Unavailable.into())),
+        }
+    });
+    let recorded = recorded.await;
+    store.close().await;
+    recorded
+}
