@@ -127,6 +127,8 @@ struct Planned<'a> {
     clients: Vec<&'a str>,
     /// What the stand-in cannot do, and whom it affects.
     does_not_survive: Vec<Lost<'a>>,
+    /// The region whose audit log keeps personal data of the users that it serves in the drill.
+    records_remain_in: Option<&'a str>,
     /// The reason why the drill may not start.
     obstacle: Option<String>,
 }
@@ -201,12 +203,14 @@ impl Plan {
                 .map(|client| client.id.as_str())
                 .collect(),
             does_not_survive: plan.stand_in.iter().flat_map(|_| lost(&policy)).collect(),
+            records_remain_in: plan.stand_in.as_ref().map(RegionId::as_str),
             obstacle,
         };
         output.result(&planned, |out| {
             writeln!(out, "{}", planned.effect(&plan))?;
             writeln!(out, "affects    {}", planned.clients.join(", "))?;
             write_lost(out, &planned.does_not_survive)?;
+            write_records(out, &plan)?;
             match &planned.obstacle {
                 None => writeln!(out, "may begin  yes: `exequatur drill start`"),
                 Some(obstacle) => writeln!(out, "may begin  no: {obstacle}"),
@@ -246,7 +250,9 @@ impl Start {
         if plan.stand_in.is_some() && output.format() == Format::Text {
             // This belongs before the drill, and programs get it from `drill plan`.
             let policy = self.change.files().load()?.compiled.policy;
-            output.text(|out| write_lost(out, &lost(&policy)))?;
+            output.text(|out| {
+                write_lost(out, &lost(&policy)).and_then(|()| write_records(out, &plan))
+            })?;
         }
         let done = self.change.ask(async |node, id| node.begin_drill(id, &plan).await)?;
         let seconds = plan.length.seconds();
@@ -279,6 +285,15 @@ fn write_lost(out: &mut dyn Write, all: &[Lost<'_>]) -> io::Result<()> {
         writeln!(out, "is lost    {arguments}: {}", affected.join(", "))?;
     }
     Ok(())
+}
+
+/// Says which personal data a drill leaves in another region.
+fn write_records(out: &mut dyn Write, plan: &DrillPlan) -> io::Result<()> {
+    let Some(other) = &plan.stand_in else { return Ok(()) };
+    writeln!(
+        out,
+        "remains    in {other}: audit records that identify the users, for its `audit.keep`"
+    )
 }
 
 impl Status {

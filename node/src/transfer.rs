@@ -1,20 +1,23 @@
 //! `exequatur transfer`: lists, suspends and resumes the rules for transfers to other regions.
 
+use std::collections::BTreeSet;
+
 use clap::{Args, Subcommand};
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_exchange::revocation::{RevocationMode, RevocationTarget};
 use exequatur_operator::RequestedRevocation;
-use exequatur_policy::region_policy::RegionPolicy;
+use exequatur_policy::config::Compiled;
 use serde::Serialize;
 
-use super::{CliError, Files, Output, cluster::connection::Change, revoke};
+use super::{CliError, Files, Output, cluster::connection::Change, output::counted, revoke};
 
 /// The default duration of a suspension: the longest time that the ledger keeps a revocation.
 const SUSPENDED_DEFAULT: &str = "400d";
+const DAY_SECONDS: u32 = 86_400;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-`register` needs only the region file. It writes Markdown, for a record of processing activities,
+`register` needs only the two files. It writes Markdown, for a record of processing activities,
 or JSON with `--output json`.
 
 `suspend` revokes everything that was issued under the rule, in every region, and prevents new
@@ -28,7 +31,7 @@ Examples:
   exequatur transfer suspend eu-us-support
   exequatur transfer resume eu-us-support")]
 pub(super) enum Transfer {
-    /// List every rule with its claims, purposes, legal basis and last day.
+    /// List every rule with its claims, purposes, legal basis and last day, and the stand-ins.
     Register(Register),
     /// Resume a suspended rule.
     Resume(Resume),
@@ -69,6 +72,25 @@ struct Borders<'a> {
     region: &'a str,
     transfers: Vec<Entry<'a>>,
     imports: Vec<Import<'a>>,
+    /// The version of federation.toml that names the stand-ins.
+    federation_version: u64,
+    stand_ins: Vec<StandInEntry<'a>>,
+    /// The regions that get logout tokens, which identify users.
+    logouts_to: BTreeSet<&'a str>,
+    /// The regions that may introspect tokens. They get no claims of users.
+    introspected_in: BTreeSet<&'a str>,
+}
+
+/// A region that may serve the users of another one. One of both is the region of the register.
+#[derive(Serialize)]
+struct StandInEntry<'a> {
+    home: &'a str,
+    home_jurisdiction: &'a str,
+    stand_in: &'a str,
+    stand_in_jurisdiction: &'a str,
+    /// The time for which the stand-in keeps personal data. Only its own file has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keeps_seconds: Option<u32>,
 }
 
 /// A rule for transfers to another region.
@@ -111,8 +133,8 @@ impl Transfer {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         match self {
             Self::Register(register) => {
-                let policy = register.files.load()?.compiled.policy;
-                let borders = Borders::of(&policy);
+                let compiled = register.files.load()?.compiled;
+                let borders = Borders::of(&compiled);
                 output.result(&borders, |out| borders.write(out))
             }
             Self::Resume(Resume { rule, change }) => {
@@ -130,7 +152,8 @@ const fn revocation(rule: &str, measure: RevocationMode) -> RequestedRevocation<
 }
 
 impl<'a> Borders<'a> {
-    fn of(policy: &'a RegionPolicy) -> Self {
+    fn of(compiled: &'a Compiled) -> Self {
+        let policy = &compiled.policy;
         let transfers = policy.transfers.values().map(|rule| Entry {
             id: &rule.id,
             line: rule.line,
@@ -147,8 +170,7 @@ impl<'a> Borders<'a> {
             last_day: rule.limits.last_day(),
             owner: &rule.owner,
         });
-        let texts =
-            |set: &'a std::collections::BTreeSet<String>| set.iter().map(String::as_str).collect();
+        let texts = |set: &'a BTreeSet<String>| set.iter().map(String::as_str).collect();
         let imports = policy.imports.values().map(|rule| Import {
             from: rule.from.as_str(),
             purposes: texts(&rule.purposes),
@@ -156,14 +178,69 @@ impl<'a> Borders<'a> {
             scopes: texts(&rule.scopes),
             onward: rule.onward.iter().map(RegionId::as_str).collect(),
         });
+        let logouts =
+            policy.upstreams.values().flat_map(|upstream| upstream.forward_logouts.keys());
+        let readers = policy.resources.values().flat_map(|resource| &resource.introspect_in);
         Self {
             region: policy.region.as_str(),
             transfers: transfers.collect(),
             imports: imports.collect(),
+            federation_version: compiled.federation.policy.version,
+            stand_ins: stand_ins(compiled),
+            logouts_to: logouts.map(RegionId::as_str).collect(),
+            introspected_in: readers.map(RegionId::as_str).collect(),
         }
     }
 
     fn write(&self, out: &mut dyn std::io::Write) -> std::io::Result<()> {
+        self.write_rules(out)?;
+        self.write_stand_ins(out)?;
+        let names = |regions: &BTreeSet<&str>| listed(&Vec::from_iter(regions));
+        writeln!(out, "\n## Other data\n")?;
+        writeln!(
+            out,
+            "- Regions that get logout tokens, which identify users: {}",
+            names(&self.logouts_to)
+        )?;
+        writeln!(
+            out,
+            "- Regions that may introspect tokens, without claims of users: {}",
+            names(&self.introspected_in)
+        )
+    }
+
+    fn write_stand_ins(&self, out: &mut dyn std::io::Write) -> std::io::Result<()> {
+        let version = self.federation_version;
+        writeln!(out, "\n## Stand-ins\n")?;
+        if self.stand_ins.is_empty() {
+            return writeln!(out, "None in version {version} of federation.toml.");
+        }
+        writeln!(
+            out,
+            "By version {version} of federation.toml. A stand-in has the secrets for pseudonyms and \
+             revocations at all times. During an outage or a drill, it gets the global tokens of \
+             users, with all claims. Its audit log keeps their ids at the provider and their \
+             pseudonyms.\n\n| users of | stand-in | personal data is kept for |\n|---|---|---|"
+        )?;
+        for entry in &self.stand_ins {
+            let StandInEntry { home, home_jurisdiction, stand_in, stand_in_jurisdiction, .. } =
+                entry;
+            let kept = match entry.keeps_seconds {
+                Some(seconds) if seconds.is_multiple_of(DAY_SECONDS) => {
+                    counted(seconds / DAY_SECONDS, "day")
+                }
+                Some(seconds) => counted(seconds, "second"),
+                None => format!("`audit.keep` of {stand_in}"),
+            };
+            writeln!(
+                out,
+                "| {home} ({home_jurisdiction}) | {stand_in} ({stand_in_jurisdiction}) | {kept} |"
+            )?;
+        }
+        Ok(())
+    }
+
+    fn write_rules(&self, out: &mut dyn std::io::Write) -> std::io::Result<()> {
         writeln!(out, "# Borders of {}\n\n## Out\n", self.region)?;
         if self.transfers.is_empty() {
             writeln!(out, "None: the region file has no `[[transfer]]`.")?;
@@ -203,6 +280,26 @@ impl<'a> Borders<'a> {
         }
         Ok(())
     }
+}
+
+/// Returns the stand-ins of the region, and the regions that it is a stand-in of.
+fn stand_ins(compiled: &Compiled) -> Vec<StandInEntry<'_>> {
+    let Compiled { policy, federation, settings, .. } = compiled;
+    let jurisdiction =
+        |region| policy.region_jurisdictions.get(region).map_or("", |it| it.as_str());
+    let mut entries = Vec::new();
+    for (home, region) in &federation.regions {
+        for stand_in in region.stand_ins.iter().filter(|it| [home, it].contains(&&policy.region)) {
+            entries.push(StandInEntry {
+                home: home.as_str(),
+                home_jurisdiction: jurisdiction(home),
+                stand_in: stand_in.as_str(),
+                stand_in_jurisdiction: jurisdiction(stand_in),
+                keeps_seconds: (*stand_in == policy.region).then(|| settings.audit.keep.seconds()),
+            });
+        }
+    }
+    entries
 }
 
 /// Formats a region with the regions to which users may continue from there.

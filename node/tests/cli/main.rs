@@ -30,6 +30,7 @@ mod policy;
 mod region;
 mod releases;
 mod resource;
+mod stand_in;
 mod test_issuer;
 mod token;
 mod try_token;

@@ -130,6 +130,7 @@ fn a_stand_in_with_an_outdated_copy_serves_no_user() {
         let plan = ["drill", "plan", "region-loss", "--stand-in", "us-east"];
         let said = world.lab.sites[HOME].exequatur(&plan);
         said.err.contains("the stand-in's copy of this region's files is out of date")
+            && said.out.contains("remains    in us-east: audit records that identify the users")
     });
     world.lab.stop(OTHER);
     std::fs::copy(
@@ -144,6 +145,21 @@ fn a_stand_in_with_an_outdated_copy_serves_no_user() {
 
 mod long {
     use super::*;
+
+    #[test]
+    fn each_region_gets_the_keys_of_a_provider_from_where_its_own_file_says() {
+        let world = World::form_with(Plan::PRODUCT, |lab| {
+            let elsewhere = "jwks_uri = \"http://127.0.0.1:1/keys\"\nlogout_audience";
+            lab.edit(HOME, |text| text.replace("logout_audience", elsewhere));
+            prepare(lab);
+        });
+        world.exchange(OTHER, "ada");
+        wait_until("a stand-in without the keys that the copy names", || {
+            let said = world.lab.sites[OTHER].exequatur(&["stand-in", "check", REGIONS[HOME].name]);
+            said.err.contains("the keys of the provider `global` are not available here")
+        });
+        world.lab.finish();
+    }
 
     #[test]
     fn people_of_a_lost_region_are_served_by_its_stand_in_and_stay_who_they_are() {
