@@ -63,7 +63,11 @@ fn show(address: SocketAddr, response: &Response, output: &mut Output<'_>) -> Re
     })?;
     output.result(&state, |out| {
         for Condition { name, ready, reason } in &state.conditions {
-            let word = if *ready { "ok  " } else { "FAIL" };
+            let word = match (ready, reason) {
+                (true, None) => "ok  ",
+                (true, Some(_)) => "warn",
+                (false, _) => "FAIL",
+            };
             let reason = reason.as_ref().map(|reason| format!(": {reason}"));
             writeln!(out, "{word}  {name}{}", reason.unwrap_or_default())?;
         }
@@ -79,6 +83,19 @@ fn show(address: SocketAddr, response: &Response, output: &mut Output<'_>) -> Re
 mod tests {
     use super::*;
     use crate::Format;
+
+    #[test]
+    fn a_condition_with_a_problem_is_not_ok() {
+        let address = SocketAddr::from(([127, 0, 0, 1], 9090));
+        for reason in ["this region is out of service", "no leader", "the copy is out of date"] {
+            let body =
+                format!(r#"{{"conditions":[{{"name":"a","ready":true,"reason":"{reason}"}}]}}"#);
+            let response = Response::parse(&format!("HTTP/1.1 200 OK\r\n\r\n{body}"));
+            let mut out = Vec::new();
+            show(address, &response, &mut Output::new(Format::Text, &mut out)).unwrap();
+            assert_eq!(String::from_utf8(out).unwrap(), format!("warn  a: {reason}\n"));
+        }
+    }
 
     #[test]
     fn a_node_that_is_not_ready_is_a_failure_with_its_reason() {

@@ -50,7 +50,8 @@ pub use output::{Format, Output};
     version,
     max_term_width = 100,
     after_help = "\
-Exit codes: 0 done, 1 error here, 2 error elsewhere, 3 refused by the rules, 4 degraded.
+Exit codes: 0 done, 1 error here, 2 error elsewhere, 3 refused by the rules, 4 degraded, or
+`pending`: the request waits for other regions.
 Results go to standard output, errors and the log to standard error. Secrets are read from files,
 never from arguments.
 
@@ -162,12 +163,19 @@ pub enum Exit {
 pub struct CliError {
     exit: Exit,
     message: String,
+    /// True if nothing has failed, and the request waits for other regions.
+    is_pending: bool,
 }
 
 impl CliError {
     /// Creates an error. The text says what failed, where, and what to do next.
     pub fn new(exit: Exit, message: impl fmt::Display) -> Self {
-        Self { exit, message: message.to_string() }
+        Self { exit, message: message.to_string(), is_pending: false }
+    }
+
+    /// Creates the outcome of a request that waits for other regions.
+    fn pending(message: impl fmt::Display) -> Self {
+        Self { is_pending: true, ..Self::new(Exit::Degraded, message) }
     }
 
     /// Creates a local error with its chain of causes.
@@ -250,8 +258,10 @@ pub fn main(out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
     match result {
         Ok(()) | Err(CliError { exit: Exit::Unread, .. }) => ExitCode::SUCCESS,
         Err(error) => {
+            let label = if error.is_pending { "pending" } else { "error" };
+            let text = output::escape_controls(&error.message);
             // Nothing more can be done if standard error is closed.
-            let _unwritten = writeln!(err, "error: {error}").is_err();
+            let _unwritten = writeln!(err, "{label}: {text}").is_err();
             ExitCode::from(error.exit as u8)
         }
     }

@@ -35,11 +35,14 @@ pub(super) fn answer(
     });
     let missed = effect.as_ref().filter(|effect| !effect.known);
     let missed = missed.map(|effect| unknown(revocation, effect));
-    let problems: Vec<String> = pending.into_iter().chain(missed).collect();
-    if problems.is_empty() {
-        return Ok(());
+    match (pending, missed) {
+        (None, None) => Ok(()),
+        (Some(pending), None) => Err(CliError::pending(pending)),
+        (pending, Some(missed)) => {
+            let problems: Vec<String> = pending.into_iter().chain([missed]).collect();
+            Err(CliError::new(Exit::Degraded, problems.join("\n")))
+        }
     }
-    Err(CliError::new(Exit::Degraded, problems.join("\n")))
 }
 
 fn write(
@@ -61,16 +64,27 @@ fn write(
         }
     }
     match effect {
-        Some(RevocationEffect { region, known: false, .. }) if *agreed => {
+        Some(RevocationEffect { region, known: false, ended, .. }) if *agreed => {
             let whose = match revocation.target.party() {
                 Some(RevokedParty { service: true, .. }) => "services",
                 Some(_) => "people at home",
                 None => "tokens",
             };
-            writeln!(out, "every region has recorded it, for {whose} in `{region}` only")?;
+            let result =
+                if ended.is_some() { "no known token has ended" } else { "the effect is unknown" };
+            writeln!(out, "{result}: the revocation applies to {whose} in `{region}` only")?;
         }
         _ if *agreed => writeln!(out, "it is in force in every region")?,
         _ => {}
+    }
+    if let RevocationTarget::Client(client) = revocation.target {
+        let region = effect.as_ref().map(|effect| effect.region.as_str()).or(revocation.home);
+        let region = region.map_or_else(|| "this region".to_owned(), |name| format!("`{name}`"));
+        writeln!(
+            out,
+            "it applies to the client `{client}` of {region} only, not to a client of another \
+             region with the same id"
+        )?;
     }
     if !receipt.is_empty() {
         writeln!(out, "receipt: {receipt}")?;
@@ -85,6 +99,10 @@ fn write(
     {
         let regions = listed(elsewhere, "and");
         writeln!(out, "the service may have tokens of {regions} as well: revoke it there too")?;
+    }
+    // The next step is to find the subject, not to keep it from returning.
+    if effect.is_some() && known.is_none() {
+        return Ok(());
     }
     if *may_return && service {
         writeln!(
@@ -318,6 +336,30 @@ mod tests {
         assert!(text.contains("`global` may send tokens without the time of the login"), "{text}");
         assert!(text.contains("--mode block") && text.contains("`required_claims`"), "{text}");
         assert!(of(true).contains("its own credentials: use --mode block"));
+    }
+
+    #[test]
+    fn a_revocation_of_a_client_names_the_region_of_the_client() {
+        let client = RevocationTarget::Client("gateway");
+        for (measure, effect, region) in [
+            (CUT, effect(1, true, &[]), "`us-east`"),
+            (BLOCK, effect(0, true, &[]), "`us-east`"),
+            (RevocationMode::Lift, None, "this region"),
+        ] {
+            let (out, _) = said(Format::Text, client, measure, effect, true, false);
+            assert!(out.contains(&format!("the client `gateway` of {region} only")), "{out}");
+        }
+    }
+
+    #[test]
+    fn a_revocation_that_matched_nothing_says_so_first() {
+        let session = RevocationTarget::Session(party(false));
+        for target in [person(false), person(true), session] {
+            let effect = effect(0, false, &["eu-central"]);
+            let (out, _) = said(Format::Text, target, CUT, effect, true, true);
+            assert!(out.starts_with("no known token has ended: "), "{out}");
+            assert!(!out.contains("every region") && !out.contains("--mode block"), "{out}");
+        }
     }
 
     #[test]

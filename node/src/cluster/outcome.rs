@@ -91,6 +91,7 @@ pub(crate) fn unconnected(error: &ConnectError) -> CliError {
 /// Converts the error of a request that failed, or whose outcome is unknown.
 pub(crate) fn unmet(error: &CallError, id: Option<OperatorRequestId>) -> CliError {
     let (exit, unknown) = match error {
+        CallError::Unmet { cause: Cause::Pending, .. } => return CliError::pending(error),
         CallError::Unmet { cause, .. } => (exit(*cause), *cause == Cause::Deadline),
         CallError::Broken { .. } => (Exit::Remote, true),
         CallError::NotUnderstood { .. } => (Exit::Remote, true),

@@ -158,7 +158,9 @@ impl Check {
             }
             let twice = compiled.policy.clients.keys().filter(|id| other.clients.contains_key(*id));
             let found = twice.map(|id| ValueFinding {
-                hint: Some("a revocation of a client applies in every region: rename one".into()),
+                hint: Some(
+                    "a revocation applies to the client of one region only: rename one".into(),
+                ),
                 ..error("id", id.as_str(), format!("`{file}` has a client with the same id"))
             });
             findings.extend(locate(&sources.region, found.collect()));

@@ -234,7 +234,7 @@ access_markers = [{{ at = "/{claim}", present = true }}]   # never in an ID toke
     fn parties_part(&self) -> String {
         let Some(subject) = self.workload() else {
             let client = self.sample.and_then(|sample| sample.client.as_deref());
-            return gateway_part(&self.secret, client);
+            return gateway_part("gateway", &self.secret, client);
         };
         format!(
             r#"
@@ -266,8 +266,8 @@ scopes    = []                                   # those of the service that the
 }
 
 /// Returns an example of a service and of a client with a secret.
-pub(super) fn gateway_part(secret: &SecretHash, id_at_provider: Option<&str>) -> String {
-    let hash = secret_hash_text(secret);
+pub(super) fn gateway_part(id: &str, secret: &SecretHash, id_at_provider: Option<&str>) -> String {
+    let (id, hash) = (toml_text(id), secret_hash_text(secret));
     let upstream_ids = match id_at_provider {
         Some(found) => format!("[{}]", toml_text(found)),
         None => {
@@ -282,11 +282,11 @@ id       = "https://api.example/orders"          # CHANGE
 audience = "orders"                              # a short name for use in requests
 scopes   = []                                    # scopes of the service
 claims   = []                                    # as in `to` of the rules above
-introspect_as = ["gateway"]                      # clients that may introspect its tokens
+introspect_as = [{id}]                      # clients that may introspect its tokens
 
 # A program that exchanges tokens. This is the hash of its secret; `exequatur client secret` makes another.
 [[client]]
-id           = "gateway"
+id           = {id}
 auth         = {{ secret_sha256 = ["{hash}"] }}
 grants       = ["token-exchange"]
 resources    = ["https://api.example/orders"]

@@ -115,7 +115,8 @@ impl Written<'_> {
         writeln!(out, "the region that invites {} has this fingerprint:", self.region)?;
         writeln!(out, "  {}", self.invited_by)?;
         if let Some(secret) = self.client_secret {
-            writeln!(out, "the client `gateway` has this secret; it is shown only once:")?;
+            let client = gateway_id(&self.region);
+            writeln!(out, "the client `{client}` has this secret; it is shown only once:")?;
             writeln!(out, "  {secret}")?;
         }
         write_next_steps(region_file, system, out)
@@ -165,7 +166,7 @@ fn region_text(invitation: &RegionInvitation, state: &'static str, secret: &Secr
     let listen = listen_part(issuer);
     let [name, jurisdiction, issuer] = [name, jurisdiction, issuer].map(|text| toml_text(text));
     let rules = shared_rules(&invitation.rules);
-    let gateway = gateway_part(secret, None);
+    let gateway = gateway_part(&gateway_id(&invitation.region.name), secret, None);
     format!(
         r#"# A region that joins a federation. `exequatur config explain KEY` explains a key, and
 # `exequatur config check` finds mistakes. Paths are relative to this file's directory.
@@ -186,6 +187,11 @@ url = "sqlite:{state}region.db"
 
 {rules}{gateway}"#
     )
+}
+
+/// Returns the id of the example client. It differs from those of other regions.
+fn gateway_id(region: &str) -> String {
+    format!("{region}-gateway")
 }
 
 /// Returns the tables for the listeners. `peer` must be reachable for the nodes of other regions.

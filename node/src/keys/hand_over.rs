@@ -55,8 +55,9 @@ impl HandOverLog<'_> {
     }
 }
 
-fn unrecorded(error: CliError) -> CliError {
-    let message =
-        format!("no key was handed over, because the audit log has no record of it: {error}");
-    CliError { message, ..error }
+fn unrecorded(mut error: CliError) -> CliError {
+    error
+        .message
+        .insert_str(0, "no key was handed over, because the audit log has no record of it: ");
+    error
 }

@@ -114,8 +114,9 @@ fn unwritten(path: &Path, why: &dyn std::fmt::Display) -> CliError {
 }
 
 /// Names the option in the error for a file whose name has a default.
-pub(super) fn with_to(error: CliError) -> CliError {
-    CliError { message: format!("{error} with --to"), ..error }
+pub(super) fn with_to(mut error: CliError) -> CliError {
+    error.message.push_str(" with --to");
+    error
 }
 
 fn refused(path: &Path, why: &dyn std::fmt::Display) -> CliError {

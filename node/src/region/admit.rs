@@ -107,7 +107,7 @@ impl Admit {
                 "the other regions must accept the policy too: run in each of them\n  exequatur \
                  cluster activate-policy {version}"
             );
-            return Err(CliError::new(Exit::Degraded, text));
+            return Err(CliError::pending(text));
         }
         Ok(())
     }
@@ -179,8 +179,9 @@ fn has_taken_effect(policy: PolicyVersion, ledger: PolicyVersion) -> Result<bool
 impl Shown {
     fn write_text(&self, request: &Path, out: &mut dyn io::Write) -> io::Result<()> {
         let Self { region, fingerprint, version, .. } = self;
-        let NewRegion { name, number, jurisdiction, issuer, .. } = region;
+        let NewRegion { name, number, jurisdiction, issuer, users } = region;
         writeln!(out, "region {number}: {name} in {jurisdiction}, issuer {issuer}")?;
+        writeln!(out, "its users have the value {users:?} in the claim for the home region")?;
         writeln!(out, "fingerprint: {fingerprint}")?;
         review::write_text(&self.difference, out)?;
         if self.is_second {

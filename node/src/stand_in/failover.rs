@@ -33,7 +33,7 @@ Run this command in the stand-in, or in any other region that still works. The o
 by themselves as soon as they have not heard from the lost region for 20 s. If they still hear from
 it, an operator of a second region must run the same command, or one operator in the region itself.
 
-Exit codes: 0 the stand-in serves, 1 error here, 2 the node cannot be reached, 3 refused by the
+Exit codes: 0 the regions agree, 1 error here, 2 the node cannot be reached, 3 refused by the
 rules, 4 another region must run the same command.
 
 Examples:
@@ -78,7 +78,11 @@ impl Start {
                 region(&status.region).map_err(|error| CliError::new(Exit::Remote, error))?
             }
         };
-        let text = format!("{} is evacuated, and {stand_in} stands in for it", self.region);
+        let text = format!(
+            "{0} is evacuated, and {stand_in} stands in for it\nwhether it serves was not checked: \
+             run `exequatur stand-in check {0}` there",
+            self.region
+        );
         let change = RegionChange {
             region: self.region.clone(),
             state: RegionState::Evacuated,

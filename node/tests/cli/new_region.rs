@@ -133,6 +133,12 @@ fn both_regions_compute_the_same_policy_and_repeating_a_step_changes_nothing() {
     let shown = region.run(&["region", "admit", &request.path]).done();
     assert!(shown.contains(&format!("fingerprint: {}\n", request.fingerprint)), "{shown}");
     assert!(shown.contains("nothing was changed yet"), "{shown}");
+    for named in ["its users have the value \"us\"", "us-east (US) is a region", "map.us: not set"]
+    {
+        assert!(shown.contains(named) && !shown.contains("neither permits"), "{shown}");
+    }
+    let draft = fs::read_to_string(invited.path("region.toml")).unwrap();
+    assert!(draft.contains("id           = \"us-east-gateway\""), "{draft}");
     assert!(shown.contains("of two regions, the first one decides"), "{shown}");
     assert_eq!(fs::read_to_string(region.path("federation.toml")).unwrap(), before);
     let other = Request { fingerprint: "0000-0000".to_owned(), path: request.path.clone() };
@@ -144,6 +150,10 @@ fn both_regions_compute_the_same_policy_and_repeating_a_step_changes_nothing() {
     fs::copy(region.path("cluster/policy.toml"), &saved).unwrap();
     fs::write(&saved, fs::read(invited.path("federation.toml")).unwrap()).unwrap();
     admit(&region, &request).done();
+    let absent = wait_for("the warning about the new region", || {
+        Some(region.run(&["cluster", "status"]).out).filter(|out| out.contains("has no node yet"))
+    });
+    assert!(absent.contains("us-east has no node yet"), "{absent}");
     let policy = policy_with(&region, "us-east");
     assert!(policy.contains("version = 2"), "{policy}");
     assert!(policy.contains("\"us\" = \"us-east\""), "{policy}");

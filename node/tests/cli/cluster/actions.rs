@@ -162,6 +162,7 @@ fn each_cause_has_its_exit_code() {
         service.cluster.fail(error);
         let answer = service.run(&["promote", NODE]);
         assert!(answer.failed(code).contains(part), "{}", answer.err);
+        assert_eq!(answer.err.starts_with("pending: "), code == 4, "{}", answer.err);
         assert!(!answer.err.contains("--request-id"), "the outcome is known: {}", answer.err);
     }
 }
