@@ -161,16 +161,22 @@ mod long {
         world.lab.finish();
     }
 
-    #[test]
-    fn people_of_a_lost_region_are_served_by_its_stand_in_and_stay_who_they_are() {
-        let home = REGIONS[HOME].name;
-        let mut world = World::form_after(prepare);
-        let before = payload_of(&world.exchange(HOME, "ada").token);
+    /// Returns the issuer of the stand-in, which the metadata of both regions must name.
+    fn announced_issuer(world: &World) -> String {
         let metadata = world.ask_openly(HOME, "/.well-known/openid-configuration").unwrap();
         let issuer = format!("https://us-east.id.example{PATH}");
         assert_eq!(metadata.json["stand_in_issuers"], json!([issuer]));
         let path = format!("{PATH}/.well-known/openid-configuration");
         assert_eq!(world.ask_openly(OTHER, &path).unwrap().json["issuer"], issuer);
+        issuer
+    }
+
+    #[test]
+    fn people_of_a_lost_region_are_served_by_its_stand_in_and_stay_who_they_are() {
+        let home = REGIONS[HOME].name;
+        let mut world = World::form_after(prepare);
+        let before = payload_of(&world.exchange(HOME, "ada").token);
+        let issuer = announced_issuer(&world);
 
         // On a quiet day a client learns that it would be served, and what would be in the way.
         let early = world.ask_there("ada", home);

@@ -6,7 +6,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use exequatur_core::{region::RegionNumber, time::UnixTime};
+use exequatur_core::{
+    refusal::{self, RefusalId},
+    region::RegionNumber,
+    time::UnixTime,
+};
 use exequatur_ledger::{
     BlockId, CutRow, EndedLogin, Ledger, LedgerPosition, Mode, Owner, RegionRow, Revoke,
     SharedRevocations, StatusTarget, Target,
@@ -144,6 +148,29 @@ impl RevocationView {
     #[must_use]
     pub fn client(&self, owner: RegionNumber, number: u32, now: UnixTime) -> RevocationStatus {
         self.target(owner, Target::Client(number), now)
+    }
+
+    /// Checks that a client is not blocked. A cut-off ends only its tokens, and does not count.
+    ///
+    /// # Errors
+    /// Returns [`refusal::CLIENT_BLOCKED`], or [`refusal::REVOCATION_UNDECIDED`] until the ledger has
+    /// decided about the block.
+    pub fn check_not_blocked(
+        &self,
+        owner: RegionNumber,
+        number: u32,
+        now: UnixTime,
+    ) -> Result<(), RefusalId> {
+        let target = Target::Client(number);
+        let pending = self.local.blocks(owner, target).chain(self.overlay.blocks(owner, target));
+        let agreed = self.cut(owner, &target).and_then(|cut| cut.blocked_until);
+        if pending.map(|(_, until)| until).chain(agreed).all(|until| until <= now) {
+            Ok(())
+        } else if self.target(owner, target, now) == RevocationStatus::Undecided {
+            Err(refusal::REVOCATION_UNDECIDED)
+        } else {
+            Err(refusal::CLIENT_BLOCKED)
+        }
     }
 
     /// Returns the revocation status of a list of this region for new tokens.

@@ -3,11 +3,13 @@
 //! contains no policy, no key and no SQL.
 //!
 //! All endpoints share one pipeline, so that no endpoint can omit a common step: parse the form,
-//! authenticate the client, apply its rate limit, then run the endpoint.
+//! authenticate the client, apply its rate limit and its block, then run the endpoint.
 
 #[cfg(test)]
 mod allocations_test;
 mod answer;
+#[cfg(test)]
+mod blocked_test;
 mod cache;
 mod certificates;
 mod credentials;

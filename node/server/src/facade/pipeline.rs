@@ -1,5 +1,5 @@
 //! The steps that all OAuth endpoints share, in order: parse the form, authenticate the client,
-//! apply its rate limit, run the endpoint, record a refusal, write the response.
+//! apply its rate limit and its block, run the endpoint, record a refusal, write the response.
 
 use std::{
     sync::{
@@ -190,6 +190,15 @@ impl<'f> Call<'f> {
             let refused = Refused::after(refusal::RATE_LIMITED, wait);
             self.shared.counted.count(self.counted_refusal(&client, refused.refusal.id), self.now);
             return Err(refused);
+        }
+        // A blocked client can still end its tokens.
+        if self.endpoint != Endpoint::Revoke {
+            let (region, number) = (self.policy().region_number, client.client().id.number());
+            let checked =
+                self.shared.revocations.current().check_not_blocked(region, number, self.now);
+            if let Err(id) = checked {
+                return Err(self.record_refusal(&client, id.into()).await);
+            }
         }
         let outcome = match self.endpoint {
             Endpoint::Token => token::answer(self, &client, &parts.headers, &form).await,
@@ -410,7 +419,9 @@ impl<'f> Call<'f> {
         // A node that cannot keep up must not write a record for each request. A gateway asks about
         // requests of others, who must not cause a record each.
         let is_of_others = id.is_about_text() || self.endpoint == Endpoint::Verify;
-        let is_counted = is_of_others || id == refusal::OVERLOADED;
+        // A blocked service continues to ask about each request that it gets.
+        let is_blocked = id == refusal::CLIENT_BLOCKED && self.endpoint != Endpoint::Token;
+        let is_counted = is_of_others || is_blocked || id == refusal::OVERLOADED;
         let kind = is_counted.then(|| self.counted_refusal(client, id));
         let parent = self.parent.get().map(Arc::as_ref);
         let record =

@@ -1,6 +1,8 @@
 //! The endpoints for services that verify tokens offline: the URLs of all status lists (Token
 //! Status List draft -21, section 9), and the feed of revocations. Both require credentials.
 
+use std::{future::ready, sync::Arc};
+
 use axum::body::Body;
 use exequatur_core::refusal;
 use exequatur_exchange::{authenticate::AuthenticatedClient, introspection::may_follow};
@@ -31,7 +33,8 @@ pub(super) async fn lists(
     Ok(Answer::Json(body.map_err(|_| refusal::INTERNAL_FAULT)?))
 }
 
-/// Opens the feed of revocations for a client that represents a resource.
+/// Opens the feed of revocations for a client that represents a resource. If the client is blocked
+/// later, the feed ends in place of its next piece.
 pub(super) async fn feed(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
@@ -48,6 +51,10 @@ pub(super) async fn feed(
     let pieces = call.shared.feed.follow(&client.client().id, last);
     let pieces =
         pieces.map_err(|_| Refused::until(refusal::TOO_MANY_FEEDS, RETRY_AFTER_SECONDS))?;
+    let (view, clock) = (Arc::clone(&call.shared.revocations), Arc::clone(&call.shared.clock));
+    let (region, number) = (call.policy().region_number, client.client().id.number());
+    let is_allowed = move || view.current().check_not_blocked(region, number, clock.now()).is_ok();
+    let pieces = pieces.take_while(move |_| ready(is_allowed()));
     let pieces = pieces.map(Ok::<_, std::convert::Infallible>);
     Ok(Answer::Events(Body::from_stream(pieces)))
 }
