@@ -310,7 +310,10 @@ catalogue! {
         "A client can revoke its own tokens only.";
     TOKEN_TYPE_NOT_REVOCABLE = "token_type_not_revocable", 400 UnsupportedTokenType,
         "Tokens of this type cannot be revoked here.",
-        "Revoke the token at the server that issued it.";
+        "Revoke the token at the region or provider that issued it. An assertion for a server outside the federation cannot be revoked.";
+    TOKEN_UNCONFIRMED = "token_unconfirmed", 400 InvalidGrant,
+        "Nothing was revoked: the token may be one of this region, but neither a key nor the database confirms it.",
+        "Send the token as it was issued. If it is unchanged, an operator must revoke its subject or its client with `exequatur revoke`.";
     REVOCATION_PENDING = "revocation_pending", 503 TemporarilyUnavailable,
         "The revocation is in force in this region. The other regions do not have it yet.",
         "The node sends it until they have it. To learn when they do, repeat the request after `Retry-After`.";

@@ -30,7 +30,7 @@ use crate::{
     seal::{SEALED_CLAIM, SealKeys, TokenName, Trailer, UnsealError},
 };
 
-pub use opaque::{OpaqueToken, OpaqueUse};
+pub use opaque::{OpaqueOrigin, OpaqueToken, OpaqueUse};
 
 /// Marks a token about which introspection returns more than the token contains.
 const STORED_CLAIM: &str = "exq_stored";
@@ -373,14 +373,16 @@ impl RegionalToken {
         &self.client_id
     }
 
-    /// Returns whether this region issued the token to `client`. A border grant names the client by
-    /// its id in the other region, so its trailer is compared.
+    /// Returns whether this region issued the token to `client`. The trailer decides: a border grant
+    /// names the client by its id in the other region, and `client_id` is not authentic if the
+    /// signature cannot be verified.
     #[must_use]
     pub fn is_of(&self, client: &ClientId) -> bool {
-        match (&self.sealed, self.payload.contains_key("exq_profile")) {
-            (Ok(trailer), true) => trailer.client.number == client.number(),
-            (Err(_), true) => false,
-            (_, false) => self.client_id == client.as_str(),
+        match &self.sealed {
+            Ok(trailer) => trailer.client.number == client.number(),
+            Err(_) => {
+                !self.payload.contains_key("exq_profile") && self.client_id == client.as_str()
+            }
         }
     }
 

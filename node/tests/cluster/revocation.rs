@@ -409,22 +409,29 @@ mod long {
         world
             .operate(1, "", &["client", "orders-gateway", "--mode", "block", "--for", "1h"])
             .done();
-        assert!(!world.is_active(1, &third));
-        let refused = world.try_exchange(1, "grace", 0);
-        assert_eq!((refused.status, refused.error_id()), (400, "client_blocked"), "{refused:?}");
+        let introspected = world.ask(1, "/introspect", &[("token", &third.token)]).unwrap();
+        for refused in [introspected, world.try_exchange(1, "grace", 0)] {
+            assert_eq!(
+                (refused.status, refused.error_id()),
+                (400, "client_blocked"),
+                "{refused:?}"
+            );
+        }
+        assert_eq!(world.revoke_for_sure(1, &first.token).status, 200);
         world.operate(1, "", &["lift", "--client", "orders-gateway"]).lifted();
+        assert!(!world.is_active(1, &third));
         assert!(world.is_active(1, &world.exchange(1, "grace")));
 
         let refusals: [(&str, &[&str], i32, &str); 10] = [
             ("x", &["lift", "--client", "orders-gateway"], 3, "nothing is blocked by this name"),
             ("x", &["list", "00000000000000ab"], 4, "the revocation matched no known token"),
             ("", &["token", "--from", "value"], 1, "one value"),
-            ("no token", &["token", "--from", "value"], 3, "this region did not issue the token"),
+            ("no token", &["token", "--from", "value"], 3, "this region knows no such token"),
             (
                 &first.token.replace('.', ""),
                 &["token", "--from", "value"],
                 3,
-                "this region did not issue the token",
+                "this region knows no such token",
             ),
             ("x", &["list", "0123"], 1, "16 hexadecimal digits"),
             ("x", &["client", "unknown"], 3, "no such client"),

@@ -219,7 +219,15 @@ mod long {
         assert!(world.is_active_there(PATH, edsger));
         world.operate(OTHER, edsger, &["token", "--from", "value"]).done();
         assert!(!world.is_active_there(PATH, edsger));
-        world.operate(OTHER, "", &in_its_name(&["client", CLIENT])).done();
+        let ask = |path: &str, token: &str| world.ask(OTHER, path, &[("token", token)]).unwrap();
+        let opaque = format!("exr_{}", "AAEAAQ".to_owned() + &"A".repeat(37));
+        let refused = ask(&format!("{PATH}/revoke"), &opaque);
+        assert_eq!(refused.error_id(), "token_type_not_revocable", "a refresh token from home");
+        let block = ["client", CLIENT, "--mode", "block", "--for", "1h"];
+        world.operate(OTHER, "", &in_its_name(&block)).done();
+        assert_eq!(ask(&format!("{PATH}/introspect"), token).error_id(), "client_blocked");
+        assert_eq!(ask("/introspect", token).status, 200, "this region has its own clients");
+        world.operate(OTHER, "", &in_its_name(&["lift", "--client", CLIENT])).lifted();
         let elsewhere = ["revoke", "client", CLIENT, "--home", "ap-southeast"];
         let refused = world.lab.sites[OTHER].exequatur(&elsewhere);
         assert!(refused.refused(3).contains("does not stand in"));

@@ -25,5 +25,5 @@ pub use revocable::{
     Login, OwnedDigest, PERSON_CUTOFF_LIFETIME, Revocable, RevocationStatus, ended_at,
 };
 pub(crate) use revoke::is_other_region;
-pub use revoke::{Revocation, RevokeDecision, revoke};
+pub use revoke::{Revocation, RevokeDecision, Unrevocable, bare_token, revoke};
 pub use view::RevocationView;

@@ -23,7 +23,7 @@ use exequatur_policy::{
 };
 use exequatur_verify::status_list::{ListId, StatusReference};
 
-use super::{PERSON_CUTOFF_LIFETIME, Revocation};
+use super::{PERSON_CUTOFF_LIFETIME, Revocation, Unrevocable};
 use crate::{
     seal::{DigestKey, SealKeys},
     token::RegionalToken,
@@ -118,13 +118,11 @@ pub enum OrderError {
     #[error("the region has no such client: `[[client]]` of the region file lists them")]
     UnknownClient,
     #[error(
-        "this region did not issue the token: send the request to the region in the token's `iss`"
-    )]
-    UnknownToken,
-    #[error(
         "the region has no such upstream or tenant: `[[upstream]]` of the region file lists them"
     )]
     UnknownUpstream,
+    #[error(transparent)]
+    Unrevocable(#[from] Unrevocable),
 }
 
 impl fmt::Debug for RevokedParty<'_> {
@@ -248,7 +246,7 @@ pub fn order(
         RevocationTarget::Key(..) | RevocationTarget::Region(_) => {
             return Err(OrderError::UnknownRegion);
         }
-        RevocationTarget::TokenText(_) => return Err(OrderError::UnknownToken),
+        RevocationTarget::TokenText(_) => return Err(Unrevocable::Unknown.into()),
     })
 }
 

@@ -2,10 +2,12 @@
 
 use std::fmt;
 
+use exequatur_core::region::RegionNumber;
 use exequatur_verify::jose::{base64url, from_base64url, sha256};
 use zeroize::Zeroizing;
 
-/// An opaque token: 256 random bits with a recognisable prefix. The region stores its claims.
+/// An opaque token: a recognisable prefix and 32 bytes. Four of them name its [`OpaqueOrigin`], and
+/// the others are random. The region stores its claims.
 #[derive(Clone)]
 pub struct OpaqueToken(Zeroizing<String>);
 
@@ -16,6 +18,36 @@ pub enum OpaqueUse {
     Access,
     /// A refresh token.
     Refresh,
+}
+
+/// The issuer of an opaque token. Without it, a region could not tell a valid token of another
+/// issuer from one of its own that has expired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OpaqueOrigin {
+    /// The region that issued the token.
+    pub region: RegionNumber,
+    /// The region whose users it served: the same one, unless it stood in for another.
+    pub home: RegionNumber,
+}
+
+impl OpaqueOrigin {
+    /// Reads the issuer that an opaque token claims; `None` for any other text.
+    #[must_use]
+    pub fn read(text: &str) -> Option<Self> {
+        let uses = [OpaqueUse::Access, OpaqueUse::Refresh];
+        let bytes = uses.iter().find_map(|used| text.strip_prefix(used.prefix()));
+        let [a, b, c, d, ..] = <[u8; 32]>::try_from(from_base64url(bytes?)?).ok()?;
+        let region = |bytes| RegionNumber::new(u16::from_be_bytes(bytes));
+        Some(Self { region: region([a, b])?, home: region([c, d])? })
+    }
+
+    /// Returns the bytes of a new token: `random`, with this issuer in place of the first four.
+    #[must_use]
+    pub const fn mark(self, mut random: [u8; 32]) -> [u8; 32] {
+        [random[0], random[1]] = self.region.number().to_be_bytes();
+        [random[2], random[3]] = self.home.number().to_be_bytes();
+        random
+    }
 }
 
 impl OpaqueUse {
@@ -29,7 +61,7 @@ impl OpaqueUse {
 }
 
 impl OpaqueToken {
-    /// Takes 256 random bits.
+    /// Takes the bytes from [`OpaqueOrigin::mark`].
     #[must_use]
     pub fn new(used: OpaqueUse, bytes: &[u8; 32]) -> Self {
         Self(Zeroizing::new(format!("{}{}", used.prefix(), base64url(bytes))))

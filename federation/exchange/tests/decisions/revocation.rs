@@ -2,16 +2,20 @@
 
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::{
-    revocation::{Revocation, RevokeDecision, revoke},
-    token::RegionalToken,
+    revocation::{Revocation, RevokeDecision, Unrevocable, revoke},
+    token::{OpaqueOrigin, OpaqueToken, OpaqueUse, RegionalToken},
 };
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::json;
 
-use super::world::{ISSUER, NOW, US_ISSUER, World, ada, signed, signed_by, with};
+use super::{
+    ledger::region,
+    sealed::numbered_federation,
+    world::{ISSUER, NOW, REGION, US_ISSUER, World, ada, signed, signed_by, with},
+};
 
 fn decided(world: &World, caller: &str, token: Option<&RegionalToken>) -> RevokeDecision {
-    revoke(&world.policy, &world.client(caller), token, None, world.now)
+    revoke(&world.client(caller), token.ok_or(Unrevocable::Unknown), world.now)
 }
 
 fn refused(decision: &RevokeDecision) -> &'static str {
@@ -62,7 +66,9 @@ fn revoking_a_global_token_is_refused() {
     let world = World::new();
     let about = |text: &str| {
         let read = UnverifiedJws::parse(text).unwrap();
-        revoke(&world.policy, &world.client("gateway-eu"), None, Some(&read), world.now)
+        let own = OpaqueOrigin { region: region(1), home: region(1) };
+        let reason = Unrevocable::by_form(&world.policy, own, text, Some(&read));
+        revoke(&world.client("gateway-eu"), Err(reason.unwrap_or(Unrevocable::Unknown)), world.now)
     };
     assert_eq!(refused(&about(&signed(&ada()))), "token_type_not_revocable");
     // A token of another region is refused too, because only that region knows the token's client.
@@ -74,4 +80,24 @@ fn revoking_a_global_token_is_refused() {
     let forged =
         signed_by("eve", &json!({"typ": "at+jwt"}), &with(&ada(), &json!({"iss": ISSUER})));
     assert_eq!(about(&forged), RevokeDecision::Nothing);
+}
+
+#[test]
+fn an_opaque_token_of_another_issuer_is_told_from_an_unknown_one() {
+    let world = World::of(REGION, &numbered_federation());
+    let origin = |issuing, home| OpaqueOrigin { region: region(issuing), home: region(home) };
+    let elsewhere = Some(Unrevocable::Elsewhere);
+    for (issuer, expected) in [
+        (origin(1, 1), None),
+        (origin(2, 2), elsewhere),
+        (origin(2, 1), elsewhere),
+        (origin(1, 2), elsewhere),
+        (origin(999, 999), None),
+    ] {
+        for used in [OpaqueUse::Access, OpaqueUse::Refresh] {
+            let token = OpaqueToken::new(used, &issuer.mark([7; 32]));
+            let found = Unrevocable::by_form(&world.policy, origin(1, 1), token.as_str(), None);
+            assert_eq!(found, expected, "{issuer:?}");
+        }
+    }
 }

@@ -18,7 +18,7 @@ use exequatur_exchange::{
     token::{OpaqueToken, OpaqueUse, RegionalToken},
 };
 use exequatur_issuance::stored_tokens::{LookupSender, StoredTokenError};
-use exequatur_ledger::{KeyPurpose, Ledger};
+use exequatur_ledger::Ledger;
 use exequatur_platform::net::is_media_type;
 use exequatur_policy::freshness::ViewFacts;
 use exequatur_verify::jose::{JwkSet, UnverifiedJws, sha256};
@@ -183,7 +183,10 @@ async fn find_opaque(
         return Ok(Some(known));
     }
     let stored = find_stored(facade, digest, sender).await?;
-    let token = stored.and_then(|stored| RegionalToken::of_stored(&stored, &facade.policy.issuer));
+    // A stand-in stores the tokens of all its issuers in one database.
+    let issuer = facade.policy.issuer.as_str();
+    let stored = stored.filter(|stored| stored.get("iss").and_then(Value::as_str) == Some(issuer));
+    let token = stored.and_then(|stored| RegionalToken::of_stored(&stored, issuer));
     let Some(token) = token else { return Ok(None) };
     let token = Arc::new(token.open(&facade.seal));
     facade.tokens.keep(&digest, &token);
@@ -272,42 +275,6 @@ fn verify(facade: &Facade, jws: &UnverifiedJws, digest: &[u8; 32]) -> Option<Arc
     let token = Arc::new(token.open(&facade.seal));
     facade.tokens.keep(digest, &token);
     Some(token)
-}
-
-/// Finds an object that this region issued and can revoke: a token, or a border grant together with
-/// the tokens that were issued for it.
-pub(super) async fn find_revocable(
-    facade: &Facade,
-    text: &str,
-) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
-    match find(facade, text).await?.or_else(|| find_grant(facade, text)) {
-        None => find_exchangeable(facade, text).await,
-        found => Ok(found),
-    }
-}
-
-/// Finds a token that services could exchange, although its key has ended. The tokens that they got
-/// for it may still be valid. Its stored subject proves that this region issued exactly this content.
-async fn find_exchangeable(
-    facade: &Facade,
-    text: &str,
-) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
-    let (issuer, keys) = (&facade.policy.issuer, facade.issuer.keys());
-    let jws = UnverifiedJws::parse(text).ok().filter(|jws| {
-        jws.issuer() == Some(issuer)
-            && jws.kid().is_some_and(|kid| keys.verifying_token(kid).is_none())
-    });
-    let Some(jws) = jws else { return Ok(None) };
-    let token =
-        find_subject(facade, text).await?.and(RegionalToken::of_stored(jws.payload(), issuer));
-    Ok(token.map(|token| Arc::new(token.open(&facade.seal))))
-}
-
-fn find_grant(facade: &Facade, text: &str) -> Option<Arc<RegionalToken>> {
-    let jws = UnverifiedJws::parse(text).ok()?;
-    let key = facade.issuer.keys().verifying(KeyPurpose::BorderGrant, jws.kid()?);
-    let grant = RegionalToken::verify_grant(&jws, &JwkSet::from_keys(key), &facade.policy.issuer)?;
-    Some(Arc::new(grant.open(&facade.seal)))
 }
 
 /// Finds a token of another region. Its signature must verify, or have been verified before, with a

@@ -42,6 +42,7 @@ mod refusal_log;
 mod refused;
 mod refused_logouts;
 pub mod request_id;
+mod revocable;
 mod revocations;
 mod revoke;
 mod router;
@@ -60,7 +61,10 @@ mod verify;
 use std::sync::Arc;
 
 use exequatur_exchange::{
-    foreign::ForeignToken, seal::SealKeys, token::RegionalToken, verified::VerifiedToken,
+    foreign::ForeignToken,
+    seal::SealKeys,
+    token::{OpaqueOrigin, RegionalToken},
+    verified::VerifiedToken,
 };
 use exequatur_issuance::{
     audit::{AuditLog, CountedRefusals},
@@ -229,6 +233,11 @@ impl Facade {
     /// Returns the region's policy.
     pub(crate) fn policy(&self) -> &RegionPolicy {
         &self.policy
+    }
+
+    /// Returns what the opaque tokens of these endpoints name as their issuer.
+    fn opaque_origin(&self) -> OpaqueOrigin {
+        OpaqueOrigin { region: self.seal.region, home: self.policy.region_number }
     }
 
     /// Returns the versions of the region's rules.

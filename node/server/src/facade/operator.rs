@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use exequatur_cluster::consensus::control::ControlError;
 use exequatur_exchange::{
     audit::{AuditRecord, Event},
-    revocation::{self, OrderError, RevocationMode, RevocationTarget, RevocationView},
+    revocation::{self, OrderError, RevocationMode, RevocationTarget, RevocationView, Unrevocable},
 };
 use exequatur_issuance::audit::{AuditItem, AuditLog};
 use exequatur_ledger::Revoke;
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::{
     Facade,
-    introspect::{find_login, find_revocable},
+    revocable::{RevocableText, find_revocable},
 };
 
 /// The maximum time that an operator waits for the number of tokens that a revocation has ended.
@@ -50,16 +50,14 @@ impl Facade {
         let (measure, facade) = (revocation.measure, self.of_home(revocation.home)?);
         let shared = &facade.shared;
         let outbox = shared.outbox.as_ref().ok_or(ControlError::NoQuorum)?;
-        let (mut token, mut named) = (None, revocation.target);
+        let found;
+        let mut named = revocation.target;
         if let RevocationTarget::TokenText(text) = named {
-            for facade in std::iter::once(facade).chain(&facade.stand_ins) {
-                token = token.or(find_revocable(facade, text).await?);
-            }
-            let login = find_login(facade, text).await?;
-            named = match (&token, &login) {
-                (Some(token), _) => RevocationTarget::Token(token),
-                (None, Some(login)) => RevocationTarget::Login(login.revocation()),
-                (None, None) => return Err(OrderError::UnknownToken.into()),
+            found = facade.find_at_any_issuer(text).await?;
+            named = match &found {
+                RevocableText::Token(token) => RevocationTarget::Token(token),
+                RevocableText::Login(login) => RevocationTarget::Login(login.revocation()),
+                RevocableText::Nothing(reason) => return Err(OrderError::from(*reason).into()),
             };
         }
         let now = shared.clock.now();
@@ -100,6 +98,18 @@ impl Facade {
             Some(facade.effect(&named, &revocations, &before, store).await)
         };
         Ok(Revoked { receipt: draft.receipt(), agreed, may_return, effect })
+    }
+
+    /// Finds what a text revokes, for this region's users or those of a region that it stands in
+    /// for.
+    async fn find_at_any_issuer(&self, text: &str) -> Result<RevocableText, RevokeError> {
+        let mut found = find_revocable(self, text).await?;
+        for other in &self.stand_ins {
+            if matches!(found, RevocableText::Nothing(Unrevocable::Elsewhere)) {
+                found = find_revocable(other, text).await?;
+            }
+        }
+        Ok(found)
     }
 
     /// Determines the effect of a revocation on the tokens that this region has issued.

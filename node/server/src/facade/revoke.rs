@@ -7,19 +7,18 @@ use exequatur_exchange::{
     authenticate::AuthenticatedClient,
     grants::StoredLogin,
     revocation::{Revocation, RevokeDecision, revoke},
-    token::{OpaqueToken, OpaqueUse},
 };
 use exequatur_issuance::audit::AuditItem;
-use exequatur_ledger::Objection;
 use exequatur_platform::failpoint;
 use exequatur_revocation::{Draft, Outbox, Sent};
-use exequatur_verify::jose::{UnverifiedJws, base64url};
+use exequatur_verify::jose::base64url;
 use tokio::time::Instant;
 
 use super::{
     form::Form,
-    introspect::{find_login, find_revocable},
+    introspect::find_login,
     pipeline::{Answer, Call, Refused, unrecorded},
+    revocable::{RevocableText, find_revocable},
 };
 
 pub(super) async fn answer(
@@ -30,15 +29,16 @@ pub(super) async fn answer(
     // The parameter `token_type_hint` is ignored, because a wrong hint must not change the result
     // (RFC 7009 section 2.1).
     let text = form.required("token")?;
-    if OpaqueToken::is_one(OpaqueUse::Refresh, text) {
-        return end_login(call, client, text).await;
-    }
-    let token = find_revocable(call.facade, text).await?;
-    let read = token.is_none().then(|| UnverifiedJws::parse(text).ok()).flatten();
+    let found = find_revocable(call.facade, text).await?;
+    let token = match &found {
+        RevocableText::Login(login) => return end_login(call, client, login).await,
+        RevocableText::Token(token) => Ok(token.as_ref()),
+        RevocableText::Nothing(reason) => Err(*reason),
+    };
     // A token that has expired by this machine's clock may still be valid by the other regions'
     // clocks.
     let past = call.shared.revocations.past(call.now);
-    match revoke(call.policy(), client, token.as_deref(), read.as_ref(), past) {
+    match revoke(client, token, past) {
         RevokeDecision::Revoke { revocation, token_id } => {
             let event = Event::TokenRevoked { token_id, client: client.client().id.clone() };
             send(call, client, revocation, item(call, client, event)?).await
@@ -56,16 +56,12 @@ pub(super) async fn answer(
 async fn end_login(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
-    refresh_token: &str,
+    login: &StoredLogin,
 ) -> Result<Answer, Refused> {
-    let Some(login) = find_login(call.facade, refresh_token).await? else {
-        call.save_replay(client).await?;
-        return Ok(Answer::Empty);
-    };
     if *login.client() != client.client().id {
         return Err(refusal::TOKEN_OF_ANOTHER_CLIENT.into());
     }
-    send(call, client, login.revocation(), item(call, client, ended(&login, false))?).await
+    send(call, client, login.revocation(), item(call, client, ended(login, false))?).await
 }
 
 fn ended(login: &StoredLogin, reused: bool) -> Event {
@@ -118,11 +114,6 @@ async fn send(
     let outbox = call.shared.outbox.as_ref().ok_or(refusal::INTERNAL_FAULT)?;
     let draft = outbox.draft(vec![outbox.of_token(revocation)]);
     let draft = draft.map_err(|_| refusal::INTERNAL_FAULT)?;
-    if outbox.check(&draft) == Err(Objection::Expired) {
-        // By the federation's time, the token has already expired.
-        call.save_replay(client).await?;
-        return Ok(Answer::Empty);
-    }
     let item = item.leaving(draft.rows());
     // If the client used an assertion, save the record first: a repeated assertion must not cause a
     // proposal.

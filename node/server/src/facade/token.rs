@@ -267,7 +267,7 @@ fn assign(status: ReservedIndex<'_>, login: Option<DrawnLogin<'_>>, authorizatio
 
 fn drawn(facade: &Facade, used: OpaqueUse) -> Result<OpaqueToken, RefusalId> {
     let bytes = draw(facade.shared.entropy.as_ref()).map_err(|_| refusal::INTERNAL_FAULT)?;
-    Ok(OpaqueToken::new(used, &bytes))
+    Ok(OpaqueToken::new(used, &facade.opaque_origin().mark(bytes)))
 }
 
 /// Returns the key that the request proves with DPoP, or the key of the client's certificate.

@@ -8,7 +8,7 @@ use super::super::{
     lab::{
         Lab,
         files::REGIONS,
-        http::{Answer, CLIENT},
+        http::{Answer, CLIENT, exchange_of},
         wait_until,
     },
     logout::{logout, post_logout},
@@ -234,6 +234,41 @@ fn a_token_whose_key_is_revoked_can_still_be_revoked_with_its_chain() {
     assert_eq!(world.introspected(&third)["active"], true, "the key did not sign this token");
     assert_eq!(world.revoke_for_sure(HOME, &billing.token).status, 200);
     world.dies(&third);
+    world.lab.finish();
+}
+
+#[test]
+fn a_grant_whose_key_is_revoked_can_still_be_revoked_with_its_token() {
+    let world = World::form_after(open_the_border);
+    let [by_client, by_operator] = ["ada", "grace"].map(|person| world.cross(person));
+    let kid = text(&header_of(&by_client.0), "kid");
+    world.lab.sites[HOME].exequatur(&["keys", "revoke", "--", &kid]).done();
+    assert_eq!(world.introspected(&by_client.1)["active"], true, "the key did not sign this token");
+    let answer = world.revoke_for_sure(HOME, &by_client.0);
+    assert_eq!(answer.status, 200, "{answer:?}");
+    assert_ne!(answer.header("exequatur-receipt"), "");
+    world.dies(&by_client.1);
+    world.operate(HOME, &by_operator.0, &["token", "--from", "value"]).done();
+    world.dies(&by_operator.1);
+    world.lab.finish();
+}
+
+#[test]
+fn an_opaque_token_is_not_reported_as_revoked_by_another_region() {
+    let world = World::form_after(|lab| {
+        let readers = format!("introspect_as = [\"{CLIENT}\"]\n");
+        lab.edit(HOME, |text| {
+            text.replacen(&readers, &format!("{readers}token = \"opaque\"\n"), 1)
+        });
+    });
+    let subject = world.sign(&world.claims("ada", REGIONS[HOME].name, 60));
+    let issued = world.ask_until(HOME, "/token", &exchange_of(&subject), |it| it.status == 200);
+    let token = text(&issued.json, "access_token");
+    assert_eq!(world.revoke_for_sure(ABROAD, &token).error_id(), "token_type_not_revocable");
+    let said = world.operate(ABROAD, &token, &["token", "--from", "value"]).refused(3);
+    assert!(said.contains("another region or a provider"), "{said}");
+    assert_eq!(world.revoke_for_sure(HOME, &token).status, 200);
+    assert_eq!(world.introspected_at(HOME, &token), json!({"active": false}));
     world.lab.finish();
 }
 

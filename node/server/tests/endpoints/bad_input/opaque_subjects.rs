@@ -166,3 +166,13 @@ fn a_node_that_cannot_ask_does_not_start() {
     std::fs::remove_file(secret).unwrap();
     assert!(refused(&lab).contains("Missing"));
 }
+
+#[test]
+fn the_revocation_of_a_text_that_may_be_a_token_of_the_provider_is_refused() {
+    let lab = running();
+    assert_eq!(
+        lab.send(&lab.revoke("2YotnFZFEjr1zCsicMWpAA")).error_id(),
+        "token_type_not_revocable"
+    );
+    assert_eq!(lab.pages.asked(PATH), 1, "the provider does not get the text");
+}

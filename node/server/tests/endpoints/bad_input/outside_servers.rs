@@ -38,3 +38,12 @@ fn an_assertion_is_asked_for_by_the_servers_issuer_and_signed_with_a_published_k
     let as_subject = lab.send(&lab.exchange(token));
     assert!(as_subject.member("error_uri").ends_with("subject_token_kind"), "{as_subject:?}");
 }
+
+#[test]
+fn the_revocation_of_an_assertion_is_refused_because_it_would_end_nothing() {
+    let lab = Lab::start();
+    let request = lab.exchange(&lab.subject_token()).remove("resource");
+    let request = request.set("audience", "https://login.travel.example");
+    let assertion = lab.issued_by(&request.set("requested_token_type", ASSERTION));
+    assert_eq!(lab.send(&lab.revoke(&assertion)).error_id(), "token_type_not_revocable");
+}

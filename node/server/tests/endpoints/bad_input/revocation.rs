@@ -1,10 +1,12 @@
 //! Requests to revoke (RFC 7009): a client ends its own tokens only, learns nothing of others, and
 //! 200 is said only when there is nothing left to end.
 
+use serde_json::{Value, json};
+
 use crate::lab::{
     Lab, MARKER,
     case::{Case, Expected, case, refused},
-    jwt::parts,
+    jwt::{Jwt, header_of, parts, payload_of},
     region::{SECRET, Variation},
 };
 
@@ -49,6 +51,48 @@ fn a_revocation_stands_over_a_restart_and_a_repetition() {
         assert!(lab.is_active(&other));
     }
     assert_eq!(lab.stop().of_event("token_revoked").len(), 2);
+}
+
+#[test]
+fn a_token_ends_although_it_was_copied_with_white_space_or_its_scheme() {
+    let lab = Lab::start();
+    let forms = [
+        ("", "\n"),
+        (" ", " "),
+        ("Bearer ", ""),
+        ("dpop ", "\r\n"),
+        ("\"", "\""),
+        ("\u{feff}", "=="),
+    ];
+    let survivors = forms.into_iter().filter(|(before, after)| {
+        let token = lab.issued();
+        assert_eq!(lab.send(&lab.revoke(&format!("{before}{token}{after}"))).status, 200);
+        lab.is_active(&token)
+    });
+    assert_eq!(survivors.collect::<Vec<_>>(), []);
+}
+
+/// The node may not know the key yet, or no longer.
+#[test]
+fn a_token_under_an_unknown_key_ends_if_the_region_has_recorded_it() {
+    let lab = Lab::start();
+    let (token, other) = (lab.issued(), lab.issued());
+    let signed = |changes: &Value| {
+        let jwt = Jwt { header: header_of(&token), payload: payload_of(&token) };
+        jwt.header("kid", "unknown").with(changes).sign_as("ES256", &lab.keys.unknown_es)
+    };
+    let later = payload_of(&token)["exp"].as_u64().unwrap() + 1;
+    let mut status = payload_of(&other)["status"].clone();
+    status["status_list"]["idx"] = json!(status["status_list"]["idx"].as_u64().unwrap() ^ 1);
+    for change in [json!({"exp": later}), json!({"status": status})] {
+        let answer = lab.send(&lab.revoke(&signed(&change)));
+        assert_eq!(answer.error_id(), "token_unconfirmed", "{change}");
+    }
+    let stolen = lab.revoke(&signed(&json!({"client_id": "watcher"}))).basic("watcher", SECRET);
+    assert_eq!(lab.send(&stolen).error_id(), "token_of_another_client");
+    assert!(lab.is_active(&token));
+    assert_eq!(lab.send(&lab.revoke(&signed(&json!({})))).status, 200);
+    assert!(!lab.is_active(&token) && lab.is_active(&other));
 }
 
 /// Told as if it had worked (RFC 7009 section 2.2): there is nothing to end.

@@ -12,7 +12,11 @@ const PROMISES: &[(u16, &str, &str)] = &[
          purpose_not_allowed",
     ),
     (400, "invalid_dpop_proof", "proof_invalid"),
-    (400, "invalid_grant", "grant_bound grant_of_another_client token_of_another_client"),
+    (
+        400,
+        "invalid_grant",
+        "grant_bound grant_of_another_client token_of_another_client token_unconfirmed",
+    ),
     (
         400,
         "invalid_request",
