@@ -297,8 +297,8 @@ catalogue! {
         "No import rule accepts users from that region for this purpose.",
         "Add an `[[import]]` that names the region and the purpose.";
     LOGOUT_TOKEN_UNACCEPTABLE = "logout_token_unacceptable", 400 InvalidRequest,
-        "The provider has signed the logout token, but it is not valid, or it does not name its subject or session by the claims that the provider's other tokens use.",
-        "`/readyz` names the fault. The token needs `iss`, `aud` (one of `logout_audience` of the `[[upstream]]`), `iat`, `jti`, `events` with `http://schemas.openid.net/event/backchannel-logout`, and `sub` or `sid` as in `profile`. Without `exp` it is valid for two minutes. It must not contain `nonce`.";
+        "The provider has signed the token, but it is no logout token for this region, or it names nothing that can end.",
+        "`/readyz` names the fault. The token needs `iss`, `aud` (one of `logout_audience` of the `[[upstream]]`), `events` with `http://schemas.openid.net/event/backchannel-logout`, and `sub` or `sid` as in `profile`. Without `sid`, its `iat` must not be older than all tokens that are still valid.";
     LOGOUT_TOKEN_UNTRUSTED = "logout_token_untrusted", 400 InvalidRequest,
         "The issuer or signature of the logout token does not belong to a trusted provider.",
         "Compare `iss` with the `[[upstream]]` entries and the token's key with the provider's JWKS.";

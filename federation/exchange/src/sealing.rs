@@ -13,12 +13,12 @@ use exequatur_policy::subject::Subject;
 use serde_json::Value;
 
 use crate::{
-    checks::TokenTarget,
+    checks::{TokenTarget, revocation_check::login_time},
     grants::border_redemption::Grant,
     issue::IssueContext,
     party::Identity,
     seal::{
-        ANCESTORS_MAX, Ancestor, ClientReference, DigestKey, RuleReference, SealKeys,
+        ANCESTORS_MAX, Ancestor, ClientReference, DigestKey, LoginTime, RuleReference, SealKeys,
         SessionDigest, SubjectDigest, TokenName, Trailer,
     },
     token::RegionalToken,
@@ -57,7 +57,8 @@ pub(crate) fn of_login(
         }
     };
     let others = numbers(context, others).chain(there);
-    of_resident(context, subject.map(Identity::of), login.into_iter().collect(), rule, others)
+    let subject = subject.map(|it| (Identity::of(it), login_time(it, context.now)));
+    of_resident(context, subject, login.into_iter().collect(), rule, others)
 }
 
 /// Returns the sealed data of a token that is issued for a token of this region, which becomes an
@@ -76,6 +77,7 @@ pub(crate) fn of_call(
     let parent = Ancestor { region, status: parent.status(), client: trailer.client };
     let ancestors = std::iter::once(parent).chain(trailer.ancestors.items().iter().copied());
     let ancestors: Vec<Ancestor> = ancestors.collect();
+    let subject = subject.map(|subject| (subject, trailer.login));
     match target {
         TokenTarget::Resource(_) if trailer.rule.is_some() => {
             // Only the home region can compute digests for other regions.
@@ -109,7 +111,7 @@ fn numbers(context: &IssueContext<'_>, regions: &[RegionId]) -> impl Iterator<It
 /// is the transfer rule, if the user leaves the region.
 fn of_resident(
     context: &IssueContext<'_>,
-    subject: Option<Identity<'_>>,
+    subject: Option<(Identity<'_>, LoginTime)>,
     ancestors: Vec<Ancestor>,
     rule: Option<RuleReference>,
     others: impl IntoIterator<Item = RegionNumber>,
@@ -119,7 +121,7 @@ fn of_resident(
     let ancestors = List::new(ancestors).map_err(|_| refusal::CHAIN_TOO_LONG)?;
     let (_, key) = keys.digest.newest();
     let trailer = |reader: RegionNumber| {
-        let digests = subject.map(|subject| digests(key, reader, &subject));
+        let digests = subject.map(|(subject, _)| digests(key, reader, &subject));
         Trailer {
             position,
             home: Some(home),
@@ -132,7 +134,8 @@ fn of_resident(
         }
     };
     let others = others.into_iter().map(|number| (number, trailer(number))).collect();
-    sealed(context, trailer(home), &others)
+    let login = subject.map(|(_, login)| login).unwrap_or_default();
+    sealed(context, Trailer { login, ..trailer(home) }, &others)
 }
 
 /// Returns the sealed data of a token that is issued for a border grant: the digests from the

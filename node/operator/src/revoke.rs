@@ -215,7 +215,7 @@ fn to_target(target: RevocationTarget<'_>) -> Option<Target> {
         RevocationTarget::Subject(subject) => Target::Subject(party(subject)),
         RevocationTarget::TokenText(text) => Target::Token(text.to_owned()),
         RevocationTarget::LoggedOut(..)
-        | RevocationTarget::LoggedOutPerson(_)
+        | RevocationTarget::LoggedOutPerson(..)
         | RevocationTarget::Login(_)
         | RevocationTarget::Token(_) => return None,
     })

@@ -125,10 +125,10 @@ mod long {
         let mut world = World::form_product();
         let node = world.lab.addresses(0);
         let issued = world.exchange(0, "ada");
-        let refused = post_logout(&world, &logout(&world, 0, &json!({"jti": null})));
+        let refused = post_logout(&world, &logout(&world, 0, &json!({"aud": "other"})));
         assert_eq!((refused.status, refused.error_id()), (400, "logout_token_unacceptable"));
         assert!(world.is_active(0, &issued));
-        let shows_fault = || node.readiness().body.contains("`jti` is missing");
+        let shows_fault = || node.readiness().body.contains("`aud` is not in");
         assert!(shows_fault());
         assert_eq!(node.readiness().status, 200);
         assert_eq!(post_logout(&world, &logout(&world, 0, &json!({}))).status, 200);
@@ -150,7 +150,7 @@ mod long {
 
     /// Many providers do not send a logout again after 400.
     #[test]
-    fn a_logout_at_a_node_whose_clock_is_wrong_is_to_be_sent_again() {
+    fn a_logout_at_a_node_whose_clock_is_wrong_ends_its_session() {
         let mut world = World::form_product();
         world.lab.kill(0);
         clocks::give(&mut world.lab, 0, "+0s");
@@ -161,10 +161,8 @@ mod long {
             world.try_exchange(0, "grace", 60).error_id() == "clock_apart"
         });
         let token = logout(&world, 0, &json!({}));
-        let refused = post_logout(&world, &token);
-        assert_eq!((refused.status, refused.error_id()), (503, "clock_apart"));
-        clocks::set(&world.lab, 0, "+0s");
         assert_eq!(post_logout(&world, &token).status, 200);
+        clocks::set(&world.lab, 0, "+0s");
         assert!(!world.is_active(0, &issued));
         world.lab.finish();
     }

@@ -13,7 +13,7 @@ from region import Region
 CLIENT, SECRET = "gateway", "secret-of-the-gateway"
 # Some providers do not decode such characters in the header `Authorization`.
 REGION_CLIENT, REGION_SECRET = "region", "secret+of/the=region"
-# After a logout, the region refuses the user for a minute if the provider's tokens do not tell the time of the login.
+# After a logout, the region refuses a new login of the user for a few seconds.
 USERS = ("mina", "noah")
 PASSWORD = "a long password of both users"
 

@@ -4,17 +4,18 @@
 use exequatur_core::{
     refusal::{self, Hint, Refusal},
     region::RegionNumber,
-    time::Ttl,
+    time::{Ttl, UnixTime},
 };
 use exequatur_policy::{client::ClientId, region_policy::RegionPolicy};
 use exequatur_verify::jose::numeric_date;
+use serde_json::Value;
 
 use crate::{
     grants::Crossing,
     issue::IssueContext,
     party::Identity,
     revocation::{Login, RevocationStatus},
-    seal::{Ancestor, RuleReference},
+    seal::{Ancestor, LoginTime, RuleReference},
     sealing::digests,
     token::RegionalToken,
     verified::Admitted,
@@ -106,19 +107,9 @@ pub(crate) fn check_border(
 
 /// Returns the revocation status of a party's login, under every version of the digest key.
 fn login(context: &IssueContext<'_>, here: RegionNumber, party: &Admitted<'_>) -> RevocationStatus {
-    let time = |name| party.token.claims().members().get(name).and_then(numeric_date);
-    let is_timed = party.token.claims().members().get("auth_time").is_some_and(|it| !it.is_null());
-    let untimed = !is_timed && party.session().is_none();
-    // If the token does not state the time of the login, its age is used instead. A time that is
-    // required or stated, but cannot be read, counts as older than every cut-off.
-    let authenticated = if is_timed || party.upstream.requires_login_time() {
-        let latest = context.now.plus(UNTIMED_SLACK);
-        time("auth_time").filter(|time| *time <= latest)
-    } else {
-        time("iat")
-    };
-    let authenticated = authenticated.unwrap_or_default();
-    let identity = Identity::of(party);
+    let (identity, time) = (Identity::of(party), login_time(party, context.now));
+    let authenticated = UnixTime::from_seconds(time.seconds.into());
+    let untimed = claim(party, "auth_time").is_none() && identity.session.is_none();
     let asked = context.sealing.keys.digest.all().map(|key| {
         let (subject, session) = digests(key, here, &identity);
         let login = Login {
@@ -127,8 +118,25 @@ fn login(context: &IssueContext<'_>, here: RegionNumber, party: &Admitted<'_>) -
             names_session: identity.session.is_some(),
             authenticated,
             clock_slack: if untimed { UNTIMED_SLACK } else { party.upstream.clock_slack },
+            time,
         };
         context.revocations.login(&login, context.now)
     });
     asked.max().unwrap_or(RevocationStatus::Free)
+}
+
+/// Returns the time of a party's login. If the token does not state it, the token's age is used
+/// instead. A time that is required or stated, but is unreadable or in the future, counts as older
+/// than every logout and cut-off.
+pub(crate) fn login_time(party: &Admitted<'_>, now: UnixTime) -> LoginTime {
+    let stated = claim(party, "auth_time");
+    let is_required = party.upstream.requires_login_time();
+    let time = stated.or_else(|| claim(party, "iat").filter(|_| !is_required));
+    let time = time.and_then(numeric_date).filter(|at| *at <= now.plus(party.upstream.clock_slack));
+    let seconds = time.and_then(|at| at.seconds().try_into().ok()).unwrap_or_default();
+    LoginTime { seconds, dates_session: stated.is_some() || party.session().is_none() }
+}
+
+fn claim<'p>(party: &'p Admitted<'_>, name: &str) -> Option<&'p Value> {
+    party.token.claims().members().get(name).filter(|value| !value.is_null())
 }

@@ -3,6 +3,7 @@
 mod clock_bounds;
 mod delivery_outcome;
 mod lists;
+mod logout_retention;
 mod news;
 mod order;
 mod pending;
@@ -14,6 +15,7 @@ mod view;
 pub use clock_bounds::{past, present};
 pub use delivery_outcome::DeliveryOutcome;
 pub use lists::{ListStamp, ListView};
+pub(crate) use logout_retention::logout_reach;
 pub use news::{News, reference_key, search_keys};
 pub use order::{
     BLOCK_MAX, OrderError, RevocationMode, RevocationTarget, RevokedParty, SESSION_CUTOFF_LIFETIME,

@@ -23,7 +23,10 @@ use exequatur_policy::{
 };
 use exequatur_verify::status_list::{ListId, StatusReference};
 
-use super::{PERSON_CUTOFF_LIFETIME, Revocation, Unrevocable};
+use super::{
+    PERSON_CUTOFF_LIFETIME, Revocation, Unrevocable,
+    logout_retention::{TOKEN_LIFETIME_MAX, hours},
+};
 use crate::{
     seal::{DigestKey, SealKeys},
     token::RegionalToken,
@@ -38,8 +41,6 @@ pub const SESSION_CUTOFF_LIFETIME: Ttl = Ttl::from_seconds(60 * 24 * 3_600);
 pub const TOKENS_CUTOFF_LIFETIME: Ttl = Ttl::from_seconds(24 * 3_600);
 /// Minimum retention time of a lift. The cut-off that remains after it has its own retention time.
 const LIFT_LIFETIME: Ttl = Ttl::from_seconds(3_600);
-/// Maximum lifetime of a token of any region.
-const TOKEN_LIFETIME_MAX: Ttl = Ttl::from_seconds(3_600);
 /// The number of hours for which a revocation is kept for another region. Its tokens for a user
 /// live for an hour after a border grant, which lives for a minute.
 const ABROAD_HOURS: u8 = 2;
@@ -63,10 +64,10 @@ pub enum RevocationTarget<'a> {
     Session(RevokedParty<'a>),
     /// A login session whose end the provider has reported. The provider issues no more tokens for
     /// it except for offline access. If the provider also names the person by this subject, their
-    /// logins without a named session end as well.
-    LoggedOut(RevokedParty<'a>, Option<&'a str>),
-    /// A person whose every login session the provider has ended.
-    LoggedOutPerson(RevokedParty<'a>),
+    /// logins without a named session end as well. Logins after this time do not.
+    LoggedOut(RevokedParty<'a>, Option<&'a str>, UnixTime),
+    /// A person whose every login session the provider has ended at this time.
+    LoggedOutPerson(RevokedParty<'a>, UnixTime),
     /// A person or a service of a provider.
     Subject(RevokedParty<'a>),
     /// A token of the region.
@@ -143,7 +144,7 @@ impl RevocationTarget<'_> {
             Self::Region(_) => "region",
             Self::Rule(_) => "rule",
             Self::LoggedOut(..) | Self::Session(_) => "session",
-            Self::LoggedOutPerson(_) | Self::Subject(_) => "subject",
+            Self::LoggedOutPerson(..) | Self::Subject(_) => "subject",
             Self::Token(_) | Self::TokenText(_) => "token",
         }
     }
@@ -151,8 +152,8 @@ impl RevocationTarget<'_> {
     /// Returns the subject or session, if the target is one.
     #[must_use]
     pub const fn party(&self) -> Option<RevokedParty<'_>> {
-        if let Self::LoggedOut(party, _)
-        | Self::LoggedOutPerson(party)
+        if let Self::LoggedOut(party, ..)
+        | Self::LoggedOutPerson(party, _)
         | Self::Session(party)
         | Self::Subject(party) = self
         {
@@ -171,7 +172,7 @@ impl RevocationTarget<'_> {
             Self::List(list) => Some(list.to_string()),
             Self::Token(token) => Some(token.token_id().to_owned()),
             Self::LoggedOut(..)
-            | Self::LoggedOutPerson(_)
+            | Self::LoggedOutPerson(..)
             | Self::Login(_)
             | Self::Session(_)
             | Self::Subject(_)
@@ -200,7 +201,7 @@ pub fn order(
             | RevocationTarget::List(_)
             | RevocationTarget::Login(_)
             | RevocationTarget::LoggedOut(..)
-            | RevocationTarget::LoggedOutPerson(_)
+            | RevocationTarget::LoggedOutPerson(..)
     );
     if cutoff_only && mode != RevocationMode::Cutoff {
         return Err(OrderError::NotBlockable);
@@ -240,8 +241,8 @@ pub fn order(
             };
             users.revoked(mode, PERSON_CUTOFF_LIFETIME, of)
         }
-        RevocationTarget::LoggedOut(party, person) => users.session_ended(party, person)?,
-        RevocationTarget::LoggedOutPerson(party) => users.person_logged_out(party)?,
+        RevocationTarget::LoggedOut(party, person, at) => users.session_ended(party, person, at)?,
+        RevocationTarget::LoggedOutPerson(party, at) => users.person_logged_out(party, at)?,
         // These are revoked by other commands, which are signed.
         RevocationTarget::Key(..) | RevocationTarget::Region(_) => {
             return Err(OrderError::UnknownRegion);
@@ -319,7 +320,7 @@ impl Users<'_> {
         let others = policy.region_numbers.values().filter(|reader| **reader != owner);
         let of = |reader: &RegionNumber| {
             let targets = keys.digest.in_use().map(|key| target(*reader, key));
-            targets.map(|target| self.ended(target, ABROAD_HOURS)).collect::<Vec<_>>()
+            targets.map(|target| self.ended(target, self.now, ABROAD_HOURS)).collect::<Vec<_>>()
         };
         others.flat_map(of).collect()
     }
@@ -329,46 +330,55 @@ impl Users<'_> {
         &self,
         party: RevokedParty<'_>,
         person: Option<&str>,
+        at: UnixTime,
     ) -> Result<Vec<Revoke>, OrderError> {
         let upstream = upstream(self.policy, party).ok_or(OrderError::UnknownUpstream)?;
         let ended = session(self.policy, party)?;
         let of = |reader, key: &DigestKey| key.session(reader, &ended).target();
-        let mut revocations = self.logged_out(self.login_lifetime(upstream), of);
+        let kept = self.login_lifetime(upstream);
+        // If the ledger cannot keep so early a time, a later one affects only the same session.
+        let earliest = self.now.plus(kept).minus(logout_lifetime(LOGOUT_HOURS_MAX));
+        let mut revocations = self.logged_out(at.max(earliest.min(self.now)), kept, of);
         let Some(value) = person.filter(|_| !names_every_session(upstream)) else {
             return Ok(revocations);
         };
         let person = subject(self.policy, RevokedParty { value, ..party })?;
         // Logins are stored only if they name a session, so this need only outlive tokens.
         let kept = upstream.lifetime_max.max(TOKEN_LIFETIME_MAX);
-        if hours(kept).is_some() {
+        if hours(at, self.now, kept).is_some() {
             let of = |reader, key: &DigestKey| key.unnamed_session(reader, &person).target();
-            revocations.extend(self.logged_out(kept, of));
+            revocations.extend(self.logged_out(at, kept, of));
         } else {
-            revocations.extend(self.person_logged_out(RevokedParty { value, ..party })?);
+            revocations.extend(self.person_logged_out(RevokedParty { value, ..party }, at)?);
         }
         Ok(revocations)
     }
 
     /// Returns the revocations after the provider has ended all sessions of a person.
-    fn person_logged_out(&self, party: RevokedParty<'_>) -> Result<Vec<Revoke>, OrderError> {
+    fn person_logged_out(
+        &self,
+        party: RevokedParty<'_>,
+        at: UnixTime,
+    ) -> Result<Vec<Revoke>, OrderError> {
         let upstream = upstream(self.policy, party).ok_or(OrderError::UnknownUpstream)?;
         let person = subject(self.policy, party)?;
         let kept = self.login_lifetime(upstream);
         // The time of a cut-off follows from its retention time.
-        let kept = if hours(kept).is_some() { kept } else { PERSON_CUTOFF_LIFETIME };
-        Ok(self.logged_out(kept, |reader, key| key.subject(reader, &person).target()))
+        let kept = if hours(at, self.now, kept).is_some() { kept } else { PERSON_CUTOFF_LIFETIME };
+        Ok(self.logged_out(at, kept, |reader, key| key.subject(reader, &person).target()))
     }
 
     fn logged_out(
         &self,
+        at: UnixTime,
         kept: Ttl,
         target: impl Fn(RegionNumber, &DigestKey) -> Target,
     ) -> Vec<Revoke> {
         let Self { keys, owner, now, .. } = *self;
         let own = keys.digest.in_use().map(|key| target(owner, key));
-        let revocation = |target| match hours(kept) {
-            Some(hours) => self.ended(target, hours),
-            None => cutoff(owner, target, now.plus(kept)),
+        let revocation = |target| match hours(at, now, kept) {
+            Some(hours) => self.ended(target, at, hours),
+            None => cutoff(owner, target, at.plus(kept)),
         };
         let mut revocations: Vec<Revoke> = own.map(revocation).collect();
         // A stand-in cannot find the tokens that the home region issued before.
@@ -378,8 +388,8 @@ impl Users<'_> {
         revocations
     }
 
-    fn ended(&self, target: Target, hours: u8) -> Revoke {
-        let expires_at = self.now.plus(logout_lifetime(hours));
+    fn ended(&self, target: Target, at: UnixTime, hours: u8) -> Revoke {
+        let expires_at = at.plus(logout_lifetime(hours));
         Revoke { owner: self.owner, target, mode: Mode::Logout(hours), expires_at }
     }
 
@@ -396,12 +406,6 @@ impl Users<'_> {
     fn is_stand_in(&self) -> bool {
         self.keys.region != self.owner
     }
-}
-
-/// Returns the time in whole hours, or `None` if the ledger does not keep a logout for so long.
-fn hours(kept: Ttl) -> Option<u8> {
-    let hours = u8::try_from(kept.seconds().div_ceil(3_600)).ok()?;
-    (hours <= LOGOUT_HOURS_MAX).then_some(hours)
 }
 
 /// Returns whether the region accepts only tokens of the provider that name their session.

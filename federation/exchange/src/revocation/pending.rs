@@ -160,21 +160,20 @@ impl PendingRevocations {
             || own.into_iter().chain(ancestors).any(|(owner, status)| {
                 self.any(owner, Target::List(status.list), |mark| mark.covers(token.position))
             })
-            || token
-                .targets()
-                .any(|(owner, target)| self.any(owner, target, |mark| mark.covers(token.position)))
+            || token.targets().any(|(owner, target)| {
+                let is_spared = |mark: &Mark| {
+                    matches!(mark.mode, Mode::Logout(_))
+                        && !token.login.is_logged_out(&target, ended_at(mark.mode, mark.expires_at))
+                };
+                self.any(owner, target, |mark| mark.covers(token.position) && !is_spared(mark))
+            })
     }
 
     pub(super) fn login(&self, login: &Login, now: UnixTime) -> RevocationStatus {
-        let subject = login.subject.map_or(RevocationStatus::Free, |(owner, digest)| {
-            self.status_of(owner, Target::Subject(digest), now, |ended_at| {
-                login.is_before(ended_at)
-            })
-        });
-        let session = login.session.map_or(RevocationStatus::Free, |(owner, digest)| {
-            self.status_of(owner, Target::Session(digest), now, |ended_at| login.is_over(ended_at))
-        });
-        subject.max(session)
+        let status = |(owner, target)| {
+            self.status_of(owner, target, now, |mode, at| login.is_over(&target, mode, at))
+        };
+        login.targets().map(status).max().unwrap_or(RevocationStatus::Free)
     }
 
     /// Returns the revocation status of a target for which a token is requested. `logged_out`
@@ -184,12 +183,14 @@ impl PendingRevocations {
         owner: RegionNumber,
         target: Target,
         now: UnixTime,
-        logged_out: impl Fn(UnixTime) -> bool,
+        logged_out: impl Fn(Mode, UnixTime) -> bool,
     ) -> RevocationStatus {
         let of = |mark: &Mark| match mark {
             mark if mark.is_undecided() => RevocationStatus::Undecided,
             mark if mark.blocks(now) => RevocationStatus::Blocked,
-            mark if logged_out(ended_at(mark.mode, mark.expires_at)) => RevocationStatus::LoggedOut,
+            mark if logged_out(mark.mode, ended_at(mark.mode, mark.expires_at)) => {
+                RevocationStatus::LoggedOut
+            }
             _ => RevocationStatus::Free,
         };
         let marks = self.cuts.get(&CutKey::new(owner, target)).into_iter().flatten();

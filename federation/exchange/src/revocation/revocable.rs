@@ -8,7 +8,7 @@ use exequatur_core::{
 use exequatur_ledger::{LedgerPosition, Mode, Target, logout_lifetime};
 use exequatur_verify::status_list::StatusReference;
 
-use crate::seal::{Ancestor, ClientReference, Trailer};
+use crate::seal::{Ancestor, ClientReference, LoginTime, Trailer};
 
 /// Retention time of an operator's cut-off of a person, in which older logins are recognised. It is
 /// the longest retention time of the ledger, less one hour by which the ledger's time may be behind.
@@ -37,6 +37,8 @@ pub struct Revocable<'a> {
     pub subject: Option<OwnedDigest>,
     /// The digest of the login session that the home region made for this reader.
     pub session: Option<OwnedDigest>,
+    /// The time of the login. An earlier logout does not cover the token.
+    pub login: LoginTime,
     /// The transfer rule under which the token was issued: the region that made the rule, and its
     /// number.
     pub rule: Option<(RegionNumber, u32)>,
@@ -57,6 +59,7 @@ impl<'a> Revocable<'a> {
             client: None,
             subject: None,
             session: None,
+            login: LoginTime { seconds: 0, dates_session: false },
             rule: None,
             onward_rule: None,
             ancestors: &[],
@@ -74,6 +77,7 @@ impl<'a> Revocable<'a> {
             client: registered(trailer.client),
             subject: owned(trailer.subject.map(|digest| digest.fixed())),
             session: owned(trailer.session.map(|digest| digest.fixed())),
+            login: trailer.login,
             rule: trailer.rule.map(|rule| (rule.region, rule.number)),
             onward_rule: trailer.onward_rule.map(|rule| (rule.region, rule.number)),
             ancestors: trailer.ancestors.items(),
@@ -114,6 +118,8 @@ pub struct Login {
     pub authenticated: UnixTime,
     /// Maximum time that the provider's clock may be ahead of the federation's.
     pub clock_slack: Ttl,
+    /// The time of the login for logouts. The provider dates them too, so they need no slack.
+    pub time: LoginTime,
 }
 
 /// The effect of revocations on a requested token.
@@ -141,15 +147,23 @@ pub const fn ended_at(mode: Mode, expires_at: UnixTime) -> UnixTime {
 }
 
 impl Login {
-    /// Returns whether the login is over if the logins of its person ended at this time.
-    pub(crate) fn is_before(&self, ended_at: UnixTime) -> bool {
-        self.authenticated <= ended_at.plus(self.clock_slack)
+    /// Returns the person and the session.
+    pub(super) fn targets(&self) -> impl Iterator<Item = (RegionNumber, Target)> {
+        let subject = self.subject.map(|(owner, digest)| (owner, Target::Subject(digest)));
+        let session = self.session.map(|(owner, digest)| (owner, Target::Session(digest)));
+        subject.into_iter().chain(session)
     }
 
-    /// Returns whether the login is over if its session ended at this time. A named session ends
-    /// permanently. Without a name, only the time distinguishes an old login from a new one.
-    #[must_use]
-    pub fn is_over(&self, ended_at: UnixTime) -> bool {
-        self.names_session || self.is_before(ended_at)
+    /// Returns whether a revocation of one of the [targets](Self::targets) at this time ends the
+    /// login. The cut-off of a named session is permanent. Without a name, only the time
+    /// distinguishes an old login from a new one.
+    pub(super) fn is_over(&self, target: &Target, mode: Mode, ended_at: UnixTime) -> bool {
+        match mode {
+            Mode::Logout(_) => self.time.is_logged_out(target, ended_at),
+            Mode::Cutoff | Mode::Block(_) | Mode::Lift(_) => {
+                (self.names_session && matches!(target, Target::Session(_)))
+                    || self.authenticated <= ended_at.plus(self.clock_slack)
+            }
+        }
     }
 }

@@ -67,7 +67,7 @@ impl RevocationView {
         let mut references = std::iter::once((issuer, token.status)).chain(ancestors);
         references.any(|(owner, status)| self.covers_reference(owner, status, token.position))
             || token.targets().any(|(owner, target)| {
-                self.covers_target(owner, &target, token.position)
+                self.covers_target(owner, &target, token)
                     || self.cut(owner, &target).is_some_and(|cut| is_blocked(cut, now))
             })
     }
@@ -84,7 +84,7 @@ impl RevocationView {
         !has_entry
             && token.targets().any(|(owner, target)| {
                 matches!(target, Target::Session(_) | Target::Subject(_))
-                    && self.covers_target(owner, &target, token.position)
+                    && self.covers_target(owner, &target, token)
             })
     }
 
@@ -113,17 +113,10 @@ impl RevocationView {
     #[must_use]
     pub fn login(&self, login: &Login, now: UnixTime) -> RevocationStatus {
         let local = self.local.login(login, now).max(self.overlay.login(login, now));
-        let subject = login.subject.map_or(RevocationStatus::Free, |(owner, digest)| {
-            self.agreed_status(owner, Target::Subject(digest), now, |ended_at| {
-                login.is_before(ended_at)
-            })
-        });
-        let session = login.session.map_or(RevocationStatus::Free, |(owner, digest)| {
-            self.agreed_status(owner, Target::Session(digest), now, |ended_at| {
-                login.is_over(ended_at)
-            })
-        });
-        local.max(subject).max(session)
+        let status = |(owner, target)| {
+            self.agreed_status(owner, target, now, |mode, at| login.is_over(&target, mode, at))
+        };
+        login.targets().map(status).fold(local, RevocationStatus::max)
     }
 
     /// Returns the revocation status of the login behind a token, for further tokens. It is the
@@ -134,7 +127,7 @@ impl RevocationView {
         let session = token.session.map(|(owner, digest)| (owner, Target::Session(digest)));
         let status = |(owner, target): (RegionNumber, Target)| {
             let status = self.target(owner, target, now);
-            if self.covers_target(owner, &target, token.position) {
+            if self.covers_target(owner, &target, token) {
                 status.max(RevocationStatus::LoggedOut)
             } else {
                 status
@@ -288,14 +281,12 @@ impl RevocationView {
         self.agreed.owners.get(&owner)?.cut(target)
     }
 
-    fn covers_target(
-        &self,
-        owner: RegionNumber,
-        target: &Target,
-        position: LedgerPosition,
-    ) -> bool {
-        self.cut(owner, target).is_some_and(|cut| cut.covers(position))
-            || self.ended_login(owner, target).is_some_and(|ended| ended.covers(position))
+    fn covers_target(&self, owner: RegionNumber, target: &Target, token: &Revocable<'_>) -> bool {
+        let is_ended = |ended: EndedLogin| {
+            ended.covers(token.position) && token.login.is_logged_out(target, ended.ended_at)
+        };
+        self.cut(owner, target).is_some_and(|cut| cut.covers(token.position))
+            || self.ended_login(owner, target).is_some_and(is_ended)
     }
 
     fn ended_login(&self, owner: RegionNumber, target: &Target) -> Option<EndedLogin> {
@@ -305,9 +296,9 @@ impl RevocationView {
     fn target(&self, owner: RegionNumber, target: Target, now: UnixTime) -> RevocationStatus {
         let [local, overlay] = [&self.local, &self.overlay].map(|pending| {
             // A cut-off does not affect later tokens.
-            pending.status_of(owner, target, now, |_| false)
+            pending.status_of(owner, target, now, |_, _| false)
         });
-        local.max(overlay).max(self.agreed_status(owner, target, now, |_| false))
+        local.max(overlay).max(self.agreed_status(owner, target, now, |_, _| false))
     }
 
     fn agreed_status(
@@ -315,15 +306,16 @@ impl RevocationView {
         owner: RegionNumber,
         target: Target,
         now: UnixTime,
-        logged_out: impl Fn(UnixTime) -> bool,
+        logged_out: impl Fn(Mode, UnixTime) -> bool,
     ) -> RevocationStatus {
         let cut = self.cut(owner, &target);
         if cut.is_some_and(|cut| is_blocked(cut, now)) {
             return RevocationStatus::Blocked;
         }
-        let cut = cut.map(|cut| ended_at(Mode::Cutoff, cut.expires_at));
-        let ended = self.ended_login(owner, &target).map(|ended| ended.ended_at);
-        if cut.into_iter().chain(ended).any(logged_out) {
+        let cut = cut.map(|cut| (Mode::Cutoff, ended_at(Mode::Cutoff, cut.expires_at)));
+        // The time for which a logout is kept does not matter here.
+        let ended = self.ended_login(owner, &target).map(|it| (Mode::Logout(1), it.ended_at));
+        if cut.into_iter().chain(ended).any(|(mode, at)| logged_out(mode, at)) {
             RevocationStatus::LoggedOut
         } else {
             RevocationStatus::Free

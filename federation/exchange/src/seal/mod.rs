@@ -26,5 +26,5 @@ pub use keys::{SEALED_CLAIM, SEALED_READER_BYTES, SealError, SealKeys, Versions}
 pub use open_error::UnsealError;
 pub use row::{RowKey, RowMac};
 pub use trailer::{
-    ANCESTORS_MAX, Ancestor, ClientReference, RuleReference, TRAILER_BYTES, Trailer,
+    ANCESTORS_MAX, Ancestor, ClientReference, LoginTime, RuleReference, TRAILER_BYTES, Trailer,
 };

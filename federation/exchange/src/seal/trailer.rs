@@ -5,8 +5,9 @@ use std::fmt;
 use exequatur_core::{
     fixed::{Fixed, List},
     region::RegionNumber,
+    time::UnixTime,
 };
-use exequatur_ledger::LedgerPosition;
+use exequatur_ledger::{LedgerPosition, Target};
 use exequatur_verify::status_list::{LIST_SIZE, ListId, StatusReference};
 
 use super::{SessionDigest, SubjectDigest};
@@ -18,11 +19,12 @@ pub const ANCESTORS_MAX: usize = 6;
 pub const TRAILER_BYTES: usize = FIXED_BYTES + ANCESTORS_MAX * ANCESTOR_BYTES;
 
 /// Length of all fields before the ancestors.
-const FIXED_BYTES: usize = 66;
+const FIXED_BYTES: usize = 70;
 const ANCESTOR_BYTES: usize = 20;
 
 const HAS_SUBJECT: u8 = 1;
 const HAS_SESSION: u8 = 2;
+const DATES_SESSION: u8 = 4;
 
 /// The data that decides whether a token is revoked, readable by regions only. It is pseudonymous,
 /// and is never logged, returned or printed.
@@ -38,6 +40,8 @@ pub struct Trailer {
     /// The digest of the login session for the reader. If the global issuer names no session, it
     /// stands for all such logins of the person. `None` for a service without a session.
     pub session: Option<SessionDigest>,
+    /// The time of the login. Only the issuing region gets it, and only for its own users.
+    pub login: LoginTime,
     /// The client that got the token.
     pub client: ClientReference,
     /// The transfer rule under which the subject left its home region.
@@ -47,6 +51,25 @@ pub struct Trailer {
     /// The tokens that this one was derived from, the latest first. If one of them or its client is
     /// revoked, so is this token.
     pub ancestors: List<Ancestor, ANCESTORS_MAX>,
+}
+
+/// The time of a login by its provider's clock. A logout ends only the logins up to its own time.
+/// Every logout ends a login with the default value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LoginTime {
+    /// `auth_time` of the global token, or else its `iat`, in seconds since 1970.
+    pub seconds: u32,
+    /// False if the global token names a session, but not the time of the login. It may be a renewed
+    /// one, so it ends with that session whenever it was issued.
+    pub dates_session: bool,
+}
+
+impl LoginTime {
+    /// Returns whether the logout of a person or session at this time ends the login.
+    pub(crate) fn is_logged_out(self, target: &Target, at: UnixTime) -> bool {
+        u64::from(self.seconds) <= at.seconds()
+            || (matches!(target, Target::Session(_)) && !self.dates_session)
+    }
 }
 
 /// A client, by its number in the region where it is registered.
@@ -86,6 +109,7 @@ impl Trailer {
     pub fn to_bytes(&self) -> [u8; TRAILER_BYTES] {
         let mut writer = Writer { bytes: [0; TRAILER_BYTES], at: 0 };
         let flags = self.subject.map_or(0, |_| HAS_SUBJECT);
+        let flags = flags | if self.login.dates_session { DATES_SESSION } else { 0 };
         writer.put([flags | self.session.map_or(0, |_| HAS_SESSION)]);
         // The list's type limits the number.
         writer.put([u8::try_from(self.ancestors.items().len()).unwrap_or(u8::MAX)]);
@@ -98,6 +122,7 @@ impl Trailer {
         for rule in [self.rule, self.onward_rule] {
             writer.reference(rule.map(|rule| rule.region), rule.map_or(0, |rule| rule.number));
         }
+        writer.put(self.login.seconds.to_be_bytes());
         for Ancestor { region, status, client } in self.ancestors.items() {
             writer.put(region.number().to_be_bytes());
             writer.put(status.list.bits().to_be_bytes());
@@ -122,6 +147,7 @@ impl Trailer {
         let session = SessionDigest::from_fixed(Fixed(reader.take()?));
         let client = client(&mut reader)?;
         let [rule, onward_rule] = [rule(&mut reader)?, rule(&mut reader)?];
+        let seconds = u32::from_be_bytes(reader.take()?);
         let mut ancestors = Vec::new();
         for _ in 0..count {
             ancestors.push(ancestor(&mut reader)?);
@@ -131,6 +157,7 @@ impl Trailer {
             home,
             subject: (flags & HAS_SUBJECT != 0).then_some(subject),
             session: (flags & HAS_SESSION != 0).then_some(session),
+            login: LoginTime { seconds, dates_session: flags & DATES_SESSION != 0 },
             client,
             rule,
             onward_rule,

@@ -41,6 +41,7 @@ fn full() -> Trailer {
         home: Some(region(0x0d0e)),
         subject: Some(SubjectDigest::from_fixed(Fixed([0x5a; 16]))),
         session: Some(SessionDigest::from_fixed(Fixed([0xa5; 16]))),
+        login: LoginTime { seconds: 0x2526_2728, dates_session: true },
         client: ClientReference { region: Some(region(0x1112)), number: 0x1314_1516 },
         rule: Some(RuleReference { region: region(0x1718), number: 0x191a_1b1c }),
         onward_rule: Some(RuleReference { region: region(0x1d1e), number: 0x1f20_2122 }),
@@ -215,7 +216,7 @@ fn bytes_that_no_trailer_has_are_refused() {
     // An unknown flag; ancestors without a region; digests without their flags; rules without a
     // region; data in an unused ancestor, at its beginning and its end.
     for (at, byte) in [
-        (0, 4),
+        (0, 8),
         (1, 1),
         (1, 7),
         (1, 255),
@@ -223,7 +224,7 @@ fn bytes_that_no_trailer_has_are_refused() {
         (32, 1),
         (57, 1),
         (63, 1),
-        (67, 1),
+        (71, 1),
         (TRAILER_BYTES - 1, 1),
     ] {
         assert!(with(at, byte).is_none(), "byte {at}");
@@ -232,7 +233,7 @@ fn bytes_that_no_trailer_has_are_refused() {
     more[1] += 1;
     assert!(Trailer::from_bytes(&more).is_none(), "more ancestors than fit");
     let mut beyond = full().to_bytes();
-    beyond[76..80].copy_from_slice(&LIST_SIZE.to_be_bytes());
+    beyond[80..84].copy_from_slice(&LIST_SIZE.to_be_bytes());
     assert!(Trailer::from_bytes(&beyond).is_none(), "an index after the end of its list");
 }
 
@@ -264,6 +265,7 @@ prop_compose! {
         position in any::<(u32, u64)>(),
         regions in any::<(u16, u16)>(),
         digests in any::<(Option<[u8; 16]>, Option<[u8; 16]>)>(),
+        login in any::<(u32, bool)>(),
         client in any::<u32>(),
         rule in proptest::option::of((1_u16.., any::<u32>())),
         onward_rule in proptest::option::of((1_u16.., any::<u32>())),
@@ -275,6 +277,7 @@ prop_compose! {
             home: RegionNumber::new(regions.0),
             subject: digests.0.map(|bytes| SubjectDigest::from_fixed(Fixed(bytes))),
             session: digests.1.map(|bytes| SessionDigest::from_fixed(Fixed(bytes))),
+            login: LoginTime { seconds: login.0, dates_session: login.1 },
             client: ClientReference { region: RegionNumber::new(regions.1), number: client },
             rule: rule.map(rule_of),
             onward_rule: onward_rule.map(rule_of),
@@ -299,7 +302,7 @@ proptest! {
         let claim = keys.seal(token, &trailer, &BTreeMap::new()).unwrap();
         prop_assert!(keys.open(token, Some(&claim)) == Ok(trailer));
         let length = claim[0].as_str().unwrap().len();
-        prop_assert_eq!(length, 276);
+        prop_assert_eq!(length, 282);
     }
 
     #[test]

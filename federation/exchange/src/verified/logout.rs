@@ -1,4 +1,8 @@
 //! Logout tokens of global providers (OpenID Connect Back-Channel Logout 1.0 section 2.6).
+//!
+//! A logout can only take away, and many providers send it once. So a token whose signature, audience
+//! and event fit is accepted, and its other faults are reported. It ends only the logins up to its
+//! `iat`, so neither a delay nor a repetition harms a later login.
 
 use std::fmt;
 
@@ -9,32 +13,39 @@ use exequatur_core::{
 use exequatur_policy::{
     claims::Pointer,
     region_policy::RegionPolicy,
-    trust::{TimeFault, Upstream, check_issue_time, check_times},
+    trust::{TimeFault, Upstream, check_issue_time, check_times, issued_at},
 };
 use exequatur_verify::jose::{JwsError, UnverifiedJws};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
-use super::{IssuerKeys, SUBJECT_BYTES_MAX, VerifiedToken, signed_by};
+use super::{IssuerKeys, VerifiedToken, signed_by};
 use crate::{
     authenticate::{Replay, replay_key},
     cause,
-    revocation::{RevocationTarget, RevokedParty},
+    revocation::{PERSON_CUTOFF_LIFETIME, RevocationTarget, RevokedParty, logout_reach},
 };
 
-/// Accepted `typ` values of a logout token. Older providers use the generic `JWT`, or omit `typ`.
+/// The `typ` values of a logout token. Older providers use the generic `JWT`, or omit `typ`.
 const TYPS: [&str; 2] = ["logout+jwt", "jwt"];
 /// The member of `events` that identifies a logout.
 const LOGGED_OUT: &str = "http://schemas.openid.net/event/backchannel-logout";
 /// Lifetime of a logout token without `exp`, which some providers omit. The specification
 /// recommends at most two minutes (section 4).
 const LIFETIME: Ttl = Ttl::from_seconds(120);
+/// The maximum time by which `iat` may be ahead. A later one is not believed, because the user could
+/// not log in until then.
+const AHEAD_MAX: Ttl = Ttl::from_seconds(300);
 
 /// A user who was logged out.
 pub struct Logout<'policy> {
     upstream: &'policy Upstream,
     ended: Ended,
-    /// The replay entry. The token is accepted once, so that it does not end later logins.
+    /// The time up to which logins end.
+    at: UnixTime,
+    /// The replay entry. A repeated token causes no further record and no further revocation.
     pub replay: Replay,
+    /// The faults despite which the token is accepted.
+    pub faults: Vec<LogoutFault>,
 }
 
 enum Ended {
@@ -57,9 +68,9 @@ impl<'policy> Logout<'policy> {
         };
         match &self.ended {
             Ended::Session(session, person) => {
-                RevocationTarget::LoggedOut(party(session), person.as_deref())
+                RevocationTarget::LoggedOut(party(session), person.as_deref(), self.at)
             }
-            Ended::Subject(person) => RevocationTarget::LoggedOutPerson(party(person)),
+            Ended::Subject(person) => RevocationTarget::LoggedOutPerson(party(person), self.at),
         }
     }
 
@@ -105,7 +116,7 @@ impl From<Refusal> for RefusedLogout<'_> {
     }
 }
 
-/// The fault of a logout token that a provider has signed, with the remedy. The login continues.
+/// The fault of a logout token that a provider has signed, with the remedy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum LogoutFault {
@@ -115,10 +126,12 @@ pub enum LogoutFault {
     )]
     Audience,
     #[error(
-        "`events` has no object `{LOGGED_OUT}`: configure the provider to send OpenID Connect \
+        "`events` has no member `{LOGGED_OUT}`: configure the provider to send OpenID Connect \
          back-channel logouts"
     )]
     Event,
+    #[error("the event in `events` is not a JSON object: correct it at the provider")]
+    EventValue,
     #[error(
         "it has expired: compare the provider's clock with this node's, and check how long the \
          provider takes to send it"
@@ -141,6 +154,11 @@ pub enum LogoutFault {
          raise `clock_slack` of the `[[upstream]]`"
     )]
     NotYetValid,
+    #[error(
+        "it names no session, and `iat` is so early that all tokens from before it have expired: \
+         compare the provider's clock with this node's"
+    )]
+    Outdated,
     /// The logout token is accepted, but it cannot end all tokens of its login.
     #[error(
         "it has `sid` but no `sub` that `profile` of the `[[upstream]]` reads, and other tokens of \
@@ -158,7 +176,13 @@ impl LogoutFault {
     /// Returns whether a wrong clock of this node can be the cause.
     #[must_use]
     pub const fn depends_on_clock(self) -> bool {
-        matches!(self, Self::Expired | Self::NotYetValid)
+        matches!(self, Self::Expired | Self::NotYetValid | Self::Outdated)
+    }
+
+    /// Returns whether a token with this fault is refused, so that the login continues.
+    #[must_use]
+    pub const fn is_refused(self) -> bool {
+        matches!(self, Self::Audience | Self::Event | Self::Nameless | Self::Outdated)
     }
 }
 
@@ -177,8 +201,7 @@ impl From<TimeFault> for LogoutFault {
 /// Reads a logout token.
 ///
 /// # Errors
-/// The provider's logout tokens are not accepted, or the token is invalid or names neither a
-/// subject nor a session that the provider's other tokens name.
+/// Signature, audience or event do not fit, or the token names nothing that can end.
 pub fn logged_out<'policy>(
     policy: &'policy RegionPolicy,
     read: Result<UnverifiedJws, JwsError>,
@@ -195,52 +218,84 @@ pub fn logged_out<'policy>(
     let token = signed_by(jws, upstream, keys);
     let token = token.map_err(|(_, cause)| untrusted.because(cause))?;
     let is_event = token.claims().members().contains_key("events");
-    accept(upstream, &token, now).map_err(|fault| RefusedLogout {
+    accept(upstream, &token, logout_reach(policy, upstream), now).map_err(|fault| RefusedLogout {
         refusal: refusal::LOGOUT_TOKEN_UNACCEPTABLE.because(fault.to_string()),
         fault: is_event.then_some((upstream, fault)),
     })
 }
 
-/// Checks a logout token whose signature is valid.
+/// Checks a logout token whose signature is valid. Nothing from before a logout outlives it by more
+/// than `reach`.
 fn accept<'policy>(
     upstream: &'policy Upstream,
     token: &VerifiedToken,
+    reach: Ttl,
     now: UnixTime,
 ) -> Result<Logout<'policy>, LogoutFault> {
     let payload = token.claims().members();
     let text = |name: &str| payload.get(name).and_then(Value::as_str).filter(|t| !t.is_empty());
-    if token.typ().is_some_and(|typ| !TYPS.contains(&typ)) {
-        return Err(LogoutFault::Type);
-    }
-    let happened = payload.get("events").and_then(|events| events.get(LOGGED_OUT));
-    if !happened.is_some_and(Value::is_object) {
+    let events = payload.get("events").ok_or(LogoutFault::Event)?;
+    let is_listed = events.as_array().is_some_and(|all| all.iter().any(|it| it == LOGGED_OUT));
+    if events.get(LOGGED_OUT).is_none() && !is_listed {
         return Err(LogoutFault::Event);
     }
     if !is_for_region(upstream, payload) {
         return Err(LogoutFault::Audience);
     }
-    if payload.contains_key("nonce") {
-        return Err(LogoutFault::Nonce);
-    }
-    let expires = expiry(upstream, payload, now)?;
-    let id = text("jti").ok_or(LogoutFault::Missing("jti"))?;
-    let replay = Replay {
-        key: replay_key("logout", &upstream.issuer, id),
-        expires,
-        refusal: refusal::LOGOUT_TOKEN_UNACCEPTABLE,
-    };
+    let issued = issued_at(payload).filter(|at| *at <= now.plus(AHEAD_MAX));
+    // The replay entry of such a token is gone, so it must not affect other sessions again.
+    let is_outdated = issued.is_some_and(|at| at.plus(reach) <= now);
     // `sid` and `sub` count only if the region reads the same claims from the provider's other
     // tokens. Otherwise the logout would match no token and revoke nothing, without an error.
-    let named = |name: &str| text(name).filter(|t| t.len() <= SUBJECT_BYTES_MAX).map(str::to_owned);
+    let named = |name: &str| text(name).map(str::to_owned);
     let reads = |pointers: &[Pointer], at: &str| pointers.iter().any(|p| p.as_str() == at);
     let session = named("sid").filter(|_| reads(&upstream.profile.session, "/sid"));
     let subject = named("sub").filter(|_| reads(&upstream.profile.subject, "/sub"));
     let ended = match (session, subject) {
-        (Some(session), person) => Ended::Session(session, person),
+        (Some(session), person) => Ended::Session(session, person.filter(|_| !is_outdated)),
+        (None, Some(_)) if is_outdated => return Err(LogoutFault::Outdated),
         (None, Some(person)) => Ended::Subject(person),
         (None, None) => return Err(LogoutFault::Nameless),
     };
-    Ok(Logout { upstream, ended, replay })
+    let faults = [
+        token.typ().is_some_and(|typ| !TYPS.contains(&typ)).then_some(LogoutFault::Type),
+        (!events.get(LOGGED_OUT).is_some_and(Value::is_object)).then_some(LogoutFault::EventValue),
+        payload.contains_key("nonce").then_some(LogoutFault::Nonce),
+        text("jti").is_none().then_some(LogoutFault::Missing("jti")),
+        expiry(upstream, payload, now).err(),
+    ];
+    Ok(Logout {
+        upstream,
+        ended,
+        at: issued.unwrap_or(now.plus(upstream.clock_slack)),
+        replay: replay(upstream, payload, issued.map(|_| reach), now),
+        faults: faults.into_iter().flatten().collect(),
+    })
+}
+
+/// Returns the replay entry of a logout token. `reach` is `None` if its `iat` is not believed.
+fn replay(
+    upstream: &Upstream,
+    payload: &Map<String, Value>,
+    reach: Option<Ttl>,
+    now: UnixTime,
+) -> Replay {
+    let member = |name: &str| payload.get(name).filter(|value| !value.is_null());
+    // Some providers send no `jti`, or the same one for several logouts.
+    let marks = [member("jti").or_else(|| member("exp")), member("iat")];
+    let id = json!([marks, member("sub"), member("sid")]).to_string();
+    let kept = match reach {
+        Some(reach) => Ttl::from_seconds(reach.seconds().saturating_add(AHEAD_MAX.seconds())),
+        // The next logout of the same user looks the same, and must not be taken for a repetition.
+        None if marks.iter().all(Option::is_none) => upstream.clock_slack,
+        // A repetition would end the logins up to its arrival.
+        None => PERSON_CUTOFF_LIFETIME,
+    };
+    Replay {
+        key: replay_key("logout", &upstream.issuer, &id),
+        expires: now.plus(kept),
+        refusal: refusal::LOGOUT_TOKEN_UNACCEPTABLE,
+    }
 }
 
 /// Returns whether `aud` names one of the region's clients at the provider.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::{
+    authenticate::Replay,
     revocation::{
         PendingRevocations, Revocable, RevocationMode, RevocationTarget, RevocationView,
         RevokedParty, ended_at, order,
@@ -89,7 +90,7 @@ fn a_session_that_its_provider_ended_is_remembered_as_long_as_its_tokens_may_liv
         made.iter().map(|revoke| revoke.expires_at.since(world.now)).max().unwrap()
     };
     for person in [None, Some("ada")] {
-        let kept = kept(RevocationTarget::LoggedOut(party, person));
+        let kept = kept(RevocationTarget::LoggedOut(party, person, world.now));
         assert_eq!(kept, 86_400, "global tokens are believed for a day");
     }
     assert_eq!(kept(RevocationTarget::Session(party)), 60 * 86_400, "the provider may continue it");
@@ -102,7 +103,8 @@ fn revoked(world: &World, changes: &Value, at: u64) -> Vec<Revoke> {
 
 /// Does the same in the region that has these keys.
 fn revoked_by(world: &World, seal: &SealKeys, changes: &Value, at: u64) -> Vec<Revoke> {
-    let text = signed_by(GLOBAL, &json!({"typ": "logout+jwt"}), &with(&logout(), changes));
+    let claims = with(&with(&logout(), &json!({"iat": at})), changes);
+    let text = signed_by(GLOBAL, &json!({"typ": "logout+jwt"}), &claims);
     let keys = IssuerKeys::Available(Arc::new(jwks(&[GLOBAL])));
     let read = UnverifiedJws::parse(&text);
     let logout = logged_out(&world.policy, read, Some(&keys), world.now).unwrap();
@@ -155,15 +157,24 @@ fn a_logout_ends_what_it_names_and_what_the_person_has_from_tokens_without_a_ses
 fn a_login_after_the_logout_counts_though_its_tokens_name_no_session() {
     let mut world = world();
     let timed = with(&ada(), &json!({"auth_time": NOW - 100}));
-    for (at, untimed_ends, timed_ends) in [
-        (NOW - 100, true, true),
-        (NOW - 106, true, false),
-        (NOW - 160, true, false),
-        (NOW - 161, false, false),
-    ] {
-        world.revocations = after(&revoked(&world, &json!({}), at));
+    for (iat, ends) in [(NOW - 100, true), (NOW - 101, false)] {
+        world.revocations = after(&revoked(&world, &json!({"iat": iat}), NOW));
         let refused = [ada(), timed.clone()].map(|claims| world.ask(&claims).decide().is_err());
-        assert_eq!(refused, [untimed_ends, timed_ends], "logged out at NOW - {}", NOW - at);
+        assert_eq!(refused, [ends; 2], "logged out at NOW - {}", NOW - iat);
+    }
+}
+
+/// Its logins got tokens until it arrived.
+#[test]
+fn a_late_logout_is_kept_as_long_after_its_arrival_as_a_punctual_one() {
+    let world = world();
+    for hours in [1, 23, 24, 100] {
+        let iat = NOW - hours * 3_600 - 1;
+        for revoke in revoked(&world, &json!({"iat": iat}), NOW) {
+            assert!(revoke.expires_at.since(world.now) >= 86_400, "{hours} h: {revoke:?}");
+            let is_dated = ended_at(revoke.mode, revoke.expires_at).seconds() == iat;
+            assert!(is_dated || hours >= 24 && revoke.mode == Mode::Logout(48), "{hours} h");
+        }
     }
 }
 
@@ -263,29 +274,14 @@ fn a_logout_token_that_the_provider_signed_is_refused_with_its_fault() {
     for (change, fault) in [
         (json!({"aud": "gateway"}), LogoutFault::Audience),
         (json!({"aud": null}), LogoutFault::Audience),
-        (json!({"events": {EVENT: "yes"}}), LogoutFault::Event),
+        (json!({"events": [other]}), LogoutFault::Event),
         (json!({"events": {other: {}}}), LogoutFault::Event),
-        (json!({"nonce": "n"}), LogoutFault::Nonce),
-        (json!({"iat": null}), LogoutFault::Missing("iat")),
-        (json!({"iat": "now"}), LogoutFault::Malformed),
-        (json!({"exp": "soon"}), LogoutFault::Malformed),
-        (json!({"exp": NOW}), LogoutFault::Expired),
-        (json!({"exp": NOW + 100_000}), LogoutFault::TooLong),
-        (json!({"iat": NOW + 300, "exp": NOW + 400}), LogoutFault::NotYetValid),
-        (json!({"exp": null, "iat": "now"}), LogoutFault::Malformed),
-        (json!({"exp": null, "iat": NOW - 120}), LogoutFault::Expired),
-        (json!({"exp": null, "iat": NOW + 300}), LogoutFault::NotYetValid),
-        (json!({"jti": null}), LogoutFault::Missing("jti")),
-        (json!({"jti": ""}), LogoutFault::Missing("jti")),
+        (json!({"sid": null, "iat": NOW - 48 * 3_600}), LogoutFault::Outdated),
         (json!({"sid": null, "sub": null}), LogoutFault::Nameless),
     ] {
         let refused = refused(&world, GLOBAL, &typ, &with(&logout(), &change));
         assert_eq!(refused, ("logout_token_unacceptable", Some(fault)), "{change}");
-        assert!(!fault.to_string().is_empty());
-    }
-    for typ in ["at+jwt", "id_token+jwt", "secevent+jwt"] {
-        let refused = refused(&world, GLOBAL, &json!({"typ": typ}), &logout());
-        assert_eq!(refused, ("logout_token_unacceptable", Some(LogoutFault::Type)), "{typ}");
+        assert!(fault.is_refused());
     }
     let silent = World::of(REGION, &numbered_federation());
     let refused = refused(&silent, GLOBAL, &typ, &logout());
@@ -309,22 +305,53 @@ fn other_tokens_and_forged_ones_are_refused_without_a_report() {
     }
 }
 
-/// Several providers omit `exp`, although the specification requires it.
-#[test]
-fn a_logout_token_without_an_end_counts_once_for_two_minutes() {
-    let world = world();
-    let text = |iat: u64| {
-        let claims = with(&logout(), &json!({"exp": null, "iat": iat}));
-        signed_by(GLOBAL, &json!({"typ": "logout+jwt"}), &claims)
-    };
+/// Returns the replay entry and the faults of an accepted logout token.
+fn accepted(world: &World, typ: &str, changes: &Value) -> (Replay, Vec<LogoutFault>) {
+    let text = signed_by(GLOBAL, &json!({"typ": typ}), &with(&logout(), changes));
     let keys = IssuerKeys::Available(Arc::new(jwks(&[GLOBAL])));
-    let read = |iat| {
-        let read = UnverifiedJws::parse(&text(iat));
-        logged_out(&world.policy, read, Some(&keys), world.now).unwrap().replay
-    };
-    let (oldest, newest) = (read(NOW - 119), read(NOW));
-    assert_eq!(oldest.key, newest.key, "the id is the same");
-    // The token is refused from this second on, and the entry is kept until then.
-    assert_eq!(oldest.expires, UnixTime::from_seconds(NOW + 1));
-    assert_eq!(newest.expires, UnixTime::from_seconds(NOW + 120));
+    let read = logged_out(&world.policy, UnverifiedJws::parse(&text), Some(&keys), world.now);
+    read.map(|logout| (logout.replay, logout.faults)).unwrap()
+}
+
+#[test]
+fn other_faults_of_a_logout_token_are_only_reported() {
+    let world = world();
+    for (change, fault) in [
+        (json!({"events": {EVENT: "yes"}}), LogoutFault::EventValue),
+        (json!({"nonce": "n"}), LogoutFault::Nonce),
+        (json!({"iat": null}), LogoutFault::Missing("iat")),
+        (json!({"iat": "now"}), LogoutFault::Malformed),
+        (json!({"exp": "soon"}), LogoutFault::Malformed),
+        (json!({"exp": NOW}), LogoutFault::Expired),
+        (json!({"exp": NOW + 100_000}), LogoutFault::TooLong),
+        (json!({"iat": NOW + 300, "exp": NOW + 400}), LogoutFault::NotYetValid),
+        (json!({"exp": null, "iat": NOW - 120}), LogoutFault::Expired),
+        (json!({"jti": null}), LogoutFault::Missing("jti")),
+        (json!({"jti": ""}), LogoutFault::Missing("jti")),
+    ] {
+        assert_eq!(accepted(&world, "logout+jwt", &change).1, [fault], "{change}");
+        assert!(!fault.is_refused());
+    }
+    assert_eq!(accepted(&world, "secevent+jwt", &json!({})).1, [LogoutFault::Type]);
+    // Several providers omit `exp`, although the specification requires it.
+    assert_eq!(accepted(&world, "logout+jwt", &json!({"exp": null})).1, []);
+}
+
+#[test]
+fn a_logout_token_is_remembered_while_a_repetition_could_end_another_session() {
+    let world = world();
+    let kept = |change: Value| accepted(&world, "logout+jwt", &change).0.expires.since(world.now);
+    assert!(kept(json!({"iat": NOW + 300})) >= 25 * 3_600 + 300, "then it is outdated");
+    assert!(kept(json!({"iat": null})) > 365 * 86_400);
+    let alike = json!({"iat": null, "jti": null, "exp": null});
+    assert!(kept(alike) <= 5, "the next logout looks the same");
+}
+
+#[test]
+fn a_session_of_any_length_ends() {
+    for length in [255, 256, 4_000] {
+        let session = "s".repeat(length);
+        let claims = with(&logout(), &json!({"sid": session, "sub": null}));
+        assert_eq!(ended(&world(), GLOBAL, &json!({}), &claims), Ok(("session", session)));
+    }
 }

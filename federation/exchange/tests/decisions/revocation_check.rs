@@ -73,9 +73,9 @@ const LOG_IN_AGAIN: Option<Hint> =
 fn who_logged_in_before_the_cut_off_must_do_so_again() {
     let mut world = numbered();
     let ada = person(&world, "ada");
-    // The clock of the provider may be five seconds ahead.
-    for mode in [Mode::Cutoff, Mode::Logout(9)] {
-        for (at, again) in [(NOW - 90, true), (NOW - 95, true), (NOW - 96, false)] {
+    // The clock of the provider may be five seconds ahead. It dates a logout itself.
+    for (mode, slack) in [(Mode::Cutoff, 5), (Mode::Logout(9), 0)] {
+        for (at, again) in [(NOW - 90, true), (NOW - 90 - slack, true), (NOW - 91 - slack, false)] {
             revoke(&mut world, ada, mode, at, true);
             let decided = world.ask(&logged_in()).decide();
             assert_eq!(decided.is_err(), again, "{mode:?} at NOW - {}", NOW - at);
@@ -84,6 +84,7 @@ fn who_logged_in_before_the_cut_off_must_do_so_again() {
     revoke(&mut world, ada, Mode::Cutoff, NOW, true);
     let refusal = refused(&world.ask(&logged_in()));
     assert_eq!((refusal.id.as_str(), refusal.hint), ("login_revoked", LOG_IN_AGAIN));
+    world.now = UnixTime::from_seconds(NOW + 6);
     for other in [json!({"sub": "grace"}), json!({"auth_time": NOW + 6})] {
         assert!(world.ask(&with(&logged_in(), &other)).decide().is_ok(), "{other}");
     }

@@ -9,7 +9,7 @@ use exequatur_exchange::{
         Login, News, PERSON_CUTOFF_LIFETIME, PendingRevocations, Revocable, RevocationStatus,
         RevocationView, reference_key,
     },
-    seal::{Ancestor, ClientReference},
+    seal::{Ancestor, ClientReference, LoginTime},
 };
 use exequatur_ledger::{
     BlockId, Command, LedgerPosition, Mode, Outcome, Revoke, RevokeRegion, Target, login_key,
@@ -190,6 +190,7 @@ fn login(authenticated: u64) -> Login {
         names_session: true,
         authenticated: at(authenticated),
         clock_slack: Ttl::from_seconds(5),
+        time: LoginTime { seconds: authenticated.try_into().unwrap(), dates_session: false },
     }
 }
 
@@ -234,14 +235,15 @@ fn a_logout_ends_earlier_logins_and_their_tokens() {
         let (entry, view) = (world.index - 1, view(&world, 2, &none));
         assert!(is_revoked(&view, entry - 1) && !is_revoked(&view, entry), "{target:?}");
         let status = |authenticated, names_session| {
-            let login = Login { names_session, ..login(authenticated) };
+            let mut login = Login { names_session, ..login(authenticated) };
+            login.time.dates_session = !names_session;
             view.login(&login, at(NOW + 60))
         };
         assert_eq!(status(NOW - 900, false), RevocationStatus::LoggedOut);
-        // A login counts again after the slack of the clock, and a few seconds.
-        assert_eq!(status(NOW + 5, false), RevocationStatus::LoggedOut);
-        assert_eq!(status(NOW + 10, false), RevocationStatus::Free);
-        // A named session has ended permanently.
+        // The time of the logout is rounded up by three seconds at most.
+        assert_eq!(status(NOW, false), RevocationStatus::LoggedOut);
+        assert_eq!(status(NOW + 4, false), RevocationStatus::Free);
+        // A named session without the time of its login has ended permanently.
         let named = matches!(target, Target::Session(_));
         let expected = if named { RevocationStatus::LoggedOut } else { RevocationStatus::Free };
         assert_eq!(status(NOW + 10, true), expected);

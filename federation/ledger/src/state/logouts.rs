@@ -7,7 +7,7 @@
 //! - Two logins with the same bits end together. In a table of three million, this concerns one
 //!   login in six million, whose user logs in again.
 //! - Logins that end in the same four seconds share the position of the last of these logouts that
-//!   was committed. A token that one of these users got from a new login before it ends too.
+//!   was committed, and the last of these seconds. A new login in the same seconds ends too.
 
 use std::sync::Arc;
 

@@ -11,7 +11,7 @@ use exequatur_core::{
 use exequatur_exchange::{
     audit::{AuditRecord, Event},
     revocation::{self, RevocationMode},
-    verified::{LogoutFault, Presented, RefusedLogout, logged_out, takes_logouts},
+    verified::{Logout, LogoutFault, Presented, RefusedLogout, logged_out, takes_logouts},
 };
 use exequatur_issuance::audit::{AuditItem, RecordError};
 use exequatur_ledger::Revoke;
@@ -44,14 +44,14 @@ pub(super) async fn answer(call: &Call<'_>, form: &Form) -> Result<Answer, Refus
     let presented = Presented::Read(UnverifiedJws::parse(token));
     let keys = issuer_keys(call, &presented).await?;
     let Presented::Read(read) = presented else { return Err(refusal::INTERNAL_FAULT.into()) };
-    let logout = logged_out(call.policy(), read, keys.as_ref(), call.now)
+    let present = shared.revocations.present(shared.view_age.facts().age(), call.now);
+    let logout = logged_out(call.policy(), read, keys.as_ref(), present)
         .map_err(|refused| reported(call, refused))?;
     // Until this region is asked to stand in, only the home region may end its users' logins.
     if let Some(refusal) = facade.issuance_gate.refusal_unasked() {
         return Err(refusal.into());
     }
     let named = logout.named();
-    let present = shared.revocations.present(shared.view_age.facts().age(), call.now);
     let mode = RevocationMode::Cutoff;
     let revocations = revocation::order(call.policy(), &facade.seal, named, mode, present);
     let mut revocations = revocations.map_err(|_| refusal::INTERNAL_FAULT)?;
@@ -71,11 +71,7 @@ pub(super) async fn answer(call: &Call<'_>, form: &Form) -> Result<Answer, Refus
     let forward = forward(call, onward, token, logout.replay.key);
     // Save the record first: a repeated token must not cause another proposal.
     match shared.audit.record(item.leaving(draft.rows()).once(logout.replay)).await {
-        Ok(_) if facade.logins.may_escape(&logout) => {
-            shared.refused_logouts.clear(logout.upstream());
-            shared.refused_logouts.add(logout.upstream(), LogoutFault::SessionOnly);
-        }
-        Ok(_) => shared.refused_logouts.clear(logout.upstream()),
+        Ok(_) => report_accepted(call, &logout),
         // The provider did not receive the first response, or another region did not receive the
         // token.
         Err(RecordError::Replayed { .. }) => {
@@ -113,6 +109,16 @@ async fn abroad(call: &Call<'_>, outbox: &Outbox, ended: &[Revoke]) -> Vec<Revok
         }
         Err(_late) => Vec::new(),
     }
+}
+
+/// Reports the faults of an accepted logout token in place of the provider's earlier ones.
+fn report_accepted(call: &Call<'_>, logout: &Logout<'_>) {
+    let (facade, reported) = (call.facade, &call.shared.refused_logouts);
+    reported.clear(logout.upstream());
+    let is_in_step = facade.issuance_gate.is_in_step();
+    let faults = logout.faults.iter().filter(|fault| is_in_step || !fault.depends_on_clock());
+    let may_escape = facade.logins.may_escape(logout).then_some(LogoutFault::SessionOnly);
+    faults.copied().chain(may_escape).for_each(|fault| reported.add(logout.upstream(), fault));
 }
 
 /// Returns the refusal of a logout token. Reports a fault that an operator must repair.

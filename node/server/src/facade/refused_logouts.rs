@@ -34,8 +34,10 @@ impl RefusedLogouts {
         if faults.seen.insert((issuer.to_owned(), fault), true).is_none() {
             if fault == LogoutFault::SessionOnly {
                 tracing::warn!(issuer, %fault, "accepted a logout token: the login may continue");
-            } else {
+            } else if fault.is_refused() {
                 tracing::warn!(issuer, %fault, "refused a logout token: the login continues");
+            } else {
+                tracing::warn!(issuer, %fault, "accepted a logout token despite a fault");
             }
         }
         faults.show();
@@ -55,8 +57,13 @@ impl Faults {
         let Some(condition) = &self.condition else { return };
         let current = self.seen.iter().filter(|(_, is_current)| **is_current);
         let reason = |((issuer, fault), _): (&(String, LogoutFault), &bool)| {
-            let is_accepted = *fault == LogoutFault::SessionOnly;
-            let outcome = if is_accepted { "may end nothing" } else { "are refused" };
+            let outcome = if *fault == LogoutFault::SessionOnly {
+                "may end nothing"
+            } else if fault.is_refused() {
+                "are refused"
+            } else {
+                "are accepted despite a fault"
+            };
             format!("logout tokens of {issuer} {outcome}: {fault}")
         };
         let reasons: Vec<String> = current.map(reason).collect();
@@ -89,7 +96,8 @@ mod tests {
         assert!(shown().contains("`nonce`") && shown().contains(&one.issuer), "{}", shown());
         refused.add(&one, LogoutFault::Missing("jti"));
         refused.add(&other, LogoutFault::Audience);
-        assert_eq!(shown().matches("are refused: ").count(), 3, "{}", shown());
+        assert_eq!(shown().matches("are refused: ").count(), 1, "{}", shown());
+        assert_eq!(shown().matches("despite a fault: ").count(), 2, "{}", shown());
         refused.clear(&one);
         let left = "logout tokens of https://b are refused: `aud` is not in `logout_audience`";
         assert!(shown().starts_with(left), "{}", shown());

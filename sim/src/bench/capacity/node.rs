@@ -15,7 +15,7 @@ use exequatur_exchange::{
         Login, Revocable, RevocationMode, RevocationStatus, RevocationTarget, RevocationView,
         RevokedParty, order,
     },
-    seal::{Ancestor, ClientReference, DigestKey, ReaderKey, SealKeys, Versions},
+    seal::{Ancestor, ClientReference, DigestKey, LoginTime, ReaderKey, SealKeys, Versions},
 };
 use exequatur_ledger::{
     Batch, BatchBuilder, Command, Header, Join, Ledger, Mode, Outcome, Proposal, Revoke,
@@ -102,9 +102,9 @@ impl Node {
         let party =
             |value| RevokedParty { upstream: PROVIDER, tenant: None, value, service: false };
         let target = if logout.names_session {
-            RevocationTarget::LoggedOut(party(&session), Some(user.as_str()))
+            RevocationTarget::LoggedOut(party(&session), Some(user.as_str()), now)
         } else {
-            RevocationTarget::LoggedOutPerson(party(&user))
+            RevocationTarget::LoggedOutPerson(party(&user), now)
         };
         let revocations = order(&home.policy, &home.keys, target, RevocationMode::Cutoff, now);
         let mut revocations = revocations.map_err(WorldError::prepared)?;
@@ -245,6 +245,10 @@ impl Home {
             names_session: session.is_some(),
             authenticated,
             clock_slack: Ttl::from_seconds(0),
+            time: LoginTime {
+                seconds: authenticated.seconds().try_into().unwrap_or_default(),
+                dates_session: session.is_none(),
+            },
         }
     }
 }

@@ -11,6 +11,7 @@ mod gateways;
 mod http;
 mod identity_assertions;
 mod introspection;
+mod logouts;
 mod opaque_subjects;
 mod outside_servers;
 mod requests;

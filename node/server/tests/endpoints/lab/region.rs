@@ -109,6 +109,8 @@ pub(crate) struct Variation {
     pub(crate) introspected: bool,
     /// Whether the region accepts identity assertions of the global issuer.
     pub(crate) assertions: bool,
+    /// Whether the region accepts logout tokens of the global issuer, with `aud` [`AUDIENCE`].
+    pub(crate) logouts: bool,
     /// Whether the mail service asks for RS256.
     pub(crate) rsa: bool,
     /// Whether services call each other: [`ORDERS`] calls [`INVOICES`], and that and [`STOCK`] call each other.
@@ -164,6 +166,10 @@ fn varied(variation: &Variation) -> String {
     if variation.assertions {
         let global = "issuer = \"PROVIDERS/global\"\n";
         replace(global, &format!("{global}identity_assertions = true\n"));
+    }
+    if variation.logouts {
+        let global = "issuer = \"PROVIDERS/global\"\n";
+        replace(global, &format!("{global}logout_audience = [\"{AUDIENCE}\"]\n"));
     }
     if variation.rsa {
         replace("token         = \"wrapped\"", "token = \"wrapped\"\nalgorithm = \"RS256\"");
