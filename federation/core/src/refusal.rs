@@ -345,10 +345,10 @@ catalogue! {
         "The node's revocation data is too old to use.",
         "Wait as `Retry-After` says, or ask another node of the region; `/readyz` says since when and why.";
     ISSUER_KEYS_UNAVAILABLE = "issuer_keys_unavailable", 503 TemporarilyUnavailable,
-        "The provider's keys are unavailable.",
-        "Wait as `Retry-After` says; `/readyz` names the issuer and the reason.";
+        "The provider's keys cannot be fetched now, and no known key verifies the token.",
+        "Wait as `Retry-After` says. If a fetch has failed, `/readyz` names the issuer and the reason. Otherwise the token waits for the next fetch: there is one in 30 s at most.";
     CLIENT_KEYS_UNAVAILABLE = "client_keys_unavailable", 503 TemporarilyUnavailable,
-        "The client's keys are unavailable.",
+        "The client's keys cannot be fetched now, and no known key verifies the assertion.",
         "Wait as `Retry-After` says, and check that the region can reach the URL of the client's keys.";
     ISSUER_SILENT = "issuer_silent", 503 TemporarilyUnavailable,
         "The provider does not answer the introspection of the subject token.",

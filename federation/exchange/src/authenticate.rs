@@ -20,7 +20,7 @@ use exequatur_policy::{
         KnownCertificate, SecretHash,
     },
     region_policy::RegionPolicy,
-    trust::{TimeFault, check_times, issued_at},
+    trust::{TimeFault, check_times},
 };
 use exequatur_verify::jose::{
     JwkSet, KeyId, NotVerified, UnverifiedJws, VerifiableAlgorithm, sha256,
@@ -67,10 +67,8 @@ pub enum KeySource<'policy> {
 pub struct ClaimedKey<'policy> {
     /// Where the key is published.
     pub source: KeySource<'policy>,
-    /// The `kid` of the header.
+    /// The `kid` of the header; `None` if the algorithm is not accepted, because no key helps then.
     pub kid: Option<String>,
-    /// The time of issue.
-    pub issued_at: Option<UnixTime>,
 }
 
 impl<'policy> ClaimedKey<'policy> {
@@ -85,8 +83,8 @@ impl<'policy> ClaimedKey<'policy> {
                 KeySource::Client(policy.published_keys(&client)?)
             }
         };
-        let (kid, issued_at) = (jws.kid().map(str::to_owned), issued_at(jws.payload()));
-        Some(Self { source, kid, issued_at })
+        let is_accepted = accepted_algorithms(policy, &jws).contains(&jws.claimed_algorithm());
+        Some(Self { source, kid: jws.kid().filter(|_| is_accepted).map(str::to_owned) })
     }
 }
 
@@ -95,11 +93,17 @@ impl<'policy> ClaimedKey<'policy> {
 #[must_use]
 pub fn needs_newer_keys(policy: &RegionPolicy, assertion: &str, keys: &JwkSet) -> bool {
     let Ok(jws) = UnverifiedJws::parse(assertion) else { return false };
-    let is_open = |accepted: &[VerifiableAlgorithm]| {
-        !matches!(keys.verify(&jws, accepted), Ok(_) | Err(NotVerified::Algorithm))
-    };
+    let verified = keys.verify(&jws, accepted_algorithms(policy, &jws));
+    !matches!(verified, Ok(_) | Err(NotVerified::Algorithm))
+}
+
+/// Returns the algorithms of the party that an assertion or attestation names.
+fn accepted_algorithms<'policy>(
+    policy: &'policy RegionPolicy,
+    jws: &UnverifiedJws,
+) -> &'policy [VerifiableAlgorithm] {
     if let Some(upstream) = workload::claimed_provider(policy, jws.payload()) {
-        return is_open(&upstream.algorithms);
+        return &upstream.algorithms;
     }
     let id = jws.payload().get("sub").and_then(Value::as_str).unwrap_or_default();
     let auth = policy.clients.get(&ClientId::new(id)).map(|client| &client.auth);
@@ -107,9 +111,9 @@ pub fn needs_newer_keys(policy: &RegionPolicy, assertion: &str, keys: &JwkSet) -
         ClientAuth::PrivateKeyJwt { algorithms, .. } | ClientAuth::Attested { algorithms, .. },
     ) = auth
     else {
-        return false;
+        return &[];
     };
-    is_open(algorithms)
+    algorithms
 }
 
 /// The client credentials of a request.

@@ -3,22 +3,23 @@
 
 use std::{
     mem::discriminant,
+    num::NonZeroUsize,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
 use arc_swap::ArcSwapOption;
-use exequatur_core::time::UnixTime;
 use exequatur_platform::{
     clock::Clock,
     sync::lock,
     telemetry::trace::{TraceParent, traced},
 };
-use exequatur_verify::jose::JwkSet;
+use exequatur_verify::jose::{JwkSet, sha256};
 use futures_util::{
     FutureExt as _,
     future::{BoxFuture, Shared},
 };
+use lru::LruCache;
 use tokio::sync::Notify;
 
 use super::{
@@ -31,6 +32,10 @@ use super::{
 /// node serves simultaneously, so an issuer that does not respond leaves capacity for other
 /// requests.
 pub(super) const WAITING_MAX: usize = 512;
+
+/// The maximum number of remembered key ids that an issuer does not publish: about 100 KiB. One that
+/// was forgotten waits for another fetch.
+pub(super) const UNKNOWN_KIDS_MAX: NonZeroUsize = NonZeroUsize::new(1_024).unwrap();
 
 /// The maximum ages of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,29 +89,28 @@ struct CachedKeys {
     set: Arc<JwkSet>,
     digest: [u8; 32],
     fetched_at: Duration,
-    /// The wall clock time at which the fetch of this set began.
-    requested_at: UnixTime,
+    /// The number of the fetch that returned this set, from 1.
+    fetch: u64,
 }
 
 type Outcome = Result<(), Arc<RefreshError>>;
 type Flight = Shared<BoxFuture<'static, Outcome>>;
 
-#[derive(Default)]
 struct Fetching {
     flight: Option<Flight>,
     schedule: Schedule,
+    /// The number of fetches that had begun when a key id was first seen, by its SHA-256.
+    first_seen: LruCache<[u8; 32], u64>,
 }
 
 /// The next step of a request that has no key.
 enum Turn {
-    /// Too many requests are waiting already: fail and let the client retry.
-    Crowded,
+    /// No fetch may start now, or too many requests are waiting already.
+    Denied,
     /// Another request has fetched the keys in the meantime.
     Found(Arc<JwkSet>),
     /// Wait for this fetch.
     Join(Flight),
-    /// No fetch may start now; use the outcome of the last one.
-    Last(Outcome),
 }
 
 impl Issuer {
@@ -118,7 +122,9 @@ impl Issuer {
         clock: Arc<dyn Clock>,
         begun: Arc<Notify>,
     ) -> Self {
-        let (cached, fetching) = (ArcSwapOption::empty(), Mutex::default());
+        let (schedule, first_seen) = (Schedule::default(), LruCache::sparse(UNKNOWN_KIDS_MAX));
+        let fetching = Mutex::new(Fetching { flight: None, schedule, first_seen });
+        let cached = ArcSwapOption::empty();
         Self { source, freshness, clock, begun, cached, fetching }
     }
 
@@ -133,11 +139,8 @@ impl Issuer {
         Some(Arc::clone(&cached.set))
     }
 
-    /// Returns a key set that meets the request, after at most one fetch. If the issuer has no such
-    /// keys, returns the current set.
-    ///
-    /// A set decides only about tokens that were issued before it was requested. The key of a later
-    /// token may be new.
+    /// Returns a key set that meets the request, or the current one if the token is to be refused
+    /// finally. The times in a token do not matter: a forger chooses them.
     pub(super) async fn keys(
         self: &Arc<Self>,
         request: &KeyRequest<'_>,
@@ -145,27 +148,31 @@ impl Issuer {
         if let Some(set) = self.current().filter(|set| request.is_met_by(set)) {
             return Ok(set);
         }
-        // No token is newer than its request, whatever its `iat` says.
-        let issued_at = request.issued_at.map(|at| at.min(self.clock.now()));
-        let outcome = match self.turn(request) {
-            Turn::Found(set) => return Ok(set),
-            Turn::Join(flight) => flight.await,
-            Turn::Last(outcome) => outcome,
-            Turn::Crowded => {
-                let cause = RefreshError::Pending.into();
-                return Err(Unavailable { retry_after: Duration::ZERO, cause });
+        let (arrived, first_seen) = self.arrive(request);
+        // A fetch that began before the request arrived may miss its key, so another one may follow.
+        for _ in 0..2 {
+            match self.turn(request) {
+                Turn::Denied => break,
+                Turn::Found(set) => return Ok(set),
+                // The outcome is recorded in the schedule.
+                Turn::Join(flight) => drop(flight.await),
             }
+            let cached = self.fresh();
+            let cached = cached.filter(|it| request.is_met_by(&it.set) || it.fetch > arrived);
+            if let Some(cached) = cached {
+                return Ok(Arc::clone(&cached.set));
+            }
+        }
+        let last_error = lock(&self.fetching).schedule.tally().last_error.clone();
+        let is_final = |cached: &Arc<CachedKeys>| match request.unknown_kid(&cached.set) {
+            _ if request.sender == Sender::Logout => false,
+            Some(_) => cached.fetch > first_seen,
+            None => last_error.is_none(),
         };
-        let cached = self.cached.load_full().filter(|cached| self.is_fresh(cached));
-        if let Some(cached) = cached
-            // Another fetch may have found the keys in the meantime.
-            && (request.is_met_by(&cached.set)
-                || issued_at.map_or(outcome.is_ok(), |at| at <= cached.requested_at))
-        {
+        if let Some(cached) = self.fresh().filter(is_final) {
             return Ok(Arc::clone(&cached.set));
         }
-        let cause = outcome.err().unwrap_or_else(|| RefreshError::Paused.into());
-        Err(self.unavailable(cause, request.sender))
+        Err(self.unavailable(last_error, request.sender))
     }
 
     /// Returns the time of the next background fetch.
@@ -209,13 +216,26 @@ impl Issuer {
         self.age(cached) <= self.freshness.stale_max
     }
 
+    fn fresh(&self) -> Option<Arc<CachedKeys>> {
+        self.cached.load_full().filter(|cached| self.is_fresh(cached))
+    }
+
+    /// Returns the number of fetches that have begun by now, and by the first sight of the
+    /// request's `kid`.
+    fn arrive(&self, request: &KeyRequest<'_>) -> (u64, u64) {
+        let kid = request.kid.map(|kid| sha256(kid.as_bytes()));
+        let mut fetching = lock(&self.fetching);
+        let begun = fetching.schedule.tally().fetches;
+        (begun, kid.map_or(begun, |kid| *fetching.first_seen.get_or_insert(kid, || begun)))
+    }
+
     fn turn(self: &Arc<Self>, request: &KeyRequest<'_>) -> Turn {
         let now = self.clock.monotonic();
         let mut fetching = lock(&self.fetching);
         if let Some(flight) = &fetching.flight {
             // Each waiting request has a clone of the shared fetch, and so has the issuer.
             let is_crowded = flight.strong_count().is_some_and(|count| count > WAITING_MAX);
-            return if is_crowded { Turn::Crowded } else { Turn::Join(flight.clone()) };
+            return if is_crowded { Turn::Denied } else { Turn::Join(flight.clone()) };
         }
         // A fetch may have ended since the caller checked. The key set changes only under this
         // lock.
@@ -225,8 +245,7 @@ impl Issuer {
             return Turn::Found(set);
         }
         if !fetching.schedule.pause(now, holds_keys, request.sender).is_zero() {
-            let last = fetching.schedule.tally().last_error.clone();
-            return Turn::Last(last.map_or(Ok(()), Err));
+            return Turn::Denied;
         }
         fetching.schedule.begin_for_request(now, request.sender);
         let flight = self.start(&mut fetching);
@@ -238,11 +257,10 @@ impl Issuer {
         let location = fetching.schedule.location(self.clock.monotonic()).cloned();
         // The issuer owns the fetch, so the fetch must not own the issuer.
         let (source, issuer) = (self.source.clone(), Arc::downgrade(self));
-        let requested_at = self.clock.now();
         let flight = async move {
             let loaded = source.load(location).await;
             match issuer.upgrade() {
-                Some(issuer) => issuer.settle(loaded, requested_at),
+                Some(issuer) => issuer.settle(loaded),
                 None => Err(RefreshError::Pending.into()),
             }
         };
@@ -252,7 +270,7 @@ impl Issuer {
         flight
     }
 
-    fn settle(&self, loaded: Result<Loaded, RefreshError>, requested_at: UnixTime) -> Outcome {
+    fn settle(&self, loaded: Result<Loaded, RefreshError>) -> Outcome {
         let now = self.clock.monotonic();
         let mut fetching = lock(&self.fetching);
         fetching.flight = None;
@@ -263,7 +281,7 @@ impl Issuer {
                 if last_error.is_some() {
                     tracing::info!(issuer = self.name(), "fetched the issuer's keys again");
                 }
-                self.hold(set, digest, now, requested_at);
+                self.hold(&mut fetching, set, digest, now);
                 Ok(())
             }
             Err(error) => {
@@ -278,7 +296,15 @@ impl Issuer {
         }
     }
 
-    fn hold(&self, set: JwkSet, digest: [u8; 32], fetched_at: Duration, requested_at: UnixTime) {
+    fn hold(&self, fetching: &mut Fetching, set: JwkSet, digest: [u8; 32], fetched_at: Duration) {
+        // Only one fetch runs at a time.
+        let fetch = fetching.schedule.tally().fetches;
+        // The id of a key that this set withdraws was seen before this fetch.
+        if let Some(cached) = self.cached.load_full() {
+            for kid in cached.set.keys().iter().filter_map(|key| key.kid.as_deref()) {
+                fetching.first_seen.put(sha256(kid.as_bytes()), 0);
+            }
+        }
         let before = self.cached.load_full().filter(|h| h.digest == digest);
         let set = if let Some(cached) = before {
             // Keep the same `Arc`, so that a cache of verified tokens can compare addresses.
@@ -297,7 +323,7 @@ impl Issuer {
             }
             Arc::new(set)
         };
-        self.cached.store(Some(Arc::new(CachedKeys { set, digest, fetched_at, requested_at })));
+        self.cached.store(Some(Arc::new(CachedKeys { set, digest, fetched_at, fetch })));
     }
 
     fn report(&self, error: &RefreshError) {
@@ -309,10 +335,12 @@ impl Issuer {
         }
     }
 
-    fn unavailable(&self, cause: Arc<RefreshError>, sender: Sender) -> Unavailable {
+    fn unavailable(&self, last_error: Option<Arc<RefreshError>>, sender: Sender) -> Unavailable {
         let holds_keys = self.current().is_some();
         let now = self.clock.monotonic();
         let retry_after = lock(&self.fetching).schedule.pause(now, holds_keys, sender);
-        Unavailable { retry_after, cause }
+        let waits =
+            if retry_after.is_zero() { RefreshError::Pending } else { RefreshError::Paused };
+        Unavailable { retry_after, cause: last_error.unwrap_or_else(|| waits.into()) }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, convert::Infallible, fmt, sync::Arc, time::Duration};
 
-use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_core::time::Ttl;
 use exequatur_platform::clock::Clock;
 use exequatur_verify::jose::JwkSet;
 use futures_util::future::join_all;
@@ -26,8 +26,6 @@ pub struct KeySets {
 pub struct KeyRequest<'a> {
     /// The `kid` of the token's header.
     pub kid: Option<&'a str>,
-    /// The time at which the token was issued (`iat`), if it says so.
-    pub issued_at: Option<UnixTime>,
     /// A set whose keys do not verify the token. The request then needs a newer set.
     pub failed: Option<&'a Arc<JwkSet>>,
     /// The sender of the token.
@@ -39,6 +37,9 @@ pub struct KeyRequest<'a> {
 pub enum Sender {
     /// An authenticated client.
     Client,
+    /// The sender of a logout token, which may be the provider. It counts as a stranger, but a
+    /// provider does not repeat a logout after a final refusal.
+    Logout,
     /// Any other sender. The token itself may be the only credential.
     Stranger,
 }
@@ -93,12 +94,18 @@ pub struct IssuerStatus {
 }
 
 impl KeyRequest<'_> {
-    /// Returns true if this set may verify the token.
+    /// Returns true if the request needs no other set than this one.
     pub(super) fn is_met_by(&self, set: &Arc<JwkSet>) -> bool {
         match self.failed {
-            Some(failed) => !Arc::ptr_eq(failed, set),
-            None => self.kid.is_none() || set.select(self.kid).is_some(),
+            // A set without the token's key id was the final answer to the first request.
+            Some(failed) => !Arc::ptr_eq(failed, set) || self.unknown_kid(set).is_some(),
+            None => self.unknown_kid(set).is_none(),
         }
+    }
+
+    /// Returns the token's `kid`, if it has one that this set lacks.
+    pub(super) fn unknown_kid(&self, set: &JwkSet) -> Option<&str> {
+        self.kid.filter(|_| set.select(self.kid).is_none())
     }
 }
 
@@ -131,8 +138,13 @@ impl KeySets {
     /// Returns the keys of `issuer` to verify a token.
     ///
     /// Cached keys are returned immediately if they meet the request and are not older than
-    /// [`KeyAges::stale_max`]. Otherwise the caller waits for one fetch that all callers share.
-    /// If the issuer has no such keys, its current set is returned.
+    /// [`KeyAges::stale_max`]. Otherwise the caller waits for a fetch that all callers share, if
+    /// the pause between fetches allows one. If the token is to be refused finally, the current set
+    /// is returned.
+    ///
+    /// # Errors
+    /// Returns [`KeysError::Unavailable`] if the last fetch has failed, if no fetch has followed the
+    /// first token with this `kid`, and for a logout token that could not cause a fetch.
     pub async fn keys_for(
         &self,
         issuer: &str,

@@ -31,7 +31,7 @@ use tokio::task::JoinSet;
 use super::{
     DuplicateIssuer, Fetch, FetchError, FetchLimits, HttpFetcher, IssuerSource, IssuerStatus,
     KeyAges, KeyRequest, KeySets, KeysError, PostForm, RefreshError, RemoteUrl, Sender, TrustRoots,
-    issuer::WAITING_MAX,
+    issuer::{UNKNOWN_KIDS_MAX, WAITING_MAX},
     testing::{Answer, Pages, Server, jwk, jwks, trace},
 };
 
@@ -67,22 +67,17 @@ impl Bench {
         self.keys.keys_for(ISSUER, &by_client(Some(kid))).await
     }
 
-    /// Returns the result for a token that was issued at the current time.
-    async fn ask_for_new(&self, kid: &str, sender: Sender) -> Result<Arc<JwkSet>, KeysError> {
-        let issued_at = Some(self.clock.now());
-        let request = KeyRequest { kid: Some(kid), issued_at, failed: None, sender };
-        self.keys.keys_for(ISSUER, &request).await
+    async fn ask_as(&self, kid: &str, sender: Sender) -> Result<Arc<JwkSet>, KeysError> {
+        self.keys.keys_for(ISSUER, &KeyRequest { sender, ..by_client(Some(kid)) }).await
     }
 
-    /// Returns the result for a token that was issued at this time and whose signature does not
-    /// verify under the keys of `failed`.
+    /// Returns the result for a token whose signature does not verify under the keys of `failed`.
     async fn ask_again(
         &self,
         failed: &Arc<JwkSet>,
-        issued_at: UnixTime,
+        sender: Sender,
     ) -> Result<Arc<JwkSet>, KeysError> {
-        let (issued_at, failed) = (Some(issued_at), Some(failed));
-        let request = KeyRequest { issued_at, failed, ..by_client(Some("a")) };
+        let request = KeyRequest { kid: Some("a"), failed: Some(failed), sender };
         self.keys.keys_for(ISSUER, &request).await
     }
 
@@ -91,9 +86,9 @@ impl Bench {
     }
 }
 
-/// Returns a client's request for the keys of a token that does not say when it was issued.
+/// Returns a client's request for the keys of a token.
 fn by_client(kid: Option<&str>) -> KeyRequest<'_> {
-    KeyRequest { kid, issued_at: None, failed: None, sender: Sender::Client }
+    KeyRequest { kid, failed: None, sender: Sender::Client }
 }
 
 fn has(found: &Result<Arc<JwkSet>, KeysError>, kid: &str) -> bool {
@@ -197,9 +192,11 @@ async fn a_flood_of_unknown_key_ids_fetches_once_in_thirty_seconds() {
     let bench = Bench::holding(&["a"]).await;
     for window in 1..=3 {
         for _ in 0..30 {
-            let names: Vec<String> = (0..200).map(|i| format!("made-up-{window}-{i}")).collect();
+            let names: Vec<String> = (0..200).map(|i| format!("made-up-{i}")).collect();
             let found = join_all(names.iter().map(|n| bench.ask(n))).await;
-            assert!(found.iter().all(|f| has(f, "a")), "answered from what the issuer said");
+            // The first of them has caused the first fetch, and the others wait for the second.
+            let refuted = found.iter().filter(|f| has(f, "a")).count();
+            assert_eq!(refuted, if window == 1 { 1 } else { 200 });
             assert_eq!(bench.pages.fetches(), 1 + window);
             bench.clock.pass(Duration::from_secs(1));
         }
@@ -210,46 +207,51 @@ async fn a_flood_of_unknown_key_ids_fetches_once_in_thirty_seconds() {
 async fn strangers_do_not_delay_the_new_keys_of_clients() {
     let bench = Bench::holding(&["old"]).await;
     bench.clock.pass(Duration::from_secs(10));
-    assert!(!has(&bench.ask_for_new("made-up", Sender::Stranger).await, "made-up"));
+    assert!(!has(&bench.ask_as("made-up", Sender::Stranger).await, "made-up"));
     bench.pages.put(JWKS, jwks(&["new"]));
     bench.clock.pass(Duration::from_secs(1));
-    assert!(has(&bench.ask_for_new("new", Sender::Client).await, "new"));
+    assert!(has(&bench.ask_as("new", Sender::Client).await, "new"));
     assert_eq!(bench.pages.fetches(), 3);
     // Clients have the same limit among themselves.
     bench.clock.pass(Duration::from_secs(1));
-    let found = bench.ask_for_new("made-up", Sender::Client).await;
+    let found = bench.ask_as("another", Sender::Client).await;
     assert_eq!(retry_after(&found), Some(30));
     assert_eq!(bench.pages.fetches(), 3);
 }
 
 /// A provider may send a logout only once, and does not repeat it after a final refusal.
 #[tokio::test]
-async fn a_token_that_is_newer_than_the_keys_is_not_refused_finally() {
-    let bench = Bench::holding(&["old"]).await;
-    let before = bench.clock.now();
-    bench.clock.pass(Duration::from_secs(10));
-    assert!(!has(&bench.ask_for_new("made-up", Sender::Stranger).await, "made-up"));
-    bench.pages.put(JWKS, jwks(&["new"]));
+async fn a_logout_is_not_refused_finally_during_the_pause() {
+    let bench = Bench::holding(&["a"]).await;
+    // A stranger has guessed the id of the next key.
+    let old = bench.ask_as("new", Sender::Stranger).await.unwrap();
+    bench.pages.put(JWKS, jwks(&["a", "new"]));
     bench.clock.pass(Duration::from_secs(1));
-    let logout = bench.ask_for_new("new", Sender::Stranger).await;
-    assert_eq!(retry_after(&logout), Some(30), "{logout:?}");
-    let (kid, issued_at) = (Some("made-up"), Some(before));
-    let old = KeyRequest { kid, issued_at, failed: None, sender: Sender::Stranger };
-    let found = bench.keys.keys_for(ISSUER, &old).await;
-    assert!(found.is_ok(), "its key would have been fetched: {found:?}");
+    assert_eq!(retry_after(&bench.ask_as("new", Sender::Logout).await), Some(30));
+    assert_eq!(retry_after(&bench.ask_again(&old, Sender::Logout).await), Some(30));
     assert_eq!(bench.pages.fetches(), 2);
     bench.clock.pass(Duration::from_secs(29));
-    assert!(has(&bench.ask_for_new("new", Sender::Stranger).await, "new"));
+    assert!(has(&bench.ask_as("new", Sender::Logout).await, "new"));
     assert_eq!(bench.pages.fetches(), 3);
 }
 
 #[tokio::test]
-async fn a_time_of_issue_in_the_future_does_not_keep_a_request_open() {
+async fn a_fetch_that_began_before_the_first_sight_of_a_key_id_does_not_refute_it() {
+    let bench = Bench::new(Pages::closed());
+    bench.pages.put(JWKS, jwks(&["a"]));
+    assert!(bench.ask("a").now_or_never().is_none(), "the fetch has begun");
+    let (found, ()) = tokio::join!(bench.ask("new"), async { bench.pages.let_pass(1) });
+    assert_eq!(retry_after(&found), Some(31));
+}
+
+#[tokio::test]
+async fn the_number_of_remembered_key_ids_is_bounded() {
     let bench = Bench::holding(&["a"]).await;
-    let issued_at = Some(UnixTime::from_seconds(u64::MAX));
-    let request = KeyRequest { issued_at, ..by_client(Some("made-up")) };
-    assert!(bench.keys.keys_for(ISSUER, &request).await.is_ok());
-    assert_eq!(bench.pages.fetches(), 2);
+    assert!(bench.ask("first").await.is_ok() && bench.ask("first").await.is_ok());
+    for number in 0..UNKNOWN_KIDS_MAX.get() {
+        assert!(bench.ask(&number.to_string()).await.is_err());
+    }
+    assert!(bench.ask("first").await.is_err(), "it waits for another fetch");
 }
 
 #[tokio::test]
@@ -257,19 +259,21 @@ async fn a_new_key_under_a_known_id_is_found_after_a_failed_signature() {
     let bench = Bench::holding(&["a"]).await;
     let old = bench.keys.current(ISSUER).unwrap();
     bench.pages.put(JWKS, jwks(&["a"]));
-    bench.clock.pass(Duration::from_secs(1));
-    let new = bench.ask_again(&old, bench.clock.now()).await.unwrap();
+    let new = bench.ask_again(&old, Sender::Client).await.unwrap();
     assert!(!Arc::ptr_eq(&old, &new));
     // A caller that failed earlier gets the new keys without a fetch.
-    let found = bench.ask_again(&old, bench.clock.now()).await.unwrap();
-    assert!(Arc::ptr_eq(&found, &new));
+    assert!(Arc::ptr_eq(&bench.ask_again(&old, Sender::Client).await.unwrap(), &new));
+    // During the pause, a failed signature is final.
+    bench.clock.pass(Duration::from_secs(29));
+    assert!(Arc::ptr_eq(&bench.ask_again(&new, Sender::Client).await.unwrap(), &new));
     assert_eq!(bench.pages.fetches(), 2);
-    // The signature is invalid under every key: the answer is final for older tokens only.
-    let then = bench.clock.now();
+    // While the issuer fails, it is not.
+    bench.pages.fail(JWKS, FetchError::Status { status: 500 });
     bench.clock.pass(Duration::from_secs(1));
-    assert!(Arc::ptr_eq(&bench.ask_again(&new, then).await.unwrap(), &new));
-    assert_eq!(retry_after(&bench.ask_again(&new, bench.clock.now()).await), Some(30));
-    assert_eq!(bench.pages.fetches(), 2);
+    for _ in 0..2 {
+        assert_eq!(retry_after(&bench.ask_again(&new, Sender::Client).await), Some(31));
+    }
+    assert_eq!(bench.pages.fetches(), 3);
 }
 
 #[tokio::test]
@@ -281,7 +285,7 @@ async fn an_outage_is_logged_when_it_begins_and_when_it_ends() {
     for _ in 0..100 {
         bench.clock.pass(Duration::from_secs(600));
         bench.keys.refresh_due().await;
-        assert!(!has(&bench.ask_for_new("made-up", Sender::Client).await, "made-up"));
+        assert!(!has(&bench.ask_as("made-up", Sender::Client).await, "made-up"));
     }
     assert_eq!(lines.take(), ["cannot fetch the keys of an issuer"]);
     let outage = bench.status().to_string();

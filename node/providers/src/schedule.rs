@@ -51,7 +51,7 @@ impl Schedule {
         let next = now.saturating_add(REQUESTED_PAUSE);
         match sender {
             Sender::Client => self.clients_from = next,
-            Sender::Stranger => self.strangers_from = next,
+            Sender::Logout | Sender::Stranger => self.strangers_from = next,
         }
         self.begin();
     }
@@ -98,7 +98,7 @@ impl Schedule {
     pub(super) fn pause(&self, now: Duration, holds_keys: bool, sender: Sender) -> Duration {
         let next = match sender {
             Sender::Client => self.clients_from,
-            Sender::Stranger => self.strangers_from,
+            Sender::Logout | Sender::Stranger => self.strangers_from,
         };
         let next = if holds_keys { next } else { Duration::ZERO };
         self.backoff_until.max(next).saturating_sub(now)

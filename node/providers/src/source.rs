@@ -77,7 +77,7 @@ pub enum RefreshError {
     Discovery(#[from] DiscoveryError),
     #[error("`{url}`: {cause}")]
     Keys { url: String, cause: FetchError },
-    /// The token may be newer than the keys.
+    /// The key of the token may be newer than the last fetch.
     #[error("the keys were fetched recently and cannot be fetched again yet")]
     Paused,
     #[error("no fetch has completed yet")]

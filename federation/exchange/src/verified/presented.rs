@@ -2,11 +2,7 @@
 
 use std::sync::Arc;
 
-use exequatur_core::time::UnixTime;
-use exequatur_policy::{
-    region_policy::RegionPolicy,
-    trust::{Upstream, issued_at},
-};
+use exequatur_policy::{region_policy::RegionPolicy, trust::Upstream};
 use exequatur_verify::jose::{JwkSet, JwsError, PublicKey, UnverifiedJws, VerifiableAlgorithm};
 
 use super::VerifiedToken;
@@ -41,16 +37,6 @@ impl Presented {
         match self {
             Self::Read(read) => read.as_ref().ok()?.kid(),
             Self::Verified(token) | Self::Known(token) => token.kid.as_deref(),
-            Self::Introspected(_) => None,
-        }
-    }
-
-    /// Returns the time at which the token claims to be issued, for looking up keys.
-    #[must_use]
-    pub fn issued_at(&self) -> Option<UnixTime> {
-        match self {
-            Self::Read(read) => issued_at(read.as_ref().ok()?.payload()),
-            Self::Verified(token) | Self::Known(token) => issued_at(token.claims().members()),
             Self::Introspected(_) => None,
         }
     }

@@ -278,16 +278,18 @@ async fn find_keys(
 ) -> Result<Option<IssuerKeys>, Refused> {
     let trusted = presented.issuer().filter(|issuer| call.policy().upstreams.contains_key(*issuer));
     let Some(issuer) = trusted else { return Ok(None) };
-    if let Some(keys) = failed
-        && !presented.has_accepted_algorithm(call.policy())
-    {
-        return Ok(Some(IssuerKeys::Available(Arc::clone(keys))));
-    }
-    // A gateway forwards the tokens of strangers.
-    let is_of_stranger = matches!(call.endpoint, Endpoint::Logout | Endpoint::Verify);
-    let sender = if is_of_stranger { Sender::Stranger } else { Sender::Client };
-    let (kid, issued_at) = (presented.kid(), presented.issued_at());
-    let request = KeyRequest { kid, issued_at, failed, sender };
+    // No key verifies a token whose algorithm is not accepted.
+    let may_verify = presented.has_accepted_algorithm(call.policy());
+    let (kid, failed) = if may_verify { (presented.kid(), failed) } else { (None, None) };
+    let sender = if call.endpoint == Endpoint::Logout {
+        Sender::Logout
+    } else if call.endpoint == Endpoint::Verify {
+        // A gateway forwards the tokens of strangers.
+        Sender::Stranger
+    } else {
+        Sender::Client
+    };
+    let request = KeyRequest { kid, failed, sender };
     match call.shared.keys.keys_for(issuer, &request).await {
         Ok(keys) => Ok(Some(IssuerKeys::Available(keys))),
         Err(KeysError::Unavailable { retry_after, cause, .. }) => {

@@ -317,8 +317,7 @@ impl<'f> Call<'f> {
             KeySource::Client(url) => (&shared.client_keys, url, refusal::CLIENT_KEYS_UNAVAILABLE),
             KeySource::Provider(iss) => (&shared.keys, iss, refusal::ISSUER_KEYS_UNAVAILABLE),
         };
-        let (kid, issued_at) = (claimed.kid.as_deref(), claimed.issued_at);
-        let request = KeyRequest { kid, issued_at, failed, sender: Sender::Stranger };
+        let request = KeyRequest { kid: claimed.kid.as_deref(), failed, sender: Sender::Stranger };
         match issuers.keys_for(address, &request).await {
             Ok(keys) => Ok(Some(keys)),
             // The reason has already been logged once.

@@ -50,7 +50,8 @@ fn a_client_that_publishes_its_keys_replaces_them_by_itself() {
     publish(&lab, second, "one");
     lab.clock.advance(1);
     let unknown = refused(503, "client_keys_unavailable");
-    assert_eq!(asked(&lab, second, "one"), unknown, "the assertion is newer than the keys");
+    assert_eq!(asked(&lab, second, "one"), refused(401, FAILED), "no fetch is allowed yet");
+    assert_eq!(asked(&lab, second, "other"), unknown, "this key id waits for a fetch");
     lab.clock.advance(29);
     assert_eq!(asked(&lab, second, "one").0, 200, "a new key may have the id of the old one");
     publish(&lab, second, "two");

@@ -7,6 +7,7 @@ mod calls;
 mod client_authentication;
 mod client_certificates;
 mod exchange_parameters;
+mod forgeries;
 mod gateways;
 mod http;
 mod identity_assertions;

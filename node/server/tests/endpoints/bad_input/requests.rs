@@ -58,10 +58,31 @@ fn the_audit_log_accounts_for_all_junk_once_the_node_has_stopped() {
 mod long {
     use super::*;
 
+    const UNTRUSTED: &str = "subject_token_untrusted";
+
     #[test]
     fn every_request_is_answered_as_it_is_decided() {
         let lab = Lab::start();
-        let table = table(&lab);
+        let mut table = table(&lab);
+        table.retain(|(case, _)| case.refusal != UNTRUSTED);
         judge(lab, table);
+    }
+
+    /// A token with an unknown key id gets 503 until then.
+    #[test]
+    fn every_untrusted_token_is_refused_after_the_next_fetch() {
+        let lab = Lab::start();
+        let mut cases = exchanges(&lab);
+        cases.retain(|case| case.refusal == UNTRUSTED);
+        assert!(cases.len() > 10);
+        for expected in [&[UNTRUSTED, "issuer_keys_unavailable"][..], &[UNTRUSTED]] {
+            for case in &cases {
+                let answer = lab.send(&(&case.request).into());
+                assert!(expected.contains(&answer.error_id()), "{}: {answer:?}", case.name);
+                assert!(!answer.everything().contains(MARKER), "{}: {answer:?}", case.name);
+            }
+            lab.clock.advance(30);
+        }
+        assert_eq!(lab.trap.visits(), 0, "the node followed an address of a token");
     }
 }
