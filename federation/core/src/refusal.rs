@@ -430,7 +430,7 @@ catalogue! {
         "Compare `resource` of the request with `id` and `audience` of the `[[resource]]`, and add the client to its `introspect_as`.";
     PARAMETER_NOT_ACCEPTED = "parameter_not_accepted", 400 InvalidRequest,
         "The request has a parameter that this endpoint does not accept, or a parameter without a valid value.",
-        "Send `resource`, `scope`, `role`, `swap` and `client_id` only, and leave a parameter out instead of sending it without a value. `swap` is `true` or `false`.";
+        "Send `resource`, `scope`, `role`, `swap` and `client_id` only, and leave a parameter out instead of sending it without a value or with a blank one. One space separates two scopes. `swap` is `true` or `false`.";
     TOO_MANY_FEEDS = "too_many_feeds", 429 TemporarilyUnavailable,
         "There are too many open revocation feeds, of this client or in total.",
         "Open one feed for each process, and close feeds that are not read.";

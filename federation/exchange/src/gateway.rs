@@ -68,7 +68,8 @@ impl<'policy> GatewayConditions<'policy> {
     ///
     /// # Errors
     /// Returns [`refusal::GATEWAY_NOT_ALLOWED`] if the gateway may not verify tokens of the
-    /// service, and [`refusal::SCOPE_UNKNOWN`] if the service has no such scope.
+    /// service, [`refusal::PARAMETER_NOT_ACCEPTED`] if a scope or role is blank, and
+    /// [`refusal::SCOPE_UNKNOWN`] if the service has no such scope.
     pub fn new(
         policy: &'policy RegionPolicy,
         other: Option<&'policy RegionPolicy>,
@@ -77,6 +78,11 @@ impl<'policy> GatewayConditions<'policy> {
         scopes: Vec<String>,
         roles: Vec<String>,
     ) -> Result<Self, Refusal> {
+        // An unset variable in the gateway's configuration must not drop a requirement.
+        if scopes.iter().chain(&roles).any(|name| name.trim().is_empty()) {
+            let text = "a `role` is blank, or a `scope` has a space without a name on each side";
+            return Err(refusal::PARAMETER_NOT_ACCEPTED.because(text));
+        }
         let find = |policy: &'policy RegionPolicy| -> Result<&'policy Resource, Refusal> {
             let resource = policy.resource(resource);
             let resource = resource.filter(|resource| may_ask(gateway.client(), resource));
@@ -155,6 +161,27 @@ impl<'policy> GatewayConditions<'policy> {
         let names = [gateway.client().id.as_str(), self.resource(), &self.scope()].join("\0");
         sha256(&[token.as_slice(), names.as_bytes()].concat())
     }
+}
+
+/// Returns the URL of the request that a gateway has received (RFC 9449 section 4.3). The caller of
+/// the gateway chooses `host` and `path`, so neither may stand in for another part. `path` may end
+/// with a query.
+///
+/// # Errors
+/// Returns [`refusal::PROOF_INVALID`] if `scheme` is not `http` or `https`, if `host` is more than a
+/// host with a port, or if `path` does not begin with `/` or has a fragment.
+pub fn forwarded_url(scheme: &str, host: &str, path: &str) -> Result<String, Refusal> {
+    let is_of_host = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~:[]".contains(&byte);
+    let fault = if !["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known)) {
+        "the scheme of the request (`X-Forwarded-Proto`) is neither `http` nor `https`"
+    } else if host.is_empty() || !host.bytes().all(is_of_host) {
+        "the host of the request (`X-Forwarded-Host`) is not a name or address with an optional port"
+    } else if !path.starts_with('/') || path.contains('#') {
+        "the path of the request (`X-Forwarded-Uri`) does not begin with `/`, or contains `#`"
+    } else {
+        return Ok(format!("{scheme}://{host}{path}"));
+    };
+    Err(refusal::PROOF_INVALID.because(fault))
 }
 
 /// Returns whether a wrong clock of this node can be the cause of a refusal of

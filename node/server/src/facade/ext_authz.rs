@@ -73,7 +73,9 @@ impl Authorization for ExtAuthz {
 fn question(attributes: wire::Attributes) -> HttpRequest {
     let wire::Attributes { request, mut context_extensions } = attributes;
     let http = request.and_then(|request| request.http).unwrap_or_default();
-    let query = context_extensions.remove(QUERY).unwrap_or_default();
+    // A URL would drop the requirements that follow `#`.
+    let query = context_extensions.remove(QUERY).filter(|query| !query.contains('#'));
+    let query = query.unwrap_or_default();
     let mut question = HttpRequest::new(Body::empty());
     // A text that is not a query is refused, because the parameter `resource` is then missing.
     *question.uri_mut() = Uri::try_from(format!("/verify?{query}")).unwrap_or_default();
@@ -208,6 +210,13 @@ mod tests {
             (raw, credentials, 200, ""),
             (asked(&query, "x"), credentials, 401, "access_token_invalid"),
             (asked("no query", &token), credentials, 500, "parameter_missing"),
+            (asked(&format!("{query}#&role=admin"), &token), credentials, 500, "parameter_missing"),
+            (
+                asked(&format!("{query}&scope=+"), &token),
+                credentials,
+                500,
+                "parameter_not_accepted",
+            ),
             (asked(&query, &token), "Basic x", 500, "client_authentication_failed"),
         ] {
             let mut request = Request::new(question);

@@ -284,6 +284,64 @@ async fn a_bound_token_needs_a_proof_for_the_request_that_the_gateway_received()
 }
 
 #[tokio::test]
+async fn no_forwarded_header_chooses_another_part_of_the_url() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    let key = Ed25519KeyPair::from_seed_unchecked(&[5; 32]).unwrap();
+    let token = bound_token(&lab, &key).await;
+    let mut jti = 0;
+    let mut send = async |scheme: &str, host: &str, paths: &[&str]| {
+        jti += 1;
+        let claims = json!({
+            "jti": jti.to_string(), "htm": "GET", "htu": "https://shop.example/orders/7",
+            "iat": lab.clock.now(), "ath": base64url(&sha256(token.as_bytes())),
+        });
+        let question = question(&format!("resource={ORDERS}"), &format!("DPoP {token}"))
+            .header("dpop", proof(&key, &claims))
+            .header("x-forwarded-method", "GET")
+            .header("x-forwarded-proto", scheme)
+            .header("x-forwarded-host", host);
+        ask(&lab, paths.iter().fold(question, |it, path| it.header("x-forwarded-uri", *path))).await
+    };
+    assert_eq!(send("HTTPS", "Shop.example:443", &["/orders/7?next=/a@b"]).await.status, 200);
+    let cases: [(&str, &str, &[&str]); 8] = [
+        ("https", "shop.example/orders/7#", &["/admin"]),
+        ("https", "shop.example/orders/7?", &["/admin"]),
+        ("https", "shop.example/orders", &["/7"]),
+        ("https://shop.example/orders/7?", "admin.example", &["/"]),
+        ("https", "shop", &[".example/orders/7"]),
+        ("https", "", &["shop.example/orders/7"]),
+        ("https", "shop.example", &["/orders/7#/../../admin"]),
+        ("https", "shop.example", &["/orders/7", "/admin"]),
+    ];
+    let mut accepted = Vec::new();
+    for case @ (scheme, host, paths) in cases {
+        let answer = send(scheme, host, paths).await;
+        if answer.status == 200 {
+            accepted.push(case);
+        } else {
+            assert_eq!(answer.error(), (401, "proof_invalid".to_owned()), "{case:?}");
+        }
+    }
+    assert!(accepted.is_empty(), "{accepted:?}");
+}
+
+#[tokio::test]
+async fn a_blank_requirement_is_a_mistake_of_the_gateway() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    let bearer = format!("Bearer {}", lab.token(ORDERS).await);
+    let mut wrong = Vec::new();
+    for blank in ["scope=+", "scope=%20%20", "scope=a+", "scope=+a", "scope=a++b", "role=+"] {
+        let answer = ask(&lab, question(&format!("resource={ORDERS}&{blank}"), &bearer)).await;
+        if answer.status != 500 || answer.error().1 != "parameter_not_accepted" {
+            wrong.push((blank, answer.status));
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:?}");
+}
+
+#[tokio::test]
 async fn a_node_that_knows_that_its_clock_is_wrong_does_not_blame_the_caller_of_a_service() {
     let mut lab = Lab::start().await;
     lab.confirm();

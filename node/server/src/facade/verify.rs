@@ -11,7 +11,8 @@ use exequatur_core::{
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
     gateway::{
-        Denial, GatewayConditions, Presentation, depends_on_clock, is_of_region, reusable_until,
+        Denial, GatewayConditions, Presentation, depends_on_clock, forwarded_url, is_of_region,
+        reusable_until,
     },
     introspection::Introspection,
 };
@@ -121,8 +122,7 @@ fn conditions<'p>(
     if !is_known {
         return Err(refusal::PARAMETER_NOT_ACCEPTED.into());
     }
-    let scopes = form.all("scope").flat_map(|list| list.split(' ')).filter(|name| !name.is_empty());
-    let scopes = scopes.map(str::to_owned).collect();
+    let scopes = form.all("scope").flat_map(|list| list.split(' ')).map(str::to_owned).collect();
     let roles = form.all("role").map(str::to_owned).collect();
     let resource = form.required("resource")?;
     Ok(GatewayConditions::new(call.policy(), other, client, resource, scopes, roles)?)
@@ -279,6 +279,11 @@ fn check(
         return Ok(());
     }
     let forwarded = |name: HeaderName| {
+        // The gateway may have added its value to one of its caller.
+        if headers.get_all(&name).iter().nth(1).is_some() {
+            let text = format!("the request has several `{name}` headers");
+            return Err(refusal::PROOF_INVALID.because(text));
+        }
         let value = headers.get(&name).and_then(|value| value.to_str().ok());
         value.ok_or_else(|| refusal::PARAMETER_MISSING.of_parameter(name.as_str()))
     };
@@ -286,7 +291,7 @@ fn check(
     let digest = sha256(sent.text.as_bytes());
     let request = ProofRequest {
         method: forwarded(FORWARDED_METHOD)?,
-        url: &format!("{}://{}{}", scheme?, host?, path?),
+        url: &forwarded_url(scheme?, host?, path?)?,
         token: Some(&digest),
         now: call.now,
     };
