@@ -296,10 +296,10 @@ fn check(
         now: call.now,
     };
     let presented = Presentation::Dpop { proofs: &proofs(headers)?, request };
-    match conditions.check(token, &presented).map_err(by_clock)? {
-        Some(proof) if !call.facade.proofs.use_up(&proof) => Err(proof.refused().into()),
-        Some(_) | None => Ok(()),
+    if let Some(proof) = conditions.check(token, &presented).map_err(by_clock)? {
+        call.facade.proofs.use_up(&proof, token.text("sub"), call.now)?;
     }
+    Ok(())
 }
 
 /// Returns the headers for the service. Each request has all of them, and none is empty.
