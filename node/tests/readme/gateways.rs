@@ -64,6 +64,22 @@ fn the_steps_on_the_page_protect_a_service_behind_nginx() {
     assert_eq!(service.asked("/"), 1);
 }
 
+/// Otherwise every reader of the page could sign tokens for the service.
+#[test]
+fn the_region_on_the_page_has_other_keys_in_each_run() {
+    let [first, second] = [(); 2].map(|()| {
+        let (region, unused) = (free_port().unwrap(), free_port().unwrap());
+        let scratch = scratch(&page(region, unused, unused));
+        let mut shell = command(scratch.path());
+        shell.args(["sh", "-c", ". ./region.sh; wait"]);
+        let _region = Process::start(&mut shell, &scratch.path().join("region.log"));
+        wait_until("the region", || TcpStream::connect(region).is_ok());
+        let keys = HttpRequest::new("GET", "/jwks").send(region);
+        keys.json["keys"][0]["kid"].as_str().unwrap().to_owned()
+    });
+    assert_ne!(first, second);
+}
+
 /// Returns the page with the addresses of this test, and with all files in one folder.
 fn page(region: SocketAddr, gateway: SocketAddr, service: SocketAddr) -> String {
     let page = fs::read_to_string(root().join("node/docs/gateways.md")).unwrap();
