@@ -1253,3 +1253,15 @@ fn a_provider_is_believed_by_its_signatures_or_by_its_answers() {
         assert_eq!(introspection.post, is_set);
     }
 }
+
+#[test]
+fn a_password_in_the_query_of_a_database_is_refused_and_not_shown() {
+    for query in
+        ["password=hunter2", "sslmode=verify-full&sslpassword=hunter2", "%70assword=hunter2"]
+    {
+        let url = format!("postgres://u@127.0.0.1/d?{query}");
+        let region = REGION_FILE.replace("sqlite:region.db", &url) + UPSTREAM;
+        let found = rendered(&compiled_with(&region, FEDERATION).unwrap_err());
+        assert!(found.contains("contains a password") && !found.contains("hunter2"), "{found}");
+    }
+}

@@ -68,7 +68,12 @@ pub(super) fn store(root: &Table<'_>, report: &mut Report<'_>) -> Option<StoreSe
         }
         Some(("postgres" | "postgresql", rest)) if rest.starts_with("//") => {
             let user = rest.trim_start_matches('/').split('@').next().unwrap_or_default();
-            if rest.contains('@') && user.contains(':') {
+            let query = rest.split_once('?').map_or("", |(_, query)| query);
+            // An escape could spell the name of the parameter.
+            let mut names = query.split('&').filter_map(|pair| pair.split('=').next());
+            let is_secret =
+                |name: &str| name.to_lowercase().contains("password") || name.contains('%');
+            if (rest.contains('@') && user.contains(':')) || names.any(is_secret) {
                 report.cover(url.location.span.clone());
                 let message = "the URL contains a password";
                 let hint = "write the password to a file and name it in `password_file`";
