@@ -115,6 +115,10 @@ fn coarsen(table: &Table<'_>, kind: &str, report: &mut Report<'_>) -> Option<Coa
 }
 
 fn countries(table: &Table<'_>, report: &mut Report<'_>) -> Option<Vec<String>> {
+    if table.has("countries") {
+        // Without a list, every country is released. An empty one looks like the opposite.
+        listed(table, "countries", report)?;
+    }
     let codes = table.texts("countries");
     let is_code = |c: &str| c.len() == 2 && c.bytes().all(|b| b.is_ascii_uppercase());
     for code in codes.iter().filter(|c| !is_code(&c.value)) {

@@ -1265,3 +1265,11 @@ fn a_password_in_the_query_of_a_database_is_refused_and_not_shown() {
         assert!(found.contains("contains a password") && !found.contains("hunter2"), "{found}");
     }
 }
+
+#[test]
+fn an_empty_list_of_countries_is_an_error() {
+    let rule = "[[claim]]\nfrom = \"/address\"\nclass = \"location\"\nto = \"country\"\n\
+                action = { coarsen = \"country\", countries = [] }\n";
+    let found = complaints(rule);
+    assert!(found.iter().any(|it| it.contains("`countries` is missing or empty")), "{found:?}");
+}
