@@ -37,7 +37,7 @@ Examples:
 Sentences describe the main effects. Then each changed key of the region file and of
 federation.toml follows, with both values. Hashes of secrets, and the named files with public keys,
 policies and authorities, appear as SHA-256 fingerprints. Files with secrets are not compared.
-Comments, notation and the order of tables with `id` or `name` are no change.
+Comments, layout and the order of tables with `id` or `name` are no change.
 
 Paths are relative to each region file: to see a change of a named file, compare two directories.
 With --running, the command compares a file with what a node has read at its start.

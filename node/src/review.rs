@@ -184,7 +184,9 @@ pub(super) fn write_text(difference: &Difference, out: &mut dyn io::Write) -> io
         return writeln!(out, "the change neither permits nor forbids anything");
     }
     let Difference { permits, forbids, changed } = difference;
-    for (title, sentences) in [("this change permits:", permits), ("and no longer:", forbids)] {
+    for (title, sentences) in
+        [("this change permits:", permits), ("this change no longer permits:", forbids)]
+    {
         if !sentences.is_empty() {
             writeln!(out, "{title}")?;
         }

@@ -106,7 +106,9 @@ pub fn restrictions(policy: &RegionPolicy) -> BTreeSet<Permit> {
         let digest = base64url(&sha256(condition.text.as_bytes()));
         let digest: String = digest.chars().take(8).collect();
         let (name, effect) = (&condition.name, condition.effect.describe());
-        let text = format!("requests to which `{name}` applies ({digest}): it {effect}");
+        let text = format!(
+            "requests to which `{name}` applies ({digest}) pass without its effect (it {effect})"
+        );
         Permit { about: About::Condition, text }
     });
     conditions.collect()
