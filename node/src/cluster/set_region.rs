@@ -65,6 +65,10 @@ impl SetRegion {
         let RegionChange { region, stand_in, .. } = &change;
         let state = state.as_str();
         let text = match stand_in {
+            // This also ends the service of an earlier stand-in.
+            None if self.state == State::Evacuated => {
+                format!("region {region} is {state}, and no region stands in for it")
+            }
             None => format!("region {region} is {state}"),
             Some(other) => format!("region {region} is {state}, and {other} stands in for it"),
         };

@@ -136,7 +136,8 @@ fn objection(
     let declared = regions.and_then(|regions| regions.get(region)).map(|of| &of.stand_ins);
     if !declared.is_some_and(|stand_ins| stand_ins.contains(&here.region)) {
         let message = format!("`{}` is not a stand-in of `{region}`", here.region);
-        let hint = "add it to `stand_ins` of that region in federation.toml, and activate that policy first";
+        let hint = "add it to `stand_ins` of that region in federation.toml, and activate that policy \
+                    first. If it is in force, copy `policy.toml` of `cluster.directory` over federation.toml";
         return Some((message, hint.to_owned()));
     }
     if !policy.may_be_served_under(&here.jurisdiction) {

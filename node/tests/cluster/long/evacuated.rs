@@ -23,7 +23,10 @@ fn an_evacuated_region_issues_nothing_until_it_and_another_bring_it_back() {
     assert_eq!(world.try_exchange(HOME, "ada", 60).status, 200, "one other region is not enough");
 
     let said = set(&world, HOME, "evacuated").done();
-    assert_eq!(said, format!("region {} is evacuated\n", REGIONS[HOME].name));
+    assert_eq!(
+        said,
+        format!("region {} is evacuated, and no region stands in for it\n", REGIONS[HOME].name)
+    );
     let refused = world.try_exchange(HOME, "ada", 60);
     assert_eq!(refused.status, 503);
     assert!(refused.body.contains("region_out_of_service"), "{refused:?}");
