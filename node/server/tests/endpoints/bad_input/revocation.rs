@@ -32,7 +32,7 @@ fn what_did_not_revoke_left_the_token_alive() {
         lab.revoke(&token).basic("gateway", MARKER),
         lab.revoke(&token).add("token", &token),
         lab.revoke(&token).method("GET"),
-        lab.revoke(&format!("{token}.")),
+        lab.revoke(&format!("{token}.x")),
     ] {
         lab.send(&request);
         assert!(lab.is_active(&token));
