@@ -63,6 +63,7 @@ install_packages() {
     compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || missing+=(libfaketime)
     [[ -x /usr/sbin/nginx ]] || missing+=(nginx-light)
     [[ -x /usr/sbin/haproxy ]] || missing+=(haproxy)
+    [[ -x /usr/sbin/pgbouncer ]] || missing+=(pgbouncer)
     command -v promtool >/dev/null || missing+=(prometheus)
     python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
     command -v node >/dev/null && command -v npm >/dev/null || missing+=(nodejs npm)
@@ -82,6 +83,7 @@ install_long_packages() {
     command -v chromium >/dev/null || missing+=(chromium)
     [[ -x /usr/sbin/nginx ]] || missing+=(nginx)
     [[ -x /usr/sbin/haproxy ]] || missing+=(haproxy)
+    [[ -x /usr/sbin/pgbouncer ]] || missing+=(pgbouncer)
     apt_install "${missing[@]}"
 }
 

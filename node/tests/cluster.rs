@@ -33,6 +33,7 @@ mod cluster {
         mod alerts;
         mod borders;
         mod certificates;
+        mod database;
         mod disk_full;
         mod diverged;
         mod drills;

@@ -23,6 +23,7 @@ mod issuer;
 mod journey;
 pub mod key;
 mod page;
+pub mod postgres;
 mod program;
 mod propagation;
 mod region;

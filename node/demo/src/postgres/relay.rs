@@ -1,0 +1,117 @@
+//! A TCP relay. It is the name of a database that moves to another server, or the way on which a
+//! standby falls behind.
+
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+
+use exequatur_platform::net::loopback::free_port;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _, copy},
+    net::{TcpListener, TcpStream},
+    runtime::{Builder, Runtime},
+    sync::{mpsc, watch},
+    task::JoinSet,
+    time::{Instant, timeout},
+};
+
+/// Carries connections to a server. Dropping it ends them, and loses the bytes that are delayed.
+#[derive(Debug)]
+pub struct Relay {
+    address: SocketAddr,
+    route: Arc<watch::Sender<Route>>,
+    /// The runtime is `None` only while the relay is dropped.
+    runtime: Option<Runtime>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Route {
+    server: SocketAddr,
+    delay: Duration,
+}
+
+impl Relay {
+    /// Listens on a free port, on a thread of its own.
+    ///
+    /// # Errors
+    /// No port is free.
+    pub fn start(server: SocketAddr) -> io::Result<Self> {
+        let address = free_port()?;
+        let listener = std::net::TcpListener::bind(address)?;
+        listener.set_nonblocking(true)?;
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        let listener = {
+            let _entered = runtime.enter();
+            TcpListener::from_std(listener)?
+        };
+        let route = Arc::new(watch::Sender::new(Route { server, delay: Duration::ZERO }));
+        let routes = Arc::clone(&route);
+        runtime.spawn(async move {
+            let mut connections = JoinSet::new();
+            while let Ok((client, _)) = listener.accept().await {
+                while connections.try_join_next().is_some() {}
+                connections.spawn(carry(client, routes.subscribe()));
+            }
+        });
+        Ok(Self { address, route, runtime: Some(runtime) })
+    }
+
+    /// Returns the address at which the relay listens.
+    #[must_use]
+    pub const fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Leads new connections to another server. Open ones stay, as when a name in the DNS moves.
+    pub fn move_to(&self, server: SocketAddr) {
+        self.route.send_modify(|route| route.server = server);
+    }
+
+    /// Delays the bytes that the server sends, also those that wait already.
+    pub fn set_delay(&self, delay: Duration) {
+        self.route.send_modify(|route| route.delay = delay);
+    }
+}
+
+impl Drop for Relay {
+    fn drop(&mut self) {
+        // The relay may be dropped in another runtime, which must not block.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// Carries one connection until the client ends it, or has all that the server sent.
+async fn carry(mut client: TcpStream, mut route: watch::Receiver<Route>) -> io::Result<()> {
+    let address = route.borrow().server;
+    let mut server = TcpStream::connect(address).await?;
+    client.set_nodelay(true).and(server.set_nodelay(true))?;
+    let ((mut requests, mut to_client), (mut answers, mut to_server)) =
+        (client.split(), server.split());
+    let (delayed, mut due) = mpsc::unbounded_channel();
+    let receive = async move {
+        let mut buffer = vec![0; 64 * 1_024];
+        while let Ok(length @ 1..) = answers.read(&mut buffer).await {
+            let bytes = buffer.get(..length).unwrap_or_default().to_vec();
+            let _client_left = delayed.send((Instant::now(), bytes)).is_err();
+        }
+    };
+    let deliver = async {
+        while let Some((received, bytes)) = due.recv().await {
+            loop {
+                let rest = route.borrow_and_update().delay.saturating_sub(received.elapsed());
+                if rest.is_zero() {
+                    break;
+                }
+                if let Ok(Err(dropped)) = timeout(rest, route.changed()).await {
+                    return Err(io::Error::other(dropped));
+                }
+            }
+            to_client.write_all(&bytes).await?;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        sent = copy(&mut requests, &mut to_server) => sent.map(drop),
+        ((), delivered) = async { tokio::join!(receive, deliver) } => delivered,
+    }
+}
