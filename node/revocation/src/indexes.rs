@@ -113,6 +113,16 @@ impl StatusIndexes {
         state.next.is_none() && (old || state.current.count >= USED_MAX / 2)
     }
 
+    /// Gives no further token an index in a list that is revoked as a whole.
+    pub fn retire(&self, is_revoked: impl Fn(ListId) -> bool) {
+        let mut state = lock(&self.state);
+        state.next.take_if(|next| is_revoked(next.id));
+        if is_revoked(state.current.id) {
+            // No index that is released makes the list usable again.
+            state.current.count = LIST_SIZE;
+        }
+    }
+
     /// Provides the next list.
     pub fn provide(&self, next: DrawnList) {
         lock(&self.state).next = Some(next);
@@ -261,6 +271,20 @@ mod tests {
         indexes.provide(drawn(2, DAY));
         assert!(!indexes.wants_next(at(DAY)));
         assert_eq!(indexes.draw().unwrap().list, ListId::new(2));
+    }
+
+    #[test]
+    fn a_list_that_is_revoked_gets_no_more_tokens() {
+        let indexes = indexes();
+        let reserved = indexes.reserve().unwrap();
+        indexes.provide(drawn(2, 0));
+        indexes.retire(|list| list.bits() < 3);
+        drop(reserved);
+        assert_eq!(indexes.draw(), Err(IndexError::Exhausted));
+        assert!(indexes.wants_next(at(0)));
+        indexes.provide(drawn(3, 0));
+        indexes.retire(|list| list.bits() < 3);
+        assert_eq!(indexes.draw().unwrap().list, ListId::new(3));
     }
 
     #[test]

@@ -402,9 +402,9 @@ mod long {
         let list = second.status.list.to_string();
         world.operate(1, "", &["list", &list]).done();
         assert!(!world.is_active(1, &second));
-        // What is issued later is alive, though of the same list.
+        // What is issued later is alive, and in a list that is not marked as a whole.
         let third = world.exchange(1, "grace");
-        assert_eq!(third.status.list, second.status.list);
+        assert_ne!(third.status.list, second.status.list);
         assert!(world.is_active(1, &third));
         world
             .operate(1, "", &["client", "orders-gateway", "--mode", "block", "--for", "1h"])

@@ -166,9 +166,14 @@ impl RevocationView {
         }
     }
 
-    /// Returns the revocation status of a list of this region for new tokens.
+    /// Returns the revocation status of a list of this region for new tokens. A list that is cut off
+    /// is published with every index marked, so a request must wait for the next list.
     #[must_use]
     pub fn list(&self, list: ListId, now: UnixTime) -> RevocationStatus {
+        let row = self.own_owner().and_then(|owner| owner.lists.get(&list));
+        if row.is_some_and(|row| row.cutoff.is_some()) {
+            return RevocationStatus::Undecided;
+        }
         self.own.map_or(RevocationStatus::Free, |own| self.target(own, Target::List(list), now))
     }
 

@@ -4,6 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_exchange::revocation::RevocationStatus;
 use exequatur_issuance::audit::{AuditLog, BATCH_MAX, COUNT_INTERVAL, Counted, CountedRefusals};
 use exequatur_keystore::{KeyStore, KeyStoreError};
 use exequatur_ledger::{LOGOUTS_PER_REGION_MAX, Ledger};
@@ -149,7 +150,9 @@ impl Maintenance {
     }
 
     async fn provide_list(&self) {
-        if !self.indexes.wants_next(self.seams.clock.now()) {
+        let (view, now) = (self.revocations.current(), self.seams.clock.now());
+        self.indexes.retire(|list| view.list(list, now) != RevocationStatus::Free);
+        if !self.indexes.wants_next(now) {
             return;
         }
         failpoint!("list-draw");
