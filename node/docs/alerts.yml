@@ -26,6 +26,13 @@ groups:
           summary: "{{ $labels.instance }} has a problem: {{ $labels.condition }}"
           runbook: operations.md#a-condition-is-not-met
 
+      - alert: ExequaturAuditRecordsLost
+        expr: exequatur_condition_degraded{condition="audit_loss"} == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has recorded a loss of audit records"
+          runbook: operations.md#audit-records-are-lost
+
       - alert: ExequaturRequestsFail
         expr: >-
           sum by (instance, outcome) (rate(exequatur_requests_total{outcome=~"audit_unavailable|internal_fault|overloaded|signing_unavailable"}[5m])) > 0

@@ -360,8 +360,8 @@ catalogue! {
         "The audit log cannot be written, so nothing is issued.",
         "Wait as `Retry-After` says; `/readyz` shows what is wrong with the database.";
     AUDIT_HALTED = "audit_halted", 503 TemporarilyUnavailable,
-        "The audit log is not the one that the federation knows, so nothing is issued.",
-        "Ask another node of the region. The operator restores the newest database, or runs `exequatur audit new-origin`; `/readyz` says what differs.";
+        "An audit log has lost records or was changed, so nothing is issued.",
+        "Ask another node of the region. The operator runs `exequatur audit new-origin`; `/readyz` says what is missing.";
     TOKEN_UNREADABLE = "token_unreadable", 503 TemporarilyUnavailable,
         "The region's database cannot be read, so the token cannot be checked.",
         "Wait as `Retry-After` says; `/readyz` shows what is wrong with the database.";

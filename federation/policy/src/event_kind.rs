@@ -33,6 +33,8 @@ pub enum EventKind {
     OperatorRefused,
     /// A log replaces another one.
     LogContinued,
+    /// The log of another node has lost records, or may have.
+    RecordsLost,
     /// A drill has ended.
     DrillEnded,
     /// A new version of the rules was withdrawn.
@@ -47,7 +49,7 @@ pub enum EventKind {
 
 impl EventKind {
     /// All kinds.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::TokenAuthorized,
         Self::SigningFailed,
         Self::TokenWithheld,
@@ -63,6 +65,7 @@ impl EventKind {
         Self::OperatorActed,
         Self::OperatorRefused,
         Self::LogContinued,
+        Self::RecordsLost,
         Self::DrillEnded,
         Self::RulesWithdrawn,
         Self::NodeStarted,
@@ -89,6 +92,7 @@ impl EventKind {
             Self::OperatorActed => "operator_acted",
             Self::OperatorRefused => "operator_refused",
             Self::LogContinued => "log_continued",
+            Self::RecordsLost => "records_lost",
             Self::DrillEnded => "drill_ended",
             Self::RulesWithdrawn => "rules_withdrawn",
             Self::NodeStarted => "node_started",

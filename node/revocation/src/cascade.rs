@@ -6,7 +6,8 @@
 //! A check looks up the tokens of the sessions, persons and tokens that were revoked since the last
 //! one, whatever the region's size. If something else was revoked, such as a client, it reads all
 //! tokens. The work can be repeated at any time: marks are permanent, and after a start all tokens
-//! are checked again.
+//! are checked again. So they are after a failover of the database, because nodes then save tokens
+//! again that the last checks could not find.
 //!
 //! The first check also finds the clients that were removed from the region's file since they got a
 //! token. Other regions and services do not know the file, so the node revokes these clients once
@@ -24,6 +25,7 @@ use exequatur_exchange::{
     revocation::{News, Revocable, Revocation, RevocationView, TOKENS_CUTOFF_LIFETIME},
     seal::Trailer,
 };
+use exequatur_issuance::audit::{AuditLog, LogHistory};
 use exequatur_ledger::{KeyThumbprint, Mode, Revoke, Target};
 use exequatur_platform::clock::{Clock, next_tick};
 use exequatur_store::{IssuedToken, Store, StoreError};
@@ -60,6 +62,8 @@ pub struct Cascade {
     clock: Arc<dyn Clock>,
     /// Sends revocations to the federation; `None` in tests that start no consensus.
     outbox: Option<Outbox>,
+    /// The audit log, whose history shows a failover.
+    log: Option<AuditLog>,
     /// What the last check knew; `None` before the first one.
     known: Option<Known>,
     /// Revocations whose tokens are looked up again, with the earliest time.
@@ -85,11 +89,12 @@ struct Registered {
 struct Known {
     view: RevocationView,
     keys: BTreeSet<KeyThumbprint>,
+    history: Option<LogHistory>,
 }
 
 impl Known {
     fn news_since(&self, before: &Self) -> News {
-        if self.keys == before.keys {
+        if self.keys == before.keys && self.history == before.history {
             self.view.news_since(&before.view)
         } else {
             News::everything()
@@ -113,6 +118,7 @@ impl Cascade {
             age,
             clock,
             outbox,
+            log: None,
             known: None,
             again: VecDeque::new(),
             all_at: Instant::now(),
@@ -132,6 +138,20 @@ impl Cascade {
         is_agreed: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Self {
         Self { registered: Some(Registered { numbers, is_agreed: Box::new(is_agreed) }), ..self }
+    }
+
+    /// Makes the cascade check all tokens whenever the writer of this log has repaired it.
+    #[must_use]
+    pub fn with_log(self, log: AuditLog) -> Self {
+        Self { log: Some(log), ..self }
+    }
+
+    /// Waits until the log has another history than at the last check.
+    async fn repaired(&self) {
+        match self.log.as_ref().zip(self.known.as_ref().and_then(|known| known.history)) {
+            Some((log, known)) => log.history_changed(known).await,
+            None => std::future::pending().await,
+        }
     }
 
     /// Checks every revocation. Never returns.
@@ -160,6 +180,7 @@ impl Cascade {
                         changed = changes.changed() => changed.is_err(),
                         agreed = agreements.changed() => agreed.is_err(),
                         () = self.age.view_dated() => false,
+                        () = self.repaired(), if looked.is_ok() => false,
                     }
                 };
                 match timeout_at(next_tick(LATE / RENEWALS), changed).await {
@@ -188,7 +209,8 @@ impl Cascade {
         // INVARIANT: read the age before the view.
         let as_of = self.age.facts().as_of;
         let started = Instant::now();
-        let known = Known { view: self.view.current(), keys: self.view.revoked_keys() };
+        let history = self.log.as_ref().map(AuditLog::history);
+        let known = Known { view: self.view.current(), keys: self.view.revoked_keys(), history };
         let fresh =
             self.known.as_ref().map_or_else(News::everything, |before| known.news_since(before));
         let due = self.again.iter().take_while(|(at, _)| *at <= started).count();

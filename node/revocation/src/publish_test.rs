@@ -129,6 +129,7 @@ impl Lab {
         let now = self.clock.now();
         let list = StatusList {
             list_id,
+            log: self.store.log(),
             drawn_at: now,
             used_at: now,
             decoy_seed: seed,

@@ -311,7 +311,12 @@ impl OutboxSender {
     async fn follow(&mut self) -> Result<(), StoreError> {
         let since = Some(self.seen.clone());
         let OutboxChanges { rows, until } = self.store.outbox_changes(since).await?;
-        self.take_up(rows);
+        if until.has_server_of(&self.seen) {
+            self.take_up(rows);
+        } else {
+            let rows = self.read(self.outbox.applied()).await?;
+            self.take_up(rows);
+        }
         self.seen = until;
         Ok(())
     }

@@ -9,6 +9,7 @@ mod incident;
 mod leaves;
 mod logs;
 mod new_origin;
+mod recorded_loss;
 pub(super) mod show;
 mod statement;
 mod verifier_keys;
@@ -27,7 +28,7 @@ use super::{CliError, Files, Output, keys::key_store, run::runtime};
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Exit codes: 0 done, 1 error here, or the log was changed, 2 the node cannot be reached or cannot do
-it now, 3 refused, or the statement is not genuine.")]
+it now, 3 refused, or the statement is not genuine, 4 the log has a recorded loss.")]
 pub(super) enum Audit {
     /// Record the digest of a file in the log, and sign a statement about it.
     Attest(attest::Attest),
@@ -44,7 +45,7 @@ pub(super) enum Audit {
     /// List the audit logs of the region: one for each node, past and present, and those that
     /// replaced another one.
     Logs(logs::Logs),
-    /// Start a new audit log in place of a halted one.
+    /// Record a loss of audit records for which the node has halted, and issue tokens again.
     NewOrigin(new_origin::NewOrigin),
     /// Show audit records.
     #[command(after_help = "\
@@ -61,9 +62,9 @@ Examples:
   exequatur audit show --from 100 --count 20 --output json")]
     Show(show::Show),
     /// Recompute the log's hash tree from its records, and compare.
-    #[command(
-        after_help = "Exit code 1 if a record was changed, replaced or lost: the error names the first one."
-    )]
+    #[command(after_help = "\
+Exit code 1 if a record was changed, replaced or deleted: the error names the first one. Exit code 4
+if the log has lost records, or may have, and a node has recorded that.")]
     Verify(verify::Verify),
 }
 

@@ -9,10 +9,10 @@ use super::super::{
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A node stops issuing when its audit log differs from what the federation knows: its database was
-restored from a backup, or changed. If you still have the newest database, restore that instead,
-and nothing is lost. Otherwise this command starts a new log, whose first record names the old log
-and what is missing. Restart the node afterwards.")]
+A node stops issuing when its audit log was changed. With `audit.on_loss = \"halt\"` it also does when
+the database has lost records that no node can save again. This command starts a new log, whose
+first record names the old log and what is missing. It ends all stored logins of the region, and the
+tokens that the machine has issued. The node continues without a restart.")]
 pub(crate) struct NewOrigin {
     #[command(flatten)]
     change: Change,
@@ -21,7 +21,7 @@ pub(crate) struct NewOrigin {
 impl NewOrigin {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let done = self.change.ask(async |node, id| node.new_origin(id).await)?;
-        let text = "started a new audit log: restart the node to use it";
+        let text = "recorded the loss: the node is no longer halted";
         outcome::done(output, "new_origin", None, done, text)
     }
 }

@@ -1,21 +1,31 @@
 //! `exequatur audit verify`: recomputes a log from its records and compares it with its tree, and
 //! with the roots that the federation has stored or a checkpoint contains.
+//!
+//! A log that lacks records was changed, unless a node has recorded the loss. That record names the
+//! root of what remains, and is itself verified: a writer of the database could have made it.
 
 use std::{
+    fmt::Display,
     fs,
+    io::{self, Write},
     path::{Path, PathBuf},
 };
 
 use clap::Args;
 use exequatur_cluster::consensus::control::AuditLogStatus;
 use exequatur_core::fixed::Fixed;
+use exequatur_exchange::audit::{Gap, LossCause};
 use exequatur_ledger::{LogName, TreeHead, read_checkpoint};
-use exequatur_store::{Head, LogId, VerifyError, verify};
+use exequatur_platform::error_chain::with_causes;
+use exequatur_server::node::rfc3339;
+use exequatur_store::{Head, LogId, RecordId, VerifiedLog, VerifyError, verify};
+use exequatur_verify::jose::base64url;
 use serde::Serialize;
 
 use super::{
     super::{CliError, Exit, Output, cluster::connection::Connection},
     Log,
+    recorded_loss::{self, RecordedLoss},
 };
 
 #[derive(Debug, Args)]
@@ -41,19 +51,62 @@ struct Verified {
     /// and `--checkpoint`.
     #[serde(skip_serializing_if = "Option::is_none")]
     anchored: Option<u64>,
+    /// The record about what this log lacks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    loss: Option<RecordedLoss>,
+    /// The first record of this log, if it continues one that lacks records.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    continues: Option<RecordedLoss>,
+}
+
+/// What the database has of the selected log.
+struct Findings {
+    id: LogId,
+    log: VerifiedLog,
+    /// The number of records under the head that the log matches, and the error if it does not.
+    anchored: Result<u64, VerifyError>,
+    loss: Option<RecordId>,
+    continues: Option<RecordedLoss>,
 }
 
 impl Verify {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let logs = if self.anchored { Some(self.known()?) } else { None };
         let checkpoint = self.checkpoint.as_deref().map(read).transpose()?;
-        let known = |log: LogId| {
-            let found = logs.as_ref()?.iter().find(|known| known.log == log.0)?;
-            Some(Head { size: found.anchored, root: *found.root.bytes() })
+        let found = self.examine(logs.as_deref(), checkpoint)?;
+        let loss = found.loss.map(|place| self.read_loss(place, &found, logs.as_deref()));
+        let loss = loss.transpose()?;
+        let anchored = match found.anchored {
+            Ok(records) => records,
+            Err(_) if loss.is_some() => 0,
+            Err(error) => return Err(refused(&error)),
         };
-        let outcome = self.log.read(async |store| {
+        let verified = Verified {
+            records: found.log.head.size,
+            root: Fixed(found.log.head.root).to_string(),
+            without_personal: found.log.without_personal,
+            anchored: (logs.is_some() || checkpoint.is_some()).then_some(anchored),
+            loss,
+            continues: found.continues,
+        };
+        output.result(&verified, |out| verified.write(out))?;
+        match &verified.loss {
+            None => Ok(()),
+            Some(RecordedLoss { loss, .. }) => {
+                Err(CliError::new(Exit::Degraded, format_args!("the audit log {}", loss.gap)))
+            }
+        }
+    }
+
+    fn examine(
+        &self,
+        logs: Option<&[AuditLogStatus]>,
+        checkpoint: Option<(LogName, TreeHead)>,
+    ) -> Result<Findings, CliError> {
+        self.log.read(async |store| {
+            let id = store.log();
             let anchor = match checkpoint {
-                Some((of, head)) if of.log == store.log().0 => {
+                Some((of, head)) if of.log == id.0 => {
                     Some(Head { size: head.size, root: *head.root.bytes() })
                 }
                 Some((of, _)) => {
@@ -61,43 +114,63 @@ impl Verify {
                     let text = format_args!("the checkpoint is about log {of}: add `--log {of}`");
                     return Err(CliError::new(Exit::Local, text));
                 }
-                None => known(store.log()),
+                None => logs.and_then(|logs| anchor(logs, id)),
             };
-            Ok((verify(store, anchor.as_ref()).await, anchor))
-        })?;
-        let (log, anchor) = outcome;
-        let log = log.map_err(|error| match &error {
-            VerifyError::Store(store) => CliError::local(store),
-            VerifyError::Added { .. }
-            | VerifyError::Anchor { .. }
-            | VerifyError::Changed { .. }
-            | VerifyError::Missing { .. }
-            | VerifyError::Replaced { .. } => {
-                let text = exequatur_platform::error_chain::with_causes(&error);
-                CliError::new(Exit::Local, format_args!("the audit log was changed: {text}"))
-            }
-        })?;
-        let verified = Verified {
-            records: log.head.size,
-            root: Fixed(log.head.root).to_string(),
-            without_personal: log.without_personal,
-            anchored: (logs.is_some() || checkpoint.is_some())
-                .then(|| anchor.map_or(0, |head| head.size)),
-        };
-        output.result(&verified, |out| {
-            writeln!(out, "ok: no record was changed")?;
-            writeln!(out, "records           {}", verified.records)?;
-            writeln!(out, "root              {}", verified.root)?;
-            writeln!(
-                out,
-                "without personal  {} (it was erased, or the event has none)",
-                verified.without_personal
-            )?;
-            if let Some(anchored) = verified.anchored {
-                writeln!(out, "anchored          {anchored}")?;
-            }
-            Ok(())
+            let loss = recorded_loss::place(&store.audit_logs().await?, id);
+            let (log, anchored) = match verify(store, anchor.as_ref()).await {
+                Ok(log) => (log, Ok(anchor.map_or(0, |head| head.size))),
+                Err(error @ VerifyError::Anchor { .. }) => {
+                    (verify(store, None).await.map_err(|error| refused(&error))?, Err(error))
+                }
+                Err(error) => return Err(refused(&error)),
+            };
+            let continues = recorded_loss::read(store, 0).await?;
+            Ok(Findings { id, log, anchored, loss, continues })
         })
+    }
+
+    /// Returns the record of a loss, if it is genuine and describes the log as it is.
+    fn read_loss(
+        &self,
+        place: RecordId,
+        found: &Findings,
+        logs: Option<&[AuditLogStatus]>,
+    ) -> Result<RecordedLoss, CliError> {
+        let RecordId { log, seq } = place;
+        let anchor = logs.and_then(|logs| anchor(logs, log));
+        let other = Log { files: self.log.files.clone(), log: Some(log) };
+        let (verified, recorded) = other.read(async |store| {
+            Ok((verify(store, anchor.as_ref()).await, recorded_loss::read(store, seq).await?))
+        })?;
+        let at = format!("record {seq} of log {log}");
+        let recorded = recorded.filter(|recorded| recorded.log == found.id.to_string());
+        let recorded =
+            recorded.ok_or_else(|| changed(format_args!("{at} records no loss of it")))?;
+        match verified {
+            Ok(_) => {}
+            Err(VerifyError::Store(error)) => return Err(CliError::local(&error)),
+            Err(error) => {
+                return Err(changed(format_args!(
+                    "{at} records a loss, but cannot be verified: in that log, {}",
+                    with_causes(&error)
+                )));
+            }
+        }
+        if logs.is_some() && anchor.is_none_or(|head| head.size <= seq) {
+            let text = format_args!(
+                "{at} records a loss, but the federation has not anchored that record. If it still \
+                 has not after some seconds with a leader, the audit log was changed"
+            );
+            return Err(CliError::new(Exit::Local, text));
+        }
+        let (head, loss) = (found.log.head, &recorded.loss);
+        if (head.size, base64url(&head.root)) != (loss.found_records, loss.found_root.clone()) {
+            return Err(changed(format_args!("it is not the one that {at} describes")));
+        }
+        if loss.gap.cause == LossCause::Changed {
+            return Err(changed(format_args!("{at} says that it {}", loss.gap)));
+        }
+        Ok(recorded)
     }
 
     /// Returns the roots of this region's logs that the federation has stored.
@@ -107,6 +180,58 @@ impl Verify {
         status.audit_logs.retain(|log| log.region == status.region);
         Ok(status.audit_logs)
     }
+}
+
+impl Verified {
+    fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        match &self.loss {
+            None => writeln!(out, "ok: no record was changed")?,
+            Some(RecordedLoss { loss, recorded_in, record, .. }) => {
+                let Gap { lost_from, lost_until, .. } = loss.gap;
+                writeln!(out, "recorded loss: the log {}", loss.gap)?;
+                writeln!(
+                    out,
+                    "lost between      {} and {}",
+                    rfc3339(lost_from),
+                    rfc3339(lost_until)
+                )?;
+                writeln!(out, "recorded in       record {record} of log {recorded_in}")?;
+            }
+        }
+        writeln!(out, "records           {}", self.records)?;
+        writeln!(out, "root              {}", self.root)?;
+        let without = self.without_personal;
+        writeln!(out, "without personal  {without} (it was erased, or the event has none)")?;
+        match self.anchored {
+            Some(0) if self.loss.is_some() => writeln!(
+                out,
+                "anchored          0 (only a checkpoint from before the loss can show that the \
+                 remaining records were not changed before it)"
+            )?,
+            Some(anchored) => writeln!(out, "anchored          {anchored}")?,
+            None => {}
+        }
+        if let Some(RecordedLoss { log, loss, .. }) = &self.continues {
+            writeln!(out, "continues         log {log}, which {}", loss.gap)?;
+        }
+        Ok(())
+    }
+}
+
+fn anchor(logs: &[AuditLogStatus], log: LogId) -> Option<Head> {
+    let found = logs.iter().find(|known| known.log == log.0)?;
+    Some(Head { size: found.anchored, root: *found.root.bytes() })
+}
+
+fn refused(error: &VerifyError) -> CliError {
+    if let VerifyError::Store(error) = error {
+        return CliError::local(error);
+    }
+    changed(with_causes(error))
+}
+
+fn changed(how: impl Display) -> CliError {
+    CliError::new(Exit::Local, format_args!("the audit log was changed: {how}"))
 }
 
 /// Reads a checkpoint from a file.

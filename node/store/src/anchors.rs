@@ -1,8 +1,4 @@
-//! Reads the data for anchoring an audit log, and lists the logs.
-
-use exequatur_exchange::{audit::Frontier, seal::RowMac};
-
-use super::LogId;
+//! Reads the data for anchoring an audit log.
 
 /// The maximum number of leaves in a response of
 /// [`Store::audit_leaves`](super::Store::audit_leaves): 256 KiB.
@@ -14,16 +10,3 @@ pub(super) const NEWEST: &str = "WITH RECURSIVE chain (log, place) AS (\
      SELECT log, 0 FROM audit_log WHERE log = $1 UNION ALL \
      SELECT a.log, c.place + 1 FROM audit_log a JOIN chain c ON a.predecessor = c.log) \
      SELECT log FROM chain ORDER BY place DESC LIMIT 1";
-
-/// An audit log of the region.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StoredLog {
-    /// The number of the log.
-    pub log: LogId,
-    /// The log that it continues.
-    pub predecessor: Option<LogId>,
-    /// The right edge of its tree.
-    pub edge: Frontier,
-    /// The code over `log` and `predecessor`, if it has one.
-    pub mac: RowMac,
-}

@@ -12,15 +12,17 @@ use sqlx::{
 
 use super::{
     Append, Appended, LogId, MAINTENANCE_ROWS, OpenMode, OutboxKey, OutboxMoment, OutboxState,
-    StoreError,
+    Restoration, Restored, ServerIdentity, StoreError,
     column::{self, ChangeCursor, ChangedColumns, IssuedRow},
+    logs::OwnLog,
 };
-use Value::{Bytes, Number};
+use Value::{Bytes, Number, Optional};
 
 /// The value of a placeholder in a statement.
 #[derive(Clone)]
 pub(super) enum Value {
     Number(i64),
+    Optional(Option<i64>),
     Bytes(Vec<u8>),
 }
 
@@ -40,6 +42,10 @@ pub(super) trait Backend: Send + Sync + 'static {
     /// The end of a query for rows that are about to be changed. With it, nodes that share the
     /// database never wait for each other's rows.
     const SKIP_LOCKED: &'static str;
+    /// True if nodes can share the database.
+    const IS_SHARED: bool;
+    /// The expression for [`ServerIdentity::started`].
+    const STARTED: &'static str;
     /// The query for the present moment of the outbox, as text.
     const MOMENT: &'static str;
     /// The aggregate that joins the column `leaf` of all rows in the order of `seq`. It is null
@@ -50,11 +56,16 @@ pub(super) trait Backend: Send + Sync + 'static {
     /// Erases the personal parts of at most `$1` records from before the time `$2`.
     const ERASE_OLDER: &'static str;
 
-    /// Returns the number of this node's log.
-    fn own_log(&self) -> LogId;
+    /// Returns this node's log.
+    fn own(&self) -> &OwnLog;
 
-    /// Returns the result of [`Store::writer_epoch`] if nodes can share the database.
-    fn shared_epoch(&self) -> Option<i64>;
+    /// Returns the number of this node's log.
+    fn own_log(&self) -> LogId {
+        self.own().id()
+    }
+
+    /// Returns the identity of the server.
+    fn server(&self) -> impl Future<Output = Result<ServerIdentity, StoreError>> + Send;
 
     /// Runs a statement that changes rows or only reads them, and returns its rows.
     fn rows<C: Columns>(
@@ -77,6 +88,12 @@ pub(super) trait Backend: Send + Sync + 'static {
         base: &Frontier,
         batch: Vec<Append>,
     ) -> impl Future<Output = Result<Appended, StoreError>> + Send;
+
+    /// Implements [`LogStore::restore`](super::LogStore::restore).
+    fn save_again(
+        &self,
+        restoration: Restoration,
+    ) -> impl Future<Output = Result<Restored, StoreError>> + Send;
 
     /// Returns rows of the outbox that changed after a moment, in the order of their changes: at
     /// most [`OUTBOX_PAGE`], and only those behind `after`.
@@ -122,10 +139,12 @@ pub(super) fn query<DB: sqlx::Database>(
 ) -> Query<'static, DB, DB::Arguments>
 where
     for<'t> i64: Encode<'t, DB> + Type<DB>,
+    for<'t> Option<i64>: Encode<'t, DB> + Type<DB>,
     for<'t> Vec<u8>: Encode<'t, DB> + Type<DB>,
 {
     values.into_iter().fold(sqlx::query(text), |query, value| match value {
         Number(number) => query.bind(number),
+        Optional(number) => query.bind(number),
         Bytes(bytes) => query.bind(bytes),
     })
 }

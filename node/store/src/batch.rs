@@ -76,6 +76,14 @@ pub fn admit(base: &Frontier, batch: Vec<Append>, mut new: BTreeSet<[u8; 32]>) -
     AdmittedBatch { records, outbox, issued, stored_tokens, taken_back, orphans: new, appended }
 }
 
+/// Returns the rows of items that were saved before. All are saved, and nothing is taken back: another
+/// node may have used the value since.
+#[must_use]
+pub fn admit_again(base: &Frontier, items: Vec<Append>) -> AdmittedBatch {
+    let plain = |item| Append { replays: Vec::new(), taken_back: Vec::new(), ..item };
+    admit(base, items.into_iter().map(plain).collect(), BTreeSet::new())
+}
+
 #[cfg(test)]
 mod tests {
     use exequatur_exchange::audit::{Salts, seal};

@@ -11,8 +11,8 @@ use exequatur_exchange::{
 use exequatur_ledger::{FinalHead, Mode, Revoke, Target};
 
 use super::{
-    IssuedToken, LogId, OutboxKey, OutboxState, StatusList, StoreError, StoredLog, StoredRecord,
-    StoredRow, UNREADABLE_TRAILER,
+    IssuedToken, LogId, OutboxKey, OutboxState, RecordId, StatusList, StoreError, StoredLog,
+    StoredRecord, StoredRow, UNREADABLE_TRAILER,
 };
 
 /// The columns of a record in the order in which both databases select them.
@@ -100,13 +100,14 @@ pub(super) fn from_issued_cursor(after: Option<IssuedToken>, now: UnixTime) -> (
     })
 }
 
-/// Converts (`list_id`, `drawn_at`, `used_at`, `decoy_seed`, `mac`) to a status list.
+/// Converts (`list_id`, `drawn_at`, `used_at`, `decoy_seed`, `mac`, `log`) to a status list.
 pub(super) fn to_status_list(
-    row: (i64, i64, i64, Vec<u8>, Vec<u8>),
+    row: (i64, i64, i64, Vec<u8>, Vec<u8>, i64),
 ) -> Result<StatusList, StoreError> {
-    let (list_id, drawn_at, used_at, seed, mac) = row;
+    let (list_id, drawn_at, used_at, seed, mac, log) = row;
     Ok(StatusList {
         list_id: list_id.cast_unsigned(),
+        log: LogId(log.cast_unsigned()),
         drawn_at: to_time(drawn_at).unwrap_or_default(),
         used_at: to_time(used_at)?,
         decoy_seed: to_digest(&seed).ok(),
@@ -190,18 +191,38 @@ pub(super) fn to_leaves(
     }
 }
 
-/// Converts (`log`, `predecessor`, `size`, `frontier`, `mac`) to an audit log.
-pub(super) fn to_log(
-    row: (i64, Option<i64>, i64, Vec<u8>, Option<Vec<u8>>),
-) -> Result<StoredLog, StoreError> {
-    let (log, predecessor, size, frontier, mac) = row;
+/// The columns `log`, `predecessor`, `size`, `frontier`, `mac`, `timeline`, `claims`, `loss_log`,
+/// `loss_seq`, the time of the last record, and `writer_epoch`.
+pub(super) type LogColumns = (
+    i64,
+    Nullable,
+    i64,
+    Vec<u8>,
+    Option<Vec<u8>>,
+    Nullable,
+    i64,
+    Nullable,
+    Nullable,
+    Nullable,
+    i64,
+);
+type Nullable = Option<i64>;
+
+/// Converts the columns to a log and the epoch of its writer.
+pub(super) fn to_log(row: LogColumns) -> Result<(StoredLog, i64), StoreError> {
+    let (log, predecessor, size, frontier, mac, timeline, claims, by, seq, last, epoch) = row;
     let id = |column: i64| LogId(column.cast_unsigned());
-    Ok(StoredLog {
+    let stored = StoredLog {
         log: id(log),
         predecessor: predecessor.map(id),
         edge: to_frontier(size, &frontier)?,
         mac: RowMac::from_column(&mac.unwrap_or_default()),
-    })
+        timeline,
+        claims: claims.cast_unsigned(),
+        loss: by.zip(seq).map(|(by, seq)| RecordId { log: id(by), seq: seq.cast_unsigned() }),
+        last_recorded_at: last.and_then(|last| to_time(last).ok()).unwrap_or_default(),
+    };
+    Ok((stored, epoch))
 }
 
 /// Converts (`size`, `anchored_at`, `note`) to a final head.

@@ -16,6 +16,7 @@ mod column;
 #[cfg(test)]
 mod conformance;
 mod error;
+mod logs;
 mod notes;
 mod open;
 mod outbox;
@@ -37,10 +38,14 @@ use exequatur_ledger::FinalHead;
 use exequatur_verify::status_list::{ListId, StatusReference};
 use futures_util::future::BoxFuture;
 
-pub use anchors::{LEAVES_PAGE, StoredLog};
+pub use anchors::LEAVES_PAGE;
 pub use authenticated::{AuthenticatedStore, ROLLOUT_FILE, RolloutFile};
-pub use batch::{AdmittedBatch, admit, replay_entries};
+pub use batch::{AdmittedBatch, admit, admit_again, replay_entries};
 pub use error::{CopyError, HoldError, OpenError, StoreError};
+pub use logs::{
+    ClaimStage, LogClaim, LogState, LogStore, RecordId, Restoration, Restored, ServerIdentity,
+    StoredLog,
+};
 pub use notes::{Note, NoteStore, ROLLOUT_NOTE};
 pub use open::{
     Binding, Location, LogId, OpenMode, Sharing, check_free, copy, create, enter, hold,
@@ -80,7 +85,7 @@ const UNREADABLE_TRAILER: [u8; TRAILER_BYTES] = [u8::MAX; TRAILER_BYTES];
 pub type TokenData = BTreeMap<[u8; 32], Vec<u8>>;
 
 /// The region's database.
-pub trait Store: NoteStore + StreamStore + Send + Sync + 'static {
+pub trait Store: LogStore + NoteStore + StreamStore + Send + Sync + 'static {
     /// Saves a batch in one transaction. Each item is saved completely, or not at all if one of its
     /// replay entries exists already. The saved records get consecutive numbers after `base`. If
     /// two items of a batch have the same replay entry, the first is saved. An empty batch saves
@@ -88,7 +93,8 @@ pub trait Store: NoteStore + StreamStore + Send + Sync + 'static {
     ///
     /// # Errors
     /// Nothing was saved if the error is `Full`, `Fenced` or `Behind`. After any other error the
-    /// outcome is unknown: read [`audit_tail`](Self::audit_tail) before the next batch.
+    /// outcome is unknown: [claim the log](LogStore::claim_log) before the next batch. A server on
+    /// which the log was not claimed answers `Behind`.
     fn append<'a>(
         &'a self,
         base: &'a Frontier,
@@ -109,9 +115,8 @@ pub trait Store: NoteStore + StreamStore + Send + Sync + 'static {
     /// Returns the number of this node's log.
     fn log(&self) -> LogId;
 
-    /// Returns the number of times that this log was opened for writing, including this time. A
-    /// later writer has a different number. The result is always 0 if no second process can open
-    /// the database.
+    /// Returns the number of this writer of the log. A later writer has a greater number. The result
+    /// is always 0 if no second process can open the database.
     fn writer_epoch(&self) -> i64 {
         0
     }
@@ -149,14 +154,6 @@ pub trait Store: NoteStore + StreamStore + Send + Sync + 'static {
         record: Option<u64>,
     ) -> BoxFuture<'_, Result<Option<FinalHead>, StoreError>>;
 
-    /// Creates an empty log that continues this node's log. The node writes to the new log after
-    /// its next start.
-    fn continue_audit_log(&self, next: LogId, mac: RowMac)
-    -> BoxFuture<'_, Result<(), StoreError>>;
-
-    /// Returns all audit logs of the region.
-    fn audit_logs(&self) -> BoxFuture<'_, Result<Vec<StoredLog>, StoreError>>;
-
     /// Erases the personal parts of records and their salts, and returns the number of changed
     /// records. The tree remains verifiable.
     fn erase_personal(&self, which: Erasure) -> BoxFuture<'_, Result<u64, StoreError>>;
@@ -179,6 +176,9 @@ pub trait Store: NoteStore + StreamStore + Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Vec<IssuedToken>, StoreError>>;
 
     /// Returns the encrypted data with these ids, except data that has expired at `now`.
+    ///
+    /// # Errors
+    /// A writer gets [`StoreError::Unavailable`] from a [new server](ClaimStage).
     fn stored_tokens(
         &self,
         ids: Vec<[u8; 32]>,
@@ -201,8 +201,8 @@ pub trait Store: NoteStore + StreamStore + Send + Sync + 'static {
     fn outbox(&self, which: Outstanding) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>>;
 
     /// Returns the rows of the outbox that were added or changed their state after `since`. Without
-    /// a moment, returns only the present one. The cost depends on the number of changes, and not
-    /// on the number of rows.
+    /// a moment, or with one of [another server](OutboxMoment::has_server_of), returns only the
+    /// present one. The cost depends on the number of changes, and not on the number of rows.
     fn outbox_changes(
         &self,
         since: Option<OutboxMoment>,
@@ -415,6 +415,8 @@ pub struct Purged {
 pub struct StatusList {
     /// The random id of the list.
     pub list_id: u64,
+    /// The log with the records of its tokens.
+    pub log: LogId,
     /// The time at which the list was created.
     pub drawn_at: UnixTime,
     /// The last time that a token received an index in it, accurate to about a minute.

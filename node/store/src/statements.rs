@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::{audit::Frontier, seal::RowMac};
+use exequatur_exchange::audit::Frontier;
 use exequatur_ledger::FinalHead;
 use futures_util::future::BoxFuture;
 use sqlx::AssertSqlSafe;
@@ -11,11 +11,10 @@ use sqlx::AssertSqlSafe;
 use super::{
     Append, Appended, Claim, Erasure, ISSUED_PAGE, IssuedToken, LEAVES_PAGE, LogId, OUTBOX_PAGE,
     OpenMode, OutboxChanges, OutboxKey, OutboxMoment, OutboxState, Outstanding, PAGE_RECORDS_MAX,
-    Purged, StatusList, Store, StoreError, StoredLog, StoredRecord, StoredRegistration, StoredRow,
-    TokenData,
+    Purged, StatusList, Store, StoreError, StoredRecord, StoredRegistration, StoredRow, TokenData,
     backend::{
         Backend,
-        Value::{Bytes, Number},
+        Value::{Bytes, Number, Optional},
         change_all, delete_expired, log, page, seq, time,
     },
     column,
@@ -30,12 +29,15 @@ pub(super) const ISSUED: &str = "SELECT expires_at, list_id, list_index, trailer
 /// The maximum number of ids in a query for stored data.
 const STORED_AT_ONCE: usize = 64;
 
-/// Returns the query for the stored data with this number of ids.
-fn select_stored(ids: usize) -> AssertSqlSafe<String> {
-    let places: Vec<String> = (2..ids + 2).map(|place| format!("${place}")).collect();
+/// Returns the query for the stored data with this number of ids. It also has a row of nulls if the
+/// server has not started at `$2`.
+fn select_stored<B: Backend>(ids: usize) -> AssertSqlSafe<String> {
+    let places: Vec<String> = (3..ids + 3).map(|place| format!("${place}")).collect();
     AssertSqlSafe(format!(
-        "SELECT id, sealed FROM stored_token WHERE expires_at >= $1 AND id IN ({})",
-        places.join(", ")
+        "SELECT id, sealed FROM stored_token WHERE expires_at >= $1 AND id IN ({}) \
+         UNION ALL SELECT NULL, NULL WHERE {} <> $2",
+        places.join(", "),
+        B::STARTED
     ))
 }
 
@@ -79,7 +81,7 @@ impl<B: Backend> Store for B {
     }
 
     fn writer_epoch(&self) -> i64 {
-        self.shared_epoch().unwrap_or_default()
+        if B::IS_SHARED { self.own().epoch } else { 0 }
     }
 
     fn audit_leaves(
@@ -162,26 +164,6 @@ impl<B: Backend> Store for B {
         Box::pin(async move { Ok(page(self, text, values, column::to_final_head).await?.pop()) })
     }
 
-    fn continue_audit_log(
-        &self,
-        next: LogId,
-        mac: RowMac,
-    ) -> BoxFuture<'_, Result<(), StoreError>> {
-        Box::pin(async move {
-            let text = "INSERT INTO audit_log (log, writer_epoch, size, frontier, predecessor, \
-                 mac) VALUES ($1, 0, 0, $2, $3, $4)";
-            let empty = Bytes(Frontier::empty().to_bytes());
-            let values = vec![log(next), empty, log(self.own_log()), Bytes(mac.0.into())];
-            self.change(text, values).await?;
-            Ok(())
-        })
-    }
-
-    fn audit_logs(&self) -> BoxFuture<'_, Result<Vec<StoredLog>, StoreError>> {
-        let text = "SELECT log, predecessor, size, frontier, mac FROM audit_log ORDER BY log";
-        Box::pin(page(self, text, Vec::new(), column::to_log))
-    }
-
     fn erase_personal(&self, which: Erasure) -> BoxFuture<'_, Result<u64, StoreError>> {
         let (text, values) = match which {
             Erasure::Records(range) => {
@@ -230,10 +212,12 @@ impl<B: Backend> Store for B {
                 // Repeat some ids, so that the database prepares only a few different queries.
                 let places = ids.len().next_power_of_two();
                 let padded = ids.iter().cycle().take(places).map(|id| Bytes(id.to_vec()));
-                let values = std::iter::once(time(now)).chain(padded).collect();
-                let rows: Vec<(Vec<u8>, Vec<u8>)> =
-                    self.rows(OpenMode::Read, select_stored(places), values).await?;
+                let started = Optional(self.own().started());
+                let values = [time(now), started].into_iter().chain(padded).collect();
+                let rows = self.rows(OpenMode::Read, select_stored::<B>(places), values).await?;
                 for (id, sealed) in rows {
+                    let (id, sealed): (Vec<u8>, Vec<u8>) = Option::zip(id, sealed)
+                        .ok_or_else(|| StoreError::unavailable("the server is new"))?;
                     found.insert(column::to_digest(&id)?, sealed);
                 }
             }
@@ -242,7 +226,7 @@ impl<B: Backend> Store for B {
     }
 
     fn is_shared(&self) -> bool {
-        self.shared_epoch().is_some()
+        B::IS_SHARED
     }
 
     fn outbox(&self, which: Outstanding) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
@@ -274,7 +258,9 @@ impl<B: Backend> Store for B {
             let moment = moment.into_iter().next();
             let (until,) = moment.ok_or(StoreError::damaged("a row is missing"))?;
             let (mut rows, until) = (Vec::new(), OutboxMoment(until));
-            let Some(since) = since else { return Ok(OutboxChanges { rows, until }) };
+            let Some(since) = since.filter(|since| since.has_server_of(&until)) else {
+                return Ok(OutboxChanges { rows, until });
+            };
             let mut after = None;
             loop {
                 let page = self.changed(&since, after.take()).await?;
@@ -360,12 +346,13 @@ impl<B: Backend> Store for B {
 
     fn draw_status_list(&self, list: StatusList) -> BoxFuture<'_, Result<bool, StoreError>> {
         Box::pin(async move {
-            let text = "INSERT INTO status_list (list_id, drawn_at, used_at, decoy_seed, mac) \
-                 VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING";
+            let text = "INSERT INTO status_list (list_id, drawn_at, used_at, decoy_seed, mac, \
+                 log) VALUES ($1, $2, $3, $4, $5, $6) ON CONFLICT DO NOTHING";
             let id = Number(list.list_id.cast_signed());
             let seed = Bytes(column::from_seed(list.decoy_seed));
             let mac = Bytes(list.mac.0.into());
-            let values = vec![id, time(list.drawn_at), time(list.used_at), seed, mac];
+            let values =
+                vec![id, time(list.drawn_at), time(list.used_at), seed, mac, log(list.log)];
             Ok(self.change(text, values).await? == 1)
         })
     }
@@ -385,7 +372,7 @@ impl<B: Backend> Store for B {
     fn status_lists(&self, since: UnixTime) -> BoxFuture<'_, Result<Vec<StatusList>, StoreError>> {
         Box::pin(page(
             self,
-            "SELECT list_id, drawn_at, used_at, decoy_seed, mac FROM status_list \
+            "SELECT list_id, drawn_at, used_at, decoy_seed, mac, log FROM status_list \
              WHERE used_at >= $1 ORDER BY drawn_at DESC, list_id",
             vec![time(since)],
             column::to_status_list,

@@ -9,7 +9,7 @@ tests:
     input_series:
       - { series: 'up{job="exequatur", instance="eu1"}', values: "0x30" }
       - { series: 'exequatur_condition_ready{instance="eu1", condition="key_store"}', values: "0x30" }
-      - { series: 'exequatur_condition_degraded{instance="eu1", condition="issuer_keys"}', values: "1x30" }
+      - { series: 'exequatur_condition_degraded{instance="eu1", condition="audit_loss"}', values: "1x30" }
       - { series: 'exequatur_requests_total{instance="eu1", endpoint="token", outcome="signing_unavailable"}', values: "0+7x30" }
       - { series: 'exequatur_request_seconds_bucket{instance="eu1", endpoint="token", le="0.8192"}', values: "0x30" }
       - { series: 'exequatur_request_seconds_bucket{instance="eu1", endpoint="token", le="1.6384"}', values: "0+7x30" }
@@ -35,6 +35,7 @@ tests:
           - { labels: '{alertname="ExequaturDown"}', value: 1 }
           - { labels: '{alertname="ExequaturNotReady"}', value: 1 }
           - { labels: '{alertname="ExequaturDegraded"}', value: 1 }
+          - { labels: '{alertname="ExequaturAuditRecordsLost"}', value: 1 }
           - { labels: '{alertname="ExequaturRequestsFail"}', value: 1 }
           - { labels: '{alertname="ExequaturSlow"}', value: 1 }
           - { labels: '{alertname="ExequaturConnectionsRefused"}', value: 1 }

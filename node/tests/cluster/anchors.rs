@@ -23,8 +23,9 @@ fn anchored(lab: &Lab, node: usize, region: &str) -> u64 {
 }
 
 #[test]
-fn a_region_whose_database_came_from_a_backup_issues_nothing_before_a_new_origin() {
-    let mut world = World::form();
+fn a_region_that_halts_after_a_restored_backup_issues_nothing_before_a_new_origin() {
+    let halting = |text: &str| format!("{text}\n[audit]\non_loss = \"halt\"\n");
+    let mut world = World::form_after(|lab| lab.edit(0, halting));
     let early = world.exchange(0, "ada");
     // So many records that an anchor is due at once: a halted node must not look for it all the time.
     for _ in 0..1_000 {
@@ -59,7 +60,7 @@ fn a_region_whose_database_came_from_a_backup_issues_nothing_before_a_new_origin
 
     let refused = world.try_exchange(0, "ada", 60);
     assert_eq!((refused.status, refused.error_id()), (503, "audit_halted"), "{refused:?}");
-    world.lab.wait_for_log(0, "the database was restored from a backup, or lost some");
+    world.lab.wait_for_log(0, "records to a restored backup, a failover or a deletion");
     // Revocation and introspection continue.
     assert!(world.is_active(0, &early));
     assert_eq!(world.revoke_for_sure(0, &early.token).status, 200);
@@ -68,11 +69,6 @@ fn a_region_whose_database_came_from_a_backup_issues_nothing_before_a_new_origin
     let said = world.lab.sites[1].exequatur(&["audit", "new-origin"]).refused(3);
     assert!(said.contains("no new origin is needed"), "{said}");
     world.lab.sites[0].exequatur(&["audit", "new-origin"]).done();
-    let said = world.lab.sites[0].exequatur(&["audit", "new-origin"]).refused(2);
-    assert!(said.contains("was begun already"), "{said}");
-    world.lab.stop(0);
-    world.lab.start(0);
-    world.lab.settle();
     let late = world.exchange(0, "ada");
     assert!(world.is_active(0, &late));
 

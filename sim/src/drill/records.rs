@@ -89,6 +89,10 @@ impl Stage<'_> {
         let database = self.lab.federation.directory(node).join("region.db");
         let (old, newest) = (database.with_extension("old"), database.with_extension("newest"));
         self.lab.stop(node).await?;
+        // By default the node would record the loss and continue.
+        let file = database.with_file_name("region.toml");
+        let text = fs::read_to_string(&file).map_err(LabError::of)?;
+        fs::write(file, text + "\n[audit]\non_loss = \"halt\"\n").map_err(LabError::of)?;
         fs::copy(&database, &old).map_err(LabError::of)?;
         self.lab.start(node)?;
         self.lab.ready(node).await?;

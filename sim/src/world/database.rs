@@ -2,6 +2,7 @@
 //! that can be slow or unavailable. The code that decides which items of a batch are saved is the
 //! same as for SQL databases.
 
+mod logs;
 mod notes;
 mod row;
 mod streams;
@@ -16,19 +17,19 @@ use std::{
 };
 
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::{audit::Frontier, seal::RowMac};
+use exequatur_exchange::audit::Frontier;
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
     Append, Appended, Claim, Erasure, ISSUED_PAGE, IssuedToken, LEAVES_PAGE, LogId, OUTBOX_PAGE,
     OutboxChanges, OutboxKey, OutboxMoment, OutboxState, Outstanding, PAGE_RECORDS_MAX, Purged,
-    StatusList, Store, StoreError, StoredLog, StoredRecord, StoredRegistration, StoredRow,
+    ServerIdentity, StatusList, Store, StoreError, StoredRecord, StoredRegistration, StoredRow,
     TokenData,
 };
 use futures_util::future::BoxFuture;
 
 use self::{
     row::Row,
-    tables::{Log, Tables, place},
+    tables::{Log, Tables, Writer, place},
 };
 use super::{lock, time};
 
@@ -48,7 +49,12 @@ pub(crate) struct Database {
 impl Database {
     /// Creates an empty database for one machine or several.
     pub(crate) fn new(shared: bool) -> Self {
-        Self { shared, ..Self::default() }
+        let server = ServerIdentity { started: 0, timeline: shared.then_some(1) };
+        Self {
+            shared,
+            tables: Mutex::new(Tables { server, ..Tables::default() }),
+            ..Self::default()
+        }
     }
 
     fn tables(&self) -> MutexGuard<'_, Tables> {
@@ -76,15 +82,19 @@ impl Database {
         self.tables().logs.entry(log).or_default();
     }
 
-    /// Opens a log for writing and fences off the previous writer. The connection fails while
+    /// Opens a log, or the newest one that continues it, and fences off the previous writer. The connection fails while
     /// `is_cut_off` is set.
     pub(crate) fn open(self: &Arc<Self>, log: LogId, is_cut_off: &Arc<AtomicBool>) -> Connection {
         let mut tables = self.tables();
+        let next = |log| tables.logs.iter().find(|(_, next)| next.predecessor == Some(log));
+        let chain = std::iter::successors(Some(log), |log| next(*log).map(|(id, _)| *id));
+        let (log, server) = (chain.last().unwrap_or(log), tables.server);
         let stored = tables.logs.entry(log).or_default();
-        stored.epoch += 1;
-        let epoch = stored.epoch;
+        let now = u64::try_from(time::elapsed().as_micros()).unwrap_or(u64::MAX);
+        stored.epoch = now.max(stored.epoch + 1);
+        let writer = Mutex::new(Writer { log, epoch: stored.epoch, server });
         drop(tables);
-        Connection { database: Arc::clone(self), log, epoch, is_cut_off: Arc::clone(is_cut_off) }
+        Connection { database: Arc::clone(self), writer, is_cut_off: Arc::clone(is_cut_off) }
     }
 
     /// Returns the records of every log, in order.
@@ -96,12 +106,15 @@ impl Database {
 /// A node's connection.
 pub(crate) struct Connection {
     database: Arc<Database>,
-    log: LogId,
-    epoch: u64,
+    writer: Mutex<Writer>,
     is_cut_off: Arc<AtomicBool>,
 }
 
 impl Connection {
+    fn writer(&self) -> Writer {
+        *lock(&self.writer)
+    }
+
     /// Runs one transaction. Fails if the server is down or cannot be reached.
     fn transact<'a, T: Send + 'a>(
         &'a self,
@@ -124,7 +137,7 @@ impl Connection {
         &'a self,
         read: impl FnOnce(&mut Log) -> T + Send + 'a,
     ) -> BoxFuture<'a, Result<T, StoreError>> {
-        self.transact(|tables| Ok(read(tables.logs.entry(self.log).or_default())))
+        self.transact(|tables| Ok(read(tables.logs.entry(self.writer().log).or_default())))
     }
 }
 
@@ -138,7 +151,7 @@ impl Store for Connection {
         base: &'a Frontier,
         batch: Vec<Append>,
     ) -> BoxFuture<'a, Result<Appended, StoreError>> {
-        self.transact(move |tables| tables.append(self.log, self.epoch, base, batch))
+        self.transact(move |tables| tables.append(self.writer(), base, batch))
     }
 
     fn audit_tail(&self) -> BoxFuture<'_, Result<Frontier, StoreError>> {
@@ -157,7 +170,7 @@ impl Store for Connection {
     }
 
     fn log(&self) -> LogId {
-        self.log
+        self.writer().log
     }
 
     fn audit_leaves(
@@ -211,34 +224,10 @@ impl Store for Connection {
         })
     }
 
-    fn continue_audit_log(
-        &self,
-        next: LogId,
-        mac: RowMac,
-    ) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.transact(move |tables| {
-            let log = Log { predecessor: Some(self.log), mac, ..Log::default() };
-            tables.logs.insert(next, log);
-            Ok(())
-        })
-    }
-
-    fn audit_logs(&self) -> BoxFuture<'_, Result<Vec<StoredLog>, StoreError>> {
-        self.transact(|tables| {
-            let stored = |(id, log): (&LogId, &Log)| StoredLog {
-                log: *id,
-                predecessor: log.predecessor,
-                edge: log.edge.clone(),
-                mac: log.mac,
-            };
-            Ok(tables.logs.iter().map(stored).collect())
-        })
-    }
-
     fn erase_personal(&self, which: Erasure) -> BoxFuture<'_, Result<u64, StoreError>> {
         self.transact(move |tables| {
             let records = tables.logs.iter_mut().flat_map(|(id, log)| {
-                let own = *id == self.log;
+                let own = *id == self.writer().log;
                 log.records.iter_mut().map(move |record| (own, record))
             });
             let concerned = records.filter(|(own, record)| match &which {
@@ -284,6 +273,9 @@ impl Store for Connection {
         now: UnixTime,
     ) -> BoxFuture<'_, Result<TokenData, StoreError>> {
         self.transact(move |tables| {
+            if tables.server != self.writer().server {
+                return Err(StoreError::Unavailable { code: "the server is new".to_owned() });
+            }
             let stored_tokens = ids.into_iter().filter_map(|id| {
                 let token =
                     tables.stored_tokens.get(&id).filter(|token| token.expires_at >= now)?;
@@ -336,8 +328,10 @@ impl Store for Connection {
         since: Option<OutboxMoment>,
     ) -> BoxFuture<'_, Result<OutboxChanges, StoreError>> {
         self.transact(move |tables| {
-            let until = OutboxMoment(tables.changes.to_string());
-            let seen = since.map_or(tables.changes, |since| since.0.parse().unwrap_or_default());
+            let until = OutboxMoment(format!("{}@{}", tables.changes, tables.server.started));
+            let since = since.filter(|since| since.has_server_of(&until));
+            let seen = since.and_then(|since| since.0.split('@').next()?.parse().ok());
+            let seen = seen.unwrap_or(tables.changes);
             let changed = tables.outbox.values().filter(|row| row.changed > seen);
             Ok(OutboxChanges { rows: changed.map(|row| row.stored).collect(), until })
         })

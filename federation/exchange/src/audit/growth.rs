@@ -17,24 +17,6 @@ pub struct Growth {
     pub proof: Vec<[u8; 32]>,
 }
 
-/// A contradiction between the audit log and the head that the federation has anchored. The region
-/// stops issuing tokens.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum Halt {
-    #[error(
-        "the audit log has {found} records, but the federation has anchored {anchored}: the database was \
-         restored from a backup, or lost some records. Restore the newest database, or run `exequatur audit \
-         new-origin` and restart the node"
-    )]
-    Shorter { anchored: u64, found: u64 },
-    #[error(
-        "the first {anchored} records of the audit log differ from those that the federation has anchored. \
-         Restore the newest database, or run `exequatur audit new-origin` and restart the node"
-    )]
-    Different { anchored: u64 },
-}
-
 impl Frontier {
     /// Returns the tree with these leaves appended, and the proof that the old tree is a prefix of
     /// it.

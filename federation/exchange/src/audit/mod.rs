@@ -8,14 +8,16 @@ mod exported;
 mod growth;
 mod incident;
 mod leaf;
+mod loss;
 mod ocsf;
 mod record;
 mod source;
 mod tree;
 
 pub use exported::{ExportedEvent, PublicRecord};
-pub use growth::{Growth, Halt};
+pub use growth::Growth;
 pub use incident::Incident;
 pub use leaf::{LeafError, Personal, Salts, SealedRecord, seal};
+pub use loss::{Continuity, Gap, Halt, Loss, LossCause, LossEvidence};
 pub use record::{AuditRecord, Border, Event, TokenAuthorized};
 pub use tree::{Frontier, FrontierError};

@@ -165,7 +165,9 @@ fn classified(event: &ExportedEvent) -> (Class, u32, u32, u32) {
         EventKind::DrillEnded | EventKind::RulesWithdrawn => {
             (ApplicationLifecycle, OTHER, INFORMATIONAL, SUCCESS)
         }
-        EventKind::LogContinued => (ApplicationLifecycle, OTHER, HIGH, SUCCESS),
+        EventKind::LogContinued | EventKind::RecordsLost => {
+            (ApplicationLifecycle, OTHER, HIGH, SUCCESS)
+        }
     }
 }
 

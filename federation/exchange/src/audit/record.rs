@@ -13,7 +13,10 @@ use exequatur_policy::{
 use exequatur_verify::jose::{KeyId, base64url};
 use serde::Serialize;
 
-use super::source::{Personal, Source};
+use super::{
+    Loss,
+    source::{Personal, Source},
+};
 use crate::{
     decision::{Authorization, Origin},
     token::{RegionalToken, TokenId},
@@ -110,12 +113,16 @@ pub enum Event {
         /// The time of the first counted refusal.
         from: UnixTime,
     },
-    /// A token was revoked by its client.
+    /// A token was revoked.
     TokenRevoked {
         /// `jti` of the token.
         token_id: String,
         /// The client.
         client: ClientId,
+        /// True if two machines accepted its single-use value in a failover of the database, false
+        /// if the client revoked the token.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        reused: bool,
     },
     /// A stored login has ended. The record is saved together with the resulting revocation.
     LoginEnded {
@@ -206,19 +213,22 @@ pub enum Event {
         /// The stable id of the cause.
         cause: &'static str,
     },
-    /// The first record of a log that replaces another. The old log differed from its anchored
-    /// head, so no more tokens are issued on it. Records missing between the two are lost.
+    /// The first record of a log that replaces another one, which has lost records or may have.
+    /// Saved together with the revocations of what the region can no longer account for.
     LogContinued {
         /// The number of the old log, in hexadecimal digits.
         predecessor: String,
-        /// The number of its records that the federation has anchored.
-        anchored_records: u64,
-        /// The anchored root, in base64url; empty if none was anchored.
-        anchored_root: String,
-        /// The number of its records in the database.
-        found_records: u64,
-        /// The root of the records in the database, in base64url.
-        found_root: String,
+        /// What the old log lacks.
+        #[serde(flatten)]
+        loss: Loss,
+    },
+    /// The same about the log of another node of the region, which does not run.
+    RecordsLost {
+        /// The number of that log, in hexadecimal digits.
+        of_log: String,
+        /// What that log lacks.
+        #[serde(flatten)]
+        loss: Loss,
     },
     /// A drill has ended.
     DrillEnded {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::audit::{
-    AuditRecord, Border, Event, ExportedEvent, PublicRecord, TokenAuthorized,
+    AuditRecord, Border, Event, ExportedEvent, Gap, Loss, LossCause, PublicRecord, TokenAuthorized,
 };
 use exequatur_policy::{
     client::ClientId, event_kind::EventKind, operator::Action, residency::Destination,
@@ -45,6 +45,7 @@ pub(crate) fn kind(event: &Event) -> EventKind {
         Event::OperatorActed { .. } => EventKind::OperatorActed,
         Event::OperatorRefused { .. } => EventKind::OperatorRefused,
         Event::LogContinued { .. } => EventKind::LogContinued,
+        Event::RecordsLost { .. } => EventKind::RecordsLost,
         Event::DrillEnded { .. } => EventKind::DrillEnded,
         Event::RulesWithdrawn { .. } => EventKind::RulesWithdrawn,
         Event::NodeStarted { .. } => EventKind::NodeStarted,
@@ -87,7 +88,7 @@ fn of_tokens() -> Vec<Event> {
             count,
             from,
         },
-        Event::TokenRevoked { token_id, client: client.clone() },
+        Event::TokenRevoked { token_id, client: client.clone(), reused: true },
         Event::LoginEnded { client, parent_sha256: digest, reused: true },
         Event::ProviderRevoked {
             upstream: "global".to_owned(),
@@ -173,14 +174,17 @@ fn of_operators() -> Vec<Event> {
 
 fn of_the_node() -> Vec<Event> {
     let kid = KeyId::new("k1");
+    let (lost_from, lost_until) = (UnixTime::from_seconds(1), UnixTime::from_seconds(9));
+    let loss = Loss {
+        gap: Gap { cause: LossCause::Failover, lost_records: 2, lost_from, lost_until },
+        anchored_records: 7,
+        anchored_root: "cm9vdA".to_owned(),
+        found_records: 5,
+        found_root: "cm9vdA".to_owned(),
+    };
     vec![
-        Event::LogContinued {
-            predecessor: "2316b439ae664495".to_owned(),
-            anchored_records: 7,
-            anchored_root: "cm9vdA".to_owned(),
-            found_records: 5,
-            found_root: "cm9vdA".to_owned(),
-        },
+        Event::LogContinued { predecessor: "2316b439ae664495".to_owned(), loss: loss.clone() },
+        Event::RecordsLost { of_log: "2316b439ae664495".to_owned(), loss },
         Event::DrillEnded { drill: "hsm", why: "over", figures: serde_json::Value::Null },
         Event::RulesWithdrawn { version: "0123456789abcdef".to_owned(), why: "slow".to_owned() },
         Event::NodeStarted {

@@ -55,6 +55,7 @@ fn the_class_of_an_event_says_what_happened() {
         ("operator_acted", vec![[300_410, 3, 1], [300_410, 3, 2]]),
         ("node_started", vec![[600_203, 1, 1]]),
         ("log_continued", vec![[600_299, 4, 1]]),
+        ("records_lost", vec![[600_299, 4, 1]]),
     ] {
         let found = found(name);
         let found: Vec<Value> = found

@@ -75,8 +75,8 @@ pub use schema::{federation_schema, region_schema};
 pub use secret::{SecretHashError, parse_secret_hash, secret_hash_text};
 pub use settings::{
     Admin, AdminAddress, Audit, AuditStream, ClusterSettings, EndpointLimits, KeyProvider, Keys,
-    Listen, NodeSettings, StatusLists, StoreEngine, StoreSettings, StreamFormat, StreamTarget,
-    TlsFiles, Transport, UpstreamFetch, UpstreamIntrospection,
+    Listen, NodeSettings, OnLoss, StatusLists, StoreEngine, StoreSettings, StreamFormat,
+    StreamTarget, TlsFiles, Transport, UpstreamFetch, UpstreamIntrospection,
 };
 pub use shared_rules::shared_rules;
 pub use values::{ChangedValue, ConfigValues};

@@ -10,7 +10,7 @@ use super::{
     diagnostic::Report,
     keys::ACCESS_TOKEN_SECONDS_MAX,
     settings::{
-        Audit, AuditStream, EndpointLimits, KeyProvider, Keys, StatusLists, StoreEngine,
+        Audit, AuditStream, EndpointLimits, KeyProvider, Keys, OnLoss, StatusLists, StoreEngine,
         StoreSettings, StreamFormat, StreamTarget,
     },
     table::Table,
@@ -109,7 +109,9 @@ pub(super) fn audit(root: &Table<'_>, report: &mut Report<'_>) -> Option<Audit> 
         }
         streams.push(stream);
     }
-    Some(Audit { keep: table.duration("keep")?.value, streams })
+    let on_loss =
+        if table.text("on_loss")?.value == "halt" { OnLoss::Halt } else { OnLoss::Continue };
+    Some(Audit { keep: table.duration("keep")?.value, on_loss, streams })
 }
 
 fn audit_stream(table: &Table<'_>, report: &mut Report<'_>) -> Option<AuditStream> {

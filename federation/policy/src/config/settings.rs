@@ -182,8 +182,19 @@ pub enum StoreEngine {
 pub struct Audit {
     /// The time for which personal data in audit records is kept.
     pub keep: Ttl,
+    /// What the node does about records that the database has lost.
+    pub on_loss: OnLoss,
     /// The copies of its events for other systems.
     pub streams: Vec<AuditStream>,
+}
+
+/// What a node does about audit records that it cannot save again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnLoss {
+    /// It records the loss, and issues tokens.
+    Continue,
+    /// It issues nothing until an operator accepts the loss.
+    Halt,
 }
 
 /// A copy of the audit log's events for another system.

@@ -73,7 +73,7 @@ pub enum ControlError {
         listed(.nodes)
     )]
     LevelUnsupported { level: u16, nodes: Vec<NodeId> },
-    #[error("the audit log matches the one that the federation knows: no new origin is needed")]
+    #[error("this node is not halted: no new origin is needed")]
     NotHalted,
     #[error("no drill now: {0}")]
     Obstacle(Obstacle),

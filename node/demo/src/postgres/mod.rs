@@ -115,7 +115,7 @@ impl PostgresServer {
         self.run("pg_ctl", &["stop", "-w", "-m", "immediate"])
     }
 
-    /// Stops the server in order. Its standbys without lag then have every commit.
+    /// Stops the server in order. It waits until its standbys have every commit.
     ///
     /// # Errors
     /// The server is not running.

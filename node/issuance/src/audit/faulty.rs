@@ -9,16 +9,14 @@ use std::{
 };
 
 use exequatur_core::{region::RegionId, time::UnixTime};
-use exequatur_exchange::{
-    audit::{Frontier, PublicRecord},
-    seal::RowMac,
-};
+use exequatur_exchange::audit::{Frontier, PublicRecord};
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
-    Append, Appended, Binding, Claim, Erasure, IssuedToken, Location, LogId, Note, NoteStore,
-    OpenMode, OutboxChanges, OutboxKey, OutboxMoment, OutboxState, Outstanding, Purged, StatusList,
-    Store, StoreError, StoredLog, StoredRecord, StoredRegistration, StoredRow, StreamPosition,
-    StreamStore, TokenData, create, open,
+    Append, Appended, Binding, Claim, Erasure, IssuedToken, Location, LogClaim, LogId, LogState,
+    LogStore, Note, NoteStore, OpenMode, OutboxChanges, OutboxKey, OutboxMoment, OutboxState,
+    Outstanding, Purged, RecordId, Restoration, Restored, StatusList, Store, StoreError, StoredLog,
+    StoredRecord, StoredRegistration, StoredRow, StreamPosition, StreamStore, TokenData, create,
+    open,
 };
 use futures_util::future::BoxFuture;
 use tempfile::TempDir;
@@ -99,6 +97,32 @@ impl FaultyStore {
     #[must_use]
     pub fn appends(&self) -> usize {
         self.appends.load(Ordering::SeqCst)
+    }
+}
+
+impl LogStore for FaultyStore {
+    fn audit_logs(&self) -> BoxFuture<'_, Result<Vec<StoredLog>, StoreError>> {
+        self.real.audit_logs()
+    }
+
+    fn log_state(&self) -> BoxFuture<'_, Result<LogState, StoreError>> {
+        self.real.log_state()
+    }
+
+    fn claim_log(&self, claim: LogClaim) -> BoxFuture<'_, Result<Frontier, StoreError>> {
+        self.real.claim_log(claim)
+    }
+
+    fn restore(&self, restoration: Restoration) -> BoxFuture<'_, Result<Restored, StoreError>> {
+        self.real.restore(restoration)
+    }
+
+    fn close_log<'a>(
+        &'a self,
+        stored: &'a StoredLog,
+        loss: Option<RecordId>,
+    ) -> BoxFuture<'a, Result<(), StoreError>> {
+        self.real.close_log(stored, loss)
     }
 }
 
@@ -224,18 +248,6 @@ impl Store for FaultyStore {
         record: Option<u64>,
     ) -> BoxFuture<'_, Result<Option<FinalHead>, StoreError>> {
         self.real.final_head(record)
-    }
-
-    fn continue_audit_log(
-        &self,
-        next: LogId,
-        mac: RowMac,
-    ) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.real.continue_audit_log(next, mac)
-    }
-
-    fn audit_logs(&self) -> BoxFuture<'_, Result<Vec<StoredLog>, StoreError>> {
-        self.real.audit_logs()
     }
 
     fn erase_personal(&self, which: Erasure) -> BoxFuture<'_, Result<u64, StoreError>> {

@@ -9,6 +9,8 @@ use exequatur_ledger::LogName;
 use exequatur_platform::error_chain::with_causes;
 use exequatur_store::{Store, StoreError};
 
+use super::AuditLog;
+
 /// The time for which every final head is kept. Afterwards, the first one of each hour remains.
 const ALL_KEPT: Ttl = Ttl::from_seconds(90 * 86_400);
 /// The time before another attempt while the database fails.
@@ -20,15 +22,22 @@ pub struct HeadKeeper {
     pub consensus: Arc<Consensus>,
     /// The database.
     pub store: Arc<dyn Store>,
+    /// The log.
+    pub log: AuditLog,
 }
 
 impl HeadKeeper {
     /// Saves each final head, and again when it has more cosignatures. This method never returns.
     pub async fn run(self) -> Infallible {
-        let name = LogName { region: self.consensus.own().region, log: self.store.log().0 };
+        let mut history = self.log.history();
         let mut applied = self.consensus.published();
         let (mut saved, mut logged) = (None, false);
         loop {
+            if self.log.history() != history {
+                // The database may have lost the head.
+                (history, saved) = (self.log.history(), None);
+            }
+            let name = LogName { region: self.consensus.own().region, log: self.store.log().0 };
             match self.save(name, &mut saved).await {
                 Ok(()) => logged = false,
                 Err(error) => {

@@ -1,23 +1,20 @@
 //! The handle on the audit log. It waits until a record is durable, or returns the reason why the
 //! record is not.
 
-use std::{
-    ops::Deref,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{ops::Deref, time::Duration};
 
 use exequatur_core::refusal;
 use exequatur_exchange::{
     audit::{AuditRecord, Halt},
     authenticate,
     decision::Authorization,
+    revocation::Revocation,
     seal::{RowMac, SealError},
     token::{TokenKind, UnsignedToken},
 };
 use exequatur_platform::{clock::within, failpoint};
 use exequatur_policy::region_policy::TokenForm;
-use exequatur_store::{Append, Head, StoreError};
+use exequatur_store::{Append, Head, LogId, StoreError, StreamPosition};
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -42,6 +39,8 @@ pub struct AuditItem {
     pub personal: Option<Vec<u8>>,
     /// The data that is saved with the record. Its own record is empty until it is sealed.
     pub append: Append,
+    /// Ends the login that the request begins or continues.
+    pub login: Option<Revocation>,
 }
 
 impl AuditItem {
@@ -51,6 +50,7 @@ impl AuditItem {
             record: Some(record.to_json()?),
             personal: record.personal_to_json()?,
             append: Append { recorded_at: record.at(), ..Append::default() },
+            login: None,
         })
     }
 
@@ -71,6 +71,8 @@ impl AuditItem {
             TokenKind::BorderGrant { until, .. } => (*until, false),
             TokenKind::IdentityAssertion => return self,
         };
+        let login = authorization.continuation.as_ref().and_then(|next| next.login.as_ref());
+        self.login = login.map(|login| login.revocation());
         let kid = dies_with_key.then(|| thumbprint(authorization.key.as_str())).flatten();
         self.append.issued = Some(IssuedToken {
             list_id: status.list.bits(),
@@ -154,8 +156,8 @@ pub enum RecordError {
     /// Another process writes this log. This process can no longer write it.
     #[error("another process took over this audit log: this node stops")]
     Fenced,
-    /// The log does not match the one that the federation knows, so no token may be issued.
-    #[error("the audit log is halted: run `exequatur audit new-origin`, then restart the node")]
+    /// A log has lost records or was changed, and the node waits for an operator.
+    #[error("the audit log is halted: run `exequatur audit new-origin`")]
     Halted,
     /// The database did not answer in time, or reported an error.
     #[error("the audit log cannot be written now")]
@@ -177,6 +179,9 @@ pub enum Trouble {
     /// Personal data cannot be encrypted.
     #[error("cannot encrypt the personal data of an audit record")]
     Seal(#[from] SealError),
+    /// A record of the writer itself cannot be encoded.
+    #[error("cannot encode an audit record as JSON")]
+    Encoding,
     /// The writer is not running.
     #[error("the audit writer has stopped: restart the node")]
     Stopped,
@@ -197,14 +202,34 @@ pub struct Recorded<T> {
 #[derive(Clone, Debug)]
 pub struct AuditLog {
     queue: mpsc::Sender<Job>,
+    commands: mpsc::Sender<Command>,
     state: watch::Receiver<State>,
-    halt: Arc<OnceLock<Halt>>,
+}
+
+/// Changes whenever rows that were read from the database before may have been lost or restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogHistory {
+    /// The log that the node writes.
+    pub log: LogId,
+    /// The number of times that the writer has found another server, or has repaired the log.
+    pub repairs: u64,
+}
+
+/// A request to the writer that is no record.
+#[derive(Debug)]
+pub(super) enum Command {
+    /// The log contradicted its anchor while it had this history.
+    Contradiction(LogHistory),
+    /// An operator accepts the losses. The answer is false if the node is not halted.
+    AcceptLosses(oneshot::Sender<Result<bool, Trouble>>),
 }
 
 /// The state that the writer shares with the handles.
 #[derive(Clone, Debug)]
 pub(super) struct State {
     pub(super) head: Head,
+    pub(super) history: LogHistory,
+    pub(super) halt: Option<Halt>,
     pub(super) trouble: Option<Trouble>,
 }
 
@@ -220,8 +245,12 @@ pub(super) struct Job {
 }
 
 impl AuditLog {
-    pub(super) fn new(queue: mpsc::Sender<Job>, state: watch::Receiver<State>) -> Self {
-        Self { queue, state, halt: Arc::default() }
+    pub(super) const fn new(
+        queue: mpsc::Sender<Job>,
+        commands: mpsc::Sender<Command>,
+        state: watch::Receiver<State>,
+    ) -> Self {
+        Self { queue, commands, state }
     }
 
     /// Saves a record and waits until it is durable.
@@ -280,6 +309,10 @@ impl AuditLog {
             return Err(RecordError::Halted);
         }
         let Saved { seq } = self.record(item).await?;
+        // The writer may have found a loss while the item waited.
+        if self.halted().is_some() {
+            return Err(RecordError::Halted);
+        }
         Ok(Recorded { value, seq })
     }
 
@@ -304,20 +337,51 @@ impl AuditLog {
         self.queue.capacity() < QUEUE_MAX / 2
     }
 
-    /// Stops all authorizations until the node is restarted. Other events are still recorded,
-    /// especially revocations.
-    pub fn halt(&self, why: Halt) {
-        if self.halt.set(why).is_ok() {
-            tracing::error!(%why,
-                "the audit log is halted and the node issues no tokens: run `exequatur audit \
-                 new-origin`");
+    /// Returns the position of the next record.
+    pub(super) fn end(&self) -> StreamPosition {
+        let state = self.state.borrow();
+        StreamPosition::new(state.history.log, state.head.size)
+    }
+
+    /// Returns the history of the log.
+    #[must_use]
+    pub fn history(&self) -> LogHistory {
+        self.state.borrow().history
+    }
+
+    /// Waits until the log has another history than `known`.
+    pub async fn history_changed(&self, known: LogHistory) {
+        if self.state.clone().wait_for(|state| state.history != known).await.is_err() {
+            // The writer has ended, so the node is stopping.
+            std::future::pending::<()>().await;
         }
     }
 
-    /// Returns the reason why this log authorizes nothing, or `None` if it is not halted.
+    /// Tells the writer that the log contradicted its anchor while it had this history. If a failover
+    /// explains that, the writer repairs the log, and the report has no effect.
+    pub(super) fn report_contradiction(&self, history: LogHistory) {
+        let _reported_before = self.commands.try_send(Command::Contradiction(history)).is_err();
+    }
+
+    /// Records the losses for which the node has halted, and lets it issue tokens again. Returns false
+    /// if the node is not halted.
+    ///
+    /// # Errors
+    /// The database fails. The node may still continue when it works again.
+    pub async fn accept_losses(&self) -> Result<bool, Trouble> {
+        if let Some(trouble) = self.trouble() {
+            return Err(trouble);
+        }
+        let (answer, answered) = oneshot::channel();
+        self.commands.send(Command::AcceptLosses(answer)).await.map_err(|_| Trouble::Stopped)?;
+        answered.await.map_err(|_| Trouble::Stopped)?
+    }
+
+    /// Returns the reason why this log authorizes nothing, or `None` if it is not halted. Other events
+    /// are still recorded, especially revocations.
     #[must_use]
     pub fn halted(&self) -> Option<Halt> {
-        self.halt.get().copied()
+        self.state.borrow().halt
     }
 
     /// Returns true if the log accepts authorizations, as far as the last attempt to write shows.
@@ -369,6 +433,7 @@ impl From<&Trouble> for RecordError {
             | Trouble::Deadline
             | Trouble::Entropy(_)
             | Trouble::Seal(_)
+            | Trouble::Encoding
             | Trouble::Stopped => Self::Unavailable,
         }
     }

@@ -6,8 +6,10 @@
 //! records, and [`Store`](exequatur_store::Store) saves them.
 //!
 //! In a federation, a [`Sealer`] anchors the log's heads in the ledger, a [`Witness`] cosigns the
-//! heads of other regions' logs, and a [`HeadKeeper`] saves final heads for auditors. A log that does
-//! not match its anchor authorizes nothing.
+//! heads of other regions' logs, and a [`HeadKeeper`] saves final heads for auditors.
+//!
+//! The writer keeps its last batches, and saves them again if a failover of the database has lost
+//! them. What it cannot save again, it records as lost.
 //!
 //! A [`StreamCopier`] copies the events of the log for other systems.
 
@@ -15,7 +17,9 @@
 #[expect(clippy::unwrap_used, reason = "a double for tests")]
 pub mod faulty;
 mod head_keeper;
+mod kept;
 mod log;
+mod other_logs;
 mod refusals;
 mod sealer;
 mod stream;
@@ -26,7 +30,9 @@ mod writer_test;
 
 pub use exequatur_store::{IssuedToken, OutboxRow, ReplayEntry, StoredToken};
 pub use head_keeper::HeadKeeper;
-pub use log::{AuditItem, AuditLog, RECORD_BYTES_MAX, RecordError, Recorded, Saved, Trouble};
+pub use log::{
+    AuditItem, AuditLog, LogHistory, RECORD_BYTES_MAX, RecordError, Recorded, Saved, Trouble,
+};
 pub use refusals::{
     COUNT_INTERVAL, Counted, CountedRefusals, KINDS_MAX, RECORDS_MAX, RefusalCount,
 };
@@ -34,5 +40,6 @@ pub use sealer::{Sealer, SealerParts};
 pub use stream::{StreamCopier, StreamParts, StreamReport, audit_streams};
 pub use witness::Witness;
 pub use writer::{
-    AuditWriter, BATCH_MAX, OnRevoked, PersonalKeys, QUEUE_MAX, WriterStopped, open_log,
+    AuditWriter, BATCH_MAX, Federation, LossParts, OnRevoked, PersonalKeys, QUEUE_MAX,
+    WriterStopped, open_log,
 };

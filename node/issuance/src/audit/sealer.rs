@@ -1,8 +1,8 @@
 //! Anchors this node's audit log in the ledger: a signed head (C2SP tlog-checkpoint) with a
 //! consistency proof, which every region checks. No record leaves the region.
 //!
-//! Requests do not wait for an anchor. If the log does not match its last anchor, the database was
-//! restored from a backup or changed, and the node stops issuing tokens ([`AuditLog::halt`]). The
+//! Requests do not wait for an anchor. If the log does not match its last anchor, the sealer tells
+//! the writer, which knows whether it can save the missing records again. The
 //! tree's right edge is saved in the database before its head is proposed, so that the next proof
 //! can start from it whether or not the proposal succeeded.
 
@@ -13,7 +13,7 @@ use exequatur_cluster::{
     identity::{LedgerSignError, sign_for_ledger},
 };
 use exequatur_core::fixed::{Fixed, List};
-use exequatur_exchange::audit::{Frontier, Growth, Halt};
+use exequatur_exchange::audit::{Continuity, Frontier, Growth};
 use exequatur_ledger::{
     AnchorCheckpoint, Command, KeyPurpose, LedgerId, LogName, Objection, Outcome, Rejection,
     TreeHead, checkpoint_body,
@@ -65,8 +65,8 @@ pub struct Sealer {
 /// The reason why an attempt created no anchor.
 #[derive(Debug, thiserror::Error)]
 enum SealError {
-    #[error(transparent)]
-    Halted(#[from] Halt),
+    #[error("the audit log contradicts its anchor")]
+    Contradiction,
     #[error("there is no audit key: create one with `exequatur keys rotate audit`")]
     NoKey,
     #[error("the ledger rejected the anchor: {0}")]
@@ -82,21 +82,17 @@ enum SealError {
 }
 
 impl Sealer {
-    /// Creates a sealer, and compares the log with its anchor in the ledger. If they differ, the
-    /// log is halted.
-    pub async fn open(parts: SealerParts) -> Result<Self, StoreError> {
+    /// Creates a sealer, and compares the log with its anchor in the ledger.
+    pub async fn open(parts: SealerParts) -> Result<(Self, Continuity), StoreError> {
         let name = LogName { region: parts.consensus.own().region, log: parts.store.log().0 };
         let edges = parts.store.audit_edges().await?;
-        let mut sealer = Self { parts, name, edges, tried: 0 };
-        match sealer.examine().await {
-            Ok(()) => Ok(sealer),
-            Err(SealError::Store(error)) => Err(error),
-            Err(SealError::Halted(halt)) => {
-                sealer.parts.log.halt(halt);
-                Ok(sealer)
-            }
-            Err(_) => Ok(sealer),
-        }
+        let sealer = Self { parts, name, edges, tried: 0 };
+        let continuity = match sealer.examine().await {
+            Ok(continuity) => continuity,
+            Err(SealError::Store(error)) => return Err(error),
+            Err(_) => Continuity::Different,
+        };
+        Ok((sealer, continuity))
     }
 
     /// Anchors the log periodically. This method never returns.
@@ -104,14 +100,17 @@ impl Sealer {
         let mut logged = false;
         loop {
             self.wait().await;
-            if self.parts.log.halted().is_some() {
-                // A halt ends only with a restart of the node.
-                return std::future::pending().await;
+            let history = self.parts.log.history();
+            if history.log.0 != self.name.log {
+                (self.name.log, self.edges) = (history.log.0, Vec::new());
             }
             self.tried = self.parts.log.head().size;
+            if self.parts.log.halted().is_some() || self.parts.store.log() != history.log {
+                continue;
+            }
             match self.seal().await {
                 Ok(()) => logged = false,
-                Err(SealError::Halted(halt)) => self.parts.log.halt(halt),
+                Err(SealError::Contradiction) => self.parts.log.report_contradiction(history),
                 // A series of failures is logged only once. Other parts of the node report a
                 // missing quorum.
                 Err(error) if !logged => {
@@ -138,19 +137,24 @@ impl Sealer {
         let _early = timeout_at(next_tick(INTERVAL), grown).await;
     }
 
-    /// Checks that the log, including its newest records, matches the anchored one.
-    async fn examine(&mut self) -> Result<(), SealError> {
-        let mut edge = self.anchored_edge().await?;
+    /// Compares the log, including its newest records, with the anchored one.
+    async fn examine(&self) -> Result<Continuity, SealError> {
         let tail = self.parts.store.audit_tail().await?;
+        let anchored = self.anchor().map_or(0, |head| head.size);
+        if tail.size() < anchored {
+            return Ok(Continuity::Shorter(anchored - tail.size()));
+        }
+        let mut edge = self.anchored_edge().await?;
         self.extend(&mut edge, tail.size()).await?;
-        same(&tail, &edge).map_err(SealError::Halted)
+        Ok(if edge == tail { Continuity::Whole } else { Continuity::Different })
     }
 
     /// Anchors the records since the last anchor.
     async fn seal(&mut self) -> Result<(), SealError> {
         let before = self.anchored_edge().await?;
         let head = self.parts.log.head();
-        let grown = head.size.saturating_sub(before.size()).min(STEP_RECORDS_MAX);
+        let grown = head.size.checked_sub(before.size()).ok_or(SealError::Contradiction)?;
+        let grown = grown.min(STEP_RECORDS_MAX);
         let Some(ledger) = self.parts.consensus.ledger().id() else { return Ok(()) };
         if grown == 0 {
             if self.must_anchor_again() {
@@ -161,7 +165,7 @@ impl Sealer {
         let growth = before.grow(&self.leaves(before.size(), grown).await?);
         let edge = &growth.edge;
         if edge.size() == head.size && edge.root() != head.root {
-            return Err(Halt::Different { anchored: before.size() }.into());
+            return Err(SealError::Contradiction);
         }
         failpoint!("audit-edge");
         self.parts.store.keep_audit_edge(edge, before.size()).await?;
@@ -227,18 +231,8 @@ impl Sealer {
         let Some(anchor) = self.anchor() else { return Ok(Frontier::empty()) };
         let kept = self.edges.iter().rfind(|edge| edge.size() <= anchor.size);
         let mut edge = kept.cloned().unwrap_or_default();
-        if edge.size() < anchor.size {
-            let found = self.parts.store.audit_tail().await?.size();
-            if found < anchor.size {
-                return Err(Halt::Shorter { anchored: anchor.size, found }.into());
-            }
-            self.extend(&mut edge, anchor.size).await?;
-        }
-        if Fixed(edge.root()) == anchor.root {
-            Ok(edge)
-        } else {
-            Err(Halt::Different { anchored: anchor.size }.into())
-        }
+        self.extend(&mut edge, anchor.size).await?;
+        if Fixed(edge.root()) == anchor.root { Ok(edge) } else { Err(SealError::Contradiction) }
     }
 
     /// Adds the leaves up to a size, page by page.
@@ -263,19 +257,9 @@ impl Sealer {
             }
             let page = self.parts.store.audit_leaves(from + there, limit).await?;
             if page.is_empty() {
-                let found = from + there;
-                return Err(Halt::Shorter { anchored: from + count, found }.into());
+                return Err(SealError::Contradiction);
             }
             leaves.extend(page);
         }
-    }
-}
-
-/// Checks that the stored tree matches the one computed from its leaves.
-fn same(stored: &Frontier, computed: &Frontier) -> Result<(), Halt> {
-    match (stored.size(), computed.size()) {
-        (found, anchored) if found < anchored => Err(Halt::Shorter { anchored, found }),
-        (anchored, _) if stored != computed => Err(Halt::Different { anchored }),
-        _ => Ok(()),
     }
 }

@@ -26,6 +26,7 @@ fn item(n: u32) -> AuditItem {
         record: Some(format!(r#"{{"n":{n}}}"#).into_bytes()),
         personal: Some(b"alice".to_vec()),
         append: Append { recorded_at: UnixTime::from_seconds(1), ..Append::default() },
+        login: None,
     }
 }
 

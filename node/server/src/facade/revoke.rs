@@ -40,7 +40,8 @@ pub(super) async fn answer(
     let past = call.shared.revocations.past(call.now);
     match revoke(client, token, past) {
         RevokeDecision::Revoke { revocation, token_id } => {
-            let event = Event::TokenRevoked { token_id, client: client.client().id.clone() };
+            let event =
+                Event::TokenRevoked { token_id, client: client.client().id.clone(), reused: false };
             send(call, client, revocation, item(call, client, event)?).await
         }
         RevokeDecision::Nothing => {

@@ -301,6 +301,7 @@ pub(super) async fn draw_list(store: &dyn Store, seams: &Seams) -> Result<DrawnL
         let drawn_at = seams.clock.now();
         let list = StatusList {
             list_id,
+            log: store.log(),
             drawn_at,
             used_at: drawn_at,
             decoy_seed: Some(seed),

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use exequatur_cluster::consensus::{Consensus, StandsIn};
 use exequatur_core::fixed::Fixed;
-use exequatur_exchange::audit::Event;
 use exequatur_issuance::{drills::Drills, issuance_gate::IssuanceGate, keyring::KeyRing};
 use exequatur_ledger::{PolicyVersion, Staged};
 use exequatur_operator::{AdminListener, AdminParts, AdminService};
@@ -75,11 +74,6 @@ impl Member {
         Self { policy, issuance_gate, anchoring, sender, admin, registry, policies }
     }
 
-    /// Returns the first record of the log, if the log is new and continues another one.
-    pub(super) fn first_record(&self) -> Option<Event> {
-        self.anchoring.first_record()
-    }
-
     /// Starts all tasks. The operator service runs until `stopped`.
     pub(super) fn serve(
         self,
@@ -118,7 +112,6 @@ impl Member {
             bounds: facade.policy().freshness,
             audit: state.audit.clone(),
             store: Arc::clone(store),
-            entropy: Arc::clone(&state.entropy),
             drills: Arc::clone(drills),
             facade: Arc::clone(facade),
             rules: serving.rules.as_ref().map(|_| RulesControl {

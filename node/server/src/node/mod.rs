@@ -16,6 +16,7 @@ mod key_rotator;
 mod keystore;
 mod known_regions;
 mod listen;
+mod losses;
 mod machine;
 mod maintenance;
 mod member;
@@ -397,7 +398,6 @@ impl<M: Machine> Node<M> {
         parts.forever(cascade.run());
         parts.forever(publisher.run());
         let (stopping, stopped) = watch::channel(false);
-        let first = member.first_record();
         let leaving = Arc::clone(&cluster.consensus);
         member.serve(&mut parts, &serving, &leaving, stopped);
         let restart = cluster.restart.clone();
@@ -414,7 +414,7 @@ impl<M: Machine> Node<M> {
             feed.close();
         };
         let listening = Box::pin(async {
-            record_start(state, &key_rotator.keys, &facade.policy().digest, first).await?;
+            record_start(state, &key_rotator.keys, &facade.policy().digest).await?;
             listeners.serve(endpoints, facade, Arc::clone(health), leaving.draining(), stop).await;
             Ok(())
         });
@@ -455,6 +455,7 @@ fn cascade_of(serving: &Serving) -> Cascade {
     // A node that was not started with files has no others.
     let has_files = rules.is_some();
     Cascade::new(store, Arc::clone(revocations), Arc::clone(view_age), clock, outbox.clone())
+        .with_log(state.audit.clone())
         .with_clients(facade.policy().client_numbers.clone(), move || {
             !has_files || versions.are_installed_everywhere()
         })

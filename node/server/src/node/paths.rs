@@ -63,6 +63,10 @@ pub enum StartError {
     PairwiseLost,
     #[error(transparent)]
     Register(#[from] super::RegisterError),
+    #[error("cannot read the file in which this node notes its starts")]
+    ListsFile(#[source] exequatur_platform::private_file::PrivateFileError),
+    #[error("cannot compare the audit log with the database")]
+    AuditLog(#[from] exequatur_issuance::audit::Trouble),
     #[error(transparent)]
     Regions(#[from] RegionsTableError),
     #[error("cannot read this node's copy of the state of the roll-out")]

@@ -7,7 +7,7 @@
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::{Arc, OnceLock},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -29,6 +29,7 @@ use exequatur_ledger::{
 use exequatur_platform::{
     clock::{Clock, every},
     failpoint,
+    sync::lock,
 };
 use exequatur_policy::config::{Compiled, FederationNode};
 use exequatur_revocation::ViewAge;
@@ -81,7 +82,8 @@ pub(super) struct Registry {
     clock: Arc<dyn Clock>,
     nodes: RegisteredNodes,
     gossip: Gossip,
-    address: OnceLock<String>,
+    /// The address and the document of this node's last registration.
+    registered: Mutex<(String, Vec<u8>)>,
     /// The time at which the registrations were requested that last contained this node.
     confirmed: watch::Sender<Duration>,
     removed: watch::Sender<bool>,
@@ -113,7 +115,7 @@ impl Registry {
             clock: Arc::clone(clock),
             nodes: RegisteredNodes::default(),
             gossip: Gossip::default(),
-            address: OnceLock::new(),
+            registered: Mutex::default(),
             confirmed: watch::Sender::new(Duration::ZERO),
             removed: watch::Sender::new(false),
         }
@@ -158,12 +160,14 @@ impl Registry {
         if let (Some(known), Some(registered_at)) = (known, last)
             && known.node == (RegisteredNode { registered_at, ..node.clone() })
         {
+            *lock(&self.registered) = (node.address, known.seal());
             return Ok(known);
         }
         let node = RegisteredNode { registered_at: next_time(self.clock.now(), last), ..node };
         let signature = sign_for_ledger(self.signer.as_ref(), &node.signing_bytes()).await?;
         let registration = Registration { node, signature };
         store.register(StoredRegistration { node: id, document: registration.seal() }).await?;
+        *lock(&self.registered) = (address.to_owned(), registration.seal());
         Ok(registration)
     }
 
@@ -197,8 +201,7 @@ impl Registry {
         if !self.knows_others(store) {
             return Ok(());
         }
-        let address = self.address.get_or_init(|| address.unwrap_or_default());
-        self.register(store, address).await?;
+        self.register(store, &address.unwrap_or_default()).await?;
         let belongs = self.read(store, consensus, None, &mut Vec::new()).await?;
         if belongs { Ok(()) } else { Err(RegisterError::Removed) }
     }
@@ -250,10 +253,10 @@ impl Registry {
         if !self.belongs(&stored, successor) {
             return Ok(false);
         }
-        if !stored.iter().any(|stored| stored.node == self.own.id().bits()) {
-            // The database was restored from a backup.
-            let address = self.address.get().map(String::as_str).unwrap_or_default();
-            self.register(store, address).await?;
+        let (address, document) = lock(&self.registered).clone();
+        if !stored.iter().any(|stored| stored.document == document) {
+            // The database was restored from a backup, or a failover has lost the last change.
+            self.register(store, &address).await?;
         }
         // This node does not receive the revocations of a later epoch before it follows.
         if successor.is_none() {

@@ -9,12 +9,11 @@ use exequatur_verify::jose::base64url;
 
 use crate::facade::SharedState;
 
-/// Records the start of the node, after the first record of a log that continues another one.
+/// Records the start of the node.
 pub(super) async fn record_start(
     state: &SharedState,
     ring: &KeyRing,
     policy: &[u8; 32],
-    first: Option<Event>,
 ) -> Result<(), RecordError> {
     let mut keys: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (purpose, kid, _) in ring.list() {
@@ -26,9 +25,5 @@ pub(super) async fn record_start(
         kid: ring.signing(KeyPurpose::AccessToken).map(|(kid, _)| kid),
         keys,
     };
-    for event in first.into_iter().chain([event]) {
-        let record = AuditRecord::new(state.clock.now(), None, event);
-        state.audit.record_only(&record).await?;
-    }
-    Ok(())
+    state.audit.record_only(&AuditRecord::new(state.clock.now(), None, event)).await.map(drop)
 }

@@ -18,6 +18,7 @@ use super::{
     facade::{Prepared, draw_list},
     founding::refuse_outdated,
     location, log_binding,
+    losses::{EarlierLists, loss_parts},
     registry::own_address,
     resolve,
 };
@@ -53,7 +54,8 @@ pub(super) async fn open_region<M: Machine>(
             registry.begin(store.as_ref(), consensus, address).await?;
         }
         let (personal, seams) = (prepared.personal_keys(), machine.seams());
-        Opened::read(&store, personal, consensus, signers, metrics, seams).await
+        Opened::read(&store, personal, consensus, signers, metrics, seams, (configured, &health))
+            .await
     };
     match opened.await {
         Ok(opened) => Ok((store, health, opened)),
@@ -83,6 +85,7 @@ impl Opened {
         signers: &Signers,
         metrics: &Metrics,
         seams: &Seams,
+        (Configured { compiled, directory, .. }, health): (&Configured, &Health),
     ) -> Result<Self, StartError> {
         let (audit, writer) = open_log(Arc::clone(store), Arc::clone(&seams.entropy), keys).await?;
         let revocations = Arc::new(SharedView::new(consensus.own().region, consensus.shared()));
@@ -98,12 +101,19 @@ impl Opened {
         .await?;
         let (view, resumed) = (Arc::clone(&revocations), outbox.clone());
         let revokes = |rows: Vec<OutboxRow>| rows.into_iter().map(|row| (row.key, row.revoke));
-        let writer = writer
+        let mut writer = writer
             .metered(metrics.audit.clone(), Arc::clone(&seams.clock))
             .on_revoked(Box::new(move |rows| view.hold(revokes(rows))))
             .on_found(Box::new(move |rows| resumed.resume(revokes(rows).collect())));
-        let anchoring = Anchoring::open(consensus, signers, store, &audit, seams).await?;
+        let (anchoring, continuity) =
+            Anchoring::open(consensus, signers, store, &audit, seams).await?;
+        let files = resolve(directory, &compiled.settings.cluster.directory);
+        let earlier = EarlierLists::read(&files).map_err(StartError::ListsFile)?;
+        let lacks_start = earlier.restore(store.as_ref(), seams.clock.now()).await?;
+        let parts = loss_parts(compiled, consensus, &outbox, health, seams);
+        writer.begin(parts, continuity, lacks_start).await?;
         let list = draw_list(store.as_ref(), seams).await?;
+        earlier.add(list.id, &files);
         Ok(Self { audit, writer, revocations, outbox, sender, anchoring, list })
     }
 }

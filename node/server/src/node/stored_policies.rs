@@ -11,6 +11,8 @@ use exequatur_policy::config::{
 };
 use exequatur_store::ROLLOUT_FILE;
 
+use super::losses::LISTS_FILE;
+
 use super::{Configured, read_named_file};
 
 /// The file with the text of the policy in force, in the directory of the node.
@@ -20,7 +22,7 @@ const BEFORE: &str = "policy.before";
 /// The file with a policy that this region has accepted, and that may not be in force yet.
 const ACCEPTED: &str = "policy.next";
 /// The files that a new directory takes over from the previous one.
-pub(super) const KEPT: [&str; 4] = [IN_FORCE, BEFORE, ACCEPTED, ROLLOUT_FILE];
+pub(super) const KEPT: [&str; 5] = [IN_FORCE, BEFORE, ACCEPTED, ROLLOUT_FILE, LISTS_FILE];
 /// The maximum size of a configuration file.
 const TEXT_BYTES_MAX: usize = 1_024 * 1_024;
 

@@ -53,6 +53,8 @@ pub(crate) struct WatchParts {
 /// The task that keeps the versions up to date.
 pub(crate) struct RulesWatch {
     parts: WatchParts,
+    /// The name of this node in the notes: the log with which it started.
+    node: String,
     view: View,
     files: Option<Files>,
     files_read_at: Option<Duration>,
@@ -80,6 +82,7 @@ impl RulesWatch {
         parts.versions.show(view.clone());
         let awaited_until = parts.store.is_shared().then_some(Duration::ZERO);
         Self {
+            node: parts.store.log().to_string(),
             parts,
             view,
             files: Some(Files::default()),
@@ -225,7 +228,7 @@ impl RulesWatch {
             versions.show(self.view.clone());
         }
         let own = NodeRules {
-            node: store.log().to_string(),
+            node: self.node.clone(),
             installed: versions.installed.id.clone(),
             next: self.view.next.as_ref().map(|next| next.id.clone()),
             confirmed: self.view.revision,

@@ -31,14 +31,20 @@ CREATE TABLE region_note (
 ) STRICT, WITHOUT ROWID;
 
 -- One row for each node's log: its writer, and the right edge of its tree. A log can continue another
--- one that no longer matches its anchor in the ledger.
+-- one that has lost records. `timeline` is that of the PostgreSQL server on which the writer last
+-- found all records, and null if the log has no writer. `claims` grows while the writer lives.
+-- `loss_log` and `loss_seq` name the record in which another node says that the log may lack records.
 CREATE TABLE audit_log (
     log INTEGER NOT NULL PRIMARY KEY,
     writer_epoch INTEGER NOT NULL,
     size INTEGER NOT NULL,
     frontier BLOB NOT NULL,
     predecessor INTEGER,
-    mac BLOB
+    mac BLOB,
+    timeline INTEGER,
+    claims INTEGER NOT NULL DEFAULT 0,
+    loss_log INTEGER,
+    loss_seq INTEGER
 ) STRICT;
 
 CREATE UNIQUE INDEX audit_log_predecessor ON audit_log (predecessor);
@@ -128,9 +134,10 @@ CREATE INDEX outbox_expiry ON outbox (expires_at);
 CREATE INDEX outbox_changed ON outbox (changed, receipt, position);
 
 -- `used_at` is the last time that a token received an index of the list, accurate to about a minute.
--- The list is published until the last of its tokens has certainly expired.
+-- The list is published until the last of its tokens has certainly expired. `log` has their records.
 CREATE TABLE status_list (
     list_id INTEGER NOT NULL PRIMARY KEY,
+    log INTEGER NOT NULL,
     drawn_at INTEGER NOT NULL,
     used_at INTEGER NOT NULL,
     decoy_seed BLOB NOT NULL,

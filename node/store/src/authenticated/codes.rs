@@ -22,9 +22,10 @@ impl Codes {
     }
 
     pub(super) fn list(&self, list: &StatusList) -> RowMac {
-        let StatusList { list_id, drawn_at, decoy_seed, used_at: _, mac: _ } = list;
+        let StatusList { list_id, log, drawn_at, decoy_seed, used_at: _, mac: _ } = list;
         let (id, drawn_at) = (list_id.to_be_bytes(), drawn_at.seconds().to_be_bytes());
-        self.0.mac("status_list", &[&id, &drawn_at, or_empty(decoy_seed.as_ref())])
+        let log = log.0.to_be_bytes();
+        self.0.mac("status_list", &[&id, &log, &drawn_at, or_empty(decoy_seed.as_ref())])
     }
 
     pub(super) fn log(&self, log: LogId, predecessor: LogId) -> RowMac {

@@ -11,37 +11,38 @@
 //! | `region_note` | is replaced by the last true one, and so is an older or a missing one |
 //!
 //! A code does not show that a row is current. The ledger refuses an old lift, and the node
-//! remembers notes.
+//! remembers notes and status lists. That also brings them back after a failover.
 
 mod alarm;
 mod codes;
+mod lists;
+mod logs;
 mod notes;
 mod rollout_file;
 mod streams;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     sync::{Arc, Mutex},
 };
 
 use exequatur_core::{fixed::Fixed, time::UnixTime};
-use exequatur_exchange::{
-    audit::Frontier,
-    seal::{RowKey, RowMac},
-};
+use exequatur_exchange::{audit::Frontier, seal::RowKey};
 use exequatur_ledger::FinalHead;
-use exequatur_platform::telemetry::health::Condition;
+use exequatur_platform::{sync::lock, telemetry::health::Condition};
 use futures_util::future::BoxFuture;
 
-use self::{alarm::Alarm, codes::Codes};
+use self::{alarm::Alarm, codes::Codes, notes::Timelines};
 use super::{
     Append, Appended, Claim, Erasure, IssuedToken, LogId, Note, OutboxChanges, OutboxKey,
-    OutboxMoment, OutboxState, Outstanding, Purged, STATUS_LISTS_MAX, StatusList, Store,
-    StoreError, StoredLog, StoredRecord, StoredRegistration, StoredRow, TokenData,
-    UNREADABLE_TRAILER,
+    OutboxMoment, OutboxState, Outstanding, Purged, StatusList, Store, StoreError, StoredRecord,
+    StoredRegistration, StoredRow, TokenData, UNREADABLE_TRAILER,
 };
 
 pub use rollout_file::{ROLLOUT_FILE, RolloutFile};
+
+/// The number of outcomes of revocations that are remembered for rows that are saved again.
+const SETTLED_MAX: usize = 65_536;
 
 /// A database whose rows are authenticated. It computes the `mac` of each row that it saves,
 /// whatever the caller has given.
@@ -52,6 +53,11 @@ pub struct AuthenticatedStore {
     /// The latest revision of each note that this node has seen.
     known: Mutex<BTreeMap<Vec<u8>, Note>>,
     file: Arc<RolloutFile>,
+    timelines: Mutex<Timelines>,
+    /// The status lists that this node has seen.
+    lists: Mutex<BTreeMap<u64, StatusList>>,
+    /// The latest outcomes that this node has saved in the outbox.
+    settled: Mutex<VecDeque<(OutboxKey, OutboxState)>>,
 }
 
 impl AuthenticatedStore {
@@ -70,6 +76,9 @@ impl AuthenticatedStore {
             alarm: Alarm::new(condition),
             known: Mutex::new(known.into_iter().collect()),
             file: Arc::new(file),
+            timelines: Mutex::default(),
+            lists: Mutex::default(),
+            settled: Mutex::default(),
         }
     }
 
@@ -93,6 +102,18 @@ impl AuthenticatedStore {
             ))?;
         }
         Ok(())
+    }
+
+    /// Computes the codes of the rows of a batch.
+    fn authenticate(&self, batch: &mut [Append]) {
+        for item in batch {
+            for row in &mut item.outbox {
+                row.mac = self.codes.outbox(row.key, &row.revoke);
+            }
+            if let Some(token) = &mut item.issued {
+                token.mac = self.codes.token(token);
+            }
+        }
     }
 
     /// Returns the authentic ones of these rows.
@@ -125,19 +146,8 @@ impl Store for AuthenticatedStore {
         base: &'a Frontier,
         mut batch: Vec<Append>,
     ) -> BoxFuture<'a, Result<Appended, StoreError>> {
-        for item in &mut batch {
-            for row in &mut item.outbox {
-                row.mac = self.codes.outbox(row.key, &row.revoke);
-            }
-            if let Some(token) = &mut item.issued {
-                token.mac = self.codes.token(token);
-            }
-        }
+        self.authenticate(&mut batch);
         self.database.append(base, batch)
-    }
-
-    fn continue_audit_log(&self, next: LogId, _: RowMac) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.database.continue_audit_log(next, self.codes.log(next, self.database.log()))
     }
 
     fn issued(
@@ -198,19 +208,34 @@ impl Store for AuthenticatedStore {
     }
 
     fn draw_status_list(&self, list: StatusList) -> BoxFuture<'_, Result<bool, StoreError>> {
-        self.database.draw_status_list(StatusList { mac: self.codes.list(&list), ..list })
+        Box::pin(self.draw_list(list))
+    }
+
+    fn use_status_list(
+        &self,
+        list_id: u64,
+        now: UnixTime,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(self.use_list(list_id, now))
     }
 
     fn status_lists(&self, since: UnixTime) -> BoxFuture<'_, Result<Vec<StatusList>, StoreError>> {
+        Box::pin(self.read_lists(since))
+    }
+
+    fn settle_outbox(
+        &self,
+        settled: Vec<(OutboxKey, OutboxState)>,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            let mut lists = self.database.status_lists(since).await?;
-            let all = lists.len();
-            lists.retain(|list| self.codes.list(list).matches(&list.mac));
-            if lists.len() < all {
-                self.alarm.raise("status_list");
+            self.database.settle_outbox(settled.clone()).await?;
+            if self.database.is_shared() {
+                let mut latest = lock(&self.settled);
+                latest.extend(settled);
+                let excess = latest.len().saturating_sub(SETTLED_MAX);
+                latest.drain(..excess);
             }
-            lists.truncate(STATUS_LISTS_MAX as usize);
-            Ok(lists)
+            Ok(())
         })
     }
 
@@ -268,10 +293,6 @@ impl Store for AuthenticatedStore {
         self.database.final_head(record)
     }
 
-    fn audit_logs(&self) -> BoxFuture<'_, Result<Vec<StoredLog>, StoreError>> {
-        self.database.audit_logs()
-    }
-
     fn erase_personal(&self, which: Erasure) -> BoxFuture<'_, Result<u64, StoreError>> {
         self.database.erase_personal(which)
     }
@@ -292,27 +313,12 @@ impl Store for AuthenticatedStore {
         self.database.register(registration)
     }
 
-    fn settle_outbox(
-        &self,
-        settled: Vec<(OutboxKey, OutboxState)>,
-    ) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.database.settle_outbox(settled)
-    }
-
     fn reopen_outbox(&self, epoch: u32, index: u64) -> BoxFuture<'_, Result<u32, StoreError>> {
         self.database.reopen_outbox(epoch, index)
     }
 
     fn purge(&self, now: UnixTime) -> BoxFuture<'_, Result<Purged, StoreError>> {
         self.database.purge(now)
-    }
-
-    fn use_status_list(
-        &self,
-        list_id: u64,
-        now: UnixTime,
-    ) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.database.use_status_list(list_id, now)
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

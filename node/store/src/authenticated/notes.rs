@@ -1,5 +1,6 @@
 //! Authenticates notes, and keeps them from going back. The node remembers the latest revision of
-//! each note, and writes it again if the database has a false, an older or no one.
+//! each note, and writes it again if the database has a false, an older or no one. After a failover,
+//! an older or a missing one raises no alarm.
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -10,6 +11,15 @@ use super::AuthenticatedStore;
 use crate::{Note, NoteStore, ROLLOUT_NOTE, StoreError};
 
 const TABLE: &str = "region_note";
+
+/// The timelines of the database server, as far as the node knows them.
+#[derive(Default)]
+pub(super) struct Timelines {
+    /// The one that the writer of the audit log has seen last.
+    pub(super) latest: Option<i64>,
+    /// The last one on which the node has read all notes.
+    pub(super) of_notes: Option<i64>,
+}
 
 /// What the row of a note is, compared with what the node knows.
 enum Finding {
@@ -42,6 +52,15 @@ impl AuthenticatedStore {
         }
     }
 
+    /// Returns whether a failover explains that a row is older than the note that the node knows.
+    async fn is_lost(&self, row: Option<&Note>) -> Result<bool, StoreError> {
+        let before = lock(&self.timelines).of_notes;
+        if before.is_none() || row.is_some_and(|row| self.codes.open_note(row).is_none()) {
+            return Ok(false);
+        }
+        Ok(self.database.log_state().await?.server.timeline != before)
+    }
+
     async fn remember(&self, note: Note) {
         let kept = (note.name == ROLLOUT_NOTE).then(|| note.clone());
         {
@@ -62,6 +81,7 @@ impl NoteStore for AuthenticatedStore {
             // INVARIANT: copy what is known before the rows are read. The rows may lack a note that
             // this node saves meanwhile.
             let known = lock(&self.known).clone();
+            let timeline = lock(&self.timelines).latest;
             let rows = self.database.notes().await?;
             let names = known.keys().map(Vec::as_slice).chain([ROLLOUT_NOTE]);
             let mut all: BTreeMap<&[u8], Option<&Note>> = names.map(|name| (name, None)).collect();
@@ -71,7 +91,9 @@ impl NoteStore for AuthenticatedStore {
                     Finding::Current(note) => self.remember(note).await,
                     Finding::Forked => self.alarm.raise(TABLE),
                     Finding::Wrong(note) => {
-                        self.alarm.raise(TABLE);
+                        if !self.is_lost(row).await? {
+                            self.alarm.raise(TABLE);
+                        }
                         let found = row.map_or(0, |row| row.revision);
                         // If the row has changed again, the next read examines it.
                         self.database.replace_note(self.codes.seal_note(note), found).await?;
@@ -84,6 +106,7 @@ impl NoteStore for AuthenticatedStore {
                 }
             }
             self.alarm.set_lacks_rollout(false);
+            lock(&self.timelines).of_notes = timeline;
             Ok(lock(&self.known).values().filter(|note| note.revision > 0).cloned().collect())
         })
     }

@@ -1,11 +1,11 @@
 //! Tests of the data for anchoring an audit log, and of logs that continue others.
 
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::{audit::Frontier, seal::RowMac};
+use exequatur_exchange::audit::Frontier;
 use exequatur_ledger::FinalHead;
 
-use super::fixture::{Fixture, MAC, append, at, binding, empty_tail, item};
-use crate::{AppendOutcome, Binding, LogId, OpenError, OpenMode, StoreError, StoredLog, open};
+use super::fixture::{Fixture, MAC, append, at, binding, continue_log, empty_tail, item};
+use crate::{Binding, LogId, OpenError, OpenMode, StoreError, open};
 
 fn edges(sizes: impl IntoIterator<Item = u32>) -> Vec<Frontier> {
     let edge = |size| {
@@ -71,15 +71,11 @@ pub(super) async fn final_heads_are_found_by_record_until_they_expire(fixture: &
     assert_eq!(store.final_head(None).await.unwrap(), Some(head(3, "one")));
 }
 
-pub(super) async fn a_log_that_continues_another_is_written_from_the_next_start_on(
-    fixture: &Fixture,
-) {
+pub(super) async fn a_log_that_continues_another_is_written_from_then_on(fixture: &Fixture) {
     let store = fixture.created().await;
-    append(&*store, vec![item(0)]).await;
-    store.continue_audit_log(LogId(u64::MAX), MAC).await.unwrap();
-    assert_eq!(append(&*store, vec![item(1)]).await, [AppendOutcome::Saved { seq: 1 }]);
-    let again = store.continue_audit_log(LogId(7), MAC).await.unwrap_err();
-    assert!(matches!(again, StoreError::Refused { .. }), "one log continues another: {again:?}");
+    append(&*store, vec![item(0), item(1)]).await;
+    continue_log(&*store, u64::MAX, MAC).await.unwrap();
+    assert_eq!(store.log(), LogId(u64::MAX));
     store.close().await;
     drop(store);
 
@@ -91,12 +87,10 @@ pub(super) async fn a_log_that_continues_another_is_written_from_the_next_start_
     let of = |size| edges([size])[0].clone();
     let (first, last) = (LogId(1), LogId(u64::MAX));
     // The unsigned number of a log survives the conversion to a signed column.
+    let rows = logs.into_iter().map(|it| (it.log, it.predecessor, it.edge, it.last_recorded_at));
     assert_eq!(
-        logs,
-        [
-            StoredLog { log: last, predecessor: Some(first), edge: of(1), mac: MAC },
-            StoredLog { log: first, predecessor: None, edge: of(2), mac: RowMac::default() },
-        ]
+        rows.collect::<Vec<_>>(),
+        [(last, Some(first), of(1), at(1_000)), (first, None, of(2), at(1_001))]
     );
     let old = Binding::exactly(binding("eu-central", 1).region, first);
     let reader = open(&fixture.location, &old, OpenMode::Read).await.unwrap();

@@ -15,6 +15,7 @@ async fn a_region_continues_on_postgresql_where_it_ended_on_sqlite() {
     append(&*old, (3..1_203).map(issuing).collect()).await;
     let list = StatusList {
         list_id: 8,
+        log: old.log(),
         drawn_at: at(1),
         used_at: at(2),
         decoy_seed: Some([4; 32]),

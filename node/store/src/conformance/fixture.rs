@@ -16,8 +16,8 @@ use sqlx::{
 use tempfile::TempDir;
 
 use crate::{
-    Append, AppendOutcome, Binding, IssuedToken, Location, LogId, OpenError, OpenMode, ReplayEntry,
-    Store, StoredToken, create, open,
+    Append, AppendOutcome, Binding, ClaimStage, IssuedToken, Location, LogClaim, LogId, OpenError,
+    OpenMode, ReplayEntry, Store, StoreError, StoredToken, create, open,
 };
 
 /// The environment variable with the URL of the server on which tests create databases. The URL has
@@ -190,6 +190,24 @@ pub(super) async fn stored(store: &dyn Store, n: u8, second: u64) -> Option<Vec<
 pub(super) async fn append(store: &dyn Store, batch: Vec<Append>) -> Vec<AppendOutcome> {
     let base = store.audit_tail().await.unwrap();
     store.append(&base, batch).await.unwrap().outcomes
+}
+
+/// Makes the store write a new log that continues its present one.
+pub(super) async fn continue_log(
+    store: &dyn Store,
+    next: u64,
+    mac: RowMac,
+) -> Result<Frontier, StoreError> {
+    let (server, predecessor) = (store.log_state().await?.server, Some(store.log()));
+    store
+        .claim_log(LogClaim {
+            log: LogId(next),
+            predecessor,
+            mac,
+            server,
+            stage: ClaimStage::Confirmed,
+        })
+        .await
 }
 
 pub(super) async fn empty_tail(store: &dyn Store) -> bool {

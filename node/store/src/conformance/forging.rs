@@ -8,7 +8,7 @@ use exequatur_platform::{blocking::BlockingPool, telemetry::health::Health};
 use tempfile::TempDir;
 
 use super::{
-    fixture::{Fixture, MAC, append, at, issuing, item},
+    fixture::{Fixture, MAC, append, at, continue_log, issuing, item},
     outbox::{claim, key, leaving, outstanding, row},
 };
 use crate::{
@@ -127,7 +127,7 @@ pub(super) async fn forged_status_lists_are_left_out_and_displace_no_true_one(fi
     let node = Node::new(&database);
     for list_id in 1..=4 {
         let (drawn_at, used_at, decoy_seed) = (at(5), at(5), Some([7; 32]));
-        let list = StatusList { list_id, drawn_at, used_at, decoy_seed, mac: MAC };
+        let list = StatusList { list_id, log: LogId(1), drawn_at, used_at, decoy_seed, mac: MAC };
         assert!(node.store.draw_status_list(list).await.unwrap());
     }
     node.store.use_status_list(1, at(9)).await.unwrap();
@@ -180,11 +180,11 @@ pub(super) async fn a_forged_continuation_of_the_log_is_refused(fixture: &Fixtur
         Node::new(database).store.check_log(LogId(1)).await.map(|()| database.log())
     };
     let database = fixture.created().await;
-    Node::new(&database).store.continue_audit_log(LogId(2), MAC).await.unwrap();
+    continue_log(&Node::new(&database).store, 2, MAC).await.unwrap();
     let database = reopen(database).await;
     assert_eq!(check(&database).await, Ok(LogId(2)));
     let copied = database.audit_logs().await.unwrap()[1].mac;
-    database.continue_audit_log(LogId(3), copied).await.unwrap();
+    continue_log(&*database, 3, copied).await.unwrap();
     let database = reopen(database).await;
     assert!(matches!(check(&database).await, Err(StoreError::Damaged { .. })));
     // The step that the error names.

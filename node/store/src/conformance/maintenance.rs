@@ -247,7 +247,14 @@ pub(super) async fn time_erases_in_the_logs_of_nodes_that_are_gone_as_well(fixtu
 
 fn list(list_id: u64, drawn_at: u64) -> StatusList {
     let at = at(drawn_at);
-    StatusList { list_id, drawn_at: at, used_at: at, decoy_seed: Some([7; 32]), mac: MAC }
+    StatusList {
+        list_id,
+        log: crate::LogId(u64::MAX),
+        drawn_at: at,
+        used_at: at,
+        decoy_seed: Some([7; 32]),
+        mac: MAC,
+    }
 }
 
 pub(super) async fn a_removed_node_is_never_registered_again(fixture: &Fixture) {

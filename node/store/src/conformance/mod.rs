@@ -12,6 +12,7 @@ mod maintenance;
 mod notes;
 mod opening;
 mod outbox;
+mod restoring;
 mod schema;
 mod streams;
 mod tampering;
@@ -42,7 +43,7 @@ on_both! {
         leaves_are_read_in_order_and_a_gap_is_damage,
         kept_edges_go_once_a_later_one_is_anchored,
         final_heads_are_found_by_record_until_they_expire,
-        a_log_that_continues_another_is_written_from_the_next_start_on;
+        a_log_that_continues_another_is_written_from_then_on;
     writing:
         records_get_consecutive_numbers_and_are_read_back_as_written,
         a_replayed_item_is_lost_alone,

@@ -2,7 +2,7 @@
 
 use exequatur_exchange::audit::PublicRecord;
 
-use super::fixture::{Fixture, MAC, append, at, item};
+use super::fixture::{Fixture, MAC, append, at, continue_log, item};
 use crate::{LogId, StreamPosition};
 
 pub(super) async fn a_stream_reads_the_public_parts_of_records(fixture: &Fixture) {
@@ -47,14 +47,9 @@ pub(super) async fn a_log_that_nothing_copies_is_found(fixture: &Fixture) {
     append(&*store, (0..3).map(item).collect()).await;
     let position = StreamPosition { log: store.log(), next: 2, mac: MAC };
     store.move_stream("soc", None, position).await.unwrap();
-    store.continue_audit_log(LogId(7), MAC).await.unwrap();
     let late = at(u64::from(u32::MAX));
     assert_eq!(store.abandoned_streams("soc", late).await.unwrap(), [], "it is this node's log");
-    store.close().await;
-    drop(store);
-
-    let store = fixture.open().await.unwrap();
-    assert_eq!(store.log(), LogId(7));
+    continue_log(&*store, 7, MAC).await.unwrap();
     assert_eq!(store.abandoned_streams("soc", late).await.unwrap(), [position]);
     assert_eq!(store.abandoned_streams("siem", late).await.unwrap(), []);
     assert_eq!(store.abandoned_streams("soc", at(0)).await.unwrap(), [], "its record is new");

@@ -4,13 +4,30 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::audit::{Frontier, SealedRecord};
-use sqlx::{Connection as _, Postgres, Transaction};
+use sqlx::{AssertSqlSafe, Connection as _, Postgres, Transaction};
 
 use super::{PostgresStore, classify};
 use crate::{
-    Append, Appended, IssuedToken, OutboxKey, OutboxRow, OutboxState, PROOF_BYTES, StoreError,
-    StoredRecord, StoredToken, batch, column,
+    AdmittedBatch, Append, Appended, IssuedToken, OutboxKey, OutboxRow, OutboxState, PROOF_BYTES,
+    Restoration, Restored, StoreError, StoredRecord, StoredToken, backend::Backend as _, batch,
+    column,
 };
+
+/// What an insert does if the row exists.
+#[derive(Clone, Copy)]
+pub(super) enum OnConflict {
+    Fail,
+    Keep,
+}
+
+impl OnConflict {
+    fn statement(self, insert: &str) -> AssertSqlSafe<String> {
+        AssertSqlSafe(match self {
+            Self::Fail => insert.to_owned(),
+            Self::Keep => format!("{insert} ON CONFLICT DO NOTHING"),
+        })
+    }
+}
 
 impl PostgresStore {
     pub(super) async fn append_batch(
@@ -27,13 +44,43 @@ impl PostgresStore {
         let new = insert_replays(&mut tx, wanted).await?;
         let admitted = batch::admit(base, batch, new);
         delete_replays(&mut tx, admitted.orphans.iter()).await?;
-        self.insert_records(&mut tx, &admitted.records).await?;
-        insert_outbox(&mut tx, admitted.outbox).await?;
-        insert_issued(&mut tx, &admitted.issued).await?;
-        insert_stored(&mut tx, &admitted.stored_tokens).await?;
-        take_back(&mut tx, &admitted.taken_back).await?;
-        self.advance(&mut tx, base, &admitted.appended.frontier).await?;
+        let appended = self.write(&mut tx, admitted, OnConflict::Fail).await?;
+        self.advance(&mut tx, base, &appended.frontier, self.own.started()).await?;
         tx.commit().await.map_err(classify)?;
+        Ok(appended)
+    }
+
+    pub(super) async fn restore_items(
+        &self,
+        Restoration { base, items, mut unused }: Restoration,
+    ) -> Result<Restored, StoreError> {
+        let mut connection = self.connection().await?;
+        let mut tx = connection.begin().await.map_err(classify)?;
+        let new = insert_replays(&mut tx, batch::replay_entries(&items)).await?;
+        unused.retain(|key| !new.contains(key));
+        if !unused.is_empty() {
+            tx.rollback().await.map_err(classify)?;
+            return Ok(Restored::Used(unused));
+        }
+        let admitted = batch::admit_again(&base, items);
+        let appended = self.write(&mut tx, admitted, OnConflict::Keep).await?;
+        self.advance(&mut tx, &base, &appended.frontier, None).await?;
+        tx.commit().await.map_err(classify)?;
+        Ok(Restored::Saved(appended.frontier))
+    }
+
+    /// Writes all rows of a batch except its replay entries and the tree.
+    async fn write(
+        &self,
+        tx: &mut Transaction<'_, Postgres>,
+        admitted: AdmittedBatch,
+        on_conflict: OnConflict,
+    ) -> Result<Appended, StoreError> {
+        self.insert_records(tx, &admitted.records, on_conflict).await?;
+        insert_outbox(tx, admitted.outbox, on_conflict).await?;
+        insert_issued(tx, &admitted.issued, on_conflict).await?;
+        insert_stored(tx, &admitted.stored_tokens, on_conflict).await?;
+        take_back(tx, &admitted.taken_back).await?;
         Ok(admitted.appended)
     }
 
@@ -41,19 +88,20 @@ impl PostgresStore {
         &self,
         tx: &mut Transaction<'_, Postgres>,
         records: &[StoredRecord],
+        on_conflict: OnConflict,
     ) -> Result<(), StoreError> {
         if records.is_empty() {
             return Ok(());
         }
         let seqs: Vec<i64> = records.iter().map(|r| column::from_seq(r.seq)).collect();
         let times: Vec<i64> = records.iter().map(|r| column::from_time(r.recorded_at)).collect();
-        sqlx::query(
+        sqlx::query(on_conflict.statement(
             "INSERT INTO audit_record (log, seq, recorded_at, record, salt, personal, \
              personal_salt, personal_digest, leaf) \
              SELECT $1, * FROM UNNEST($2::bigint[], $3::bigint[], $4::bytea[], $5::bytea[], \
              $6::bytea[], $7::bytea[], $8::bytea[], $9::bytea[])",
-        )
-        .bind(self.log.0.cast_signed())
+        ))
+        .bind(self.own.id().0.cast_signed())
         .bind(seqs)
         .bind(times)
         .bind(of_each(records, |r| r.record.as_slice()))
@@ -68,36 +116,39 @@ impl PostgresStore {
         Ok(())
     }
 
-    /// Advances the tree if it is still at `base` and this process still owns the log. The row
-    /// stays locked until the transaction ends, so another process can take over the log only
-    /// before or after it.
+    /// Advances the tree if it is still at `base`, this process has claimed the log, and the
+    /// server has started at the given time, if any. The row stays locked until the transaction
+    /// ends, so another process can take over the log only before or after it.
     async fn advance(
         &self,
         tx: &mut Transaction<'_, Postgres>,
         base: &Frontier,
         next: &Frontier,
+        started: Option<i64>,
     ) -> Result<(), StoreError> {
-        let done = sqlx::query(
+        let done = sqlx::query(AssertSqlSafe(format!(
             "UPDATE audit_log SET size = $1, frontier = $2 \
-             WHERE log = $3 AND writer_epoch = $4 AND size = $5",
-        )
+             WHERE log = $3 AND writer_epoch = $4 AND frontier = $5 AND coalesce({} = $6, true)",
+            Self::STARTED
+        )))
         .bind(column::from_seq(next.size()))
         .bind(next.to_bytes())
-        .bind(self.log.0.cast_signed())
-        .bind(self.epoch)
-        .bind(column::from_seq(base.size()))
+        .bind(self.own.id().0.cast_signed())
+        .bind(self.own.epoch)
+        .bind(base.to_bytes())
+        .bind(started)
         .execute(&mut **tx)
         .await
         .map_err(classify)?;
         if done.rows_affected() == 1 {
             return Ok(());
         }
-        let epoch: i64 = sqlx::query_scalar("SELECT writer_epoch FROM audit_log WHERE log = $1")
-            .bind(self.log.0.cast_signed())
-            .fetch_one(&mut **tx)
+        let epoch = sqlx::query_scalar("SELECT writer_epoch FROM audit_log WHERE log = $1")
+            .bind(self.own.id().0.cast_signed())
+            .fetch_optional(&mut **tx)
             .await
             .map_err(classify)?;
-        Err(if epoch == self.epoch { StoreError::Behind } else { StoreError::Fenced })
+        Err(self.own.refusal(epoch))
     }
 }
 
@@ -171,17 +222,18 @@ async fn delete_replays(
 pub(super) async fn insert_issued(
     tx: &mut Transaction<'_, Postgres>,
     issued: &[IssuedToken],
+    on_conflict: OnConflict,
 ) -> Result<(), StoreError> {
     if issued.is_empty() {
         return Ok(());
     }
     let numbers = |of: fn(&IssuedToken) -> i64| issued.iter().map(of).collect::<Vec<i64>>();
     let trailers: Vec<&[u8]> = issued.iter().map(|token| token.trailer.as_slice()).collect();
-    sqlx::query(
+    sqlx::query(on_conflict.statement(
         "INSERT INTO issued_token (expires_at, list_id, list_index, trailer, kid, abroad, mac) \
          SELECT * FROM UNNEST($1::bigint[], $2::bigint[], $3::bigint[], $4::bytea[], $5::bytea[], \
          $6::bigint[], $7::bytea[])",
-    )
+    ))
     .bind(numbers(|token| column::from_time(token.expires_at)))
     .bind(numbers(|token| token.list_id.cast_signed()))
     .bind(numbers(|token| i64::from(token.index)))
@@ -194,21 +246,22 @@ pub(super) async fn insert_issued(
     .execute(&mut **tx)
     .await
     .map_err(classify)?;
-    insert_search_keys(tx, &column::from_search_keys(issued)).await
+    insert_search_keys(tx, &column::from_search_keys(issued), on_conflict).await
 }
 
 async fn insert_search_keys(
     tx: &mut Transaction<'_, Postgres>,
     rows: &[[i64; 4]],
+    on_conflict: OnConflict,
 ) -> Result<(), StoreError> {
     if rows.is_empty() {
         return Ok(());
     }
     let column = |of: fn(&[i64; 4]) -> i64| rows.iter().map(of).collect::<Vec<i64>>();
-    sqlx::query(
+    sqlx::query(on_conflict.statement(
         "INSERT INTO issued_token_search (expires_at, list_id, list_index, search_key) \
          SELECT * FROM UNNEST($1::bigint[], $2::bigint[], $3::bigint[], $4::bigint[])",
-    )
+    ))
     .bind(column(|[expires_at, ..]| *expires_at))
     .bind(column(|[_, list_id, ..]| *list_id))
     .bind(column(|[.., index, _]| *index))
@@ -222,6 +275,7 @@ async fn insert_search_keys(
 async fn insert_stored(
     tx: &mut Transaction<'_, Postgres>,
     stored_tokens: &[StoredToken],
+    on_conflict: OnConflict,
 ) -> Result<(), StoreError> {
     if stored_tokens.is_empty() {
         return Ok(());
@@ -230,10 +284,10 @@ async fn insert_stored(
         |of: fn(&StoredToken) -> &[u8]| stored_tokens.iter().map(of).collect::<Vec<&[u8]>>();
     let expiries: Vec<i64> =
         stored_tokens.iter().map(|token| column::from_time(token.expires_at)).collect();
-    sqlx::query(
+    sqlx::query(on_conflict.statement(
         "INSERT INTO stored_token (id, expires_at, sealed) \
          SELECT * FROM UNNEST($1::bytea[], $2::bigint[], $3::bytea[])",
-    )
+    ))
     .bind(bytes(|token| &token.id))
     .bind(expiries)
     .bind(bytes(|token| &token.sealed))
@@ -246,6 +300,7 @@ async fn insert_stored(
 async fn insert_outbox(
     tx: &mut Transaction<'_, Postgres>,
     outbox: BTreeMap<OutboxKey, OutboxRow>,
+    on_conflict: OnConflict,
 ) -> Result<(), StoreError> {
     if outbox.is_empty() {
         return Ok(());
@@ -253,12 +308,12 @@ async fn insert_outbox(
     let numbers = |of: fn(&OutboxRow) -> i64| outbox.values().map(of).collect::<Vec<i64>>();
     let receipts: Vec<Vec<u8>> = outbox.keys().map(|key| key.receipt.to_vec()).collect();
     let revocations: Vec<Vec<u8>> = outbox.values().map(|row| row.revoke.to_bytes()).collect();
-    sqlx::query(
+    sqlx::query(on_conflict.statement(
         "INSERT INTO outbox (state, receipt, position, revocation, created_at, expires_at, \
          lease_holder, lease_until, mac) \
          SELECT $1, * FROM UNNEST($2::bytea[], $3::bigint[], $4::bytea[], $5::bigint[], \
          $6::bigint[], $7::bigint[], $8::bigint[], $9::bytea[])",
-    )
+    ))
     .bind(OutboxState::Pending.columns().0)
     .bind(receipts)
     .bind(numbers(|row| i64::from(row.key.position)))

@@ -8,7 +8,12 @@ use sqlx::{
     AssertSqlSafe, Connection as _, PgConnection, Postgres, Row as _, SqlitePool, Transaction,
 };
 
-use super::{Login, append::insert_issued, classify, open::migrate};
+use super::{
+    Login,
+    append::{OnConflict, insert_issued},
+    classify,
+    open::migrate,
+};
 use crate::{CopyError, StoreError, column};
 
 /// The number of rows in one statement. Audit records have up to 2 KiB.
@@ -79,7 +84,7 @@ async fn copy_issued(
     let mut copied = 0;
     while let Some(rows) = pages.try_next().await.map_err(|failed| classify(failed.1))? {
         let issued: Vec<_> = rows.into_iter().map(column::to_issued).collect::<Result<_, _>>()?;
-        insert_issued(target, &issued).await?;
+        insert_issued(target, &issued, OnConflict::Fail).await?;
         copied += issued.len() as u64;
     }
     Ok(copied)

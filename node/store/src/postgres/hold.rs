@@ -110,13 +110,14 @@ impl Hold {
             // If the caller drops this future, the session remains, and keeps the lock until the
             // node has finished writing.
             let row = sqlx::query_as(
-                "SELECT writer_epoch, extract(epoch FROM clock_timestamp())::bigint \
-             FROM audit_log WHERE log = $1",
+                "SELECT coalesce((SELECT writer_epoch FROM audit_log WHERE log = $1), 0), \
+                 extract(epoch FROM clock_timestamp())::bigint",
             )
             .bind(log.0.cast_signed())
             .fetch_one(session);
             match answered(row).await.and_then(|row: Result<(i64, i64), _>| row.map_err(classify)) {
-                Ok((epoch, time)) if epoch == writer_epoch => Ok(to_time(time)?),
+                // A smaller epoch is what a failover has left. The writer claims its log again.
+                Ok((epoch, time)) if epoch <= writer_epoch => Ok(to_time(time)?),
                 Ok(_) => Err(self.taken()),
                 Err(error) => {
                     self.session = None;

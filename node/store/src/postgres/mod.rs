@@ -11,6 +11,7 @@ mod entrance;
 mod hold;
 mod login;
 mod open;
+mod timeline;
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,11 +23,12 @@ use sqlx::{
 use tokio::time::timeout;
 
 use super::{
-    Append, Appended, ISSUED_PAGE, LogId, OUTBOX_PAGE, OpenMode, OutboxKey, OutboxMoment,
-    OutboxState, StoreError,
+    Append, Appended, ISSUED_PAGE, OUTBOX_PAGE, OpenMode, OutboxKey, OutboxMoment, OutboxState,
+    Restoration, Restored, ServerIdentity, StoreError,
     backend::{Backend, Columns, Value, delete_expired, query},
     column::{self, ChangeCursor, ChangedColumns, IssuedRow},
     error::without_code,
+    logs::OwnLog,
 };
 
 use login::{Login, is_login_refused};
@@ -57,8 +59,8 @@ const CLOSE_MAX: Duration = Duration::from_secs(5);
 pub(super) struct PostgresStore {
     pool: PgPool,
     login: Login,
-    log: LogId,
-    epoch: i64,
+    own: OwnLog,
+    timeline: timeline::TimelineQuery,
 }
 
 impl PostgresStore {
@@ -88,7 +90,9 @@ impl PostgresStore {
 
 impl Backend for PostgresStore {
     const SKIP_LOCKED: &'static str = " FOR UPDATE SKIP LOCKED";
-    const MOMENT: &'static str = "SELECT pg_current_snapshot()::text";
+    const IS_SHARED: bool = true;
+    const STARTED: &'static str = "(extract(epoch FROM pg_postmaster_start_time()) * 1e6)::bigint";
+    const MOMENT: &'static str = "SELECT pg_current_snapshot()::text || '@' || extract(epoch FROM pg_postmaster_start_time())";
     const JOINED_LEAVES: &'static str = "string_agg(leaf, ''::bytea ORDER BY seq)";
     const ERASE_RECORDS: &'static str = "UPDATE audit_record SET personal = NULL, personal_salt = NULL \
          WHERE log = $2 AND seq IN (SELECT seq FROM audit_record WHERE log = $2 \
@@ -101,12 +105,12 @@ impl Backend for PostgresStore {
          AND recorded_at < $2 AND personal IS NOT NULL ORDER BY recorded_at LIMIT $1 \
          FOR UPDATE SKIP LOCKED) AS due LIMIT $1)";
 
-    fn own_log(&self) -> LogId {
-        self.log
+    fn own(&self) -> &OwnLog {
+        &self.own
     }
 
-    fn shared_epoch(&self) -> Option<i64> {
-        Some(self.epoch)
+    async fn server(&self) -> Result<ServerIdentity, StoreError> {
+        self.timeline.read(self).await
     }
 
     async fn rows<C: Columns>(
@@ -134,6 +138,10 @@ impl Backend for PostgresStore {
         self.append_batch(base, batch).await
     }
 
+    async fn save_again(&self, restoration: Restoration) -> Result<Restored, StoreError> {
+        self.restore_items(restoration).await
+    }
+
     async fn changed(
         &self,
         since: &OutboxMoment,
@@ -148,7 +156,7 @@ impl Backend for PostgresStore {
              AND NOT pg_visible_in_snapshot(changed::text::xid8, \
              convert_from($5, 'UTF8')::pg_snapshot) \
              ORDER BY changed, receipt, position LIMIT $4";
-        let OutboxMoment(snapshot) = since;
+        let snapshot = since.0.split('@').next().unwrap_or_default();
         // The text of a snapshot begins with the oldest transaction that was running, as in
         // `10:20:10,14`. All older ones are visible in it.
         let oldest = snapshot.split(':').next().and_then(|id| id.parse().ok()).unwrap_or_default();
@@ -158,7 +166,7 @@ impl Backend for PostgresStore {
             Value::Bytes(receipt),
             Value::Number(position),
             Value::Number(OUTBOX_PAGE.into()),
-            Value::Bytes(snapshot.clone().into_bytes()),
+            Value::Bytes(snapshot.into()),
         ];
         self.rows(OpenMode::Read, CHANGED, values).await
     }

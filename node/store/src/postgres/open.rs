@@ -9,10 +9,12 @@ use sqlx::{
     postgres::{PgConnectOptions, PgPoolOptions},
 };
 
-use super::{CONNECTIONS, Login, PostgresStore, classify};
+use super::{CONNECTIONS, Login, PostgresStore, classify, timeline::TimelineQuery};
 use crate::{
     Binding, LogId, OpenError, OpenMode, StoreError,
     anchors::NEWEST,
+    backend::Backend as _,
+    logs::OwnLog,
     open::{check_region, check_schema, migrator, not_migrated},
 };
 
@@ -62,14 +64,15 @@ pub(crate) async fn open(
     let location = login.location();
     let mut connection = login.connect().await?;
     let log = check(&mut connection, binding, access, &location).await?;
-    let epoch = match access {
-        OpenMode::Read => -1,
+    let (epoch, started) = match access {
+        OpenMode::Read => (-1, 0),
         OpenMode::Write => {
             take_over(&mut connection, log).await.map_err(|e| failed(&location, e))?
         }
     };
     connection.close().await.map_err(|e| failed(&location, e))?;
-    Ok(PostgresStore { pool: pool(login.options(), access), login, log, epoch })
+    let (own, timeline) = (OwnLog::new(log, epoch, started), TimelineQuery::default());
+    Ok(PostgresStore { pool: pool(login.options(), access), login, own, timeline })
 }
 
 fn pool(options: PgConnectOptions, access: OpenMode) -> PgPool {
@@ -184,11 +187,17 @@ async fn check_synchronous(connection: &mut PgConnection, location: &str) -> Res
     Ok(())
 }
 
-async fn take_over(connection: &mut PgConnection, log: LogId) -> Result<i64, sqlx::Error> {
-    sqlx::query_scalar(
-        "UPDATE audit_log SET writer_epoch = writer_epoch + 1 WHERE log = $1 \
-         RETURNING writer_epoch",
-    )
+/// Makes this process the writer. Returns its epoch and the start of the server.
+///
+/// The epoch is the time in microseconds. A counter would repeat a number after a failover has lost
+/// its last step, and two processes could then write one log.
+async fn take_over(connection: &mut PgConnection, log: LogId) -> Result<(i64, i64), sqlx::Error> {
+    sqlx::query_as(AssertSqlSafe(format!(
+        "UPDATE audit_log SET writer_epoch = \
+         greatest(writer_epoch + 1, (extract(epoch FROM clock_timestamp()) * 1e6)::bigint) \
+         WHERE log = $1 RETURNING writer_epoch, {}",
+        PostgresStore::STARTED
+    )))
     .bind(log.0.cast_signed())
     .fetch_one(connection)
     .await

@@ -177,7 +177,7 @@ impl SqliteStore {
                     .personal
                     .map_or((None, None), |p| (Some(p.bytes), Some(p.salt.to_vec())));
                 query = query
-                    .bind(self.log.0.cast_signed())
+                    .bind(self.own.id().0.cast_signed())
                     .bind(column::from_seq(seq))
                     .bind(column::from_time(recorded_at))
                     .bind(sealed.record)
@@ -279,8 +279,8 @@ impl SqliteStore {
         )
         .bind(column::from_seq(next.size()))
         .bind(next.to_bytes())
-        .bind(self.log.0.cast_signed())
-        .bind(self.epoch)
+        .bind(self.own.id().0.cast_signed())
+        .bind(self.own.epoch)
         .bind(column::from_seq(base.size()))
         .execute(&mut **tx)
         .await
@@ -288,12 +288,12 @@ impl SqliteStore {
         if done.rows_affected() == 1 {
             return Ok(());
         }
-        let epoch: i64 = sqlx::query_scalar("SELECT writer_epoch FROM audit_log WHERE log = ?1")
-            .bind(self.log.0.cast_signed())
-            .fetch_one(&mut **tx)
+        let epoch = sqlx::query_scalar("SELECT writer_epoch FROM audit_log WHERE log = ?1")
+            .bind(self.own.id().0.cast_signed())
+            .fetch_optional(&mut **tx)
             .await
             .map_err(classify)?;
-        Err(if epoch == self.epoch { StoreError::Behind } else { StoreError::Fenced })
+        Err(self.own.refusal(epoch))
     }
 }
 

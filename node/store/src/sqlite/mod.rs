@@ -20,11 +20,12 @@ use sqlx::{
 };
 
 use super::{
-    Append, Appended, LogId, OUTBOX_PAGE, OpenMode, OutboxKey, OutboxMoment, OutboxState,
-    StoreError,
+    Append, Appended, OUTBOX_PAGE, OpenMode, OutboxKey, OutboxMoment, OutboxState, Restoration,
+    Restored, ServerIdentity, StoreError,
     backend::{Backend, Columns, Value, delete_expired, query},
     column::{self, ChangeCursor, ChangedColumns, IssuedRow},
     error::without_code,
+    logs::OwnLog,
 };
 
 pub(super) use open::{check_free, create, open, registered};
@@ -33,8 +34,7 @@ pub(super) use open::{check_free, create, open, registered};
 pub(super) struct SqliteStore {
     writer: SqlitePool,
     readers: SqlitePool,
-    log: LogId,
-    epoch: i64,
+    own: OwnLog,
     /// The number of the last change of the outbox.
     changes: AtomicI64,
     /// The id of the last issued token.
@@ -71,6 +71,8 @@ impl SqliteStore {
 
 impl Backend for SqliteStore {
     const SKIP_LOCKED: &'static str = "";
+    const IS_SHARED: bool = false;
+    const STARTED: &'static str = "0";
     const MOMENT: &'static str = "SELECT CAST(coalesce(max(changed), 0) AS TEXT) FROM outbox";
     const JOINED_LEAVES: &'static str = "unhex(group_concat(hex(leaf), '' ORDER BY seq))";
     const ERASE_RECORDS: &'static str = "UPDATE audit_record SET personal = NULL, personal_salt = NULL \
@@ -81,12 +83,12 @@ impl Backend for SqliteStore {
          ON audit_record.log = audit_log.log WHERE recorded_at < $2 \
          AND personal IS NOT NULL LIMIT $1)";
 
-    fn own_log(&self) -> LogId {
-        self.log
+    fn own(&self) -> &OwnLog {
+        &self.own
     }
 
-    fn shared_epoch(&self) -> Option<i64> {
-        None
+    async fn server(&self) -> Result<ServerIdentity, StoreError> {
+        Ok(ServerIdentity::default())
     }
 
     async fn rows<C: Columns>(
@@ -114,6 +116,13 @@ impl Backend for SqliteStore {
 
     async fn save(&self, base: &Frontier, batch: Vec<Append>) -> Result<Appended, StoreError> {
         self.append_batch(base, batch).await
+    }
+
+    /// A file loses no commit while its writer runs. So the items are new ones, such as the first
+    /// record of a log.
+    async fn save_again(&self, restoration: Restoration) -> Result<Restored, StoreError> {
+        let appended = self.append_batch(&restoration.base, restoration.items).await?;
+        Ok(Restored::Saved(appended.frontier))
     }
 
     async fn changed(
@@ -235,7 +244,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("region.db");
         let region = RegionId::new("eu-central").unwrap();
-        let binding = Binding::of_node(region, LogId(1));
+        let binding = Binding::of_node(region, crate::LogId(1));
         create(&path, &binding).await.unwrap();
         let store = open(&path, &binding, OpenMode::Write).await.unwrap();
         (directory, store)
@@ -303,7 +312,7 @@ mod tests {
         let copy = directory.path().join("copy.db");
         let make = AssertSqlSafe(format!("VACUUM INTO '{}'", copy.display()));
         sqlx::query(make).execute(&store.writer).await.unwrap();
-        let binding = Binding::of_node(RegionId::new("eu-central").unwrap(), LogId(1));
+        let binding = Binding::of_node(RegionId::new("eu-central").unwrap(), crate::LogId(1));
         open(&copy, &binding, OpenMode::Read).await.unwrap();
     }
 

@@ -19,6 +19,7 @@ use super::{SqliteStore, append::Statements, classify, search::SearchIndex};
 use crate::{
     Binding, LogId, OpenError, OpenMode,
     anchors::NEWEST,
+    logs::OwnLog,
     open::{check_region, check_schema, migrator, not_migrated},
 };
 
@@ -121,8 +122,7 @@ pub(crate) async fn open(
     Ok(SqliteStore {
         writer,
         readers,
-        log,
-        epoch,
+        own: OwnLog::new(log, epoch, 0),
         changes: AtomicI64::new(changes),
         tokens: AtomicI64::new(tokens),
         search_index,

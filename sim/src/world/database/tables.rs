@@ -1,19 +1,21 @@
 //! The tables of the simulated database, and the transactions that change several of them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::{audit::Frontier, seal::RowMac};
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
-    AdmittedBatch, Append, Appended, IssuedToken, LogId, Note, OutboxKey, Purged, StatusList,
-    StoreError, StoredRecord, StoredToken, StreamPosition, admit, replay_entries,
+    AdmittedBatch, Append, Appended, IssuedToken, LogId, Note, OutboxKey, Purged, RecordId,
+    Restoration, Restored, ServerIdentity, StatusList, StoreError, StoredRecord, StoredToken,
+    StreamPosition, admit, admit_again, replay_entries,
 };
 
 use super::row::Row;
 
 #[derive(Debug, Default)]
 pub(super) struct Tables {
+    pub(super) server: ServerIdentity,
     pub(super) logs: BTreeMap<LogId, Log>,
     pub(super) replays: BTreeMap<[u8; 32], UnixTime>,
     pub(super) outbox: BTreeMap<OutboxKey, Row>,
@@ -34,7 +36,7 @@ pub(super) struct Tables {
 
 #[derive(Debug, Default)]
 pub(super) struct Log {
-    /// Incremented by each process that opens the log for writing.
+    /// Raised by each process that opens the log for writing.
     pub(super) epoch: u64,
     pub(super) edge: Frontier,
     pub(super) records: Vec<StoredRecord>,
@@ -43,42 +45,77 @@ pub(super) struct Log {
     pub(super) final_heads: BTreeMap<u64, (FinalHead, UnixTime)>,
     pub(super) predecessor: Option<LogId>,
     pub(super) mac: RowMac,
+    pub(super) timeline: Option<i64>,
+    pub(super) claims: u64,
+    pub(super) loss: Option<RecordId>,
+}
+
+/// A process that writes a log, and the server on which it has claimed the log.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Writer {
+    pub(super) log: LogId,
+    pub(super) epoch: u64,
+    pub(super) server: ServerIdentity,
 }
 
 impl Tables {
     pub(super) fn append(
         &mut self,
-        log: LogId,
-        epoch: u64,
+        writer: Writer,
         base: &Frontier,
         batch: Vec<Append>,
     ) -> Result<Appended, StoreError> {
-        let stored = self.logs.entry(log).or_default();
-        if stored.epoch != epoch {
+        self.check(writer, base)?;
+        let mut used = replay_entries(&batch);
+        used.retain(|key, _| !self.replays.contains_key(key));
+        let admitted = admit(base, batch, used.keys().copied().collect());
+        self.replays.extend(used.into_iter().filter(|(key, _)| !admitted.orphans.contains(key)));
+        Ok(self.write(writer.log, admitted))
+    }
+
+    pub(super) fn restore(
+        &mut self,
+        writer: Writer,
+        Restoration { base, items, mut unused }: Restoration,
+    ) -> Result<Restored, StoreError> {
+        self.check(Writer { server: self.server, ..writer }, &base)?;
+        unused.retain(|key| self.replays.contains_key(key));
+        if !unused.is_empty() {
+            return Ok(Restored::Used(unused));
+        }
+        self.replays.extend(replay_entries(&items));
+        Ok(Restored::Saved(self.write(writer.log, admit_again(&base, items)).frontier))
+    }
+
+    fn check(&self, writer: Writer, base: &Frontier) -> Result<(), StoreError> {
+        let log = self.logs.get(&writer.log).ok_or(StoreError::Behind)?;
+        if log.epoch > writer.epoch {
             return Err(StoreError::Fenced);
         }
-        if stored.edge.size() != base.size() {
-            return Err(StoreError::Behind);
-        }
-        let wanted = replay_entries(&batch);
-        let new: BTreeSet<[u8; 32]> =
-            wanted.keys().filter(|key| !self.replays.contains_key(*key)).copied().collect();
-        let AdmittedBatch { records, outbox, issued, stored_tokens, taken_back, orphans, appended } =
-            admit(base, batch, new.clone());
-        let used = new.difference(&orphans).filter_map(|key| wanted.get_key_value(key));
-        self.replays.extend(used.map(|(key, expires_at)| (*key, *expires_at)));
+        let is_claimed = log.epoch == writer.epoch && self.server == writer.server;
+        if is_claimed && log.edge == *base { Ok(()) } else { Err(StoreError::Behind) }
+    }
+
+    /// Saves all rows of a batch except its replay entries. Rows that exist stay as they are.
+    fn write(&mut self, log: LogId, admitted: AdmittedBatch) -> Appended {
+        let AdmittedBatch { records, outbox, issued, stored_tokens, taken_back, appended, .. } =
+            admitted;
+        let stored = self.logs.entry(log).or_default();
         stored.records.extend(records);
         stored.edge = appended.frontier.clone();
         self.changes += 1;
-        let changed = self.changes;
-        self.outbox.extend(outbox.into_iter().map(|(key, row)| (key, Row::new(&row, changed))));
+        for (key, row) in outbox {
+            self.outbox.entry(key).or_insert_with(|| Row::new(&row, self.changes));
+        }
         self.issued.extend(issued.into_iter().map(|token| (place(&token), token)));
-        self.stored_tokens.extend(stored_tokens.into_iter().map(|token| (token.id, token)));
+        for token in stored_tokens {
+            self.stored_tokens.entry(token.id).or_insert(token);
+        }
         for key in taken_back {
             self.replays.remove(&key);
             self.stored_tokens.remove(&key);
         }
-        Ok(appended)
+        appended
     }
 
     /// Deletes the rows that a node considers expired at `now`. `truth` is the real time.

@@ -180,6 +180,14 @@ pub(super) static AUDIT: Shape = Shape {
             "How long personal data in audit records is kept. The audit log stays verifiable after \
             its removal.",
         ),
+        defaulted(
+            "on_loss",
+            Kind::Choice(&["continue", "halt"]),
+            "continue",
+            "What a node does when the database has lost audit records that no node can save \
+            again. It records the loss, ends the affected tokens and all stored logins, and goes on \
+            (\"continue\"). Or it issues nothing until `exequatur audit new-origin` does that.",
+        ),
         optional(
             "stream",
             Kind::List(&Kind::Table(&AUDIT_STREAM)),
@@ -230,6 +238,7 @@ const EVENTS: Kind = Kind::Choice(&[
     "operator_acted",
     "operator_refused",
     "log_continued",
+    "records_lost",
     "drill_ended",
     "rules_withdrawn",
     "node_started",

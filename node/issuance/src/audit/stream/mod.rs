@@ -73,8 +73,8 @@ pub struct StreamCopier {
     parts: StreamParts,
     destination: Arc<Mutex<Destination>>,
     progress: Arc<Progress>,
-    /// The position at which a new stream begins.
-    first: u64,
+    /// The position at which a new stream begins. In a later log, it begins at the first record.
+    first: StreamPosition,
     /// The position in this node's log, or `None` if it must be read from the database.
     position: Option<StreamPosition>,
     /// The time of the next `stream_alive` event.
@@ -113,14 +113,14 @@ pub fn audit_streams(
     directory: &Path,
     parts: &StreamParts,
 ) -> (Vec<StreamCopier>, StreamReport) {
-    let first = parts.log.head().size;
+    let first = parts.log.end();
     let copier = |settings: &AuditStream| StreamCopier {
         settings: settings.clone(),
         parts: parts.clone(),
         destination: Arc::new(Mutex::new(Destination::new(&settings.to, directory))),
         progress: Arc::new(Progress {
             stream: settings.name.clone(),
-            next: AtomicU64::new(first),
+            next: AtomicU64::new(first.next),
             fault: Mutex::default(),
             meters: parts.metrics.audit_stream(&settings.name),
         }),
@@ -155,8 +155,9 @@ impl StreamCopier {
         sleep(INTERVAL).await;
         let mut log = self.parts.log.clone();
         let next = self.progress.next.load(Ordering::Relaxed);
+        let copied = self.position.map(|position| position.log);
         let grown = async {
-            while log.head().size <= next {
+            while log.head().size <= next && copied == Some(log.history().log) {
                 if !log.changed().await {
                     // The node stops.
                     std::future::pending::<()>().await;
@@ -170,7 +171,11 @@ impl StreamCopier {
     /// Copies all new records, and says that the stream is alive.
     async fn copy(&mut self) -> Result<(), StreamError> {
         let from = match self.position.take() {
-            Some(position) => position,
+            Some(position) if position.log == self.parts.store.log() => position,
+            Some(replaced) => {
+                self.copy_from(replaced).await?;
+                self.begin().await?
+            }
             None => self.begin().await?,
         };
         self.progress.next.store(from.next, Ordering::Relaxed);
@@ -198,7 +203,7 @@ impl StreamCopier {
         if let Some(position) = store.stream_position(stream, log).await? {
             return Ok(position);
         }
-        let first = StreamPosition::new(log, self.first);
+        let first = if log == self.first.log { self.first } else { StreamPosition::new(log, 0) };
         match store.move_stream(stream, None, first).await? {
             true => Ok(first),
             false => Err(StreamError::Moved),

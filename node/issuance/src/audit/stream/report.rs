@@ -63,7 +63,8 @@ impl Watched {
     fn look(&mut self, size: u64, now: Duration) -> Option<String> {
         let Progress { stream, next, fault, meters } = self.progress.as_ref();
         let next = next.load(Ordering::Relaxed);
-        if next >= self.goal.0 {
+        // A log that continues another one is shorter.
+        if next >= self.goal.0 || size < self.goal.0 {
             self.goal = (size, now);
         }
         let behind = size.saturating_sub(next);

@@ -103,6 +103,8 @@ pub struct SignerMeters {
 pub struct AuditMeters {
     /// The number of committed records.
     pub records: Counter,
+    /// The number of records that were saved again, because the database had lost them.
+    pub restored: Counter,
     /// The number of records per transaction.
     pub batch_records: Histogram,
     /// The time of a commit in seconds.
@@ -263,7 +265,8 @@ impl AuditMeters {
         let fsync_seconds = latency();
         registry.register("audit_fsync_seconds", "Time of one commit", fsync_seconds.clone());
         let records = add(registry, "audit_records", "Audit records committed");
-        Self { records, batch_records, fsync_seconds }
+        let restored = add(registry, "audit_records_restored", "Lost audit records saved again");
+        Self { records, restored, batch_records, fsync_seconds }
     }
 }
 

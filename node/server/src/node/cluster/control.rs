@@ -7,20 +7,18 @@ use exequatur_cluster::consensus::{
     control::{Acting, Cluster, ClusterStatus, ControlError, RegionChange, ViewStatus},
 };
 use exequatur_core::{fixed::Digest, region::RegionId};
-use exequatur_exchange::seal::RowMac;
 use exequatur_issuance::{audit::AuditLog, drills::Drills};
 use exequatur_ledger::{
     LogEntry,
     membership::{Invite, NodeId, NodeTicket},
 };
-use exequatur_platform::entropy::{Entropy, draw};
 use exequatur_policy::{
     drill::{DrillPlan, Obstacle, StandInState},
     freshness::Bounds,
     rollout::StopLimits,
 };
 use exequatur_revocation::ViewAge;
-use exequatur_store::{LogId, Store, StoreError};
+use exequatur_store::Store;
 
 use crate::{facade::Facade, node::policy_rollout::PolicyRollout, rules::RulesControl};
 
@@ -33,7 +31,6 @@ pub(in crate::node) struct OperatorsView {
     pub(in crate::node) bounds: Bounds,
     pub(in crate::node) audit: AuditLog,
     pub(in crate::node) store: Arc<dyn Store>,
-    pub(in crate::node) entropy: Arc<dyn Entropy>,
     pub(in crate::node) drills: Arc<Drills>,
     /// The endpoints, with those for the users of other regions.
     pub(in crate::node) facade: Arc<Facade>,
@@ -136,18 +133,10 @@ impl Cluster for OperatorsView {
 
     fn new_origin(&self) -> Acting<'_, ()> {
         Box::pin(async move {
-            if self.audit.halted().is_none() {
-                return Err(ControlError::NotHalted);
-            }
-            let number = draw(self.entropy.as_ref()).map(u64::from_be_bytes);
-            let number = number.map_err(|error| ControlError::Local(error.to_string()))?;
-            match self.store.continue_audit_log(LogId(number), RowMac::default()).await {
-                Ok(()) => Ok(()),
-                Err(StoreError::Refused { .. }) => {
-                    let text = "a new log was begun already: restart the node to use it";
-                    Err(ControlError::Local(text.to_owned()))
-                }
-                Err(error) => Err(ControlError::Local(error.to_string())),
+            match self.audit.accept_losses().await {
+                Ok(true) => Ok(()),
+                Ok(false) => Err(ControlError::NotHalted),
+                Err(trouble) => Err(ControlError::Local(trouble.to_string())),
             }
         })
     }

@@ -76,6 +76,7 @@ fn each_alert_fires_for_a_fault_of_running_nodes() {
     drop(drill.step(&["ExequaturNotReady", "ExequaturRequestsFail"], Drill::lock_database));
     drill.step(&["ExequaturAuditStreamLate"], Drill::remove_directory_of_stream);
     drill.step(&["ExequaturStatusListsFail"], Drill::revoke_irreplaceable_key);
+    drill.step(&["ExequaturAuditRecordsLost"], Drill::restore_backup);
     let after_restart = [
         "ExequaturLedgerNearlyFull",
         "ExequaturCertificateExpires",
@@ -211,6 +212,17 @@ impl Drill {
         let revoke = ["keys", "revoke", "--region", region, "--", kid];
         sites[FORGETFUL].exequatur(&revoke).refused(4);
         sites[EXPIRING].exequatur(&revoke).done();
+    }
+
+    /// The backup is from before the node's last run.
+    fn restore_backup(&mut self) {
+        let site = &self.world.lab.sites[EXPIRING];
+        let (database, backup) = (site.path("region.db"), site.path("backup.db"));
+        for (from, to) in [(&database, &backup), (&backup, &database)] {
+            self.lab().stop(EXPIRING);
+            fs::copy(from, to).unwrap();
+            self.start_node(EXPIRING);
+        }
     }
 
     fn log_out(&mut self) {

@@ -1,5 +1,9 @@
 //! Faults of the region's database, on PostgreSQL servers with streaming replication.
 
+mod losses;
+mod replicated;
+mod restoring;
+
 use std::time::Duration;
 
 use exequatur_demo::postgres::PostgresServer;

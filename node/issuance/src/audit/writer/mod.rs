@@ -1,34 +1,51 @@
 //! Writes the audit log with group commit: one transaction saves all records that were queued
 //! during the previous one, so that many callers share one sync of the disk.
 //!
-//! Only the writer holds the tree's right edge. After a failure, it reads the edge again before it
-//! writes, because the outcome of the failed transaction may be unknown. While the database fails,
-//! callers are refused at once, and an empty transaction tests whether it works again. The writer
-//! stops if the disk failed to keep data, because it could confirm lost records. It also stops if
-//! another process writes the log, because this node then no longer knows every revocation.
+//! Only the writer holds the tree's right edge. After a failure, it [repairs](repair) the log before
+//! it writes, because the outcome of the failed transaction may be unknown, and the database may have
+//! lost earlier ones. While the database fails, callers are refused at once, and an empty transaction
+//! tests whether it works again. The writer stops if the disk failed to keep data, because it could
+//! confirm lost records. It also stops if another process writes the log, because this node then no
+//! longer knows every revocation.
 
-use std::{sync::Arc, time::Duration};
+mod loss;
+mod repair;
 
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use exequatur_core::time::UnixTime;
 use exequatur_exchange::{
-    audit::{Frontier, Salts, seal},
+    audit::{Halt, Salts, seal},
     seal::{ReaderKey, SealError, Versions},
 };
 use exequatur_platform::{
-    clock::{Clock, within},
+    clock::{Clock, every, within},
     entropy::Entropy,
     failpoint,
     telemetry::metrics::AuditMeters,
 };
-use exequatur_store::{Append, AppendOutcome, Appended, Head, LEAVES_PAGE, Store, StoreError};
+use exequatur_store::{
+    Append, AppendOutcome, Appended, Head, LogId, LogState, ServerIdentity, Store, StoreError,
+    StoredLog,
+};
 use tokio::{
     sync::{mpsc, watch},
-    time::timeout,
+    time::{Instant, timeout},
 };
 use zeroize::Zeroizing;
 
+pub use self::loss::{Federation, LossParts};
+use self::{
+    loss::HaltedLog,
+    repair::{CHECK_INTERVAL, timed},
+};
 use super::{
     OutboxRow,
-    log::{Answer, AuditItem, AuditLog, Job, RecordError, Saved, State, Trouble, WAIT_MAX},
+    kept::{KEPT_BYTES_MAX, KeptBatches, KeptItem},
+    log::{
+        Answer, AuditItem, AuditLog, Command, Job, LogHistory, RecordError, Saved, State, Trouble,
+    },
+    other_logs::OtherLogs,
 };
 
 /// The maximum number of records in a transaction. In a larger one, the first caller would wait too
@@ -42,6 +59,9 @@ pub const QUEUE_MAX: usize = 1_024;
 /// The interval at which a failing database is tested.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The time limit for closing the log when the node stops.
+const CLOSE_MAX: Duration = Duration::from_secs(1);
+
 /// The length of the salts of a record in bytes.
 const SALT_BYTES: usize = 64;
 
@@ -51,13 +71,40 @@ pub struct AuditWriter {
     entropy: Arc<dyn Entropy>,
     keys: PersonalKeys,
     queue: mpsc::Receiver<Job>,
+    commands: mpsc::Receiver<Command>,
     state: watch::Sender<State>,
-    frontier: Frontier,
     meters: Option<(AuditMeters, Arc<dyn Clock>)>,
     on_revoked: Option<OnRevoked>,
     on_found: Option<OnRevoked>,
-    /// The revocations of a transaction whose outcome is unknown, with the leaves of their records.
-    uncertain: Vec<([u8; 32], Vec<OutboxRow>)>,
+    losses: Option<Arc<LossParts>>,
+
+    log: LogId,
+    predecessor: Option<LogId>,
+    kept: KeptBatches,
+    /// The items of a transaction whose outcome is unknown.
+    doubtful: Vec<KeptItem>,
+    /// The last server that had all kept batches.
+    server: ServerIdentity,
+    claimed_at: Instant,
+    /// True if a batch was saved since the last check.
+    has_appended: bool,
+
+    /// True from the first sign that the database is another one until the log is repaired.
+    is_repairing: bool,
+    repairs: u64,
+    /// The single-use values that the running repair has found to be used twice.
+    reused: BTreeSet<[u8; 32]>,
+    /// Revocations that apply when the running repair has ended.
+    unannounced: Vec<OutboxRow>,
+
+    /// The log when the node started, and that time.
+    at_start: Option<(StoredLog, UnixTime)>,
+    halt: Option<HaltedLog>,
+    /// The gap of another node's log for which this node has halted.
+    suspension: Option<Halt>,
+    loss_reported_at: Option<Instant>,
+    others: OtherLogs,
+    looked_at: Instant,
 }
 
 /// The keys that encrypt the personal data of records.
@@ -77,22 +124,41 @@ pub async fn open_log(
     entropy: Arc<dyn Entropy>,
     keys: PersonalKeys,
 ) -> Result<(AuditLog, AuditWriter), StoreError> {
-    let frontier = store.audit_tail().await?;
+    let LogState { server, stored, .. } = store.log_state().await?;
     let (sender, queue) = mpsc::channel(QUEUE_MAX);
-    let (state, watched) = watch::channel(State { head: Head::from(&frontier), trouble: None });
+    let (commanding, commands) = mpsc::channel(1);
+    let (head, history) = (Head::from(&stored.edge), LogHistory { log: stored.log, repairs: 0 });
+    let (state, watched) = watch::channel(State { head, history, halt: None, trouble: None });
     let writer = AuditWriter {
+        kept: KeptBatches::new(stored.edge, AuditWriter::kept_bytes_max(store.as_ref())),
         store,
         entropy,
         keys,
         queue,
+        commands,
         state,
-        frontier,
         meters: None,
         on_revoked: None,
         on_found: None,
-        uncertain: Vec::new(),
+        losses: None,
+        log: stored.log,
+        predecessor: stored.predecessor,
+        doubtful: Vec::new(),
+        server,
+        claimed_at: Instant::now(),
+        has_appended: false,
+        is_repairing: false,
+        repairs: 0,
+        reused: BTreeSet::new(),
+        unannounced: Vec::new(),
+        at_start: None,
+        halt: None,
+        suspension: None,
+        loss_reported_at: None,
+        others: OtherLogs::default(),
+        looked_at: Instant::now(),
     };
-    Ok((AuditLog::new(sender, watched), writer))
+    Ok((AuditLog::new(sender, commanding, watched), writer))
 }
 
 impl AuditWriter {
@@ -109,8 +175,9 @@ impl AuditWriter {
         Self { on_revoked: Some(on_revoked), ..self }
     }
 
-    /// Adds a callback for revocations whose outcome was unknown, and that were saved. They must not
-    /// apply earlier: if they were not saved, their tokens would become active again.
+    /// Adds a callback for saved revocations that no request sends: those whose outcome was unknown,
+    /// and those of the writer itself. They must not apply earlier: if they were not saved, their
+    /// tokens would become active again.
     #[must_use]
     pub fn on_found(self, on_found: OnRevoked) -> Self {
         Self { on_found: Some(on_found), ..self }
@@ -123,15 +190,65 @@ impl AuditWriter {
     /// have kept. In that case, another sync could succeed although data is lost.
     pub async fn run(mut self) -> Result<(), WriterStopped> {
         let mut jobs = Vec::with_capacity(BATCH_MAX);
+        let mut checks = every(CHECK_INTERVAL);
         loop {
-            if self.queue.recv_many(&mut jobs, BATCH_MAX).await == 0 {
-                return Ok(());
-            }
-            self.gather(&mut jobs).await;
-            if let Err(trouble) = self.save(&mut jobs).await {
+            let done = tokio::select! {
+                _ = checks.tick(), if self.losses.is_some() => self.check().await,
+                Some(command) = self.commands.recv() => self.obey(command).await,
+                received = self.queue.recv_many(&mut jobs, BATCH_MAX) => {
+                    if received == 0 {
+                        self.close().await;
+                        return Ok(());
+                    }
+                    self.gather(&mut jobs).await;
+                    self.save(&mut jobs).await
+                }
+            };
+            if let Err(trouble) = done {
                 self.state.send_modify(|state| state.trouble = Some(trouble));
-                self.recover().await?;
+                if !self.recover().await? {
+                    return Ok(());
+                }
             }
+        }
+    }
+
+    /// Returns the limit of the kept batches. A database that is not shared is a file of this
+    /// machine, which has no failover.
+    fn kept_bytes_max(store: &dyn Store) -> usize {
+        if store.is_shared() { KEPT_BYTES_MAX } else { 0 }
+    }
+
+    async fn obey(&mut self, command: Command) -> Result<(), Trouble> {
+        match command {
+            Command::Contradiction(history) => {
+                self.compare().await?;
+                let is_current = history == LogHistory { log: self.log, repairs: self.repairs };
+                if is_current { self.handle_contradiction().await } else { Ok(()) }
+            }
+            Command::AcceptLosses(answer) if answer.is_closed() => Ok(()),
+            Command::AcceptLosses(answer) => {
+                let accepted = self.accept_losses().await;
+                drop(answer.send(accepted.clone()));
+                accepted.map(drop)
+            }
+        }
+    }
+
+    /// Notes that the log has no writer, so that a later failover is known to have lost nothing.
+    async fn close(&self) {
+        if self.server.timeline.is_none() || !self.vouches() {
+            return;
+        }
+        let closing = async {
+            let LogState { server, stored, .. } = self.store.log_state().await?;
+            if server != self.server || stored.edge != *self.kept.edge() {
+                return Err(StoreError::Behind);
+            }
+            self.store.close_log(&stored, None).await
+        };
+        if !matches!(within(CLOSE_MAX, closing).await, Ok(Ok(()))) {
+            tracing::warn!("cannot close the audit log: a failover would count as a possible loss");
         }
     }
 
@@ -159,23 +276,10 @@ impl AuditWriter {
         let (items, answers): (Vec<AuditItem>, Vec<Answer>) =
             jobs.drain(..).map(|job| (job.item, job.answer)).unzip();
         let started = self.meters.as_ref().map(|(_, clock)| clock.monotonic());
-        let revoked: Vec<Vec<OutboxRow>> =
-            items.iter().map(|item| item.append.outbox.clone()).collect();
-        let batch = self.seal(items);
-        let leaf = |item: &Append| item.record.as_ref().map(|record| record.leaf);
-        let leaves: Vec<_> = batch.iter().flatten().map(leaf).collect();
-        let appended = match batch {
-            Ok(batch) => self.append(batch).await,
-            Err(trouble) => Err(trouble),
-        };
-        match appended {
-            Ok(appended) => {
-                self.measure(started, &appended.outcomes);
-                let saved = revoked.into_iter().zip(&appended.outcomes);
-                let saved = saved.filter(|(_, o)| matches!(o, AppendOutcome::Saved { .. }));
-                notify(self.on_revoked.as_ref(), saved.flat_map(|(rows, _)| rows));
-                self.advance(appended.frontier);
-                for (answer, outcome) in answers.into_iter().zip(appended.outcomes) {
+        match self.save_items(items).await {
+            Ok(outcomes) => {
+                self.measure(started, &outcomes);
+                for (answer, outcome) in answers.into_iter().zip(outcomes) {
                     reply(
                         answer,
                         match outcome {
@@ -188,16 +292,37 @@ impl AuditWriter {
                 Ok(())
             }
             Err(trouble) => {
-                if !saved_nothing(&trouble) {
-                    let some = leaves.into_iter().zip(revoked).filter(|(_, r)| !r.is_empty());
-                    self.uncertain.extend(some.filter_map(|(leaf, r)| Some((leaf?, r))));
-                }
                 for answer in answers {
                     reply(answer, Err(RecordError::from(&trouble)));
                 }
                 Err(trouble)
             }
         }
+    }
+
+    async fn save_items(&mut self, items: Vec<AuditItem>) -> Result<Vec<AppendOutcome>, Trouble> {
+        let mut items = self.seal(items)?;
+        let mut appended = self.append(&items).await;
+        if matches!(appended, Err(Trouble::Store(StoreError::Behind))) {
+            // The server is another one, or has another end of the log.
+            self.repair().await?;
+            appended = self.append(&items).await;
+        }
+        let Appended { frontier, outcomes } = match appended {
+            Ok(appended) => appended,
+            Err(trouble) => {
+                self.doubtful = items;
+                return Err(trouble);
+            }
+        };
+        let mut results = outcomes.iter();
+        items.retain(|_| !matches!(results.next(), Some(AppendOutcome::Replayed { .. })));
+        let recorded = items.iter().filter(|item| item.leaf().is_some());
+        notify(self.on_revoked.as_ref(), recorded.flat_map(|item| item.append.outbox.clone()));
+        self.kept.acknowledge(items, frontier);
+        self.has_appended = true;
+        self.publish();
+        Ok(outcomes)
     }
 
     fn measure(&self, started: Option<Duration>, outcomes: &[AppendOutcome]) {
@@ -209,15 +334,15 @@ impl AuditWriter {
         meters.fsync_seconds.observe(clock.monotonic().saturating_sub(started).as_secs_f64());
     }
 
-    async fn append(&self, batch: Vec<Append>) -> Result<Appended, Trouble> {
+    async fn append(&self, items: &[KeptItem]) -> Result<Appended, Trouble> {
         failpoint!("audit-append");
-        let saving = self.store.append(&self.frontier, batch);
-        let appended = within(WAIT_MAX, saving).await.map_err(|_| Trouble::Deadline)??;
+        let batch = items.iter().map(|item| item.append.clone()).collect();
+        let appended = timed(self.store.append(self.kept.edge(), batch)).await?;
         failpoint!("audit-appended");
         Ok(appended)
     }
 
-    fn seal(&self, items: Vec<AuditItem>) -> Result<Vec<Append>, Trouble> {
+    fn seal(&self, items: Vec<AuditItem>) -> Result<Vec<KeptItem>, Trouble> {
         let mut random = vec![0; items.len() * SALT_BYTES];
         self.entropy.fill(&mut random)?;
         let (drawn, _) = random.as_chunks::<32>();
@@ -226,9 +351,9 @@ impl AuditWriter {
             let salts = Salts { record: *record, personal: *personal };
             let personal = self.personal(item.personal, &salts)?;
             let record = item.record.map(|record| seal(record, personal, &salts));
-            Ok(Append { record, ..item.append })
+            Ok(KeptItem { append: Append { record, ..item.append }, login: item.login })
         });
-        let sealed: Vec<Append> = sealed.collect::<Result<_, SealError>>()?;
+        let sealed: Vec<KeptItem> = sealed.collect::<Result<_, SealError>>()?;
         failpoint!("audit-written-twice", Ok([&sealed[..]; 2].concat()));
         Ok(sealed)
     }
@@ -245,52 +370,29 @@ impl AuditWriter {
         personal.map(|part| self.keys.seal_stored(&salts.record, *nonce, &part)).transpose()
     }
 
-    /// Waits until records can be saved again, or all handles are dropped.
-    async fn recover(&mut self) -> Result<(), WriterStopped> {
+    /// Waits until records can be saved again. Returns false when all handles are dropped.
+    async fn recover(&mut self) -> Result<bool, WriterStopped> {
         loop {
             let trouble = self.state.borrow().trouble.clone();
             match trouble {
-                None => return Ok(()),
+                None => return Ok(true),
                 Some(Trouble::Store(
                     error @ (StoreError::NotDurable { .. } | StoreError::Fenced),
                 )) => return Err(WriterStopped(error)),
                 Some(_) => {}
             }
             if !self.refuse_for(PROBE_INTERVAL).await {
-                return Ok(());
+                return Ok(false);
             }
             let trouble = self.probe().await.err();
             self.state.send_modify(|state| state.trouble = trouble);
         }
     }
 
-    /// Reads the right edge and saves an empty batch, which proves that saving works. Then the
-    /// outcome of earlier transactions is certain, because those of one log exclude each other.
+    /// Repairs the log and saves an empty batch, which proves that saving works.
     async fn probe(&mut self) -> Result<(), Trouble> {
-        let (store, before) = (Arc::clone(&self.store), self.frontier.size());
-        let is_certain = self.uncertain.is_empty();
-        let probing = async {
-            let frontier = store.audit_tail().await?;
-            let appended = store.append(&frontier, Vec::new()).await?;
-            let saved = match is_certain {
-                true => Vec::new(),
-                false => store.audit_leaves(before, LEAVES_PAGE).await?,
-            };
-            Ok::<_, StoreError>((appended, saved))
-        };
-        let (appended, saved) =
-            within(WAIT_MAX, probing).await.map_err(|_| Trouble::Deadline)??;
-        let uncertain = std::mem::take(&mut self.uncertain).into_iter();
-        let found = uncertain.filter(|(leaf, _)| saved.contains(leaf));
-        notify(self.on_found.as_ref(), found.flat_map(|(_, rows)| rows));
-        self.advance(appended.frontier);
-        Ok(())
-    }
-
-    fn advance(&mut self, frontier: Frontier) {
-        self.frontier = frontier;
-        let head = Head::from(&self.frontier);
-        self.state.send_modify(|state| state.head = head);
+        self.repair().await?;
+        timed(self.store.append(self.kept.edge(), Vec::new())).await.map(drop)
     }
 
     /// Refuses all records for a while. Returns `false` when all handles are dropped.
@@ -312,23 +414,6 @@ fn notify(callback: Option<&OnRevoked>, revoked: impl Iterator<Item = OutboxRow>
     let all: Vec<OutboxRow> = revoked.collect();
     if let Some(callback) = callback.filter(|_| !all.is_empty()) {
         callback(all);
-    }
-}
-
-/// Returns true if a failed transaction certainly saved nothing.
-const fn saved_nothing(trouble: &Trouble) -> bool {
-    match trouble {
-        Trouble::Store(StoreError::Full | StoreError::Fenced | StoreError::Behind)
-        | Trouble::Entropy(_)
-        | Trouble::Seal(_) => true,
-        Trouble::Store(
-            StoreError::Unavailable { .. }
-            | StoreError::NotDurable { .. }
-            | StoreError::Damaged { .. }
-            | StoreError::Refused { .. },
-        )
-        | Trouble::Deadline
-        | Trouble::Stopped => false,
     }
 }
 

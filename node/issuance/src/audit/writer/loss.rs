@@ -1,0 +1,382 @@
+//! Handles records that cannot be saved again. The node says so in the first record of a new log, and
+//! ends what the region can no longer account for. Or it halts until an operator tells it to.
+//!
+//! A lost record may be that of a token, which no revocation of its user would find. So the status
+//! lists that the log's writer used at that time are cut off. It may also be the use of any refresh
+//! token, which would then work again. So all stored logins end.
+
+use std::{sync::Arc, time::Duration};
+
+use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_exchange::{
+    audit::{AuditRecord, Continuity, Event, Frontier, Gap, Halt, Loss, LossCause, LossEvidence},
+    revocation::{Revocation, TOKENS_CUTOFF_LIFETIME},
+};
+use exequatur_ledger::{StatusTarget, Target};
+use exequatur_platform::{
+    clock::Clock,
+    entropy::{EntropyError, draw},
+    failpoint,
+    telemetry::health::Condition,
+};
+use exequatur_policy::{client::ClientId, config::OnLoss};
+use exequatur_store::{Head, LogId, LogState, OutboxRow, RecordId, StoredLog};
+use exequatur_verify::{jose::base64url, status_list::ListId};
+use serde::Deserialize;
+use tokio::time::Instant;
+
+use super::{
+    super::{
+        kept::{KeptBatches, KeptItem},
+        log::{AuditItem, Trouble},
+        other_logs::Look,
+    },
+    AuditWriter,
+    repair::timed,
+};
+
+/// The interval at which the logs of the region's other nodes are read.
+const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The time for which the node reports a loss that it has recorded.
+const REPORTED_FOR: Duration = Duration::from_secs(3_600);
+
+/// By how much the recorded last use of a status list may be too early.
+const LIST_USE_SLACK: Ttl = Ttl::from_seconds(300);
+
+/// What the writer needs of the federation to handle a loss.
+pub trait Federation: Send + Sync {
+    /// Returns the anchored head of a log of this region, and the time at which it was anchored.
+    fn anchor(&self, log: LogId) -> Option<(Head, UnixTime)>;
+
+    /// Returns the rows of the outbox that cut off targets of this region, each until a time.
+    fn cut_off(&self, targets: Vec<(Target, UnixTime)>) -> Result<Vec<OutboxRow>, EntropyError>;
+}
+
+/// The dependencies and settings with which a writer handles a loss.
+pub struct LossParts {
+    /// The ledger and the outbox.
+    pub federation: Box<dyn Federation>,
+    /// The clock.
+    pub clock: Arc<dyn Clock>,
+    /// Whether the node continues by itself.
+    pub on_loss: OnLoss,
+    /// The time for which personal data stays in the log.
+    pub keep: Ttl,
+    /// The numbers of the clients that can have stored logins.
+    pub refreshing_clients: Vec<u32>,
+    /// Shows a recorded loss for an hour.
+    pub condition: Condition,
+}
+
+/// A gap of the writer's own log that waits for an operator.
+pub(super) struct HaltedLog {
+    pub(super) why: Halt,
+    /// Acknowledged items that the log lacks, for the next log.
+    displaced: Vec<KeptItem>,
+}
+
+/// The fields of the record of a token that the record of its end repeats.
+#[derive(Deserialize)]
+struct TokenRecord {
+    token_id: String,
+    client: String,
+    #[serde(default)]
+    parent_sha256: String,
+}
+
+impl AuditWriter {
+    /// Lets the writer handle losses, and handles one that happened while no writer ran.
+    /// `continuity` compares the log with its anchor. `lacks_start` is true if the database lacks
+    /// what the node wrote at an earlier start.
+    ///
+    /// # Errors
+    /// The database fails.
+    pub async fn begin(
+        &mut self,
+        parts: LossParts,
+        continuity: Continuity,
+        lacks_start: bool,
+    ) -> Result<(), Trouble> {
+        parts.condition.show(None);
+        let LogState { server, stored, .. } = timed(self.store.log_state()).await?;
+        self.at_start = Some((stored.clone(), parts.clock.now()));
+        self.losses = Some(Arc::new(parts));
+        if let Some(before) = stored.predecessor.filter(|_| stored.edge.size() == 0)
+            && continuity == Continuity::Whole
+        {
+            self.record_predecessor(before).await?;
+        }
+        let evidence = LossEvidence {
+            continuity,
+            has_failed_over: stored.missed_failover(server) || stored.loss.is_some(),
+            lacks_rows: lacks_start,
+            last_recorded_at: stored.last_recorded_at,
+        };
+        if self.kept.edge() == &stored.edge {
+            self.handle_loss(&evidence, &stored, Vec::new()).await?;
+        }
+        self.repair().await
+    }
+
+    /// Writes the first record of a log whose writer ended before it could.
+    async fn record_predecessor(&mut self, log: LogId) -> Result<(), Trouble> {
+        let look = self.look().await?;
+        let Some((stored, anchored)) = look.logs.iter().find(|(stored, _)| stored.log == log)
+        else {
+            return Ok(());
+        };
+        let evidence = LossEvidence {
+            continuity: Continuity::Shorter(anchored.saturating_sub(stored.edge.size())),
+            has_failed_over: stored.missed_failover(look.server),
+            lacks_rows: true,
+            last_recorded_at: stored.last_recorded_at,
+        };
+        if let Some(gap) = evidence.gap(look.now) {
+            let first = self.loss_item(stored, gap, continued).await?;
+            self.add_loss(first, log, gap);
+        }
+        Ok(())
+    }
+
+    /// Continues in a new log or halts, if the evidence shows a gap. The next repair saves the result.
+    pub(super) async fn handle_loss(
+        &mut self,
+        evidence: &LossEvidence,
+        stored: &StoredLog,
+        displaced: Vec<KeptItem>,
+    ) -> Result<(), Trouble> {
+        let losses = self.losses()?;
+        let Some(gap) = evidence.gap(losses.clock.now()) else { return Ok(()) };
+        failpoint!("loss-not-recorded", {
+            self.restart_at(stored.edge.clone());
+            Ok(())
+        });
+        let is_accepted = losses.on_loss == OnLoss::Continue;
+        if is_accepted && gap.cause != LossCause::Changed && self.halt.is_none() {
+            return self.continue_log(stored, gap, displaced).await;
+        }
+        let why = Halt { log: self.log.0, gap };
+        let halted = self.halt.get_or_insert_with(|| {
+            tracing::error!(%why, "the audit log is halted");
+            HaltedLog { why, displaced: Vec::new() }
+        });
+        halted.displaced.extend(displaced);
+        // Revocations are still recorded, behind the records that the database has.
+        self.restart_at(stored.edge.clone());
+        Ok(())
+    }
+
+    /// Handles a log that contradicts its anchor, although the database has all that the writer has
+    /// acknowledged. Either the node has learned of the anchor only after its start, or someone else
+    /// has written the log.
+    pub(super) async fn handle_contradiction(&mut self) -> Result<(), Trouble> {
+        let anchor = self.losses()?.federation.anchor(self.log);
+        let stored = timed(self.store.log_state()).await?.stored;
+        let mut evidence = LossEvidence {
+            continuity: Continuity::Different,
+            has_failed_over: false,
+            lacks_rows: false,
+            last_recorded_at: stored.last_recorded_at,
+        };
+        if let Some(((head, anchored_at), (found, started))) = anchor.zip(self.at_start.as_ref())
+            && (found.log == self.log && anchored_at < *started && found.edge.size() < head.size)
+        {
+            evidence.continuity = Continuity::Shorter(head.size - found.edge.size());
+            evidence.last_recorded_at = found.last_recorded_at;
+        }
+        self.handle_loss(&evidence, &stored, Vec::new()).await?;
+        self.repair().await
+    }
+
+    /// Records the gaps for which the node has halted. Returns false if there are none.
+    pub(super) async fn accept_losses(&mut self) -> Result<bool, Trouble> {
+        self.compare().await?;
+        let was_halted = self.halt.is_some() || self.suspension.is_some();
+        if let Some(HaltedLog { why, displaced }) = &self.halt {
+            let (mut gap, displaced) = (why.gap, displaced.clone());
+            gap.lost_until = gap.lost_until.max(self.losses()?.clock.now());
+            let stored = timed(self.store.log_state()).await?.stored;
+            self.continue_log(&stored, gap, displaced).await?;
+            self.repair().await?;
+        }
+        if self.suspension.is_some() {
+            self.close_others(OnLoss::Continue).await?;
+        }
+        Ok(was_halted)
+    }
+
+    /// Looks at the logs of the region's other nodes, if that is due.
+    pub(super) async fn look_at_others(&mut self) -> Result<(), Trouble> {
+        let Some(losses) = self.losses.as_ref().filter(|_| self.halt.is_none()) else {
+            return Ok(());
+        };
+        if self.looked_at.elapsed() < LOOK_INTERVAL {
+            return Ok(());
+        }
+        self.looked_at = Instant::now();
+        self.close_others(losses.on_loss).await
+    }
+
+    /// Closes the logs that have no writer, and records their gaps or halts for them.
+    async fn close_others(&mut self, on_loss: OnLoss) -> Result<(), Trouble> {
+        let (look, mut suspension) = (self.look().await?, None);
+        for (stored, gap) in self.others.observe(&look) {
+            let mut record = None;
+            match (gap, on_loss) {
+                (None, _) => {}
+                (Some(gap), OnLoss::Halt) => {
+                    suspension = Some(Halt { log: stored.log.0, gap });
+                    continue;
+                }
+                (Some(gap), OnLoss::Continue) => {
+                    let item = self.loss_item(&stored, gap, lost).await?;
+                    record = Some(RecordId { log: self.log, seq: self.kept.edge().size() });
+                    self.add_loss(item, stored.log, gap);
+                    self.repair().await?;
+                }
+            }
+            timed(self.store.close_log(&stored, record)).await?;
+        }
+        self.suspension = suspension;
+        self.publish();
+        Ok(())
+    }
+
+    async fn look(&self) -> Result<Look, Trouble> {
+        let losses = self.losses()?;
+        let anchored = |log| losses.federation.anchor(log).map_or(0, |(head, _)| head.size);
+        // INVARIANT: read the anchors before the rows. A log that grows has later anchors.
+        let logs = timed(self.store.audit_logs()).await?;
+        let anchors: Vec<(LogId, u64)> = logs.iter().map(|it| (it.log, anchored(it.log))).collect();
+        let with_anchor = |stored: StoredLog| {
+            let anchor = anchors.iter().find(|(log, _)| *log == stored.log);
+            (stored, anchor.map_or(0, |(_, size)| *size))
+        };
+        let logs = timed(self.store.audit_logs()).await?.into_iter().map(with_anchor).collect();
+        Ok(Look { own: self.log, server: self.server, logs, now: losses.clock.now() })
+    }
+
+    /// Begins the log that follows `stored`. Acknowledged items that the old one lacks follow the
+    /// first record.
+    async fn continue_log(
+        &mut self,
+        stored: &StoredLog,
+        gap: Gap,
+        displaced: Vec<KeptItem>,
+    ) -> Result<(), Trouble> {
+        let first = self.loss_item(stored, gap, continued).await?;
+        let next = LogId(u64::from_be_bytes(draw(self.entropy.as_ref())?));
+        (self.predecessor, self.log, self.halt) = (Some(stored.log), next, None);
+        self.restart_at(Frontier::empty());
+        self.add_loss(first, stored.log, gap);
+        self.kept.extend(displaced);
+        Ok(())
+    }
+
+    /// Forgets the kept batches, and goes on at another right edge, which it returns.
+    pub(super) fn restart_at(&mut self, edge: Frontier) -> Frontier {
+        self.is_repairing = true;
+        self.kept = KeptBatches::new(edge.clone(), Self::kept_bytes_max(self.store.as_ref()));
+        edge
+    }
+
+    /// Returns the record of a gap, with the revocations that end what it may have contained.
+    async fn loss_item(
+        &self,
+        stored: &StoredLog,
+        gap: Gap,
+        event: fn(String, Loss) -> Event,
+    ) -> Result<Vec<KeptItem>, Trouble> {
+        let losses = self.losses()?;
+        let now = losses.clock.now();
+        let since = gap.lost_from.minus(LIST_USE_SLACK).max(now.minus(TOKENS_CUTOFF_LIFETIME));
+        let lists = timed(self.store.status_lists(since)).await?;
+        let lists = lists.iter().filter(|list| list.log == stored.log);
+        // The node that has recorded this loss before has ended the logins.
+        let clients = losses.refreshing_clients.iter().filter(|_| stored.loss.is_none());
+        let targets = lists
+            .map(|list| Target::List(ListId::new(list.list_id)))
+            .chain(clients.map(|number| Target::Client(*number)));
+        let until = now.plus(TOKENS_CUTOFF_LIFETIME);
+        let rows = losses.federation.cut_off(targets.map(|target| (target, until)).collect())?;
+        let anchor = losses.federation.anchor(stored.log).map(|(head, _)| head);
+        let loss = Loss {
+            gap,
+            anchored_records: anchor.map_or(0, |head| head.size),
+            anchored_root: anchor.map(|head| base64url(&head.root)).unwrap_or_default(),
+            found_records: stored.edge.size(),
+            found_root: base64url(&stored.edge.root()),
+        };
+        self.item(now, event(stored.log.to_string(), loss), rows)
+    }
+
+    fn add_loss(&mut self, item: Vec<KeptItem>, log: LogId, gap: Gap) {
+        self.add(item);
+        let Some(losses) = &self.losses else { return };
+        losses.condition.degraded(format!(
+            "the audit log {log} {gap}. The region ends its stored logins, and the tokens of that \
+             log's machine. See `exequatur audit verify --anchored --log {log}`"
+        ));
+        self.loss_reported_at = Some(Instant::now());
+    }
+
+    /// Ends the report of a loss after a while.
+    pub(super) fn report_loss(&mut self) {
+        if self.loss_reported_at.take_if(|at| at.elapsed() >= REPORTED_FOR).is_some()
+            && let Some(losses) = &self.losses
+        {
+            losses.condition.ready();
+        }
+    }
+
+    /// Ends the token of an item, or its login, because another node has accepted the same
+    /// single-use value.
+    pub(super) fn end_reused(&mut self, item: &KeptItem) -> Result<(), Trouble> {
+        failpoint!("reuse-not-ended", Ok(()));
+        let (Some(token), Some(record)) = (&item.append.issued, &item.append.record) else {
+            return Ok(());
+        };
+        let TokenRecord { token_id, client, parent_sha256 } =
+            serde_json::from_slice(&record.record).map_err(|_| Trouble::Encoding)?;
+        let client = ClientId::new(&client);
+        let event = match item.login {
+            Some(_) => Event::LoginEnded { client, parent_sha256, reused: true },
+            None => Event::TokenRevoked { token_id, client, reused: true },
+        };
+        let of_token = Revocation { status: token.status(), expires: token.expires_at };
+        let targets =
+            item.login.into_iter().chain([of_token]).map(|Revocation { status, expires }| {
+                (Target::Status(StatusTarget { list: status.list, index: status.index }), expires)
+            });
+        let losses = self.losses()?;
+        let rows = losses.federation.cut_off(targets.collect())?;
+        let ended = self.item(losses.clock.now(), event, rows)?;
+        self.add(ended);
+        Ok(())
+    }
+
+    fn item(
+        &self,
+        now: UnixTime,
+        event: Event,
+        rows: Vec<OutboxRow>,
+    ) -> Result<Vec<KeptItem>, Trouble> {
+        let item = AuditItem::of(&AuditRecord::new(now, None, event));
+        self.seal(vec![item.map_err(|_| Trouble::Encoding)?.leaving(rows)])
+    }
+
+    /// Returns the parts that handle a loss. A writer that is no part of a node has none, and writes
+    /// nothing after a loss.
+    fn losses(&self) -> Result<Arc<LossParts>, Trouble> {
+        self.losses.clone().ok_or(Trouble::Store(exequatur_store::StoreError::Behind))
+    }
+}
+
+const fn continued(predecessor: String, loss: Loss) -> Event {
+    Event::LogContinued { predecessor, loss }
+}
+
+const fn lost(of_log: String, loss: Loss) -> Event {
+    Event::RecordsLost { of_log, loss }
+}

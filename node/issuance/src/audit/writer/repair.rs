@@ -1,0 +1,247 @@
+//! Compares the end of the log in the database with the one that the writer has acknowledged, and
+//! saves again what is missing. The same records give the same roots, so every anchor holds.
+//!
+//! Each step can be repeated. The writer adds what it must save to its kept batches first, and then
+//! brings the database up to them, however often the database fails in between.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use exequatur_exchange::{
+    audit::{Continuity, Frontier, LossEvidence},
+    seal::RowMac,
+};
+use exequatur_platform::{clock::within, failpoint};
+use exequatur_store::{
+    ClaimStage, Head, LEAVES_PAGE, LogClaim, LogState, Restoration, Restored, ServerIdentity,
+    StoreError,
+};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    super::{
+        kept::KeptItem,
+        log::{Trouble, WAIT_MAX},
+    },
+    AuditWriter, BATCH_MAX, notify,
+};
+
+/// The interval at which an idle writer compares its log.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The interval at which the writer shows the other nodes that it lives.
+const CLAIM_INTERVAL: Duration = Duration::from_secs(15);
+
+/// The pause after a failover. In it the other nodes save their single-use values again, and a later
+/// writer of this log, whose claim was lost, fences this one.
+const SETTLE: Duration = Duration::from_secs(1);
+
+/// The number of items that one transaction saves again.
+const RESTORED_MAX: usize = 2 * BATCH_MAX;
+
+impl AuditWriter {
+    /// Does the periodic work: compares the log, ages the kept batches, and looks at other logs.
+    pub(super) async fn check(&mut self) -> Result<(), Trouble> {
+        self.report_loss();
+        if !self.store.is_shared() {
+            return Ok(());
+        }
+        // A batch that was saved has made the same comparison.
+        if !std::mem::take(&mut self.has_appended) {
+            self.compare().await?;
+        }
+        self.kept.age(CHECK_INTERVAL);
+        if self.claimed_at.elapsed() >= CLAIM_INTERVAL {
+            // The row must not say that a log is complete that has changed since.
+            self.compare().await?;
+            self.confirm(self.server).await?;
+        }
+        self.look_at_others().await
+    }
+
+    /// Repairs the log if the database has another end, or is another server.
+    pub(super) async fn compare(&mut self) -> Result<(), Trouble> {
+        let LogState { server, stored, is_claimed } = timed(self.store.log_state()).await?;
+        let is_open = !self.vouches() || stored.timeline == server.timeline;
+        if server == self.server && is_claimed && is_open && stored.edge == *self.kept.edge() {
+            return Ok(());
+        }
+        self.repair().await
+    }
+
+    /// Makes the database have everything that the writer has acknowledged, or handles the loss.
+    pub(super) async fn repair(&mut self) -> Result<(), Trouble> {
+        let server = timed(self.store.log_state()).await?.server;
+        let has_failed_over = server.timeline != self.server.timeline;
+        self.is_repairing |= server != self.server;
+        let mut found = self.save_missing(server).await?;
+        if has_failed_over {
+            sleep(SETTLE).await;
+            found = self.save_missing(server).await?;
+        }
+        if found != *self.kept.edge() {
+            self.give_up(&found, has_failed_over).await?;
+            if self.save_missing(server).await? != *self.kept.edge() {
+                return Err(StoreError::Behind.into());
+            }
+        }
+        self.confirm(server).await?;
+        self.server = server;
+        self.reused.clear();
+        notify(self.on_found.as_ref(), std::mem::take(&mut self.unannounced).into_iter());
+        if std::mem::take(&mut self.is_repairing) {
+            self.kept.renew();
+            self.repairs += 1;
+        }
+        self.publish();
+        Ok(())
+    }
+
+    /// Returns whether the writer says in the log's row that the log is complete. A halted one does
+    /// not, so that the evidence outlasts a restart.
+    pub(super) const fn vouches(&self) -> bool {
+        self.losses.is_some() && self.halt.is_none()
+    }
+
+    async fn confirm(&mut self, server: ServerIdentity) -> Result<(), Trouble> {
+        let stage = if self.vouches() { ClaimStage::Confirmed } else { ClaimStage::Unconfirmed };
+        self.claim(server, stage).await?;
+        self.claimed_at = Instant::now();
+        Ok(())
+    }
+
+    async fn claim(&self, server: ServerIdentity, stage: ClaimStage) -> Result<Frontier, Trouble> {
+        let (log, predecessor, mac) = (self.log, self.predecessor, RowMac::default());
+        timed(self.store.claim_log(LogClaim { log, predecessor, mac, server, stage })).await
+    }
+
+    /// Saves the kept items that the database lacks. Returns its right edge, which is the writer's
+    /// unless the kept items do not continue it.
+    async fn save_missing(&mut self, server: ServerIdentity) -> Result<Frontier, Trouble> {
+        let mut tail = self.claim(server, ClaimStage::Repairing).await?;
+        self.resolve_doubt(&tail).await?;
+        failpoint!("audit-not-restored", Ok(self.restart_at(tail.clone())));
+        let Some(mut missing) = self.kept.missing(&tail) else { return Ok(tail) };
+        let lost = self.acknowledged().saturating_sub(tail.size());
+        if lost > 0 {
+            self.report_restoration(lost, server);
+        }
+        loop {
+            for items in missing.chunks_mut(RESTORED_MAX) {
+                tail = self.restore(tail, items).await?;
+            }
+            // The records about values that were used twice follow.
+            match self.kept.missing(&tail).filter(|_| tail != *self.kept.edge()) {
+                Some(next) => missing = next,
+                None => return Ok(tail),
+            }
+        }
+    }
+
+    /// Keeps the items of a batch whose outcome was unknown, as far as the database has them.
+    async fn resolve_doubt(&mut self, tail: &Frontier) -> Result<(), Trouble> {
+        let size = self.kept.edge().size();
+        if !self.doubtful.is_empty() && tail.size() > size {
+            let saved = timed(self.store.audit_leaves(size, LEAVES_PAGE)).await?;
+            self.doubtful.retain(|item| item.leaf().is_some_and(|leaf| saved.contains(&leaf)));
+            let found = std::mem::take(&mut self.doubtful);
+            self.add(found);
+        }
+        self.doubtful.clear();
+        Ok(())
+    }
+
+    /// Adds items for the next repair to save. Their revocations apply once that has ended.
+    pub(super) fn add(&mut self, items: Vec<KeptItem>) {
+        self.unannounced.extend(items.iter().flat_map(|item| item.append.outbox.clone()));
+        self.kept.extend(items);
+    }
+
+    /// Saves items again, and returns the right edge after them. If another node has accepted one of
+    /// their single-use values meanwhile, the token and its login end.
+    async fn restore(
+        &mut self,
+        base: Frontier,
+        items: &mut [KeptItem],
+    ) -> Result<Frontier, Trouble> {
+        if let Some(losses) = &self.losses {
+            let now = losses.clock.now();
+            items.iter_mut().for_each(|item| item.expire(now, now.minus(losses.keep)));
+        }
+        let tokens = || items.iter().filter(|item| item.append.issued.is_some());
+        loop {
+            let keys = tokens().flat_map(|item| &item.append.replays).map(|entry| entry.key);
+            let unused: BTreeSet<_> = keys.filter(|key| !self.reused.contains(key)).collect();
+            let items = items.iter().map(|item| item.append.clone()).collect();
+            let restoration = Restoration { base: base.clone(), items, unused };
+            let used = match timed(self.store.restore(restoration)).await? {
+                Restored::Saved(edge) => return Ok(edge),
+                Restored::Used(keys) => keys,
+            };
+            for item in tokens() {
+                if item.append.replays.iter().any(|entry| used.contains(&entry.key)) {
+                    self.end_reused(item)?;
+                }
+            }
+            self.reused.extend(used);
+        }
+    }
+
+    /// Handles a log that the kept items do not continue.
+    async fn give_up(&mut self, found: &Frontier, has_failed_over: bool) -> Result<(), Trouble> {
+        let first = self.kept.first_seq();
+        let mut leaves = Vec::new();
+        let end = found.size().min(self.kept.edge().size());
+        while first + (leaves.len() as u64) < end {
+            let from = first + leaves.len() as u64;
+            let page = timed(self.store.audit_leaves(from, LEAVES_PAGE)).await?;
+            if page.is_empty() {
+                break;
+            }
+            leaves.extend(page);
+        }
+        let continuity = match first.saturating_sub(found.size()) {
+            0 => Continuity::Different,
+            missing => Continuity::Shorter(missing),
+        };
+        let stored = timed(self.store.log_state()).await?.stored;
+        let last_recorded_at = stored.last_recorded_at;
+        let evidence =
+            LossEvidence { continuity, has_failed_over, lacks_rows: false, last_recorded_at };
+        self.handle_loss(&evidence, &stored, self.kept.displaced(&leaves)).await
+    }
+
+    /// Returns the number of records of the present log that callers know to be saved.
+    fn acknowledged(&self) -> u64 {
+        let state = self.state.borrow();
+        if state.history.log == self.log { state.head.size } else { 0 }
+    }
+
+    fn report_restoration(&mut self, records: u64, server: ServerIdentity) {
+        self.is_repairing = true;
+        tracing::warn!(records, "the database has lost audit records: the node saves them again");
+        if let Some((meters, _)) = &self.meters {
+            meters.restored.inc_by(records);
+        }
+        if server == self.server {
+            // A server that keeps running loses no commit by itself.
+            self.store.report_row("audit_log");
+        }
+    }
+
+    /// Shows callers the log as the database has it.
+    pub(super) fn publish(&self) {
+        let halt = self.halt.as_ref().map(|halted| halted.why).or(self.suspension);
+        self.state.send_modify(|state| {
+            state.head = Head::from(self.kept.edge());
+            (state.history.log, state.history.repairs) = (self.log, self.repairs);
+            state.halt = halt;
+        });
+    }
+}
+
+/// Waits for the database, at most as long as a caller does.
+pub(super) async fn timed<T>(
+    work: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, Trouble> {
+    Ok(within(WAIT_MAX, work).await.map_err(|_| Trouble::Deadline)??)
+}

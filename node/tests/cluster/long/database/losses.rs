@@ -1,0 +1,213 @@
+//! What no node can save again is recorded, and the region continues or halts as it is configured.
+
+use std::process::Command;
+
+use serde_json::Value;
+
+use super::{
+    super::super::lab::{http::wall_seconds, wait_for, wait_until},
+    hold_replication,
+    replicated::ReplicatedRegion,
+};
+
+const HALT: &str = "[audit]\non_loss = \"halt\"";
+
+/// Returns the only record of an event, once there is one.
+fn only(region: &ReplicatedRegion, event: &str) -> Value {
+    let mut records = wait_for(event, || Some(region.events(event)).filter(|all| !all.is_empty()));
+    assert_eq!(records.len(), 1, "{records:?}");
+    records.remove(0)
+}
+
+#[test]
+fn a_node_that_died_with_the_primary_records_the_loss_and_continues() {
+    let mut region = ReplicatedRegion::start(1, "");
+    let (_, spent) = region.world.exchange_and_keep(0, "ada");
+    let (standby, from) = (region.lagging_standby(), wall_seconds());
+    let lost = ["grace", "joan"].map(|person| region.world.exchange(0, person));
+    region.refresh(0, &spent);
+    region.wait_for_anchor(0);
+    let until = wall_seconds();
+    region.world.lab.kill(0);
+    region.fail_over(standby);
+    region.world.lab.start(0);
+
+    region.assert_issues(0);
+    lost.iter().for_each(|token| region.wait_until_ended(token));
+    assert_eq!(region.try_refresh(0, &spent).error_id(), "refresh_token_unacceptable");
+    let (first, log) = (only(&region, "log_continued"), region.first_log(0));
+    assert_eq!(
+        (&first["predecessor"], &first["cause"]),
+        (&log.as_str().into(), &"failover".into())
+    );
+    assert!(first["lost_records"].as_u64() >= Some(3), "{first}");
+    assert!(
+        first["lost_from"].as_u64() <= Some(from) && Some(until) <= first["lost_until"].as_u64()
+    );
+    assert!(region.problem(0, "audit_loss").unwrap().contains(&format!("--anchored --log {log}")));
+    assert!(region.verify(0, &log, 4).out.starts_with("recorded loss: the log has lost at least"));
+    let own = region.world.lab.sites[0].exequatur(&["audit", "verify", "--anchored"]).done();
+    assert!(own.contains(&format!("continues         log {log}, which has lost")), "{own}");
+
+    // The record excuses no further loss.
+    let cut = "DELETE FROM audit_record WHERE log IN (SELECT predecessor FROM audit_log); \
+         UPDATE audit_log SET size = 0, frontier = int8send(0) WHERE predecessor IS NULL";
+    region.primary.query(cut).unwrap();
+    assert!(region.verify(0, &log, 1).err.contains("the audit log was changed"));
+    region.world.lab.finish();
+}
+
+#[test]
+fn a_failover_is_a_possible_loss_after_a_crash_and_none_after_a_stop() {
+    let mut region = ReplicatedRegion::start(1, "");
+    let (_, login) = region.world.exchange_and_keep(0, "ada");
+    let fail_over = |region: &mut ReplicatedRegion| {
+        let mut standby = region.primary.start_standby().unwrap();
+        hold_replication(&standby, &region.primary);
+        region.primary.crash().unwrap();
+        standby.promote().unwrap();
+        region.primary = standby;
+        region.move_names();
+        region.world.lab.start(0);
+        region.assert_issues(0);
+    };
+    region.world.lab.stop(0);
+    fail_over(&mut region);
+    assert!(region.events("log_continued").is_empty());
+    region.refresh(0, &login);
+
+    region.world.lab.kill(0);
+    fail_over(&mut region);
+    assert_eq!(only(&region, "log_continued")["lost_records"], 0);
+    let said = region.verify(0, &region.first_log(0), 4);
+    assert!(said.out.starts_with("recorded loss: the log may have lost"), "{}", said.out);
+    region.world.lab.finish();
+}
+
+#[test]
+fn the_other_machines_record_the_loss_of_one_that_stays_away() {
+    let mut region = ReplicatedRegion::start(3, "");
+    let (_, spent) = region.world.exchange_and_keep(0, "ada");
+    let standby = region.lagging_standby();
+    let (lost, _) = region.refresh(2, &spent);
+    region.wait_for_anchor(2);
+    region.world.lab.kill(2);
+    region.fail_over(standby);
+
+    let (recorded, log) = (only(&region, "records_lost"), region.first_log(2));
+    assert!(recorded["of_log"] == log.as_str() && recorded["lost_records"].as_u64() >= Some(1));
+    region.wait_until_ended(&lost);
+    assert_eq!(region.try_refresh(1, &spent).error_id(), "refresh_token_unacceptable");
+    region.verify(0, &log, 4);
+
+    // When it returns, the logins of the time since then go on.
+    let (_, login) = region.world.exchange_and_keep(0, "grace");
+    region.world.lab.start(2);
+    region.assert_issues(2);
+    assert_eq!(only(&region, "log_continued")["predecessor"], log.as_str());
+    region.refresh(2, &login);
+    region.verify(0, &log, 4);
+    region.world.lab.finish();
+}
+
+#[test]
+fn an_old_backup_under_a_running_node_loses_only_what_the_node_no_longer_has() {
+    let mut region = ReplicatedRegion::start(1, "");
+    let dump = region.world.lab.sites[0].path("backup.dump");
+    let url = region.primary.url();
+    let run = |program: &str, words: &[&str]| {
+        let done =
+            Command::new(program).args(["-d", &url]).args(words).arg(&dump).output().unwrap();
+        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+    };
+    run("pg_dump", &["--format=custom", "--file"]);
+    let forgotten = region.world.exchange(0, "ada");
+    // A restart empties the node's memory, as a day would. It also raises the writer's epoch.
+    region.world.lab.stop(0);
+    region.world.lab.start(0);
+    let kept = region.world.exchange(0, "grace");
+    region.wait_for_anchor(0);
+    run("pg_restore", &["--clean", "--single-transaction"]);
+
+    let first = only(&region, "log_continued");
+    assert!(first["cause"] == "unknown" && first["lost_records"].as_u64() >= Some(1), "{first}");
+    region.assert_issues(0);
+    assert!(!region.has_record(&forgotten) && region.has_record(&kept));
+    region.wait_until_ended(&forgotten);
+    region.verify(0, &region.first_log(0), 4);
+    region.world.lab.finish();
+}
+
+#[test]
+fn a_run_that_a_failover_loses_as_a_whole_is_noticed() {
+    let mut region = ReplicatedRegion::start(1, "");
+    region.world.lab.stop(0);
+    let standby = region.lagging_standby();
+    // No anchor tells of this run.
+    region.world.lab.run_with(0, &[("FAILPOINTS", "audit-edge=pause")]);
+    region.world.lab.start(0);
+    let lost = region.world.exchange(0, "ada");
+    region.world.lab.kill(0);
+    region.fail_over(standby);
+    region.world.lab.run_with(0, &[]);
+    region.world.lab.start(0);
+    region.assert_issues(0);
+    only(&region, "log_continued");
+    region.wait_until_ended(&lost);
+    region.world.lab.finish();
+}
+
+#[test]
+fn a_region_that_is_told_to_halt_waits_for_an_operator() {
+    let mut region = ReplicatedRegion::start(1, HALT);
+    let early = region.world.exchange(0, "ada");
+    let standby = region.lagging_standby();
+    let lost = region.world.exchange(0, "grace");
+    region.wait_for_anchor(0);
+    region.world.lab.kill(0);
+    region.fail_over(standby);
+    let log = region.first_log(0);
+    // The halt outlasts a restart.
+    for is_last in [false, true] {
+        region.world.lab.start(0);
+        assert_eq!(region.world.try_exchange(0, "ada", 60).error_id(), "audit_halted");
+        if !is_last {
+            region.world.lab.stop(0);
+        }
+    }
+    wait_until("advice", || {
+        region
+            .problem(0, "audit_log")
+            .is_some_and(|why| why.contains("`exequatur audit new-origin`"))
+    });
+    assert!(region.world.is_active(0, &early));
+    assert!(region.verify(0, &log, 1).err.contains("the audit log was changed"));
+
+    region.world.lab.sites[0].exequatur(&["audit", "new-origin"]).done();
+    region.assert_issues(0);
+    region.wait_until_ended(&lost);
+    region.verify(0, &log, 4);
+    region.world.lab.sites[0].exequatur(&["audit", "new-origin"]).refused(3);
+    region.world.lab.finish();
+}
+
+#[test]
+fn one_command_ends_the_halt_for_the_log_of_a_machine_that_stays_away() {
+    let mut region = ReplicatedRegion::start(3, HALT);
+    let standby = region.lagging_standby();
+    let lost = region.world.exchange(2, "ada");
+    region.world.lab.kill(2);
+    region.fail_over(standby);
+    for machine in [0, 1] {
+        wait_until("a halt", || {
+            region.world.try_exchange(machine, "ada", 60).error_id() == "audit_halted"
+        });
+    }
+    assert!(region.events("records_lost").is_empty());
+    region.world.lab.sites[1].exequatur(&["audit", "new-origin"]).done();
+    region.assert_issues(0);
+    region.assert_issues(1);
+    only(&region, "records_lost");
+    region.wait_until_ended(&lost);
+    region.world.lab.finish();
+}

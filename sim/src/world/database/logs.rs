@@ -1,0 +1,83 @@
+//! The rows of audit logs in the simulated database.
+
+use exequatur_exchange::audit::Frontier;
+use exequatur_store::{
+    ClaimStage, LogClaim, LogId, LogState, LogStore, RecordId, Restoration, Restored, StoreError,
+    StoredLog,
+};
+use futures_util::future::BoxFuture;
+
+use super::{Connection, lock, tables::Log};
+
+fn stored(id: LogId, log: &Log) -> StoredLog {
+    StoredLog {
+        log: id,
+        predecessor: log.predecessor,
+        edge: log.edge.clone(),
+        mac: log.mac,
+        timeline: log.timeline,
+        claims: log.claims,
+        loss: log.loss,
+        last_recorded_at: log.records.last().map(|record| record.recorded_at).unwrap_or_default(),
+    }
+}
+
+impl LogStore for Connection {
+    fn audit_logs(&self) -> BoxFuture<'_, Result<Vec<StoredLog>, StoreError>> {
+        self.transact(|tables| Ok(tables.logs.iter().map(|(id, log)| stored(*id, log)).collect()))
+    }
+
+    fn log_state(&self) -> BoxFuture<'_, Result<LogState, StoreError>> {
+        self.transact(|tables| {
+            let id = self.writer().log;
+            let log = tables.logs.get(&id);
+            if log.is_some_and(|log| log.epoch > self.writer().epoch) {
+                return Err(StoreError::Fenced);
+            }
+            Ok(LogState {
+                server: tables.server,
+                stored: log.map_or_else(|| StoredLog::empty(id), |log| stored(id, log)),
+                is_claimed: log.is_some_and(|log| log.epoch == self.writer().epoch),
+            })
+        })
+    }
+
+    fn claim_log(&self, claim: LogClaim) -> BoxFuture<'_, Result<Frontier, StoreError>> {
+        self.transact(move |tables| {
+            let LogClaim { log: id, predecessor, mac, server, stage } = claim;
+            let mut writer = lock(&self.writer);
+            let is_later = |log: &Log| log.epoch > writer.epoch;
+            if server != tables.server || tables.logs.get(&id).is_some_and(is_later) {
+                return Err(StoreError::Behind);
+            }
+            let log = tables.logs.entry(id).or_insert(Log { predecessor, mac, ..Log::default() });
+            (log.epoch, log.claims) = (writer.epoch, log.claims + 1);
+            if stage == ClaimStage::Confirmed && server.timeline.is_some() {
+                (log.timeline, log.loss) = (server.timeline, None);
+            }
+            writer.log = id;
+            if stage != ClaimStage::Repairing {
+                writer.server = server;
+            }
+            Ok(log.edge.clone())
+        })
+    }
+
+    fn restore(&self, restoration: Restoration) -> BoxFuture<'_, Result<Restored, StoreError>> {
+        self.transact(move |tables| tables.restore(self.writer(), restoration))
+    }
+
+    fn close_log<'a>(
+        &'a self,
+        stored: &'a StoredLog,
+        loss: Option<RecordId>,
+    ) -> BoxFuture<'a, Result<(), StoreError>> {
+        self.transact(move |tables| {
+            let log = tables.logs.get_mut(&stored.log);
+            if let Some(log) = log.filter(|log| log.claims == stored.claims) {
+                (log.timeline, log.loss) = (None, loss);
+            }
+            Ok(())
+        })
+    }
+}
