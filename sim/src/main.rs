@@ -117,6 +117,9 @@ struct SingleArguments {
     /// Another build of `exequatur` to compare with.
     #[arg(long, value_name = "PROGRAM")]
     base: Option<PathBuf>,
+    /// Use a PostgreSQL server that the benchmark starts, and not SQLite.
+    #[arg(long)]
+    postgres: bool,
 }
 
 #[derive(clap::Args)]
@@ -177,7 +180,8 @@ fn overload(arguments: &WindowArguments) -> Result<(), String> {
 }
 
 fn single(arguments: &SingleArguments) -> Result<(), String> {
-    report(bench::single::run(&arguments.window.plan()?, arguments.base.as_deref()))
+    let SingleArguments { window, base, postgres } = arguments;
+    report(bench::single::run(&window.plan()?, base.as_deref(), *postgres))
 }
 
 fn verify(arguments: &WindowArguments) -> Result<(), String> {

@@ -8,6 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use exequatur_demo::postgres::PostgresServer;
 use serde::Serialize;
 
 use super::{
@@ -60,16 +61,19 @@ struct Idle {
 }
 
 /// Runs the plan. `base` is the other program. Progress goes to standard error.
-pub(crate) fn run(plan: &Plan, base: Option<&Path>) -> Result<Report, RunError> {
-    until_interrupted(measure(plan, base))
+pub(crate) fn run(plan: &Plan, base: Option<&Path>, postgres: bool) -> Result<Report, RunError> {
+    until_interrupted(measure(plan, base, postgres))
 }
 
-async fn measure(plan: &Plan, base: Option<&Path>) -> Result<Report, RunError> {
+async fn measure(plan: &Plan, base: Option<&Path>, postgres: bool) -> Result<Report, RunError> {
     warn_if_busy().await;
     let binaries = Binaries::product()?;
     let directory = binaries.directory(plan.keep_dir)?;
     let parties = Parties::generate()?;
-    let install = |name, program: &Path| Installed::new(directory.path(), name, program, &parties);
+    let server = postgres.then(PostgresServer::start_primary).transpose()?;
+    let install = |name, program: &Path| {
+        Installed::new(directory.path(), name, program, &parties, server.as_ref())
+    };
     let base = base.map(|program| install("base", program)).transpose()?;
     let new = install("new", &binaries.exequatur)?;
     let all: Vec<&Installed> = base.iter().chain([&new]).collect();
@@ -106,12 +110,23 @@ impl Installed {
         name: &'static str,
         program: &Path,
         parties: &Parties,
+        server: Option<&PostgresServer>,
     ) -> Result<Self, RunError> {
         let missing = |cause| DrivenError::File { path: program.to_owned(), cause };
         let copy = parent.join(format!("{name}-exequatur"));
         let program =
             fs::copy(program, &copy).and_then(|_| copy.canonicalize()).map_err(missing)?;
         let region = write_region(parent, name, Keys::Software, parties)?.without_calls(parties)?;
+        if let Some(server) = server {
+            server.query(&format!("CREATE DATABASE {name}_region"))?;
+            let url =
+                format!("url = \"postgres://exequatur@{}/{name}_region\"\n", server.address());
+            let file = fs::read_to_string(region.file())?;
+            let lines = file.split_inclusive('\n');
+            let lines =
+                lines.map(|line| if line.starts_with("url = \"sqlite:") { &url } else { line });
+            fs::write(region.file(), lines.collect::<String>())?;
+        }
         region.init(&program)?;
         Ok(Self { name, program, region })
     }
