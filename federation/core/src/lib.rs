@@ -3,6 +3,7 @@
 //! Nothing in this crate reads a clock, a file, a socket, the environment or a source of
 //! randomness. Decisions receive everything they need as arguments.
 
+pub mod database_url;
 pub mod fixed;
 pub mod issuer;
 pub mod oauth;
