@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use exequatur_policy::config::{AdminAddress, NodeSettings};
 use exequatur_server::node::{location, log_binding, node_id};
-use exequatur_store::{Location, copy};
+use exequatur_store::{Location, LoginFiles, copy};
 use serde_json::json;
 
 use super::{CliError, Exit, Files, Output, output::counted, run::runtime};
@@ -31,6 +31,9 @@ pub(super) struct Copy {
     /// An empty PostgreSQL database, as in `store.url`.
     #[arg(long, value_name = "URL")]
     to: String,
+    /// The file with the user's name, as in `store.user_file`.
+    #[arg(long, value_name = "FILE")]
+    user_file: Option<PathBuf>,
     /// The file with the password, as in `store.password_file`.
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
@@ -54,7 +57,9 @@ impl Copy {
         };
         let node = node_id(&configured)?;
         let binding = log_binding(&configured.compiled.policy.region, node);
-        let copying = copy(&path, &binding, &self.to, self.password_file.as_deref());
+        let files =
+            LoginFiles { user: self.user_file.clone(), password: self.password_file.clone() };
+        let copying = copy(&path, &binding, &self.to, &files);
         let rows = runtime()?.block_on(copying)?;
         let lines = self.lines(settings);
         output.result(&json!({ "rows": rows, "region_file": lines }), |out| {
@@ -68,6 +73,9 @@ impl Copy {
     /// are, although their default place changes with the database.
     fn lines(&self, settings: &NodeSettings) -> String {
         let mut lines = format!("[store]\nurl = \"{}\"\n", self.to);
+        if let Some(file) = &self.user_file {
+            lines.push_str(&format!("user_file = \"{}\"\n", file.display()));
+        }
         if let Some(file) = &self.password_file {
             lines.push_str(&format!("password_file = \"{}\"\n", file.display()));
         }

@@ -60,6 +60,12 @@ pub const DELEGATED_AT_ONCE: &str = "delegated-at-once";
 /// that still matters.
 pub const LEADER_LIES: &str = "leader-lies";
 
+/// Is passed by the common statements of both databases. `panic` stands for a panic of the driver.
+pub const DATABASE_STATEMENT: &str = "database-statement";
+
+/// Is passed before each use of a session with PostgreSQL, also of the one with the lock.
+pub const DATABASE_SESSION: &str = "database-session";
+
 /// Steps at which a crash, a pause or a panic must cause no damage.
 #[rustfmt::skip]
 pub const STEPS: &[&str] = &[
@@ -150,6 +156,7 @@ mod tests {
         let listed = STEPS.iter().copied().chain(MUTANTS.iter().map(|(name, _)| *name));
         let settings = [DELEGATED_AT_ONCE, LEADER_LIES, SNAPSHOTS_OFTEN, USED_LONG_AGO];
         let mut listed: Vec<&str> = listed.chain(settings).collect();
+        listed.extend([DATABASE_SESSION, DATABASE_STATEMENT]);
         listed.sort_unstable();
         assert_eq!(found.keys().collect::<Vec<_>>(), listed);
         assert!(found.values().all(|times| *times == 1), "{found:?}");

@@ -1,10 +1,11 @@
 //! A database, with everything in which the two databases differ, and what their statements share.
 
-use std::sync::Arc;
+use std::{panic::AssertUnwindSafe, sync::Arc};
 
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::audit::Frontier;
-use futures_util::future::Future;
+use exequatur_platform::failpoint;
+use futures_util::future::{Future, FutureExt as _};
 use sqlx::{
     AssertSqlSafe, Encode, FromRow, SqlSafeStr, Type, postgres::PgRow, query::Query,
     sqlite::SqliteRow,
@@ -14,6 +15,7 @@ use super::{
     Append, Appended, LogId, MAINTENANCE_ROWS, OpenMode, OutboxKey, OutboxMoment, OutboxState,
     Restoration, Restored, ServerIdentity, StoreError,
     column::{self, ChangeCursor, ChangedColumns, IssuedRow},
+    error::PANIC,
     logs::OwnLog,
 };
 use Value::{Bytes, Number, Optional};
@@ -128,8 +130,25 @@ pub(super) trait Backend: Send + Sync + 'static {
     /// Deletes the issued tokens that expired before `now`, and returns their number.
     fn purge_issued(&self, now: UnixTime) -> impl Future<Output = Result<u64, StoreError>> + Send;
 
+    /// Runs an operation that uses the driver, so that it neither panics nor waits for a server
+    /// that is gone. [`rows`](Self::rows) and [`change`](Self::change) do this by themselves.
+    fn guard<T: Send>(
+        &self,
+        operation: impl Future<Output = Result<T, StoreError>> + Send,
+    ) -> impl Future<Output = Result<T, StoreError>> + Send {
+        contain_panic(operation)
+    }
+
     /// Implements [`Store::close`].
     fn close_connections(&self) -> impl Future<Output = ()> + Send;
+}
+
+/// Turns a panic of the driver into an error with an unknown outcome.
+pub(super) fn contain_panic<T, E: From<StoreError>>(
+    operation: impl Future<Output = Result<T, E>>,
+) -> impl Future<Output = Result<T, E>> {
+    let caught = AssertUnwindSafe(operation).catch_unwind();
+    caught.map(|caught| caught.unwrap_or_else(|_| Err(StoreError::unavailable(PANIC).into())))
 }
 
 /// Creates a query with these values.
@@ -142,6 +161,7 @@ where
     for<'t> Option<i64>: Encode<'t, DB> + Type<DB>,
     for<'t> Vec<u8>: Encode<'t, DB> + Type<DB>,
 {
+    failpoint!("database-statement");
     values.into_iter().fold(sqlx::query(text), |query, value| match value {
         Number(number) => query.bind(number),
         Optional(number) => query.bind(number),

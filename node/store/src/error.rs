@@ -1,10 +1,19 @@
 //! Errors of the region's database. Messages contain no row data and no password. Messages of the
 //! database server may quote data, so only those of certain error codes are kept.
 
-use std::io;
-
-use exequatur_core::region::RegionId;
+use exequatur_core::{database_url::DatabaseUrlError, region::RegionId};
 use exequatur_platform::private_file::PrivateFileError;
+
+/// The SQLSTATE of a server that cannot write.
+pub(super) const READ_ONLY: &str = "25006";
+/// The words in the code of every error that a pooler in transaction mode causes.
+pub(super) const POOL_MODE: &str = "a connection pooler must pool sessions, not transactions";
+/// The beginning of the code for a primary that another server has replaced.
+pub(super) const OLD_TIMELINE: &str = "old timeline";
+/// The beginning of the code for a server that is not the one that the node has chosen.
+pub(super) const REPLACED: &str = "the server has restarted or was replaced";
+/// The code for a panic of the driver.
+pub(super) const PANIC: &str = "panic";
 
 /// Reasons why an operation on the database failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -12,11 +21,9 @@ pub enum StoreError {
     /// No space is left; nothing was saved.
     #[error("the region's database is full: add space, and issuing resumes by itself")]
     Full,
-    /// The database does not respond in time. A later attempt may succeed.
-    #[error(
-        "the region's database does not answer (`{code}`): check the database; issuing resumes \
-         when it answers"
-    )]
+    /// The database does not respond in time, is read-only, or refuses the login. A later attempt
+    /// may succeed.
+    #[error("{}", explain(code))]
     Unavailable {
         /// SQLSTATE with the server's message, SQLite's extended code, or the cause in words.
         code: String,
@@ -124,10 +131,12 @@ pub enum OpenError {
     #[error("`{location}` has `synchronous_commit = off`, so records can be lost: set it to `on`")]
     NotSynchronous { location: String },
     /// The URL cannot be used. The error does not show it, because it may contain a password.
-    #[error("the database URL is invalid: {why}")]
-    Url { why: &'static str },
+    #[error("the database URL is invalid: {0}: {hint}", hint = .0.hint())]
+    Url(DatabaseUrlError),
     #[error(transparent)]
     File(#[from] PrivateFileError),
+    #[error("the user of the database (`store.user_file`)")]
+    UserFile(#[source] PrivateFileError),
     #[error("the password of the database (`store.password_file`)")]
     PasswordFile(#[source] PrivateFileError),
     #[error(
@@ -149,8 +158,17 @@ pub enum OpenError {
          database"
     )]
     NotListening { address: String },
-    #[error("`{address}` (`store.url`) cannot be reached")]
-    Unreachable { address: String, source: io::Error },
+    #[error("`{address}` (`store.url`) cannot be reached: {reason}")]
+    Unreachable { address: String, reason: String },
+    #[error(
+        "`{location}` has no primary that can write ({found}): promote a standby, or name the \
+         primary in `store.url`"
+    )]
+    NoPrimary {
+        location: String,
+        /// What was found at each address.
+        found: String,
+    },
     #[error(
         "no trusted TLS connection to `{address}`: {reason}; in `store.url`, `sslrootcert` names \
          the CA of the server, and `sslmode` sets what is checked"
@@ -195,6 +213,35 @@ impl StoreError {
     pub(super) const fn damaged(what: &'static str) -> Self {
         Self::Damaged { what }
     }
+}
+
+/// Returns true if the code of an error says that the user or the password was refused: by
+/// PostgreSQL (class 28), or by PgBouncer, which uses 08P01 for all its errors.
+pub(super) fn is_login_refused(code: &str) -> bool {
+    code.starts_with("28") || code.starts_with("08P01") && code.contains("authentication failed")
+}
+
+/// Returns the message of [`StoreError::Unavailable`]: the cause that the code stands for, and the
+/// next step.
+fn explain(code: &str) -> String {
+    let (cause, step) = if code.starts_with(READ_ONLY) {
+        ("is read-only", "issuing resumes when `store.url` leads to a primary that can write")
+    } else if code.starts_with(OLD_TIMELINE) {
+        ("has failed over", "issuing resumes when `store.url` leads to the new primary")
+    } else if code.starts_with(REPLACED) {
+        ("has changed", "the node connects again by itself")
+    } else if code.starts_with("TLS") {
+        ("has no trusted connection", "check its certificate, and `sslrootcert` in `store.url`")
+    } else if is_login_refused(code) {
+        ("refuses the login", "issuing resumes when the files of `[store]` have valid credentials")
+    } else if code.contains(POOL_MODE) {
+        ("shares its sessions", "set `pool_mode = session`, and restart the pooler")
+    } else if code == PANIC {
+        ("has a fault in its driver", "the node continues; please report the panic in its log")
+    } else {
+        ("does not answer", "check the database; issuing resumes when it answers")
+    };
+    format!("the region's database {cause} (`{code}`): {step}")
 }
 
 /// Maps errors without a database code, for both databases.

@@ -48,7 +48,7 @@ pub use logs::{
 };
 pub use notes::{Note, NoteStore, ROLLOUT_NOTE};
 pub use open::{
-    Binding, Location, LogId, OpenMode, Sharing, check_free, copy, create, enter, hold,
+    Binding, Location, LogId, LoginFiles, OpenMode, Sharing, check_free, copy, create, enter, hold,
     local_address, open, registered,
 };
 pub use outbox::{

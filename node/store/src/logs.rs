@@ -269,7 +269,7 @@ impl<B: Backend> LogStore for B {
     }
 
     fn restore(&self, restoration: Restoration) -> BoxFuture<'_, Result<Restored, StoreError>> {
-        Box::pin(self.save_again(restoration))
+        Box::pin(self.guard(self.save_again(restoration)))
     }
 
     fn close_log<'a>(

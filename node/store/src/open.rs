@@ -30,12 +30,20 @@ pub enum Location {
     },
     /// A database on a PostgreSQL server.
     Postgres {
-        /// `postgres://user@host:port/database?sslmode=verify-full`, without a password.
+        /// `postgres://user@host:port,host:port/database?sslmode=verify-full`, without a password.
         url: String,
-        /// The file with the password, if the server requires one. It is read again for new
-        /// connections.
-        password_file: Option<PathBuf>,
+        /// The files with the user and the password.
+        files: LoginFiles,
     },
+}
+
+/// The files with the credentials for PostgreSQL. They are read together for each new connection.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LoginFiles {
+    /// The file with the user's name, if the URL has none.
+    pub user: Option<PathBuf>,
+    /// The file with the password, if the server requires one.
+    pub password: Option<PathBuf>,
 }
 
 /// The region of a database and the selected log.
@@ -107,8 +115,8 @@ pub fn hold(
     Box::pin(async move {
         match location {
             Location::Sqlite { .. } => Ok(None),
-            Location::Postgres { url, password_file } => {
-                postgres::hold(url, password_file.as_deref(), sharing).await.map(Some)
+            Location::Postgres { url, files } => {
+                postgres::hold(url, files, sharing).await.map(Some)
             }
         }
     })
@@ -135,9 +143,7 @@ pub fn enter(location: &Location) -> BoxFuture<'_, Result<Option<Entrance>, Open
     Box::pin(async move {
         match location {
             Location::Sqlite { .. } => Ok(None),
-            Location::Postgres { url, password_file } => {
-                postgres::enter(url, password_file.as_deref()).await.map(Some)
-            }
+            Location::Postgres { url, files } => postgres::enter(url, files).await.map(Some),
         }
     })
 }
@@ -154,8 +160,8 @@ pub fn registered<'a>(
     Box::pin(async move {
         match location {
             Location::Sqlite { path } => sqlite::registered(path).await,
-            Location::Postgres { url, password_file } => {
-                let mut entrance = postgres::enter(url, password_file.as_deref()).await?;
+            Location::Postgres { url, files } => {
+                let mut entrance = postgres::enter(url, files).await?;
                 let occupants = entrance.occupants(region).await;
                 entrance.release().await;
                 Ok(occupants?.unwrap_or_default().registrations)
@@ -173,11 +179,11 @@ pub fn copy<'a>(
     path: &'a Path,
     binding: &'a Binding,
     url: &'a str,
-    password_file: Option<&'a Path>,
+    files: &'a LoginFiles,
 ) -> LocalBoxFuture<'a, Result<u64, CopyError>> {
     Box::pin(async move {
         let source = sqlite::open(path, binding, OpenMode::Write).await?;
-        let copied = postgres::copy(source.pool(), url, password_file).await;
+        let copied = postgres::copy(source.pool(), url, files).await;
         source.close().await;
         copied
     })
@@ -204,9 +210,7 @@ pub fn create<'a>(
     Box::pin(async move {
         match location {
             Location::Sqlite { path } => sqlite::create(path, binding).await,
-            Location::Postgres { url, password_file } => {
-                postgres::create(url, password_file.as_deref(), binding).await
-            }
+            Location::Postgres { url, files } => postgres::create(url, files, binding).await,
         }
     })
 }
@@ -224,9 +228,8 @@ pub fn open<'a>(
     Box::pin(async move {
         Ok::<Arc<dyn Store>, _>(match location {
             Location::Sqlite { path } => Arc::new(sqlite::open(path, binding, access).await?),
-            Location::Postgres { url, password_file } => {
-                let password_file = password_file.as_deref();
-                Arc::new(postgres::open(url, password_file, binding, access).await?)
+            Location::Postgres { url, files } => {
+                Arc::new(postgres::open(url, files, binding, access).await?)
             }
         })
     })

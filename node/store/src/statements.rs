@@ -47,7 +47,7 @@ impl<B: Backend> Store for B {
         base: &'a Frontier,
         batch: Vec<Append>,
     ) -> BoxFuture<'a, Result<Appended, StoreError>> {
-        Box::pin(self.save(base, batch))
+        Box::pin(self.guard(self.save(base, batch)))
     }
 
     fn audit_tail(&self) -> BoxFuture<'_, Result<Frontier, StoreError>> {
@@ -194,7 +194,7 @@ impl<B: Backend> Store for B {
     ) -> BoxFuture<'_, Result<Vec<IssuedToken>, StoreError>> {
         Box::pin(async move {
             let after = column::from_issued_cursor(after, now).into();
-            let mut rows = self.found(&keys, after).await?;
+            let mut rows = self.guard(self.found(&keys, after)).await?;
             rows.sort_unstable();
             rows.dedup();
             rows.into_iter().take(ISSUED_PAGE as usize).map(column::to_issued).collect()
@@ -303,11 +303,11 @@ impl<B: Backend> Store for B {
         &self,
         settled: Vec<(OutboxKey, OutboxState)>,
     ) -> BoxFuture<'_, Result<(), StoreError>> {
-        Box::pin(self.settle(settled))
+        Box::pin(self.guard(self.settle(settled)))
     }
 
     fn reopen_outbox(&self, epoch: u32, index: u64) -> BoxFuture<'_, Result<u32, StoreError>> {
-        Box::pin(self.reopen(epoch, index))
+        Box::pin(self.guard(self.reopen(epoch, index)))
     }
 
     fn registrations(&self) -> BoxFuture<'_, Result<Vec<StoredRegistration>, StoreError>> {

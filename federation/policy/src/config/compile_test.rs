@@ -601,14 +601,15 @@ fn a_database_on_another_machine_must_prove_its_name() {
         ("node@db.example/region?sslmode=verify-full", ""),
         ("node@db.example/region?sslmode=require", weak),
         ("node@db.example:5432/region?application_name=a&sslmode=DISABLE", weak),
-        ("node@db.example/region?ssl-mode=verify-ca", weak),
+        ("node@db.example/region?sslmode=verify-ca", weak),
+        ("node@127.0.0.1:5432,db.example:5433/region?sslmode=require", weak),
         ("node@[2001:db8::7]:5432/region?sslmode=prefer", weak),
         ("node@127.0.0.1/region?host=db.example&sslmode=prefer", weak),
         ("node@127.0.0.1:5432/region?sslmode=disable", ""),
         ("node@[::1]/region?sslmode=disable", ""),
         ("node@%2Frun%2Fpostgresql/region?sslmode=disable", ""),
         ("/region?host=/run/postgresql&sslmode=disable", ""),
-        ("node@db.example/region?sslmode=full", "`full` is not an `sslmode`"),
+        ("node@db.example/region?sslmode=full", "`full` is not a value of `sslmode`"),
     ] {
         let region = REGION_FILE.replace("sqlite:region.db", &format!("postgres://{url}"));
         let found = match compiled_with(&format!("{region}{UPSTREAM}"), FEDERATION) {

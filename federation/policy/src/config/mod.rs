@@ -14,7 +14,7 @@ mod claim;
 mod client;
 mod cluster;
 mod condition;
-mod database_tls;
+mod database;
 mod diagnostic;
 mod explain;
 mod federation;

@@ -6,7 +6,7 @@ use exequatur_core::{slot::SlotName, time::Ttl};
 use exequatur_verify::jose::Algorithm;
 
 use super::{
-    database_tls,
+    database,
     diagnostic::Report,
     keys::ACCESS_TOKEN_SECONDS_MAX,
     settings::{
@@ -61,26 +61,15 @@ pub(super) fn keys(root: &Table<'_>, report: &mut Report<'_>) -> Option<Keys> {
 pub(super) fn store(root: &Table<'_>, report: &mut Report<'_>) -> Option<StoreSettings> {
     let table = root.table("store")?;
     let url = table.text("url")?;
+    let [user_file, password_file] =
+        ["user_file", "password_file"].map(|key| table.text(key).map(|file| file.value));
     let engine = match url.value.split_once(':') {
         Some(("sqlite", path)) if !path.is_empty() => {
             // `sqlite:///x` and `sqlite:/x` both name the file `/x`.
             StoreEngine::Sqlite(path.strip_prefix("//").unwrap_or(path).to_owned())
         }
         Some(("postgres" | "postgresql", rest)) if rest.starts_with("//") => {
-            let user = rest.trim_start_matches('/').split('@').next().unwrap_or_default();
-            let query = rest.split_once('?').map_or("", |(_, query)| query);
-            // An escape could spell the name of the parameter.
-            let mut names = query.split('&').filter_map(|pair| pair.split('=').next());
-            let is_secret =
-                |name: &str| name.to_lowercase().contains("password") || name.contains('%');
-            if (rest.contains('@') && user.contains(':')) || names.any(is_secret) {
-                report.cover(url.location.span.clone());
-                let message = "the URL contains a password";
-                let hint = "write the password to a file and name it in `password_file`";
-                report.error(&url.location, message, Some(hint.to_owned()));
-                return None;
-            }
-            database_tls::check(&url, report);
+            database::check(&url, user_file.is_some(), report)?;
             StoreEngine::Postgres(url.value)
         }
         _ => {
@@ -90,7 +79,7 @@ pub(super) fn store(root: &Table<'_>, report: &mut Report<'_>) -> Option<StoreSe
             return None;
         }
     };
-    Some(StoreSettings { engine, password_file: table.text("password_file").map(|t| t.value) })
+    Some(StoreSettings { engine, user_file, password_file })
 }
 
 /// Reads `[audit]`.

@@ -164,6 +164,8 @@ pub enum KeyProvider {
 pub struct StoreSettings {
     /// The database.
     pub engine: StoreEngine,
+    /// The file with the name of the database's user.
+    pub user_file: Option<String>,
     /// The file with the password of the database's user.
     pub password_file: Option<String>,
 }

@@ -181,6 +181,9 @@ pub(super) fn named_files(configured: &Configured) -> Vec<NamedFile<'_>> {
             add("passphrase_file", passphrase_file, Content::SecretOfInit);
         }
     }
+    if let Some(file) = &settings.store.user_file {
+        add("user_file", file, Content::Secret);
+    }
     if let Some(file) = &settings.store.password_file {
         add("password_file", file, Content::Secret);
     }

@@ -8,7 +8,7 @@ use exequatur_ledger::membership::NodeId;
 use exequatur_platform::{entropy::EntropyError, private_file::ForeignFiles};
 use exequatur_policy::config::{NodeSettings, RegionsTableError, StoreEngine};
 use exequatur_providers::{DuplicateIssuer, IntrospectorError, RootsError, SourceError};
-use exequatur_store::{Binding, Location, LogId, OpenError, StoreError};
+use exequatur_store::{Binding, Location, LogId, LoginFiles, OpenError, StoreError};
 
 use super::ListenError;
 use crate::facade::DocumentsError;
@@ -108,7 +108,10 @@ pub fn location(settings: &NodeSettings, directory: &Path) -> Location {
         StoreEngine::Sqlite(path) => Location::Sqlite { path: resolve(directory, path) },
         StoreEngine::Postgres(url) => Location::Postgres {
             url: url.clone(),
-            password_file: settings.store.password_file.as_ref().map(|f| resolve(directory, f)),
+            files: LoginFiles {
+                user: settings.store.user_file.as_ref().map(|f| resolve(directory, f)),
+                password: settings.store.password_file.as_ref().map(|f| resolve(directory, f)),
+            },
         },
     }
 }

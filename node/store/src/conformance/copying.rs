@@ -31,8 +31,8 @@ async fn a_region_continues_on_postgresql_where_it_ended_on_sqlite() {
     let found = indexes_found(&*old).await;
     let Location::Sqlite { path } = &source.location else { panic!("not SQLite") };
     let copied = async |target: &Fixture| {
-        let Location::Postgres { url, .. } = &target.location else { panic!("not PostgreSQL") };
-        copy(path, &binding("eu-central", 1), url, None).await
+        let Location::Postgres { url, files } = &target.location else { panic!("not PostgreSQL") };
+        copy(path, &binding("eu-central", 1), url, files).await
     };
     let test = async |target: &Fixture| {
         let running = copied(target).await.unwrap_err();

@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use super::fixture::{Fixture, append, binding, item};
-use crate::{AppendOutcome, Location, OpenError, OpenMode, StoreError, open};
+use crate::{AppendOutcome, Location, LoginFiles, OpenError, OpenMode, StoreError, open};
 
 async fn connect(fixture: &Fixture) -> PgConnection {
     let Location::Postgres { url, .. } = &fixture.location else { panic!("a server is needed") };
@@ -118,7 +118,7 @@ async fn a_server_without_the_database_says_how_to_make_it() {
         .run(async |fixture| {
             let Location::Postgres { url, .. } = &fixture.location else { panic!("no server") };
             let url = url.replace("exequatur_test_", "exequatur_absent_");
-            let location = Location::Postgres { url, password_file: None };
+            let location = Location::Postgres { url, files: LoginFiles::default() };
             let error = open(&location, &binding("eu-central", 1), OpenMode::Write).await;
             let error = error.err().unwrap();
             assert!(matches!(error, OpenError::NoDatabase { .. }), "{error:?}");
@@ -181,7 +181,7 @@ mod long {
                 let mut paths = JoinSet::new();
                 paths.spawn(pass(listener, server, silent));
 
-                let location = Location::Postgres { url, password_file: None };
+                let location = Location::Postgres { url, files: LoginFiles::default() };
                 let store =
                     open(&location, &binding("eu-central", 1), OpenMode::Write).await.unwrap();
                 let base = store.audit_tail().await.unwrap();

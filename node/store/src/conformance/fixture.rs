@@ -16,8 +16,8 @@ use sqlx::{
 use tempfile::TempDir;
 
 use crate::{
-    Append, AppendOutcome, Binding, ClaimStage, IssuedToken, Location, LogClaim, LogId, OpenError,
-    OpenMode, ReplayEntry, Store, StoreError, StoredToken, create, open,
+    Append, AppendOutcome, Binding, ClaimStage, IssuedToken, Location, LogClaim, LogId, LoginFiles,
+    OpenError, OpenMode, ReplayEntry, Store, StoreError, StoredToken, create, open,
 };
 
 /// The environment variable with the URL of the server on which tests create databases. The URL has
@@ -60,7 +60,7 @@ impl Fixture {
         sqlx::query(AssertSqlSafe(statement)).execute(&mut admin).await.unwrap();
         let url = with_database(&server, &name);
         Self {
-            location: Location::Postgres { url, password_file: None },
+            location: Location::Postgres { url, files: LoginFiles::default() },
             _directory: None,
             server: Some((server, name)),
         }

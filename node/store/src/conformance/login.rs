@@ -17,7 +17,8 @@ use tokio::{
 
 use super::fixture::{Fixture, append, binding, item};
 use crate::{
-    AppendOutcome, HoldError, Location, OpenError, OpenMode, Sharing, Store, StoreError, hold, open,
+    AppendOutcome, HoldError, Location, LoginFiles, OpenError, OpenMode, Sharing, Store,
+    StoreError, hold, open,
 };
 
 /// Ends all connections of the node.
@@ -66,8 +67,8 @@ impl Gate {
         let mut connections = JoinSet::new();
         connections.spawn(serve(listener, server, Arc::clone(&door)));
         let directory = tempfile::tempdir().unwrap();
-        let password_file = Some(directory.path().join("password"));
-        let location = Location::Postgres { url, password_file };
+        let files = LoginFiles { user: None, password: Some(directory.path().join("password")) };
+        let location = Location::Postgres { url, files };
         let gate = Self { location, door, directory, _connections: connections };
         gate.write(password);
         gate
@@ -139,9 +140,10 @@ async fn message(client: &mut TcpStream) -> io::Result<Vec<u8>> {
 async fn until_refused(store: &dyn Store) {
     loop {
         let refused = store.audit_tail().await.err();
-        if let Some(StoreError::Unavailable { code }) = refused
+        if let Some(error @ StoreError::Unavailable { code }) = &refused
             && code.starts_with("28P01")
         {
+            assert!(error.to_string().starts_with("the region's database refuses the login"));
             return;
         }
         tokio::task::yield_now().await;

@@ -12,6 +12,7 @@ mod maintenance;
 mod notes;
 mod opening;
 mod outbox;
+mod panics;
 mod restoring;
 mod schema;
 mod streams;
@@ -90,6 +91,8 @@ on_both! {
         a_node_whose_clock_is_ahead_keeps_no_row_for_itself,
         of_nodes_that_claim_at_once_each_row_has_one,
         an_expired_row_is_read_no_more_and_sent_until_it_is_deleted;
+    panics:
+        a_panic_of_the_driver_is_an_error_and_the_next_statement_works;
     notes:
         of_two_writers_of_a_note_one_succeeds;
     streams:

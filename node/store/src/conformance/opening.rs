@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use exequatur_platform::private_file::{PrivateFileError, Replacement};
 
 use super::fixture::{Fixture, append, binding, item};
-use crate::{AppendOutcome, Location, OpenError, OpenMode, create, open};
+use crate::{AppendOutcome, Location, LoginFiles, OpenError, OpenMode, create, open};
 
 pub(super) async fn a_database_that_was_never_made_is_refused_with_the_way_out(fixture: &Fixture) {
     let error = fixture.open().await.err().unwrap();
@@ -151,10 +151,10 @@ async fn a_url_with_a_password_is_refused_and_not_repeated() {
         "postgres://127.0.0.1/region?user=node&password=hunter2",
         "mysql://node:hunter2@127.0.0.1/region",
     ] {
-        let location = Location::Postgres { url: url.to_owned(), password_file: None };
+        let location = Location::Postgres { url: url.to_owned(), files: LoginFiles::default() };
         let error = create(&location, &binding("eu-central", 1)).await.unwrap_err();
         let said = format!("{error} {error:?} {location:?}");
-        assert!(matches!(error, OpenError::Url { .. }) && !said.contains("hunter2"), "{said}");
+        assert!(matches!(error, OpenError::Url(_)) && !said.contains("hunter2"), "{said}");
     }
 }
 
@@ -165,7 +165,8 @@ async fn a_password_comes_from_its_file_and_is_not_repeated() {
     Replacement::begin(&file).unwrap().commit(b"hunter2\n").unwrap();
     // No server listens on the discard port.
     let url = "postgres://node@127.0.0.1:9/region?sslmode=disable".to_owned();
-    let location = Location::Postgres { url: url.clone(), password_file: Some(file.clone()) };
+    let files = LoginFiles { user: None, password: Some(file.clone()) };
+    let location = Location::Postgres { url: url.clone(), files };
     let error = create(&location, &binding("eu-central", 1)).await.unwrap_err();
     let said = format!("{error} {error:?}");
     assert!(said.contains("nothing listens at `127.0.0.1:9`") && !said.contains("hunter2"));
@@ -175,8 +176,8 @@ async fn a_password_comes_from_its_file_and_is_not_repeated() {
     let exposed = matches!(error, OpenError::PasswordFile(PrivateFileError::Exposed { .. }));
     assert!(exposed, "{error:?}");
 
-    let missing = Some(directory.path().join("absent"));
-    let location = Location::Postgres { url, password_file: missing };
+    let files = LoginFiles { user: None, password: Some(directory.path().join("absent")) };
+    let location = Location::Postgres { url, files };
     let error = create(&location, &binding("eu-central", 1)).await.unwrap_err();
     let missing = matches!(error, OpenError::PasswordFile(PrivateFileError::Missing { .. }));
     assert!(missing, "{error:?}");

@@ -1,20 +1,18 @@
 //! Copies a region's database from SQLite, in one transaction. Both databases have the same tables,
 //! except for issued tokens, so the columns come from the schema of SQLite.
 
-use std::path::Path;
-
 use futures_util::TryStreamExt as _;
 use sqlx::{
     AssertSqlSafe, Connection as _, PgConnection, Postgres, Row as _, SqlitePool, Transaction,
 };
 
 use super::{
-    Login,
     append::{OnConflict, insert_issued},
     classify,
     open::migrate,
+    route::Route,
 };
-use crate::{CopyError, StoreError, column};
+use crate::{CopyError, LoginFiles, OpenMode, StoreError, column};
 
 /// The number of rows in one statement. Audit records have up to 2 KiB.
 const ROWS: usize = 1_000;
@@ -44,11 +42,11 @@ struct Table {
 pub(crate) async fn copy(
     source: &SqlitePool,
     url: &str,
-    password_file: Option<&Path>,
+    files: &LoginFiles,
 ) -> Result<u64, CopyError> {
-    let login = Login::new(url, password_file).await?;
-    let mut target = login.connect().await?;
-    migrate(&mut target, &login.location()).await?;
+    let route = Route::shared(url, files, OpenMode::Write).await?;
+    let mut target = route.open().await?;
+    migrate(&mut target, &route.location()).await?;
     let mut transaction = target.begin().await.map_err(classify)?;
     let (name, epoch): (String, i64) = sqlx::query_as("SELECT name, epoch FROM region")
         .fetch_one(source)
@@ -63,7 +61,7 @@ pub(crate) async fn copy(
     .await
     .map_err(classify)?;
     if begun.rows_affected() == 0 {
-        return Err(CopyError::NotEmpty { location: login.location() });
+        return Err(CopyError::NotEmpty { location: route.location() });
     }
     let mut copied = copy_issued(source, &mut transaction).await?;
     for table in tables(source).await? {

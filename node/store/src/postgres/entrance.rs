@@ -2,18 +2,18 @@
 //! has at a time, and the nodes that the region already has. The lock prevents that two machines
 //! create the region's keys or found its ledger at the same time.
 
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
 use exequatur_core::region::RegionId;
 use futures_util::future::BoxFuture;
-use sqlx::PgConnection;
 
 use super::{
-    Login,
     hold::{LOCK_CLASS as NODES, unlock},
     open::failed,
+    route::Route,
+    session::Session,
 };
-use crate::OpenError;
+use crate::{LoginFiles, OpenError, OpenMode};
 
 /// The first half of the lock's key: "exer". The second half is the object id of the schema,
 /// because the region has no tables yet.
@@ -27,7 +27,7 @@ const TRY_EVERY: Duration = Duration::from_secs(1);
 /// The lock, with the session that has it.
 pub struct Entrance {
     location: String,
-    session: PgConnection,
+    session: Session,
 }
 
 /// The nodes of a region, according to its database.
@@ -40,17 +40,17 @@ pub struct Occupants {
 }
 
 /// Implements [`store::enter`](crate::enter) for PostgreSQL.
-pub(crate) async fn enter(url: &str, password_file: Option<&Path>) -> Result<Entrance, OpenError> {
-    let login = Login::new(url, password_file).await?;
-    let location = login.location();
-    let mut session = login.connect().await?;
+pub(crate) async fn enter(url: &str, files: &LoginFiles) -> Result<Entrance, OpenError> {
+    let route = Route::shared(url, files, OpenMode::Write).await?;
+    let location = route.location();
+    let mut session = route.open().await?;
     for _ in 0..TRIES {
         let locked: bool = sqlx::query_scalar(
             "SELECT pg_try_advisory_lock($1, coalesce((SELECT oid::int FROM pg_namespace \
              WHERE nspname = current_schema()), 0))",
         )
         .bind(LOCK_CLASS)
-        .fetch_one(&mut session)
+        .fetch_one(&mut *session)
         .await
         .map_err(|error| failed(&location, error))?;
         if locked {
@@ -71,7 +71,7 @@ impl Entrance {
         region: &'a RegionId,
     ) -> BoxFuture<'a, Result<Option<Occupants>, OpenError>> {
         Box::pin(async move {
-            let (location, session) = (self.location.as_str(), &mut self.session);
+            let (location, session) = (self.location.as_str(), &mut *self.session);
             let error = |error| failed(location, error);
             let (has_region, has_nodes): (bool, bool) = sqlx::query_as(
                 "SELECT to_regclass('region') IS NOT NULL, to_regclass('registration') IS NOT NULL",

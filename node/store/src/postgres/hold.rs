@@ -5,19 +5,27 @@
 //! lock in a dedicated session: PostgreSQL releases it when the session ends for any reason. It
 //! does not work behind a connection pooler in transaction mode, because the node has no session of
 //! its own there.
+//!
+//! The confirmations of the lock are also how an idle node notices that its server is read-only or
+//! silent.
 
-use std::{path::Path, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use exequatur_core::time::UnixTime;
 use exequatur_platform::clock::within;
 use futures_util::future::BoxFuture;
-use sqlx::{ConnectOptions, Connection, PgConnection};
+use sqlx::PgConnection;
+use tokio::task::JoinSet;
 
 use super::{
-    Login, classify,
-    open::{apply, failed},
+    classify,
+    open::failed,
+    route::{ANSWER_MAX, Route},
+    session::Session,
 };
-use crate::{HoldError, LogId, OpenError, Sharing, StoreError, column::to_time};
+use crate::{
+    HoldError, LogId, LoginFiles, OpenError, OpenMode, Sharing, StoreError, column::to_time,
+};
 
 /// The first half of the lock's key: "exeq". The second half is the object id of the table
 /// `region`, because regions may have separate schemas in one database.
@@ -28,9 +36,6 @@ const TRY_EVERY: Duration = Duration::from_secs(1);
 
 /// The number of attempts after which the log repeats that the node is waiting.
 const TRIES_PER_WARNING: u32 = 60;
-
-/// The time limit for the server to answer and to accept a connection.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
 
 /// The server ends the session of an unresponsive node after about ten seconds. The default is two
 /// hours, during which no other node could start.
@@ -43,33 +48,41 @@ const KEEPALIVE: [(&str, &str); 4] = [
 
 /// The lock on a region's database, with the session that holds it.
 pub struct Hold {
-    login: Login,
+    route: Arc<Route>,
     location: String,
     sharing: Sharing,
     /// The session, or `None` after the connection was lost.
-    session: Option<PgConnection>,
+    session: Option<Session>,
     /// The process id of the server for the last session that had the lock.
     backend: i32,
+    /// Looks for a newer primary as long as the node runs.
+    _watch: JoinSet<()>,
 }
 
 /// Implements [`store::hold`](crate::hold) for PostgreSQL.
 pub(crate) async fn hold(
     url: &str,
-    password_file: Option<&Path>,
+    files: &LoginFiles,
     sharing: Sharing,
 ) -> Result<Hold, OpenError> {
-    let login = Login::new(url, password_file).await?;
-    let location = login.location();
-    let error = |e| failed(&location, e);
-    let mut session = login.connect().await?;
-    apply(&mut session, &KEEPALIVE).await.map_err(error)?;
+    let route = Route::shared(url, files, OpenMode::Write).await?;
+    let location = route.location();
+    let mut session = route.open().await?;
+    session.apply(&KEEPALIVE).await.map_err(|error| failed(&location, error))?;
+    let mut watch = JoinSet::new();
+    watch.spawn(Arc::clone(&route).watch());
     let mut tries = 0_u32;
     loop {
-        let (locked, backend) = try_lock(&mut session, sharing).await.map_err(error)?;
+        let tried = route.ask(session.term, async {
+            route.check(&mut session).await?;
+            try_lock(&mut session, sharing).await.map_err(classify)
+        });
+        let (locked, backend) = tried.await.map_err(|error| OpenError::of(&location, error))?;
         match locked {
             None => return Err(OpenError::Missing { location }),
             Some(true) if tries == 0 => {
-                return Ok(Hold { login, location, sharing, session: Some(session), backend });
+                let session = Some(session);
+                return Ok(Hold { route, location, sharing, session, backend, _watch: watch });
             }
             Some(true) => {
                 unlock(session).await;
@@ -103,7 +116,7 @@ impl Hold {
             let session = match &mut self.session {
                 Some(session) => session,
                 None => {
-                    let session = answered(self.take_again()).await??;
+                    let session = self.take_again().await?;
                     self.session.insert(session)
                 }
             };
@@ -114,8 +127,13 @@ impl Hold {
                  extract(epoch FROM clock_timestamp())::bigint",
             )
             .bind(log.0.cast_signed())
-            .fetch_one(session);
-            match answered(row).await.and_then(|row: Result<(i64, i64), _>| row.map_err(classify)) {
+            // A pooler in transaction mode could run another session's statement of the same name.
+            .persistent(false);
+            let asked = self.route.ask::<(i64, i64)>(session.term, async {
+                self.route.check(session).await?;
+                row.fetch_one(&mut **session).await.map_err(classify)
+            });
+            match asked.await {
                 // A smaller epoch is what a failover has left. The writer claims its log again.
                 Ok((epoch, time)) if epoch <= writer_epoch => Ok(to_time(time)?),
                 Ok(_) => Err(self.taken()),
@@ -134,18 +152,20 @@ impl Hold {
         }
     }
 
-    async fn take_again(&mut self) -> Result<PgConnection, HoldError> {
-        let renewed = self.login.renewed().await;
-        let options = renewed.unwrap_or_else(|| self.login.options());
-        let mut session = options.connect().await.map_err(classify)?;
-        apply(&mut session, &KEEPALIVE).await.map_err(classify)?;
-        let (locked, backend) = try_lock(&mut session, self.sharing).await.map_err(classify)?;
+    async fn take_again(&mut self) -> Result<Session, HoldError> {
+        let mut session = self.route.connect().await?;
+        let term = session.term;
+        let tried = self.route.ask(term, async {
+            session.apply(&KEEPALIVE).await.map_err(classify)?;
+            try_lock(&mut session, self.sharing).await.map_err(classify)
+        });
+        let (locked, backend) = tried.await?;
         if locked == Some(true) {
             self.backend = backend;
             return Ok(session);
         }
         // The lost session keeps the lock until the server notices that it has ended.
-        let by_another: bool = sqlx::query_scalar(
+        let holders = sqlx::query_scalar(
             "SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND granted \
              AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
              AND classid::bigint = $1 AND objid = to_regclass('region')::oid AND objsubid = 2 \
@@ -153,9 +173,9 @@ impl Hold {
         )
         .bind(i64::from(LOCK_CLASS))
         .bind(self.backend)
-        .fetch_one(&mut session)
-        .await
-        .map_err(classify)?;
+        .fetch_one(&mut *session);
+        let by_another: bool =
+            self.route.ask(term, async { holders.await.map_err(classify) }).await?;
         if by_another { Err(self.taken()) } else { Err(StoreError::unavailable("lock").into()) }
     }
 
@@ -182,16 +202,12 @@ async fn try_lock(
 }
 
 /// Releases the lock immediately. Closing the connection alone would release it a moment later.
-pub(super) async fn unlock(mut session: PgConnection) {
+pub(super) async fn unlock(mut session: Session) {
     let unlocking = async {
-        sqlx::query("SELECT pg_advisory_unlock_all()").execute(&mut session).await?;
+        sqlx::query("SELECT pg_advisory_unlock_all()").execute(&mut *session).await?;
         session.close().await
     };
     if !matches!(within(ANSWER_MAX, unlocking).await, Ok(Ok(()))) {
         tracing::debug!("failed to release the database lock, which ends with its connection");
     }
-}
-
-async fn answered<F: Future>(answer: F) -> Result<F::Output, StoreError> {
-    within(ANSWER_MAX, answer).await.map_err(|_| StoreError::unavailable("deadline"))
 }

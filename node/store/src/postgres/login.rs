@@ -1,257 +1,205 @@
-//! Logs in to a PostgreSQL server: reads the URL, and a password that may change while the node
-//! runs. New connections use the new password, and open connections continue.
+//! The options for logging in to PostgreSQL: those of the URL, and a user and a password that may
+//! change while the node runs. Each new connection reads both files again.
 
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    path::{Path, PathBuf},
+    path::Path,
     str::FromStr,
-    sync::Mutex,
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
 };
 
+use exequatur_core::database_url::{DatabaseHost, DatabaseUrl, DatabaseUrlError};
 use exequatur_platform::{
+    error_chain::with_causes,
     net::certificate::pair::KEY_BYTES_MAX,
     private_file::{self, PrivateFileError},
     sync::lock,
 };
 use sqlx::{
-    ConnectOptions as _, PgConnection,
-    error::DatabaseError,
+    ConnectOptions as _,
     postgres::{PgConnectOptions, PgSslMode},
 };
-use tokio::net::{UdpSocket, lookup_host};
 use zeroize::Zeroizing;
 
-use super::{open::failed, reported};
-use crate::OpenError;
+use crate::{LoginFiles, OpenError};
 
-/// The maximum size of a password file. Tokens of cloud providers have about 1,000 bytes.
-const PASSWORD_BYTES_MAX: usize = 4_096;
+/// The maximum size of a file with a credential. Tokens of cloud providers have about 1,000 bytes.
+const CREDENTIAL_BYTES_MAX: usize = 4_096;
 
 /// The maximum number of prepared statements of a connection.
 const STATEMENTS: usize = 32;
 
-/// The SQLSTATE of a wrong password.
-const WRONG_PASSWORD: &str = "28P01";
-/// The class of SQLSTATEs for refused logins. If an external service checks the password, such as
-/// that of a cloud provider, a wrong one has another code of this class.
-const REFUSED_LOGIN: &str = "28";
-
-/// The options of a node's connections to a server.
+/// The options of a node's connections to the servers of a URL.
 pub(super) struct Login {
-    /// The options of the URL, without the password of the file.
-    options: PgConnectOptions,
-    password: Option<Password>,
+    /// The servers in the order of the URL.
+    pub(super) hosts: Vec<Host>,
+    pub(super) connect_timeout: Option<Duration>,
+    files: LoginFiles,
+    /// The credentials that were last read.
+    last: Mutex<Credentials>,
+    /// True if the last attempt to read the files failed.
+    is_unreadable: AtomicBool,
 }
 
-struct Password {
-    file: PathBuf,
-    /// The password that was last read.
-    last: Mutex<Zeroizing<String>>,
+/// One server of a URL.
+#[derive(Clone)]
+pub(super) struct Host {
+    /// The options without the credentials of the files.
+    pub(super) options: PgConnectOptions,
+    /// The host with the defaults of the driver.
+    pub(super) place: DatabaseHost,
+}
+
+/// The content of the [`LoginFiles`].
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Credentials {
+    user: Option<Zeroizing<String>>,
+    password: Option<Zeroizing<String>>,
 }
 
 impl Login {
-    /// Reads the URL and the password file.
-    pub(super) async fn new(url: &str, password_file: Option<&Path>) -> Result<Self, OpenError> {
-        let options = options(url)?;
-        if let Some(key) = parameter(url, &["sslkey", "ssl-key"]) {
-            drop(private_file::read_async(Path::new(&key), 1, KEY_BYTES_MAX).await?);
+    /// Reads the URL and the files.
+    pub(super) async fn new(url: &str, files: &LoginFiles) -> Result<Self, OpenError> {
+        let url = DatabaseUrl::parse(url, files.user.is_some()).map_err(OpenError::Url)?;
+        if let Some(key) = url.parameter("sslkey") {
+            drop(private_file::read_async(Path::new(key), 1, KEY_BYTES_MAX).await?);
         }
-        let password = match password_file {
-            None => None,
-            Some(file) => {
-                let read = read_password(file).await.map_err(OpenError::PasswordFile)?;
-                Some(Password { file: file.to_owned(), last: Mutex::new(read) })
-            }
-        };
-        Ok(Self { options, password })
+        Ok(Self {
+            hosts: Host::all(&url).map_err(OpenError::Url)?,
+            connect_timeout: url.connect_timeout,
+            files: files.clone(),
+            last: Mutex::new(Credentials::read(files).await?),
+            is_unreadable: AtomicBool::new(false),
+        })
     }
 
-    /// Returns the options with the password that was last read.
-    pub(super) fn options(&self) -> PgConnectOptions {
-        match &self.password {
-            None => self.options.clone(),
-            Some(password) => self.options.clone().password(&lock(&password.last)),
-        }
-    }
-
-    /// Reads the password again. Returns the new options if it has changed. If the file cannot be
-    /// read, the last password remains in use.
-    pub(super) async fn renewed(&self) -> Option<PgConnectOptions> {
-        let password = self.password.as_ref()?;
-        match read_password(&password.file).await {
-            Ok(read) => {
-                let mut last = lock(&password.last);
-                if *last == read {
-                    return None;
-                }
-                tracing::info!("new connections to the database use the new password");
+    /// Reads the user and the password again. If one of the files cannot be read, the last pair
+    /// remains in use.
+    pub(super) async fn credentials(&self) -> Credentials {
+        let read = Credentials::read(&self.files).await;
+        let was_unreadable = self.is_unreadable.swap(read.is_err(), Ordering::Relaxed);
+        let mut last = lock(&self.last);
+        match read {
+            Ok(read) if read != *last => {
+                tracing::info!("new connections to the database use the new credentials");
                 *last = read;
-                Some(self.options.clone().password(&last))
             }
-            Err(error) => {
-                tracing::warn!(%error, "cannot read the database password: the last one is used");
-                None
-            }
+            Err(error) if !was_unreadable => tracing::warn!(
+                error = with_causes(&error),
+                "cannot read the credentials of the database: the last ones are used"
+            ),
+            Ok(_) | Err(_) => {}
         }
+        last.clone()
     }
 
-    /// Connects to the server.
-    pub(super) async fn connect(&self) -> Result<PgConnection, OpenError> {
-        self.options().connect().await.map_err(|error| self.unconnected(error))
+    /// Returns the user that was last read.
+    pub(super) fn user(&self) -> String {
+        let of_file = lock(&self.last).user.as_deref().cloned();
+        let of_url = || self.hosts.first().map(|host| host.options.get_username().to_owned());
+        of_file.or_else(of_url).unwrap_or_default()
     }
 
-    /// Returns the server and the database for messages.
+    /// Returns the servers and the database for messages.
     pub(super) fn location(&self) -> String {
-        let options = &self.options;
-        let database = options.get_database().unwrap_or_else(|| options.get_username());
-        format!("postgres://{}/{database}", self.address())
-    }
-
-    /// Returns the address or the socket of the server.
-    fn address(&self) -> String {
-        let (host, port) = (self.options.get_host(), self.options.get_port());
-        match self.options.get_socket() {
-            Some(socket) => format!("{}/.s.PGSQL.{port}", socket.display()),
-            None if host.starts_with('/') => format!("{host}/.s.PGSQL.{port}"),
-            None if host.contains(':') => format!("[{host}]:{port}"),
-            None => format!("{host}:{port}"),
-        }
-    }
-
-    fn unconnected(&self, error: sqlx::Error) -> OpenError {
-        let (location, address) = (self.location(), self.address());
-        let user = self.options.get_username().to_owned();
-        match (reported(&error), error) {
-            (Some(said), _) if said.starts_with(WRONG_PASSWORD) => {
-                OpenError::PasswordRefused { user, location }
-            }
-            (Some(said), _) if said.starts_with(REFUSED_LOGIN) => {
-                OpenError::UserRefused { user, location, said }
-            }
-            (_, sqlx::Error::Io(source)) => without_connection(address, source),
-            (_, sqlx::Error::Tls(reason)) => {
-                OpenError::NoTls { address, reason: reason.to_string() }
-            }
-            (_, error) => failed(&location, error),
-        }
+        let hosts: Vec<String> = self.hosts.iter().map(Host::address).collect();
+        let database = self.hosts.first().and_then(|host| host.options.get_database());
+        let database = database.map_or_else(|| self.user(), str::to_owned);
+        format!("postgres://{}/{database}", hosts.join(","))
     }
 }
 
-/// Implements [`store::local_address`](crate::local_address) for PostgreSQL.
-pub(crate) async fn local_address(url: &str) -> Option<IpAddr> {
-    let options = options(url).ok()?;
-    let host = options.get_host();
-    if options.get_socket().is_some() || host.starts_with('/') {
-        return None;
-    }
-    let servers: Vec<_> = lookup_host((host, options.get_port())).await.ok()?.collect();
-    for server in servers {
-        let any: IpAddr = match server {
-            SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-            SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+impl Host {
+    /// Returns the hosts of a URL. A server on another machine must prove its name with a
+    /// certificate, unless the URL contains an `sslmode`.
+    pub(super) fn all(url: &DatabaseUrl) -> Result<Vec<Self>, DatabaseUrlError> {
+        let host = |place: &DatabaseHost| {
+            // The driver reads a URL with a single host, and some parameters only from a URL.
+            let mut query = form_urlencoded::Serializer::new(String::new());
+            query.append_pair("application_name", "exequatur").extend_pairs(&url.parameters);
+            query.extend_pairs(Some(("host", &place.name)).filter(|_| !place.name.is_empty()));
+            query.extend_pairs(place.port.map(|port| ("port", port.to_string())));
+            let mut options =
+                PgConnectOptions::from_str(&format!("postgres://?{}", query.finish()))
+                    .map_err(|_| DatabaseUrlError::Syntax)?
+                    // PgBouncer refuses this parameter. It only changes how fractions are shown.
+                    .extra_float_digits(None::<i8>)
+                    .statement_cache_capacity(STATEMENTS)
+                    .disable_statement_logging();
+            let mut place = place.clone();
+            if place.name.is_empty() {
+                options.get_host().clone_into(&mut place.name);
+            }
+            if url.parameter("sslmode").is_none() && !place.is_local() {
+                options = options.ssl_mode(PgSslMode::VerifyFull);
+            }
+            Ok(Self { options, place })
         };
-        // This only selects a route. Nothing is sent.
-        let Ok(socket) = UdpSocket::bind((any, 0)).await else { continue };
-        if socket.connect(server).await.is_ok()
-            && let Ok(own) = socket.local_addr()
-        {
-            return Some(own.ip()).filter(|ip| !ip.is_loopback());
+        url.hosts.iter().map(host).collect()
+    }
+
+    /// Returns the name with the port, or the socket, for messages.
+    pub(super) fn address(&self) -> String {
+        let (name, port) = (&self.place.name, self.options.get_port());
+        if name.starts_with('/') {
+            format!("{name}/.s.PGSQL.{port}")
+        } else if name.contains(':') {
+            format!("[{name}]:{port}")
+        } else {
+            format!("{name}:{port}")
         }
     }
-    None
 }
 
-fn without_connection(address: String, source: io::Error) -> OpenError {
-    let kind = source.kind();
-    if matches!(kind, io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound) {
-        OpenError::NotListening { address }
-    } else if kind == io::ErrorKind::InvalidData {
-        // The certificate of the server was refused.
-        OpenError::NoTls { address, reason: source.to_string() }
-    } else {
-        OpenError::Unreachable { address, source }
+impl Credentials {
+    /// Reads both files. While they are being replaced, the pair may be mixed. The server then
+    /// refuses one login, and the next one has the new pair.
+    async fn read(files: &LoginFiles) -> Result<Self, OpenError> {
+        let user = read_line(files.user.as_deref()).await.map_err(OpenError::UserFile)?;
+        let password = read_line(files.password.as_deref()).await;
+        Ok(Self { user, password: password.map_err(OpenError::PasswordFile)? })
+    }
+
+    /// Adds the credentials to the options of a host.
+    pub(super) fn add_to(&self, mut options: PgConnectOptions) -> PgConnectOptions {
+        if let Some(user) = &self.user {
+            options = options.username(user);
+        }
+        if let Some(password) = &self.password {
+            options = options.password(password);
+        }
+        options
     }
 }
 
-/// Returns true if the server has refused the user or the password.
-pub(super) fn is_login_refused(error: &sqlx::Error) -> bool {
-    let code = error.as_database_error().and_then(DatabaseError::code);
-    code.is_some_and(|code| code.starts_with(REFUSED_LOGIN))
-}
-
-async fn read_password(file: &Path) -> Result<Zeroizing<String>, PrivateFileError> {
-    let bytes = private_file::read_async(file, 1, PASSWORD_BYTES_MAX).await?;
+async fn read_line(file: Option<&Path>) -> Result<Option<Zeroizing<String>>, PrivateFileError> {
+    let Some(file) = file else { return Ok(None) };
+    let bytes = private_file::read_async(file, 1, CREDENTIAL_BYTES_MAX).await?;
     let text = std::str::from_utf8(&bytes)
         .map_err(|error| PrivateFileError::of(file, "read", io::Error::other(error)))?;
-    Ok(Zeroizing::new(text.trim_end_matches(['\r', '\n']).to_owned()))
-}
-
-/// Returns the first parameter of a URL with one of these names.
-fn parameter(url: &str, names: &[&str]) -> Option<String> {
-    let (_, query) = url.split('#').next()?.split_once('?')?;
-    let mut parameters = form_urlencoded::parse(query.as_bytes());
-    let found = parameters.find(|(name, _)| names.contains(&name.as_ref()));
-    found.map(|(_, value)| value.into_owned())
-}
-
-/// Reads the URL. A server on another machine must prove its name with a certificate, unless the
-/// URL contains an `sslmode`.
-fn options(url: &str) -> Result<PgConnectOptions, OpenError> {
-    let wrong = |why| OpenError::Url { why };
-    let rest = url
-        .strip_prefix("postgres://")
-        .or_else(|| url.strip_prefix("postgresql://"))
-        .ok_or_else(|| wrong("it must start with postgres://"))?;
-    let authority = rest.split(['/', '?']).next().unwrap_or_default();
-    let in_authority = authority.rsplit_once('@').is_some_and(|(user, _)| user.contains(':'));
-    if in_authority || rest.contains("password=") || parameter(url, &["password"]).is_some() {
-        return Err(wrong("it contains a password: set `store.password_file` instead"));
-    }
-    let options = PgConnectOptions::from_str(url)
-        .map_err(|_| wrong("write it as postgres://user@host:port/database"))?
-        .application_name("exequatur")
-        // PgBouncer refuses this parameter. It only changes how numbers with a fraction are shown.
-        .extra_float_digits(None::<i8>)
-        .statement_cache_capacity(STATEMENTS)
-        .disable_statement_logging();
-    // An IPv6 address has brackets in the URL, but not in a certificate.
-    let host = options.get_host().trim_matches(['[', ']']).to_owned();
-    let is_local = options.get_socket().is_some()
-        || host.starts_with('/')
-        || host.eq_ignore_ascii_case("localhost")
-        || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
-    let options = options.host(&host);
-    if is_local || parameter(url, &["sslmode", "ssl-mode"]).is_some() {
-        Ok(options)
-    } else {
-        Ok(options.ssl_mode(PgSslMode::VerifyFull))
-    }
+    Ok(Some(Zeroizing::new(text.trim_end_matches(['\r', '\n']).to_owned())))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{local_address, options};
-
-    #[tokio::test]
-    async fn a_machine_does_not_know_its_address_from_a_database_of_its_own() {
-        for url in ["postgres://127.0.0.1/region", "postgres://[::1]/region", "postgres:///region"]
-        {
-            assert_eq!(local_address(url).await, None, "{url}");
-        }
-    }
+    use super::{DatabaseUrl, Host};
 
     #[test]
     fn a_server_on_another_machine_must_prove_its_name_by_default() {
-        for (url, mode) in [
+        for (url, expected) in [
             ("postgres://node@db.example/region", "VerifyFull"),
             ("postgres://node@192.0.2.7:5433/region", "VerifyFull"),
             ("postgres://node@[2001:db8::7]/region", "VerifyFull"),
             ("postgres:///region?host=db.example", "VerifyFull"),
             ("postgres://node@localhost.example/region", "VerifyFull"),
-            ("postgres://node@db.example/region#?sslmode=disable", "VerifyFull"),
+            ("postgres://node@localhost/region?hostaddr=192.0.2.7", "VerifyFull"),
+            ("postgres://node@localhost,db.example/region", "Prefer VerifyFull"),
             ("postgres://node@db.example/region?sslmode=require", "Require"),
-            ("postgres://node@db.example/region?ssl-mode=disable", "Disable"),
+            ("postgres://node@db.example/region?sslmode=disable", "Disable"),
             ("postgres://node@db.example/region?sslmode=verify-ca", "VerifyCa"),
             ("postgres://node@127.0.0.1/region", "Prefer"),
             ("postgres://node@[::1]/region", "Prefer"),
@@ -260,9 +208,10 @@ mod tests {
             ("postgres:///region?host=/run/postgresql", "Prefer"),
             ("postgres://node@localhost/region?sslmode=verify-full", "VerifyFull"),
         ] {
-            let options = options(url).unwrap();
-            assert_eq!(format!("{:?}", options.get_ssl_mode()), mode, "{url}");
-            assert!(!options.get_host().contains('['), "{url}");
+            let hosts = Host::all(&DatabaseUrl::parse(url, false).unwrap()).unwrap();
+            let modes = hosts.iter().map(|host| format!("{:?}", host.options.get_ssl_mode()));
+            assert_eq!(modes.collect::<Vec<_>>().join(" "), expected, "{url}");
+            assert!(hosts.iter().all(|host| !host.options.get_host().contains('[')), "{url}");
         }
     }
 }

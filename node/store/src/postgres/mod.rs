@@ -4,45 +4,47 @@
 //! Every statement and every lock has a deadline, and broken connections are detected before they
 //! are used again. Rows are bound as arrays, so that a batch of any size needs the same few
 //! statements.
+//!
+//! The way to a server, from the bottom: `login` has the URL and the credentials, `endpoint` connects
+//! to one address, `session` asks the server what it is, `choice` selects among several, and `route`
+//! keeps all connections of the process on that one. `pool` and `hold` use them.
 
 mod append;
+mod choice;
 mod copy;
+mod endpoint;
 mod entrance;
+mod fault;
 mod hold;
 mod login;
 mod open;
+mod pool;
+mod route;
+mod session;
 mod timeline;
-
-use std::{sync::Arc, time::Duration};
 
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::audit::Frontier;
-use sqlx::{
-    Connection as _, FromRow, PgPool, Postgres, SqlSafeStr, pool::PoolConnection, postgres::PgRow,
-};
-use tokio::time::timeout;
+use sqlx::{Connection as _, FromRow, Postgres, SqlSafeStr, postgres::PgRow};
 
 use super::{
     Append, Appended, ISSUED_PAGE, OUTBOX_PAGE, OpenMode, OutboxKey, OutboxMoment, OutboxState,
     Restoration, Restored, ServerIdentity, StoreError,
     backend::{Backend, Columns, Value, delete_expired, query},
     column::{self, ChangeCursor, ChangedColumns, IssuedRow},
-    error::without_code,
+    error::{POOL_MODE, without_code},
     logs::OwnLog,
 };
 
-use login::{Login, is_login_refused};
+use pool::{Pool, PoolSession};
 
 pub(super) use copy::copy;
+pub(super) use endpoint::local_address;
 pub(super) use entrance::enter;
 pub use entrance::{Entrance, Occupants};
 pub use hold::Hold;
 pub(super) use hold::hold;
-pub(super) use login::local_address;
 pub(super) use open::{create, open};
-
-/// The number of connections of a node: one writes records, the others revoke, purge and read.
-const CONNECTIONS: u32 = 4;
 
 /// The classes of SQLSTATEs whose messages contain no data of a row: they describe the connection,
 /// the login, the server, or a statement as a whole.
@@ -51,40 +53,17 @@ const WITHOUT_DATA: [&str; 11] = ["08", "25", "26", "28", "3D", "42", "53", "55"
 /// The maximum length of a server's message in an error.
 const MESSAGE_CHARS_MAX: usize = 200;
 
-/// The time limit for closing connections. It is longer than the limit of a statement, and prevents
-/// a stopping node from waiting for an unreachable server.
-const CLOSE_MAX: Duration = Duration::from_secs(5);
-
 /// A region's database on a PostgreSQL server.
 pub(super) struct PostgresStore {
-    pool: PgPool,
-    login: Login,
+    pool: Pool,
     own: OwnLog,
     timeline: timeline::TimelineQuery,
 }
 
 impl PostgresStore {
-    /// Returns a connection of the pool. The password is read again before the pool opens a new
-    /// connection, and when the server has refused the last password.
-    async fn connection(&self) -> Result<PoolConnection<Postgres>, StoreError> {
-        if self.pool.num_idle() == 0 && self.pool.size() < CONNECTIONS {
-            self.renew_password().await;
-        }
-        let used = self.pool.connect_options();
-        let acquired = self.pool.acquire().await;
-        if acquired.as_ref().is_err_and(is_login_refused) {
-            self.renew_password().await;
-            if !Arc::ptr_eq(&used, &self.pool.connect_options()) {
-                return self.pool.acquire().await.map_err(classify);
-            }
-        }
-        acquired.map_err(classify)
-    }
-
-    async fn renew_password(&self) {
-        if let Some(options) = self.login.renewed().await {
-            self.pool.set_connect_options(options);
-        }
+    /// Returns a connection to the primary. Use it inside [`Backend::guard`].
+    async fn connection(&self) -> Result<PoolSession<'_>, StoreError> {
+        self.pool.acquire().await
     }
 }
 
@@ -119,9 +98,13 @@ impl Backend for PostgresStore {
         text: impl SqlSafeStr + Send,
         values: Vec<Value>,
     ) -> Result<Vec<C>, StoreError> {
-        let mut connection = self.connection().await?;
-        let query = query::<Postgres>(text, values).try_map(|row: PgRow| FromRow::from_row(&row));
-        query.fetch_all(&mut *connection).await.map_err(classify)
+        self.guard(async {
+            let mut connection = self.connection().await?;
+            let query = query::<Postgres>(text, values);
+            let query = query.try_map(|row: PgRow| FromRow::from_row(&row));
+            query.fetch_all(&mut *connection).await.map_err(classify)
+        })
+        .await
     }
 
     async fn change(
@@ -129,9 +112,12 @@ impl Backend for PostgresStore {
         text: impl SqlSafeStr + Send,
         values: Vec<Value>,
     ) -> Result<u64, StoreError> {
-        let mut connection = self.connection().await?;
-        let done = query::<Postgres>(text, values).execute(&mut *connection).await;
-        Ok(done.map_err(classify)?.rows_affected())
+        self.guard(async {
+            let mut connection = self.connection().await?;
+            let done = query::<Postgres>(text, values).execute(&mut *connection).await;
+            Ok(done.map_err(classify)?.rows_affected())
+        })
+        .await
     }
 
     async fn save(&self, base: &Frontier, batch: Vec<Append>) -> Result<Appended, StoreError> {
@@ -250,10 +236,15 @@ impl Backend for PostgresStore {
         Ok(purged)
     }
 
+    fn guard<T: Send>(
+        &self,
+        operation: impl Future<Output = Result<T, StoreError>> + Send,
+    ) -> impl Future<Output = Result<T, StoreError>> + Send {
+        self.pool.guard(Box::pin(operation))
+    }
+
     async fn close_connections(&self) {
-        if timeout(CLOSE_MAX, self.pool.close()).await.is_err() {
-            tracing::warn!("PostgreSQL did not answer in time: its connections are closed");
-        }
+        self.pool.close().await;
     }
 }
 
@@ -271,9 +262,7 @@ fn described(code: &str, message: &str) -> String {
         message.chars().filter(|c| !c.is_control()).take(MESSAGE_CHARS_MAX).collect();
     match code {
         // Another client's statement has the same name, or the statement is on another connection.
-        "42P05" | "26000" => {
-            format!("{code}: {message}; a connection pooler must pool sessions, not transactions")
-        }
+        "42P05" | "26000" => format!("{code}: {message}; {POOL_MODE}"),
         _ => format!("{code}: {message}"),
     }
 }
@@ -285,8 +274,8 @@ fn classify(error: sqlx::Error) -> StoreError {
     match (code.get(..5).unwrap_or_default(), code.get(..2).unwrap_or_default()) {
         ("53100", _) => StoreError::Full,
         ("XX001" | "XX002", _) => StoreError::damaged("PostgreSQL reports corrupted data"),
-        // A lock was not available in time, or the server has become a read-only standby.
-        ("55P03" | "25006", _) => StoreError::Unavailable { code },
+        // A lock was not available in time, the server is read-only, or a pooler shares sessions.
+        ("55P03" | "25006" | "42P05" | "26000", _) => StoreError::Unavailable { code },
         // Connection, authorization, no such database, transaction rollback, insufficient
         // resources, operator intervention, system error.
         (_, "08" | "28" | "3D" | "40" | "53" | "57" | "58") => StoreError::Unavailable { code },

@@ -1,17 +1,12 @@
 //! Creates and opens a region's database on a server. The operator creates the database and its
 //! role; this module creates the tables under PostgreSQL's advisory lock.
 
-use std::{path::Path, time::Duration};
-
 use exequatur_exchange::audit::Frontier;
-use sqlx::{
-    AssertSqlSafe, Connection, Executor, PgConnection, PgPool,
-    postgres::{PgConnectOptions, PgPoolOptions},
-};
+use sqlx::{AssertSqlSafe, Connection, PgConnection};
 
-use super::{CONNECTIONS, Login, PostgresStore, classify, timeline::TimelineQuery};
+use super::{Pool, PostgresStore, classify, route::Route, timeline::TimelineQuery};
 use crate::{
-    Binding, LogId, OpenError, OpenMode, StoreError,
+    Binding, LogId, LoginFiles, OpenError, OpenMode, StoreError,
     anchors::NEWEST,
     backend::Backend as _,
     logs::OwnLog,
@@ -20,17 +15,6 @@ use crate::{
 
 const MIGRATIONS: &[(i64, &str, &str)] =
     &[(1, "region database", include_str!("../../migrations/postgres/0001_region_database.sql"))];
-
-/// The time that a caller waits for a connection. Requests have their own, shorter deadlines.
-const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The time limits of a session in milliseconds, so that no statement, lock or forgotten
-/// transaction of a node blocks other nodes for longer.
-const SESSION: [(&str, &str); 3] = [
-    ("statement_timeout", "4000"),
-    ("lock_timeout", "3000"),
-    ("idle_in_transaction_session_timeout", "10000"),
-];
 
 /// The SQLSTATE for a database that does not exist.
 const NO_DATABASE: &str = "3D000";
@@ -41,12 +25,12 @@ const EXACT: &str = "SELECT log FROM audit_log WHERE log = $1";
 /// Implements [`store::create`](crate::create) for PostgreSQL.
 pub(crate) async fn create(
     url: &str,
-    password_file: Option<&Path>,
+    files: &LoginFiles,
     binding: &Binding,
 ) -> Result<(), OpenError> {
-    let login = Login::new(url, password_file).await?;
-    let location = login.location();
-    let mut connection = login.connect().await?;
+    let route = Route::shared(url, files, OpenMode::Write).await?;
+    let location = route.location();
+    let mut connection = route.open().await?;
     migrate(&mut connection, &location).await?;
     let made = bind(&mut connection, binding, &location).await;
     connection.close().await.map_err(|e| failed(&location, e))?;
@@ -56,13 +40,13 @@ pub(crate) async fn create(
 /// Implements [`store::open`](crate::open) for PostgreSQL.
 pub(crate) async fn open(
     url: &str,
-    password_file: Option<&Path>,
+    files: &LoginFiles,
     binding: &Binding,
     access: OpenMode,
 ) -> Result<PostgresStore, OpenError> {
-    let login = Login::new(url, password_file).await?;
-    let location = login.location();
-    let mut connection = login.connect().await?;
+    let route = Route::shared(url, files, access).await?;
+    let location = route.location();
+    let mut connection = route.open().await?;
     let log = check(&mut connection, binding, access, &location).await?;
     let (epoch, started) = match access {
         OpenMode::Read => (-1, 0),
@@ -72,28 +56,7 @@ pub(crate) async fn open(
     };
     connection.close().await.map_err(|e| failed(&location, e))?;
     let (own, timeline) = (OwnLog::new(log, epoch, started), TimelineQuery::default());
-    Ok(PostgresStore { pool: pool(login.options(), access), login, own, timeline })
-}
-
-fn pool(options: PgConnectOptions, access: OpenMode) -> PgPool {
-    let read_only = if access == OpenMode::Read { "on" } else { "off" };
-    let [statement, lock, transaction] = SESSION;
-    let settings = [statement, lock, transaction, ("default_transaction_read_only", read_only)];
-    PgPoolOptions::new()
-        .max_connections(CONNECTIONS)
-        .acquire_timeout(ACQUIRE_TIMEOUT)
-        .after_connect(move |session, _| Box::pin(async move { apply(session, &settings).await }))
-        .connect_lazy_with(options)
-}
-
-/// Applies settings to a session. PgBouncer refuses them as parameters of a new connection.
-pub(super) async fn apply(
-    session: &mut PgConnection,
-    settings: &[(&str, &str)],
-) -> Result<(), sqlx::Error> {
-    let text: String =
-        settings.iter().map(|(name, value)| format!("SET {name} = {value};")).collect();
-    session.execute(AssertSqlSafe(text)).await.map(drop)
+    Ok(PostgresStore { pool: Pool::new(route), own, timeline })
 }
 
 pub(super) async fn migrate(
@@ -204,7 +167,10 @@ async fn take_over(connection: &mut PgConnection, log: LogId) -> Result<(i64, i6
 }
 
 pub(super) fn failed(location: &str, error: sqlx::Error) -> OpenError {
-    let source = classify(error);
+    unopened(location, classify(error))
+}
+
+pub(super) fn unopened(location: &str, source: StoreError) -> OpenError {
     if matches!(&source, StoreError::Unavailable { code } if code.starts_with(NO_DATABASE)) {
         return OpenError::NoDatabase { location: location.to_owned() };
     }

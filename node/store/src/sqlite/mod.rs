@@ -101,8 +101,12 @@ impl Backend for SqliteStore {
             OpenMode::Read => &self.readers,
             OpenMode::Write => &self.writer,
         };
-        let query = query::<Sqlite>(text, values).try_map(|row: SqliteRow| FromRow::from_row(&row));
-        query.fetch_all(pool).await.map_err(classify)
+        self.guard(async {
+            let query = query::<Sqlite>(text, values);
+            let query = query.try_map(|row: SqliteRow| FromRow::from_row(&row));
+            query.fetch_all(pool).await.map_err(classify)
+        })
+        .await
     }
 
     async fn change(
@@ -110,8 +114,11 @@ impl Backend for SqliteStore {
         text: impl SqlSafeStr + Send,
         values: Vec<Value>,
     ) -> Result<u64, StoreError> {
-        let done = query::<Sqlite>(text, values).execute(&self.writer).await;
-        Ok(done.map_err(classify)?.rows_affected())
+        self.guard(async {
+            let done = query::<Sqlite>(text, values).execute(&self.writer).await;
+            Ok(done.map_err(classify)?.rows_affected())
+        })
+        .await
     }
 
     async fn save(&self, base: &Frontier, batch: Vec<Append>) -> Result<Appended, StoreError> {

@@ -158,9 +158,16 @@ pub(super) static STORE: Shape = Shape {
             "url",
             Kind::Text,
             "`sqlite:/path/to/file` for one node, or `postgres://user@host/database` for one node \
-            or for several with `listen.peer`. The URL must not contain a password. A server on \
-            another machine must prove its name with a certificate, unless the URL contains a \
-            weaker `sslmode`. `sslrootcert=/path/to/ca.pem` names a private CA.",
+            or for several with `listen.peer`. With `host1:5432,host2:5432`, a node uses the \
+            server that can write. The URL must not contain a password. A server on another \
+            machine must prove its name with a certificate, unless the URL contains a weaker \
+            `sslmode`. `sslrootcert=/path/to/ca.pem` names a private CA.",
+        ),
+        optional(
+            "user_file",
+            Kind::Text,
+            "File with the name of the database's user, instead of a user in `url`. The node reads \
+            it again together with `password_file`, so the user can change while the node runs.",
         ),
         optional(
             "password_file",

@@ -1,0 +1,44 @@
+//! Tests of a driver that panics. A failpoint stands in for it.
+
+use exequatur_platform::failpoints::{DATABASE_SESSION, DATABASE_STATEMENT, fail};
+
+use super::fixture::{Fixture, append, at, item};
+use crate::{AppendOutcome, HoldError, Sharing, StoreError, hold};
+
+/// Counts the sessions of the node.
+const SESSIONS: &str = "SELECT count(*)::text FROM pg_stat_activity \
+                        WHERE datname = current_database() AND application_name = 'exequatur'";
+
+async fn until_no_session_is_left(fixture: &Fixture) {
+    while fixture.texts(SESSIONS).await != ["0"] {
+        tokio::task::yield_now().await;
+    }
+}
+
+pub(super) async fn a_panic_of_the_driver_is_an_error_and_the_next_statement_works(
+    fixture: &Fixture,
+) {
+    let store = fixture.created().await;
+    fail::cfg(DATABASE_STATEMENT, "2*panic").unwrap();
+    assert_eq!(store.audit_tail().await, Err(StoreError::unavailable("panic")));
+    assert_eq!(store.purge(at(0)).await, Err(StoreError::unavailable("panic")));
+    assert_eq!(append(&*store, vec![item(0)]).await, [AppendOutcome::Saved { seq: 0 }]);
+}
+
+#[tokio::test]
+async fn a_connection_is_closed_after_a_panic_and_the_lock_is_taken_again() {
+    let test = async |fixture: &Fixture| {
+        let store = fixture.created().await;
+        fail::cfg(DATABASE_STATEMENT, "1*panic").unwrap();
+        store.audit_tail().await.unwrap_err();
+        until_no_session_is_left(fixture).await;
+
+        let mut hold = hold(&fixture.location, Sharing::Alone).await.unwrap().unwrap();
+        fail::cfg(DATABASE_SESSION, "1*panic").unwrap();
+        let lost = hold.confirm(store.log(), store.writer_epoch()).await;
+        assert_eq!(lost, Err(HoldError::Store(StoreError::unavailable("panic"))));
+        until_no_session_is_left(fixture).await;
+        hold.confirm(store.log(), store.writer_epoch()).await.unwrap();
+    };
+    Fixture::postgres().await.run(test).await;
+}
