@@ -1,6 +1,10 @@
 //! Faults of the region's database, on PostgreSQL servers with streaming replication.
 
+mod login;
 mod losses;
+mod machines;
+mod pooler;
+mod primary;
 mod replicated;
 mod restoring;
 
