@@ -13,7 +13,7 @@ use sqlx::{
 
 use super::{
     Append, Appended, LogId, MAINTENANCE_ROWS, OpenMode, OutboxKey, OutboxMoment, OutboxState,
-    Restoration, Restored, ServerIdentity, StoreError,
+    Restoration, RestoreOutcome, ServerIdentity, StoreError,
     column::{self, ChangeCursor, ChangedColumns, IssuedRow},
     error::PANIC,
     logs::OwnLog,
@@ -91,11 +91,11 @@ pub(super) trait Backend: Send + Sync + 'static {
         batch: Vec<Append>,
     ) -> impl Future<Output = Result<Appended, StoreError>> + Send;
 
-    /// Implements [`LogStore::restore`](super::LogStore::restore).
+    /// Implements [`AuditLogStore::restore`](super::AuditLogStore::restore).
     fn save_again(
         &self,
         restoration: Restoration,
-    ) -> impl Future<Output = Result<Restored, StoreError>> + Send;
+    ) -> impl Future<Output = Result<RestoreOutcome, StoreError>> + Send;
 
     /// Returns rows of the outbox that changed after a moment, in the order of their changes: at
     /// most [`OUTBOX_PAGE`], and only those behind `after`.

@@ -43,8 +43,8 @@ pub use authenticated::{AuthenticatedStore, ROLLOUT_FILE, RolloutFile};
 pub use batch::{AdmittedBatch, admit, admit_again, replay_entries};
 pub use error::{CopyError, HoldError, OpenError, StoreError};
 pub use logs::{
-    ClaimStage, LogClaim, LogState, LogStore, RecordId, Restoration, Restored, ServerIdentity,
-    StoredLog,
+    AuditLogState, AuditLogStore, ClaimStage, LogClaim, RecordId, Restoration, RestoreOutcome,
+    ServerIdentity, StoredLog,
 };
 pub use notes::{Note, NoteStore, ROLLOUT_NOTE};
 pub use open::{
@@ -85,7 +85,7 @@ const UNREADABLE_TRAILER: [u8; TRAILER_BYTES] = [u8::MAX; TRAILER_BYTES];
 pub type TokenData = BTreeMap<[u8; 32], Vec<u8>>;
 
 /// The region's database.
-pub trait Store: LogStore + NoteStore + StreamStore + Send + Sync + 'static {
+pub trait Store: AuditLogStore + NoteStore + StreamStore + Send + Sync + 'static {
     /// Saves a batch in one transaction. Each item is saved completely, or not at all if one of its
     /// replay entries exists already. The saved records get consecutive numbers after `base`. If
     /// two items of a batch have the same replay entry, the first is saved. An empty batch saves
@@ -93,7 +93,7 @@ pub trait Store: LogStore + NoteStore + StreamStore + Send + Sync + 'static {
     ///
     /// # Errors
     /// Nothing was saved if the error is `Full`, `Fenced` or `Behind`. After any other error the
-    /// outcome is unknown: [claim the log](LogStore::claim_log) before the next batch. A server on
+    /// outcome is unknown: [claim the log](AuditLogStore::claim_log) before the next batch. A server on
     /// which the log was not claimed answers `Behind`.
     fn append<'a>(
         &'a self,

@@ -30,7 +30,7 @@ const LOGS: &str = "SELECT log, predecessor, size, frontier, mac, timeline, clai
      AND seq = size - 1), writer_epoch FROM audit_log";
 
 /// The part of the database that contains the rows of audit logs.
-pub trait LogStore: Send + Sync {
+pub trait AuditLogStore: Send + Sync {
     /// Returns all audit logs of the region.
     fn audit_logs(&self) -> BoxFuture<'_, Result<Vec<StoredLog>, StoreError>>;
 
@@ -38,7 +38,7 @@ pub trait LogStore: Send + Sync {
     ///
     /// # Errors
     /// Returns [`StoreError::Fenced`] if a later process has opened the log.
-    fn log_state(&self) -> BoxFuture<'_, Result<LogState, StoreError>>;
+    fn log_state(&self) -> BoxFuture<'_, Result<AuditLogState, StoreError>>;
 
     /// Makes this process the writer of a log on one server, and returns the log's right edge. The
     /// row is created if it is missing. The call waits for a batch whose outcome is unknown.
@@ -52,7 +52,10 @@ pub trait LogStore: Send + Sync {
     ///
     /// # Errors
     /// As for [`Store::append`](super::Store::append).
-    fn restore(&self, restoration: Restoration) -> BoxFuture<'_, Result<Restored, StoreError>>;
+    fn restore(
+        &self,
+        restoration: Restoration,
+    ) -> BoxFuture<'_, Result<RestoreOutcome, StoreError>>;
 
     /// Notes that a log has no writer, unless one has claimed it since `stored` was read. `loss` is
     /// the record about what the log may lack.
@@ -105,7 +108,7 @@ pub struct ServerIdentity {
 
 /// What the database has of this node's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogState {
+pub struct AuditLogState {
     /// The server.
     pub server: ServerIdentity,
     /// The row of the log. It is empty if the database has none.
@@ -135,7 +138,7 @@ pub struct LogClaim {
 pub enum ClaimStage {
     /// The writer is about to compare the log, and to restore it.
     Repairing,
-    /// The writer goes on, although the log may lack records. The row keeps its timeline, so that
+    /// The writer continues, although the log may lack records. The row keeps its timeline, so that
     /// the evidence outlasts a restart.
     Unconfirmed,
     /// The server has all records of the log.
@@ -155,7 +158,7 @@ pub struct Restoration {
 
 /// The result of a [`Restoration`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Restored {
+pub enum RestoreOutcome {
     /// The items are saved, and the log has this right edge.
     Saved(Frontier),
     /// Nothing was saved, because another node has used these keys of `unused` meanwhile.
@@ -214,7 +217,7 @@ impl OwnLog {
     }
 }
 
-impl<B: Backend> LogStore for B {
+impl<B: Backend> AuditLogStore for B {
     fn audit_logs(&self) -> BoxFuture<'_, Result<Vec<StoredLog>, StoreError>> {
         Box::pin(async move {
             let text = AssertSqlSafe(format!("{LOGS} ORDER BY log"));
@@ -223,7 +226,7 @@ impl<B: Backend> LogStore for B {
         })
     }
 
-    fn log_state(&self) -> BoxFuture<'_, Result<LogState, StoreError>> {
+    fn log_state(&self) -> BoxFuture<'_, Result<AuditLogState, StoreError>> {
         Box::pin(async move {
             let (own, server) = (self.own(), self.server().await?);
             let text = AssertSqlSafe(format!("{LOGS} WHERE log = $1"));
@@ -233,7 +236,7 @@ impl<B: Backend> LogStore for B {
                 return Err(StoreError::Fenced);
             }
             let stored = stored.unwrap_or_else(|| StoredLog::empty(own.id()));
-            Ok(LogState { server, stored, is_claimed: epoch == Some(own.epoch) })
+            Ok(AuditLogState { server, stored, is_claimed: epoch == Some(own.epoch) })
         })
     }
 
@@ -268,7 +271,10 @@ impl<B: Backend> LogStore for B {
         })
     }
 
-    fn restore(&self, restoration: Restoration) -> BoxFuture<'_, Result<Restored, StoreError>> {
+    fn restore(
+        &self,
+        restoration: Restoration,
+    ) -> BoxFuture<'_, Result<RestoreOutcome, StoreError>> {
         Box::pin(self.guard(self.save_again(restoration)))
     }
 

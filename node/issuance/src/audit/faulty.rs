@@ -12,11 +12,11 @@ use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::audit::{Frontier, PublicRecord};
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
-    Append, Appended, Binding, Claim, Erasure, IssuedToken, Location, LogClaim, LogId, LogState,
-    LogStore, Note, NoteStore, OpenMode, OutboxChanges, OutboxKey, OutboxMoment, OutboxState,
-    Outstanding, Purged, RecordId, Restoration, Restored, StatusList, Store, StoreError, StoredLog,
-    StoredRecord, StoredRegistration, StoredRow, StreamPosition, StreamStore, TokenData, create,
-    open,
+    Append, Appended, AuditLogState, AuditLogStore, Binding, Claim, Erasure, IssuedToken, Location,
+    LogClaim, LogId, Note, NoteStore, OpenMode, OutboxChanges, OutboxKey, OutboxMoment,
+    OutboxState, Outstanding, Purged, RecordId, Restoration, RestoreOutcome, StatusList, Store,
+    StoreError, StoredLog, StoredRecord, StoredRegistration, StoredRow, StreamPosition,
+    StreamStore, TokenData, create, open,
 };
 use futures_util::future::BoxFuture;
 use tempfile::TempDir;
@@ -100,12 +100,12 @@ impl FaultyStore {
     }
 }
 
-impl LogStore for FaultyStore {
+impl AuditLogStore for FaultyStore {
     fn audit_logs(&self) -> BoxFuture<'_, Result<Vec<StoredLog>, StoreError>> {
         self.real.audit_logs()
     }
 
-    fn log_state(&self) -> BoxFuture<'_, Result<LogState, StoreError>> {
+    fn log_state(&self) -> BoxFuture<'_, Result<AuditLogState, StoreError>> {
         self.real.log_state()
     }
 
@@ -113,7 +113,10 @@ impl LogStore for FaultyStore {
         self.real.claim_log(claim)
     }
 
-    fn restore(&self, restoration: Restoration) -> BoxFuture<'_, Result<Restored, StoreError>> {
+    fn restore(
+        &self,
+        restoration: Restoration,
+    ) -> BoxFuture<'_, Result<RestoreOutcome, StoreError>> {
         self.real.restore(restoration)
     }
 

@@ -8,15 +8,16 @@ use futures_util::future::BoxFuture;
 
 use super::AuthenticatedStore;
 use crate::{
-    LogClaim, LogState, LogStore, OutboxKey, RecordId, Restoration, Restored, StoreError, StoredLog,
+    AuditLogState, AuditLogStore, LogClaim, OutboxKey, RecordId, Restoration, RestoreOutcome,
+    StoreError, StoredLog,
 };
 
-impl LogStore for AuthenticatedStore {
+impl AuditLogStore for AuthenticatedStore {
     fn audit_logs(&self) -> BoxFuture<'_, Result<Vec<StoredLog>, StoreError>> {
         self.database.audit_logs()
     }
 
-    fn log_state(&self) -> BoxFuture<'_, Result<LogState, StoreError>> {
+    fn log_state(&self) -> BoxFuture<'_, Result<AuditLogState, StoreError>> {
         Box::pin(async move {
             let state = self.database.log_state().await?;
             let mut timelines = lock(&self.timelines);
@@ -32,7 +33,10 @@ impl LogStore for AuthenticatedStore {
     }
 
     /// Revocations get their outcomes back. A cut-off that is sent again would end later tokens.
-    fn restore(&self, mut restoration: Restoration) -> BoxFuture<'_, Result<Restored, StoreError>> {
+    fn restore(
+        &self,
+        mut restoration: Restoration,
+    ) -> BoxFuture<'_, Result<RestoreOutcome, StoreError>> {
         Box::pin(async move {
             self.authenticate(&mut restoration.items);
             let rows = restoration.items.iter().flat_map(|item| &item.outbox);

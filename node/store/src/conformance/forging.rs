@@ -139,7 +139,7 @@ pub(super) async fn forged_status_lists_are_left_out_and_displace_no_true_one(fi
     let newer = format!(
         "WITH RECURSIVE ids (id) AS (SELECT 10 UNION ALL SELECT id + 1 FROM ids \
          WHERE id < 10 + {STATUS_LISTS_MAX}) INSERT INTO status_list \
-         SELECT id, 6, 6, decoy_seed, mac FROM ids, status_list WHERE list_id = 1"
+         SELECT id, log, 6, 6, decoy_seed, mac FROM ids, status_list WHERE list_id = 1"
     );
     assert!(fixture.execute(&newer).await > STATUS_LISTS_MAX.into());
     let lists = node.store.status_lists(at(0)).await.unwrap();

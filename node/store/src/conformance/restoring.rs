@@ -8,7 +8,7 @@ use super::fixture::{
     Fixture, MAC, append, indexes_found, issuing, item, once, replayed, stored, storing,
 };
 use crate::{
-    Append, ClaimStage, LogClaim, RecordId, Restoration, Restored, ServerIdentity, Store,
+    Append, ClaimStage, LogClaim, RecordId, Restoration, RestoreOutcome, ServerIdentity, Store,
     StoreError, verify,
 };
 
@@ -42,9 +42,9 @@ async fn items_are_saved_again_with_their_numbers_unless_a_value_was_used_meanwh
         let unused = BTreeSet::from([[1; 32], [2; 32]]);
         let mut restoration = Restoration { base, items, unused };
         let refused = store.restore(restoration.clone()).await;
-        assert_eq!(refused, Ok(Restored::Used(BTreeSet::from([[2; 32]]))));
+        assert_eq!(refused, Ok(RestoreOutcome::Used(BTreeSet::from([[2; 32]]))));
         restoration.unused.remove(&[2; 32]);
-        assert_eq!(store.restore(restoration.clone()).await, Ok(Restored::Saved(edge)));
+        assert_eq!(store.restore(restoration.clone()).await, Ok(RestoreOutcome::Saved(edge)));
         assert_eq!(verify(&*store, None).await.unwrap().head.size, 4);
         assert_eq!(indexes_found(&*store).await, [1]);
         assert!(stored(&*store, 2, 0).await.is_some());

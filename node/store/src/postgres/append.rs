@@ -9,8 +9,8 @@ use sqlx::{AssertSqlSafe, Connection as _, Postgres, Transaction};
 use super::{PostgresStore, classify};
 use crate::{
     AdmittedBatch, Append, Appended, IssuedToken, OutboxKey, OutboxRow, OutboxState, PROOF_BYTES,
-    Restoration, Restored, StoreError, StoredRecord, StoredToken, backend::Backend as _, batch,
-    column,
+    Restoration, RestoreOutcome, StoreError, StoredRecord, StoredToken, backend::Backend as _,
+    batch, column,
 };
 
 /// What an insert does if the row exists.
@@ -53,20 +53,20 @@ impl PostgresStore {
     pub(super) async fn restore_items(
         &self,
         Restoration { base, items, mut unused }: Restoration,
-    ) -> Result<Restored, StoreError> {
+    ) -> Result<RestoreOutcome, StoreError> {
         let mut connection = self.connection().await?;
         let mut tx = connection.begin().await.map_err(classify)?;
         let new = insert_replays(&mut tx, batch::replay_entries(&items)).await?;
         unused.retain(|key| !new.contains(key));
         if !unused.is_empty() {
             tx.rollback().await.map_err(classify)?;
-            return Ok(Restored::Used(unused));
+            return Ok(RestoreOutcome::Used(unused));
         }
         let admitted = batch::admit_again(&base, items);
         let appended = self.write(&mut tx, admitted, OnConflict::Keep).await?;
         self.advance(&mut tx, &base, &appended.frontier, None).await?;
         tx.commit().await.map_err(classify)?;
-        Ok(Restored::Saved(appended.frontier))
+        Ok(RestoreOutcome::Saved(appended.frontier))
     }
 
     /// Writes all rows of a batch except its replay entries and the tree.

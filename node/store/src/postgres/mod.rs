@@ -29,7 +29,7 @@ use sqlx::{Connection as _, FromRow, Postgres, SqlSafeStr, postgres::PgRow};
 
 use super::{
     Append, Appended, ISSUED_PAGE, OUTBOX_PAGE, OpenMode, OutboxKey, OutboxMoment, OutboxState,
-    Restoration, Restored, ServerIdentity, StoreError,
+    Restoration, RestoreOutcome, ServerIdentity, StoreError,
     backend::{Backend, Columns, Value, delete_expired, query},
     column::{self, ChangeCursor, ChangedColumns, IssuedRow},
     error::{POOL_MODE, without_code},
@@ -124,7 +124,7 @@ impl Backend for PostgresStore {
         self.append_batch(base, batch).await
     }
 
-    async fn save_again(&self, restoration: Restoration) -> Result<Restored, StoreError> {
+    async fn save_again(&self, restoration: Restoration) -> Result<RestoreOutcome, StoreError> {
         self.restore_items(restoration).await
     }
 

@@ -21,7 +21,7 @@ use sqlx::{
 
 use super::{
     Append, Appended, OUTBOX_PAGE, OpenMode, OutboxKey, OutboxMoment, OutboxState, Restoration,
-    Restored, ServerIdentity, StoreError,
+    RestoreOutcome, ServerIdentity, StoreError,
     backend::{Backend, Columns, Value, delete_expired, query},
     column::{self, ChangeCursor, ChangedColumns, IssuedRow},
     error::without_code,
@@ -127,9 +127,9 @@ impl Backend for SqliteStore {
 
     /// A file loses no commit while its writer runs. So the items are new ones, such as the first
     /// record of a log.
-    async fn save_again(&self, restoration: Restoration) -> Result<Restored, StoreError> {
+    async fn save_again(&self, restoration: Restoration) -> Result<RestoreOutcome, StoreError> {
         let appended = self.append_batch(&restoration.base, restoration.items).await?;
-        Ok(Restored::Saved(appended.frontier))
+        Ok(RestoreOutcome::Saved(appended.frontier))
     }
 
     async fn changed(

@@ -2,8 +2,8 @@
 
 use exequatur_exchange::audit::Frontier;
 use exequatur_store::{
-    ClaimStage, LogClaim, LogId, LogState, LogStore, RecordId, Restoration, Restored, StoreError,
-    StoredLog,
+    AuditLogState, AuditLogStore, ClaimStage, LogClaim, LogId, RecordId, Restoration,
+    RestoreOutcome, StoreError, StoredLog,
 };
 use futures_util::future::BoxFuture;
 
@@ -22,19 +22,19 @@ fn stored(id: LogId, log: &Log) -> StoredLog {
     }
 }
 
-impl LogStore for Connection {
+impl AuditLogStore for Connection {
     fn audit_logs(&self) -> BoxFuture<'_, Result<Vec<StoredLog>, StoreError>> {
         self.transact(|tables| Ok(tables.logs.iter().map(|(id, log)| stored(*id, log)).collect()))
     }
 
-    fn log_state(&self) -> BoxFuture<'_, Result<LogState, StoreError>> {
+    fn log_state(&self) -> BoxFuture<'_, Result<AuditLogState, StoreError>> {
         self.transact(|tables| {
             let id = self.writer().log;
             let log = tables.logs.get(&id);
             if log.is_some_and(|log| log.epoch > self.writer().epoch) {
                 return Err(StoreError::Fenced);
             }
-            Ok(LogState {
+            Ok(AuditLogState {
                 server: tables.server,
                 stored: log.map_or_else(|| StoredLog::empty(id), |log| stored(id, log)),
                 is_claimed: log.is_some_and(|log| log.epoch == self.writer().epoch),
@@ -63,7 +63,10 @@ impl LogStore for Connection {
         })
     }
 
-    fn restore(&self, restoration: Restoration) -> BoxFuture<'_, Result<Restored, StoreError>> {
+    fn restore(
+        &self,
+        restoration: Restoration,
+    ) -> BoxFuture<'_, Result<RestoreOutcome, StoreError>> {
         self.transact(move |tables| tables.restore(self.writer(), restoration))
     }
 

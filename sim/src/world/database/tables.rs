@@ -7,7 +7,7 @@ use exequatur_exchange::{audit::Frontier, seal::RowMac};
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
     AdmittedBatch, Append, Appended, IssuedToken, LogId, Note, OutboxKey, Purged, RecordId,
-    Restoration, Restored, ServerIdentity, StatusList, StoreError, StoredRecord, StoredToken,
+    Restoration, RestoreOutcome, ServerIdentity, StatusList, StoreError, StoredRecord, StoredToken,
     StreamPosition, admit, admit_again, replay_entries,
 };
 
@@ -77,14 +77,14 @@ impl Tables {
         &mut self,
         writer: Writer,
         Restoration { base, items, mut unused }: Restoration,
-    ) -> Result<Restored, StoreError> {
+    ) -> Result<RestoreOutcome, StoreError> {
         self.check(Writer { server: self.server, ..writer }, &base)?;
         unused.retain(|key| self.replays.contains_key(key));
         if !unused.is_empty() {
-            return Ok(Restored::Used(unused));
+            return Ok(RestoreOutcome::Used(unused));
         }
         self.replays.extend(replay_entries(&items));
-        Ok(Restored::Saved(self.write(writer.log, admit_again(&base, items)).frontier))
+        Ok(RestoreOutcome::Saved(self.write(writer.log, admit_again(&base, items)).frontier))
     }
 
     fn check(&self, writer: Writer, base: &Frontier) -> Result<(), StoreError> {

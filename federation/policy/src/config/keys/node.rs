@@ -192,7 +192,7 @@ pub(super) static AUDIT: Shape = Shape {
             Kind::Choice(&["continue", "halt"]),
             "continue",
             "What a node does when the database has lost audit records that no node can save \
-            again. It records the loss, ends the affected tokens and all stored logins, and goes on \
+            again. It records the loss, ends the affected tokens and all stored logins, and issues \
             (\"continue\"). Or it issues nothing until `exequatur audit new-origin` does that.",
         ),
         optional(

@@ -20,7 +20,7 @@ use exequatur_platform::{
     telemetry::health::Condition,
 };
 use exequatur_policy::{client::ClientId, config::OnLoss};
-use exequatur_store::{Head, LogId, LogState, OutboxRow, RecordId, StoredLog};
+use exequatur_store::{AuditLogState, Head, LogId, OutboxRow, RecordId, StoredLog};
 use exequatur_verify::{jose::base64url, status_list::ListId};
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -99,7 +99,7 @@ impl AuditWriter {
         lacks_start: bool,
     ) -> Result<(), Trouble> {
         parts.condition.show(None);
-        let LogState { server, stored, .. } = timed(self.store.log_state()).await?;
+        let AuditLogState { server, stored, .. } = timed(self.store.log_state()).await?;
         self.at_start = Some((stored.clone(), parts.clock.now()));
         self.losses = Some(Arc::new(parts));
         if let Some(before) = stored.predecessor.filter(|_| stored.edge.size() == 0)
@@ -274,7 +274,7 @@ impl AuditWriter {
         Ok(())
     }
 
-    /// Forgets the kept batches, and goes on at another right edge, which it returns.
+    /// Forgets the kept batches, and continues at another right edge, which it returns.
     pub(super) fn restart_at(&mut self, edge: Frontier) -> Frontier {
         self.is_repairing = true;
         self.kept = KeptBatches::new(edge.clone(), Self::kept_bytes_max(self.store.as_ref()));

@@ -25,7 +25,7 @@ use exequatur_platform::{
     telemetry::metrics::AuditMeters,
 };
 use exequatur_store::{
-    Append, AppendOutcome, Appended, Head, LogId, LogState, ServerIdentity, Store, StoreError,
+    Append, AppendOutcome, Appended, AuditLogState, Head, LogId, ServerIdentity, Store, StoreError,
     StoredLog,
 };
 use tokio::{
@@ -124,7 +124,7 @@ pub async fn open_log(
     entropy: Arc<dyn Entropy>,
     keys: PersonalKeys,
 ) -> Result<(AuditLog, AuditWriter), StoreError> {
-    let LogState { server, stored, .. } = store.log_state().await?;
+    let AuditLogState { server, stored, .. } = store.log_state().await?;
     let (sender, queue) = mpsc::channel(QUEUE_MAX);
     let (commanding, commands) = mpsc::channel(1);
     let (head, history) = (Head::from(&stored.edge), LogHistory { log: stored.log, repairs: 0 });
@@ -241,7 +241,7 @@ impl AuditWriter {
             return;
         }
         let closing = async {
-            let LogState { server, stored, .. } = self.store.log_state().await?;
+            let AuditLogState { server, stored, .. } = self.store.log_state().await?;
             if server != self.server || stored.edge != *self.kept.edge() {
                 return Err(StoreError::Behind);
             }

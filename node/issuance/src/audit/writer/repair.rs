@@ -12,8 +12,8 @@ use exequatur_exchange::{
 };
 use exequatur_platform::{clock::within, failpoint};
 use exequatur_store::{
-    ClaimStage, Head, LEAVES_PAGE, LogClaim, LogState, Restoration, Restored, ServerIdentity,
-    StoreError,
+    AuditLogState, ClaimStage, Head, LEAVES_PAGE, LogClaim, Restoration, RestoreOutcome,
+    ServerIdentity, StoreError,
 };
 use tokio::time::{Instant, sleep};
 
@@ -60,7 +60,7 @@ impl AuditWriter {
 
     /// Repairs the log if the database has another end, or is another server.
     pub(super) async fn compare(&mut self) -> Result<(), Trouble> {
-        let LogState { server, stored, is_claimed } = timed(self.store.log_state()).await?;
+        let AuditLogState { server, stored, is_claimed } = timed(self.store.log_state()).await?;
         let is_open = !self.vouches() || stored.timeline == server.timeline;
         if server == self.server && is_claimed && is_open && stored.edge == *self.kept.edge() {
             return Ok(());
@@ -174,8 +174,8 @@ impl AuditWriter {
             let items = items.iter().map(|item| item.append.clone()).collect();
             let restoration = Restoration { base: base.clone(), items, unused };
             let used = match timed(self.store.restore(restoration)).await? {
-                Restored::Saved(edge) => return Ok(edge),
-                Restored::Used(keys) => keys,
+                RestoreOutcome::Saved(edge) => return Ok(edge),
+                RestoreOutcome::Used(keys) => keys,
             };
             for item in tokens() {
                 if item.append.replays.iter().any(|entry| used.contains(&entry.key)) {

@@ -100,7 +100,7 @@ fn the_other_machines_record_the_loss_of_one_that_stays_away() {
     assert_eq!(region.try_refresh(1, &spent).error_id(), "refresh_token_unacceptable");
     region.verify(0, &log, 4);
 
-    // When it returns, the logins of the time since then go on.
+    // When it returns, the logins of the time since then continue.
     let (_, login) = region.world.exchange_and_keep(0, "grace");
     region.world.lab.start(2);
     region.assert_issues(2);

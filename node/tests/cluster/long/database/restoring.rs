@@ -86,7 +86,7 @@ fn a_refresh_token_that_two_primaries_accept_ends_its_login() {
     let (_, once) = region.world.exchange_and_keep(0, "grace");
     let mut standby = region.lagging_standby();
     standby.promote().unwrap();
-    // Only one machine learns of the promotion, and the old primary goes on.
+    // Only one machine learns of the promotion, and the old primary continues.
     region.names[1].move_to(standby.address());
     let disconnect = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
          WHERE application_name = 'exequatur'";
