@@ -5,7 +5,7 @@
 //! is lower than that of another one has been replaced. Among the rest, the order of the URL decides.
 
 use super::{endpoint::Rank, fault::Fault};
-use crate::OpenMode;
+use crate::{OpenMode, ServerIdentity};
 
 /// A branch of a database's history. It is zero if the server does not reveal it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,6 +30,15 @@ pub(super) struct Status {
     pub(super) identity: Identity,
     pub(super) is_standby: bool,
     pub(super) is_read_only: bool,
+}
+
+impl Identity {
+    /// Returns the identity as the writer of an audit log compares it.
+    pub(super) fn server(self) -> ServerIdentity {
+        let Timeline { system, number } = self.timeline;
+        let timeline = (number > 0).then_some(system ^ i64::from(number));
+        ServerIdentity { started: self.started, timeline }
+    }
 }
 
 impl Status {

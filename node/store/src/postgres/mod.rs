@@ -21,7 +21,6 @@ mod open;
 mod pool;
 mod route;
 mod session;
-mod timeline;
 
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::audit::Frontier;
@@ -57,7 +56,6 @@ const MESSAGE_CHARS_MAX: usize = 200;
 pub(super) struct PostgresStore {
     pool: Pool,
     own: OwnLog,
-    timeline: timeline::TimelineQuery,
 }
 
 impl PostgresStore {
@@ -71,7 +69,8 @@ impl Backend for PostgresStore {
     const SKIP_LOCKED: &'static str = " FOR UPDATE SKIP LOCKED";
     const IS_SHARED: bool = true;
     const STARTED: &'static str = "(extract(epoch FROM pg_postmaster_start_time()) * 1e6)::bigint";
-    const MOMENT: &'static str = "SELECT pg_current_snapshot()::text || '@' || extract(epoch FROM pg_postmaster_start_time())";
+    const MOMENT: &'static str = "SELECT pg_current_snapshot()::text || '@' || \
+         extract(epoch FROM pg_postmaster_start_time())";
     const JOINED_LEAVES: &'static str = "string_agg(leaf, ''::bytea ORDER BY seq)";
     const ERASE_RECORDS: &'static str = "UPDATE audit_record SET personal = NULL, personal_salt = NULL \
          WHERE log = $2 AND seq IN (SELECT seq FROM audit_record WHERE log = $2 \
@@ -89,7 +88,7 @@ impl Backend for PostgresStore {
     }
 
     async fn server(&self) -> Result<ServerIdentity, StoreError> {
-        self.timeline.read(self).await
+        self.guard(async { Ok(self.connection().await?.server()) }).await
     }
 
     async fn rows<C: Columns>(

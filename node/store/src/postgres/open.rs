@@ -4,7 +4,7 @@
 use exequatur_exchange::audit::Frontier;
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
 
-use super::{Pool, PostgresStore, classify, route::Route, timeline::TimelineQuery};
+use super::{Pool, PostgresStore, classify, route::Route};
 use crate::{
     Binding, LogId, LoginFiles, OpenError, OpenMode, StoreError,
     anchors::NEWEST,
@@ -51,12 +51,18 @@ pub(crate) async fn open(
     let (epoch, started) = match access {
         OpenMode::Read => (-1, 0),
         OpenMode::Write => {
+            if connection.status.identity.server().timeline.is_none() {
+                tracing::warn!(
+                    "the database does not tell its timeline, so the node cannot notice that a \
+                     failover has lost the last records of a machine that crashed: allow \
+                     `pg_control_system` and `pg_current_wal_lsn`, or replicate synchronously"
+                );
+            }
             take_over(&mut connection, log).await.map_err(|e| failed(&location, e))?
         }
     };
     connection.close().await.map_err(|e| failed(&location, e))?;
-    let (own, timeline) = (OwnLog::new(log, epoch, started), TimelineQuery::default());
-    Ok(PostgresStore { pool: Pool::new(route), own, timeline })
+    Ok(PostgresStore { pool: Pool::new(route), own: OwnLog::new(log, epoch, started) })
 }
 
 pub(super) async fn migrate(

@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use super::{classify, route::Route, session::Session};
-use crate::{OpenMode, StoreError, backend::contain_panic};
+use crate::{OpenMode, ServerIdentity, StoreError, backend::contain_panic};
 
 /// The number of connections of a node: one writes records, the others revoke, purge and read.
 const CONNECTIONS: u32 = 4;
@@ -164,6 +164,13 @@ impl Pool {
         let mut tasks = lock(&self.tasks);
         while tasks.try_join_next().is_some() {}
         tasks.spawn_on(returning, &runtime);
+    }
+}
+
+impl PoolSession<'_> {
+    /// Returns the identity of the session's server.
+    pub(super) fn server(&self) -> ServerIdentity {
+        self.held.as_ref().map(|(session, _)| session.status.identity.server()).unwrap_or_default()
     }
 }
 
