@@ -14,6 +14,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use rustix::fs::{CWD, Mode, OFlags, RenameFlags, renameat_with};
 use zeroize::Zeroizing;
 
 use self::ownership::User;
@@ -221,6 +222,25 @@ impl Replacement {
         self.replace(bytes).map_err(|source| PrivateFileError::of(&self.path, "written", source))
     }
 
+    /// Does the same as [`Self::commit`], and keeps the old file next to the new one. The next call
+    /// overwrites that file, so a small file can be replaced on a full disk. File systems that copy
+    /// on write or cannot exchange two names still need space. Secrets must not be written this way,
+    /// because their old content stays.
+    pub fn commit_with_spare(self, bytes: &[u8]) -> Result<(), PrivateFileError> {
+        self.exchange(bytes).or_else(|_| self.commit(bytes))
+    }
+
+    fn exchange(&self, bytes: &[u8]) -> io::Result<()> {
+        let spare = self.path.with_added_extension("new");
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let mut file = File::from(rustix::fs::open(&spare, flags, Mode::RUSR | Mode::WUSR)?);
+        file.write_all(bytes)?;
+        file.set_len(bytes.len() as u64)?;
+        file.sync_all()?;
+        renameat_with(CWD, &spare, CWD, &self.path, RenameFlags::EXCHANGE)?;
+        File::open(directory(&self.path))?.sync_all()
+    }
+
     fn replace(&self, bytes: &[u8]) -> io::Result<()> {
         let unfinished = self.path.with_added_extension("new");
         match fs::remove_file(&unfinished) {
@@ -255,6 +275,19 @@ mod tests {
 
     fn write(path: &Path, bytes: &[u8]) {
         Replacement::begin(path).unwrap().commit(bytes).unwrap();
+    }
+
+    #[test]
+    fn a_file_with_a_spare_is_replaced_without_a_third_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("anchor");
+        let inodes = ["the longest", "longer", "short", "the last"].map(|text| {
+            Replacement::begin(&path).unwrap().commit_with_spare(text.as_bytes()).unwrap();
+            assert_eq!(read(&path, 1, 64).unwrap().as_slice(), text.as_bytes());
+            fs::metadata(&path).unwrap().ino()
+        });
+        assert_eq!(inodes[..2], inodes[2..]);
+        assert_eq!(fs::read(path.with_added_extension("new")).unwrap(), b"short");
     }
 
     #[test]

@@ -188,7 +188,8 @@ impl AnchorStore for FileAnchor {
     fn write(&self, anchor: &Anchor) -> Result<(), AnchorError> {
         make_parent(&self.path)
             .map_err(|source| AnchorError::Parent { path: self.path.clone(), source })?;
-        Ok(Replacement::begin(&self.path)?.commit(&anchor.seal())?)
+        // A node with a full disk must still be able to vote for another leader.
+        Ok(Replacement::begin(&self.path)?.commit_with_spare(&anchor.seal())?)
     }
 
     fn place(&self) -> String {
