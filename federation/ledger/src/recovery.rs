@@ -19,7 +19,8 @@ use crate::membership::{EpochNotice, NodeId, NodeTicket};
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum RecoveryFault {
     #[error(
-        "its ledger has not begun: create the federation again with `exequatur cluster bootstrap`"
+        "this node has no ledger: run `exequatur cluster recover` on a machine that has one. If the \
+         federation has never had a leader, start its nodes"
     )]
     NotBegun,
     #[error("the node is not a member in the ledger, so it cannot recover the federation")]

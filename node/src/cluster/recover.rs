@@ -2,16 +2,21 @@
 //! a new epoch, and all others yield to it.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
 };
 
 use clap::Args;
 use exequatur_cluster::identity::read_document;
-use exequatur_ledger::membership::{BallotFile, LogEnd, NodeId, RecoveryFacts, RecoveryRefused};
+use exequatur_ledger::{
+    IdentityKey,
+    membership::{BallotFile, LogEnd, NodeId, RecoveryFacts, RecoveryRefused},
+};
 use exequatur_policy::config::FederationSettings;
-use exequatur_server::node::{Host, Survivor, open_key_store, with_registered_nodes};
+use exequatur_server::node::{
+    Configured, Host, Survivor, open_key_store, registrations, with_registered_nodes,
+};
 use serde::Serialize;
 
 use super::{
@@ -34,11 +39,11 @@ sign a ballot that confirms this.
 1. Stop the nodes of all survivors, and run `cluster recover` at each. It changes nothing, and
    prints where the log ends.
 2. Choose the node whose log ends last: first by term, then by index, then by the higher node id.
-3. At every other survivor, run `cluster recover --yield-to NODE --last-entry TERM:INDEX`. This
-   cannot be undone: the node never takes part in the old epoch again. Copy the file `ballot` that
-   it writes to the chosen node.
+3. At every other survivor that the chosen node lists, also at one without a ledger, run `cluster
+   recover --yield-to NODE --last-entry TERM:INDEX`. This cannot be undone: the node never takes
+   part in the old epoch again. Copy the file `ballot` that it writes to the chosen node.
 4. At the chosen node, run `cluster recover --unsafe`, with `--ballot` for each ballot and
-   `--lost` for each permanently lost voter. Start that node, then all other nodes. Survivors that
+   `--lost` for each permanently lost node. Start that node, then all other nodes. Survivors that
    have yielded and nodes that did not vote follow into the new epoch as learners. If
    federation.toml lists the nodes, make voters of them with `cluster promote`. Lost nodes can only
    join as new nodes.
@@ -72,8 +77,8 @@ pub(in super::super) struct Recover {
     /// Found the next epoch at this node.
     #[arg(long = "unsafe")]
     confirmed: bool,
-    /// The ballot of another survivor. Give this option once for each ballot.
-    #[arg(long = "ballot", value_name = "FILE", requires = "confirmed")]
+    /// The ballots of other survivors.
+    #[arg(long = "ballot", value_name = "FILE", num_args = 1.., requires = "confirmed")]
     ballots: Vec<PathBuf>,
     /// A node that is lost and will never run again. Give this option once for each node.
     #[arg(long, value_name = "NODE", value_parser = node_id, requires = "confirmed")]
@@ -85,6 +90,8 @@ struct Recovery {
     node: String,
     /// Term and index of the last log entry.
     last_entry: [u64; 2],
+    /// False if the node has not received the ledger, so that it can only yield.
+    has_ledger: bool,
     /// The federation's time at that entry.
     time: u64,
     /// The nodes that must yield or be lost before this one can found the next epoch.
@@ -119,6 +126,7 @@ impl Recover {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let (configured, seams, runtime) = (self.files.load()?, system_seams(), runtime()?);
         let keys = open_key_store(&configured, &seams)?;
+        let lists_nodes = configured.compiled.federation.lists_nodes();
         // The other nodes may still run, so their addresses are needed.
         let configured = runtime.block_on(with_registered_nodes(configured, keys.as_ref()))?;
         let host = Host::new(seams);
@@ -127,10 +135,14 @@ impl Recover {
         // `federation.toml` may list voters that replaced others after this node's last contact
         // with them.
         let listed: Vec<NodeId> = federation.voters().into_keys().collect();
-        let others = survivor.facts(&listed, &BTreeSet::new()).others();
-        let mut reached = reached(others.into_keys(), federation);
+        let registered =
+            if lists_nodes { BTreeMap::new() } else { runtime.block_on(machines(&configured))? };
+        let others = survivor.facts(&listed, &registered, &BTreeSet::new()).others();
+        let answering = reached(others.into_keys(), federation);
+        // A machine that replaces a lost one often has its address.
+        let mut reached = &answering - &runtime.block_on(survivor.displaced(&answering));
         reached.insert(survivor.node());
-        let facts = survivor.facts(&listed, &reached);
+        let facts = survivor.facts(&listed, &registered, &reached);
         if let (Some(to), Some(end)) = (self.yield_to, self.last_entry) {
             let yielding = facts.may_yield(to, end).map_err(|e| refused(&e))?;
             let ballot = survivor.yield_up(yielding)?;
@@ -144,7 +156,8 @@ impl Recover {
         if self.confirmed {
             let ballots =
                 self.ballots.iter().map(|path| ballot(path)).collect::<Result<Vec<_>, _>>()?;
-            let mandate = facts.may_found(&ballots, &self.lost).map_err(|e| refused(&e))?;
+            let mandate =
+                facts.may_found(&ballots, &self.lost).map_err(|e| self.not_founded(&e))?;
             let founded = runtime.block_on(survivor.go_on(&mandate))?;
             recovery.founded = Some(Founded {
                 genesis_sha256: founded.genesis.to_string(),
@@ -152,8 +165,37 @@ impl Recover {
                 lost: mandate.lost().iter().map(NodeId::to_string).collect(),
             });
         }
-        output.result(&recovery, |out| write_text(&recovery, out))
+        output.result(&recovery, |out| write_text(&recovery, lists_nodes, out))
     }
+
+    /// Returns the error. If only nodes are missing, it has the command that declares them lost.
+    fn not_founded(&self, error: &RecoveryRefused) -> CliError {
+        let RecoveryRefused::Missing { missing, .. } = error else { return refused(error) };
+        let command = found_command(&self.ballots, self.lost.iter().chain(missing));
+        let text =
+            format_args!("{error}\nif none of these nodes exists any more, run:\n  {command}");
+        CliError::new(Exit::Refused, text)
+    }
+}
+
+/// Returns the registered machines of a region without others, with their keys: any of them may have
+/// got a vote. Of several regions, only some machines vote, and the ledger has the voters.
+async fn machines(configured: &Configured) -> Result<BTreeMap<NodeId, IdentityKey>, CliError> {
+    let regions = configured.compiled.federation.regions.values();
+    if regions.filter(|region| region.identity.is_some()).count() > 1 {
+        return Ok(BTreeMap::new());
+    }
+    let known = registrations(configured).await?.into_iter();
+    Ok(known.map(|known| (known.node.id(), known.node.ticket.description.key)).collect())
+}
+
+/// Returns the command that founds the next epoch.
+fn found_command(ballots: &[PathBuf], lost: impl Iterator<Item = impl ToString>) -> String {
+    let ballots =
+        ballots.iter().flat_map(|path| ["--ballot".to_owned(), path.display().to_string()]);
+    let lost = lost.flat_map(|node| ["--lost".to_owned(), node.to_string()]);
+    let command = std::iter::once("exequatur cluster recover --unsafe".to_owned());
+    command.chain(ballots).chain(lost).collect::<Vec<_>>().join(" ")
 }
 
 impl Recovery {
@@ -167,6 +209,7 @@ impl Recovery {
         Self {
             node: facts.here.to_string(),
             last_entry: [term, index],
+            has_ledger: facts.has_ledger(),
             time: facts.ledger.time().seconds(),
             others: facts.others().into_keys().map(other).collect(),
             epoch: facts.id.epoch.saturating_add(1),
@@ -184,8 +227,23 @@ fn ballot(path: &Path) -> Result<BallotFile, CliError> {
     Ok(BallotFile { name: path.display().to_string(), frame })
 }
 
-fn write_text(recovery: &Recovery, out: &mut dyn io::Write) -> io::Result<()> {
+fn write_text(recovery: &Recovery, lists_nodes: bool, out: &mut dyn io::Write) -> io::Result<()> {
     let Recovery { node, last_entry: [term, index], others, epoch, founded, .. } = recovery;
+    if !recovery.has_ledger {
+        writeln!(
+            out,
+            "node {node} has not received the ledger: choose the node of another machine"
+        )?;
+        if !lists_nodes {
+            writeln!(
+                out,
+                "if no machine has it, move `cluster.directory` and `cluster.anchor` away on all, run \
+                 `exequatur init --others-lost` and `exequatur run` on one, and then `exequatur init` \
+                 on the others"
+            )?;
+        }
+        return writeln!(out, "nothing was changed");
+    }
     writeln!(out, "node {node} has the log up to entry {index} of term {term}")?;
     for Other { node, region, reached } in others {
         match region {
@@ -198,14 +256,15 @@ fn write_text(recovery: &Recovery, out: &mut dyn io::Write) -> io::Result<()> {
         writeln!(out, "nothing was changed")?;
         writeln!(
             out,
-            "if you choose this node to found epoch {epoch}, stop every other survivor and run there:"
+            "choose the node whose log ends last: by term, then entry, then the higher id"
         )?;
-        writeln!(out, "  exequatur cluster recover --yield-to {node} --last-entry {term}:{index}")?;
         writeln!(
             out,
-            "then run here, with the ballot of each survivor and the id of each lost node:"
+            "if this node founds epoch {epoch}, stop each of the nodes above that still exists, and run there:"
         )?;
-        return writeln!(out, "  exequatur cluster recover --unsafe --ballot FILE --lost NODE");
+        writeln!(out, "  exequatur cluster recover --yield-to {node} --last-entry {term}:{index}")?;
+        writeln!(out, "if none of them exists any more, run here:")?;
+        return writeln!(out, "  {}", found_command(&[], others.iter().map(|other| &other.node)));
     };
     writeln!(out, "founded epoch {epoch}, genesis {genesis_sha256}")?;
     writeln!(out, "the directory of the previous epoch is kept: {}", directory_before.display())?;
@@ -217,6 +276,13 @@ fn write_text(recovery: &Recovery, out: &mut dyn io::Write) -> io::Result<()> {
         )?;
     }
     writeln!(out, "start this node, then all others: they follow into the new epoch as learners")?;
+    if !lists_nodes {
+        writeln!(out, "the leader gives them votes by itself")?;
+        return writeln!(
+            out,
+            "a machine that replaces a lost one needs only `exequatur init` and `exequatur run`"
+        );
+    }
     writeln!(out, "make voters of them with `exequatur cluster promote`")?;
     writeln!(out, "only a lost node must join as a new node:")?;
     writeln!(out, "  exequatur init, cluster invite, cluster join, run, cluster promote")
@@ -228,7 +294,15 @@ fn write_yielded(yielded: &Yielded, out: &mut dyn io::Write) -> io::Result<()> {
         out,
         "node {node} has yielded to node {yielded_to}, and never takes part in this epoch again"
     )?;
-    writeln!(out, "copy {} to node {yielded_to}, and run there:", ballot.display())?;
-    writeln!(out, "  exequatur cluster recover --unsafe --ballot FILE")?;
-    writeln!(out, "then start both nodes: this one follows into the new epoch as a learner")
+    writeln!(
+        out,
+        "copy {} to the machine of node {yielded_to} as {node}.ballot",
+        ballot.display()
+    )?;
+    writeln!(
+        out,
+        "when all other survivors have yielded, run there, in the folder with the copies:"
+    )?;
+    writeln!(out, "  exequatur cluster recover --unsafe --ballot *.ballot")?;
+    writeln!(out, "then start all nodes: this one follows into the new epoch as a learner")
 }

@@ -175,12 +175,15 @@ impl Survivors {
         let configured = region.configured()?;
         let survivor = match Survivor::open(machine, &configured) {
             Ok(survivor) => survivor,
-            // The node has followed into the next epoch, and has no ledger yet.
             Err(error) => {
                 refused("recovery", &error);
                 return Ok(true);
             }
         };
+        if survivor.ledger().id().is_none() {
+            // The node has followed into the next epoch, and has no ledger yet.
+            return Ok(true);
+        }
         if survivor.ledger().id().is_some_and(|id| id.epoch > 0) {
             lock(&self.founded).insert(survivor.ledger().genesis());
             return Ok(true);
@@ -190,7 +193,8 @@ impl Survivors {
         let own = survivor.node();
         let reached: BTreeSet<NodeId> =
             running.values().map(|node| node.own().node).chain([own]).collect();
-        let facts = survivor.facts(&listed, &reached);
+        let registered = BTreeMap::new();
+        let facts = survivor.facts(&listed, &registered, &reached);
         let other = {
             let mut ends = lock(&self.ends);
             ends.insert(own, facts.end());

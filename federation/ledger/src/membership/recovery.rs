@@ -51,6 +51,9 @@ pub struct RecoveryFacts<'a> {
     pub membership: &'a Membership,
     /// The voters of `federation.toml`, which may have joined after that entry.
     pub listed: &'a [NodeId],
+    /// The machines in the region's database, with their keys. They may have got votes after that
+    /// entry, or may never have received the ledger.
+    pub registered: &'a BTreeMap<NodeId, IdentityKey>,
     /// The nodes that answer on their addresses, and the survivor itself.
     pub reached: &'a BTreeSet<NodeId>,
     /// The ballot that the survivor has given, if any.
@@ -109,11 +112,16 @@ pub enum RecoveryRefused {
          resumes without loss. Nothing was changed"
     )]
     MajorityWith { to: NodeId },
+    #[error(
+        "this node has not received the ledger, so it cannot found the next epoch: run `exequatur cluster \
+         recover` on the other machines, and choose one of them. Nothing was changed"
+    )]
+    NoLedger,
     #[error("`--yield-to` names this node itself: run the command at every other survivor")]
     ToItself,
     #[error(
-        "`--yield-to` names node {to}, which is neither a member in this node's ledger nor a voter of \
-         federation.toml"
+        "`--yield-to` names node {to}, which is neither a member in this node's ledger, nor a machine of its \
+         region, nor a voter of federation.toml"
     )]
     UnknownCandidate { to: NodeId },
     #[error(
@@ -200,17 +208,27 @@ impl RecoveryFacts<'_> {
     /// Returns the nodes that must yield or be declared lost before this node founds the next
     /// epoch, with their keys if this node knows them.
     ///
-    /// These are the other voters. A node that is not a voter also needs every other member,
+    /// These are the other voters and registered machines. A node that is not a voter also needs every other member,
     /// because another member that is not a voter could otherwise found an epoch as well.
     #[must_use]
     pub fn others(&self) -> BTreeMap<NodeId, Option<IdentityKey>> {
         let mut nodes = self.voters();
+        nodes.extend(self.registered.keys().filter(|node| !self.ledger.is_tombstone(**node)));
         if !voting(self.membership).contains(&self.here) {
             nodes.extend(self.ledger.members().map(|(node, _)| node));
         }
         nodes.remove(&self.here);
-        let key = |node| self.ledger.member(node).map(|member| member.key);
+        let key = |node| {
+            let member = self.ledger.member(node).map(|member| member.key);
+            member.or_else(|| self.registered.get(&node).copied())
+        };
         nodes.into_iter().map(|node| (node, key(node))).collect()
+    }
+
+    /// Returns whether this node has received the ledger up to its own admission.
+    #[must_use]
+    pub fn has_ledger(&self) -> bool {
+        self.ledger.member(self.here).is_some()
     }
 
     /// Returns the end of this node's log.
@@ -229,6 +247,9 @@ impl RecoveryFacts<'_> {
         lost: &[NodeId],
     ) -> Result<Mandate, RecoveryRefused> {
         self.is_needed()?;
+        if !self.has_ledger() {
+            return Err(RecoveryRefused::NoLedger);
+        }
         let others = self.others();
         let lost = self.lost(&others, lost)?;
         let mut counted = BTreeMap::new();
@@ -263,7 +284,7 @@ impl RecoveryFacts<'_> {
         if to == self.here {
             return Err(RecoveryRefused::ToItself);
         }
-        if self.ledger.member(to).is_none() && !self.voters().contains(&to) {
+        if self.ledger.member(to).is_none() && !self.others().contains_key(&to) {
             return Err(RecoveryRefused::UnknownCandidate { to });
         }
         self.is_needed()?;

@@ -1,11 +1,11 @@
 //! Tests which survivor may found the next epoch: only one, after every other voter has yielded or
 //! is lost.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::fixed::{Fixed, List};
 use exequatur_ledger::{
-    EnvelopeError, LedgerId, LogId, Member, Membership,
+    EnvelopeError, IdentityKey, Ledger, LedgerId, LogId, Member, Membership,
     membership::{
         Ballot, BallotFault, BallotFile, HasYielded, LogEnd, Mandate, NodeId, RecoveryFacts,
         RecoveryRefused, Yielding,
@@ -64,6 +64,7 @@ struct Survivor {
     membership: Membership,
     here: NodeId,
     listed: Vec<NodeId>,
+    registered: BTreeMap<NodeId, IdentityKey>,
     reached: BTreeSet<NodeId>,
     given: Option<Ballot>,
 }
@@ -75,6 +76,7 @@ impl Survivor {
             membership: membership(),
             here,
             listed: (1..=REGIONS).map(voter).collect(),
+            registered: BTreeMap::new(),
             reached: BTreeSet::from([here]),
             given: None,
         }
@@ -88,6 +90,7 @@ impl Survivor {
             last: last(9, 300, voter(5)),
             membership: &self.membership,
             listed: &self.listed,
+            registered: &self.registered,
             reached: &self.reached,
             given: self.given.as_ref(),
         }
@@ -218,6 +221,37 @@ fn a_voter_that_joined_later_is_asked_too_and_knows_more() {
     let found = survivor.found(&ballots, &[voter(4), voter(5)]);
     assert_eq!(found, Err(refused(BallotFault::UnknownKey { node: later.node })));
     survivor.found(&ballots[..2], &[voter(4), voter(5), later.node]).unwrap();
+}
+
+#[test]
+fn machines_without_the_ledger_are_no_majority_and_yield_like_others() {
+    let mut survivor = Survivor::new(voter(2));
+    let empty = [0, 1, 2, 3, 4].map(|place| super::world::ticket(6, place).description);
+    survivor.registered = empty.iter().map(|machine| (machine.node, machine.key)).collect();
+    survivor.reached.extend(survivor.registered.keys());
+    survivor.facts().is_needed().unwrap();
+    survivor.reached = [voter(2)].into();
+    survivor.registered.retain(|node, _| *node == empty[0].node);
+
+    let (here, ledger) = (empty[0].node, Ledger::new(Fixed([0; 32])));
+    let reached = [here].into();
+    let facts = RecoveryFacts {
+        here,
+        ledger: &ledger,
+        last: last(0, 0, here),
+        reached: &reached,
+        ..survivor.facts()
+    };
+    assert_eq!(facts.may_found(&[], &[]), Err(RecoveryRefused::NoLedger));
+    let yielding = facts.may_yield(voter(2), end(9, 300)).unwrap();
+
+    let lost = [1, 3, 4, 5].map(voter);
+    let missing =
+        RecoveryRefused::Missing { here: voter(2), own: end(9, 300), missing: vec![here] };
+    assert_eq!(survivor.found(&[], &lost), Err(missing));
+    let forged = survivor.found(&[signed(yielding, "node 1 of region 6")], &lost);
+    assert_eq!(forged, Err(refused(BallotFault::Signature { node: here })));
+    survivor.found(&[signed(yielding, "node 0 of region 6")], &lost).unwrap();
 }
 
 #[test]

@@ -6,7 +6,10 @@ use std::io;
 
 use exequatur_core::fixed::Fixed;
 use exequatur_ledger::membership::{Certified, NodeId};
+use rustls::{CertificateError, OtherError};
 use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::PeerNameError;
 
 /// A stream of bytes between two nodes.
 pub trait PeerIo: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
@@ -88,4 +91,19 @@ pub enum PeerConnectError {
     Io { node: NodeId, address: String, source: io::Error },
     #[error("the TLS client for node {node} cannot be configured")]
     Tls { node: NodeId, source: rustls::Error },
+}
+
+impl PeerConnectError {
+    /// Returns true if the address leads to another node of the federation than the expected one.
+    #[must_use]
+    pub fn is_other_node(&self) -> bool {
+        let Self::Io { source, .. } = self else { return false };
+        let tls = source.get_ref().and_then(|error| error.downcast_ref());
+        let Some(rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(error)))) =
+            tls
+        else {
+            return false;
+        };
+        matches!(error.downcast_ref(), Some(PeerNameError::Other { .. }))
+    }
 }

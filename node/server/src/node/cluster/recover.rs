@@ -2,7 +2,12 @@
 //! next epoch with its own data, or yields to another survivor. The ledger defines what the new
 //! epoch takes over.
 
-use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::PathBuf,
+    sync::Arc,
+};
 
 use exequatur_cluster::{
     consensus::{FaultSignal, LogStore, OpenLogError, Opened, Snapshots},
@@ -10,23 +15,26 @@ use exequatur_cluster::{
         AnchorChange, ClusterDirectory, DirectoryError, DirectoryFacts, EpochDocument,
         FoundingError, LedgerSignError, NodeKey, make_ticket, sign_command, sign_for_ledger,
     },
+    peer::{RegisteredNodes, limits::PeerLimits, transport::PeerConnector as _},
 };
 use exequatur_core::fixed::{Digest, Fixed, List, TooMany};
 use exequatur_keystore::Signer;
 use exequatur_ledger::{
-    Command, Header, Ledger, LedgerId, LogId, LogState, Member, Membership as Voters,
+    Command, Header, IdentityKey, Ledger, LedgerId, LogId, LogState, Member, Membership as Voters,
     RecoveryFault, SnapshotHead,
     membership::{
         Ballot, EpochNotice, EpochStart, Mandate, NodeDescription, NodeId, RecoveryFacts, Yielding,
         thumbprint,
     },
 };
+use exequatur_platform::{clock::within, telemetry::metrics::Metrics};
 use exequatur_verify::jose::sha256;
+use futures_util::future::join_all;
 
 use super::{
     ClusterError,
     anchor::Remembering,
-    start::{facts, log_parts, open_state},
+    start::{credential_files, facts, log_parts, open_state, peer_directory},
 };
 use crate::node::{
     Configured, IdentityError, Machine, Membership, OpenIdentity, identity::open_identity_with,
@@ -120,8 +128,9 @@ impl<'c, M: Machine> Survivor<'c, M> {
         remembering.examine(&facts).map_err(ClusterError::Refused)?;
         let (_, state) = open_state(machine, data, &store, pin.genesis, &fault)?;
         let (head, ledger) = state.to_the_end().map_err(ClusterError::Machine)?;
-        let id = ledger.id().ok_or(RecoveryFault::NotBegun)?;
-        let last = head.last.ok_or(RecoveryFault::NotBegun)?;
+        // A machine that began after the loss of the quorum has no ledger. It can only yield.
+        let id = ledger.id().unwrap_or(pin.ledger);
+        let last = head.last.unwrap_or(LogId { term: 0, leader: facts.node, index: 0 });
         let given = directory.ballot()?;
         let key = node.key;
         Ok(Self {
@@ -154,12 +163,29 @@ impl<'c, M: Machine> Survivor<'c, M> {
         &self.ledger
     }
 
+    /// Returns those of the nodes at whose address another node shows its certificate. Nothing is
+    /// sent to it. A node whose address cannot be checked is not returned.
+    pub async fn displaced(&self, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let federation = &self.configured.compiled.federation;
+        let files = credential_files(self.configured, federation, self.node(), &self.signer);
+        let Some(files) = files else { return BTreeSet::new() };
+        let directory = peer_directory(federation, &RegisteredNodes::default());
+        let links = self.machine.peers(directory, files, Arc::new(Metrics::new())).await;
+        let Ok(links) = &links else { return BTreeSet::new() };
+        let asked = nodes.iter().map(async |node| {
+            let connected = within(PeerLimits::default().handshake, links.connector.connect(*node));
+            connected.await.ok()?.err()?.is_other_node().then_some(*node)
+        });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
     /// Returns the facts that decide if the node founds the next epoch or yields: its ledger, the
-    /// voters in `federation.toml`, and the nodes that can be reached.
+    /// voters in `federation.toml`, the registered machines, and the nodes that can be reached.
     #[must_use]
     pub const fn facts<'s>(
         &'s self,
         listed: &'s [NodeId],
+        registered: &'s BTreeMap<NodeId, IdentityKey>,
         reached: &'s BTreeSet<NodeId>,
     ) -> RecoveryFacts<'s> {
         RecoveryFacts {
@@ -169,6 +195,7 @@ impl<'c, M: Machine> Survivor<'c, M> {
             last: self.last,
             membership: &self.head.membership,
             listed,
+            registered,
             reached,
             given: self.given.as_ref(),
         }
