@@ -50,6 +50,7 @@ mod cluster {
         mod paused;
         mod policy;
         mod recover;
+        mod replaced;
         mod residency;
         mod rolling;
         mod rules;

@@ -257,6 +257,37 @@ pub mod control_request {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckVoterResponse {
+    /// Why it could not, for the operator.
+    #[prost(string, optional, tag = "1")]
+    pub problem: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CheckMembersResponse {
+    /// Empty if the receiver does not lead.
+    #[prost(message, repeated, tag = "1")]
+    pub members: ::prost::alloc::vec::Vec<MemberCheck>,
+    /// A change of the voters has begun, and is not committed.
+    #[prost(bool, tag = "2")]
+    pub is_changing: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemberCheck {
+    #[prost(fixed64, tag = "1")]
+    pub node: u64,
+    #[prost(bool, tag = "2")]
+    pub votes: bool,
+    /// It votes when the leader has made the changes that are due.
+    #[prost(bool, tag = "3")]
+    pub is_chosen: bool,
+    /// It has not answered the leader for seconds.
+    #[prost(bool, tag = "4")]
+    pub is_silent: bool,
+    /// Why it does not follow, for the operator.
+    #[prost(string, optional, tag = "5")]
+    pub problem: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeVoters {
     #[prost(fixed64, repeated, tag = "1")]
     pub promote: ::prost::alloc::vec::Vec<u64>,
@@ -705,6 +736,56 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("exequatur.peer.v1.Peer", "Control"));
             self.inner.unary(req, path, codec).await
         }
+        /// The leader asks a voter whether it follows, and could lead.
+        pub async fn check_voter(
+            &mut self,
+            request: impl tonic::IntoRequest<super::Empty>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckVoterResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/exequatur.peer.v1.Peer/CheckVoter",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("exequatur.peer.v1.Peer", "CheckVoter"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Asks the leader to check its voters now.
+        pub async fn check_members(
+            &mut self,
+            request: impl tonic::IntoRequest<super::Empty>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckMembersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/exequatur.peer.v1.Peer/CheckMembers",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("exequatur.peer.v1.Peer", "CheckMembers"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Asks the leader how far the ledger goes; it asks a quorum whether it still leads.
         pub async fn probe(
             &mut self,
@@ -849,6 +930,22 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::ControlRequest>,
         ) -> std::result::Result<tonic::Response<super::ControlResponse>, tonic::Status>;
+        /// The leader asks a voter whether it follows, and could lead.
+        async fn check_voter(
+            &self,
+            request: tonic::Request<super::Empty>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckVoterResponse>,
+            tonic::Status,
+        >;
+        /// Asks the leader to check its voters now.
+        async fn check_members(
+            &self,
+            request: tonic::Request<super::Empty>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckMembersResponse>,
+            tonic::Status,
+        >;
         /// Asks the leader how far the ledger goes; it asks a quorum whether it still leads.
         async fn probe(
             &self,
@@ -1278,6 +1375,92 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ControlSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/exequatur.peer.v1.Peer/CheckVoter" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckVoterSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::UnaryService<super::Empty>
+                    for CheckVoterSvc<T> {
+                        type Response = super::CheckVoterResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::Empty>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::check_voter(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckVoterSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/exequatur.peer.v1.Peer/CheckMembers" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckMembersSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::UnaryService<super::Empty>
+                    for CheckMembersSvc<T> {
+                        type Response = super::CheckMembersResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::Empty>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::check_members(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckMembersSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -293,6 +293,12 @@ pub struct Effect {
     #[prost(bool, tag = "5")]
     pub is_home: bool,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StatusRequest {
+    /// The leader checks the voters first, which may take seconds.
+    #[prost(bool, tag = "1")]
+    pub check_voters: bool,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StatusReply {
     #[prost(string, tag = "1")]
@@ -355,6 +361,8 @@ pub struct StatusReply {
     /// The tables of the ledger that have a limit.
     #[prost(message, repeated, tag = "26")]
     pub tables: ::prost::alloc::vec::Vec<TableStatus>,
+    #[prost(enumeration = "VoterCheck", tag = "27")]
+    pub voter_check: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TableStatus {
@@ -613,6 +621,38 @@ impl NodeState {
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
+pub enum VoterCheck {
+    /// No leader was asked, or it did not answer.
+    Unspecified = 0,
+    /// A change of the voters is due or in progress.
+    Changing = 1,
+    /// Every voter without a problem has answered, and has caught up.
+    Done = 2,
+}
+impl VoterCheck {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "VOTER_CHECK_UNSPECIFIED",
+            Self::Changing => "VOTER_CHECK_CHANGING",
+            Self::Done => "VOTER_CHECK_DONE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "VOTER_CHECK_UNSPECIFIED" => Some(Self::Unspecified),
+            "VOTER_CHECK_CHANGING" => Some(Self::Changing),
+            "VOTER_CHECK_DONE" => Some(Self::Done),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
 pub enum StandIn {
     /// Nothing.
     Unspecified = 0,
@@ -849,7 +889,7 @@ pub mod admin_client {
         /// The federation as this node sees it.
         pub async fn status(
             &mut self,
-            request: impl tonic::IntoRequest<super::Empty>,
+            request: impl tonic::IntoRequest<super::StatusRequest>,
         ) -> std::result::Result<tonic::Response<super::StatusReply>, tonic::Status> {
             self.inner
                 .ready()
@@ -996,7 +1036,7 @@ pub mod admin_server {
         /// The federation as this node sees it.
         async fn status(
             &self,
-            request: tonic::Request<super::Empty>,
+            request: tonic::Request<super::StatusRequest>,
         ) -> std::result::Result<tonic::Response<super::StatusReply>, tonic::Status>;
         /// Carries out an action.
         async fn act(
@@ -1103,7 +1143,7 @@ pub mod admin_server {
                 "/exequatur.admin.v1.Admin/Status" => {
                     #[allow(non_camel_case_types)]
                     struct StatusSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::Empty>
+                    impl<T: Admin> tonic::server::UnaryService<super::StatusRequest>
                     for StatusSvc<T> {
                         type Response = super::StatusReply;
                         type Future = BoxFuture<
@@ -1112,7 +1152,7 @@ pub mod admin_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::Empty>,
+                            request: tonic::Request<super::StatusRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {

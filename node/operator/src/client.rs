@@ -71,7 +71,16 @@ impl AdminClient {
 
     /// Returns the status of the federation from the node's point of view.
     pub async fn status(&mut self) -> Result<ClusterStatus, CallError> {
-        let reply = answer(self.0.status(wire::Empty {}).await)?;
+        self.read_status(false).await
+    }
+
+    /// Returns the status after the leader has checked the voters, which may take seconds.
+    pub async fn checked_status(&mut self) -> Result<ClusterStatus, CallError> {
+        self.read_status(true).await
+    }
+
+    async fn read_status(&mut self, check_voters: bool) -> Result<ClusterStatus, CallError> {
+        let reply = answer(self.0.status(wire::StatusRequest { check_voters }).await)?;
         let not_understood =
             |error: convert::BadReply| CallError::NotUnderstood { message: error.to_string() };
         convert::status(reply).map_err(not_understood)

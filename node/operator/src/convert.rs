@@ -2,7 +2,7 @@
 
 use exequatur_cluster::consensus::control::{
     AuditLogStatus, ClusterStatus, DrillStatus, KeyStatus, NodeState, NodeStatus, RegionStatus,
-    StandInStatus, TableStatus, ViewState, ViewStatus,
+    StandInStatus, TableStatus, ViewState, ViewStatus, VoterCheck,
 };
 use exequatur_core::{
     fixed::{Digest, Fixed},
@@ -50,6 +50,11 @@ pub(super) fn reply(status: ClusterStatus) -> wire::StatusReply {
         drill: status.drill.map(drill_status),
         nodes: status.nodes.into_iter().map(node).collect(),
         survives_any_region: status.survives_any_region,
+        voter_check: match status.voter_check {
+            VoterCheck::NotDone => wire::VoterCheck::Unspecified.into(),
+            VoterCheck::Changing => wire::VoterCheck::Changing.into(),
+            VoterCheck::Done => wire::VoterCheck::Done.into(),
+        },
         view: status.view.map(view),
         warnings: status.warnings,
     }
@@ -59,6 +64,11 @@ pub(super) fn reply(status: ClusterStatus) -> wire::StatusReply {
 pub(super) fn status(reply: wire::StatusReply) -> Result<ClusterStatus, BadReply> {
     Ok(ClusterStatus {
         state: state(reply.state())?,
+        voter_check: match reply.voter_check() {
+            wire::VoterCheck::Unspecified => VoterCheck::NotDone,
+            wire::VoterCheck::Changing => VoterCheck::Changing,
+            wire::VoterCheck::Done => VoterCheck::Done,
+        },
         cluster: reply.cluster,
         epoch: reply.epoch,
         node: node_id("node", reply.node)?,

@@ -206,13 +206,15 @@ impl AdminService {
 impl wire::admin_server::Admin for AdminService {
     async fn status(
         &self,
-        request: Request<wire::Empty>,
+        request: Request<wire::StatusRequest>,
     ) -> Result<Response<wire::StatusReply>, Status> {
         let operator = self.operator(request.extensions())?;
         if !operator.role().may(Action::Status) {
             return Err(Unmet::new(Cause::NotPermitted, "this role may not read the status").into());
         }
-        Ok(Response::new(convert::reply(self.0.cluster.status())))
+        let (cluster, checks) = (&self.0.cluster, request.get_ref().check_voters);
+        let status = if checks { cluster.checked_status().await } else { cluster.status() };
+        Ok(Response::new(convert::reply(status)))
     }
 
     async fn act(

@@ -10,7 +10,7 @@ spec:
   replicas: 1
   # After all of several pods were stopped, none is ready until most of them run. So they must start at the same time.
   podManagementPolicy: Parallel
-  # In a rolling update, a new pod follows the leader before the next one is replaced.
+  # A pod is ready only when it has caught up and has its vote. A rolling update then waits a little longer.
   minReadySeconds: 10
   selector:
     matchLabels: { app.kubernetes.io/name: exequatur }

@@ -52,6 +52,9 @@ pub const SNAPSHOTS_OFTEN: &str = "snapshots-often";
 /// When set to `return`, every used refresh token counts as used long ago.
 pub const USED_LONG_AGO: &str = "used-long-ago";
 
+/// When set to `return`, a silent learner is removed after seconds, and not after a day.
+pub const ABSENCE_IS_SHORT: &str = "absence-is-short";
+
 /// When set to `return`, a key in memory signs at once, even if other regions do not know it yet.
 pub const DELEGATED_AT_ONCE: &str = "delegated-at-once";
 
@@ -154,7 +157,8 @@ mod tests {
         let mut found = BTreeMap::new();
         find(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), &mut found);
         let listed = STEPS.iter().copied().chain(MUTANTS.iter().map(|(name, _)| *name));
-        let settings = [DELEGATED_AT_ONCE, LEADER_LIES, SNAPSHOTS_OFTEN, USED_LONG_AGO];
+        let settings =
+            [ABSENCE_IS_SHORT, DELEGATED_AT_ONCE, LEADER_LIES, SNAPSHOTS_OFTEN, USED_LONG_AGO];
         let mut listed: Vec<&str> = listed.chain(settings).collect();
         listed.extend([DATABASE_SESSION, DATABASE_STATEMENT]);
         listed.sort_unstable();

@@ -1,7 +1,7 @@
 //! The degraded conditions of a federation, for which `cluster status` exits with code 4.
 
 use exequatur_cluster::consensus::control::{
-    ClusterStatus, NodeState, Stage, StandInStatus, ViewState,
+    ClusterStatus, NodeState, Stage, StandInStatus, ViewState, VoterCheck,
 };
 use exequatur_core::time::UnixTime;
 use serde::Serialize;
@@ -20,8 +20,12 @@ pub(super) enum Condition {
     ReducedSurvival,
     /// One of two regions does not report its time, so replicated time stands still.
     SilentRegion,
-    /// The leader does not receive responses from every voter.
-    SilentVoter,
+    /// The leader did not check the voters.
+    Unchecked,
+    /// A change of the voters is due or in progress.
+    VotersChange,
+    /// A voter does not answer the leader, is behind, is drained, or has a full disk.
+    VoterProblem,
     /// The node's data is old.
     Stale,
     /// The node's revocation data is too old.
@@ -43,10 +47,14 @@ impl Condition {
             if of_two && !leaderless && !stale_view { Self::SilentRegion } else { Self::Stale };
         let unready = [Some(StandInStatus::Outdated), Some(StandInStatus::Unready)];
         let stand_in = status.regions.iter().any(|region| unready.contains(&region.stand_in));
+        let check = (!leaderless).then_some(status.voter_check);
+        let has_problem = status.nodes.iter().any(|node| node.voter && node.problem.is_some());
         let found = [
             leaderless.then_some(Self::NoLeader),
             status.stage().is_none().then_some(Self::ReducedSurvival),
-            (status.silent_voters() > 0).then_some(Self::SilentVoter),
+            (check == Some(VoterCheck::NotDone)).then_some(Self::Unchecked),
+            (check == Some(VoterCheck::Changing)).then_some(Self::VotersChange),
+            has_problem.then_some(Self::VoterProblem),
             stale.then_some(cause),
             stale_view.then_some(Self::StaleView),
             stand_in.then_some(Self::StandIn),
@@ -64,7 +72,16 @@ impl Condition {
                  nothing is purged: start its node or correct its clock, or, if it is lost, run \
                  `exequatur cluster set-region REGION evacuated`"
             }
-            Self::SilentVoter => "the leader does not hear every voter: see SEEN",
+            Self::Unchecked => {
+                "the leader has not answered, so the voters were not checked: try again"
+            }
+            Self::VotersChange => {
+                "the leader is changing the voters: stop no machine until it is done"
+            }
+            Self::VoterProblem => {
+                "a voter does not follow, or could not lead: stop no other machine until it is repaired \
+                 or replaced"
+            }
             Self::Stale => {
                 "the newest time in the ledger is over 2 minutes old: the node receives nothing new, or \
                  a clock is wrong"
@@ -114,6 +131,7 @@ mod tests {
             audit_logs: Vec::new(),
             nodes: (1..=3).map(|n| in_region(&n.to_string(), voter(n, Some(0)))).collect(),
             survives_any_region: true,
+            voter_check: VoterCheck::Done,
             view: None,
             warnings: Vec::new(),
         }
@@ -157,13 +175,10 @@ mod tests {
         assert_eq!(of(|s| s.state = NodeState::Shutdown, 1_000), [Condition::NoLeader]);
         let reduced = of(|s| s.survives_any_region = false, 1_000);
         assert_eq!(reduced, [Condition::ReducedSurvival]);
-        let silent = of(|s| s.nodes = vec![voter(1, None), voter(2, Some(5_001))], 1_000);
-        assert_eq!(silent, [Condition::SilentVoter]);
-        assert_eq!(of(|s| s.nodes = vec![voter(1, None), voter(2, Some(5_000))], 1_000), []);
-        let follower = |s: &mut ClusterStatus| {
-            (s.state, s.nodes) = (NodeState::Follower, vec![voter(1, None), voter(2, None)]);
-        };
-        assert_eq!(of(follower, 1_000), [], "a follower listens to the leader alone");
+        let sick = |s: &mut ClusterStatus| s.nodes[2].problem = Some(String::new());
+        assert_eq!(of(sick, 1_000), [Condition::VoterProblem]);
+        assert_eq!(of(|s| s.voter_check = VoterCheck::NotDone, 1_000), [Condition::Unchecked]);
+        assert_eq!(of(|s| s.voter_check = VoterCheck::Changing, 1_000), [Condition::VotersChange]);
         for (state, expected) in [
             (ViewState::Fresh, &[][..]),
             (ViewState::Local, &[Condition::StaleView]),
@@ -235,16 +250,17 @@ mod tests {
 
     #[test]
     fn of_five_voters_one_may_be_silent_and_another_be_lost() {
-        let survives = |voters: u64, state| {
-            let region = |number: u64| {
-                // All voters except the last one respond.
-                let seen = (number < voters).then_some(0);
-                NodeStatus { region: number.to_string(), ..voter(number, seen) }
+        let survives = |voters: u64, silent: u64, voter_check| {
+            let region = |number: u64| NodeStatus {
+                problem: (number <= silent).then(String::new),
+                ..in_region(&number.to_string(), voter(number, None))
             };
             let nodes = (1..=voters).map(region).collect();
-            ClusterStatus { nodes, state, ..well() }.survives()
+            let status = ClusterStatus { nodes, voter_check, ..well() };
+            assert_eq!(status.survives_machine(), status.survives_region());
+            status.survives_region()
         };
-        assert!(!survives(3, NodeState::Leader) && survives(5, NodeState::Leader));
-        assert!(survives(3, NodeState::Follower), "a follower cannot know");
+        assert!(!survives(3, 1, VoterCheck::Done) && survives(5, 1, VoterCheck::Done));
+        assert!(!survives(3, 0, VoterCheck::NotDone) && !survives(3, 0, VoterCheck::Changing));
     }
 }

@@ -173,7 +173,7 @@ impl Recover {
         let RecoveryRefused::Missing { missing, .. } = error else { return refused(error) };
         let command = found_command(&self.ballots, self.lost.iter().chain(missing));
         let text =
-            format_args!("{error}\nif none of these nodes exists any more, run:\n  {command}");
+            format_args!("{error}\nif all these nodes are permanently lost, run:\n  {command}");
         CliError::new(Exit::Refused, text)
     }
 }
@@ -263,7 +263,7 @@ fn write_text(recovery: &Recovery, lists_nodes: bool, out: &mut dyn io::Write) -
             "if this node founds epoch {epoch}, stop each of the nodes above that still exists, and run there:"
         )?;
         writeln!(out, "  exequatur cluster recover --yield-to {node} --last-entry {term}:{index}")?;
-        writeln!(out, "if none of them exists any more, run here:")?;
+        writeln!(out, "if all of them are permanently lost, run here:")?;
         return writeln!(out, "  {}", found_command(&[], others.iter().map(|other| &other.node)));
     };
     writeln!(out, "founded epoch {epoch}, genesis {genesis_sha256}")?;

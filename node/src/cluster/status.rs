@@ -17,10 +17,12 @@ use super::{
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Exit code 4 if there is no leader, if the node's data or its revocation data is too old, if the
-leader does not hear every voter, or if the federation survives less than it could at its size: the
-loss of any one region with three regions or more, of the other region with two, and of any other
-machine with one.
+The leader asks every voter first, so the result is the same on every machine.
+
+Exit code 4 if there is no leader, if the node's data or its revocation data is too old, if a voter
+is silent, behind, drained or has a full disk, while the voters change, or if the federation survives
+less than it could at its size: the loss of any one region with three regions or more, of the other
+region with two, and of any other machine with one.
 
 Examples:
   exequatur cluster status
@@ -33,7 +35,7 @@ pub(crate) struct Status {
 
 impl Status {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let status = self.connection.ask(async |node| node.status().await)?;
+        let status = self.connection.ask(async |node| node.checked_status().await)?;
         let now = SystemClock::start().now();
         let degraded = Condition::of(&status, now);
         let shown = shown(&status, &degraded);
@@ -69,7 +71,7 @@ fn shown(status: &ClusterStatus, degraded: &[Condition]) -> Value {
         "audit_logs": status.audit_logs.iter().map(shown_log).collect::<Value>(),
         "nodes": status.nodes.iter().map(shown_node).collect::<Value>(),
         "tables": status.tables.iter().map(shown_table).collect::<Value>(),
-        "survives_any_region": status.survives(),
+        "survives_any_region": status.survives_region(),
         // The size of the federation, which determines what it can survive. Null if its voters do
         // not achieve that.
         "stage": status.stage().map(stage_name),

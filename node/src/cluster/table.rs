@@ -6,8 +6,8 @@ use std::{
 };
 
 use exequatur_cluster::consensus::control::{
-    AuditLogStatus, ClusterStatus, NodeState, NodeStatus, Stage, StandInStatus, TableStatus,
-    ViewStatus,
+    AuditLogStatus, ClusterStatus, NodeState, NodeStatus, RECOVER_ADVICE, Stage, StandInStatus,
+    TableStatus, ViewStatus, VoterCheck,
 };
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::membership::NodeId;
@@ -65,7 +65,8 @@ pub(super) fn write(
     for NodeStatus { node, region, problem, .. } in &status.nodes {
         if let Some(problem) = problem {
             let (region, problem) = (printable(region), printable(problem));
-            writeln!(out, "node {node} ({region}) does not follow: {problem}")?;
+            let verb = if status.leader == Some(*node) { "cannot lead" } else { "does not follow" };
+            writeln!(out, "node {node} ({region}) {verb}: {problem}")?;
         }
     }
     writeln!(out)?;
@@ -93,6 +94,9 @@ pub(super) fn write(
     for condition in degraded {
         writeln!(out, "degraded: {}", condition.as_str())?;
     }
+    if status.leader.is_none() {
+        writeln!(out, "Start the voters that do not run. {RECOVER_ADVICE}")?;
+    }
     for warning in &status.warnings {
         writeln!(out, "warning: {}", printable(warning))?;
     }
@@ -105,6 +109,14 @@ fn survival(status: &ClusterStatus) -> String {
         Some(Stage::OneMachine) => {
             return "one machine: keep a backup of its database and its keys".to_owned();
         }
+        Some(Stage::OneVoter(_) | Stage::TwoRegions(_))
+            if status.voter_check != VoterCheck::Done =>
+        {
+            return format!(
+                "survives the loss of a machine without a vote: {}",
+                claim(false, status)
+            );
+        }
         Some(Stage::OneVoter(node)) => {
             return format!(
                 "node {node} decides: its loss stops revocations, and any other machine may be lost. \
@@ -115,29 +127,30 @@ fn survival(status: &ClusterStatus) -> String {
             return "two voting machines: the loss of either stops revocations".to_owned();
         }
         Some(Stage::OneRegion) => {
-            let survives = status.leader.is_some() && status.silent_voters() == 0;
+            let survives = status.survives_machine();
             return format!("survives the loss of any one machine: {}", claim(survives, status));
         }
         Some(Stage::TwoRegions(region)) => {
             let region = printable(region);
-            let machines = match status.nodes.iter().filter(|node| node.voter).count() {
-                1 => String::new(),
-                _ => format!(", and any one machine of {region}"),
+            let machines = if status.survives_machine() {
+                format!(", and any one machine of {region}")
+            } else {
+                String::new()
             };
             return format!("{region} decides: the other region may be lost{machines}");
         }
         Some(Stage::Regions) | None => {}
     }
-    format!("survives the loss of any one region: {}", claim(status.survives(), status))
+    format!("survives the loss of any one region: {}", claim(status.survives_region(), status))
 }
 
-/// Returns the answer to whether the federation survives a loss. Only the leader knows which voters
-/// respond.
+/// Returns the answer to whether the federation survives a loss.
 const fn claim(survives: bool, status: &ClusterStatus) -> &'static str {
-    match (survives, status.state) {
-        (false, _) => "NO",
-        (true, NodeState::Leader) => "yes",
-        (true, _) => "yes, if the leader hears every voter",
+    match (survives, status.leader, status.voter_check) {
+        (true, ..) => "yes",
+        (false, Some(_), VoterCheck::NotDone) => "not checked",
+        (false, Some(_), VoterCheck::Changing) => "not checked, because the voters change",
+        (false, None, _) | (false, Some(_), VoterCheck::Done) => "NO",
     }
 }
 

@@ -124,7 +124,7 @@ fn a_federation_that_has_not_begun_cannot_be_recovered() {
     federation.bootstrap().done();
     let before = fs::read(federation.path(0, "cluster/genesis")).unwrap();
     let said = federation.run(0, &recover).failed(1).to_owned();
-    assert!(said.contains("its ledger has not begun"), "{said}");
+    assert!(said.contains("this node has no ledger"), "{said}");
     assert_eq!(fs::read(federation.path(0, "cluster/genesis")).unwrap(), before);
     assert!(!federation.path(0, "cluster.before-epoch-1").exists());
 }

@@ -234,6 +234,14 @@ impl Site {
         })
     }
 
+    /// Runs a line as an operator types it in this site's directory.
+    pub(crate) fn shell(&self, line: &str) -> Said {
+        let programs = Path::new(env!("CARGO_BIN_EXE_exequatur")).parent().unwrap();
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", line]).env("PATH", programs).current_dir(&self.directory);
+        Said::of(shell.stdin(Stdio::null()).output().unwrap())
+    }
+
     /// Moves the node's directory and its anchor away, as the way out of a refusal says.
     pub(crate) fn move_away(&mut self) {
         for name in ["cluster", "anchor"] {

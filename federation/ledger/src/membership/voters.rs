@@ -34,7 +34,7 @@ pub struct KnownMachine {
     pub votes: bool,
     /// True if the machine responds and has nearly the whole log.
     pub is_ready: bool,
-    /// True if the machine has not responded for so long that another one may get its vote.
+    /// True if the machine is silent or refuses entries, so that another one may get its vote.
     pub is_lost: bool,
 }
 
@@ -153,7 +153,8 @@ pub fn check_membership(
 ///
 /// Voters that respond keep their votes, the leader before all others. A lost machine keeps its
 /// vote until another one can have it, because fewer voters would survive less. For the same
-/// reason, a region shares its votes only when machines of three regions are ready.
+/// reason, a region shares its votes only when machines of three regions are ready. The number of
+/// voters grows only if so many machines are ready.
 #[must_use]
 pub fn chosen(leader: NodeId, machines: &[KnownMachine]) -> BTreeSet<NodeId> {
     let rank = |machine: &KnownMachine| match machine {
@@ -173,7 +174,9 @@ pub fn chosen(leader: NodeId, machines: &[KnownMachine]) -> BTreeSet<NodeId> {
         chosen = able;
         chosen.retain(|machine| deciding.is_some_and(|leader| leader.region == machine.region));
     }
-    let most = chosen.len().min(CHOSEN_MAX);
+    let ready = chosen.iter().filter(|machine| machine.is_ready).count();
+    let present = machines.iter().filter(|machine| machine.votes).count();
+    let most = chosen.len().min(ready.max(present)).min(CHOSEN_MAX);
     let odd = most.saturating_sub(usize::from(most.is_multiple_of(2)));
     chosen.into_iter().take(odd).map(|machine| machine.node).collect()
 }
@@ -187,13 +190,6 @@ pub fn may_vote(
     deciding: impl IntoIterator<Item = RegionNumber>,
 ) -> bool {
     regions >= VOTER_REGIONS_MIN || deciding.into_iter().any(|known| known == region)
-}
-
-/// Returns whether a majority of this many machines always contains a majority of the voters that
-/// the leader chooses among them. With more machines, the majority may have too few voters.
-#[must_use]
-pub const fn stand_for_voters(machines: usize) -> bool {
-    machines <= CHOSEN_MAX + 1
 }
 
 /// Returns the voters of all sets.
@@ -337,6 +333,9 @@ mod tests {
             ("vvx", &[1, 2, 3]),
             ("vxvl", &[1, 2, 3]),
             ("vxvr", &[1, 3, 4]),
+            // Of four machines, one has returned under another id.
+            ("vxvrr", &[1, 3, 4]),
+            ("vvvvx", &[1, 2, 3, 4, 5]),
             // A machine was removed, or an operator has moved the vote.
             ("vv", &[1]),
             ("vvvv", &[1, 2, 3]),
@@ -363,16 +362,6 @@ mod tests {
             ("vr v", &[1]),
         ] {
             assert_eq!(chosen_of(federation), voters, "{federation}");
-        }
-    }
-
-    #[test]
-    fn a_majority_of_up_to_six_machines_has_a_majority_of_the_voters() {
-        for machines in 1..12 {
-            let voters = chosen_of(&"v".repeat(machines)).len();
-            let others = machines - voters;
-            let is_right = (machines / 2 + 1).saturating_sub(others) > voters / 2;
-            assert_eq!(stand_for_voters(machines), is_right, "{machines} machines");
         }
     }
 

@@ -1,9 +1,12 @@
 //! Chooses the voters, so that operators only start and remove machines, and admit regions.
 //! `voters::chosen` has the rule, and only the leader applies it.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
-use exequatur_ledger::membership::voters::{KnownMachine, chosen};
+use exequatur_ledger::membership::{
+    NodeId,
+    voters::{KnownMachine, chosen},
+};
 use exequatur_platform::clock::every;
 use openraft::async_runtime::{Instant as _, WatchReceiver as _};
 use tokio::time::Instant;
@@ -14,8 +17,11 @@ use super::{
 
 /// The interval at which the voters are compared with the rule.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// The silence after which another machine may get the vote. A restart takes less time.
-const LOST_AFTER: Duration = Duration::from_secs(60);
+/// The interval at which a node that has just started asks whether it gets a vote.
+const ASK_INTERVAL: Duration = Duration::from_millis(250);
+/// The shortest silence after which another machine may get the vote. A voter that was only slow or
+/// restarting loses nothing by this: it continues as a learner, and gets the next vote that is free.
+const SILENCE_MIN: Duration = Duration::from_secs(5);
 
 impl Maintenance {
     /// Keeps the voters in line with the rule. Ends at once if operators choose the voters.
@@ -32,8 +38,13 @@ impl Maintenance {
                 continue;
             }
             let voters = chosen(consensus.own.node, &consensus.machines(led.elapsed()));
+            if consensus.members.voters().is_ok_and(|present| present == voters) {
+                continue;
+            }
+            // A voter that has just ended must not count for a greater number of voters.
+            let Some(check) = consensus.check_members_here().await else { continue };
             tokio::select! {
-                arranged = consensus.members.arrange(voters) => {
+                arranged = consensus.members.arrange(check.nodes(|it| it.is_chosen)) => {
                     if let Err(error) = arranged {
                         tracing::warn!(%error, "the voters were not changed");
                     }
@@ -43,39 +54,82 @@ impl Maintenance {
             }
         }
     }
+
+    /// Ends when [`Consensus::awaits_vote`] is false.
+    pub(super) async fn await_vote(&self) {
+        let consensus = &self.consensus;
+        let (own, started) = (consensus.own.node, Instant::now());
+        let mut ask = every(ASK_INTERVAL);
+        while consensus.awaits_vote() {
+            ask.tick().await;
+            let votes = consensus.members.voters().is_ok_and(|voters| voters.contains(&own));
+            let has_place = if votes && !consensus.is_changing_voters() {
+                true
+            } else if let Some(check) = consensus.check_members().await {
+                check.members.get(&own).is_some_and(|it| it.problem.is_none() && !it.is_chosen)
+            } else {
+                // A member does not wait for a leader, which other machines would have to elect.
+                consensus.present_leader().is_none()
+                    && consensus.ledger().member(own).is_some()
+                    && started.elapsed() > consensus.timing.failover_max
+            };
+            consensus.awaits_vote.store(!has_place, Ordering::Relaxed);
+        }
+    }
 }
 
 impl Consensus {
+    /// Returns true from the start of the node until it votes, or has caught up and is not needed as a
+    /// voter. After that it is never true again, whatever happens to other machines. It is always
+    /// false if operators choose the voters.
+    #[must_use]
+    pub fn awaits_vote(&self) -> bool {
+        self.awaits_vote.load(Ordering::Relaxed)
+    }
+
     /// Returns whether the leader chooses the voters, and not an operator.
     pub(super) fn arranges_voters(&self) -> bool {
         self.map.arranges_voters && self.ledger().id().is_some()
     }
 
-    /// Returns the machines as this leader knows them. `led` is the time for which it has led: it
-    /// does not know when a machine responded to an earlier leader.
-    fn machines(&self, led: Duration) -> Vec<KnownMachine> {
+    /// Returns the machines as this leader knows them. `unheard` is the silence of those that have not
+    /// responded to it: it does not know when they responded to an earlier leader.
+    pub(super) fn machines(&self, unheard: Duration) -> Vec<KnownMachine> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let voters: Vec<RaftId> = metrics.membership_config.voter_ids().collect();
         let last = metrics.last_log_index.unwrap_or_default();
         let machine = |(id, member): (&RaftId, &RaftMember)| {
-            let region = member.0.region;
-            if id.0 == self.own.node {
-                let votes = voters.contains(id);
-                return KnownMachine { node: id.0, region, votes, is_ready: true, is_lost: false };
+            let (node, region, votes) = (id.0, member.0.region, voters.contains(id));
+            if node == self.own.node {
+                return KnownMachine { node, region, votes, is_ready: true, is_lost: false };
             }
-            let seen = metrics.heartbeat.as_ref().and_then(|all| all.get(id)).copied().flatten();
-            let silence = seen.map_or(led, |at| at.into_inner().elapsed());
             let matched = metrics.replication.as_ref().and_then(|all| all.get(id));
             let matched = matched.and_then(Option::as_ref).map(|id| id.index);
+            let takes_entries = self.followers.lag(node).is_none();
             KnownMachine {
-                node: id.0,
+                node,
                 region,
-                votes: voters.contains(id),
-                is_ready: silence <= self.timing.silence_max()
+                votes,
+                is_ready: self.silence(node, unheard) <= self.timing.silence_max()
+                    && takes_entries
                     && matched.is_some_and(|index| last.saturating_sub(index) <= LAG_MAX),
-                is_lost: silence > LOST_AFTER,
+                is_lost: self.is_silent(node, unheard) || !takes_entries,
             }
         };
         metrics.membership_config.nodes().map(machine).collect()
+    }
+
+    /// Returns whether a machine has not responded to this leader for so long that another one may
+    /// get its vote.
+    pub(super) fn is_silent(&self, node: NodeId, unheard: Duration) -> bool {
+        node != self.own.node
+            && self.silence(node, unheard) > self.timing.silence_max().max(SILENCE_MIN)
+    }
+
+    fn silence(&self, node: NodeId, unheard: Duration) -> Duration {
+        let metrics = self.raft.data_metrics();
+        let metrics = metrics.borrow_watched();
+        let seen = metrics.heartbeat.as_ref().and_then(|all| all.get(&RaftId(node)));
+        seen.copied().flatten().map_or(unheard, |at| at.into_inner().elapsed())
     }
 }

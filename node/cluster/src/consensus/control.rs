@@ -14,7 +14,7 @@ use exequatur_policy::{
     rollout::StopLimits,
 };
 
-pub use super::control_error::ControlError;
+pub use super::control_error::{ControlError, RECOVER_ADVICE};
 
 /// The maximum time since the last message of a voter that counts as reachable, in milliseconds.
 const HEARD_WITHIN_MS: u64 = 5_000;
@@ -71,10 +71,23 @@ pub struct ClusterStatus {
     /// True if a quorum remains after the loss of any one region, provided that all voters are
     /// running.
     pub survives_any_region: bool,
+    /// Whether the leader has checked the voters for this status.
+    pub voter_check: VoterCheck,
     /// The age of that node's revocation view. Consensus does not know it.
     pub view: Option<ViewStatus>,
     /// Problems that an operator should look at, as sentences.
     pub warnings: Vec<String>,
+}
+
+/// The result of the leader's check of the voters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VoterCheck {
+    /// No leader was asked, or it did not answer.
+    NotDone,
+    /// A change of the voters is due or in progress, or the reporting node does not have it yet.
+    Changing,
+    /// Every voter without a [problem](NodeStatus::problem) has answered, and has caught up.
+    Done,
 }
 
 /// The federation's knowledge of an audit log.
@@ -207,30 +220,28 @@ impl ClusterStatus {
         }
     }
 
-    /// Returns the number of voters that do not respond to this node. The result is zero unless
-    /// this node is the leader, because only the leader receives responses from all voters.
+    /// Returns true if a check has shown that a majority of the voters would remain if any one
+    /// machine were lost now.
     #[must_use]
-    pub fn silent_voters(&self) -> usize {
-        let leads = self.state == NodeState::Leader;
-        let silent = |node: &&NodeStatus| leads && node.voter && !self.hears(node);
-        self.nodes.iter().filter(silent).count()
+    pub fn survives_machine(&self) -> bool {
+        self.survives_loss(|node, lost| node.node == lost.node)
     }
 
-    /// Returns true if a majority of the voters would remain if any one region were lost now. A
-    /// leader counts only reachable voters; other nodes consider only the voters' regions.
+    /// Returns true if a check has shown that a majority of the voters would remain if any one region
+    /// were lost now.
     #[must_use]
-    pub fn survives(&self) -> bool {
-        let leads = self.state == NodeState::Leader;
+    pub fn survives_region(&self) -> bool {
+        self.survives_any_region && self.survives_loss(|node, lost| node.region == lost.region)
+    }
+
+    fn survives_loss(&self, goes_with: impl Fn(&NodeStatus, &NodeStatus) -> bool) -> bool {
         let voters = || self.nodes.iter().filter(|node| node.voter);
-        let needed = voters().count() / 2 + 1;
         let left = |lost: &NodeStatus| {
-            let there =
-                |node: &&NodeStatus| node.region != lost.region && (!leads || self.hears(node));
-            voters().filter(there).count()
+            voters().filter(|node| node.problem.is_none() && !goes_with(node, lost)).count()
         };
-        self.survives_any_region
+        self.voter_check == VoterCheck::Done
             && self.leader.is_some()
-            && voters().all(|lost| left(lost) >= needed)
+            && voters().all(|lost| left(lost) > voters().count() / 2)
     }
 
     fn hears(&self, node: &NodeStatus) -> bool {
@@ -340,7 +351,8 @@ pub struct NodeStatus {
     pub build: Option<Build>,
     /// The feature levels that the node supports.
     pub levels: Option<LevelRange>,
-    /// The reason why the node does not accept entries, if a call failed. Only the leader knows it.
+    /// The reason why the node does not follow the leader. Without a [`VoterCheck`], only the leader
+    /// knows it.
     pub problem: Option<String>,
 }
 
@@ -351,6 +363,11 @@ pub type Acting<'a, T> = Pin<Box<dyn Future<Output = Result<T, ControlError>> + 
 pub trait Cluster: Send + Sync {
     /// Returns the status that this node knows, without asking other nodes.
     fn status(&self) -> ClusterStatus;
+
+    /// Returns the status after the leader has checked the voters, which may take seconds.
+    fn checked_status(&self) -> Pin<Box<dyn Future<Output = ClusterStatus> + Send + '_>> {
+        Box::pin(std::future::ready(self.status()))
+    }
 
     /// Adds the ticket's node as a learner, and returns an invite for it.
     fn invite(&self, ticket: NodeTicket) -> Acting<'_, Invite>;

@@ -4,6 +4,10 @@ use exequatur_core::region::RegionId;
 use exequatur_ledger::{Objection, membership::NodeId};
 use exequatur_policy::drill::Obstacle;
 
+/// The step after the permanent loss of a quorum.
+pub const RECOVER_ADVICE: &str = "If most voters are permanently lost, stop the node on every machine \
+                                  that remains, and run `exequatur cluster recover` on each";
+
 /// Reasons why an operator's request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
@@ -13,7 +17,9 @@ pub enum ControlError {
         .leader.map_or_else(|| ", and knows no leader".to_owned(), |node| format!(", node {node} does"))
     )]
     NotLeader { leader: Option<NodeId> },
-    #[error("too few voters can be reached: start the missing nodes and try again")]
+    #[error(
+        "too few voters can be reached: start the missing nodes and try again. {RECOVER_ADVICE}"
+    )]
     NoQuorum,
     #[error("another change of the members is in progress: try again when it is done")]
     InProgress,
@@ -43,7 +49,9 @@ pub enum ControlError {
          the same"
     )]
     Pending,
-    #[error("the node is overloaded: try again later")]
+    #[error(
+        "the node is overloaded, or the leader's disk is full: see `exequatur cluster status`, and try again later"
+    )]
     Overloaded,
     #[error(
         "this region has not staged policy {version}: install that `federation.toml` on all nodes \

@@ -7,7 +7,7 @@ use std::{
     future::Future,
     io,
     pin::Pin,
-    sync::{Arc, OnceLock, Weak},
+    sync::{Arc, OnceLock, Weak, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -30,8 +30,9 @@ use tokio::{
 };
 
 use super::{
-    FederationMap, GossipCall, LeaderAction, LeaderContact, LogStore, Probed, Raft, RaftId,
-    ReadIndexError, Snapshots, StandInAnswer, StandInQuestion, StandsIn, VoterChange,
+    FederationMap, GossipCall, LeaderAction, LeaderContact, LogStore, MembersCheck, Probed, Raft,
+    RaftId, ReadIndexError, Snapshots, StandInAnswer, StandInQuestion, StandsIn, VoterChange,
+    check::Checking,
     control::{Acting, ControlError},
     gossip::Gossiping,
     leader::Leader,
@@ -74,6 +75,8 @@ pub struct Consensus {
     pub(super) followers: Arc<Followers>,
     pub(super) wants_snapshot: watch::Receiver<bool>,
     pub(super) draining: watch::Sender<bool>,
+    /// See [`Self::awaits_vote`].
+    pub(super) awaits_vote: AtomicBool,
     pub(super) observations: Arc<Observations>,
     pub(super) reported: Reported,
     /// Answers the questions of other regions.
@@ -89,6 +92,12 @@ pub(super) trait Elsewhere: Send + Sync {
 
     /// Requests the read index from the leader.
     fn probe(&self, leader: NodeId, state: Option<StateDigest>, limit: Duration) -> Probing<'_>;
+
+    /// Asks a voter for its problem.
+    fn check_voter(&self, node: NodeId, limit: Duration) -> Checking<'_, Option<String>>;
+
+    /// Asks the leader to check the members.
+    fn check_members(&self, leader: NodeId, limit: Duration) -> Checking<'_, MembersCheck>;
 
     /// Asks a node of another region about the users of this one.
     fn ask(&self, node: NodeId, question: StandInQuestion) -> Acting<'_, StandInAnswer>;
@@ -255,10 +264,13 @@ impl Consensus {
         node: NodeId,
         accept_reduced_survival: bool,
     ) -> Result<(), ControlError> {
+        // Without a leader, this node may lack members, and no change of the voters ends.
+        let explained =
+            |error| if self.present_leader().is_some() { error } else { ControlError::NoQuorum };
         if self.ledger().member(node).is_none() {
-            return Err(ControlError::Unknown(node));
+            return Err(explained(ControlError::Unknown(node)));
         }
-        let voters = self.members.voters()?;
+        let voters = self.members.voters().map_err(explained)?;
         let left: BTreeSet<NodeId> =
             voters.iter().copied().filter(|voter| *voter != node).collect();
         if left != voters {
@@ -338,9 +350,9 @@ impl Consensus {
         let voters = self.members.voters()?;
         let successor = match to {
             Some(node) if node == self.own.node => return Ok(()),
-            Some(node) if voters.contains(&node) => node,
+            Some(node) if voters.contains(&node) => self.able_successor([node].into()).await?,
             Some(node) => return Err(ControlError::Unknown(node)),
-            None => self.successor(&voters).ok_or(ControlError::NoQuorum)?,
+            None => self.able_successor(voters).await?,
         };
         let fatal = |error: openraft::errors::Fatal<super::TypeConfig>| {
             ControlError::Local(error.to_string())

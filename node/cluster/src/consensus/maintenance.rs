@@ -1,7 +1,7 @@
 //! Background tasks of consensus: sends heartbeats, writes the first entry, keeps the members in
 //! line with the ledger, reports the time of an idle region, triggers snapshots, and moves leadership
-//! to preferred nodes and away from nodes that no longer vote. None of these tasks waits for another
-//! one, because without a quorum some never end.
+//! to preferred nodes and away from nodes that no longer vote or whose disk is full. None of these
+//! tasks waits for another one, because without a quorum some never end.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,7 +9,7 @@ use exequatur_core::time::Ttl;
 use exequatur_ledger::{
     Batch, CLOCK_SECONDS_APART_MAX, Command, Ledger, LogId, Rejection, Tick, membership::NodeId,
 };
-use exequatur_platform::clock::next_tick;
+use exequatur_platform::clock::{every, next_tick};
 use openraft::async_runtime::WatchReceiver;
 use tokio::{
     sync::watch,
@@ -33,6 +33,8 @@ const PREFERENCE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The part of the node that reports a wrong clock.
 const CLOCK: &str = "clock";
+/// The part of the node that reports a full disk.
+const DISK: &str = "disk";
 
 /// The tasks' state.
 pub(crate) struct Maintenance {
@@ -52,7 +54,10 @@ impl Maintenance {
             self.report_time(),
             self.keep_log_short(),
             self.place_leader(),
+            self.watch_disk(),
             self.arrange_voters(),
+            self.await_vote(),
+            self.remove_absent(),
             self.gossip()
         );
     }
@@ -104,6 +109,45 @@ impl Maintenance {
                 preferred = Instant::now();
             }
             next_look(&mut applied).await;
+        }
+    }
+
+    /// Reports a full disk, and gives up leadership while it is full.
+    async fn watch_disk(&self) {
+        let consensus = &self.consensus;
+        let (mut look, mut was_full) = (every(IDLE_INTERVAL), false);
+        loop {
+            look.tick().await;
+            let shortage = consensus.log.space().shortage();
+            match (&shortage, was_full) {
+                (Some(problem), false) => tracing::error!(problem, "this node accepts no entries"),
+                (None, true) => tracing::info!("the disk of the ledger has space again"),
+                (Some(_), true) | (None, false) => {}
+            }
+            was_full = shortage.is_some();
+            consensus.report(DISK, shortage);
+            if was_full {
+                self.hand_over_without_room().await;
+            }
+        }
+    }
+
+    /// The node continues to lead unless a majority can accept entries without it. No successor
+    /// could commit its first entry, and this node can still confirm the views of the others.
+    async fn hand_over_without_room(&self) {
+        let consensus = &self.consensus;
+        let Some(check) = consensus.check_members_here().await else { return };
+        let (voters, mut able) = (check.voters(), check.able_voters());
+        able.remove(&consensus.own.node);
+        let Some(successor) = consensus.successor(&able) else { return };
+        if able.len() <= voters.len() / 2 {
+            return;
+        }
+        match consensus.hand_over_from_here(Some(successor)).await {
+            Ok(()) => tracing::warn!("the disk of this node is full: it handed over leadership"),
+            Err(error) => {
+                tracing::warn!(%error, "the disk of this node is full, but it still leads");
+            }
         }
     }
 

@@ -3,8 +3,10 @@
 //! Only this module uses openraft. `exequatur_ledger` defines the commands, their
 //! rules, and the formats on disk and between nodes.
 
+mod absence;
 mod admission;
 mod arrangement;
+mod check;
 mod contact;
 pub mod control;
 mod control_error;
@@ -41,8 +43,8 @@ mod type_config;
 pub use admission::ComeAgain;
 pub use contact::{Election, LeaderContact};
 pub use convert::{
-    ENTRIES_MAX, Forwarded, GossipAnswer, GossipCall, LeaderAction, ProbeConfirmation, Probed,
-    ServedClient, StandInAnswer, StandInQuestion,
+    ENTRIES_MAX, Forwarded, GossipAnswer, GossipCall, LeaderAction, MemberCheck, MembersCheck,
+    ProbeConfirmation, Probed, ServedClient, StandInAnswer, StandInQuestion,
 };
 pub use disk::{
     DataDirectory, DiskExecutor, DiskThread, Job, LogBytes, LogDisk, SnapshotBytes, SnapshotDisk,

@@ -53,7 +53,8 @@ impl Consensus {
                 let nodes = metrics.membership_config.nodes().count();
                 Pace::of(leads, nodes, self.contact.silence(), &self.timing)
             };
-            self.raft.runtime_config().tick(pace == Pace::Election);
+            // A node with a full disk votes, but must not lead.
+            self.raft.runtime_config().tick(pace == Pace::Election && self.log.space().has_room());
             tokio::select! {
                 biased;
                 changed = server.changed() => if changed.is_err() { return },

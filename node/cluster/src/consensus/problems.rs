@@ -39,6 +39,12 @@ impl Consensus {
         problems
     }
 
+    /// Returns a sentence if the disk has no space for entries.
+    #[must_use]
+    pub fn disk_shortage(&self) -> Option<String> {
+        self.log.space().shortage()
+    }
+
     fn filling(&self, usage: &TableUsage) -> String {
         let TableUsage { table, region, rows, limit } = usage;
         let of = region.map(|region| format!(" of {}", self.region_name(region)));

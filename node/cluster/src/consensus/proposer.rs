@@ -91,8 +91,12 @@ pub(crate) trait Submit: Send + Sync {
 /// Reasons why proposals have no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Too many proposals are waiting, on this node or at the leader.
-    #[error("too many proposals are waiting: retry in {} ms", .0.as_millis())]
+    /// Too many proposals are waiting, on this node or at the leader. Or the leader's disk is full,
+    /// and no other voter can lead.
+    #[error(
+        "the leader's disk is full, or too many proposals are waiting: retry in {} ms",
+        .0.as_millis()
+    )]
     Overloaded(Duration),
     /// No leader answered in time. The proposal may still take effect.
     #[error("no quorum of the federation answered in time; the proposal may still take effect")]

@@ -3,7 +3,7 @@
 use std::{
     future::Future,
     io,
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -19,9 +19,10 @@ use tokio::sync::watch;
 
 use super::{
     Consensus, ENTRIES_MAX, FederationMap, Forwarded, Forwarder, GossipAnswer, GossipCall,
-    LeaderAction, LeaderContact, Leads, Network, OlderThanLedger, Parts, PeerCalls, PeerService,
-    Probed, Raft, RaftId, RaftMember, ReadSnapshot, Snapshots, StandInAnswer, StandInQuestion,
-    TypeConfig,
+    LeaderAction, LeaderContact, Leads, MembersCheck, Network, OlderThanLedger, Parts, PeerCalls,
+    PeerService, Probed, Raft, RaftId, RaftMember, ReadSnapshot, Snapshots, StandInAnswer,
+    StandInQuestion, TypeConfig,
+    check::Checking,
     control::{Acting, ControlError},
     convert::from_log_id,
     gossip::Gossiping,
@@ -141,6 +142,14 @@ impl Leads for LeaderService {
         }
     }
 
+    fn check_voter(&self, from: Certified) -> Option<String> {
+        self.0.own_problem(from.node)
+    }
+
+    async fn check_members(&self) -> Option<MembersCheck> {
+        self.0.check_members_here().await
+    }
+
     async fn stand_in(
         &self,
         from: Certified,
@@ -162,6 +171,14 @@ impl<C: PeerConnector> Elsewhere for (Forwarder<C>, Duration) {
 
     fn probe(&self, leader: NodeId, state: Option<StateDigest>, limit: Duration) -> Probing<'_> {
         Box::pin(async move { self.0.probe(leader, state.as_ref(), limit).await })
+    }
+
+    fn check_voter(&self, node: NodeId, limit: Duration) -> Checking<'_, Option<String>> {
+        Box::pin(self.0.check_voter(node, limit))
+    }
+
+    fn check_members(&self, leader: NodeId, limit: Duration) -> Checking<'_, MembersCheck> {
+        Box::pin(self.0.check_members(leader, limit))
     }
 
     fn ask(&self, node: NodeId, question: StandInQuestion) -> Acting<'_, StandInAnswer> {
@@ -213,6 +230,7 @@ pub async fn start<C: PeerConnector>(parts: ConsensusParts<C>) -> Result<Running
         clock: parts.clock,
         own: parts.own,
         epoch: parts.ledger.epoch,
+        awaits_vote: AtomicBool::new(parts.map.arranges_voters),
         map: parts.map,
         timing: parts.timing,
         log: parts.log,

@@ -18,6 +18,7 @@ use super::{
     Consensus, RaftId, RaftMember, TypeConfig,
     control::{
         AuditLogStatus, ClusterStatus, KeyStatus, NodeState, NodeStatus, RegionStatus, TableStatus,
+        VoterCheck,
     },
 };
 
@@ -84,16 +85,10 @@ impl Consensus {
             audit_logs: self.audit_logs(ledger),
             keys: self.keys(ledger),
             tables: self.tables(ledger),
-            regions: ledger
-                .regions()
-                .map(|(region, row)| RegionStatus {
-                    region: self.region_name(region),
-                    serves: row.serves(),
-                    stand_in: None,
-                })
-                .collect(),
+            regions: self.region_rows(ledger),
             drill: None,
             view: None,
+            voter_check: VoterCheck::NotDone,
             survives_any_region: regions >= voters::VOTER_REGIONS_MIN
                 && faults.is_empty()
                 && applied_survives,
@@ -127,6 +122,15 @@ impl Consensus {
             }
         };
         metrics.membership_config.nodes().map(member).collect()
+    }
+
+    fn region_rows(&self, ledger: &Ledger) -> Vec<RegionStatus> {
+        let regions = ledger.regions().map(|(region, row)| RegionStatus {
+            region: self.region_name(region),
+            serves: row.serves(),
+            stand_in: None,
+        });
+        regions.collect()
     }
 
     fn tables(&self, ledger: &Ledger) -> Vec<TableStatus> {

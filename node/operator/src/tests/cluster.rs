@@ -10,7 +10,7 @@ use std::{
 use exequatur_cluster::consensus::control::{
     Acting, AuditLogStatus, Cluster, ClusterStatus, ControlError, DrillStatus, KeyStatus,
     NodeState, NodeStatus, RegionChange, RegionStatus, StandInStatus, TableStatus, ViewState,
-    ViewStatus,
+    ViewStatus, VoterCheck,
 };
 use exequatur_core::{
     fixed::{Digest, Fixed, List},
@@ -304,6 +304,7 @@ pub(super) fn status() -> ClusterStatus {
         }],
         drill: Some(DrillStatus { drill: Drill::Evacuation, left: 59, failed: 1 }),
         survives_any_region: true,
+        voter_check: VoterCheck::Done,
         view: Some(ViewStatus {
             age_ms: Some(11_000),
             state: ViewState::Local,

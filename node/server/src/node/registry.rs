@@ -5,7 +5,6 @@
 //! `federation.toml` can list the nodes instead. Then no node registers itself.
 
 use std::{
-    collections::BTreeMap,
     net::SocketAddr,
     sync::{Arc, Mutex},
     time::Duration,
@@ -24,7 +23,7 @@ use exequatur_core::{
 use exequatur_keystore::{KeyStore, Signer};
 use exequatur_ledger::{
     CLOCK_SECONDS_APART_MAX, LedgerId,
-    membership::{NodeId, RegisteredNode, Registration, voters::stand_for_voters},
+    membership::{NodeId, RegisteredNode, Registration},
 };
 use exequatur_platform::{
     clock::{Clock, every},
@@ -51,7 +50,6 @@ const ADDRESS_BYTES_MAX: usize = 259;
 /// The parts of the node that report problems.
 const FILES: &str = "region files";
 const ADDRESS: &str = "address";
-const REPLACED: &str = "replaced node";
 
 /// The reason why a node cannot register itself.
 #[derive(Debug, thiserror::Error)]
@@ -328,8 +326,6 @@ impl Registry {
             )
         });
         consensus.report(FILES, problem);
-        let ours = registrations.iter().map(|known| &known.node).filter(is_ours);
-        consensus.report(REPLACED, replaced(ours));
         self.gossip.know(registrations);
     }
 }
@@ -415,7 +411,7 @@ pub async fn registrations(configured: &Configured) -> Result<Vec<Registration>,
 }
 
 /// Adds the nodes that registered themselves to the settings, as if `federation.toml` listed them.
-/// Commands need their addresses while this node is stopped.
+/// Commands need their addresses while this node is stopped. Only the ledger has the voters.
 pub async fn with_registered_nodes(
     configured: Configured,
     keys: &dyn KeyStore,
@@ -426,33 +422,14 @@ pub async fn with_registered_nodes(
     }
     let known = registrations(&configured).await?;
     let regions = &mut configured.compiled.federation.regions;
-    // With several regions or many machines, only some machines vote, and the ledger has the
-    // voters.
-    let voter = stand_for_voters(known.len())
-        && regions.values().filter(|region| region.identity.is_some()).count() == 1;
     for Registration { node, .. } in known {
         let mut regions = regions.values_mut();
         if let Some(region) = regions.find(|region| region.number == Some(node.region())) {
             let (id, address) = (node.id(), node.address);
-            region.nodes.insert(id, FederationNode { address, voter });
+            region.nodes.insert(id, FederationNode { address, voter: false });
         }
     }
     Ok(configured)
-}
-
-/// Returns a sentence about a machine that was replaced under its address.
-fn replaced<'n>(nodes: impl Iterator<Item = &'n RegisteredNode>) -> Option<String> {
-    let mut by_address = BTreeMap::new();
-    let mut reachable = nodes.filter(|node| !node.address.is_empty());
-    reachable.find_map(|node| {
-        let other = by_address.insert(&node.address, node.id())?;
-        Some(format!(
-            "nodes {other} and {} have the same address {}: remove the one that no longer exists with \
-             `exequatur cluster remove`",
-            node.id(),
-            node.address
-        ))
-    })
 }
 
 #[cfg(test)]
@@ -487,14 +464,6 @@ mod tests {
             configuration: Fixed([0; 32]),
             registered_at: UnixTime::from_seconds(7),
         }
-    }
-
-    #[test]
-    fn a_machine_that_was_replaced_under_its_address_is_reported() {
-        let (first, second) = (node(1, "192.0.2.1:8445"), node(2, "192.0.2.2:8445"));
-        assert_eq!(replaced([&first, &second, &node(3, ""), &node(4, "")].into_iter()), None);
-        let problem = replaced([&first, &node(5, "192.0.2.1:8445")].into_iter()).unwrap();
-        assert!(problem.starts_with("nodes 0000000000000001 and 0000000000000005"), "{problem}");
     }
 
     fn number(region: u16) -> RegionNumber {

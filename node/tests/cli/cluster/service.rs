@@ -183,6 +183,7 @@ fn status() -> ClusterStatus {
         last_seen_ms: None,
         build: None,
         levels: None,
+        problem: Some("its disk is full".to_owned()),
         ..member(4, "ap-south", None)
     };
     ClusterStatus {
@@ -204,10 +205,7 @@ fn status() -> ClusterStatus {
             witnessed: 1_190,
         }],
         nodes: vec![
-            NodeStatus {
-                problem: Some("its disk is full".to_owned()),
-                ..member(3, "us-west", Some(80))
-            },
+            member(3, "us-west", Some(80)),
             member(1, "eu-central", None),
             member(2, "us-east", Some(120)),
             unknown,

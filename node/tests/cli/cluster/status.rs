@@ -1,6 +1,6 @@
 //! `cluster status`: text for people, a stable object for programs, and when it says "degraded".
 
-use exequatur_cluster::consensus::control::{NodeState, ViewState, ViewStatus};
+use exequatur_cluster::consensus::control::{NodeState, ViewState, ViewStatus, VoterCheck};
 use exequatur_core::time::UnixTime;
 use serde_json::json;
 
@@ -12,7 +12,7 @@ ap-south    0000000000000004  learner  -    -      -      -       -
 eu-central  0000000000000001  leader   0    0.1 s  0.1.0  1-1     eu-central.example:8445
 us-east     0000000000000002  voter    0    0.1 s  0.1.0  1-1     us-east.example:8445
 us-west     0000000000000003  voter    40   0.1 s  0.1.0  1-1     us-west.example:8445
-node 0000000000000003 (us-west) does not follow: its disk is full
+node 0000000000000004 (ap-south) does not follow: its disk is full
 ";
 
 #[test]
@@ -78,13 +78,13 @@ fn programs_get_stable_names() {
             "anchored_at": 1_800_000_000_u64, "root": "05".repeat(32), "witnessed": 1_190,
         }],
         "nodes": [
-            known("0000000000000003", "us-west", Some(80), Some("its disk is full")),
+            known("0000000000000003", "us-west", Some(80), None),
             known("0000000000000001", "eu-central", None, None),
             known("0000000000000002", "us-east", Some(120), None),
             {
                 "node": "0000000000000004", "region": "ap-south", "voter": false,
                 "address": null, "matched_index": null, "last_seen_ms": null, "build": null,
-                "levels": null, "problem": null,
+                "levels": null, "problem": "its disk is full",
             },
         ],
         "tables": [{ "table": "tokens", "region": "us-east", "rows": 3, "limit": 4 }],
@@ -98,22 +98,31 @@ fn programs_get_stable_names() {
 }
 
 #[test]
-fn only_the_leader_knows_whether_a_machine_may_be_lost() {
+fn a_machine_may_be_lost_only_if_that_was_checked() {
     let service = Service::local();
     let leader = service.cluster.status.lock().unwrap().leader;
-    for (state, leader, expected) in [
-        (NodeState::Leader, leader, "yes"),
-        (NodeState::Follower, leader, "yes, if the leader hears every voter"),
-        (NodeState::Follower, None, "NO"),
+    for (leader, check, problem, expected) in [
+        (leader, VoterCheck::Done, None, "yes"),
+        (leader, VoterCheck::Done, Some("its disk is full"), "NO"),
+        (leader, VoterCheck::NotDone, None, "not checked"),
+        (leader, VoterCheck::Changing, None, "not checked, because the voters change"),
+        (None, VoterCheck::NotDone, None, "NO"),
     ] {
         {
             let mut status = service.cluster.status.lock().unwrap();
             status.nodes.iter_mut().for_each(|node| node.region = "eu-central".to_owned());
-            (status.state, status.leader) = (state, leader);
+            status.nodes[0].problem = problem.map(str::to_owned);
+            (status.state, status.leader, status.voter_check) =
+                (NodeState::Follower, leader, check);
         }
-        let text = service.run(&["status"]).out;
+        let answer = service.run(&["status"]);
         let line = format!("\nsurvives the loss of any one machine: {expected}\n");
-        assert!(text.contains(&line), "{text}");
+        assert!(answer.out.contains(&line), "{}", answer.out);
+        if expected == "yes" {
+            answer.done();
+        } else {
+            answer.failed(4);
+        }
     }
 }
 

@@ -2,7 +2,8 @@
 //! one's files, and find the others in the region's database. Another region joins by an invite and
 //! a request.
 
-use super::{Lab, Plan, files::REGIONS, wait_for};
+use super::{Lab, Plan, files::REGIONS, site::Said, wait_for};
+use crate::harness::{proxy::page, wait::retry};
 
 /// What a node logs when it restarts itself with another policy.
 const NEXT_POLICY: &str = "the federation's policy has changed: restarting";
@@ -39,6 +40,46 @@ impl Lab {
         self.copy_keys(0, machine);
         self.sites[machine].init();
         machine
+    }
+
+    /// Starts the first machine and adds others, until the region has `count` and three of them vote.
+    /// `prepare` is called before each one starts.
+    pub(crate) fn grow(&mut self, url: &str, count: usize, prepare: impl Fn(&mut Self, usize)) {
+        for machine in 0..count {
+            if machine > 0 {
+                self.add_machine(url);
+            }
+            self.fix_operations_port(machine);
+            prepare(self, machine);
+            self.start(machine);
+            self.pass_gate(machine);
+        }
+        for machine in 0..count {
+            self.pass_gate(machine);
+            assert_eq!(self.status(machine).unwrap().voters.len(), 3);
+        }
+    }
+
+    /// Gives the operations listener a port that `exequatur health` knows.
+    pub(crate) fn fix_operations_port(&self, machine: usize) {
+        let operations = self.sites[machine].public().replace(":8443", ":9090");
+        self.edit(machine, |text| text.replace("127.0.0.1:0", &operations));
+    }
+
+    /// Runs the gate of "Machine by machine" in `production.md` once.
+    pub(crate) fn gate(&self, machine: usize) -> Said {
+        let page = page();
+        let line = page.lines().find_map(|line| line.strip_prefix("until sudo ")).unwrap();
+        let gate = format!("sudo {}", line.split_once("; do ").unwrap().0);
+        self.sites[machine].shell(&gate.replace("sudo -u exequatur ", ""))
+    }
+
+    /// Waits until that gate lets the next machine go.
+    pub(crate) fn pass_gate(&self, machine: usize) {
+        retry("an open gate", || {
+            let said = self.gate(machine);
+            if said.code == Some(0) { Ok(()) } else { Err(said) }
+        });
     }
 
     /// Adds a machine with the files of the first one, but without its keys. Only its addresses differ.

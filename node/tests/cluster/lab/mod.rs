@@ -70,6 +70,8 @@ pub(crate) struct Lab {
     reloads: BTreeMap<usize, usize>,
     /// What is in the environment of each node's process.
     environment: BTreeMap<usize, Vec<(String, String)>>,
+    /// The size of the file system of each node that has one of its own.
+    small_disks: BTreeMap<usize, &'static str>,
     /// How often each node was started.
     starts: BTreeMap<usize, usize>,
     /// The global issuer of the regions.
@@ -192,9 +194,6 @@ impl Lab {
     fn empty(plan: Plan, issuer: &str) -> Self {
         let directory = tempfile::Builder::new().prefix("exq").tempdir().unwrap();
         let network = plan.networks.then(|| Network::new(FOUNDERS));
-        if plan.small_disk.is_some() {
-            require_root("a file system of its own");
-        }
         Self {
             nodes: Vec::new(),
             plan,
@@ -206,6 +205,7 @@ impl Lab {
             history: History::default(),
             reloads: BTreeMap::new(),
             environment: BTreeMap::new(),
+            small_disks: plan.small_disk.into_iter().collect(),
             starts: BTreeMap::new(),
             issuer: issuer.to_owned(),
             directory,
@@ -325,9 +325,8 @@ impl Lab {
     fn run_command(&self, node: usize) -> Command {
         let site = &self.sites[node];
         let mut words = Vec::new();
-        if let Some((small, size)) = self.plan.small_disk
-            && small == node
-        {
+        if let Some(size) = self.small_disks.get(&node) {
+            require_root("a file system of its own");
             words.extend(on_a_small_disk(size));
         }
         words.extend(self.plan.program.words());
@@ -346,6 +345,11 @@ impl Lab {
     pub(crate) fn run_with(&mut self, node: usize, variables: &[(&str, &str)]) {
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         self.environment.insert(node, variables.iter().map(owned).collect());
+    }
+
+    /// Gives a node a small file system of its own at its first start.
+    pub(crate) fn run_on_small_disk(&mut self, node: usize, size: &'static str) {
+        self.small_disks.insert(node, size);
     }
 
     /// Ends a node at once.
@@ -423,15 +427,16 @@ impl Lab {
     }
 }
 
-/// The words before a program that give it a directory `cluster` of limited size, with what was in
-/// it. The file system is in a namespace that goes with the process.
+/// The words before a program that put its directories `cluster` and `anchor` on one disk of limited
+/// size, with what was in them. The file system is in a namespace that goes with the process.
 fn on_a_small_disk(size: &str) -> Vec<String> {
     let script = r#"
         set -e
-        rm -rf cluster.kept
-        cp -a cluster cluster.kept
-        mount -t tmpfs -o "mode=0700,size=$1" tmpfs cluster
-        cp -a cluster.kept/. cluster
+        mkdir -p disk
+        mount -t tmpfs -o "mode=0700,size=$1" tmpfs disk
+        cp -a cluster anchor disk
+        mount --bind disk/cluster cluster
+        mount --bind disk/anchor anchor
         shift
         exec "$@"
     "#;

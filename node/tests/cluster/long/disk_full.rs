@@ -3,33 +3,93 @@
 
 use std::{fs, path::PathBuf};
 
-use super::super::lab::{Lab, Plan, load::Answer, site};
+use super::super::{
+    lab::{Lab, Plan, site, wait_until},
+    revocation::World,
+};
+use crate::harness::postgres::database;
 
 /// What a node keeps free for itself is 64 MiB beyond its log.
 const SIZE: &str = "112m";
 
-#[test]
-fn a_leader_without_room_refuses_before_it_acknowledges_and_goes_on_when_there_is_room() {
-    let small = 0;
-    let mut lab = Lab::form(Plan { small_disk: Some((small, SIZE)), ..Plan::DRIVEN });
-    lab.hand_over(small);
-    lab.revoke_for_sure(small);
+/// The words with which a node names its disk.
+const FULL: &str = "cluster` is full";
 
-    let filler = fill(&mut lab, small);
-    for node in lab.running() {
-        let term = lab.status(small).unwrap().term;
-        let answer = lab.revoke(node);
-        let after = lab.status(small).unwrap();
-        if after.leads() && after.term == term {
-            assert!(matches!(answer, Answer::Failed(_)), "node {node}: {answer:?}");
-        }
+/// Returns a region of three machines, each with a small disk for its ledger and its anchor.
+fn region(name: &str) -> World {
+    let url = database(name);
+    let mut world = World::of_one_region(&url);
+    world.lab.grow(&url, 3, |lab, machine| lab.run_on_small_disk(machine, SIZE));
+    world
+}
+
+fn revoke_everywhere(world: &World) {
+    for machine in world.lab.running() {
+        let issued = world.exchange(machine, "ada");
+        assert_eq!(world.revoke_for_sure(machine, &issued.token).status, 200);
     }
-    lab.node(small).require_running();
+}
+
+#[test]
+fn a_leader_with_a_full_disk_steps_aside_names_the_disk_and_resumes() {
+    let mut world = region("full_leader");
+    let full = world.lab.leader();
+    let id = world.lab.sites[full].id().unwrap().to_owned();
+    let filler = fill(&mut world.lab, full);
+    revoke_everywhere(&world);
+    let lab = &mut world.lab;
+    let leader = lab.leader();
+    assert_ne!(leader, full);
+
+    lab.wait_for_log(full, FULL);
+    wait_until("the disk in a condition", || {
+        let said = lab.sites[full].exequatur(&["health"]).out;
+        said.lines().any(|line| line.contains(" consensus: ") && line.contains(FULL))
+    });
+    for machine in 0..3 {
+        wait_until("the disk in the status", || {
+            let said = lab.sites[machine].exequatur(&["cluster", "status"]);
+            assert_eq!(said.code, Some(4), "{said:?}");
+            said.out.contains("any one machine: NO")
+                && said.out.lines().any(|line| line.contains(&id) && line.contains(FULL))
+        });
+    }
+    let said = lab.sites[leader].exequatur(&["cluster", "transfer-leader", &id]).refused(3);
+    assert!(said.contains(FULL), "{said}");
+
+    // It votes in the next election, and does not win it.
+    lab.kill(leader);
+    let third = lab.others(full)[0];
+    assert_eq!(lab.leader(), third);
+    lab.start(leader);
+    revoke_everywhere(&world);
+    assert_ne!(world.lab.leader(), full);
 
     fs::remove_file(&filler).unwrap();
-    lab.revoke_for_sure(small);
-    lab.node(small).require_running();
-    lab.finish();
+    world.lab.pass_gate(full);
+    world.lab.hand_over(full);
+    revoke_everywhere(&world);
+    world.lab.finish();
+}
+
+#[test]
+fn with_every_disk_full_nothing_is_acknowledged_and_all_resumes_when_there_is_space() {
+    let mut world = region("full_all");
+    let leader = world.lab.leader();
+    let issued = world.exchange(leader, "ada");
+    let machines = world.lab.others(leader).into_iter().chain([leader]);
+    let fillers: Vec<PathBuf> = machines.map(|machine| fill(&mut world.lab, machine)).collect();
+    for machine in 0..3 {
+        world.lab.wait_for_log(machine, FULL);
+    }
+    assert_eq!(world.revoke(leader, &issued).status, 503);
+    assert!(!world.is_active(leader, &issued));
+
+    fillers.iter().for_each(|filler| fs::remove_file(filler).unwrap());
+    assert_eq!(world.revoke_for_sure(leader, &issued.token).status, 200);
+    revoke_everywhere(&world);
+    world.lab.pass_gate(leader);
+    world.lab.finish();
 }
 
 #[test]

@@ -7,6 +7,7 @@
 
 mod append;
 mod ballot;
+mod check;
 mod control;
 mod entry;
 mod forward;
@@ -29,6 +30,8 @@ pub(crate) use append::{
     wire_append_result,
 };
 pub(crate) use ballot::{read_ballot, read_ballot_answer, wire_ballot, wire_ballot_answer};
+pub use check::{MemberCheck, MembersCheck};
+pub(crate) use check::{read_check, wire_check};
 pub use control::LeaderAction;
 pub(crate) use control::{read_action, read_done, wire_action, wire_done};
 pub(crate) use entry::{from_entry, to_entry};

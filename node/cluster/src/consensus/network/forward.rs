@@ -10,12 +10,14 @@ use tonic::Code;
 use super::lane::{CallError, Lanes, Purpose};
 use crate::{
     consensus::{
-        GossipAnswer, GossipCall, Probed, ReadIndexError, StandInAnswer, StandInQuestion,
+        GossipAnswer, GossipCall, MembersCheck, Probed, ReadIndexError, StandInAnswer,
+        StandInQuestion,
         control::ControlError,
         convert::{
-            Forwarded, LeaderAction, proto::peer_client::PeerClient, read_done, read_forwarded,
-            read_gossip_answer, read_probed, read_stand_in, wire_action, wire_gossip, wire_probe,
-            wire_proposals, wire_question,
+            Forwarded, LeaderAction,
+            proto::{Empty, peer_client::PeerClient},
+            read_check, read_done, read_forwarded, read_gossip_answer, read_probed, read_stand_in,
+            wire_action, wire_gossip, wire_probe, wire_proposals, wire_question,
         },
     },
     peer::transport::PeerConnector,
@@ -111,6 +113,31 @@ impl<C: PeerConnector> Forwarder<C> {
             .await
             .and_then(|answer| Ok(read_probed(&answer)?));
         answer.map_err(|error| ReadIndexError::NoAnswer { leader, reason: error.to_string() })
+    }
+
+    /// Asks a voter for the reason why it does not follow this leader or could not lead, and waits at
+    /// most `limit`. Returns `None` if the voter does not answer.
+    pub(crate) async fn check_voter(
+        &self,
+        node: NodeId,
+        limit: Duration,
+    ) -> Option<Option<String>> {
+        let lane = self.lanes.lane(node, Purpose::Forward);
+        let answer = lane.call(limit, async |mut client| client.check_voter(Empty {}).await).await;
+        answer.ok().map(|answer| answer.problem)
+    }
+
+    /// Asks the presumed leader to check the members, and waits at most `limit`. Returns `None` if it
+    /// does not answer, or does not lead.
+    pub(crate) async fn check_members(
+        &self,
+        leader: NodeId,
+        limit: Duration,
+    ) -> Option<MembersCheck> {
+        let lane = self.lanes.lane(leader, Purpose::Forward);
+        let answer =
+            lane.call(limit, async |mut client| client.check_members(Empty {}).await).await;
+        read_check(answer.ok()?).ok()?
     }
 
     /// Exchanges what the ledger does not contain with another node, and waits at most `limit`.

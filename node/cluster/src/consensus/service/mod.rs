@@ -30,15 +30,15 @@ use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
-    GossipAnswer, GossipCall, LeaderContact, Probed, SnapshotFile, Snapshots, StandInAnswer,
-    StandInQuestion, TypeConfig,
+    GossipAnswer, GossipCall, LeaderContact, MembersCheck, Probed, SnapshotFile, Snapshots,
+    StandInAnswer, StandInQuestion, TypeConfig,
     control::ControlError,
     convert::{
         Forwarded, LeaderAction, WireError, last_of,
         proto::{self, peer_server::PeerServer},
         read_action, read_append, read_ballot, read_gossip, read_probe, read_proposals,
         read_question, read_transfer, to_stream_result, wire_append_result, wire_ballot_answer,
-        wire_done, wire_forwarded, wire_gossip_answer, wire_probed, wire_stand_in,
+        wire_check, wire_done, wire_forwarded, wire_gossip_answer, wire_probed, wire_stand_in,
         wire_transfer_answer,
     },
 };
@@ -52,6 +52,9 @@ pub use snapshot::{OfferedSnapshot, ReadSnapshot};
 /// The maximum time until the response to a call begins, including the time to receive the request.
 /// A proposal waits for a commit, which a failover may delay. All other calls are much faster.
 const CALL: Duration = Duration::from_secs(30);
+
+/// The refusal of a node with a full disk.
+const NO_ROOM: &str = "its disk has no space for log entries";
 
 /// Serves other nodes' requests that are not part of Raft. Most are for the leader.
 pub trait Leads: Send + Sync + 'static {
@@ -71,6 +74,16 @@ pub trait Leads: Send + Sync + 'static {
         from: Certified,
         action: LeaderAction,
     ) -> impl Future<Output = Result<(), ControlError>> + Send;
+
+    /// Returns the reason why this node does not follow the leader `from`, or could not lead.
+    fn check_voter(&self, _from: Certified) -> Option<String> {
+        None
+    }
+
+    /// Checks the members now. Returns `None` unless this node leads.
+    fn check_members(&self) -> impl Future<Output = Option<MembersCheck>> + Send {
+        std::future::ready(None)
+    }
 
     /// Answers a question of another region about its users. Any node can do this.
     fn stand_in(
@@ -196,7 +209,7 @@ fn refuse_without_room(
     if append.entries.is_empty() || room(0) {
         return Ok(());
     }
-    Err(Status::resource_exhausted("its disk has no space for log entries"))
+    Err(Status::resource_exhausted(NO_ROOM))
 }
 
 fn refuse(error: &WireError) -> Status {
@@ -287,6 +300,9 @@ where
         let transfer = read_transfer(request.get_ref()).map_err(|error| refuse(&error))?;
         self.gate.leads(leader, transfer.from_leader())?;
         self.gate.may_lead(transfer.to_node_id().0)?;
+        if transfer.to_node_id() == self.raft.node_id() && !(self.room)(0) {
+            return Err(Status::resource_exhausted(NO_ROOM));
+        }
         let answer = self.raft.handle_transfer_leader(transfer).await;
         let answer = answer.map_err(|error: Fatal<TypeConfig>| stopped(&error))?;
         Ok(Response::new(wire_transfer_answer(&answer)))
@@ -338,6 +354,22 @@ where
         let action = read_action(request.get_ref()).map_err(|error| refuse(&error))?;
         let done = self.leader.act(from, action).await;
         Ok(Response::new(wire_done(&done)))
+    }
+
+    async fn check_voter(
+        &self,
+        request: Request<proto::Empty>,
+    ) -> Result<Response<proto::CheckVoterResponse>, Status> {
+        let from = self.gate.member(&request)?;
+        Ok(Response::new(proto::CheckVoterResponse { problem: self.leader.check_voter(from) }))
+    }
+
+    async fn check_members(
+        &self,
+        request: Request<proto::Empty>,
+    ) -> Result<Response<proto::CheckMembersResponse>, Status> {
+        self.gate.member(&request)?;
+        Ok(Response::new(wire_check(self.leader.check_members().await)))
     }
 
     async fn stand_in(

@@ -1,6 +1,6 @@
 //! Implements the operator service's actions on the federation.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, pin::Pin, sync::Arc};
 
 use exequatur_cluster::consensus::{
     Consensus, StandInQuestion, VoterChange,
@@ -80,6 +80,15 @@ impl Cluster for OperatorsView {
             status.warnings.extend(named);
         }
         status
+    }
+
+    fn checked_status(&self) -> Pin<Box<dyn Future<Output = ClusterStatus> + Send + '_>> {
+        Box::pin(async move {
+            match self.consensus.check_members().await {
+                Some(check) => self.status().with_check(&check),
+                None => self.status(),
+            }
+        })
     }
 
     fn invite(&self, ticket: NodeTicket) -> Acting<'_, Invite> {

@@ -14,6 +14,7 @@ use std::{fmt, io, net::SocketAddr, sync::Arc, time::Duration};
 use exequatur_cluster::{
     consensus::{
         Consensus, FaultSignal, OlderThanLedger, OpenLogError, RestoreError, StartRaftError, Task,
+        control::RECOVER_ADVICE,
     },
     identity::{DirectoryError, StartRefused},
     peer::{CredentialError, PeerServer, limits::PeerLimits},
@@ -52,6 +53,9 @@ pub use self::recover::{NextEpoch, RecoverError, Survivor};
 
 /// The interval at which the state of Raft is checked.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The reason why a node that has just started is not ready.
+const AWAITS_VOTE: &str = "this node has not caught up with the ledger, or waits for its vote";
 
 /// The reason why the node cannot take part in its federation. Each message names the fault and the
 /// solution.
@@ -382,22 +386,28 @@ impl ClusterPart {
                 _ = look.tick() => {}
             }
             let state = if consensus.present_leader().is_none() {
-                Some("no leader is known: too few voters can be reached")
+                Some(format!("no leader is known: too few voters can be reached. {RECOVER_ADVICE}"))
             } else if consensus.ledger().id().is_none() {
-                Some("the ledger is not initialized yet")
+                Some("the ledger is not initialized yet".to_owned())
             } else {
                 None
             };
-            if logged.replace(state) != Some(state) {
-                match state {
-                    Some(state) => condition.degraded(state),
+            // An orchestrator replaces the next machine when this one is ready.
+            if consensus.awaits_vote() {
+                let disk = consensus.disk_shortage();
+                let reasons = [Some(AWAITS_VOTE.to_owned()), disk, state].into_iter().flatten();
+                condition.not_ready(reasons.collect::<Vec<_>>().join("; "));
+                continue;
+            }
+            if logged.replace(state.clone()).as_ref() != Some(&state) {
+                match &state {
+                    Some(state) => condition.degraded(state.clone()),
                     None => condition.ready(),
                 }
             }
             // Their text changes often, so it is not logged each time.
             let problems = consensus.problems();
-            let reasons: Vec<String> =
-                state.map(str::to_owned).into_iter().chain(problems).collect();
+            let reasons: Vec<String> = state.into_iter().chain(problems).collect();
             condition.show((!reasons.is_empty()).then(|| reasons.join("; ")));
         }
         condition.not_ready("this node is drained: restart it to take part again");

@@ -1,0 +1,99 @@
+//! Converts the leader's check of the members.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use exequatur_ledger::{NODES_MAX, membership::NodeId};
+
+use super::{WireError, proto, wire::required};
+
+/// The members, as the leader has found them after it was asked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MembersCheck {
+    /// All members.
+    pub members: BTreeMap<NodeId, MemberCheck>,
+    /// True if a change of the voters has begun, and is not committed.
+    pub is_changing: bool,
+}
+
+/// One member, as the leader has found it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberCheck {
+    /// True if the member is a voter.
+    pub votes: bool,
+    /// True if the member votes when the leader has made the changes that are due.
+    pub is_chosen: bool,
+    /// True if the member has not responded for seconds.
+    pub is_silent: bool,
+    /// The reason why the member does not follow, or could not lead.
+    pub problem: Option<String>,
+}
+
+impl MembersCheck {
+    /// Returns the voters.
+    pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
+        self.nodes(|member| member.votes)
+    }
+
+    /// Returns the voters without a problem.
+    pub(crate) fn able_voters(&self) -> BTreeSet<NodeId> {
+        self.nodes(|member| member.votes && member.problem.is_none())
+    }
+
+    /// Returns the members with a property.
+    pub(crate) fn nodes(&self, has: impl Fn(&MemberCheck) -> bool) -> BTreeSet<NodeId> {
+        self.members.iter().filter(|(_, member)| has(member)).map(|(node, _)| *node).collect()
+    }
+}
+
+/// Encodes a check, or that the node does not lead.
+pub(crate) fn wire_check(check: Option<MembersCheck>) -> proto::CheckMembersResponse {
+    let Some(MembersCheck { members, is_changing }) = check else {
+        return proto::CheckMembersResponse::default();
+    };
+    let member = |(node, member): (NodeId, MemberCheck)| {
+        let MemberCheck { votes, is_chosen, is_silent, problem } = member;
+        proto::MemberCheck { node: node.bits(), votes, is_chosen, is_silent, problem }
+    };
+    proto::CheckMembersResponse { members: members.into_iter().map(member).collect(), is_changing }
+}
+
+/// Decodes a check. It is `None` if the node does not lead.
+///
+/// # Errors
+/// The message contains too many nodes, or an invalid node id.
+pub(crate) fn read_check(
+    message: proto::CheckMembersResponse,
+) -> Result<Option<MembersCheck>, WireError> {
+    let proto::CheckMembersResponse { members, is_changing } = message;
+    if members.len() > NODES_MAX {
+        return Err(WireError::Field { what: "the members of a check" });
+    }
+    let member = |proto::MemberCheck { node, votes, is_chosen, is_silent, problem }| {
+        let node = required("a member of a check", NodeId::new(node))?;
+        Ok((node, MemberCheck { votes, is_chosen, is_silent, problem }))
+    };
+    let members: BTreeMap<_, _> =
+        members.into_iter().map(member).collect::<Result<_, WireError>>()?;
+    Ok((!members.is_empty()).then_some(MembersCheck { members, is_changing }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_check_comes_back_as_it_was_sent_and_an_invalid_one_is_refused() {
+        let problem = Some("its disk is full".to_owned());
+        let member = MemberCheck { votes: true, is_chosen: false, is_silent: true, problem };
+        let members = [(NodeId::new(7).unwrap(), member)].into();
+        for check in [None, Some(MembersCheck { members, is_changing: true })] {
+            assert_eq!(read_check(wire_check(check.clone())), Ok(check));
+        }
+        for (node, count) in [(0, 1), (1, NODES_MAX + 1)] {
+            let members = vec![proto::MemberCheck { node, ..Default::default() }; count];
+            assert!(
+                read_check(proto::CheckMembersResponse { members, is_changing: false }).is_err()
+            );
+        }
+    }
+}
