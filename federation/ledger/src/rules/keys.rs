@@ -116,15 +116,17 @@ pub(super) fn activate(case: &Case<'_>, command: &ActivateKey) -> Judgement {
 }
 
 /// Returns whether a published key may sign. All nodes of all active regions must have acknowledged
-/// it. A majority of these regions is enough after [`ACTIVATION_WAIT`], or if the region's keys of
-/// this purpose were revoked and none signs now.
+/// it. One node each of a majority of these regions is enough after [`ACTIVATION_WAIT`], or if the
+/// region's keys of this purpose were revoked and none signs now: a machine that was replaced stays a
+/// member for a while, and acknowledges nothing.
 pub(crate) fn may_sign(state: &State, region: RegionNumber, row: &KeyRow, now: UnixTime) -> bool {
     let has = |node| row.acknowledged.items().contains(&node);
     let active = state.active().count();
-    let ready = state.active().filter(|region| state.nodes(*region).all(has)).count();
+    let everywhere = state.active().all(|region| state.nodes(region).all(has));
+    let reached = state.active().filter(|region| state.nodes(*region).any(has)).count();
     let waited = row.published_at.plus(ACTIVATION_WAIT) <= now;
     let enough = waited || is_bereft(state, region, row.purpose);
-    ready >= active || (ready > active / 2 && enough)
+    everywhere || (reached > active / 2 && enough)
 }
 
 /// Judges the retirement of a key. Its end can be postponed, but never brought forward. To end a

@@ -90,6 +90,16 @@ fn after_a_quarter_of_an_hour_a_majority_of_regions_is_enough() {
 }
 
 #[test]
+fn a_machine_that_was_replaced_delays_a_key_for_a_quarter_of_an_hour_at_most() {
+    let mut world = World::new(1, 3);
+    let kid = published(&mut world, 1, "a");
+    world.propose(1, acknowledge(1, kid, (1, 0)));
+    assert_eq!(world.propose(1, activate(kid)), refused(Objection::NotReady));
+    world.pass(u64::from(ACTIVATION_WAIT.seconds()), 1);
+    assert_eq!(world.propose(1, activate(kid)), Outcome::Applied);
+}
+
+#[test]
 fn after_a_revocation_a_majority_is_enough_at_once_unless_another_key_signs() {
     let mut world = World::new(3, 1);
     world.activate(1, "first", PURPOSE);

@@ -1,4 +1,4 @@
-//! Removes the ids that replaced machines leave behind. New keys and feature levels wait for every
+//! Removes the ids that replaced machines leave behind. Feature levels wait for every
 //! member, and the ledger has room for few members.
 //!
 //! Nothing proves that a machine will not return, least of all another one at its address, and a
