@@ -15,7 +15,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} is not ready: {{ $labels.condition }}"
+          summary: "{{ $labels.instance }} cannot issue tokens: {{ $labels.condition }}"
           runbook: operations.md#a-condition-is-not-met
 
       - alert: ExequaturDegraded

@@ -18,6 +18,10 @@ pub(super) struct Health {
     /// Only check that the node answers.
     #[arg(long)]
     live: bool,
+    /// Only check that the node should get requests, like `/readyz`. A node that cannot issue tokens
+    /// passes if no other node of its region can.
+    #[arg(long, conflicts_with = "live")]
+    ready: bool,
 }
 
 /// The response of `/readyz` or `/livez`.
@@ -48,11 +52,17 @@ impl Health {
                 format_args!("no node answers at `{address}` (`listen.operations`): {error}");
             CliError::new(Exit::Remote, text)
         })?;
-        show(address, &response, output)
+        show(address, &response, !self.ready, output)
     }
 }
 
-fn show(address: SocketAddr, response: &Response, output: &mut Output<'_>) -> Result<(), CliError> {
+/// Writes the conditions. If `requires_all`, one that is not met is an error, also in rotation.
+fn show(
+    address: SocketAddr,
+    response: &Response,
+    requires_all: bool,
+    output: &mut Output<'_>,
+) -> Result<(), CliError> {
     let state: State = serde_json::from_str(&response.body).map_err(|error| {
         let text = format_args!(
             "the program at `{address}` (`listen.operations`) is not a node: it answered `{}`: \
@@ -73,6 +83,13 @@ fn show(address: SocketAddr, response: &Response, output: &mut Output<'_>) -> Re
         }
         Ok(())
     })?;
+    if response.is_ok() && requires_all && state.conditions.iter().any(|it| !it.ready) {
+        let text = format_args!(
+            "the node at `{address}` cannot issue tokens. It stays in rotation, because no other \
+             node of its region is known to serve more"
+        );
+        return Err(CliError::new(Exit::Degraded, text));
+    }
     if response.is_ok() {
         return Ok(());
     }
@@ -92,7 +109,7 @@ mod tests {
                 format!(r#"{{"conditions":[{{"name":"a","ready":true,"reason":"{reason}"}}]}}"#);
             let response = Response::parse(&format!("HTTP/1.1 200 OK\r\n\r\n{body}"));
             let mut out = Vec::new();
-            show(address, &response, &mut Output::new(Format::Text, &mut out)).unwrap();
+            show(address, &response, true, &mut Output::new(Format::Text, &mut out)).unwrap();
             assert_eq!(String::from_utf8(out).unwrap(), format!("warn  a: {reason}\n"));
         }
     }
@@ -107,7 +124,8 @@ mod tests {
             (Format::Json, format!("{body}\n")),
         ] {
             let mut out = Vec::new();
-            let error = show(address, &response, &mut Output::new(format, &mut out)).unwrap_err();
+            let error =
+                show(address, &response, true, &mut Output::new(format, &mut out)).unwrap_err();
             assert_eq!(String::from_utf8(out).unwrap(), expected);
             assert_eq!(error.exit, Exit::Degraded, "{error}");
         }

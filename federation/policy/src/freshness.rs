@@ -54,8 +54,7 @@ pub enum DataScope {
 pub enum AsOf {
     /// There are no other regions, so only this region revokes anything.
     Alone,
-    /// There are no other regions, but another node may have written revocations to the region's
-    /// database.
+    /// Another node of the region may have made revocations that this one has not read.
     Unheld,
     /// No probe has succeeded since the node started.
     Never,

@@ -342,6 +342,9 @@ pub struct GossipRequest {
     /// The digest of a policy whose text the sender lacks.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub policy: ::core::option::Option<::prost::bytes::Bytes>,
+    /// True if the sender asks only for the receiver's health.
+    #[prost(bool, tag = "3")]
+    pub asks_health: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GossipResponse {
@@ -354,6 +357,18 @@ pub struct GossipResponse {
     /// The election of the leader after the caller. Absent if the receiver has not seen one.
     #[prost(message, optional, tag = "3")]
     pub election: ::core::option::Option<Election>,
+    /// Absent if it was not asked for, or the receiver does not serve yet.
+    #[prost(message, optional, tag = "4")]
+    pub health: ::core::option::Option<Health>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Health {
+    /// What the node serves: 0 nothing, 1 documents, 2 also introspection, 3 also tokens.
+    #[prost(uint32, tag = "1")]
+    pub capability: u32,
+    /// Time for which the leader has confirmed the node's view of revocations without a long gap.
+    #[prost(uint64, tag = "2")]
+    pub confirmed_for_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Election {

@@ -145,8 +145,11 @@ impl IssuanceGate {
     pub async fn report(self, condition: Condition) {
         let Some(Member { shared, drills, .. }) = &self.0 else { return condition.ready() };
         let (mut applied, mut drill) = (shared.applied(), drills.changes());
+        let mut has_started = false;
         loop {
-            match self.check_all() {
+            let checked = self.check_all();
+            has_started |= checked.is_ok();
+            match checked {
                 Ok(()) => match self.check_beside() {
                     Ok(()) => condition.ready(),
                     Err(error) => condition.degraded(error.to_string()),
@@ -156,6 +159,8 @@ impl IssuanceGate {
                 Err(error @ (IssuanceBlocked::OutOfService | IssuanceBlocked::Drill)) => {
                     condition.degraded(error.to_string());
                 }
+                Err(error) if has_started => condition.cannot_issue(error.to_string()),
+                // A new node waits until the federation knows its keys.
                 Err(error) => condition.not_ready(error.to_string()),
             }
             tokio::select! {

@@ -12,11 +12,12 @@ use exequatur_core::{
 use exequatur_exchange::{
     decision::Authorization, introspection::Introspection, token::OpaqueToken,
 };
-use exequatur_keystore::{Outage, SignError, Signing};
+use exequatur_keystore::{Outage, SignError, Signer, Signing};
 use exequatur_ledger::KeyPurpose;
 use exequatur_platform::{clock::Clock, failpoint, sync::lock, telemetry::metrics::SignerMeters};
 use exequatur_policy::region_policy::RegionPolicy;
 use exequatur_verify::jose::{GenuineJws, SignedHere, SignedToken, SigningInput, UnverifiedJws};
+use futures_util::future::join_all;
 use prometheus_client::metrics::gauge::Gauge;
 
 use crate::{
@@ -184,6 +185,24 @@ impl Issuer {
             .map_err(|_| IssueError::Payload)?;
         let signature = self.measured(signer.sign(input.as_bytes())).await?;
         Ok(input.with_signature(&signature))
+    }
+
+    /// Signs a text that is no token with the keys for access tokens and status lists, and with
+    /// `others`. The signatures are discarded.
+    ///
+    /// # Errors
+    /// The first failure that is not caused by load.
+    pub async fn test_keys(&self, others: Vec<Arc<dyn Signer>>) -> Result<(), SignError> {
+        let purposes = [KeyPurpose::AccessToken, KeyPurpose::StatusList];
+        let mut keys = others;
+        keys.extend(purposes.into_iter().filter_map(|purpose| self.signers.of(purpose)));
+        keys.sort_by(|one, other| one.key_id().cmp(other.key_id()));
+        keys.dedup_by(|one, other| one.key_id() == other.key_id());
+        let signed = join_all(keys.iter().map(|key| key.sign(b"exequatur test of a key"))).await;
+        signed.into_iter().try_for_each(|signed| match signed {
+            Ok(_) | Err(SignError::Unavailable(Outage::Overloaded)) => Ok(()),
+            Err(error) => Err(error),
+        })
     }
 
     async fn measured(&self, signing: Signing<'_>) -> Result<Vec<u8>, SignError> {

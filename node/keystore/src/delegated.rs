@@ -99,6 +99,10 @@ impl KeyStore for Delegating {
         KeyStoreHealth { signatures_rejected, ..health }
     }
 
+    fn failing(&self) -> Vec<Arc<dyn Signer>> {
+        self.inner.failing()
+    }
+
     fn custody(&self) -> Custody {
         self.inner.custody()
     }

@@ -353,6 +353,12 @@ pub trait KeyStore: Send + Sync {
     /// Returns the health for readiness and metrics, without access to the device.
     fn health(&self) -> KeyStoreHealth;
 
+    /// Returns the keys that have failed repeatedly. Each counts as available again after it has
+    /// signed.
+    fn failing(&self) -> Vec<Arc<dyn Signer>> {
+        Vec::new()
+    }
+
     /// Returns the location and protection of the keys.
     fn custody(&self) -> Custody;
 

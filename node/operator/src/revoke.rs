@@ -86,6 +86,12 @@ pub enum RevokeError {
     Refused(Objection),
     #[error("nothing was done, because the audit log cannot record the action: {0}")]
     Record(#[from] RecordError),
+    #[error(
+        "neither the region's database nor the federation has confirmed the revocation. It is in \
+         force on this node, which sends and records it later, but it is lost if the node stops \
+         before: repeat the command until it succeeds"
+    )]
+    Unsaved,
     #[error("nothing was done, because the audit record cannot be encoded")]
     Json(#[from] serde_json::Error),
     /// There is no id for the revocation.
@@ -251,7 +257,9 @@ impl From<RevokeError> for Unmet {
                 Cause::NotRevocable
             }
             RevokeError::Refused(_) => Cause::Refused,
-            RevokeError::Record(_) | RevokeError::Json(_) => Cause::AuditUnavailable,
+            RevokeError::Record(_) | RevokeError::Unsaved | RevokeError::Json(_) => {
+                Cause::AuditUnavailable
+            }
             RevokeError::Entropy(_) | RevokeError::Committed(_) => Cause::Local,
         };
         Self::new(cause, error)

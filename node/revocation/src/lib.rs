@@ -3,6 +3,7 @@
 //! the feed of revocations; and tokens that are revoked indirectly, with another object.
 
 mod abroad;
+mod backlog;
 mod cascade;
 mod ended;
 mod feed;
@@ -11,6 +12,7 @@ mod isolation;
 mod issued_at;
 mod notifier;
 mod outbox;
+mod pauses;
 mod probe;
 mod publish;
 mod published;
@@ -21,6 +23,7 @@ mod view;
 mod view_age;
 
 pub use abroad::entries_abroad;
+pub use backlog::Requester;
 pub use cascade::Cascade;
 pub use ended::{Ended, RevocationTally};
 pub use feed::{FEEDS_A_CLIENT_MAX, FEEDS_MAX, Feed, Mark, Position, TooManyFeeds};

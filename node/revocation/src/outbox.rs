@@ -5,16 +5,21 @@
 //! earlier, the [`OutboxSender`](super::OutboxSender) takes over its rows, and continues until the
 //! federation has decided.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use exequatur_cluster::consensus::{Answer, Consensus};
 use exequatur_core::time::Ttl;
 use exequatur_exchange::revocation::{DeliveryOutcome, Revocation};
+use exequatur_issuance::audit::{AuditItem, AuditLog, RecordError};
 use exequatur_ledger::{Mode, Objection, Revoke, StatusTarget, Target};
 use exequatur_platform::{
     clock::Clock,
     entropy::{Entropy, EntropyError, draw},
     failpoint,
+    sync::lock,
 };
 use exequatur_store::{Lease, OutboxKey, OutboxRow};
 use exequatur_verify::{jose::base64url, status_list::StatusReference};
@@ -23,7 +28,10 @@ use tokio::{
     time::{Instant, sleep_until, timeout_at},
 };
 
-use super::SharedView;
+use super::{
+    Requester, SharedView, ViewAge,
+    backlog::{Backlog, repeatable},
+};
 
 /// The maximum time that a caller waits for the federation.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -51,6 +59,7 @@ pub struct Outbox {
     pub(super) consensus: Arc<Consensus>,
     pub(super) view: Arc<SharedView>,
     pub(super) notices: mpsc::Sender<Notice>,
+    pub(super) backlog: Arc<Mutex<Backlog>>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) entropy: Arc<dyn Entropy>,
     /// True if other nodes of the region read the outbox.
@@ -73,6 +82,9 @@ pub enum Sent {
     Refused(Objection),
     /// The outcome is unknown. The node continues to send the revocation.
     Unknown,
+    /// Neither the database nor the federation has confirmed the revocation. The node enforces it,
+    /// sends it and records it later, unless it ends before.
+    Unsaved,
 }
 
 /// A request whose outcome is not known yet.
@@ -83,6 +95,8 @@ pub struct Delivery {
     decided: Option<Vec<(OutboxKey, Revoke, u64, DeliveryOutcome)>>,
     /// True if this node has applied the request's cut-offs.
     applied: bool,
+    /// The number of the request's record in the backlog.
+    record: Option<u64>,
 }
 
 impl Outbox {
@@ -138,7 +152,51 @@ impl Outbox {
             until: Instant::now() + ANSWER_MAX,
             decided: None,
             applied: false,
+            record: None,
         }
+    }
+
+    /// Saves a request's record with its rows, and proposes them at the same time. The first of the
+    /// two to succeed adds the revocations to the view. If the log cannot be written, the record is
+    /// saved later. `item` comes from [`Draft::attach`], and has no other single-use value.
+    ///
+    /// # Errors
+    /// Too many records wait for the database. Nothing was done.
+    pub async fn send(
+        &self,
+        draft: &Draft,
+        item: AuditItem,
+        requester: Requester,
+        audit: &AuditLog,
+        age: &ViewAge,
+    ) -> Result<Sent, RecordError> {
+        let record = lock(&self.backlog).add(&item, requester)?;
+        let mut delivery = self.deliver(draft);
+        delivery.record = record;
+        let saving = async { audit.record(item).await.map(|_| Instant::now()) };
+        Ok(match tokio::join!(saving, delivery.propose()).0 {
+            Ok(saved) => {
+                record.and_then(|number| lock(&self.backlog).remove(number));
+                delivery.end(saved).await
+            }
+            Err(_) => delivery.end_unrecorded(age),
+        })
+    }
+
+    /// Proposes the revocations of a request whose record the log has just refused, and saves the
+    /// record later. Does nothing and returns `None` if the same request waits already, or too many
+    /// others do.
+    pub async fn send_unrecorded(
+        &self,
+        draft: &Draft,
+        item: &AuditItem,
+        age: &ViewAge,
+    ) -> Option<Sent> {
+        let record = lock(&self.backlog).add(item, Requester::Client).ok()??;
+        let mut delivery = self.deliver(draft);
+        delivery.record = Some(record);
+        delivery.propose().await;
+        Some(delivery.end_unrecorded(age))
     }
 
     /// Returns true if a durable row is in force on every node of the region, and not only on this
@@ -150,7 +208,13 @@ impl Outbox {
 }
 
 impl Draft {
-    /// Returns the rows, to be saved with the audit record of the request.
+    /// Adds the rows to the audit record of the request.
+    #[must_use]
+    pub fn attach(&self, item: AuditItem) -> AuditItem {
+        repeatable(item.leaving(self.rows()))
+    }
+
+    /// Returns the rows.
     #[must_use]
     pub fn rows(&self) -> Vec<OutboxRow> {
         failpoint!("outbox-not-saved", Vec::new());
@@ -223,14 +287,32 @@ impl Delivery {
         sent
     }
 
-    /// Cancels the delivery because the request could not be recorded. Revocations that the
-    /// federation has already accepted remain in force.
-    pub fn abandon(mut self) {
-        if let Some(mut decided) = self.decided.take() {
-            decided.retain(|(.., it)| *it == DeliveryOutcome::Committed);
-            self.outbox.notify(Notice::Decided(decided));
+    /// Ends a request whose rows are not saved, and leaves its record to the backlog.
+    fn end_unrecorded(mut self, age: &ViewAge) -> Sent {
+        let (sent, view) = (self.sent(), &self.outbox.view);
+        let decided = self.decided.take().filter(|_| sent != Sent::Unknown);
+        let rows = std::mem::take(&mut self.rows);
+        if let Some(number) = self.record {
+            let committed = decided.clone().filter(|_| sent == Sent::Committed);
+            lock(&self.outbox.backlog).take_over(number, committed.map(Notice::Decided));
+            view.hold(rows.iter().copied());
         }
-        self.rows.clear();
+        if self.applied {
+            view.release(rows.iter().map(|(key, _)| *key));
+        }
+        match decided {
+            Some(decided) => self.outbox.notify(Notice::Decided(decided)),
+            None if self.record.is_some() => self.outbox.notify(Notice::Left(rows)),
+            // The node sends the rows of the first such request.
+            None => {}
+        }
+        // A node that may have been replaced may write to a ledger that no other node reads.
+        let is_replaceable = age.facts().as_of().is_none();
+        match sent {
+            Sent::Committed if !is_replaceable => sent,
+            Sent::Refused(_) => sent,
+            Sent::Committed | Sent::Unknown | Sent::Unsaved => Sent::Unsaved,
+        }
     }
 
     fn sent(&self) -> Sent {
@@ -269,7 +351,7 @@ impl Outbox {
 
     /// Sends a notice to the sender. A lost notice only costs time: the lease of its rows expires,
     /// and they are sent again.
-    fn notify(&self, notice: Notice) {
+    pub(super) fn notify(&self, notice: Notice) {
         let _full = self.notices.try_send(notice).is_err();
     }
 

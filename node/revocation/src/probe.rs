@@ -1,11 +1,12 @@
 //! Probes the leader periodically to determine the age of the revocation view.
 //!
-//! A probe is sent every eighth of the shortest `max_staleness`, whether or not the previous one
-//! has returned. It is abandoned after eight of these intervals, because it would then confirm a
-//! stale view. When the published state contains the index that the leader returned, the view is
-//! current as of the time at which the probe was *sent*. The time of the response does not matter,
-//! since it may have been delayed. The clock is read before anything else. So if the node is paused
-//! in between, the view counts as older than it is, never as younger.
+//! A probe is sent every eighth of the shortest `max_staleness`, at least every two seconds, and at
+//! once after a pause of the machine, whether or not the previous one has returned. It is abandoned
+//! after `max_staleness`, because it would then confirm a stale view. When the published state
+//! contains the index that the leader returned, the view is current as of the time at which the
+//! probe was *sent*. The time of the response does not matter, since it may have been delayed. The
+//! clock is read before anything else. So if the node is paused in between, the view counts as
+//! older than it is, never as younger.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,9 +20,12 @@ use tokio::{sync::watch, task::JoinSet, time::timeout};
 
 use super::ViewAge;
 
-/// The number of probes per shortest `max_staleness`, and so the maximum number of simultaneous
-/// probes.
+/// The minimum number of probes per shortest `max_staleness`.
 const PROBES: u32 = 8;
+/// The longest interval. Without the database, a view that is five seconds old is not used.
+const INTERVAL_MAX: Duration = Duration::from_secs(2);
+/// The interval while requests wait for a probe after a pause.
+const INTERVAL_AWAITED: Duration = Duration::from_millis(100);
 
 /// Sends probes.
 #[derive(Clone)]
@@ -58,15 +62,23 @@ pub struct Diverged {
 impl Prober {
     /// Probes until the node stops.
     pub async fn run(self) {
-        let mut due = every(self.max_staleness / PROBES);
+        let interval = INTERVAL_MAX.min(self.max_staleness / PROBES);
+        let room = self.max_staleness.as_millis().checked_div(interval.as_millis());
+        let room = room.and_then(|room| usize::try_from(room).ok()).unwrap_or(usize::MAX);
+        let (mut due, mut awaited) = (every(interval), every(INTERVAL_AWAITED));
         let mut under_way = JoinSet::new();
         loop {
             tokio::select! {
                 biased;
                 Some(_) = under_way.join_next() => {}
-                _ = due.tick(), if under_way.len() < PROBES as usize => {
+                _ = due.tick(), if under_way.len() < room => {
                     under_way.spawn(self.clone().send());
                 }
+                // Probes that hang leave room for the regular ones.
+                _ = awaited.tick(), if self.age.awaits_probe() && under_way.len() < room / 2 => {
+                    under_way.spawn(self.clone().send());
+                }
+                () = self.age.woken() => {}
             }
         }
     }

@@ -224,6 +224,7 @@ impl Publisher {
         self.parts.published.replace(lists.collect());
         if complete {
             self.parts.feed.published(mark);
+            self.parts.published.complete(as_of);
         }
     }
 

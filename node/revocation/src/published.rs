@@ -11,7 +11,7 @@ use exequatur_verify::{
     status_list::ListId,
 };
 use http::HeaderValue;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 /// The longest time for which a request waits for a list with `as_of`. The libraries for services
 /// wait two seconds for a list.
@@ -37,6 +37,8 @@ type Lists = BTreeMap<ListId, Option<Arc<PublishedList>>>;
 pub struct PublishedLists {
     lists: ArcSwap<Lists>,
     replaced: Notify,
+    /// The time up to which the lists contain every revocation, also those that were not signed again.
+    complete: watch::Sender<Option<UnixTime>>,
 }
 
 /// The result of looking up a list.
@@ -90,6 +92,18 @@ impl PublishedLists {
             }
         };
         within(DATED_WITHIN, dated).await.unwrap_or(Found::Undated)
+    }
+
+    /// Waits until the lists contain every revocation up to this time, or until a request has waited
+    /// long enough.
+    pub async fn wait_for(&self, time: UnixTime) {
+        let mut complete = self.complete.subscribe();
+        let _late = within(DATED_WITHIN, complete.wait_for(|at| *at >= Some(time))).await.is_err();
+    }
+
+    /// Records that the lists contain every revocation up to this time.
+    pub(crate) fn complete(&self, as_of: Option<UnixTime>) {
+        self.complete.send_replace(as_of);
     }
 
     /// Returns the ids of the lists, in order.

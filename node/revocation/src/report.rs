@@ -37,6 +37,7 @@ impl ViewReport {
         let mut due = every(EVERY);
         loop {
             due.tick().await;
+            self.age.catch_up().await;
             self.report(started);
         }
     }
@@ -55,7 +56,12 @@ impl ViewReport {
                 (ViewStateLabel::Local, left)
             }
             Freshness::Stale => {
-                self.condition.not_ready(stale_text(&facts));
+                if facts.as_of == AsOf::Never {
+                    // The start is not complete.
+                    self.condition.not_ready(stale_text(&facts));
+                } else {
+                    self.condition.cannot_introspect(stale_text(&facts));
+                }
                 (ViewStateLabel::Stale, Duration::ZERO)
             }
         };

@@ -20,7 +20,7 @@ use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 
 use super::{
-    Outbox, SharedView,
+    Outbox, SharedView, ViewAge,
     outbox::{LEASE, Notice},
     retry_queue::{Hindrance, Waiting},
 };
@@ -91,7 +91,8 @@ impl OutboxSender {
         let OutboxParts { consensus, view, store, clock, entropy, pending, rejected } = parts;
         let (sender, notices) = mpsc::channel(NOTICES_MAX);
         let shared = store.is_shared();
-        let outbox = Outbox { consensus, view, notices: sender, clock, entropy, shared };
+        let backlog = Arc::default();
+        let outbox = Outbox { consensus, view, notices: sender, backlog, clock, entropy, shared };
         // Read the moment before the rows, so that no later change is missed.
         let OutboxChanges { until: seen, .. } = store.outbox_changes(None).await?;
         let mut opened = Self {
@@ -114,9 +115,9 @@ impl OutboxSender {
         Ok((outbox, opened))
     }
 
-    /// Sends the rows of the outbox, and reports in `condition` how many are waiting. Never
-    /// returns.
-    pub async fn run(mut self, condition: Condition) {
+    /// Sends the rows of the outbox, and reports in `condition` how many are waiting. Records
+    /// in `age` when the rows of other nodes were read. Never returns.
+    pub async fn run(mut self, condition: Condition, age: Arc<ViewAge>) {
         let mut settle = every(SETTLE_EVERY);
         let mut look = every(if self.outbox.shared { LOOK_EVERY } else { LOOK_EVERY_ALONE });
         let mut again = every(AGAIN_EVERY);
@@ -131,7 +132,7 @@ impl OutboxSender {
                 }
                 _ = again.tick(), if self.mine.hindrance().is_some() => self.mine.try_again(),
                 _ = look.tick() => {
-                    self.look().await;
+                    self.look(&age).await;
                     self.report(&condition);
                 }
             }
@@ -267,8 +268,8 @@ impl OutboxSender {
         }
     }
 
-    async fn look(&mut self) {
-        let followed = if self.outbox.shared { self.follow().await } else { Ok(()) };
+    async fn look(&mut self, age: &ViewAge) {
+        let followed = if self.outbox.shared { self.follow(age).await } else { Ok(()) };
         let looked = match followed {
             Ok(()) => self.claim().await,
             Err(error) => Err(error),
@@ -308,8 +309,8 @@ impl OutboxSender {
 
     /// Adds revocations that other nodes of the region have received, and removes those that were
     /// decided.
-    async fn follow(&mut self) -> Result<(), StoreError> {
-        let since = Some(self.seen.clone());
+    async fn follow(&mut self, age: &ViewAge) -> Result<(), StoreError> {
+        let (asked, since) = (age.now(), Some(self.seen.clone()));
         let OutboxChanges { rows, until } = self.store.outbox_changes(since).await?;
         if until.has_server_of(&self.seen) {
             self.take_up(rows);
@@ -318,6 +319,7 @@ impl OutboxSender {
             self.take_up(rows);
         }
         self.seen = until;
+        age.followed(asked);
         Ok(())
     }
 
@@ -364,7 +366,13 @@ impl OutboxSender {
     fn report(&self, condition: &Condition) {
         let waiting = self.mine.len();
         self.pending.set(i64::try_from(waiting).unwrap_or(i64::MAX));
-        if waiting == 0 {
+        let unrecorded = self.outbox.unrecorded();
+        if unrecorded > 0 {
+            condition.degraded(format!(
+                "the audit records of {unrecorded} revocations wait in memory, and {waiting} \
+                 revocations are not in the ledger yet: repair the database before you stop this node"
+            ));
+        } else if waiting == 0 {
             condition.ready();
         } else {
             let why = self.mine.hindrance().map(|why| format!(": {why}")).unwrap_or_default();

@@ -1,13 +1,18 @@
 //! The time up to which this node's revocation view is known to be complete. The probe updates it,
 //! and every request reads it. `exequatur_policy::freshness` decides what follows from it.
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use exequatur_core::time::{Moment, UnixTime};
-use exequatur_platform::{clock::Clock, failpoint};
+use exequatur_platform::{
+    clock::{Clock, every},
+    failpoint,
+};
 use exequatur_policy::freshness::{AsOf, ViewFacts};
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::sleep};
+
+use super::pauses::{PULSE, Pauses, Source};
 
 /// The time after its last confirmation for which a node counts as the holder of its database. It
 /// is shorter than the time after which the database server drops an unresponsive node and admits
@@ -17,8 +22,14 @@ const HELD_MAX: Duration = Duration::from_secs(5);
 /// The time without the leader and without the region's database after which the leader alone does
 /// not confirm the view again. After this time, the database server has dropped an unresponsive
 /// node, and another machine may have continued the region. All voters may have been paused
-/// together, and would confirm each other.
+/// together, and would confirm each other. A node whose view was confirmed all the time shows that
+/// they were not.
 const ABSENT_MAX: Duration = Duration::from_secs(10);
+
+/// The time after a pause for which requests wait until the node has read the region's revocations.
+const CATCH_UP_MAX: Duration = Duration::from_secs(3);
+/// The interval at which a waiting request looks whether that is done.
+const CATCH_UP_LOOK: Duration = Duration::from_millis(10);
 
 /// The age of the revocation view.
 ///
@@ -29,6 +40,15 @@ pub struct ViewAge {
     /// The time at which the region's database last confirmed that this node belongs to the region,
     /// or [`AsOf::Alone`] if nodes do not register there.
     placed: ArcSwap<AsOf>,
+    /// The time at which the outbox was last read, or `None` if no other node writes to it.
+    followed: ArcSwapOption<Moment>,
+    /// The time since which the leader has confirmed the view without a gap of [`ABSENT_MAX`].
+    confirmed_since: ArcSwapOption<Moment>,
+    /// The time at which another node last showed that the ledger ran while this one was absent.
+    witnessed: ArcSwapOption<Moment>,
+    pauses: Pauses,
+    /// Wakes the prober after a pause.
+    woken: Notify,
     /// The same as `as_of` for the marked indexes, which are all that services see that verify
     /// offline.
     marked: ArcSwap<AsOf>,
@@ -64,8 +84,20 @@ impl ViewAge {
 
     fn new(as_of: AsOf, clock: Arc<dyn Clock>, holds: bool) -> Self {
         let [as_of, marked, placed] = [as_of, as_of, AsOf::Alone].map(ArcSwap::from_pointee);
-        let (view_dated, marks_dated) = (Notify::new(), Notify::new());
-        Self { as_of, placed, marked, view_dated, marks_dated, clock, holds }
+        Self {
+            as_of,
+            placed,
+            followed: ArcSwapOption::empty(),
+            confirmed_since: ArcSwapOption::empty(),
+            witnessed: ArcSwapOption::empty(),
+            pauses: Pauses::default(),
+            woken: Notify::new(),
+            marked,
+            view_dated: Notify::new(),
+            marks_dated: Notify::new(),
+            clock,
+            holds,
+        }
     }
 
     /// Returns the current state of the view.
@@ -73,12 +105,15 @@ impl ViewAge {
     pub fn facts(&self) -> ViewFacts {
         failpoint!("always-fresh", ViewFacts { now: self.clock.moment(), as_of: AsOf::Alone });
         let (now, known) = (self.now(), **self.as_of.load());
+        let is_behind = self.pauses.observe(now).is_some_and(|waking| waking.is_behind(now));
         let as_of = match known {
+            AsOf::Probe(_) if is_behind => AsOf::Unheld,
             AsOf::Probe(at) if self.holds => {
                 let held = now.boottime.checked_sub(at.boottime).is_some_and(|age| age < HELD_MAX);
                 if held { AsOf::Alone } else { AsOf::Unheld }
             }
             AsOf::Probe(at) if self.is_out_of_touch(&now, at, HELD_MAX) => AsOf::Unheld,
+            AsOf::Probe(at) if self.lacks_outbox(&now, at) => AsOf::Unheld,
             AsOf::Alone | AsOf::Unheld | AsOf::Never | AsOf::Probe(_) => known,
         };
         ViewFacts { now, as_of }
@@ -87,11 +122,107 @@ impl ViewAge {
     /// Returns whether neither the leader nor the region's database has confirmed for `limit` that
     /// this node belongs to the region. Then the region may have continued without it.
     fn is_out_of_touch(&self, now: &Moment, probed: Moment, limit: Duration) -> bool {
-        let is_old =
-            |at: Moment| now.boottime.checked_sub(at.boottime).is_none_or(|age| age >= limit);
         match **self.placed.load() {
-            AsOf::Probe(placed) => is_old(placed) && is_old(probed),
+            AsOf::Probe(placed) => is_old(placed, now, limit) && is_old(probed, now, limit),
             AsOf::Alone | AsOf::Unheld | AsOf::Never => false,
+        }
+    }
+
+    /// Returns whether the region's revocations have come neither from the leader nor from the
+    /// outbox lately. A registration that was read says nothing about them.
+    fn lacks_outbox(&self, now: &Moment, probed: Moment) -> bool {
+        is_old(probed, now, HELD_MAX)
+            && self.followed.load().as_deref().is_some_and(|at| is_old(*at, now, HELD_MAX))
+    }
+
+    /// Records that the view contains the rows that the outbox had at this moment.
+    pub(crate) fn followed(&self, asked: Moment) {
+        if !self.holds {
+            self.followed.store(Some(Arc::new(asked)));
+            self.pauses.note_read(Source::Outbox, asked);
+        }
+    }
+
+    /// Notices pauses of the machine. A node needs this if others can use its database. Never
+    /// returns.
+    pub async fn watch_pauses(self: Arc<Self>) -> Infallible {
+        self.pauses.begin(self.clock.moment());
+        let (mut pulse, mut handled) = (every(PULSE), None);
+        loop {
+            pulse.tick().await;
+            let woke = self.pauses.observe(self.now()).map(|waking| waking.at);
+            if woke == handled {
+                continue;
+            }
+            self.woken.notify_one();
+            self.catch_up().await;
+            if is_dated(self.facts().as_of) {
+                handled = woke;
+                self.view_dated.notify_one();
+                self.marks_dated.notify_one();
+            }
+        }
+    }
+
+    /// After a pause, waits until the node has read the region's revocations, for three seconds at
+    /// most. The view is unknown until then. Otherwise returns at once.
+    pub async fn catch_up(&self) {
+        while self.woke_lately().is_some() && self.is_behind() {
+            sleep(CATCH_UP_LOOK).await;
+        }
+    }
+
+    fn is_behind(&self) -> bool {
+        let now = self.now();
+        self.pauses.observe(now).is_some_and(|waking| waking.is_behind(now))
+    }
+
+    /// Returns the end of a pause, if it was in the last three seconds.
+    #[must_use]
+    pub fn woke_lately(&self) -> Option<UnixTime> {
+        let now = self.now();
+        let waking = self.pauses.observe(now).filter(|waking| waking.age(now) < CATCH_UP_MAX);
+        waking.map(|waking| waking.at.unix_time())
+    }
+
+    /// Resolves after a pause. Only one task may wait.
+    pub(crate) async fn woken(&self) {
+        self.woken.notified().await;
+    }
+
+    /// Returns whether requests may be waiting for a probe.
+    pub(crate) fn awaits_probe(&self) -> bool {
+        let waking = self.pauses.observe(self.now());
+        self.woke_lately().is_some() && waking.is_some_and(|waking| !waking.has_ledger)
+    }
+
+    /// Returns the time for which the leader has confirmed the view without a long gap.
+    #[must_use]
+    pub fn confirmed_for(&self) -> Duration {
+        let (now, since) = (self.now(), self.confirmed_since.load_full());
+        match (**self.as_of.load(), since) {
+            (AsOf::Probe(at), Some(since)) if !is_old(at, &now, HELD_MAX) => {
+                now.boottime.saturating_sub(since.boottime)
+            }
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// Returns whether the node was absent for so long that the leader alone confirms nothing.
+    #[must_use]
+    pub fn needs_witness(&self) -> bool {
+        let now = self.now();
+        matches!(**self.as_of.load(), AsOf::Probe(at) if self.is_out_of_touch(&now, at, ABSENT_MAX))
+    }
+
+    /// Takes the answer of another node to [`confirmed_for`](Self::confirmed_for). If that time
+    /// covers this node's absence, the leader can confirm the view again.
+    pub fn witnessed(&self, confirmed_for: Duration) {
+        let now = self.now();
+        let AsOf::Probe(known) = **self.as_of.load() else { return };
+        if !confirmed_for.is_zero() && !is_old(known, &now, confirmed_for.saturating_add(HELD_MAX))
+        {
+            self.witnessed.store(Some(Arc::new(now)));
         }
     }
 
@@ -105,6 +236,8 @@ impl ViewAge {
     pub fn held(&self, asked: Moment) {
         if self.holds {
             self.confirmed(asked);
+            // No other node has written to the outbox.
+            self.pauses.note_read(Source::Outbox, asked);
         }
     }
 
@@ -124,8 +257,18 @@ impl ViewAge {
 
     /// Records that all tokens revoked as of this time are marked in the status lists.
     pub fn marked(&self, as_of: AsOf) {
-        let before = self.marked.swap(Arc::new(as_of));
-        if is_dated(as_of) && !is_dated(*before) {
+        let before = **self.marked.load();
+        let ends_pause = match (before, as_of) {
+            // The marks stay complete up to the earlier time. Without the database they get no other.
+            (AsOf::Probe(_), AsOf::Unheld) => return,
+            (AsOf::Probe(before), AsOf::Probe(at)) => {
+                let woke = self.pauses.observe(self.now()).map(|waking| waking.at.boottime);
+                woke.is_some_and(|woke| before.boottime < woke && woke <= at.boottime)
+            }
+            _ => false,
+        };
+        self.marked.store(Arc::new(as_of));
+        if ends_pause || is_dated(as_of) && !is_dated(before) {
             self.marks_dated.notify_one();
         }
     }
@@ -155,29 +298,39 @@ impl ViewAge {
     pub fn now(&self) -> Moment {
         let moment = self.clock.moment();
         failpoint!("age-by-wall-clock", Moment { boottime: moment.wall, ..moment });
+        // A question that is asked now must count as asked after the pause.
+        self.pauses.observe(moment);
         moment
     }
 
     /// Records that the published view contains everything that was acknowledged before `sent`. If
     /// probes return out of order, the one that was sent last counts. After a long absence, this
-    /// has no effect until the region's database has confirmed the node.
+    /// has no effect until the region's database has confirmed the node, or there is a witness.
     pub fn confirmed(&self, sent: Moment) {
         failpoint!("age-by-arrival", self.as_of.store(Arc::new(AsOf::Probe(self.now()))));
         let now = self.now();
+        let witnessed = self.witnessed.load_full().filter(|at| !is_old(**at, &now, HELD_MAX));
+        if witnessed.is_none() && self.needs_witness() {
+            return;
+        }
         let before = self.as_of.rcu(|as_of| match **as_of {
-            AsOf::Probe(known)
-                if known.boottime > sent.boottime
-                    || self.is_out_of_touch(&now, known, ABSENT_MAX) =>
-            {
-                AsOf::Probe(known)
-            }
+            AsOf::Probe(known) if known.boottime > sent.boottime => AsOf::Probe(known),
             AsOf::Alone => AsOf::Alone,
             AsOf::Unheld | AsOf::Never | AsOf::Probe(_) => AsOf::Probe(sent),
         });
+        if !matches!(*before, AsOf::Probe(known) if !is_old(known, &now, ABSENT_MAX)) {
+            self.confirmed_since.store(Some(Arc::new(now)));
+        }
+        self.pauses.note_read(Source::Ledger, sent);
         if !is_dated(*before) {
             self.view_dated.notify_one();
         }
     }
+}
+
+fn is_old(at: Moment, now: &Moment, limit: Duration) -> bool {
+    // Another thread may have recorded `at` after `now` was read.
+    now.boottime.saturating_sub(at.boottime) >= limit
 }
 
 const fn is_dated(as_of: AsOf) -> bool {
@@ -302,6 +455,61 @@ mod tests {
         assert!(!is_fresh(&age));
         age.confirmed(clock.moment());
         assert!(is_fresh(&age));
+    }
+
+    #[test]
+    fn only_a_node_that_was_confirmed_throughout_an_absence_is_a_witness() {
+        let ((clock, age), second) = (member(), Duration::from_secs(1));
+        let [awake, paused] = [(); 2].map(|()| ViewAge::of_member(Arc::<HandClock>::clone(&clock)));
+        for node in [&age, &awake, &paused] {
+            node.confirmed(clock.moment());
+        }
+        age.placed(clock.moment());
+        for _ in 0..60 {
+            clock.pass(second);
+            awake.confirmed(clock.moment());
+        }
+        paused.confirmed(clock.moment());
+        clock.pass(second);
+        for (other, expected) in [(&paused, false), (&awake, true)] {
+            assert!(age.needs_witness());
+            age.witnessed(other.confirmed_for());
+            age.confirmed(clock.moment());
+            assert_eq!(is_fresh(&age), expected);
+        }
+    }
+
+    #[test]
+    fn a_registration_does_not_replace_the_revocations_of_the_outbox() {
+        let (clock, age) = member();
+        age.confirmed(clock.moment());
+        age.followed(clock.moment());
+        clock.pass(HELD_MAX);
+        age.placed(clock.moment());
+        assert_eq!(age.facts().as_of, AsOf::Unheld);
+        age.followed(clock.moment());
+        assert!(is_fresh(&age));
+    }
+
+    #[test]
+    fn after_a_short_pause_the_holder_of_a_database_confirms_its_lock_first() {
+        let clock = Arc::new(HandClock::default());
+        let age = ViewAge::of_holder(Arc::<HandClock>::clone(&clock));
+        age.pauses.begin(clock.moment());
+        clock.pass(HELD_MAX / 2);
+        age.followed(age.now());
+        assert!(!is_fresh(&age) && age.marked_as_of().is_none());
+        age.held(age.now());
+        assert!(is_fresh(&age));
+    }
+
+    #[test]
+    fn marks_keep_their_age_while_the_view_has_none() {
+        let (clock, age) = member();
+        age.confirmed(clock.moment());
+        age.marked(age.facts().as_of);
+        age.marked(AsOf::Unheld);
+        assert_eq!(age.marked_as_of(), Some(clock.now()));
     }
 
     #[test]

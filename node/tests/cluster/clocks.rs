@@ -73,7 +73,8 @@ fn issues_nothing_and_does_not_lead(offset: &str) {
     wait_until("the reason", || {
         let ready = node.readiness();
         let named = ready.body.contains("clock disagrees with every other region");
-        ready.status == 503 && named
+        // The region has no other node.
+        ready.status == 200 && named
     });
     wait_until("another leader", || lab.leader() != 1);
     wait_until("the others to continue", || issues(&addresses[0]) && issues(&addresses[2]));

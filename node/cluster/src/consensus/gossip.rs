@@ -1,5 +1,5 @@
-//! Sends data from node to node outside of the ledger: the registrations with their addresses, and
-//! the texts of policies, of which the ledger has only the digests.
+//! Sends data from node to node outside of the ledger: the registrations with their addresses,
+//! the health of nodes, and the texts of policies, of which the ledger has only the digests.
 //!
 //! Every node calls one other node after the other. So an address reaches all nodes, also when the
 //! regions cannot all reach each other. The caller of this module verifies what it receives, by the
@@ -7,10 +7,11 @@
 
 use std::{
     collections::BTreeMap,
+    fmt,
     future::Future,
     ops::Bound::{Excluded, Unbounded},
     pin::{Pin, pin},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
@@ -27,7 +28,7 @@ use futures_util::{
     stream::FuturesUnordered,
 };
 
-use super::{Consensus, GossipAnswer, GossipCall, maintenance::Maintenance};
+use super::{Consensus, GossipAnswer, GossipCall, PeerHealth, maintenance::Maintenance};
 
 /// The interval between two calls of a node.
 const CALL_INTERVAL: Duration = Duration::from_secs(2);
@@ -45,6 +46,16 @@ struct Shared {
     policies: ArcSwap<BTreeMap<Digest, String>>,
     /// What the nodes of each region have sent.
     received: Mutex<BTreeMap<RegionNumber, Vec<Registration>>>,
+    health: OnceLock<HealthSource>,
+}
+
+/// Returns this node's health for a node of a region.
+struct HealthSource(Box<dyn Fn(RegionNumber) -> PeerHealth + Send + Sync>);
+
+impl fmt::Debug for HealthSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("HealthSource")
+    }
 }
 
 impl Gossip {
@@ -78,22 +89,38 @@ impl Gossip {
     fn call(&self, region: RegionNumber, policy: Option<Digest>) -> GossipCall {
         let known = self.0.known.load();
         let own = known.iter().filter(|known| known.node.region() == region);
-        GossipCall { registrations: own.cloned().collect(), policy }
+        GossipCall { registrations: own.cloned().collect(), policy, asks_health: false }
     }
 
     /// Takes what a node of a region tells, and returns what this node knows.
     pub(super) fn answer(&self, from: RegionNumber, call: GossipCall) -> GossipAnswer {
+        if call.asks_health {
+            let health = self.0.health.get().map(|HealthSource(health)| health(from));
+            return GossipAnswer { health, ..GossipAnswer::default() };
+        }
         self.receive(from, call.registrations);
         let policies = self.0.policies.load();
         GossipAnswer {
             registrations: Vec::clone(&self.0.known.load()),
             policy: call.policy.and_then(|policy| policies.get(&policy).cloned()),
-            election: None,
+            ..GossipAnswer::default()
         }
     }
 }
 
 impl Consensus {
+    /// Sets the function that returns this node's health for a node of a region.
+    pub fn tell_health(&self, health: Box<dyn Fn(RegionNumber) -> PeerHealth + Send + Sync>) {
+        // A node sets it once, when it begins to serve.
+        let _first = self.map.gossip.0.health.set(HealthSource(health)).is_ok();
+    }
+
+    /// Asks another node for its health. Returns `None` if it does not answer, or does not serve.
+    pub async fn ask_health(&self, node: NodeId) -> Option<PeerHealth> {
+        let call = GossipCall { asks_health: true, ..GossipCall::default() };
+        self.elsewhere.gossip(node, call).await?.health
+    }
+
     /// Asks all other nodes for the text of a policy, and returns their answers, which the caller
     /// must verify.
     pub async fn ask_for_policy(&self, policy: Digest) -> Vec<String> {

@@ -44,7 +44,7 @@ pub use admission::ComeAgain;
 pub use contact::{Election, LeaderContact};
 pub use convert::{
     ENTRIES_MAX, Forwarded, GossipAnswer, GossipCall, LeaderAction, MemberCheck, MembersCheck,
-    ProbeConfirmation, Probed, ServedClient, StandInAnswer, StandInQuestion,
+    PeerHealth, ProbeConfirmation, Probed, ServedClient, StandInAnswer, StandInQuestion,
 };
 pub use disk::{
     DataDirectory, DiskExecutor, DiskThread, Job, LogBytes, LogDisk, SnapshotBytes, SnapshotDisk,

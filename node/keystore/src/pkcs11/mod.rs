@@ -365,6 +365,12 @@ impl KeyStore for Pkcs11KeyStore {
         self.secrets.check()
     }
 
+    fn failing(&self) -> Vec<Arc<dyn Signer>> {
+        let signers = lock(&self.signers);
+        let failing = signers.iter().filter(|signer| !signer.is_available());
+        failing.map(|signer| Arc::clone(signer) as Arc<dyn Signer>).collect()
+    }
+
     fn custody(&self) -> Custody {
         let (slot, library) = (self.slot.label(), self.library.display());
         Custody { kept_in: format!("slot `{slot}` of `{library}`"), attributes: &keys::ATTRIBUTES }

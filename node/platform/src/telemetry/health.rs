@@ -1,10 +1,12 @@
 //! Readiness: named conditions, each with the reason why it is not met.
 //!
 //! A condition starts as not ready, so that a part that never reports keeps the node out of
-//! rotation.
+//! rotation. A node that can still serve some requests stays in rotation unless other nodes replace
+//! it.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use serde::Serialize;
@@ -14,11 +16,26 @@ use crate::telemetry::metrics::ConditionMeters;
 /// The reason of a condition that has not been reported yet.
 const NOT_YET_REPORTED: &str = "has not reported yet";
 
-/// The conditions of a node. The node is ready if it has conditions and all of them are met.
+/// The requests that a node can serve. Each value includes those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Capability {
+    /// The node starts or stops.
+    Nothing,
+    /// Keys, metadata and the last status lists.
+    Documents,
+    /// Questions about tokens.
+    Introspection,
+    /// Requests for tokens.
+    Tokens,
+}
+
+/// The conditions of a node.
 #[derive(Debug, Default)]
 pub struct Health {
     conditions: Arc<RwLock<BTreeMap<&'static str, State>>>,
     meters: ConditionMeters,
+    /// True if the node should get requests although it cannot serve all of them.
+    is_needed: AtomicBool,
 }
 
 /// The handle that a part of the node uses to report its condition.
@@ -32,7 +49,7 @@ pub struct Condition {
 /// The response of `/readyz`.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub struct Readiness {
-    /// True if all conditions are met.
+    /// True if the node should get requests: all conditions are met, or no other node replaces it.
     pub ready: bool,
     /// Every condition, ordered by name.
     pub conditions: Vec<ConditionState>,
@@ -57,7 +74,7 @@ type Reason = Option<Cow<'static, str>>;
 /// The state of a condition, with its problem.
 #[derive(Debug, PartialEq, Eq)]
 struct State {
-    ready: bool,
+    capability: Capability,
     reason: Reason,
 }
 
@@ -80,49 +97,94 @@ impl Health {
         let (conditions, meters) = (Arc::clone(&self.conditions), self.meters.clone());
         let condition = Condition { name, conditions, meters };
         // A warning in the log at every start would be useless.
-        condition.set(State { ready: false, reason: Some(NOT_YET_REPORTED.into()) });
         condition
+            .set(State { capability: Capability::Nothing, reason: Some(NOT_YET_REPORTED.into()) });
+        condition
+    }
+
+    /// Returns the requests that all conditions allow. A node without conditions serves nothing.
+    #[must_use]
+    pub fn capability(&self) -> Capability {
+        capability(&self.conditions.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Records whether other nodes replace this one while it cannot issue tokens. At first they do.
+    pub fn set_replaced(&self, is_replaced: bool) {
+        let was_needed = self.is_needed.swap(!is_replaced, Ordering::Relaxed);
+        let has_fault = ![Capability::Nothing, Capability::Tokens].contains(&self.capability());
+        if has_fault && was_needed && is_replaced {
+            tracing::warn!("the node leaves rotation: another node of the region can serve more");
+        } else if has_fault && !was_needed && !is_replaced {
+            tracing::warn!(
+                "the node enters rotation: no node of the region is known to serve more"
+            );
+        }
     }
 
     /// Returns the current state of all conditions.
     #[must_use]
     pub fn readiness(&self) -> Readiness {
         let conditions = self.conditions.read().unwrap_or_else(PoisonError::into_inner);
+        let ready = match capability(&conditions) {
+            Capability::Nothing => false,
+            Capability::Documents | Capability::Introspection => {
+                self.is_needed.load(Ordering::Relaxed)
+            }
+            Capability::Tokens => true,
+        };
         let conditions: Vec<_> = conditions
             .iter()
             .map(|(name, state)| ConditionState {
                 name,
-                ready: state.ready,
+                ready: state.is_met(),
                 reason: state.reason.clone(),
             })
             .collect();
-        Readiness {
-            ready: !conditions.is_empty() && conditions.iter().all(|c| c.ready),
-            conditions,
-        }
+        Readiness { ready, conditions }
+    }
+}
+
+fn capability(conditions: &BTreeMap<&'static str, State>) -> Capability {
+    conditions.values().map(|state| state.capability).min().unwrap_or(Capability::Nothing)
+}
+
+impl State {
+    fn is_met(&self) -> bool {
+        self.capability == Capability::Tokens
     }
 }
 
 impl Condition {
     /// Reports that the condition is met.
     pub fn ready(&self) {
-        self.report(State { ready: true, reason: None });
+        self.report(State { capability: Capability::Tokens, reason: None });
     }
 
     /// Reports that the condition is met, but that an operator should look at `reason`.
     pub fn degraded(&self, reason: impl Into<Cow<'static, str>>) {
-        self.report(State { ready: true, reason: Some(reason.into()) });
+        self.report(State { capability: Capability::Tokens, reason: Some(reason.into()) });
     }
 
-    /// Reports that the condition is not met because of `reason`.
+    /// Reports that the condition is not met, so that the node issues no tokens.
+    pub fn cannot_issue(&self, reason: impl Into<Cow<'static, str>>) {
+        self.report(State { capability: Capability::Introspection, reason: Some(reason.into()) });
+    }
+
+    /// Reports that the condition is not met, so that the node neither issues nor introspects tokens.
+    pub fn cannot_introspect(&self, reason: impl Into<Cow<'static, str>>) {
+        self.report(State { capability: Capability::Documents, reason: Some(reason.into()) });
+    }
+
+    /// Reports that the condition is not met, and that the node must get no requests, whatever other
+    /// nodes can do. This is for a node that starts or stops.
     pub fn not_ready(&self, reason: impl Into<Cow<'static, str>>) {
-        self.report(State { ready: false, reason: Some(reason.into()) });
+        self.report(State { capability: Capability::Nothing, reason: Some(reason.into()) });
     }
 
     /// Reports that the condition is met, with `reason` if an operator should look at it. Writes no
     /// log line, for callers that log each problem by itself.
     pub fn show(&self, reason: Option<String>) {
-        self.set(State { ready: true, reason: reason.map(Cow::from) });
+        self.set(State { capability: Capability::Tokens, reason: reason.map(Cow::from) });
     }
 
     fn report(&self, state: State) {
@@ -132,7 +194,7 @@ impl Condition {
         }
         drop(conditions);
         let condition = self.name;
-        match (&state.reason, state.ready) {
+        match (&state.reason, state.is_met()) {
             (None, _) => tracing::info!(condition, "condition holds"),
             (Some(reason), true) => tracing::warn!(condition, %reason, "condition holds, degraded"),
             (Some(reason), false) => tracing::warn!(condition, %reason, "condition does not hold"),
@@ -141,7 +203,7 @@ impl Condition {
     }
 
     fn set(&self, state: State) {
-        self.meters.set(self.name, state.ready, state.ready && state.reason.is_some());
+        self.meters.set(self.name, state.is_met(), state.is_met() && state.reason.is_some());
         let mut conditions = self.conditions.write().unwrap_or_else(PoisonError::into_inner);
         conditions.insert(self.name, state);
     }
@@ -190,6 +252,20 @@ mod tests {
                 assert!(text.lines().any(|found| found == line), "{line} is missing in\n{text}");
             }
         }
+    }
+
+    #[test]
+    fn a_node_that_is_not_replaced_stays_in_rotation_and_shows_its_fault() {
+        let health = Health::new();
+        let (store, consensus) = (health.condition("store"), health.condition("consensus"));
+        consensus.ready();
+        store.cannot_issue("disk full");
+        assert!(!health.readiness().ready);
+        health.set_replaced(false);
+        let readiness = health.readiness();
+        assert!(readiness.ready && !readiness.conditions[1].ready);
+        consensus.not_ready("drained");
+        assert!(!health.readiness().ready);
     }
 
     #[test]

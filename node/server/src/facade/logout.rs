@@ -16,7 +16,7 @@ use exequatur_exchange::{
 use exequatur_issuance::audit::{AuditItem, RecordError};
 use exequatur_ledger::Revoke;
 use exequatur_platform::clock::within;
-use exequatur_revocation::{Outbox, Sent, entries_abroad};
+use exequatur_revocation::{Draft, Outbox, Sent, entries_abroad};
 use exequatur_verify::jose::UnverifiedJws;
 use futures_util::future::join;
 use tokio::time::Instant;
@@ -69,31 +69,41 @@ pub(super) async fn answer(call: &Call<'_>, form: &Form) -> Result<Answer, Refus
     let record = AuditRecord::new(call.now, Some(call.request_id.clone()), event);
     let item = AuditItem::of(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
     let forward = forward(call, onward, token, logout.replay.key);
+    let item = draft.attach(item).once(logout.replay);
     // Save the record first: a repeated token must not cause another proposal.
-    match shared.audit.record(item.leaving(draft.rows()).once(logout.replay)).await {
-        Ok(_) => report_accepted(call, &logout),
-        // The provider did not receive the first response, or another region did not receive the
-        // token.
-        Err(RecordError::Replayed { .. }) => {
-            forward.await?;
-            return Ok(Answer::Empty);
-        }
-        Err(error) => return Err(unrecorded(&error)),
+    let saved = shared.audit.record(item.clone()).await;
+    // The provider did not receive the first response, or another region did not receive the token.
+    if let Err(RecordError::Replayed { .. }) = saved {
+        forward.await?;
+        return Ok(Answer::Empty);
     }
-    let saved = Instant::now();
-    let mut delivery = outbox.deliver(&draft);
-    let delivered = async {
-        delivery.propose().await;
-        delivery.end(saved).await
-    };
+    report_accepted(call, &logout);
     // Run both concurrently, because many providers send a logout token only once.
-    let (sent, forwarded) = join(delivered, forward).await;
-    if let Sent::Refused(_) = sent {
-        return Err(refusal::REVOCATION_REFUSED.into());
-    }
+    let (sent, forwarded) = join(deliver(call, outbox, &draft, &item, saved.err()), forward).await;
+    sent?;
     shared.metrics.revocations.inc();
     forwarded?;
     Ok(Answer::Empty)
+}
+
+/// Sends a logout to the federation. `fault` is the reason why its record is not saved. Then the
+/// logout takes effect although its token may have been used before.
+async fn deliver(
+    call: &Call<'_>,
+    outbox: &Outbox,
+    draft: &Draft,
+    item: &AuditItem,
+    fault: Option<RecordError>,
+) -> Result<(), Refused> {
+    let sent = if let Some(fault) = fault {
+        let sent = outbox.send_unrecorded(draft, item, &call.shared.view_age).await;
+        sent.filter(|sent| *sent != Sent::Unsaved).ok_or_else(|| unrecorded(&fault))?
+    } else {
+        let (saved, mut delivery) = (Instant::now(), outbox.deliver(draft));
+        delivery.propose().await;
+        delivery.end(saved).await
+    };
+    if let Sent::Refused(_) = sent { Err(refusal::REVOCATION_REFUSED.into()) } else { Ok(()) }
 }
 
 /// Returns the revocations of the login's tokens that other regions accept. If the database does

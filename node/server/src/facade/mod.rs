@@ -230,6 +230,11 @@ impl Facade {
         }
     }
 
+    /// Returns the part that signs.
+    pub(crate) const fn issuer(&self) -> &Issuer {
+        &self.issuer
+    }
+
     /// Returns the region's policy.
     pub(crate) fn policy(&self) -> &RegionPolicy {
         &self.policy

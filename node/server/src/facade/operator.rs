@@ -8,19 +8,19 @@ use exequatur_exchange::{
     audit::{AuditRecord, Event},
     revocation::{self, OrderError, RevocationMode, RevocationTarget, RevocationView, Unrevocable},
 };
-use exequatur_issuance::audit::{AuditItem, AuditLog};
+use exequatur_issuance::audit::AuditItem;
 use exequatur_ledger::Revoke;
 use exequatur_operator::{
     OperatorRequestId, RequestedRevocation, RevocationEffect, RevokeError, Revoked,
 };
 use exequatur_platform::clock::within;
 use exequatur_policy::operator::Operator;
-use exequatur_revocation::{Draft, Ended, Outbox, RevocationTally, Sent};
+use exequatur_revocation::{Draft, Ended, Outbox, Requester, RevocationTally, Sent};
 use exequatur_store::Store;
 use tokio::time::Instant;
 
 use super::{
-    Facade,
+    Facade, SharedState,
     revocable::{RevocableText, find_revocable},
 };
 
@@ -88,8 +88,8 @@ impl Facade {
             receipt: draft.receipt(),
         };
         let record = AuditRecord::new(now, Some(id.to_string()), event);
-        let item = AuditItem::of(&record)?.leaving(draft.rows());
-        let agreed = deliver(outbox, &draft, &shared.audit, item).await?;
+        let item = draft.attach(AuditItem::of(&record)?);
+        let agreed = deliver(shared, outbox, &draft, item, is_lift).await?;
         shared.metrics.revocations.inc();
         let may_return = revocation::may_return(&facade.policy, &named, measure);
         let effect = if is_lift || matches!(named, RevocationTarget::Rule(_)) {
@@ -151,19 +151,25 @@ impl Facade {
     }
 }
 
+/// Records and sends a revocation, and returns whether the federation has agreed.
 async fn deliver(
+    shared: &SharedState,
     outbox: &Outbox,
     draft: &Draft,
-    audit: &AuditLog,
     item: AuditItem,
+    is_lift: bool,
 ) -> Result<bool, RevokeError> {
-    let mut delivery = outbox.deliver(draft);
-    let (saved, ()) = tokio::join!(audit.record(item), delivery.propose());
-    if let Err(error) = saved {
-        delivery.abandon();
-        return Err(error.into());
-    }
-    match delivery.end(Instant::now()).await {
+    // A lift grants access, so it needs its record first, like a token.
+    let sent = if is_lift {
+        shared.audit.record(item).await?;
+        let (saved, mut delivery) = (Instant::now(), outbox.deliver(draft));
+        delivery.propose().await;
+        delivery.end(saved).await
+    } else {
+        outbox.send(draft, item, Requester::Operator, &shared.audit, &shared.view_age).await?
+    };
+    match sent {
+        Sent::Unsaved => Err(RevokeError::Unsaved),
         Sent::Committed => Ok(true),
         Sent::Unknown => Ok(false),
         Sent::Refused(objection) => Err(RevokeError::Refused(objection)),

@@ -90,6 +90,7 @@ pub(super) async fn serve(facade: &Facade, endpoint: Endpoint, request: Request)
     let started = facade.shared.clock.monotonic();
     let (parts, body) = request.into_parts();
     let body = read_body(body).await;
+    facade.shared.view_age.catch_up().await;
     let call = Call::begin(facade, endpoint, started, &parts);
     let trace = TraceParent::of(&parts.headers);
     let outcome = traced(trace.clone(), call.run(&parts, body)).await;
@@ -183,7 +184,7 @@ impl<'f> Call<'f> {
         };
         let form = self.form(parts, body).map_err(counted)?;
         if self.endpoint == Endpoint::Logout {
-            return logout::answer(self, &form).await.map_err(counted);
+            return Box::pin(logout::answer(self, &form)).await.map_err(counted);
         }
         let client = self.admit(parts, &form).await.map_err(counted)?;
         if let Err(wait) = self.facade.rates.check(client.client().id.as_str()) {
@@ -439,7 +440,8 @@ impl<'f> Call<'f> {
     }
 
     /// Saves a record and marks the client's assertion as used. After the first few events of a
-    /// kind, further ones are only counted, and only the assertion is saved.
+    /// kind, further ones are only counted, and only the assertion is saved. The same holds while the
+    /// log cannot be written, so that a gateway still learns that a token is invalid.
     async fn record(
         &self,
         record: &AuditRecord,
@@ -447,7 +449,7 @@ impl<'f> Call<'f> {
         replay: Option<Replay>,
     ) -> Result<(), Refused> {
         let SharedState { audit, counted, .. } = self.shared;
-        if let Some(kind) = kind.filter(|kind| !counted.reserve_record(kind)) {
+        if let Some(kind) = kind.clone().filter(|kind| !counted.reserve_record(kind)) {
             if let Some(replay) = replay {
                 audit.use_up(replay).await.map_err(|e| unrecorded(&e))?;
             }
@@ -459,7 +461,12 @@ impl<'f> Call<'f> {
             Some(replay) => item.once(replay),
             None => item,
         };
-        audit.record(item).await.map(|_| ()).map_err(|e| unrecorded(&e))
+        match (audit.record(item).await, kind) {
+            (Ok(_), _) => {}
+            (Err(_), Some(kind)) if replay.is_none() => counted.count(kind, self.now),
+            (Err(error), _) => return Err(unrecorded(&error)),
+        }
+        Ok(())
     }
 }
 

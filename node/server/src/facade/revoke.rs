@@ -1,5 +1,5 @@
-//! `POST /revoke` (RFC 7009). The response is 200 only if the revocation is durable and committed to
-//! the ledger. Otherwise it is 503, and the node continues to send the revocation.
+//! `POST /revoke` (RFC 7009). The response is 200 only if the revocation is committed to the ledger.
+//! Otherwise it is 503, and the node continues to send the revocation.
 
 use exequatur_core::refusal;
 use exequatur_exchange::{
@@ -10,7 +10,7 @@ use exequatur_exchange::{
 };
 use exequatur_issuance::audit::AuditItem;
 use exequatur_platform::failpoint;
-use exequatur_revocation::{Draft, Outbox, Sent};
+use exequatur_revocation::{Draft, Outbox, Requester, Sent};
 use exequatur_verify::jose::base64url;
 use tokio::time::Instant;
 
@@ -78,7 +78,7 @@ pub(super) async fn end_reused(call: &Call<'_>, refresh_token: &str) -> Result<(
     let outbox = call.shared.outbox.as_ref().ok_or(refusal::INTERNAL_FAULT)?;
     let draft = outbox.draft(vec![outbox.of_token(login.revocation())]);
     let draft = draft.map_err(|_| refusal::INTERNAL_FAULT)?;
-    call.shared.audit.record(item.leaving(draft.rows())).await.map_err(|e| unrecorded(&e))?;
+    call.shared.audit.record(draft.attach(item)).await.map_err(|e| unrecorded(&e))?;
     let mut delivery = outbox.deliver(&draft);
     delivery.propose().await;
     delivery.end(Instant::now()).await;
@@ -104,8 +104,7 @@ async fn record(call: &Call<'_>, item: AuditItem) -> Result<Instant, Refused> {
     Ok(Instant::now())
 }
 
-/// Saves the revocation and proposes it to the federation at the same time. The first of the two to
-/// succeed adds the revocation to the view.
+/// Saves the revocation and proposes it to the federation.
 async fn send(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
@@ -115,27 +114,22 @@ async fn send(
     let outbox = call.shared.outbox.as_ref().ok_or(refusal::INTERNAL_FAULT)?;
     let draft = outbox.draft(vec![outbox.of_token(revocation)]);
     let draft = draft.map_err(|_| refusal::INTERNAL_FAULT)?;
-    let item = item.leaving(draft.rows());
+    let item = draft.attach(item);
     // If the client used an assertion, save the record first: a repeated assertion must not cause a
     // proposal.
     let once = client.replay().is_some();
     let early = if once { Some(record(call, item.clone()).await?) } else { None };
     failpoint!("revoke-save");
-    let mut delivery = outbox.deliver(&draft);
-    let saved = match early {
-        Some(saved) => {
-            delivery.propose().await;
-            Ok(saved)
-        }
-        None => tokio::join!(record(call, item), delivery.propose()).0,
+    let sent = if let Some(saved) = early {
+        let mut delivery = outbox.deliver(&draft);
+        delivery.propose().await;
+        delivery.end(saved).await
+    } else {
+        let (audit, age) = (&call.shared.audit, &call.shared.view_age);
+        let sent = Box::pin(outbox.send(&draft, item, Requester::Client, audit, age)).await;
+        sent.map_err(|e| unrecorded(&e))?
     };
-    match saved {
-        Ok(saved) => outcome(call, outbox, &draft, delivery.end(saved).await),
-        Err(refused) => {
-            delivery.abandon();
-            Err(refused)
-        }
-    }
+    outcome(call, outbox, &draft, sent)
 }
 
 fn outcome(call: &Call<'_>, outbox: &Outbox, draft: &Draft, sent: Sent) -> Result<Answer, Refused> {
@@ -149,5 +143,6 @@ fn outcome(call: &Call<'_>, outbox: &Outbox, draft: &Draft, sent: Sent) -> Resul
         Sent::Refused(_) => Err(refusal::REVOCATION_REFUSED.into()),
         Sent::Unknown if outbox.is_shared() => Err(refusal::REVOCATION_PENDING.into()),
         Sent::Unknown => Err(refusal::REVOCATION_PENDING_HERE.into()),
+        Sent::Unsaved => Err(refusal::AUDIT_UNAVAILABLE.into()),
     }
 }

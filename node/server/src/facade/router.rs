@@ -117,6 +117,7 @@ async fn challenge(State(facade): State<Arc<Facade>>) -> Response {
 /// get. If a home region does not answer, its clients ask the stand-in here before they send it a
 /// person's token.
 async fn in_service(State(facade): State<Arc<Facade>>, request: Request) -> Response {
+    facade.shared.view_age.catch_up().await;
     match facade.out_of_service() {
         Some(id) => refuse(&facade, &request, id),
         None => (StatusCode::NO_CONTENT, [(CACHE_CONTROL, "no-store")]).into_response(),

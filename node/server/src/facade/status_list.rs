@@ -26,6 +26,10 @@ pub(super) async fn answer(
     if asks_for_the_past(request.uri().query().unwrap_or_default()) {
         return refuse(&facade, &request, refusal::STATUS_LIST_HISTORY);
     }
+    // The lists lack what was revoked in a pause. If no newer ones come, their `as_of` says so.
+    if let Some(woke) = facade.shared.view_age.woke_lately() {
+        facade.shared.lists.wait_for(woke).await;
+    }
     let (lists, view) = (&facade.shared.lists, facade.shared.view_age.facts());
     let found = match ListId::from_hex(&id) {
         Some(list) if view.as_of().is_some() => lists.find_dated(list).await,

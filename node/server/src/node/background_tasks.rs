@@ -68,11 +68,16 @@ pub(super) fn of_region(serving: &Serving) -> Tasks {
         indexes: Arc::clone(&state.indexes),
         metrics: Arc::clone(&state.metrics),
         store: Arc::clone(store),
-        keys: Arc::clone(&key_rotator.store),
         seams: seams.clone(),
         keep: audit.keep,
     };
     parts.spawn(maintenance.run());
+    if store.is_shared() {
+        parts.forever(Arc::clone(&state.view_age).watch_pauses());
+    }
+    if let Some(outbox) = state.outbox.clone() {
+        parts.forever(outbox.keep_recording(state.audit.clone()));
+    }
     if takes_logouts(facade.policy()) {
         state.refused_logouts.show_in(health.condition("logouts"));
     }

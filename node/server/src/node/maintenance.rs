@@ -6,10 +6,8 @@ use std::{sync::Arc, time::Duration};
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_exchange::revocation::RevocationStatus;
 use exequatur_issuance::audit::{AuditLog, BATCH_MAX, COUNT_INTERVAL, Counted, CountedRefusals};
-use exequatur_keystore::{KeyStore, KeyStoreError};
 use exequatur_ledger::{LOGOUTS_PER_REGION_MAX, Ledger};
 use exequatur_platform::{
-    blocking::{self, BrokeOff},
     clock::every,
     error_chain::with_causes,
     failpoint, memory,
@@ -35,13 +33,10 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(60);
 const ERASE_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The interval at which free memory is returned to the operating system.
 const GIVE_BACK_INTERVAL: Duration = Duration::from_secs(2);
-/// The interval at which the attributes of the keys are read back. They are also read at start.
-const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// The conditions of `/readyz`.
 pub(super) struct Conditions {
     audit: Condition,
-    keys: Condition,
     issuers: Condition,
     /// Exists only if opaque tokens are introspected.
     introspection: Option<Condition>,
@@ -53,7 +48,6 @@ impl Conditions {
         Self {
             introspection: introspects.then(|| health.condition("introspection")),
             audit: health.condition("audit_log"),
-            keys: health.condition("key_store"),
             issuers: health.condition("issuer_keys"),
         }
     }
@@ -71,7 +65,6 @@ pub(super) struct Maintenance {
     pub(super) indexes: Arc<StatusIndexes>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) store: Arc<dyn Store>,
-    pub(super) keys: Arc<dyn KeyStore>,
     pub(super) seams: Seams,
     pub(super) conditions: Conditions,
     /// The time for which personal data stays in the audit log.
@@ -81,26 +74,32 @@ pub(super) struct Maintenance {
 impl Maintenance {
     /// Does the periodic work. Never returns.
     pub(super) async fn run(self) {
+        // The report must not wait for a database that is silent.
+        tokio::join!(self.report(), self.maintain());
+    }
+
+    async fn report(&self) {
+        let (mut look, mut fetches) = (every(LOOK_INTERVAL), FetchCounts::new(&self.metrics));
+        loop {
+            look.tick().await;
+            let status = self.issuer_keys.status();
+            fetches.update(&status);
+            self.look(&status);
+        }
+    }
+
+    async fn maintain(&self) {
         let mut look = every(LOOK_INTERVAL);
         let mut count = every(COUNT_INTERVAL);
         let mut purge = every(PURGE_INTERVAL);
         let mut give_back = every(GIVE_BACK_INTERVAL);
-        let mut check = every(KEY_CHECK_INTERVAL);
-        let mut key_fault = None;
-        // One check runs at a time, concurrently with the other work, so that an unresponsive
-        // device delays nothing else.
-        let mut checking = JoinSet::new();
         let mut erasing = JoinSet::new();
         // Do not erase data immediately after the start, because the machine's clock may still be
         // wrong.
         let mut erase_at = self.seams.clock.monotonic() + ERASE_INTERVAL;
-        let mut fetches = FetchCounts::new(&self.metrics);
         loop {
             tokio::select! {
                 _ = look.tick() => {
-                    let status = self.issuer_keys.status();
-                    fetches.update(&status);
-                    self.look(key_fault.as_deref(), &status);
                     self.provide_list().await;
                     if erasing.is_empty()
                         && self.seams.clock.monotonic() >= erase_at
@@ -118,28 +117,16 @@ impl Maintenance {
                 }
                 Some(erased) = erasing.join_next() => log_erased(erased),
                 _ = give_back.tick() => memory::give_back(),
-                _ = check.tick(), if checking.is_empty() => {
-                    let keys = Arc::clone(&self.keys);
-                    checking.spawn(blocking::run(Arc::clone(&self.seams.blocking), move || keys.check()));
-                }
-                Some(checked) = checking.join_next() => {
-                    key_fault = fault_of(checked.unwrap_or(Err(BrokeOff)));
-                }
             }
         }
     }
 
-    fn look(&self, key_fault: Option<&str>, status: &[IssuerStatus]) {
+    fn look(&self, status: &[IssuerStatus]) {
         let audit = &self.audit;
         match (audit.halted(), audit.trouble()) {
             (None, None) => self.conditions.audit.ready(),
-            (Some(halt), _) => self.conditions.audit.not_ready(halt.to_string()),
-            (None, Some(trouble)) => self.conditions.audit.not_ready(trouble.to_string()),
-        }
-        match (key_fault, self.keys.health().available) {
-            (Some(fault), _) => self.conditions.keys.not_ready(fault.to_owned()),
-            (None, true) => self.conditions.keys.ready(),
-            (None, false) => self.conditions.keys.not_ready("the key store fails repeatedly"),
+            (Some(halt), _) => self.conditions.audit.cannot_issue(halt.to_string()),
+            (None, Some(trouble)) => self.conditions.audit.cannot_issue(trouble.to_string()),
         }
         let amiss = status.iter().filter(|s| s.last_error.is_some()).map(ToString::to_string);
         report_providers(&self.conditions.issuers, &amiss.collect::<Vec<_>>());
@@ -226,15 +213,6 @@ fn log_erased(erased: Result<Result<u64, StoreError>, JoinError>) {
         Err(error) => {
             tracing::error!(%error, "cannot erase expired personal data from the audit log");
         }
-    }
-}
-
-/// Returns a description of the keys' fault, if there is one.
-fn fault_of(checked: Result<Result<(), KeyStoreError>, BrokeOff>) -> Option<String> {
-    match checked {
-        Ok(Ok(())) => None,
-        Ok(Err(error)) => Some(with_causes(&error)),
-        Err(_) => Some("the check of the keys was interrupted".to_owned()),
     }
 }
 

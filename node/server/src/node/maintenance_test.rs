@@ -1,18 +1,14 @@
 //! Tests which data the periodic work deletes from a real database while one time is wrong.
 
-use std::{
-    path::Path,
-    sync::atomic::{AtomicU32, Ordering},
-};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use exequatur_cluster::consensus::SharedLedger;
-use exequatur_core::region::{RegionId, RegionNumber};
+use exequatur_core::region::RegionNumber;
 use exequatur_exchange::{
     audit::{Salts, seal},
     seal::{ReaderKey, Versions},
 };
 use exequatur_issuance::audit::{faulty::FaultyStore, open_log};
-use exequatur_keystore::software::{SoftwareConfig, SoftwareKeyStore};
 use exequatur_platform::clock::Clock;
 use exequatur_providers::KeyAges;
 use exequatur_store::{Append, AppendOutcome, ReplayEntry};
@@ -39,18 +35,12 @@ impl Clock for HurriedClock {
     }
 }
 
-async fn maintenance_of(ledger: SharedLedger, wall: UnixTime, directory: &Path) -> Maintenance {
+async fn maintenance_of(ledger: SharedLedger, wall: UnixTime) -> Maintenance {
     let seams = Seams::with_clock(Arc::new(HurriedClock { wall, readings: AtomicU32::new(0) }));
     let store: Arc<dyn Store> = FaultyStore::new().await;
     let personal = Versions::only(ReaderKey::new(&[2; 32]));
     let (audit, _writer) =
         open_log(Arc::clone(&store), Arc::clone(&seams.entropy), personal).await.unwrap();
-    let config = SoftwareConfig {
-        region: RegionId::new("eu-central").unwrap(),
-        key_file: directory.join("keys.sealed"),
-        passphrase_file: directory.join("passphrase"),
-    };
-    let keys = SoftwareKeyStore::initialise(config, Arc::clone(&seams.entropy)).unwrap();
     let issuer_keys = KeySets::new([], KeyAges::STANDARD, Arc::clone(&seams.clock)).unwrap();
     let list = draw_list(store.as_ref(), &seams).await.unwrap();
     Maintenance {
@@ -62,7 +52,6 @@ async fn maintenance_of(ledger: SharedLedger, wall: UnixTime, directory: &Path) 
         indexes: Arc::new(StatusIndexes::new(&list, Arc::clone(&seams.entropy))),
         metrics: Arc::new(Metrics::new()),
         store,
-        keys: Arc::new(keys),
         seams,
         conditions: Conditions::register(&Health::new(), &[]),
         keep: KEEP,
@@ -101,10 +90,10 @@ async fn data_is_deleted_only_after_the_own_clock_and_the_common_time_have_passe
     let lying_leader = ([YEAR_2100, NOW, YEAR_2100, YEAR_2100], YEAR_2100, NOW);
     let fast_clock = ([NOW; 4], NOW, YEAR_2100);
     for (times, common, wall) in [lying_leader, fast_clock] {
-        let (ledger, directory) = (SharedLedger::with_times(times), tempfile::tempdir().unwrap());
+        let ledger = SharedLedger::with_times(times);
         assert_eq!(ledger.load().ledger.time(), common);
         assert!(ledger.is_in_step(RegionNumber::FIRST, wall), "nothing would be deleted");
-        let maintenance = maintenance_of(ledger, wall, directory.path()).await;
+        let maintenance = maintenance_of(ledger, wall).await;
         let database = Arc::clone(&maintenance.store);
         let store = database.as_ref();
         append(store, vec![item(0, NOW.minus(KEEP).minus(KEEP)), item(1, NOW)]).await;

@@ -18,10 +18,12 @@ use super::{
     background_tasks::Serving,
     cluster::{ClusterPart, control::OperatorsView},
     drill_run::DrillRunner,
+    key_store_watch::KeyStoreWatch,
     policy_rollout::PolicyRollout,
     proposals::RequiredProposals,
     registry::Registry,
     revoking::OperatorsRevoker,
+    rotation::HealthExchange,
     tasks::Tasks,
 };
 use crate::{facade::Neighbours, rules::RulesControl};
@@ -103,8 +105,9 @@ impl Member {
             let age = Arc::clone(&state.view_age);
             parts.spawn(registry.watch(Arc::clone(store), Arc::clone(consensus), age));
         }
-        parts.spawn(self.sender.run(health.condition("revocations")));
+        parts.spawn(self.sender.run(health.condition("revocations"), Arc::clone(&state.view_age)));
         answer_neighbours(parts, serving, consensus);
+        exchange_health(parts, serving, consensus);
         let view = Arc::new(OperatorsView {
             consensus: Arc::clone(consensus),
             policies: self.policies,
@@ -135,6 +138,26 @@ impl Member {
         };
         serve_operators(parts, listener, admin, stopped);
     }
+}
+
+/// Exchanges health with other nodes, and watches the key store, which their questions test.
+fn exchange_health(parts: &mut Tasks, serving: &Serving, consensus: &Arc<Consensus>) {
+    let Serving { facade, state, key_rotator, health, seams, .. } = serving;
+    let key_store = KeyStoreWatch {
+        keys: Arc::clone(&key_rotator.store),
+        facade: Arc::clone(facade),
+        blocking: Arc::clone(&seams.blocking),
+        condition: health.condition("key_store"),
+        asked: Arc::default(),
+    };
+    let exchange = HealthExchange {
+        consensus: Arc::clone(consensus),
+        health: Arc::clone(health),
+        age: Arc::clone(&state.view_age),
+        asked: Arc::clone(&key_store.asked),
+    };
+    parts.forever(key_store.run());
+    parts.forever(exchange.run());
 }
 
 /// Answers other regions' questions about their users, and this region's about its drill, until the

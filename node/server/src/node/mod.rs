@@ -13,6 +13,7 @@ mod founding;
 mod hand_over;
 mod identity;
 mod key_rotator;
+mod key_store_watch;
 mod keystore;
 mod known_regions;
 mod listen;
@@ -27,6 +28,7 @@ mod policy_rollout;
 mod proposals;
 mod registry;
 mod revoking;
+mod rotation;
 mod seal;
 mod seams;
 mod shutdown;
@@ -431,9 +433,7 @@ impl<M: Machine> Node<M> {
         };
         parts.shutdown().await;
         cluster.stop().await;
-        // A record that is queued is saved, even if nothing waits for it any longer.
-        let counts = maintenance::flush_counts(&state.counted, &state.audit);
-        let _queued = within(shutdown::COUNTS_MAX, counts).await.is_ok();
+        shutdown::queue_last_records(state).await;
         drop(serving);
         let ended = within(shutdown::RECORDS_MAX, writing.join_next()).await;
         shutdown::close_database(store.as_ref(), hold).await;

@@ -15,6 +15,7 @@ use exequatur_operator::{
 };
 use exequatur_platform::clock::Clock;
 use exequatur_policy::operator::{Action, Operator};
+use exequatur_revocation::Outbox;
 use exequatur_store::Store;
 
 use super::{background_tasks::Serving, key_rotator::KeyRotator};
@@ -27,6 +28,7 @@ pub(super) struct OperatorsRevoker {
     consensus: Arc<Consensus>,
     key_rotator: Arc<KeyRotator>,
     audit: AuditLog,
+    outbox: Option<Outbox>,
     clock: Arc<dyn Clock>,
     store: Arc<dyn Store>,
 }
@@ -38,6 +40,7 @@ impl OperatorsRevoker {
             consensus,
             key_rotator: Arc::clone(&serving.key_rotator),
             audit: serving.state.audit.clone(),
+            outbox: serving.state.outbox.clone(),
             clock: Arc::clone(&serving.seams.clock),
             store: Arc::clone(&serving.store),
         }
@@ -125,7 +128,8 @@ impl OperatorsRevoker {
 
     async fn record(&self, id: OperatorRequestId, event: Event) -> Result<(), RevokeError> {
         let record = AuditRecord::new(self.clock.now(), Some(id.to_string()), event);
-        self.audit.record(AuditItem::of(&record)?).await?;
+        let outbox = self.outbox.as_ref().ok_or(ControlError::NoQuorum)?;
+        outbox.record_eventually(&self.audit, AuditItem::of(&record)?).await?;
         Ok(())
     }
 }

@@ -7,10 +7,12 @@ use exequatur_cluster::consensus::Consensus;
 use exequatur_core::region::RegionNumber;
 use exequatur_ledger::{Bearer, membership::NodeId};
 use exequatur_platform::{clock::within, net::limits::Limits};
+use exequatur_revocation::Outbox;
 use exequatur_store::{Hold, Store};
 use tokio::time::sleep;
 
-use super::database_lock;
+use super::{database_lock, maintenance::flush_counts};
+use crate::facade::SharedState;
 
 /// The maximum time from the signal to stop until [`Node::serve`](super::Node::serve) returns.
 /// Container runtimes kill a process ten seconds after SIGTERM. The rest of that time is for
@@ -31,8 +33,8 @@ pub(super) const OPERATIONS_MAX: Duration = Duration::from_millis(250);
 /// The time limit to stop Raft and to close its log.
 pub(super) const CONSENSUS_MAX: Duration = Duration::from_secs(1);
 
-/// The time limit to queue the records with the last counts.
-pub(super) const COUNTS_MAX: Duration = Duration::from_millis(250);
+/// The time limit to queue the records with the last counts, and those that wait in memory.
+const COUNTS_MAX: Duration = Duration::from_millis(250);
 
 /// The time limit to save the queued records: one transaction.
 pub(super) const RECORDS_MAX: Duration = Duration::from_secs(2);
@@ -77,6 +79,20 @@ pub(super) async fn hand_over(consensus: &Consensus) {
         Err(elapsed) => elapsed.to_string(),
     };
     tracing::warn!(error, "no other node took over leadership before the shutdown");
+}
+
+/// Queues the records that the node has kept in memory. A record that is queued is saved, even if
+/// nothing waits for it any longer.
+pub(super) async fn queue_last_records(state: &SharedState) {
+    let SharedState { counted, audit, outbox, .. } = state;
+    let revocations = async {
+        if let Some(outbox) = outbox {
+            outbox.finish_recording(audit).await;
+        }
+    };
+    let queueing = async { tokio::join!(revocations, flush_counts(counted, audit)) };
+    let _queued = within(COUNTS_MAX, queueing).await.is_ok();
+    outbox.iter().for_each(Outbox::report_lost_records);
 }
 
 /// Closes the database, and releases its lock, so that the next node does not have to wait.

@@ -311,7 +311,7 @@ impl RulesWatch {
         let faults: Vec<&str> = next_fault.iter().chain(&self.drift).map(String::as_str).collect();
         let differs = nodes.iter().find(|node| open.is_none() && node.installed != *installed);
         if let Some(version) = lacks {
-            self.parts.condition.not_ready(format!(
+            self.parts.condition.cannot_issue(format!(
                 "this node has no file with the rules {version}, which the region applies: install \
                  it, or run `exequatur policy revert`"
             ));

@@ -49,7 +49,7 @@ impl Alarm {
             tables.join("`, `")
         );
         if findings.lacks_rollout {
-            self.condition.not_ready(format!(
+            self.condition.cannot_issue(format!(
                 "{reason}. This node does not know which rules apply: start another node of the \
                  region, or delete the row `rollout` of `region_note` to apply the installed ones"
             ));

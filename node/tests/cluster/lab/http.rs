@@ -111,10 +111,15 @@ pub(crate) fn post(
     path: &str,
     form: &[(&str, &str)],
 ) -> io::Result<Answer> {
+    form_request(path, form).try_send(address)
+}
+
+/// Returns the client's request with a form.
+pub(crate) fn form_request(path: &str, form: &[(&str, &str)]) -> HttpRequest {
     let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
     let request = HttpRequest::new("POST", path).header("Authorization", &basic(CLIENT, SECRET));
     let request = request.header("Content-Type", FORM);
-    HttpRequest { body: body.into(), ..request }.try_send(address)
+    HttpRequest { body: body.into(), ..request }
 }
 
 /// Reads a public document.

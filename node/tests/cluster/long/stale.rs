@@ -67,7 +67,8 @@ fn a_leader_that_lost_its_quorum_cannot_confirm_itself_and_refuses_what_it_canno
     assert_eq!(cut_off.get("/.well-known/oauth-authorization-server").status, 200);
     wait_until("/readyz to say so", || {
         let said = cut_off.readiness();
-        said.status == 503 && said.body.contains("too old")
+        // The region has no other node that could serve its keys.
+        said.status == 200 && said.body.contains("too old")
     });
     let metrics = cut_off.metrics();
     for line in
@@ -84,7 +85,7 @@ fn a_leader_that_lost_its_quorum_cannot_confirm_itself_and_refuses_what_it_canno
     for node in &addresses {
         fresh_again(node);
     }
-    wait_until("a ready node", || cut_off.readiness().status == 200);
+    wait_until("a ready node", || !cut_off.readiness().body.contains("too old"));
     lab.finish();
 }
 

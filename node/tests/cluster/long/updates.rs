@@ -32,7 +32,7 @@ use crate::harness::{
 };
 
 /// The machines on the page.
-const MACHINES: [&str; 3] = ["10.0.0.11:8443", "10.0.0.12:8443", "10.0.0.13:8443"];
+pub(super) const MACHINES: [&str; 3] = ["10.0.0.11:8443", "10.0.0.12:8443", "10.0.0.13:8443"];
 /// The number of clients.
 const CLIENTS: usize = 2;
 /// The number of requests that a client sends over one connection.
@@ -80,7 +80,7 @@ fn an_update_of_one_machine_after_the_other_refuses_no_client() {
 }
 
 /// Lets a machine serve clients over TLS, and probes at the port on the page.
-fn configure(lab: &Lab, machine: usize, certificates: &Path) {
+pub(super) fn configure(lab: &Lab, machine: usize, certificates: &Path) {
     let operations = lab.sites[machine].public().replace(":8443", ":9090");
     let file = |name: &str| certificates.join(name).display().to_string();
     let (certificate, key) = (file("tls.pem"), file("tls.key"));

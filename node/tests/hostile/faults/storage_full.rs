@@ -24,7 +24,7 @@ const EXCHANGES_MAX: usize = 2_000;
 const UNAVAILABLE: (u16, &str) = (503, "audit_unavailable");
 
 #[test]
-fn without_space_nothing_is_issued_or_revoked_and_with_space_all_is_well_again() {
+fn without_space_nothing_is_issued_and_with_space_all_is_well_again() {
     let lab = program::lab(Variation {
         store: Some("sqlite:small/region.db".to_owned()),
         ..Variation::default()
@@ -46,9 +46,12 @@ fn without_space_nothing_is_issued_or_revoked_and_with_space_all_is_well_again()
     };
     assert_eq!(outcome(&refused), UNAVAILABLE, "{refused:?}");
     assert!(!refused.header("retry-after").is_empty());
-    // The ledger has its own disk. It may have the revocation, although its record was not saved.
-    let revocation = lab.send(&lab.revoke(&ended));
-    assert_eq!(outcome(&revocation), UNAVAILABLE);
+    // The ledger has its own disk. The record of the revocation is saved later.
+    assert_eq!(lab.send(&lab.revoke(&ended)).status, 200);
+    wait_until("the only node in rotation, with its fault", || {
+        let readiness = super::readiness(&lab);
+        readiness.status == 200 && readiness.body.contains(r#""name":"audit_log","ready":false"#)
+    });
     let answer = lab.send(&lab.introspect(&token));
     assert_eq!(answer.json["active"], json!(true), "what was not revoked is alive: {answer:?}");
     let assertion = lab.assertion().header("kid", "signer-es").sign(&lab.keys.signer_es);
@@ -61,7 +64,7 @@ fn without_space_nothing_is_issued_or_revoked_and_with_space_all_is_well_again()
     issued += 1;
     assert_eq!(lab.send(&unused).status, 200, "the refused request did not use up the assertion");
     issued += 1;
-    assert_eq!(lab.send(&lab.revoke(&ended)).status, 200);
+    wait_until("its record", || !super::readiness(&lab).body.contains("wait in memory"));
     assert_eq!(lab.send(&lab.introspect(&ended)).body, r#"{"active":false}"#);
     process.require_running();
     let log = log_after_a_crash(&lab, &small, process);

@@ -7,7 +7,7 @@ use crate::{
 };
 
 #[test]
-fn without_its_server_nothing_is_issued_or_revoked_and_with_it_all_is_well_again() {
+fn without_its_server_nothing_is_issued_and_with_it_all_is_well_again() {
     let mut database = Unsteady::start("unsteady");
     let variation = Variation { store: Some(database.url.clone()), ..Variation::default() };
     let mut lab = Lab::prepare_at(LabClock::running(), variation);
@@ -19,33 +19,35 @@ fn without_its_server_nothing_is_issued_or_revoked_and_with_it_all_is_well_again
     let unused = exchange(&lab).assertion(&assertion);
 
     database.go_away();
-    // The ledger has its own disk. It may have the revocation, although its record was not saved.
-    for request in [exchange(&lab), lab.revoke(&ended), unused.clone(), exchange(&lab)] {
+    for request in [exchange(&lab), unused.clone(), exchange(&lab)] {
         let answer = lab.send(&request);
         assert_eq!(outcome(&answer), unavailable, "{answer:?}");
         assert!(!answer.header("retry-after").is_empty());
     }
     assert_eq!(lab.send(&exchange(&lab).anonymous()).status, 401);
-    wait_until("not ready", || readiness(&lab).status == 503);
+    let has_fault = || readiness(&lab).body.contains(r#""ready":false,"reason""#);
+    wait_until("a condition that is not met", has_fault);
+    wait_until("the only node in rotation", || readiness(&lab).status == 200);
     // Another node may have the database, and revoke the token there.
     wait_until("no answer about a token", || {
         outcome(&lab.send(&lab.introspect(&token))) == unavailable
     });
     assert_eq!(outcome(&lab.send(&lab.introspect(MARKER))), unavailable);
+    assert_eq!(outcome(&lab.send(&lab.revoke(&ended))), unavailable);
     // A refusal of a known client must be recorded, and cannot.
     let unrecorded = lab.send(&exchange(&lab).set("scope", MARKER));
     assert_eq!(outcome(&unrecorded), unavailable);
 
     database.come_back();
     wait_until("issuing again", || lab.send(&exchange(&lab)).status == 200);
-    wait_until("ready", || readiness(&lab).status == 200);
+    wait_until("ready", || !has_fault());
+    wait_until("the record of the revocation", || !readiness(&lab).body.contains("wait in memory"));
     assert!(lab.is_active(&token));
     assert_eq!(lab.send(&unused).status, 200, "the assertion was not used up");
     assert_eq!(lab.send(&unused).error_id(), "client_assertion_replayed");
-    assert_eq!(lab.send(&lab.revoke(&ended)).status, 200);
     assert_eq!(lab.send(&lab.introspect(&ended)).body, r#"{"active":false}"#);
     let log = lab.stop();
     assert_eq!(log.of_event("token_authorized").len(), 4, "one record for each token");
-    assert_eq!(log.of_event("token_revoked").len(), 1);
+    assert_eq!(log.of_event("token_revoked").len(), 1, "recorded later");
     assert_eq!(log.counted("client_authentication_missing"), 1, "counted over the outage");
 }

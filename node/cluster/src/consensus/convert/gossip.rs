@@ -5,9 +5,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use exequatur_core::fixed::{Digest, Fixed};
 use exequatur_ledger::{NODES_MAX, membership::Registration};
+use exequatur_platform::telemetry::health::Capability;
 
 use super::{WireError, proto};
 use crate::consensus::Election;
+
+/// The capabilities in the order of their numbers on the wire.
+const CAPABILITIES: [Capability; 4] =
+    [Capability::Nothing, Capability::Documents, Capability::Introspection, Capability::Tokens];
+
+/// What a node says about its own health.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PeerHealth {
+    /// The requests that it can serve.
+    pub capability: Capability,
+    /// The time for which the leader has confirmed its view of revocations without a long gap.
+    pub confirmed_for: Duration,
+}
 
 /// What a node tells another one, and asks it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,6 +30,8 @@ pub struct GossipCall {
     pub registrations: Vec<Registration>,
     /// The policy whose text the sender lacks.
     pub policy: Option<Digest>,
+    /// True if the sender asks only for the receiver's health.
+    pub asks_health: bool,
 }
 
 /// The answer to a [`GossipCall`].
@@ -27,6 +43,8 @@ pub struct GossipAnswer {
     pub policy: Option<String>,
     /// The election of the leader after the sender, if the receiver has seen one.
     pub election: Option<Election>,
+    /// The receiver's health, if the sender has asked for it and the receiver serves.
+    pub health: Option<PeerHealth>,
 }
 
 /// Encodes a call.
@@ -34,6 +52,7 @@ pub(crate) fn wire_gossip(call: &GossipCall) -> proto::GossipRequest {
     proto::GossipRequest {
         registrations: sealed(&call.registrations),
         policy: call.policy.map(|digest| Bytes::copy_from_slice(digest.bytes())),
+        asks_health: call.asks_health,
     }
 }
 
@@ -49,28 +68,37 @@ pub(crate) fn read_gossip(message: &proto::GossipRequest) -> Result<GossipCall, 
     Ok(GossipCall {
         registrations: opened(&message.registrations),
         policy: message.policy.as_ref().map(digest).transpose()?,
+        asks_health: message.asks_health,
     })
 }
 
 /// Encodes an answer.
 pub(crate) fn wire_gossip_answer(answer: GossipAnswer) -> proto::GossipResponse {
-    let GossipAnswer { registrations, policy, election } = answer;
+    let GossipAnswer { registrations, policy, election, health } = answer;
     let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let election = election.map(|Election { took, ago }| proto::Election {
         took_ms: milliseconds(took),
         ms_ago: milliseconds(ago),
     });
-    proto::GossipResponse { registrations: sealed(&registrations), policy, election }
+    let health = health.map(|PeerHealth { capability, confirmed_for }| proto::Health {
+        capability: (0..).zip(CAPABILITIES).find(|(_, it)| *it == capability).map_or(0, |it| it.0),
+        confirmed_for_ms: milliseconds(confirmed_for),
+    });
+    proto::GossipResponse { registrations: sealed(&registrations), policy, election, health }
 }
 
 /// Decodes an answer.
 pub(crate) fn read_gossip_answer(message: proto::GossipResponse) -> GossipAnswer {
-    let proto::GossipResponse { registrations, policy, election } = message;
+    let proto::GossipResponse { registrations, policy, election, health } = message;
     let election = election.map(|proto::Election { took_ms, ms_ago }| Election {
         took: Duration::from_millis(took_ms),
         ago: Duration::from_millis(ms_ago),
     });
-    GossipAnswer { registrations: opened(&registrations), policy, election }
+    let health = health.and_then(|proto::Health { capability, confirmed_for_ms }| {
+        let capability = *CAPABILITIES.get(usize::try_from(capability).ok()?)?;
+        Some(PeerHealth { capability, confirmed_for: Duration::from_millis(confirmed_for_ms) })
+    });
+    GossipAnswer { registrations: opened(&registrations), policy, election, health }
 }
 
 fn sealed(registrations: &[Registration]) -> Vec<Bytes> {
@@ -90,14 +118,20 @@ mod tests {
     #[test]
     fn every_call_and_every_answer_comes_back_as_it_was_sent() {
         for policy in [None, Some(Fixed([9; 32]))] {
-            let call = GossipCall { registrations: Vec::new(), policy };
+            let call =
+                GossipCall { policy, asks_health: policy.is_none(), ..GossipCall::default() };
             assert_eq!(read_gossip(&wire_gossip(&call)), Ok(call));
         }
         let [took, ago] = [1_200, 40].map(Duration::from_millis);
         for (policy, election) in
             [(None, Some(Election { took, ago })), (Some("[federation]".to_owned()), None)]
         {
-            let answer = GossipAnswer { registrations: Vec::new(), policy, election };
+            let answer = GossipAnswer { policy, election, ..GossipAnswer::default() };
+            assert_eq!(read_gossip_answer(wire_gossip_answer(answer.clone())), answer);
+        }
+        for capability in CAPABILITIES {
+            let health = Some(PeerHealth { capability, confirmed_for: took });
+            let answer = GossipAnswer { health, ..GossipAnswer::default() };
             assert_eq!(read_gossip_answer(wire_gossip_answer(answer.clone())), answer);
         }
     }
@@ -105,7 +139,7 @@ mod tests {
     #[test]
     fn a_digest_of_another_length_is_refused_and_an_unknown_registration_is_left_out() {
         let policy = Some(Bytes::from_static(b"short"));
-        let request = proto::GossipRequest { registrations: Vec::new(), policy };
+        let request = proto::GossipRequest { policy, ..Default::default() };
         assert!(read_gossip(&request).is_err());
         let registrations = vec![Bytes::from_static(b"later")];
         let response = proto::GossipResponse { registrations, ..Default::default() };

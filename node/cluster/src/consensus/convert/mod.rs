@@ -37,7 +37,7 @@ pub(crate) use control::{read_action, read_done, wire_action, wire_done};
 pub(crate) use entry::{from_entry, to_entry};
 pub use forward::Forwarded;
 pub(crate) use forward::{read_forwarded, read_proposals, wire_forwarded, wire_proposals};
-pub use gossip::{GossipAnswer, GossipCall};
+pub use gossip::{GossipAnswer, GossipCall, PeerHealth};
 pub(crate) use gossip::{read_gossip, read_gossip_answer, wire_gossip, wire_gossip_answer};
 pub(crate) use log_id::{from_log_id, to_log_id};
 pub(crate) use membership::{BadMembership, from_membership, to_membership};

@@ -3,10 +3,12 @@
 mod login;
 mod losses;
 mod machines;
+mod outage;
 mod pooler;
 mod primary;
 mod replicated;
 mod restoring;
+mod waking;
 
 use std::time::Duration;
 

@@ -1,0 +1,88 @@
+//! Reports whether the key store works.
+//!
+//! Requests alone do not show this: a node that has left rotation gets none, and an idle node would
+//! tell others that it can issue. So the node makes test signatures in both cases.
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use exequatur_keystore::KeyStore;
+use exequatur_platform::{
+    blocking::{self, Blocking},
+    clock::every,
+    error_chain::with_causes,
+    sync::lock,
+    telemetry::health::Condition,
+};
+use futures_util::FutureExt as _;
+use tokio::{sync::Notify, time::sleep};
+
+use crate::facade::Facade;
+
+/// The interval at which the condition is updated.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval at which the attributes of the keys are read back. They are also read at start.
+const CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
+/// The same interval while the check fails.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Watches the key store.
+pub(super) struct KeyStoreWatch {
+    pub(super) keys: Arc<dyn KeyStore>,
+    pub(super) facade: Arc<Facade>,
+    pub(super) blocking: Arc<dyn Blocking>,
+    pub(super) condition: Condition,
+    /// Signals that another node of the region relies on this node's health.
+    pub(super) asked: Arc<Notify>,
+}
+
+impl KeyStoreWatch {
+    /// Keeps the condition up to date. Never returns.
+    pub(super) async fn run(self) -> Infallible {
+        let key_fault = std::sync::Mutex::new(None);
+        // The check runs concurrently, so that an unresponsive device does not delay the report.
+        let checking = async {
+            loop {
+                let fault = self.check().await;
+                let pause = if fault.is_some() { RECHECK_INTERVAL } else { CHECK_INTERVAL };
+                *lock(&key_fault) = fault;
+                sleep(pause).await;
+            }
+        };
+        let reporting = async {
+            let (mut look, mut signing_fault) = (every(LOOK_INTERVAL), None);
+            loop {
+                look.tick().await;
+                let failing = self.keys.failing();
+                let is_asked = self.asked.notified().now_or_never().is_some();
+                if is_asked || signing_fault.is_some() || !failing.is_empty() {
+                    let tested = self.facade.issuer().test_keys(failing).await;
+                    signing_fault = tested.err().map(|_| "the key store makes no signatures");
+                }
+                let key_fault = lock(&key_fault).clone();
+                self.report(key_fault.or_else(|| signing_fault.map(str::to_owned)));
+            }
+        };
+        tokio::select! {
+            biased;
+            never = checking => never,
+            never = reporting => never,
+        }
+    }
+
+    fn report(&self, fault: Option<String>) {
+        match (fault, self.keys.health().available) {
+            (Some(fault), _) => self.condition.cannot_issue(fault),
+            (None, true) => self.condition.ready(),
+            (None, false) => self.condition.cannot_issue("the key store fails repeatedly"),
+        }
+    }
+
+    /// Reads the keys back, and returns a description of their fault, if there is one.
+    async fn check(&self) -> Option<String> {
+        let keys = Arc::clone(&self.keys);
+        match blocking::run(Arc::clone(&self.blocking), move || keys.check()).await {
+            Ok(checked) => checked.err().map(|error| with_causes(&error)),
+            Err(_) => Some("the check of the keys was interrupted".to_owned()),
+        }
+    }
+}
