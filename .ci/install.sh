@@ -74,6 +74,7 @@ install_long_packages() {
     install_packages
     local missing=()
     command -v swtpm >/dev/null || missing+=(swtpm)
+    command -v p11-kit >/dev/null || missing+=(p11-kit)
     compgen -G '/usr/lib/*/libtpm2_pkcs11.so.1' >/dev/null || missing+=(libtpm2-pkcs11-1)
     [[ -e /usr/sbin/tpm2-abrmd ]] || missing+=(tpm2-abrmd)
     command -v dbus-daemon >/dev/null || missing+=(dbus-daemon)

@@ -15,7 +15,7 @@ use super::{
 pub(super) struct Health {
     #[command(flatten)]
     files: Files,
-    /// Only check that the node answers.
+    /// Only check that the node answers, and needs no restart.
     #[arg(long)]
     live: bool,
     /// Only check that the node should get requests, like `/readyz`. A node that cannot issue tokens
@@ -29,6 +29,9 @@ pub(super) struct Health {
 struct State {
     #[serde(skip_serializing_if = "Option::is_none")]
     live: Option<bool>,
+    /// The reason why the node needs a restart.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ready: Option<bool>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -93,7 +96,8 @@ fn show(
     if response.is_ok() {
         return Ok(());
     }
-    Err(CliError::new(Exit::Degraded, format_args!("the node at `{address}` is not ready")))
+    let fault = state.reason.map_or("ready".to_owned(), |reason| format!("live: {reason}"));
+    Err(CliError::new(Exit::Degraded, format_args!("the node at `{address}` is not {fault}")))
 }
 
 #[cfg(test)]

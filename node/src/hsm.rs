@@ -1,10 +1,14 @@
 //! `exequatur hsm doctor`: checks that the region's keys exist and can sign, and measures how fast.
 
-use std::io::{self, Write};
+use std::{
+    io::{self, Write},
+    os::unix::process::CommandExt as _,
+    process::Command,
+};
 
 use clap::{Args, Subcommand};
 use exequatur_keystore::doctor::{Advice, Check, Speed};
-use exequatur_server::node::examine_key_store;
+use exequatur_server::node::{examine_key_store, probe_key_store};
 use serde::Serialize;
 
 use super::{CliError, Exit, Files, Format, Output, run::system_seams};
@@ -17,6 +21,9 @@ pub(super) enum Hsm {
     /// Their labels begin with `exequatur-doctor-`.
     #[command(after_help = "Exit code 4 if a check fails.")]
     Doctor(Doctor),
+    /// Sign once, and write each step as a line. A node runs this when its own library is silent.
+    #[command(hide = true)]
+    Probe(Files),
 }
 
 #[derive(Debug, Args)]
@@ -41,8 +48,24 @@ impl Hsm {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         match self {
             Self::Doctor(doctor) => doctor.run(output),
+            Self::Probe(files) => {
+                let mut written = Ok(());
+                probe_key_store(&files.load()?, &system_seams(), &mut |step| {
+                    // The library may have written half a line.
+                    written = output.text(|out| writeln!(out, "\n{step}").and(out.flush()));
+                });
+                written
+            }
         }
     }
+}
+
+/// Returns the command that runs `hsm probe` with this program, even if its file was replaced.
+pub(super) fn probe_command(files: &Files) -> Command {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0("exequatur").args(["hsm", "probe", "--config"]).arg(&files.config);
+    command.arg("--federation").arg(files.federation_file());
+    command
 }
 
 impl Doctor {

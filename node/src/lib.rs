@@ -95,7 +95,7 @@ enum Command {
     Explain(explain::Explain),
     /// Show whether the running node is ready, for probes.
     #[command(after_help = "\
-Exit code 4 if the node is not ready, 2 if no node answers.
+Exit code 4 if the node is not ready, or with --live needs a restart; 2 if no node answers.
 
 Examples:
   exequatur health                          (for a readiness probe)

@@ -14,7 +14,7 @@ use tokio::{
 };
 use tracing_subscriber::filter::LevelFilter;
 
-use super::{CliError, Exit, Files};
+use super::{CliError, Exit, Files, hsm::probe_command};
 
 /// Argument that delays the start of a restarted node.
 const WAIT: &str = "--after=";
@@ -97,27 +97,49 @@ impl Run {
                 operations = %node.operations_address(),
                 "serving"
             );
-            match node.serve(stop).await {
-                Ok(()) => {
-                    tracing::info!("stopped after a signal");
-                    Ok(After::End)
-                }
-                Err(NodeFault::Restart(reason)) => {
-                    tracing::info!("{reason}: restarting");
-                    Ok(After::Restart(Duration::ZERO))
-                }
-                Err(NodeFault::Gone(time)) => {
-                    tracing::warn!(seconds = time.as_secs(), "a drill stops this node");
-                    Ok(After::Restart(time))
-                }
-                Err(fault) => Err(CliError::local(&fault)),
-            }
+            self.serve(node, stop).await
         });
         // A call that hangs in an HSM's library must not prevent the exit.
         runtime.0.shutdown_timeout(STUCK_MAX);
         match outcome? {
             After::End => Ok(()),
             After::Restart(after) => Err(restart(after)),
+        }
+    }
+
+    /// Serves requests until `signal` resolves, or the node must be restarted.
+    async fn serve(
+        &self,
+        node: Node,
+        signal: impl Future<Output = ()> + Send,
+    ) -> Result<After, CliError> {
+        let library_stuck = node.watch_library(probe_command(&self.files));
+        let mut is_stuck = false;
+        let stop = Box::pin(async {
+            tokio::select! {
+                biased;
+                () = signal => {}
+                () = library_stuck => is_stuck = true,
+            }
+        });
+        match node.serve(stop).await {
+            Ok(()) if is_stuck => {
+                tracing::warn!("the PKCS#11 library is stuck: restarting");
+                Ok(After::Restart(Duration::ZERO))
+            }
+            Ok(()) => {
+                tracing::info!("stopped after a signal");
+                Ok(After::End)
+            }
+            Err(NodeFault::Restart(reason)) => {
+                tracing::info!("{reason}: restarting");
+                Ok(After::Restart(Duration::ZERO))
+            }
+            Err(NodeFault::Gone(time)) => {
+                tracing::warn!(seconds = time.as_secs(), "a drill stops this node");
+                Ok(After::Restart(time))
+            }
+            Err(fault) => Err(CliError::local(&fault)),
         }
     }
 }

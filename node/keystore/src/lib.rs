@@ -409,6 +409,10 @@ pub struct KeyStoreHealth {
     pub deadlines_passed: u64,
     /// The number of signatures that did not verify and were withheld, since the start.
     pub signatures_rejected: u64,
+    /// The number of signatures that a device has returned, since the start.
+    pub signatures_made: u64,
+    /// The number of keys that a device is generating now.
+    pub keys_in_making: usize,
 }
 
 /// A secret of 256 bits. It is wiped when dropped and never printed.

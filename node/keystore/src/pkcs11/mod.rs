@@ -19,6 +19,7 @@ mod libraries;
 mod login;
 mod mechanisms;
 mod open_error;
+mod probe;
 mod records;
 mod return_code;
 mod revision;
@@ -35,7 +36,7 @@ use std::{
     path::PathBuf,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -66,6 +67,7 @@ use super::{
 
 pub(super) use inspect::{mechanisms_checked, reached};
 pub use open_error::{PinRefusal, Pkcs11OpenError};
+pub use probe::{ProbeStep, probe};
 pub(super) use trial::{Trial, TrialKey};
 
 /// The default number of sessions. A fast device needs four to be busy with one node. With SoftHSM,
@@ -108,6 +110,7 @@ pub struct Pkcs11KeyStore {
     machinery: Arc<Machinery>,
     /// The signer of every key that was returned to a caller.
     signers: Mutex<Vec<Arc<Pkcs11Signer>>>,
+    keys_in_making: AtomicUsize,
 }
 
 impl Pkcs11KeyStore {
@@ -133,9 +136,11 @@ impl Pkcs11KeyStore {
             SessionPool::start(device, running, settings).map_err(Pkcs11OpenError::Thread)?;
         let (region, path) = (config.region, config.secrets_file);
         let secrets = SealedSecrets { slot: Arc::clone(&slot), region: region.clone(), path };
-        let machinery = Arc::new(Machinery { pool, clock, rejected: AtomicU64::new(0) });
+        let (made, rejected) = (AtomicU64::new(0), AtomicU64::new(0));
+        let machinery = Arc::new(Machinery { pool, clock, made, rejected });
         let library = config.module;
-        Ok(Self { slot, library, region, secrets, entropy, machinery, signers: Mutex::default() })
+        let (signers, keys_in_making) = (Mutex::default(), AtomicUsize::new(0));
+        Ok(Self { slot, library, region, secrets, entropy, machinery, signers, keys_in_making })
     }
 
     fn family(&self, purpose: Purpose) -> String {
@@ -246,7 +251,10 @@ impl Pkcs11KeyStore {
                 }
                 concerning(error)
             };
-            let id = keys::create(session, &label, algorithm).map_err(refused)?;
+            self.keys_in_making.fetch_add(1, Ordering::Relaxed);
+            let id = keys::create(session, &label, algorithm);
+            self.keys_in_making.fetch_sub(1, Ordering::Relaxed);
+            let id = id.map_err(refused)?;
             let held = self.held_in(session, &family);
             let made = held
                 .and_then(|_| self.known(&id).ok_or_else(|| concerning(DeviceError::KeyAbsent)));
@@ -381,12 +389,14 @@ impl KeyStore for Pkcs11KeyStore {
     }
 
     fn health(&self) -> KeyStoreHealth {
-        let Machinery { pool, rejected, .. } = &*self.machinery;
+        let Machinery { pool, made, rejected, .. } = &*self.machinery;
         KeyStoreHealth {
             available: lock(&self.signers).iter().all(|signer| signer.is_available()),
             workers_hung: pool.workers_hung(),
             deadlines_passed: pool.deadlines_passed(),
             signatures_rejected: rejected.load(Ordering::Relaxed),
+            signatures_made: made.load(Ordering::Relaxed),
+            keys_in_making: self.keys_in_making.load(Ordering::Relaxed),
         }
     }
 }

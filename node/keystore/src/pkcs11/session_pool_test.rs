@@ -390,7 +390,7 @@ fn ed25519() -> (Ed25519KeyPair, PublicKey) {
 fn signer(double: &Arc<Double>, clock: &Arc<HandClock>, public: PublicKey) -> Pkcs11Signer {
     let pool = pool(double, clock, NO_DEADLINE);
     let clock: Arc<dyn Clock> = Arc::<HandClock>::clone(clock);
-    let machinery = Machinery { pool, clock, rejected: AtomicU64::new(0) };
+    let machinery = Machinery { pool, clock, made: AtomicU64::new(0), rejected: AtomicU64::new(0) };
     Pkcs11Signer::new(key(Algorithm::EdDsa), public, Arc::new(machinery))
 }
 

@@ -30,6 +30,7 @@ use super::{
 pub(super) struct Machinery {
     pub(super) pool: SessionPool,
     pub(super) clock: Arc<dyn Clock>,
+    pub(super) made: AtomicU64,
     pub(super) rejected: AtomicU64,
 }
 
@@ -59,13 +60,16 @@ impl Pkcs11Signer {
     }
 
     async fn sign_guarded(&self, message: &[u8]) -> Result<Vec<u8>, SignError> {
-        let Machinery { pool, clock, .. } = &*self.machinery;
+        let Machinery { pool, clock, made, .. } = &*self.machinery;
         if !self.breaker.admits(clock.monotonic()) {
             return Err(SignError::Unavailable(Outage::BreakerOpen));
         }
         let input = input(self.key.algorithm, message);
         let outcome = match pool.sign(Arc::clone(&self.key), input).await {
-            Ok(signature) => self.verified(message, signature),
+            Ok(signature) => {
+                made.fetch_add(1, Ordering::Relaxed);
+                self.verified(message, signature)
+            }
             Err(error) => Err(error),
         };
         match outcome {

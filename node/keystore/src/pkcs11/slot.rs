@@ -112,6 +112,17 @@ impl OpenSlot {
         self.module.explained(detail)
     }
 
+    /// Waits until the device answers in a session without a login. A library may answer the calls
+    /// that find a slot from its memory.
+    pub(super) fn reach(&self) -> Result<(), DeviceError> {
+        let entered = self.module.enter();
+        let live = entered.open(&self.module, self.number(&entered)?, Access::Read)?;
+        drop(entered);
+        // A refusal is an answer too.
+        drop(live.enter()?.generate_random_vec(1));
+        Ok(())
+    }
+
     /// Logs in for the first time. Refuses to try the PIN if a wrong one would lock the slot.
     pub(super) fn log_in(&self, pin_file: &Path) -> Result<(), Pkcs11OpenError> {
         let slot = || self.label().to_owned();

@@ -36,6 +36,7 @@ pub struct Health {
     meters: ConditionMeters,
     /// True if the node should get requests although it cannot serve all of them.
     is_needed: AtomicBool,
+    restart_reason: RwLock<Option<&'static str>>,
 }
 
 /// The handle that a part of the node uses to report its condition.
@@ -119,6 +120,17 @@ impl Health {
                 "the node enters rotation: no node of the region is known to serve more"
             );
         }
+    }
+
+    /// Sets the reason why only a restart repairs the node. While there is one, `/livez` fails.
+    pub fn set_restart_reason(&self, reason: Option<&'static str>) {
+        *self.restart_reason.write().unwrap_or_else(PoisonError::into_inner) = reason;
+    }
+
+    /// Returns the reason why only a restart repairs the node, if there is one.
+    #[must_use]
+    pub fn restart_reason(&self) -> Option<&'static str> {
+        *self.restart_reason.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the current state of all conditions.

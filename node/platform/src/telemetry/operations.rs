@@ -21,9 +21,17 @@ const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=
 /// Returns the routes of the operations listener.
 pub fn operations_router(health: Arc<Health>, metrics: Arc<Metrics>) -> Router {
     Router::new()
-        .route("/livez", get(|| async { Json(json!({ "live": true })) }))
+        .route("/livez", get(livez).with_state(Arc::clone(&health)))
         .route("/readyz", get(readyz).with_state(health))
         .route("/metrics", get(metrics_text).with_state(metrics))
+}
+
+async fn livez(State(health): State<Arc<Health>>) -> Response {
+    let (status, body) = match health.restart_reason() {
+        None => (StatusCode::OK, json!({ "live": true })),
+        Some(why) => (StatusCode::SERVICE_UNAVAILABLE, json!({ "live": false, "reason": why })),
+    };
+    (status, [(header::CACHE_CONTROL, "no-store")], Json(body)).into_response()
 }
 
 async fn readyz(State(health): State<Arc<Health>>) -> Response {

@@ -44,7 +44,7 @@ const GLANCES: u32 = 5;
 /// The maximum time for a key store to respond.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// The maximum time to create a key. Some HSMs need minutes for an RSA key.
-const MAKE_MAX: Duration = Duration::from_secs(300);
+pub(super) const MAKE_MAX: Duration = Duration::from_secs(300);
 /// The maximum number of unanswered calls, each of which blocks a thread. Above it, the key store
 /// is not called.
 const UNANSWERED_MAX: usize = 8;

@@ -8,7 +8,7 @@ use exequatur_keystore::{
     KeyStore, Purpose,
     delegated::Delegating,
     doctor::{self, Check, DoctorReport, Examination},
-    pkcs11::{DEADLINE_DEFAULT, Pkcs11Config, Pkcs11KeyStore, SESSIONS_DEFAULT},
+    pkcs11::{self, DEADLINE_DEFAULT, Pkcs11Config, Pkcs11KeyStore, ProbeStep, SESSIONS_DEFAULT},
     software::{SoftwareConfig, SoftwareKeyStore},
 };
 use exequatur_policy::config::{KeyProvider, NodeSettings};
@@ -226,6 +226,20 @@ pub fn examine_key_store(
         }
     }
     examination.into_report()
+}
+
+/// Signs once in the HSM of the settings, and changes nothing. `progress` receives each step.
+pub fn probe_key_store(
+    configured: &Configured,
+    seams: &Seams,
+    progress: &mut dyn FnMut(ProbeStep),
+) {
+    match plan(configured) {
+        Provider::Pkcs11(config) => pkcs11::probe(config, &seams.entropy, &seams.clock, progress),
+        Provider::Software(_) => {
+            progress(ProbeStep::Failure("the region file names no HSM".to_owned()));
+        }
+    }
 }
 
 /// The settings for one type of key store.

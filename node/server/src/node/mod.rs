@@ -16,6 +16,7 @@ mod key_rotator;
 mod key_store_watch;
 mod keystore;
 mod known_regions;
+mod library_watch;
 mod listen;
 mod losses;
 mod machine;
@@ -92,7 +93,8 @@ pub use identity::{
 };
 pub use keystore::{
     IDENTITY_ALGORITHM, NewPairwise, PAIRWISE, STATUS_LIST_KEY, examine_key_store,
-    initialise_key_store, key_plan, open_key_store, open_or_create_key_store, token_keys,
+    initialise_key_store, key_plan, open_key_store, open_or_create_key_store, probe_key_store,
+    token_keys,
 };
 pub use listen::ListenError;
 pub use machine::{Host, Machine, PeerLinks};

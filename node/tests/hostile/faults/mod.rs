@@ -10,6 +10,7 @@ mod metrics;
 mod program;
 mod replay;
 mod rotation;
+mod silent_library;
 mod softhsm;
 mod storage_full;
 mod store_stopped;
