@@ -3,6 +3,7 @@
 # - compiler: what a build needs besides Rust
 # - packages: compiler, and the Debian packages that `make test` needs (root or sudo, only when something is missing)
 # - long-packages: packages, and those that only `make test-long` and drills need
+# - postgresql: the server, for the drill `database-failover`
 # - hsms: what the modules of .ci/hsms.sh need
 # - kryoptic: what the build of kryoptic needs
 # - release, release-tests: what .ci/release.sh and .ci/test-release.sh need
@@ -73,8 +74,8 @@ install_packages() {
 install_long_packages() {
     install_packages
     local missing=()
-    command -v swtpm >/dev/null || missing+=(swtpm)
     command -v p11-kit >/dev/null || missing+=(p11-kit)
+    command -v swtpm >/dev/null || missing+=(swtpm)
     compgen -G '/usr/lib/*/libtpm2_pkcs11.so.1' >/dev/null || missing+=(libtpm2-pkcs11-1)
     [[ -e /usr/sbin/tpm2-abrmd ]] || missing+=(tpm2-abrmd)
     command -v dbus-daemon >/dev/null || missing+=(dbus-daemon)
@@ -86,6 +87,10 @@ install_long_packages() {
     [[ -x /usr/sbin/haproxy ]] || missing+=(haproxy)
     [[ -x /usr/sbin/pgbouncer ]] || missing+=(pgbouncer)
     apt_install "${missing[@]}"
+}
+
+install_postgresql() {
+    compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || apt_install postgresql
 }
 
 install_hsms() {
@@ -176,6 +181,7 @@ for what in "$@"; do
         compiler) install_compiler ;;
         packages) install_packages ;;
         long-packages) install_long_packages ;;
+        postgresql) install_postgresql ;;
         hsms) install_hsms ;;
         kryoptic) install_kryoptic ;;
         release) install_release ;;

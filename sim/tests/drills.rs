@@ -169,6 +169,13 @@ mod long {
     }
 
     #[test]
+    fn a_failover_of_the_database_loses_nothing_and_needs_no_operator() {
+        let records = ["records_lost", "losses_recorded", "logs_not_verified"];
+        let service = ["every_machine_issues", "operator_commands", "restarts"];
+        require("database-failover", &[records, service].concat());
+    }
+
+    #[test]
     fn a_region_is_evacuated_and_comes_back() {
         require("evacuation", &["needs_another_to_come_back"]);
     }

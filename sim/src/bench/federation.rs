@@ -2,6 +2,8 @@
 //! files, certificates and command lines. In the ledger's benchmark, only this module knows the
 //! format of the files.
 
+mod machines;
+
 use std::{
     collections::BTreeMap,
     fs, io,
@@ -40,6 +42,8 @@ const REGIONS: [(&str, &str); 5] = [
     ("ca-central", "CA"),
     ("ap-northeast", "JP"),
 ];
+/// The setting for the certificate of a node that `federation.toml` lists.
+const CERTIFICATE: &str = r#"tls       = { certificate = "peer.pem", private_key = "peer.key" }"#;
 /// The configured `max_rtt_ms` of the federation: its default.
 pub(crate) const MAX_RTT_MS: u32 = 250;
 /// Maximum time until a leader is elected. An election on one machine takes less than a second, but
@@ -85,6 +89,8 @@ struct Home {
     id: String,
     identity: String,
     slot: Option<Slot>,
+    /// The URL of a database that the node shares with other machines.
+    store: Option<String>,
 }
 
 /// The reason why a federation could not be set up.
@@ -142,7 +148,7 @@ impl Federation {
 
     /// Returns the name of a node's region.
     pub(crate) fn name(&self, node: usize) -> &'static str {
-        REGIONS.get(node).map_or("", |(name, _)| name)
+        REGIONS.get(if self.is_one_region() { 0 } else { node }).map_or("", |(name, _)| name)
     }
 
     /// Returns the address of a node for clients.
@@ -334,13 +340,19 @@ impl Home {
             id: String::new(),
             identity: String::new(),
             slot: None,
+            store: None,
         })
     }
 }
 
 fn region_file(name: &str, jurisdiction: &str, home: &Home, parties: Parties<'_>) -> String {
     let Parties { upstream, client, stand_in, .. } = parties;
-    let Home { peer, public, operations, slot, .. } = home;
+    let Home { peer, public, operations, slot, store, .. } = home;
+    // Machines that share a database make their certificates themselves.
+    let (store, links) = match store {
+        Some(url) => (url.as_str(), format!("address   = \"{peer}\"")),
+        None => ("sqlite:region.db", CERTIFICATE.to_owned()),
+    };
     let keys = slot.as_ref().map_or_else(
         || {
             "provider = \"software\"\nsoftware = { file = \"keys.sealed\", passphrase_file = \
@@ -373,13 +385,13 @@ admin      = "unix:admin.sock"
 [cluster]
 directory = "cluster"
 anchor    = "anchor/node"
-tls       = {{ certificate = "peer.pem", private_key = "peer.key" }}
+{links}
 
 [keys]
 {keys}
 
 [store]
-url = "sqlite:region.db"
+url = "{store}"
 "#
     ) + &services(upstream, client, &abroad, None)
 }

@@ -50,6 +50,16 @@ impl Federation {
         Err(FederationError::NoLeader)
     }
 
+    /// Returns whether each node knows that all nodes vote.
+    pub(crate) fn all_vote(&self) -> bool {
+        let voters = |(_, status): (usize, Value)| {
+            let nodes = status.get("nodes")?.as_array()?.iter();
+            Some(nodes.filter(|node| node.get("voter") == Some(&Value::Bool(true))).count())
+        };
+        let sizes = self.statuses(None).filter_map(voters);
+        sizes.filter(|voters| *voters == self.len()).count() == self.len()
+    }
+
     /// Returns the status of all nodes except `but`.
     fn statuses(&self, but: Option<usize>) -> impl Iterator<Item = (usize, Value)> {
         (0..self.len()).filter(move |node| Some(*node) != but).filter_map(|node| {

@@ -6,13 +6,14 @@ use std::{
     fs, io,
     path::{Path, PathBuf},
     process::Command,
-    sync::Arc,
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use tempfile::TempDir;
-use tokio::time::Instant;
+use tokio::{task::block_in_place, time::Instant};
 
+use super::{database::Servers, stage::GIVEN_UP_AFTER};
 use crate::bench::{
     driven::Binaries,
     federation::{Federation, Parties},
@@ -31,6 +32,8 @@ const BYTES_PER_SECOND: u32 = 12_500_000;
 const STOPS_WITHIN: Duration = Duration::from_secs(30);
 /// Interval between two checks.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Interval between two requests for the status of a node.
+const ASK_EVERY: Duration = Duration::from_millis(500);
 
 /// The processes and networks of a drill. They end when this value is dropped.
 pub(super) struct Lab {
@@ -43,6 +46,8 @@ pub(super) struct Lab {
     /// The reason why regions share the machine's network, if they do.
     pub(super) shared: Option<String>,
     nodes: Vec<Option<Program>>,
+    /// The servers of the database, if the nodes are machines of one region.
+    pub(super) servers: Option<Arc<Mutex<Servers>>>,
     binaries: Binaries,
     /// The program that nodes run.
     program: PathBuf,
@@ -107,6 +112,7 @@ impl Lab {
             networks,
             shared,
             nodes,
+            servers: None,
             binaries,
             program,
             clocks,
@@ -117,6 +123,50 @@ impl Lab {
         }
         for node in 0..lab.federation.len() {
             lab.ready(node).await?;
+        }
+        Ok(lab)
+    }
+
+    /// Starts one region with three machines and a PostgreSQL server, in this machine's network.
+    pub(super) async fn form_region() -> Result<Self, LabError> {
+        let binaries = Binaries::product().map_err(LabError::of)?;
+        let program = binaries.exequatur.clone();
+        let directory = binaries.directory(false).map_err(LabError::of)?;
+        let issuer = Arc::new(GlobalIssuer::start().map_err(LabError::of)?);
+        let client = SecretClient::generate("drill").map_err(LabError::of)?;
+        let servers = Servers::start().map_err(LabError::of)?;
+        let upstream = issuer.issuer();
+        let parties =
+            Parties { upstream, client: &client, regions: 1, hsm: false, stand_in: false };
+        let federation =
+            Federation::write_machines(directory.path(), &program, parties, &servers.url());
+        let federation = Arc::new(federation.map_err(LabError::of)?);
+        let wan = Wan::start(1, |node| (Network::default(), federation.peer(node)), None);
+        let mut lab = Self {
+            wan: wan.map_err(LabError::of)?,
+            networks: vec![Network::default(); federation.len()],
+            nodes: (0..federation.len()).map(|_| None).collect(),
+            federation,
+            client,
+            issuer,
+            shared: None,
+            servers: Some(Arc::new(Mutex::new(servers))),
+            binaries,
+            program,
+            clocks: BTreeMap::new(),
+            _directory: directory,
+        };
+        for machine in 0..lab.federation.len() {
+            lab.federation.init_machine(machine).map_err(LabError::of)?;
+            lab.start(machine)?;
+            lab.ready(machine).await?;
+        }
+        let started = Instant::now();
+        while !block_in_place(|| lab.federation.all_vote()) {
+            if started.elapsed() > GIVEN_UP_AFTER {
+                return Err(LabError::of("not every machine of the region has got a vote"));
+            }
+            tokio::time::sleep(ASK_EVERY).await;
         }
         Ok(lab)
     }

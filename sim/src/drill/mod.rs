@@ -1,6 +1,7 @@
 //! Drills: a part of a real federation fails while clients send requests. A report says whether the
 //! guarantees held.
 
+mod database;
 mod lab;
 mod libraries;
 mod name;
@@ -158,16 +159,25 @@ impl Plan<'_> {
         }
     }
 
+    async fn form(&self) -> Result<Lab, LabError> {
+        let (name, regions) = (self.name.text(), self.name.regions());
+        if regions == 1 {
+            eprintln!("{name}: setting up and starting PostgreSQL and a region of three machines");
+            return Lab::form_region().await;
+        }
+        eprintln!("{name}: setting up and starting {regions} regions");
+        Lab::form(regions, self.how.from.as_deref(), self.how.seed).await
+    }
+
     async fn hold(&self) -> Result<Verdict, Failed> {
-        let regions = self.name.regions();
-        eprintln!("{}: setting up and starting {regions} regions", self.name.text());
         // An interruption drops the future, which ends all processes that it has started.
         let mut lab = tokio::select! {
             biased;
             _ = ctrl_c() => return Err(Failed::NotBegun),
-            formed = Lab::form(regions, self.how.from.as_deref(), self.how.seed) => formed?,
+            formed = self.form() => formed?,
         };
-        let regions = (0..lab.federation.len()).map(|region| lab.federation.name(region)).collect();
+        let regions =
+            (0..lab.federation.len()).map(|region| lab.federation.label(region)).collect();
         let shared = lab.shared.clone();
         let began = Instant::now();
         let clients = Clients::new(&lab, began);

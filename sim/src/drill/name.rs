@@ -21,6 +21,9 @@ pub(crate) enum Name {
     Residency,
     /// A region's audit log is rolled back, and a record is modified.
     AuditTamper,
+    /// The PostgreSQL primary of a region with three machines crashes, and a standby that is 5 s
+    /// behind takes over.
+    DatabaseFailover,
     /// A region's HSM is unavailable for a while.
     HsmLoss,
     /// A region's signing key is revoked because it may have been stolen.
@@ -71,6 +74,7 @@ impl Name {
     /// Returns the number of regions.
     pub(super) const fn regions(self) -> usize {
         match self {
+            Self::DatabaseFailover => 1,
             Self::Failover => 5,
             Self::LeaderLoss
             | Self::RegionLoss
@@ -113,6 +117,10 @@ impl Name {
             }
             Self::AuditTamper => {
                 "A region that lost audit records issues no tokens, and `audit verify` names a modified record."
+            }
+            Self::DatabaseFailover => {
+                "A failover of the database to a standby that is behind loses no audit record and no revocation. \
+                 Every machine issues tokens again within 10 s, without an operator."
             }
             Self::HsmLoss => {
                 "Without its HSM a region issues no tokens, but still introspects and revokes. It creates no key."

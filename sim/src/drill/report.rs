@@ -23,6 +23,13 @@ const LIMITS: &str = "All regions run on one machine, with emulated delay, loss,
                       Clients use plain HTTP in their region's network. Keys are in SoftHSM2. Times are measured \
                       by the clients, which poll every 50 ms.";
 
+/// The limits of a drill with one region.
+const LIMITS_OF_REGION: &str = "The three nodes of one region, PostgreSQL and its standby run on one machine. Where \
+                                this report says region, it means one of these nodes. A relay is the name of the \
+                                database, and another one delays the replication. The old primary refuses \
+                                connections, or is read-only: it is never silent. Clients use plain HTTP. Keys are \
+                                in software. Times are measured by the clients, which poll every 50 ms.";
+
 /// A fault and its time, since the drill began.
 #[derive(Clone, Debug)]
 pub(super) struct Event {
@@ -130,10 +137,11 @@ pub(super) fn report(name: Name, observed: Observed, seen: &Seen, setting: Setti
         visible_ms: Some(Percentiles::of(&seen.visible)),
         objective: Objective::MONTHLY,
         timeline: observed.events.iter().map(line).collect(),
-        limits: shared.map_or_else(
-            || LIMITS.to_owned(),
-            |why| format!("{LIMITS} Regions share the machine's network: {why}."),
-        ),
+        limits: match shared {
+            _ if name.regions() == 1 => LIMITS_OF_REGION.to_owned(),
+            None => LIMITS.to_owned(),
+            Some(why) => format!("{LIMITS} Regions share the machine's network: {why}."),
+        },
         live: None,
     }
 }

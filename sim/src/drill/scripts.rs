@@ -54,6 +54,7 @@ impl Stage<'_> {
             Name::BackupRestore => self.backup_restore().await?,
             Name::Residency => self.residency().await?,
             Name::AuditTamper => self.audit_tamper().await?,
+            Name::DatabaseFailover => self.database_failover().await?,
             Name::HsmLoss => self.hsm_loss().await?,
             Name::KeyCompromise => self.key_compromise().await?,
             Name::IdpOutage => self.idp_outage().await?,
@@ -65,6 +66,9 @@ impl Stage<'_> {
         }
         sleep(REST).await;
         self.judge().await;
+        if name == Name::DatabaseFailover {
+            self.judge_logs()?;
+        }
         Ok(())
     }
 

@@ -84,6 +84,8 @@ pub(super) struct Revoked {
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     pub(super) operations: Vec<Operation>,
+    /// The id of each token that a client got. It is empty if the token has none.
+    pub(super) issued: Vec<String>,
     pub(super) revoked: Vec<Revoked>,
     /// The time from each acknowledgement until another region refused the token.
     pub(super) visible: Vec<Duration>,
@@ -199,6 +201,11 @@ impl Clients {
         Some(token.payload().get("sub")?.as_str()?.to_owned())
     }
 
+    /// Returns whether all nodes may introspect a node's tokens. That holds for the first region.
+    fn is_read_everywhere(&self, home: usize) -> bool {
+        self.name(home) == self.name(0)
+    }
+
     fn is_gone(&self, region: usize) -> bool {
         lock(&self.0.gone).contains(&region)
     }
@@ -296,6 +303,9 @@ impl Clients {
     fn keep(&self, region: usize, body: &[u8]) {
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
         if let Some(token) = body.get("access_token").and_then(Value::as_str) {
+            let jws = UnverifiedJws::parse(token).ok();
+            let id = jws.as_ref().and_then(|jws| jws.payload().get("jti")?.as_str());
+            self.seen().issued.push(id.unwrap_or_default().to_owned());
             let mut tokens = self.tokens();
             let tokens = tokens.entry(region).or_default();
             tokens.insert(0, token.to_owned());
@@ -309,13 +319,12 @@ impl Clients {
         let answered = Instant::now();
         let at = answered - self.0.began;
         self.seen().revoked.push(Revoked { home, away, token: token.to_owned(), at });
-        // Only the first region's tokens may be introspected in all regions.
-        if home != 0 {
+        if !self.is_read_everywhere(home) {
             return;
         }
         let mut watching = lock(&self.0.watching);
         while watching.try_join_next().is_some() {}
-        for region in 1..self.0.places.len() {
+        for region in (0..self.0.places.len()).filter(|region| *region != home) {
             let (clients, token) = (self.clone(), token.to_owned());
             watching.spawn(async move { clients.watch(region, &token, answered).await });
         }
@@ -380,7 +389,8 @@ impl Clients {
         let revoked = self.seen().revoked.clone();
         let mut lost = Vec::new();
         for Revoked { home, away, token, at } in revoked {
-            let all = if home == 0 { 0..self.0.places.len() } else { home..home + 1 };
+            let all =
+                if self.is_read_everywhere(home) { 0..self.0.places.len() } else { home..home + 1 };
             for region in all.filter(|region| !self.is_gone(*region)) {
                 // Retry if a region gives no answer, because the revocation may not be lost.
                 let mut said = None;
