@@ -66,6 +66,8 @@ kinds! {
         "hung-hsms", "1", 20, "/faults/HSM hangs";
     three_machines_serve_one_region:
         "one-region", "1", 20, "/operations/issued";
+    records_that_a_failover_has_lost_are_saved_again:
+        "database-failovers", "1", 20, "/operations/record saved again";
     a_region_continues_after_its_database_was_down:
         "faults", "9", 20, "/faults/database down";
     regions_continue_after_the_provider_was_down:
@@ -111,6 +113,18 @@ mod long {
             "deposed-leader", "1..10", 60, "/operations/written alone";
         survivors_continue_as_one_federation_whatever_their_operators_try_first:
             "majority-lost", "1..10", 60, "/operations/epoch founded";
+    }
+
+    #[test]
+    fn a_failover_of_the_database_loses_only_what_a_log_says() {
+        let summary = run("database-failovers", "1..20", 60);
+        let faults = ["commits lost", "database read-only", "answers to commits lost", "crash"];
+        for fault in faults {
+            assert!(summary["faults"][fault].as_u64() >= Some(1), "{fault}: {summary}");
+        }
+        for what in ["record saved again", "record lost", "loss recorded", "value worked twice"] {
+            assert!(summary["operations"][what].as_u64() >= Some(1), "{what}: {summary}");
+        }
     }
 
     #[test]

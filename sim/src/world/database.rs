@@ -1,7 +1,8 @@
 //! The database of a simulated region: tables in memory that outlive the node, behind a connection
-//! that can be slow or unavailable. The code that decides which items of a batch are saved is the
+//! that can be slow, unavailable or read-only. The code that decides which items of a batch are saved is the
 //! same as for SQL databases.
 
+mod failover;
 mod logs;
 mod notes;
 mod row;
@@ -28,6 +29,7 @@ use exequatur_store::{
 use futures_util::future::BoxFuture;
 
 use self::{
+    failover::Replication,
     row::Row,
     tables::{Log, Tables, Writer, place},
 };
@@ -44,6 +46,7 @@ pub(crate) struct Database {
     tables: Mutex<Tables>,
     down: AtomicBool,
     hangs: AtomicBool,
+    replication: Replication,
 }
 
 impl Database {
@@ -82,8 +85,8 @@ impl Database {
         self.tables().logs.entry(log).or_default();
     }
 
-    /// Opens a log, or the newest one that continues it, and fences off the previous writer. The connection fails while
-    /// `is_cut_off` is set.
+    /// Opens a log, or the newest one that continues it, and fences off the previous writer. The
+    /// connection fails while `is_cut_off` is set.
     pub(crate) fn open(self: &Arc<Self>, log: LogId, is_cut_off: &Arc<AtomicBool>) -> Connection {
         let mut tables = self.tables();
         let next = |log| tables.logs.iter().find(|(_, next)| next.predecessor == Some(log));
@@ -151,7 +154,7 @@ impl Store for Connection {
         base: &'a Frontier,
         batch: Vec<Append>,
     ) -> BoxFuture<'a, Result<Appended, StoreError>> {
-        self.transact(move |tables| tables.append(self.writer(), base, batch))
+        self.change(move |tables| tables.append(self.writer(), base, batch))
     }
 
     fn audit_tail(&self) -> BoxFuture<'_, Result<Frontier, StoreError>> {
@@ -193,7 +196,7 @@ impl Store for Connection {
         edge: &'a Frontier,
         anchored: u64,
     ) -> BoxFuture<'a, Result<(), StoreError>> {
-        self.with_log(move |log| {
+        self.change_log(move |log| {
             log.edges.insert(edge.size(), edge.clone());
             log.edges.retain(|size, _| *size >= anchored);
         })
@@ -204,7 +207,7 @@ impl Store for Connection {
         head: FinalHead,
         expires_at: UnixTime,
     ) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.with_log(move |log| {
+        self.change_log(move |log| {
             let kept = log.final_heads.entry(head.size).or_insert((head.clone(), expires_at));
             kept.0.note = head.note;
         })
@@ -225,7 +228,7 @@ impl Store for Connection {
     }
 
     fn erase_personal(&self, which: Erasure) -> BoxFuture<'_, Result<u64, StoreError>> {
-        self.transact(move |tables| {
+        self.change(move |tables| {
             let records = tables.logs.iter_mut().flat_map(|(id, log)| {
                 let own = *id == self.writer().log;
                 log.records.iter_mut().map(move |record| (own, record))
@@ -300,7 +303,7 @@ impl Store for Connection {
     }
 
     fn register(&self, registration: StoredRegistration) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.transact(move |tables| {
+        self.change(move |tables| {
             let StoredRegistration { node, document } = registration;
             // The registration of a removed node is empty, and never changes.
             if tables.registrations.get(&node).is_none_or(|known| !known.is_empty()) {
@@ -338,7 +341,7 @@ impl Store for Connection {
     }
 
     fn claim_outbox(&self, claim: Claim) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
-        self.transact(move |tables| {
+        self.change(move |tables| {
             let free = |row: &&mut Row| {
                 let until = row.lease.until;
                 row.is_pending() && (until < claim.now || until > claim.latest_lease())
@@ -357,7 +360,7 @@ impl Store for Connection {
         &self,
         settled: Vec<(OutboxKey, OutboxState)>,
     ) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.transact(move |tables| {
+        self.change(move |tables| {
             tables.changes += 1;
             for (key, state) in settled {
                 if let Some(row) = tables.outbox.get_mut(&key).filter(|row| row.is_pending()) {
@@ -369,7 +372,7 @@ impl Store for Connection {
     }
 
     fn reopen_outbox(&self, epoch: u32, index: u64) -> BoxFuture<'_, Result<u32, StoreError>> {
-        self.transact(move |tables| {
+        self.change(move |tables| {
             if tables.epoch >= epoch {
                 return Ok(tables.epoch);
             }
@@ -391,11 +394,11 @@ impl Store for Connection {
 
     fn purge(&self, now: UnixTime) -> BoxFuture<'_, Result<Purged, StoreError>> {
         let truth = || UnixTime::from_seconds((time::EPOCH + time::elapsed()).as_secs());
-        self.transact(move |tables| Ok(tables.purge(now, truth())))
+        self.change(move |tables| Ok(tables.purge(now, truth())))
     }
 
     fn draw_status_list(&self, list: StatusList) -> BoxFuture<'_, Result<bool, StoreError>> {
-        self.transact(move |tables| {
+        self.change(move |tables| {
             let new = !tables.lists.contains_key(&list.list_id);
             tables.lists.entry(list.list_id).or_insert(list);
             Ok(new)
@@ -407,7 +410,7 @@ impl Store for Connection {
         list_id: u64,
         now: UnixTime,
     ) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.transact(move |tables| {
+        self.change(move |tables| {
             if let Some(list) = tables.lists.get_mut(&list_id) {
                 list.used_at = list.used_at.max(now);
             }

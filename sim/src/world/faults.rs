@@ -1,9 +1,13 @@
 //! The faults, drawn from the seed. Each fault has a start, a duration and an end.
 
+mod failovers;
+
 use std::time::Duration;
 
 use exequatur_platform::failpoints::STEPS;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
+
+pub(crate) use self::failovers::failovers;
 
 /// Start of the first fault. By then, the regions have connected to each other.
 const CALM: Duration = Duration::from_secs(8);
@@ -46,6 +50,12 @@ pub(crate) enum Fault {
     DatabaseDown { region: usize },
     /// One machine does not reach the database. The others of its region do.
     DatabaseCut { region: usize },
+    /// The database answers queries, and refuses changes.
+    DatabaseReadOnly { region: usize },
+    /// The database's standby receives no commits. At the end, it replaces the primary.
+    CommitsLost { region: usize },
+    /// The database commits, but its answers are lost.
+    AnswersLost { region: usize },
     /// The HSM does not sign.
     DeviceFails { region: usize },
     /// The global provider is down.
@@ -112,6 +122,9 @@ impl Fault {
             Self::SyncFails { .. } => "failed sync",
             Self::DatabaseDown { .. } => "database down",
             Self::DatabaseCut { .. } => "database cut",
+            Self::DatabaseReadOnly { .. } => "database read-only",
+            Self::CommitsLost { .. } => "commits lost",
+            Self::AnswersLost { .. } => "answers to commits lost",
             Self::DeviceFails { .. } => "HSM fails",
             Self::DeviceHangs { .. } => "HSM hangs",
             Self::Lies => "leader lies",
@@ -125,6 +138,19 @@ impl Fault {
             Self::FlippedBit { .. } => "flipped bit",
             Self::Ordered { .. } => "operator at a bad moment",
         }
+    }
+
+    /// Returns the machine whose database the fault concerns, if it concerns one.
+    pub(crate) const fn database(self) -> Option<usize> {
+        if let Self::DatabaseDown { region }
+        | Self::DatabaseCut { region }
+        | Self::DatabaseReadOnly { region }
+        | Self::CommitsLost { region }
+        | Self::AnswersLost { region } = self
+        {
+            return Some(region);
+        }
+        None
     }
 
     /// Returns whether the fault concerns the links between machines.

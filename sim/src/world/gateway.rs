@@ -2,6 +2,7 @@
 //! the end, they introspect every revoked token.
 
 mod body;
+mod reuse;
 mod stand_in;
 
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
@@ -18,6 +19,7 @@ use self::{
 };
 use super::{
     Shared, WorldError,
+    failovers::Issuance,
     invariants::{keys_known, one_token_a_grant},
     provider::{Login, PEOPLE},
     region::PUBLIC_PORT,
@@ -73,7 +75,7 @@ struct Received {
 
 impl Gateway {
     /// Sends random requests until `until`.
-    pub(crate) async fn run(self) -> Result<Self, WorldError> {
+    pub(crate) async fn run(&self) -> Result<(), WorldError> {
         let mut draws = SmallRng::seed_from_u64(self.seed);
         let mut logins: BTreeMap<u64, Login> = BTreeMap::new();
         let mut received: BTreeMap<u64, Received> = BTreeMap::new();
@@ -133,7 +135,7 @@ impl Gateway {
                 }
             }
         }
-        Ok(self)
+        Ok(())
     }
 
     /// Introspects the revoked tokens until the region has refused each of them, or until
@@ -282,9 +284,7 @@ impl Gateway {
             trace.count("issued abroad");
             got.push(token);
         }
-        if let Some(seen) = one_token_a_grant::check(&got) {
-            trace.violated(&one_token_a_grant::IS, elapsed(), seen);
-        }
+        self.check_grant(person, &got);
         if let Some(token) = got.last().filter(|_| ends) {
             self.revoke(*token, &grant).await;
         }
@@ -483,11 +483,15 @@ async fn send(shared: &Shared, machine: usize, request: &[u8]) -> io::Result<Ans
             }
             let read = stream.read(&mut piece).await?;
             if read == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
+                return Err(io::Error::from(io::ErrorKind::UnexpectedEof));
             }
             received.extend_from_slice(piece.get(..read).unwrap_or_default());
         }
     };
-    let answer = tokio::time::timeout(PATIENCE, exchange).await;
-    answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    let asked = elapsed();
+    let answer = tokio::time::timeout(PATIENCE, exchange).await??;
+    if let Some(token) = member(&answer.body, "access_token") {
+        shared.failovers.note_issuance(token, Issuance { machine, asked, answered: elapsed() });
+    }
+    Ok(answer)
 }

@@ -27,6 +27,9 @@ pub(crate) enum Kind {
     OneRegion,
     /// Two regions, of which the first one decides, under random faults.
     TwoRegions,
+    /// One to three regions whose databases lose their last commits and turn read-only, also while
+    /// nodes crash. Clients present single-use values again.
+    DatabaseFailovers,
     /// The only voter of a region loses the database, and another machine continues the region.
     /// There are no clients.
     MachineReplaced,
@@ -61,6 +64,8 @@ pub(super) struct Traits {
     pub(super) locks_out: bool,
     /// `true` if the second machine continues the region when the first one loses the database.
     pub(super) replaces: bool,
+    /// `true` if databases lose commits, and clients present single-use values again.
+    pub(super) fails_over: bool,
 }
 
 impl Kind {
@@ -79,6 +84,7 @@ impl Kind {
             has_witnesses: matches!(self, Self::LyingLeader),
             locks_out: matches!(self, Self::LyingLeader),
             replaces: matches!(self, Self::MachineReplaced),
+            fails_over: matches!(self, Self::DatabaseFailovers),
         }
     }
 
@@ -102,6 +108,15 @@ impl Kind {
                 let machines = if draws.random() { 3 } else { 1 };
                 Layout { machines, updated: true, ..Layout::new(2, 1) }
             }
+            Self::DatabaseFailovers => {
+                let layout = match draws.random_range(0..6_u32) {
+                    0 => Layout::new(1, 1),
+                    1 => Layout { machines: 3, ..Layout::new(1, 1) },
+                    2 => Layout::new(3, 3),
+                    _ => Layout { machines: 3, ..Layout::new(2, 1) },
+                };
+                Layout { standbys: true, ..layout }
+            }
             Self::MachineReplaced => Layout { machines: 2, registers: true, ..Layout::new(1, 1) },
             Self::HungHsms => Layout { hsms: true, ..Layout::new(3, 3) },
             Self::LyingLeader | Self::DeposedLeader => Layout::new(3, 3),
@@ -124,6 +139,7 @@ impl Kind {
                 planned.retain(|planned| machines > 1 || !planned.fault.is_of_links());
                 planned
             }
+            Self::DatabaseFailovers => faults::failovers(seed, machines, until),
             Self::MachineReplaced => faults::database_cut(seed, until),
             Self::LyingLeader => faults::lies(machines, until),
             Self::HungHsms => faults::hung_hsms(machines, until),

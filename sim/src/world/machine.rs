@@ -23,6 +23,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use tokio::runtime::Runtime;
 
 use super::{
+    RESTART,
     disk::{SimulatedDisk, SlowWorker},
     lock,
     network::{Asserting, Believing, Port, Wire},
@@ -102,6 +103,10 @@ impl Machine for Simulated {
         _: &Location,
         binding: &Binding,
     ) -> Result<Arc<dyn Store>, OpenError> {
+        // A real node ends, and its supervisor starts it again.
+        while !self.region.database.is_writable() {
+            tokio::time::sleep(RESTART).await;
+        }
         Ok(Arc::new(self.region.database.open(binding.log, &self.region.is_cut_off)))
     }
 

@@ -6,6 +6,7 @@
 
 mod database;
 mod disk;
+mod failovers;
 mod faults;
 mod gateway;
 mod history;
@@ -20,6 +21,7 @@ mod provider;
 mod region;
 mod replacement;
 mod scale;
+mod setup;
 mod sites;
 mod steps;
 #[cfg(test)]
@@ -42,15 +44,15 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::{Consensus, SeededRuntime};
+use exequatur_cluster::consensus::Consensus;
 use exequatur_ledger::membership::Invite;
 use exequatur_policy::freshness::AsOf;
 use exequatur_server::node::Node;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
-use tempfile::TempDir;
-use turmoil::{Builder, Sim};
+use turmoil::Sim;
 
 use self::{
+    failovers::Failovers,
     faults::{Order, Planned},
     gateway::Gateway,
     invariants::{final_heads::FINAL_WITHIN, one_federation},
@@ -59,7 +61,7 @@ use self::{
     network::Wire,
     provider::Provider,
     replacement::Replacement,
-    sites::one_way_ms,
+    setup::{directory, put_nodes, simulation},
     steps::Steps,
     survivors::Survivors,
     time::Hands,
@@ -98,10 +100,6 @@ const LISTED: Duration = Duration::from_secs(12);
 const RESTART: Duration = Duration::from_secs(1);
 /// The time at which every disk is copied.
 const BACKUP_AT: Duration = Duration::from_secs(6);
-/// Latency between clients and their region's node.
-const NEAR: Duration = Duration::from_millis(2);
-/// Capacity of a connection's buffer in segments. It is never reached.
-const SEGMENTS: usize = 65_536;
 
 /// One world to run.
 #[derive(Clone, Debug)]
@@ -161,6 +159,7 @@ impl WorldError {
 struct Shared {
     trace: Trace,
     tokens: Tokens,
+    failovers: Failovers,
     client: SecretClient,
     provider: Arc<Provider>,
     wire: Arc<Wire>,
@@ -220,6 +219,7 @@ impl Shared {
         Ok(Self {
             trace: Trace::default(),
             tokens: Tokens::default(),
+            failovers: Failovers::new(regions, &[]),
             client,
             provider: Arc::new(Provider::new().map_err(WorldError::prepared)?),
             wire: Arc::default(),
@@ -282,6 +282,7 @@ impl Shared {
         let mut running = self.running();
         running.nodes.remove(&region);
         running.ended.push((region, time::elapsed()));
+        self.failovers.note_end(region, time::elapsed());
     }
 }
 
@@ -312,7 +313,9 @@ pub(crate) fn run(plan: &Plan) -> Result<Outcome, WorldError> {
     let kept = planned.into_iter().enumerate().filter(|(place, _)| !plan.without.contains(place));
     let faults: Vec<Planned> = kept.map(|(_, planned)| planned).collect();
     let shared = Shared::new(client, &regions, None, faults::lost(&faults))?;
-    let shared = Arc::new(Shared { traits: plan.kind.traits(), ..shared });
+    let (traits, failovers) = (plan.kind.traits(), Failovers::new(&regions, &faults));
+    let tokens = Tokens::new(traits.fails_over);
+    let shared = Arc::new(Shared { tokens, failovers, traits, ..shared });
     let mut world = World {
         simulation: simulation(plan.seed),
         faults,
@@ -327,55 +330,6 @@ pub(crate) fn run(plan: &Plan) -> Result<Outcome, WorldError> {
     world.trace(format_args!("{layout:?}, {on_stale:?}"));
     world.populate(plan.seed);
     world.live()
-}
-
-/// Creates the directory for the few real files of nodes. It is in memory if possible, because the
-/// files are synced often.
-fn directory() -> io::Result<TempDir> {
-    tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())
-}
-
-fn simulation(seed: u64) -> Sim<'static> {
-    let mut builder = Builder::new();
-    builder
-        .rng_seed(seed)
-        .tick_duration(TICK)
-        .simulation_duration(Duration::MAX)
-        .min_message_latency(NEAR)
-        .max_message_latency(NEAR)
-        .tcp_capacity(SEGMENTS)
-        .enable_random_order();
-    builder.build()
-}
-
-/// Adds every region's node to the simulation, and sets the latency between them.
-fn put_nodes(
-    simulation: &mut Sim<'static>,
-    regions: &[Arc<Region>],
-    shared: &Arc<Shared>,
-    seed: u64,
-    until: Duration,
-) {
-    for (place, region) in regions.iter().enumerate() {
-        let (regions, shared) = (regions.to_vec(), Arc::clone(shared));
-        simulation.host(region.host, move || {
-            let starts = {
-                let mut running = shared.running();
-                let starts = running.starts.entry(place).or_default();
-                *starts += 1;
-                *starts
-            };
-            let own = seed ^ ((place as u64 + 1) << 48) ^ (starts << 32);
-            let process = process::node(regions.clone(), Arc::clone(&shared), place, own, until);
-            SeededRuntime::scope(own, process)
-        });
-    }
-    for (place, from) in regions.iter().enumerate() {
-        for to in regions.iter().skip(place + 1) {
-            let one_way = Duration::from_millis(one_way_ms(from.home, to.home));
-            simulation.set_link_latency(from.host, to.host, one_way);
-        }
-    }
 }
 
 struct World {

@@ -4,10 +4,12 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_cluster::consensus::Consensus;
 use exequatur_server::node::Node;
+use futures_util::future::try_join;
 
 use super::{
     LISTED, LOOK_EVERY, RECOVERY, RESTART, Shared, WorldError,
     disk::Aside,
+    failovers::SAVED_AGAIN_WITHIN,
     gateway::Gateway,
     invariants::{lists, old_disk, recovery, returned},
     lock,
@@ -120,7 +122,14 @@ async fn observe(shared: &Shared, place: usize, consensus: &Consensus) -> Infall
 /// Runs the clients of a region, including the checks at the end of the world.
 pub(super) async fn clients(gateway: Gateway, deadline: Duration) -> Result<(), WorldError> {
     let (shared, region) = (Arc::clone(&gateway.shared), gateway.region);
-    let gateway = gateway.run().await?;
+    let reuse = async {
+        if shared.traits.fails_over { gateway.reuse_values().await } else { Ok(Vec::new()) }
+    };
+    let ((), doomed) = try_join(gateway.run(), reuse).await?;
+    if shared.traits.fails_over {
+        // The last failover may have ended just now.
+        tokio::time::sleep(SAVED_AGAIN_WITHIN).await;
+    }
     if shared.lost.contains(&region) {
         return Ok(());
     }
@@ -142,6 +151,9 @@ pub(super) async fn clients(gateway: Gateway, deadline: Duration) -> Result<(), 
     let unanswered = gateway.look_at_the_dead(deadline).await;
     for seen in recovery::check(region, served, unanswered) {
         shared.trace.violated(&recovery::IS, time::elapsed(), seen);
+    }
+    if shared.traits.fails_over {
+        gateway.look_at_the_lost(&doomed, deadline + LISTED).await;
     }
     let unmarked = gateway.look_into_lists(deadline + LISTED).await;
     if let Some(seen) = lists::check_rest(region, &unmarked) {

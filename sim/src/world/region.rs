@@ -68,6 +68,8 @@ pub(crate) struct Layout {
     /// `true` if `federation.toml` lists no nodes, so that they register in the database. The first
     /// machine founds the ledger alone then.
     pub(crate) registers: bool,
+    /// `true` if each database is a server with a standby, also that of a single machine.
+    pub(crate) standbys: bool,
 }
 
 /// A machine of a region, with the state that survives a crash of its node. The machines of a
@@ -118,6 +120,7 @@ impl Layout {
             updated: false,
             stand_ins: false,
             registers: false,
+            standbys: false,
         }
     }
 
@@ -251,7 +254,7 @@ fn machines(directory: &Path, seed: u64, layout: Layout) -> Result<Vec<Region>, 
             Some(first) => (Arc::clone(&first.keys), Arc::clone(&first.database)),
             None => (
                 Arc::new(Keys::new(seed, *number, numbers.clone(), layout.hsms)),
-                Arc::new(Database::new(home == 0 && layout.machines > 1)),
+                Arc::new(Database::new(layout.standbys || (home == 0 && layout.machines > 1))),
             ),
         };
         regions.push(Region {

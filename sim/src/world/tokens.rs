@@ -57,6 +57,9 @@ pub(crate) struct Tokens {
     stolen: Mutex<BTreeSet<String>>,
     /// All logouts.
     ended: Mutex<Vec<Ended>>,
+    /// The refusals of tokens that were not revoked, in a world where a recorded loss may explain
+    /// them at the end. In other worlds, each is a violation at once.
+    unexplained: Option<Mutex<Vec<(TokenIndex, Duration, String)>>>,
 }
 
 /// A logout, with the times of its request and response.
@@ -82,6 +85,38 @@ pub(crate) enum Revoked {
 }
 
 impl Tokens {
+    /// Creates an empty set. `has_losses` is true if regions may end tokens after a loss.
+    pub(crate) fn new(has_losses: bool) -> Self {
+        Self { unexplained: has_losses.then(Mutex::default), ..Self::default() }
+    }
+
+    /// Reports that a token was refused at `at`, although it was not revoked.
+    fn refused_unasked(&self, index: TokenIndex, at: Duration, seen: String, trace: &Trace) {
+        match &self.unexplained {
+            Some(unexplained) => lock(unexplained).push((index, at, seen)),
+            None => trace.violated(&not_revoked::IS, at, seen),
+        }
+    }
+
+    /// Records afterwards that a region was allowed to end tokens from `since` on.
+    pub(crate) fn explain(&self, indexes: &[TokenIndex], since: Duration) {
+        self.asked(indexes, since);
+        let concerned = self.families(indexes);
+        if let Some(unexplained) = &self.unexplained {
+            lock(unexplained).retain(|(index, at, _)| *at < since || !concerned.contains(index));
+        }
+    }
+
+    /// Returns the tokens that a region has issued, and those of its users in other regions.
+    pub(crate) fn of_region(&self, region: usize) -> Vec<TokenIndex> {
+        self.which(|token| token.home == region || token.person.0 == region)
+    }
+
+    /// Returns whether a status list has marked a token.
+    pub(crate) fn is_listed(&self, index: TokenIndex) -> bool {
+        self.with(|tokens| tokens.get(index).is_some_and(|token| token.listed.is_some()))
+    }
+
     fn with<T>(&self, change: impl FnOnce(&mut Vec<Token>) -> T) -> T {
         change(&mut lock(&self.all))
     }
@@ -290,8 +325,12 @@ impl Tokens {
         });
     }
 
-    /// Checks that the answers of each token's home region are linearizable.
+    /// Checks that the answers of each token's home region are linearizable, and that every refusal
+    /// is explained.
     pub(crate) fn examine(&self, at: Duration, trace: &Trace) {
+        for (_, at, seen) in self.unexplained.iter().flat_map(|all| lock(all).clone()) {
+            trace.violated(&not_revoked::IS, at, seen);
+        }
         self.with(|tokens| {
             for (index, token) in tokens.iter().enumerate() {
                 if let Some(seen) = revoked_at_home::check_history(index, &token.history) {
@@ -320,6 +359,9 @@ impl Tokens {
             }
             let sentenced = sentenced.contains(&token.person);
             let said = Said { token, index, machine, active, asked, sentenced };
+            if let Some(seen) = not_revoked::check(&said) {
+                self.refused_unasked(index, answered, seen, trace);
+            }
             for (invariant, check) in OF_ANSWERS {
                 if let Some(seen) = check(&said) {
                     trace.violated(invariant, answered, seen);
@@ -351,7 +393,7 @@ impl Tokens {
             let (machine, active) = (token.home, !marked);
             let said = Said { token, index, machine, active, asked, sentenced };
             if let Some(seen) = not_revoked::check(&said) {
-                trace.violated(&not_revoked::IS, answered, format!("{seen}: its list marks it"));
+                self.refused_unasked(index, answered, format!("{seen}: its list marks it"), trace);
             }
             if marked {
                 token.listed.get_or_insert(answered);

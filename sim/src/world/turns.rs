@@ -68,6 +68,11 @@ impl World {
             Fault::DiskFull { region } => self.of(region, |r| r.disk.set_capacity(Some(0))),
             Fault::SyncFails { region } => self.of(region, |r| r.disk.fail_syncs_after(0)),
             Fault::DatabaseDown { region } => self.of(region, |r| r.database.set_down(true)),
+            Fault::DatabaseReadOnly { region } => {
+                self.of(region, |r| r.database.set_read_only(true));
+            }
+            Fault::CommitsLost { region } => self.of(region, |r| r.database.hold_replication()),
+            Fault::AnswersLost { region } => self.of(region, |r| r.database.set_answers_lost(true)),
             Fault::DatabaseCut { region } => {
                 self.of(region, |r| r.is_cut_off.store(true, Ordering::Relaxed));
             }
@@ -126,6 +131,13 @@ impl World {
                 lock(&self.shared.orders).retain(|(of, _)| *of != region);
             }
             Fault::DatabaseDown { region } => self.of(region, |r| r.database.set_down(false)),
+            Fault::DatabaseReadOnly { region } => {
+                self.of(region, |r| r.database.set_read_only(false));
+            }
+            Fault::CommitsLost { region } => self.of(region, |r| r.database.promote_standby()),
+            Fault::AnswersLost { region } => {
+                self.of(region, |r| r.database.set_answers_lost(false));
+            }
             Fault::DatabaseCut { region } => {
                 self.of(region, |r| r.is_cut_off.store(false, Ordering::Relaxed));
             }
@@ -240,7 +252,9 @@ impl World {
         if !self.simulation.is_host_running(name) {
             return;
         }
-        self.shared.running().nodes.remove(&region);
+        if self.shared.running().nodes.remove(&region).is_some() {
+            self.shared.failovers.note_crash(region, self.simulation.elapsed());
+        }
         // The writes of the ending process are lost.
         self.of(region, |r| r.disks().iter().for_each(|disk| disk.cut_power_after(0)));
         self.simulation.crash(name);

@@ -13,11 +13,10 @@ use exequatur_cluster::consensus::{
 use exequatur_core::fixed::Digest;
 use exequatur_exchange::audit::Frontier;
 use exequatur_ledger::LogName;
-use exequatur_verify::jose::UnverifiedJws;
-use serde_json::Value;
 
 use super::{
     Shared,
+    failovers::{AuditReading, RecordedLoss, token_id},
     invariants::{
         advances::{self, Reached},
         anchored, announced, elected,
@@ -26,10 +25,11 @@ use super::{
         known_until::{self, Committed},
         log_order, not_early, one_record, recovery, remembered, residency, restartable,
         revoked_everywhere::STALENESS_MAX,
-        same_ledger,
+        same_ledger, saved_again,
     },
     region::Region,
     replacement,
+    tokens::TokenIndex,
     trace::Trace,
 };
 
@@ -214,20 +214,19 @@ pub(crate) fn audit(
     at: Duration,
 ) {
     let trace = &shared.trace;
-    let mut recorded: BTreeMap<String, u32> = BTreeMap::new();
-    for region in regions.iter().take(shared.regions) {
+    let read = |region| shared.failovers.read_logs(region);
+    let readings: Vec<AuditReading> = (0..shared.regions).map(read).collect();
+    for (region, reading) in regions.iter().zip(&readings) {
+        reading.losses.iter().for_each(|loss| explain_ends(shared, region.home, loss));
         for (log, records) in region.database.records() {
+            if reading.losses.iter().any(|loss| loss.log == log) {
+                continue;
+            }
             let mut edge = Frontier::empty();
             let mut roots = vec![edge.root()];
             for record in &records {
                 edge.push(record.sealed.leaf);
                 roots.push(edge.root());
-                let said: Value = serde_json::from_slice(&record.sealed.record).unwrap_or_default();
-                if said.get("signing_input_sha256").is_some()
-                    && let Some(token) = said.get("token_id").and_then(Value::as_str)
-                {
-                    *recorded.entry(token.to_owned()).or_default() += 1;
-                }
             }
             let log = LogName { region: region.number, log: log.0 };
             for consensus in nodes.values() {
@@ -239,16 +238,42 @@ pub(crate) fn audit(
     }
     let mut before = BTreeSet::new();
     for index in 0..shared.tokens.count() {
-        let Some((text, _)) = shared.tokens.get(index) else { continue };
-        let jws = UnverifiedJws::parse(&text).ok();
-        let id = jws.as_ref().and_then(|jws| jws.payload().get("jti")?.as_str());
-        if let Some(seen) = one_record::check(index, id, &recorded) {
+        let Some((text, home)) = shared.tokens.get(index) else { continue };
+        let (Some(reading), request) = (readings.get(home), shared.failovers.issuance(&text))
+        else {
+            continue;
+        };
+        let records = reading.records(&text);
+        let is_in_loss =
+            request.is_some_and(|it| reading.losses.iter().any(|loss| loss.covers(it)));
+        let may_be_lost = request.is_some_and(|it| shared.failovers.may_be_lost(it));
+        if let Some(seen) = one_record::check(index, records, is_in_loss) {
             trace.violated(&one_record::IS, at, seen);
+        } else if let Some(seen) = saved_again::check(index, records, may_be_lost) {
+            trace.violated(&saved_again::IS, at, seen);
         }
-        if let Some(seen) = id.and_then(|id| ids::check(index, id, &mut before)) {
+        if records == 0 {
+            trace.count("record lost");
+        } else if request.is_some_and(|it| shared.failovers.lost_until(it).is_some()) {
+            trace.count("record saved again");
+        }
+        if let Some(seen) = token_id(&text).and_then(|id| ids::check(index, &id, &mut before)) {
             trace.violated(&ids::IS, at, seen);
         }
     }
+}
+
+/// Allows a region to have ended the tokens from before a loss that it has recorded.
+fn explain_ends(shared: &Shared, region: usize, loss: &RecordedLoss) {
+    let Shared { tokens, failovers, trace, .. } = shared;
+    trace.count("loss recorded");
+    let is_earlier = |token: &TokenIndex| {
+        let request = tokens.get(*token).and_then(|(text, _)| failovers.issuance(&text));
+        request.is_some_and(|request| request.asked <= failovers.committed_by(loss))
+    };
+    let earlier: Vec<TokenIndex> =
+        tokens.of_region(region).into_iter().filter(is_earlier).collect();
+    tokens.explain(&earlier, *loss.interval.start());
 }
 
 /// Checks that no personal data has crossed a border.

@@ -43,7 +43,7 @@ impl AuditLogStore for Connection {
     }
 
     fn claim_log(&self, claim: LogClaim) -> BoxFuture<'_, Result<Frontier, StoreError>> {
-        self.transact(move |tables| {
+        self.change(move |tables| {
             let LogClaim { log: id, predecessor, mac, server, stage } = claim;
             let mut writer = lock(&self.writer);
             let is_later = |log: &Log| log.epoch > writer.epoch;
@@ -67,7 +67,7 @@ impl AuditLogStore for Connection {
         &self,
         restoration: Restoration,
     ) -> BoxFuture<'_, Result<RestoreOutcome, StoreError>> {
-        self.transact(move |tables| tables.restore(self.writer(), restoration))
+        self.change(move |tables| tables.restore(self.writer(), restoration))
     }
 
     fn close_log<'a>(
@@ -75,7 +75,7 @@ impl AuditLogStore for Connection {
         stored: &'a StoredLog,
         loss: Option<RecordId>,
     ) -> BoxFuture<'a, Result<(), StoreError>> {
-        self.transact(move |tables| {
+        self.change(move |tables| {
             let log = tables.logs.get_mut(&stored.log);
             if let Some(log) = log.filter(|log| log.claims == stored.claims) {
                 (log.timeline, log.loss) = (None, loss);

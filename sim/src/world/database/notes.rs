@@ -11,7 +11,7 @@ impl NoteStore for Connection {
     }
 
     fn replace_note(&self, note: Note, before: u64) -> BoxFuture<'_, Result<bool, StoreError>> {
-        self.transact(move |tables| {
+        self.change(move |tables| {
             let revision = tables.notes.get(&note.name).map_or(0, |known| known.revision);
             let follows = revision == before;
             if follows && note.revision == 0 {

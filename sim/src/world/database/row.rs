@@ -3,7 +3,7 @@
 use exequatur_core::time::UnixTime;
 use exequatur_store::{Lease, OutboxRow, OutboxState, StoredRow};
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Row {
     pub(super) stored: StoredRow,
     pub(super) expires_at: UnixTime,

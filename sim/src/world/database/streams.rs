@@ -39,7 +39,7 @@ impl StreamStore for Connection {
         from: Option<u64>,
         to: StreamPosition,
     ) -> BoxFuture<'a, Result<bool, StoreError>> {
-        self.transact(move |tables| {
+        self.change(move |tables| {
             let place = (stream.to_owned(), to.log);
             let moves = tables.streams.get(&place).map(|known| known.next) == from;
             if moves {

@@ -13,7 +13,7 @@ use exequatur_store::{
 
 use super::row::Row;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Tables {
     pub(super) server: ServerIdentity,
     pub(super) logs: BTreeMap<LogId, Log>,
@@ -34,7 +34,7 @@ pub(super) struct Tables {
     pub(super) deleted_early: usize,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Log {
     /// Raised by each process that opens the log for writing.
     pub(super) epoch: u64,

@@ -7,7 +7,7 @@ use super::Invariant;
 
 pub(crate) static IS: Invariant = Invariant {
     id: "I-A3",
-    holds: "each audit log matches its anchors in every region's ledger",
+    holds: "each audit log matches its anchors in every region's ledger, unless its loss is recorded",
     source: "RFC 6962 section 2.1.2",
 };
 

@@ -18,6 +18,7 @@ pub(super) mod not_revoked;
 pub(super) mod old_disk;
 pub(super) mod one_federation;
 pub(super) mod one_record;
+pub(super) mod one_refresh;
 pub(super) mod one_token_a_grant;
 pub(super) mod recovery;
 pub(super) mod refused_for_good;
@@ -29,6 +30,8 @@ pub(super) mod returned;
 pub(super) mod revoked_at_home;
 pub(super) mod revoked_everywhere;
 pub(super) mod same_ledger;
+pub(super) mod saved_again;
+pub(super) mod unrecorded_ends;
 
 use std::time::Duration;
 
@@ -49,7 +52,7 @@ pub(crate) struct Invariant {
 /// one.
 type Check = fn(&Said<'_>) -> Option<String>;
 
-pub(crate) const ALL: [&Invariant; 28] = [
+pub(crate) const ALL: [&Invariant; 31] = [
     &revoked_at_home::IS,
     &refused_for_good::IS,
     &revoked_everywhere::IS,
@@ -61,8 +64,11 @@ pub(crate) const ALL: [&Invariant; 28] = [
     &one_record::IS,
     &anchored::IS,
     &final_heads::IS,
+    &saved_again::IS,
+    &unrecorded_ends::IS,
     &ids::IS,
     &one_token_a_grant::IS,
+    &one_refresh::IS,
     &residency::IS,
     &not_early::IS,
     &keys_known::IS,
@@ -95,9 +101,8 @@ pub(super) struct Said<'a> {
     pub(super) sentenced: bool,
 }
 
-/// The checks that run on every answer about a token.
-pub(super) const OF_ANSWERS: [(&Invariant, Check); 4] = [
-    (&not_revoked::IS, not_revoked::check),
+/// The checks that judge every answer about a token at once.
+pub(super) const OF_ANSWERS: [(&Invariant, Check); 3] = [
     (&refused_for_good::IS, refused_for_good::check),
     (&revoked_at_home::IS, revoked_at_home::check),
     (&revoked_everywhere::IS, revoked_everywhere::check),

@@ -5,7 +5,7 @@ use super::{Invariant, Said};
 
 pub(crate) static IS: Invariant = Invariant {
     id: "I-R8",
-    holds: "no token becomes inactive without a revocation",
+    holds: "no token becomes inactive without a revocation or a recorded loss",
     source: "RFC 7662 section 2.2",
 };
 

@@ -1,22 +1,18 @@
-//! Every token that was issued has one audit record, written before the token was returned.
-
-use std::collections::BTreeMap;
+//! Every token that was issued has one audit record, written before the token was returned. If the
+//! database has lost the record, the log says so.
 
 use super::{super::tokens::TokenIndex, Invariant};
 
 pub(crate) static IS: Invariant = Invariant {
     id: "I-A2",
-    holds: "each token has exactly one audit record, written before the token is returned",
+    holds: "each token has exactly one audit record, written before the token is returned, or lies in a recorded \
+            loss",
     source: "README, one request step by step",
 };
 
-/// `recorded` contains the number of audit records for each token id.
-pub(in super::super) fn check(
-    index: TokenIndex,
-    id: Option<&str>,
-    recorded: &BTreeMap<String, u32>,
-) -> Option<String> {
-    let Some(id) = id else { return Some(format!("token {index} has no id")) };
-    let records = recorded.get(id).copied().unwrap_or_default();
-    (records != 1).then(|| format!("token {index} has {records} records"))
+/// `is_in_loss` is true if the token was issued in the interval of a loss that its region has
+/// recorded.
+pub(in super::super) fn check(index: TokenIndex, records: u32, is_in_loss: bool) -> Option<String> {
+    (records > 1 || (records == 0 && !is_in_loss))
+        .then(|| format!("token {index} has {records} records"))
 }

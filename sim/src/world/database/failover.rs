@@ -1,0 +1,88 @@
+//! The faults of a replicated database: a standby that is behind takes over, a server is read-only,
+//! and the answer to a commit is lost.
+
+use std::sync::{
+    Mutex,
+    atomic::{AtomicBool, Ordering},
+};
+
+use exequatur_store::{ServerIdentity, StoreError};
+use futures_util::future::BoxFuture;
+
+use super::{
+    Connection, Database, lock,
+    tables::{Log, Tables},
+};
+
+/// The state of the servers behind the database's name.
+#[derive(Debug, Default)]
+pub(super) struct Replication {
+    /// The tables of the standby, while it receives no commits.
+    standby: Mutex<Option<Tables>>,
+    is_read_only: AtomicBool,
+    loses_answers: AtomicBool,
+}
+
+impl Database {
+    /// Lets the standby receive no more commits.
+    pub(crate) fn hold_replication(&self) {
+        *lock(&self.replication.standby) = Some(self.tables().clone());
+    }
+
+    /// Replaces the primary by the standby, on a new timeline. Everything that was committed since
+    /// [`Self::hold_replication`] is lost, including counters and the epochs of writers.
+    pub(crate) fn promote_standby(&self) {
+        let Some(standby) = lock(&self.replication.standby).take() else { return };
+        let mut tables = self.tables();
+        let ServerIdentity { started, timeline } = tables.server;
+        let server = ServerIdentity { started: started + 1, timeline: timeline.map(|it| it + 1) };
+        *tables = Tables { server, deleted_early: tables.deleted_early, ..standby };
+    }
+
+    /// Makes the server refuse every change, or accept them again. It still answers queries.
+    pub(crate) fn set_read_only(&self, is_read_only: bool) {
+        self.replication.is_read_only.store(is_read_only, Ordering::Relaxed);
+    }
+
+    /// Returns whether a node can open the database for writing.
+    pub(crate) fn is_writable(&self) -> bool {
+        !self.replication.is_read_only.load(Ordering::Relaxed)
+    }
+
+    /// Makes each connection break after its commit and before the answer, or no longer.
+    pub(crate) fn set_answers_lost(&self, are_lost: bool) {
+        self.replication.loses_answers.store(are_lost, Ordering::Relaxed);
+    }
+}
+
+impl Connection {
+    /// Runs one transaction that writes.
+    pub(super) fn change<'a, T: Send + 'a>(
+        &'a self,
+        work: impl FnOnce(&mut Tables) -> Result<T, StoreError> + Send + 'a,
+    ) -> BoxFuture<'a, Result<T, StoreError>> {
+        let Replication { is_read_only, loses_answers, .. } = &self.database.replication;
+        let unavailable = |code: &str| Err(StoreError::Unavailable { code: code.to_owned() });
+        self.transact(move |tables| {
+            if is_read_only.load(Ordering::Relaxed) {
+                return unavailable("25006: cannot write in a read-only transaction");
+            }
+            let outcome = work(tables);
+            if loses_answers.load(Ordering::Relaxed) {
+                return unavailable("the connection was closed");
+            }
+            outcome
+        })
+    }
+
+    /// Runs one transaction that writes to the connection's log.
+    pub(super) fn change_log<'a>(
+        &'a self,
+        work: impl FnOnce(&mut Log) + Send + 'a,
+    ) -> BoxFuture<'a, Result<(), StoreError>> {
+        self.change(|tables| {
+            work(tables.logs.entry(self.writer().log).or_default());
+            Ok(())
+        })
+    }
+}
