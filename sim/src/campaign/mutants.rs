@@ -112,6 +112,12 @@ fn kind_for(mutant: &str) -> Kind {
     match mutant {
         "abroad-not-noted" => Kind::Logouts,
         "anchor-not-lowered" | "log-not-cut" => Kind::DeposedLeader,
+        "audit-not-restored"
+        | "batches-not-kept"
+        | "loss-ends-nothing"
+        | "loss-not-recorded"
+        | "reuse-not-ended"
+        | "values-not-restored" => Kind::DatabaseFailovers,
         "ballot-forgotten" => Kind::MajorityLost,
         "build-not-announced" => Kind::OneRegion,
         "epoch-not-counted" | "place-not-checked" | "probe-without-place" => Kind::MachineReplaced,
@@ -155,7 +161,7 @@ mod tests {
     #[test]
     fn a_kind_of_its_own_belongs_to_an_existing_mutant() {
         let own = MUTANTS.iter().filter(|(name, _)| kind_for(name) != Kind::Faults);
-        assert_eq!(own.count(), 12);
+        assert_eq!(own.count(), 18);
     }
 
     #[test]

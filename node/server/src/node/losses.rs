@@ -14,6 +14,7 @@ use exequatur_ledger::{LogName, Mode, Revoke, Target};
 use exequatur_platform::{
     entropy::EntropyError,
     error_chain::with_causes,
+    failpoint,
     private_file::{self, PrivateFileError, Replacement},
     telemetry::health::Health,
 };
@@ -90,6 +91,7 @@ impl Federation for NodeFederation {
     }
 
     fn cut_off(&self, targets: Vec<(Target, UnixTime)>) -> Result<Vec<OutboxRow>, EntropyError> {
+        failpoint!("loss-ends-nothing", Ok(Vec::new()));
         let (owner, mode) = (self.consensus.own().region, Mode::Cutoff);
         let revoke = |(target, expires_at)| Revoke { owner, target, mode, expires_at };
         Ok(self.outbox.draft(targets.into_iter().map(revoke).collect())?.rows())

@@ -216,6 +216,7 @@ impl AuditWriter {
     /// Returns the limit of the kept batches. A database that is not shared is a file of this
     /// machine, which has no failover.
     fn kept_bytes_max(store: &dyn Store) -> usize {
+        failpoint!("batches-not-kept", 0);
         if store.is_shared() { KEPT_BYTES_MAX } else { 0 }
     }
 

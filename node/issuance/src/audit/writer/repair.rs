@@ -12,7 +12,7 @@ use exequatur_exchange::{
 };
 use exequatur_platform::{clock::within, failpoint};
 use exequatur_store::{
-    AuditLogState, ClaimStage, Head, LEAVES_PAGE, LogClaim, Restoration, RestoreOutcome,
+    Append, AuditLogState, ClaimStage, Head, LEAVES_PAGE, LogClaim, Restoration, RestoreOutcome,
     ServerIdentity, StoreError,
 };
 use tokio::time::{Instant, sleep};
@@ -171,7 +171,7 @@ impl AuditWriter {
         loop {
             let keys = tokens().flat_map(|item| &item.append.replays).map(|entry| entry.key);
             let unused: BTreeSet<_> = keys.filter(|key| !self.reused.contains(key)).collect();
-            let items = items.iter().map(|item| item.append.clone()).collect();
+            let items = items.iter().map(to_append).collect();
             let restoration = Restoration { base: base.clone(), items, unused };
             let used = match timed(self.store.restore(restoration)).await? {
                 RestoreOutcome::Saved(edge) => return Ok(edge),
@@ -237,6 +237,11 @@ impl AuditWriter {
             state.halt = halt;
         });
     }
+}
+
+fn to_append(item: &KeptItem) -> Append {
+    failpoint!("values-not-restored", Append { replays: Vec::new(), ..item.append.clone() });
+    item.append.clone()
 }
 
 /// Waits for the database, at most as long as a caller does.
