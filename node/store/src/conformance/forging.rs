@@ -143,7 +143,8 @@ pub(super) async fn forged_status_lists_are_left_out_and_displace_no_true_one(fi
     );
     assert!(fixture.execute(&newer).await > STATUS_LISTS_MAX.into());
     let lists = node.store.status_lists(at(0)).await.unwrap();
-    assert_eq!(lists.iter().map(|list| list.list_id).collect::<Vec<_>>(), [1]);
+    // The list whose row got another id is saved again.
+    assert_eq!(lists.iter().map(|list| list.list_id).collect::<Vec<_>>(), [1, 4]);
     assert!(node.reports("status_list"));
 }
 
