@@ -21,9 +21,11 @@ use clap::{Args, Subcommand};
 use exequatur_core::time::UnixTime;
 use exequatur_issuance::audit::PersonalKeys;
 use exequatur_server::node::{location, log_binding, node_id, own_keys};
-use exequatur_store::{Binding, LogId, OpenMode, PAGE_RECORDS_MAX, Store, StoredRecord, open};
+use exequatur_store::{
+    Binding, LogId, OpenError, OpenMode, PAGE_RECORDS_MAX, Store, StoredRecord, open,
+};
 
-use super::{CliError, Files, Output, keys::key_store, run::runtime};
+use super::{CliError, Exit, Files, Output, keys::key_store, run::runtime};
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
@@ -120,7 +122,16 @@ impl Log {
             None => log_binding(region, node_id(&configured)?),
         };
         runtime()?.block_on(async {
-            let store: Arc<dyn Store> = open(&place, &binding, OpenMode::Read).await?;
+            let store: Arc<dyn Store> = match (open(&place, &binding, OpenMode::Read).await, self.log) {
+                (Err(OpenError::NoLog { location }), Some(log)) => {
+                    let text = format_args!(
+                        "`{location}` has no audit log {log}: `exequatur audit logs` lists the logs. \
+                         If `exequatur cluster status` lists this one, it was lost or deleted"
+                    );
+                    return Err(CliError::new(Exit::Local, text));
+                }
+                (opened, _) => opened?,
+            };
             let outcome = then(store.as_ref()).await;
             store.close().await;
             outcome

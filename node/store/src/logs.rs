@@ -58,7 +58,7 @@ pub trait AuditLogStore: Send + Sync {
     ) -> BoxFuture<'_, Result<RestoreOutcome, StoreError>>;
 
     /// Notes that a log has no writer, unless one has claimed it since `stored` was read. `loss` is
-    /// the record about what the log may lack.
+    /// the record about what the log may lack. The row is created if it is missing.
     fn close_log<'a>(
         &'a self,
         stored: &'a StoredLog,
@@ -284,13 +284,15 @@ impl<B: Backend> AuditLogStore for B {
         loss: Option<RecordId>,
     ) -> BoxFuture<'a, Result<(), StoreError>> {
         Box::pin(async move {
-            let text = "UPDATE audit_log SET timeline = NULL, loss_log = $3, loss_seq = $4 \
-                 WHERE log = $1 AND claims = $2";
+            let text = "INSERT INTO audit_log (log, writer_epoch, size, frontier, loss_log, \
+                 loss_seq) VALUES ($1, 0, 0, $5, $3, $4) ON CONFLICT (log) DO UPDATE \
+                 SET timeline = NULL, loss_log = $3, loss_seq = $4 WHERE audit_log.claims = $2";
             let values = vec![
                 log(stored.log),
                 seq(stored.claims),
                 Optional(loss.map(|record| record.log.0.cast_signed())),
                 Optional(loss.map(|record| column::from_seq(record.seq))),
+                Bytes(Frontier::empty().to_bytes()),
             ];
             self.change(text, values).await.map(drop)
         })

@@ -27,6 +27,13 @@ struct Observation {
     lacking: usize,
 }
 
+/// The time that the writers of logs with a gap get to fill it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Grace {
+    Full,
+    None,
+}
+
 /// The facts of one look.
 pub(super) struct Look {
     pub(super) own: LogId,
@@ -38,7 +45,7 @@ pub(super) struct Look {
 
 impl OtherLogs {
     /// Returns the logs that are to be closed, each with the gap to record first.
-    pub(super) fn observe(&mut self, look: &Look) -> Vec<(StoredLog, Option<Gap>)> {
+    pub(super) fn observe(&mut self, look: &Look, grace: Grace) -> Vec<(StoredLog, Option<Gap>)> {
         let all = look.logs.iter().map(|(stored, _)| stored);
         let is_continued = |log| all.clone().any(|stored| stored.predecessor == Some(log));
         // The nodes that live take turns, so that only one of them records a loss.
@@ -53,10 +60,11 @@ impl OtherLogs {
             }
             let gap = gap(stored, *anchored, look);
             let last = before.get(&stored.log).copied().unwrap_or_default();
+            let waited = if grace == Grace::None { 2 * GRACE_LOOKS } else { last.lacking };
             let seen = Observation {
                 claims: stored.claims,
                 silent: if stored.claims == last.claims { last.silent + 1 } else { 0 },
-                lacking: if gap.is_some() { last.lacking + 1 } else { 0 },
+                lacking: if gap.is_some() { waited + 1 } else { 0 },
             };
             self.0.insert(stored.log, seen);
             let is_due = match gap {
@@ -103,7 +111,7 @@ mod tests {
         let mut others = OtherLogs::default();
         (1..100).find_map(|n| {
             let look = Look { own: LogId(own), server, logs: logs(n), now: UnixTime::default() };
-            let (_, gap) = others.observe(&look).pop()?;
+            let (_, gap) = others.observe(&look, Grace::Full).pop()?;
             Some((n, gap.map(|gap| gap.lost_records)))
         })
     }

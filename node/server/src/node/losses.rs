@@ -4,13 +4,13 @@
 //! Each run draws a status list first. The node notes the lists of its last runs in a file, eight
 //! bytes each. If the database lacks one of them, it also lacks the records of that list's tokens.
 
-use std::{path::Path, sync::Arc};
+use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use exequatur_cluster::consensus::Consensus;
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::seal::RowMac;
 use exequatur_issuance::audit::{Federation, LossParts, OutboxRow};
-use exequatur_ledger::{LogName, Mode, Revoke, Target};
+use exequatur_ledger::{Mode, Revoke, Target};
 use exequatur_platform::{
     entropy::EntropyError,
     error_chain::with_causes,
@@ -84,10 +84,14 @@ struct NodeFederation {
 }
 
 impl Federation for NodeFederation {
-    fn anchor(&self, log: LogId) -> Option<(Head, UnixTime)> {
-        let name = LogName { region: self.consensus.own().region, log: log.0 };
-        let anchor = self.consensus.ledger().log(name)?.anchor;
-        Some((Head { size: anchor.head.size, root: anchor.head.root.0 }, anchor.anchored_at))
+    fn anchors(&self) -> BTreeMap<LogId, (Head, UnixTime)> {
+        let (ledger, region) = (self.consensus.ledger(), self.consensus.own().region);
+        let logs = ledger.logs().filter(|(name, _)| name.region == region);
+        logs.map(|(name, row)| {
+            let head = Head { size: row.anchor.head.size, root: row.anchor.head.root.0 };
+            (LogId(name.log), (head, row.anchor.anchored_at))
+        })
+        .collect()
     }
 
     fn cut_off(&self, targets: Vec<(Target, UnixTime)>) -> Result<Vec<OutboxRow>, EntropyError> {

@@ -76,8 +76,8 @@ impl AuditLogStore for Connection {
         loss: Option<RecordId>,
     ) -> BoxFuture<'a, Result<(), StoreError>> {
         self.change(move |tables| {
-            let log = tables.logs.get_mut(&stored.log);
-            if let Some(log) = log.filter(|log| log.claims == stored.claims) {
+            let log = tables.logs.entry(stored.log).or_default();
+            if log.claims == stored.claims {
                 (log.timeline, log.loss) = (None, loss);
             }
             Ok(())

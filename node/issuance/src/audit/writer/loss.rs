@@ -5,7 +5,7 @@
 //! lists that the log's writer used at that time are cut off. It may also be the use of any refresh
 //! token, which would then work again. So all stored logins end.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_exchange::{
@@ -29,7 +29,7 @@ use super::{
     super::{
         kept::{KeptBatches, KeptItem},
         log::{AuditItem, Trouble},
-        other_logs::Look,
+        other_logs::{Grace, Look},
     },
     AuditWriter,
     repair::timed,
@@ -46,8 +46,8 @@ const LIST_USE_SLACK: Ttl = Ttl::from_seconds(300);
 
 /// What the writer needs of the federation to handle a loss.
 pub trait Federation: Send + Sync {
-    /// Returns the anchored head of a log of this region, and the time at which it was anchored.
-    fn anchor(&self, log: LogId) -> Option<(Head, UnixTime)>;
+    /// Returns the anchored heads of this region's logs, with the times at which they were anchored.
+    fn anchors(&self) -> BTreeMap<LogId, (Head, UnixTime)>;
 
     /// Returns the rows of the outbox that cut off targets of this region, each until a time.
     fn cut_off(&self, targets: Vec<(Target, UnixTime)>) -> Result<Vec<OutboxRow>, EntropyError>;
@@ -116,7 +116,13 @@ impl AuditWriter {
         if self.kept.edge() == &stored.edge {
             self.handle_loss(&evidence, &stored, Vec::new()).await?;
         }
-        self.repair().await
+        self.repair().await?;
+        // No other node restores a file, and a restart must not end a halt.
+        let on_loss = self.losses()?.on_loss;
+        if self.halt.is_none() && (on_loss == OnLoss::Halt || !self.store.is_shared()) {
+            self.close_others(on_loss, Grace::None).await?;
+        }
+        Ok(())
     }
 
     /// Writes the first record of a log whose writer ended before it could.
@@ -171,7 +177,7 @@ impl AuditWriter {
     /// acknowledged. Either the node has learned of the anchor only after its start, or someone else
     /// has written the log.
     pub(super) async fn handle_contradiction(&mut self) -> Result<(), Trouble> {
-        let anchor = self.losses()?.federation.anchor(self.log);
+        let anchor = self.losses()?.federation.anchors().remove(&self.log);
         let stored = timed(self.store.log_state()).await?.stored;
         let mut evidence = LossEvidence {
             continuity: Continuity::Different,
@@ -200,8 +206,8 @@ impl AuditWriter {
             self.continue_log(&stored, gap, displaced).await?;
             self.repair().await?;
         }
-        if self.suspension.is_some() {
-            self.close_others(OnLoss::Continue).await?;
+        if was_halted {
+            self.close_others(OnLoss::Continue, Grace::Full).await?;
         }
         Ok(was_halted)
     }
@@ -215,13 +221,13 @@ impl AuditWriter {
             return Ok(());
         }
         self.looked_at = Instant::now();
-        self.close_others(losses.on_loss).await
+        self.close_others(losses.on_loss, Grace::Full).await
     }
 
     /// Closes the logs that have no writer, and records their gaps or halts for them.
-    async fn close_others(&mut self, on_loss: OnLoss) -> Result<(), Trouble> {
+    async fn close_others(&mut self, on_loss: OnLoss, grace: Grace) -> Result<(), Trouble> {
         let (look, mut suspension) = (self.look().await?, None);
-        for (stored, gap) in self.others.observe(&look) {
+        for (stored, gap) in self.others.observe(&look, grace) {
             let mut record = None;
             match (gap, on_loss) {
                 (None, _) => {}
@@ -245,15 +251,15 @@ impl AuditWriter {
 
     async fn look(&self) -> Result<Look, Trouble> {
         let losses = self.losses()?;
-        let anchored = |log| losses.federation.anchor(log).map_or(0, |(head, _)| head.size);
         // INVARIANT: read the anchors before the rows. A log that grows has later anchors.
-        let logs = timed(self.store.audit_logs()).await?;
-        let anchors: Vec<(LogId, u64)> = logs.iter().map(|it| (it.log, anchored(it.log))).collect();
-        let with_anchor = |stored: StoredLog| {
-            let anchor = anchors.iter().find(|(log, _)| *log == stored.log);
-            (stored, anchor.map_or(0, |(_, size)| *size))
-        };
-        let logs = timed(self.store.audit_logs()).await?.into_iter().map(with_anchor).collect();
+        let mut anchors = losses.federation.anchors();
+        let mut logs = Vec::new();
+        for stored in timed(self.store.audit_logs()).await? {
+            let anchored = anchors.remove(&stored.log).map_or(0, |(head, _)| head.size);
+            logs.push((stored, anchored));
+        }
+        // The database has lost these logs as a whole.
+        logs.extend(anchors.into_iter().map(|(log, (head, _))| (StoredLog::empty(log), head.size)));
         Ok(Look { own: self.log, server: self.server, logs, now: losses.clock.now() })
     }
 
@@ -300,7 +306,7 @@ impl AuditWriter {
             .chain(clients.map(|number| Target::Client(*number)));
         let until = now.plus(TOKENS_CUTOFF_LIFETIME);
         let rows = losses.federation.cut_off(targets.map(|target| (target, until)).collect())?;
-        let anchor = losses.federation.anchor(stored.log).map(|(head, _)| head);
+        let anchor = losses.federation.anchors().remove(&stored.log).map(|(head, _)| head);
         let loss = Loss {
             gap,
             anchored_records: anchor.map_or(0, |head| head.size),

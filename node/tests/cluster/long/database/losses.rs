@@ -111,6 +111,28 @@ fn the_other_machines_record_the_loss_of_one_that_stays_away() {
 }
 
 #[test]
+fn the_log_of_a_new_machine_that_a_failover_loses_as_a_whole_is_noticed() {
+    let mut region = ReplicatedRegion::start(3, "");
+    let standby = region.lagging_standby();
+    region.world.lab.kill(2);
+    region.world.lab.sites[2].move_away();
+    region.world.lab.sites[2].init();
+    region.world.lab.start(2);
+    let lost = region.world.exchange(2, "ada");
+    region.wait_for_anchor(2);
+    wait_until("its list", || region.world.listed(0, lost.status).is_some());
+    region.world.lab.kill(2);
+    region.fail_over(standby);
+
+    let log = region.first_log(2);
+    wait_until("the record of the loss", || {
+        region.events("records_lost").iter().any(|record| record["of_log"] == log.as_str())
+    });
+    region.wait_until_ended(&lost);
+    region.verify(0, &log, 4);
+}
+
+#[test]
 fn an_old_backup_under_a_running_node_loses_only_what_the_node_no_longer_has() {
     let mut region = ReplicatedRegion::start(1, "");
     let dump = region.world.lab.sites[0].path("backup.dump");
@@ -170,7 +192,7 @@ fn a_region_that_is_told_to_halt_waits_for_an_operator() {
     // The halt outlasts a restart.
     for is_last in [false, true] {
         region.world.lab.start(0);
-        assert_eq!(region.world.try_exchange(0, "ada", 60).error_id(), "audit_halted");
+        region.assert_halted(0);
         if !is_last {
             region.world.lab.stop(0);
         }
@@ -203,6 +225,9 @@ fn one_command_ends_the_halt_for_the_log_of_a_machine_that_stays_away() {
             region.world.try_exchange(machine, "ada", 60).error_id() == "audit_halted"
         });
     }
+    region.world.lab.stop(0);
+    region.world.lab.start(0);
+    region.assert_halted(0);
     assert!(region.events("records_lost").is_empty());
     region.world.lab.sites[1].exequatur(&["audit", "new-origin"]).done();
     region.assert_issues(0);

@@ -117,6 +117,15 @@ impl ReplicatedRegion {
         assert!(!self.world.is_listed(machine, issued.status));
     }
 
+    /// Checks that a machine issues no token until it says that it is halted.
+    pub(super) fn assert_halted(&self, machine: usize) {
+        wait_until("a halt", || {
+            let reply = self.world.try_exchange(machine, "ada", 60);
+            assert_eq!(reply.status, 503, "{reply:?}");
+            reply.error_id() == "audit_halted"
+        });
+    }
+
     /// Returns the number of a machine's first log.
     pub(super) fn first_log(&self, machine: usize) -> String {
         self.world.lab.sites[machine].id().unwrap().to_owned()
