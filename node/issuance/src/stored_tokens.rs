@@ -57,6 +57,8 @@ pub enum StoredTokenError {
     Entropy(#[from] EntropyError),
     #[error("the region's database does not answer within {} s", LOOK_MAX.as_secs())]
     Late,
+    #[error("a machine has not saved its tokens again since a failover of the database")]
+    Restoring,
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error("cannot decrypt the stored data of a token: {0}")]

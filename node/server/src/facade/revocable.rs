@@ -57,11 +57,14 @@ pub(super) async fn find_revocable(
         return Ok(match stored.as_ref().map(StoredLogin::from_stored) {
             Some(Some(login)) => Login(Box::new(login)),
             Some(None) => Nothing(Unrevocable::Unconfirmed),
-            None => Nothing(Unrevocable::Unknown),
+            None => unknown(facade).await?,
         });
     }
     if let Some(token) = find(facade, text).await? {
         return Ok(Token(token));
+    }
+    if OpaqueToken::is_one(OpaqueUse::Access, text) {
+        return unknown(facade).await;
     }
     let (issuer, keys) = (&facade.policy.issuer, facade.issuer.keys());
     let Some(jws) = read.filter(|jws| jws.issuer() == Some(issuer)) else {
@@ -75,6 +78,23 @@ pub(super) async fn find_revocable(
     let grant = RegionalToken::verify_grant(&jws, &JwkSet::from_keys(for_grants), issuer);
     let grant = grant.map(|grant| Arc::new(grant.open(&facade.seal)));
     Ok(grant.map_or(Nothing(Unrevocable::Unknown), Token))
+}
+
+/// Confirms that a token which the database lacks is unknown. After a failover, the machine that
+/// issued it may be about to save it again.
+async fn unknown(facade: &Facade) -> Result<RevocableText, StoredTokenError> {
+    let store = facade.shared.store.as_ref();
+    if store.is_shared() {
+        let read = async { Ok((store.log_state().await?.server, store.audit_logs().await?)) };
+        let read: Result<_, StoreError> =
+            within(LOOK_MAX, read).await.map_err(|_| StoredTokenError::Late)?;
+        let (server, logs) = read?;
+        let is_written = |log| !logs.iter().any(|next| next.predecessor == Some(log));
+        if logs.iter().any(|stored| stored.missed_failover(server) && is_written(stored.log)) {
+            return Err(StoredTokenError::Restoring);
+        }
+    }
+    Ok(RevocableText::Nothing(Unrevocable::Unknown))
 }
 
 /// Finds a token whose key is revoked, or is not known to this node yet. The token, or others that

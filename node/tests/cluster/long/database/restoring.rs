@@ -97,6 +97,10 @@ fn a_refresh_token_that_two_primaries_accept_ends_its_login() {
     let late = region.world.exchange(0, "joan");
     region.world.operate(1, "joan", &OF_PERSON).refused(4);
 
+    // Only the old primary has this login, and its machine will save it again.
+    let (_, unknown) = region.world.exchange_and_keep(0, "ida");
+    assert_eq!(region.world.ask(1, "/revoke", &[("token", &unknown)]).unwrap().status, 503);
+
     region.primary.crash().unwrap();
     region.primary = standby;
     region.move_names();
@@ -108,6 +112,8 @@ fn a_refresh_token_that_two_primaries_accept_ends_its_login() {
     assert!(ended.len() == 1 && ended[0]["reused"] == true, "{ended:?}");
     assert!(region.has_record(&on_old) && region.world.is_active(1, &of_grace));
     region.refresh(1, &once);
+    assert_eq!(region.world.revoke_for_sure(1, &unknown).status, 200);
+    assert_eq!(region.try_refresh(0, &unknown).error_id(), "refresh_token_unacceptable");
     region.world.lab.finish();
 }
 
