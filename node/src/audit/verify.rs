@@ -14,12 +14,12 @@ use std::{
 use clap::Args;
 use exequatur_cluster::consensus::control::AuditLogStatus;
 use exequatur_core::fixed::Fixed;
-use exequatur_exchange::audit::{Gap, LossCause};
+use exequatur_exchange::audit::{Gap, Loss, LossCause};
 use exequatur_ledger::{LogName, TreeHead, read_checkpoint};
 use exequatur_platform::error_chain::with_causes;
 use exequatur_server::node::rfc3339;
 use exequatur_store::{Head, LogId, RecordId, VerifiedLog, VerifyError, verify};
-use exequatur_verify::jose::base64url;
+use exequatur_verify::jose::{base64url, from_base64url};
 use serde::Serialize;
 
 use super::{
@@ -170,7 +170,31 @@ impl Verify {
         if loss.gap.cause == LossCause::Changed {
             return Err(changed(format_args!("{at} says that it {}", loss.gap)));
         }
+        self.check_remains(found.id, loss, &at)?;
         Ok(recorded)
+    }
+
+    /// Checks that the records which remain after a loss are those that the node wrote.
+    fn check_remains(&self, log: LogId, loss: &Loss, at: &str) -> Result<(), CliError> {
+        let root = from_base64url(&loss.intact_root).and_then(|root| root.try_into().ok());
+        let intact = match root {
+            Some(root) => Head { size: loss.intact_records, root },
+            None if loss.found_records == 0 => return Ok(()),
+            None => {
+                return Err(changed(format_args!(
+                    "{at} records a loss, but the database had no tree for the remaining records, \
+                     which a failover or a backup would have"
+                )));
+            }
+        };
+        let selected = Log { files: self.log.files.clone(), log: Some(log) };
+        match selected.read(async |store| Ok(verify(store, Some(&intact)).await))? {
+            Ok(_) => Ok(()),
+            Err(VerifyError::Anchor { size }) => Err(changed(format_args!(
+                "{at} records a loss, but the first {size} records are not those that the node wrote"
+            ))),
+            Err(error) => Err(refused(&error)),
+        }
     }
 
     /// Returns the roots of this region's logs that the federation has stored.
@@ -196,20 +220,16 @@ impl Verified {
                     rfc3339(lost_until)
                 )?;
                 writeln!(out, "recorded in       record {record} of log {recorded_in}")?;
+                let intact = loss.intact_records;
+                writeln!(out, "unchanged         the first {intact} records, of {}", self.records)?;
             }
         }
         writeln!(out, "records           {}", self.records)?;
         writeln!(out, "root              {}", self.root)?;
         let without = self.without_personal;
         writeln!(out, "without personal  {without} (it was erased, or the event has none)")?;
-        match self.anchored {
-            Some(0) if self.loss.is_some() => writeln!(
-                out,
-                "anchored          0 (only a checkpoint from before the loss can show that the \
-                 remaining records were not changed before it)"
-            )?,
-            Some(anchored) => writeln!(out, "anchored          {anchored}")?,
-            None => {}
+        if let Some(anchored) = self.anchored {
+            writeln!(out, "anchored          {anchored}")?;
         }
         if let Some(RecordedLoss { log, loss, .. }) = &self.continues {
             writeln!(out, "continues         log {log}, which {}", loss.gap)?;

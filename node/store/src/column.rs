@@ -11,8 +11,8 @@ use exequatur_exchange::{
 use exequatur_ledger::{FinalHead, Mode, Revoke, Target};
 
 use super::{
-    IssuedToken, LogId, OutboxKey, OutboxState, RecordId, StatusList, StoreError, StoredLog,
-    StoredRecord, StoredRow, UNREADABLE_TRAILER,
+    IssuedToken, LogId, OutboxKey, OutboxState, RecordId, StatusList, StoreError, StoredEdge,
+    StoredLog, StoredRecord, StoredRow, UNREADABLE_TRAILER,
 };
 
 /// The columns of a record in the order in which both databases select them.
@@ -223,6 +223,13 @@ pub(super) fn to_log(row: LogColumns) -> Result<(StoredLog, i64), StoreError> {
         last_recorded_at: last.and_then(|last| to_time(last).ok()).unwrap_or_default(),
     };
     Ok((stored, epoch))
+}
+
+/// Converts (`log`, `size`, `frontier`, `mac`) to a right edge.
+pub(super) fn to_edge(row: (i64, i64, Vec<u8>, Vec<u8>)) -> Result<StoredEdge, StoreError> {
+    let (log, size, frontier, mac) = row;
+    let (log, mac) = (LogId(log.cast_unsigned()), RowMac::from_column(&mac));
+    Ok(StoredEdge { log, edge: to_frontier(size, &frontier)?, mac })
 }
 
 /// Converts (`size`, `anchored_at`, `note`) to a final head.

@@ -38,7 +38,7 @@ use exequatur_ledger::FinalHead;
 use exequatur_verify::status_list::{ListId, StatusReference};
 use futures_util::future::BoxFuture;
 
-pub use anchors::LEAVES_PAGE;
+pub use anchors::{LEAVES_PAGE, StoredEdge};
 pub use authenticated::{AuthenticatedStore, ROLLOUT_FILE, RolloutFile};
 pub use batch::{AdmittedBatch, admit, admit_again, replay_entries};
 pub use error::{CopyError, HoldError, OpenError, StoreError};
@@ -129,15 +129,15 @@ pub trait Store: AuditLogStore + NoteStore + StreamStore + Send + Sync + 'static
         limit: u32,
     ) -> BoxFuture<'_, Result<Vec<[u8; 32]>, StoreError>>;
 
-    /// Returns the saved right edges of this node's log, by size.
-    fn audit_edges(&self) -> BoxFuture<'_, Result<Vec<Frontier>, StoreError>>;
+    /// Returns the saved right edges of a log, by size.
+    fn audit_edges(&self, of: LogId) -> BoxFuture<'_, Result<Vec<StoredEdge>, StoreError>>;
 
     /// Saves a right edge, and deletes those that are smaller than `anchored`.
-    fn keep_audit_edge<'a>(
-        &'a self,
-        edge: &'a Frontier,
+    fn keep_audit_edge(
+        &self,
+        kept: StoredEdge,
         anchored: u64,
-    ) -> BoxFuture<'a, Result<(), StoreError>>;
+    ) -> BoxFuture<'_, Result<(), StoreError>>;
 
     /// Saves a final head of this node's log until `expires_at`. If it was saved before, only its
     /// note changes.

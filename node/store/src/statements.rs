@@ -11,7 +11,8 @@ use sqlx::AssertSqlSafe;
 use super::{
     Append, Appended, Claim, Erasure, ISSUED_PAGE, IssuedToken, LEAVES_PAGE, LogId, OUTBOX_PAGE,
     OpenMode, OutboxChanges, OutboxKey, OutboxMoment, OutboxState, Outstanding, PAGE_RECORDS_MAX,
-    Purged, StatusList, Store, StoreError, StoredRecord, StoredRegistration, StoredRow, TokenData,
+    Purged, StatusList, Store, StoreError, StoredEdge, StoredRecord, StoredRegistration, StoredRow,
+    TokenData,
     backend::{
         Backend,
         Value::{Bytes, Number, Optional},
@@ -103,27 +104,30 @@ impl<B: Backend> Store for B {
         })
     }
 
-    fn audit_edges(&self) -> BoxFuture<'_, Result<Vec<Frontier>, StoreError>> {
+    fn audit_edges(&self, of: LogId) -> BoxFuture<'_, Result<Vec<StoredEdge>, StoreError>> {
         Box::pin(page(
             self,
-            "SELECT size, frontier FROM audit_edge WHERE log = $1 ORDER BY size",
-            vec![log(self.own_log())],
-            |(size, edge): (i64, Vec<u8>)| column::to_frontier(size, &edge),
+            "SELECT log, size, frontier, mac FROM audit_edge WHERE log = $1 ORDER BY size",
+            vec![log(of)],
+            column::to_edge,
         ))
     }
 
-    fn keep_audit_edge<'a>(
-        &'a self,
-        edge: &'a Frontier,
+    fn keep_audit_edge(
+        &self,
+        kept: StoredEdge,
         anchored: u64,
-    ) -> BoxFuture<'a, Result<(), StoreError>> {
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            let insert = "INSERT INTO audit_edge (log, size, frontier) VALUES ($1, $2, $3) \
-                 ON CONFLICT (log, size) DO UPDATE SET frontier = excluded.frontier";
-            let values = vec![log(self.own_log()), seq(edge.size()), Bytes(edge.to_bytes())];
+            let insert = "INSERT INTO audit_edge (log, size, frontier, mac) \
+                 VALUES ($1, $2, $3, $4) ON CONFLICT (log, size) \
+                 DO UPDATE SET frontier = excluded.frontier, mac = excluded.mac";
+            let StoredEdge { log: of, edge, mac } = kept;
+            let values =
+                vec![log(of), seq(edge.size()), Bytes(edge.to_bytes()), Bytes(mac.0.into())];
             self.change(insert, values).await?;
             let delete = "DELETE FROM audit_edge WHERE log = $1 AND size < $2";
-            self.change(delete, vec![log(self.own_log()), seq(anchored)]).await?;
+            self.change(delete, vec![log(of), seq(anchored)]).await?;
             Ok(())
         })
     }

@@ -23,8 +23,8 @@ use exequatur_ledger::FinalHead;
 use exequatur_store::{
     Append, Appended, Claim, Erasure, ISSUED_PAGE, IssuedToken, LEAVES_PAGE, LogId, OUTBOX_PAGE,
     OutboxChanges, OutboxKey, OutboxMoment, OutboxState, Outstanding, PAGE_RECORDS_MAX, Purged,
-    ServerIdentity, StatusList, Store, StoreError, StoredRecord, StoredRegistration, StoredRow,
-    TokenData,
+    ServerIdentity, StatusList, Store, StoreError, StoredEdge, StoredRecord, StoredRegistration,
+    StoredRow, TokenData,
 };
 use futures_util::future::BoxFuture;
 
@@ -187,18 +187,23 @@ impl Store for Connection {
         })
     }
 
-    fn audit_edges(&self) -> BoxFuture<'_, Result<Vec<Frontier>, StoreError>> {
-        self.with_log(|log| log.edges.values().cloned().collect())
+    fn audit_edges(&self, of: LogId) -> BoxFuture<'_, Result<Vec<StoredEdge>, StoreError>> {
+        self.transact(move |tables| {
+            Ok(tables.logs.get(&of).iter().flat_map(|log| log.edges.values()).cloned().collect())
+        })
     }
 
-    fn keep_audit_edge<'a>(
-        &'a self,
-        edge: &'a Frontier,
+    fn keep_audit_edge(
+        &self,
+        kept: StoredEdge,
         anchored: u64,
-    ) -> BoxFuture<'a, Result<(), StoreError>> {
-        self.change_log(move |log| {
-            log.edges.insert(edge.size(), edge.clone());
-            log.edges.retain(|size, _| *size >= anchored);
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.change(move |tables| {
+            if let Some(log) = tables.logs.get_mut(&kept.log) {
+                log.edges.insert(kept.edge.size(), kept);
+                log.edges.retain(|size, _| *size >= anchored);
+            }
+            Ok(())
         })
     }
 

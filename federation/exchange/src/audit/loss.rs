@@ -25,7 +25,8 @@ pub struct Gap {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LossCause {
-    /// The database has a new timeline: a standby was promoted.
+    /// The database has another timeline than the log's row names: a standby was promoted, or a writer
+    /// of the database has changed the row.
     Failover,
     /// The log is shorter, and the node has seen no new timeline. A backup was restored, or someone
     /// has deleted records.
@@ -48,6 +49,11 @@ pub struct Loss {
     pub found_records: u64,
     /// The root of the records in the database, in base64url.
     pub found_root: String,
+    /// The size of the latest tree that the log's node had saved, and that the remaining records can
+    /// have. If they have its root, they were not changed.
+    pub intact_records: u64,
+    /// The root of that tree, in base64url; empty if the database has no authentic one.
+    pub intact_root: String,
 }
 
 /// How a log in the database compares with a head that it once had.
@@ -109,7 +115,7 @@ impl fmt::Display for Gap {
     /// Writes a predicate whose subject is a log.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let why = match self.cause {
-            LossCause::Changed => return f.write_str("has other records than its node wrote"),
+            LossCause::Changed => return f.write_str("has other records than it had before"),
             LossCause::Failover => "in a failover of the database",
             LossCause::Unknown => "to a restored backup, a failover or a deletion",
         };

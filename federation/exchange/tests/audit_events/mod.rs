@@ -181,6 +181,8 @@ fn of_the_node() -> Vec<Event> {
         anchored_root: "cm9vdA".to_owned(),
         found_records: 5,
         found_root: "cm9vdA".to_owned(),
+        intact_records: 4,
+        intact_root: "cm9vdA".to_owned(),
     };
     vec![
         Event::LogContinued { predecessor: "2316b439ae664495".to_owned(), loss: loss.clone() },

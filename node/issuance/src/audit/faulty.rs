@@ -15,7 +15,7 @@ use exequatur_store::{
     Append, Appended, AuditLogState, AuditLogStore, Binding, Claim, Erasure, IssuedToken, Location,
     LogClaim, LogId, Note, NoteStore, OpenMode, OutboxChanges, OutboxKey, OutboxMoment,
     OutboxState, Outstanding, Purged, RecordId, Restoration, RestoreOutcome, StatusList, Store,
-    StoreError, StoredLog, StoredRecord, StoredRegistration, StoredRow, StreamPosition,
+    StoreError, StoredEdge, StoredLog, StoredRecord, StoredRegistration, StoredRow, StreamPosition,
     StreamStore, TokenData, create, open,
 };
 use futures_util::future::BoxFuture;
@@ -226,16 +226,16 @@ impl Store for FaultyStore {
         self.real.audit_leaves(from, limit)
     }
 
-    fn audit_edges(&self) -> BoxFuture<'_, Result<Vec<Frontier>, StoreError>> {
-        self.real.audit_edges()
+    fn audit_edges(&self, of: LogId) -> BoxFuture<'_, Result<Vec<StoredEdge>, StoreError>> {
+        self.real.audit_edges(of)
     }
 
-    fn keep_audit_edge<'a>(
-        &'a self,
-        edge: &'a Frontier,
+    fn keep_audit_edge(
+        &self,
+        kept: StoredEdge,
         anchored: u64,
-    ) -> BoxFuture<'a, Result<(), StoreError>> {
-        self.real.keep_audit_edge(edge, anchored)
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.real.keep_audit_edge(kept, anchored)
     }
 
     fn keep_final_head(

@@ -22,7 +22,7 @@ use exequatur_platform::{
     clock::{Clock, next_tick},
     failpoint,
 };
-use exequatur_store::{LEAVES_PAGE, Store, StoreError};
+use exequatur_store::{LEAVES_PAGE, LogId, Store, StoreError, StoredEdge};
 use tokio::time::{timeout, timeout_at};
 
 use super::AuditLog;
@@ -85,7 +85,8 @@ impl Sealer {
     /// Creates a sealer, and compares the log with its anchor in the ledger.
     pub async fn open(parts: SealerParts) -> Result<(Self, Continuity), StoreError> {
         let name = LogName { region: parts.consensus.own().region, log: parts.store.log().0 };
-        let edges = parts.store.audit_edges().await?;
+        let edges = parts.store.audit_edges(LogId(name.log)).await?;
+        let edges = edges.into_iter().map(|kept| kept.edge).collect();
         let sealer = Self { parts, name, edges, tried: 0 };
         let continuity = match sealer.examine().await {
             Ok(continuity) => continuity,
@@ -168,7 +169,8 @@ impl Sealer {
             return Err(SealError::Contradiction);
         }
         failpoint!("audit-edge");
-        self.parts.store.keep_audit_edge(edge, before.size()).await?;
+        let kept = StoredEdge::new(LogId(self.name.log), edge.clone());
+        self.parts.store.keep_audit_edge(kept, before.size()).await?;
         failpoint!("audit-anchor");
         self.edges.retain(|kept| kept.size() >= before.size() && kept.size() != edge.size());
         self.edges.push(edge.clone());

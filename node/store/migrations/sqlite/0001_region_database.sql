@@ -67,11 +67,12 @@ CREATE TABLE audit_record (
 CREATE INDEX audit_record_personal ON audit_record (log, recorded_at) WHERE personal IS NOT NULL;
 
 -- Right edges of trees that were proposed as anchors. The next proof starts from the newest one that
--- the ledger contains.
+-- the ledger contains. After a loss, the newest one that remains shows that the rest is unchanged.
 CREATE TABLE audit_edge (
     log INTEGER NOT NULL,
     size INTEGER NOT NULL,
     frontier BLOB NOT NULL,
+    mac BLOB NOT NULL,
     PRIMARY KEY (log, size)
 ) STRICT, WITHOUT ROWID;
 

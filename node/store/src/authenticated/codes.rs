@@ -3,7 +3,7 @@
 use exequatur_exchange::seal::{RowKey, RowMac};
 use exequatur_ledger::Revoke;
 
-use crate::{IssuedToken, LogId, Note, OutboxKey, StatusList, StreamPosition};
+use crate::{IssuedToken, LogId, Note, OutboxKey, StatusList, StoredEdge, StreamPosition};
 
 /// Computes the codes of rows.
 pub(super) struct Codes(pub(super) RowKey);
@@ -30,6 +30,10 @@ impl Codes {
 
     pub(super) fn log(&self, log: LogId, predecessor: LogId) -> RowMac {
         self.0.mac("audit_log", &[&log.0.to_be_bytes(), &predecessor.0.to_be_bytes()])
+    }
+
+    pub(super) fn edge(&self, kept: &StoredEdge) -> RowMac {
+        self.0.mac("audit_edge", &[&kept.log.0.to_be_bytes(), &kept.edge.to_bytes()])
     }
 
     pub(super) fn stream(&self, stream: &str, position: StreamPosition) -> RowMac {

@@ -4,7 +4,7 @@
 //!
 //! | table | such a row |
 //! |---|---|
-//! | `outbox`, `status_list` | is left out |
+//! | `outbox`, `status_list`, `audit_edge` | is left out |
 //! | `issued_token` | counts as a revoked token |
 //! | `audit_stream` | makes the stream copy the log again |
 //! | `audit_log` | prevents the start, if it continues this node's log |
@@ -35,8 +35,8 @@ use futures_util::future::BoxFuture;
 use self::{alarm::Alarm, codes::Codes, notes::Timelines};
 use super::{
     Append, Appended, Claim, Erasure, IssuedToken, LogId, Note, OutboxChanges, OutboxKey,
-    OutboxMoment, OutboxState, Outstanding, Purged, StatusList, Store, StoreError, StoredRecord,
-    StoredRegistration, StoredRow, TokenData, UNREADABLE_TRAILER,
+    OutboxMoment, OutboxState, Outstanding, Purged, StatusList, Store, StoreError, StoredEdge,
+    StoredRecord, StoredRegistration, StoredRow, TokenData, UNREADABLE_TRAILER,
 };
 
 pub use rollout_file::{ROLLOUT_FILE, RolloutFile};
@@ -239,6 +239,24 @@ impl Store for AuthenticatedStore {
         })
     }
 
+    fn audit_edges(&self, of: LogId) -> BoxFuture<'_, Result<Vec<StoredEdge>, StoreError>> {
+        Box::pin(async move {
+            let mut edges = self.database.audit_edges(of).await?;
+            if edges.extract_if(.., |kept| !self.codes.edge(kept).matches(&kept.mac)).count() > 0 {
+                self.alarm.raise("audit_edge");
+            }
+            Ok(edges)
+        })
+    }
+
+    fn keep_audit_edge(
+        &self,
+        kept: StoredEdge,
+        anchored: u64,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.database.keep_audit_edge(StoredEdge { mac: self.codes.edge(&kept), ..kept }, anchored)
+    }
+
     fn report_row(&self, table: &'static str) {
         self.alarm.raise(table);
     }
@@ -264,18 +282,6 @@ impl Store for AuthenticatedStore {
         limit: u32,
     ) -> BoxFuture<'_, Result<Vec<[u8; 32]>, StoreError>> {
         self.database.audit_leaves(from, limit)
-    }
-
-    fn audit_edges(&self) -> BoxFuture<'_, Result<Vec<Frontier>, StoreError>> {
-        self.database.audit_edges()
-    }
-
-    fn keep_audit_edge<'a>(
-        &'a self,
-        edge: &'a Frontier,
-        anchored: u64,
-    ) -> BoxFuture<'a, Result<(), StoreError>> {
-        self.database.keep_audit_edge(edge, anchored)
     }
 
     fn keep_final_head(

@@ -5,7 +5,7 @@ use exequatur_exchange::audit::Frontier;
 use exequatur_ledger::FinalHead;
 
 use super::fixture::{Fixture, MAC, append, at, binding, continue_log, empty_tail, item};
-use crate::{Binding, LogId, OpenError, OpenMode, StoreError, open};
+use crate::{Binding, LogId, OpenError, OpenMode, StoreError, StoredEdge, open};
 
 fn edges(sizes: impl IntoIterator<Item = u32>) -> Vec<Frontier> {
     let edge = |size| {
@@ -31,13 +31,18 @@ pub(super) async fn leaves_are_read_in_order_and_a_gap_is_damage(fixture: &Fixtu
 
 pub(super) async fn kept_edges_go_once_a_later_one_is_anchored(fixture: &Fixture) {
     let store = fixture.created().await;
-    let all = edges([3, 5, 5, 9]);
-    for edge in &all {
-        store.keep_audit_edge(edge, 0).await.unwrap();
+    let log = store.log();
+    let rows = |sizes: &[u32]| -> Vec<StoredEdge> {
+        let all = edges(sizes.iter().copied()).into_iter();
+        all.map(|edge| StoredEdge { log, edge, mac: MAC }).collect()
+    };
+    for kept in rows(&[3, 5, 5, 9]) {
+        store.keep_audit_edge(kept, 0).await.unwrap();
     }
-    assert_eq!(store.audit_edges().await.unwrap(), edges([3, 5, 9]));
-    store.keep_audit_edge(&edges([12])[0], 5).await.unwrap();
-    assert_eq!(store.audit_edges().await.unwrap(), edges([5, 9, 12]));
+    assert_eq!(store.audit_edges(log).await.unwrap(), rows(&[3, 5, 9]));
+    store.keep_audit_edge(rows(&[12]).remove(0), 5).await.unwrap();
+    assert_eq!(store.audit_edges(log).await.unwrap(), rows(&[5, 9, 12]));
+    assert_eq!(store.audit_edges(LogId(7)).await.unwrap(), []);
 }
 
 pub(super) async fn final_heads_are_found_by_record_until_they_expire(fixture: &Fixture) {

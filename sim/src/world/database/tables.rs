@@ -7,8 +7,8 @@ use exequatur_exchange::{audit::Frontier, seal::RowMac};
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
     AdmittedBatch, Append, Appended, IssuedToken, LogId, Note, OutboxKey, Purged, RecordId,
-    Restoration, RestoreOutcome, ServerIdentity, StatusList, StoreError, StoredRecord, StoredToken,
-    StreamPosition, admit, admit_again, replay_entries,
+    Restoration, RestoreOutcome, ServerIdentity, StatusList, StoreError, StoredEdge, StoredRecord,
+    StoredToken, StreamPosition, admit, admit_again, replay_entries,
 };
 
 use super::row::Row;
@@ -40,7 +40,7 @@ pub(super) struct Log {
     pub(super) epoch: u64,
     pub(super) edge: Frontier,
     pub(super) records: Vec<StoredRecord>,
-    pub(super) edges: BTreeMap<u64, Frontier>,
+    pub(super) edges: BTreeMap<u64, StoredEdge>,
     /// The final heads by size, with the times until which they are kept.
     pub(super) final_heads: BTreeMap<u64, (FinalHead, UnixTime)>,
     pub(super) predecessor: Option<LogId>,

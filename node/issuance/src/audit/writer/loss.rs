@@ -307,12 +307,16 @@ impl AuditWriter {
         let until = now.plus(TOKENS_CUTOFF_LIFETIME);
         let rows = losses.federation.cut_off(targets.map(|target| (target, until)).collect())?;
         let anchor = losses.federation.anchors().remove(&stored.log).map(|(head, _)| head);
+        let edges = timed(self.store.audit_edges(stored.log)).await?.into_iter();
+        let intact = edges.map(|kept| kept.edge).rfind(|edge| edge.size() <= stored.edge.size());
         let loss = Loss {
             gap,
             anchored_records: anchor.map_or(0, |head| head.size),
             anchored_root: anchor.map(|head| base64url(&head.root)).unwrap_or_default(),
             found_records: stored.edge.size(),
             found_root: base64url(&stored.edge.root()),
+            intact_records: intact.as_ref().map_or(0, Frontier::size),
+            intact_root: intact.map(|edge| base64url(&edge.root())).unwrap_or_default(),
         };
         self.item(now, event(stored.log.to_string(), loss), rows)
     }

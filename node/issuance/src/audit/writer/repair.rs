@@ -13,7 +13,7 @@ use exequatur_exchange::{
 use exequatur_platform::{clock::within, failpoint};
 use exequatur_store::{
     Append, AuditLogState, ClaimStage, Head, LEAVES_PAGE, LogClaim, Restoration, RestoreOutcome,
-    ServerIdentity, StoreError,
+    ServerIdentity, StoreError, StoredEdge,
 };
 use tokio::time::{Instant, sleep};
 
@@ -118,6 +118,10 @@ impl AuditWriter {
     /// unless the kept items do not continue it.
     async fn save_missing(&mut self, server: ServerIdentity) -> Result<Frontier, Trouble> {
         let mut tail = self.claim(server, ClaimStage::Repairing).await?;
+        if tail.size() == 0 && self.losses.is_some() {
+            // So a log has an edge at every moment, and only a deletion leaves it without one.
+            timed(self.store.keep_audit_edge(StoredEdge::new(self.log, tail.clone()), 0)).await?;
+        }
         self.resolve_doubt(&tail).await?;
         failpoint!("audit-not-restored", Ok(self.restart_at(tail.clone())));
         let Some(mut missing) = self.kept.missing(&tail) else { return Ok(tail) };

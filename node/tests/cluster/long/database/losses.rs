@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use exequatur_exchange::audit::{Frontier, Salts, seal};
 use serde_json::Value;
 
 use super::{
@@ -177,6 +178,37 @@ fn a_run_that_a_failover_loses_as_a_whole_is_noticed() {
     only(&region, "log_continued");
     region.wait_until_ended(&lost);
     region.world.lab.finish();
+}
+
+/// The attacker cuts the last record, and replaces the others together with their tree.
+#[test]
+fn a_cut_does_not_make_a_changed_record_pass_as_a_loss() {
+    for also in ["", "DELETE FROM audit_edge"] {
+        let mut region = ReplicatedRegion::start(1, "");
+        region.wait_for_anchor(0);
+        region.world.exchange(0, "ada");
+        region.wait_for_anchor(0);
+        region.world.lab.stop(0);
+        let records = region.primary.query("SELECT size - 1 FROM audit_log").unwrap();
+        let forged = seal(b"{}".to_vec(), None, &Salts { record: [0; 32], personal: [0; 32] });
+        let mut edge = Frontier::empty();
+        (0..records.parse().unwrap()).for_each(|_: u64| edge.push(forged.leaf));
+        let bytes = |bytes: &[u8]| {
+            format!("'\\x{}'", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
+        };
+        let (zeros, leaf, edge) = (bytes(&[0; 32]), bytes(&forged.leaf), bytes(&edge.to_bytes()));
+        let rewrite = format!(
+            "DELETE FROM audit_record WHERE seq >= {records}; UPDATE audit_record SET record = '{{}}', \
+             salt = {zeros}, personal = NULL, personal_salt = NULL, personal_digest = {zeros}, \
+             leaf = {leaf}; UPDATE audit_log SET size = {records}, frontier = {edge}; {also}"
+        );
+        region.primary.query(&rewrite).unwrap();
+        region.world.lab.start(0);
+        only(&region, "log_continued");
+        region.wait_for_anchor(0);
+        let said = region.verify(0, &region.first_log(0), 1).err;
+        assert!(said.contains("was changed: record 0 of log"), "{said}");
+    }
 }
 
 #[test]

@@ -140,7 +140,7 @@ impl ReplicatedRegion {
         })
     }
 
-    /// Waits until the federation has anchored all records of a machine's first log.
+    /// Waits until the federation has anchored all records of a machine's log.
     pub(super) fn wait_for_anchor(&self, machine: usize) {
         wait_until("an anchor of every record", || {
             let words = ["--output", "json", "audit", "verify", "--anchored"];
