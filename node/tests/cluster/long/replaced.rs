@@ -45,13 +45,16 @@ fn replace_all(name: &str, may_go: impl Fn(&mut Lab, usize)) {
     let (kept, ended) = (token(&world, 0, "ada"), revoked(&world, 0, "grace"));
     let leader = world.lab.leader();
     for machine in [leader].into_iter().chain(world.lab.others(leader)) {
+        // The gate of another machine can open a moment before the new one reports that it is ready.
+        let was_ready = [0, 1, 2].map(|it| world.lab.addresses(it).readiness().status == 200);
         world.lab.kill(machine);
         for other in world.lab.running() {
             let said = world.lab.gate(other);
             assert_eq!(said.code, Some(4), "{said:?}");
             assert!(!said.out.contains("machine: yes"), "{said:?}");
             revoked(&world, other, "joan");
-            assert_eq!(world.lab.addresses(other).readiness().status, 200);
+            let readiness = world.lab.addresses(other).readiness();
+            assert!(readiness.status == 200 || !was_ready[other], "{readiness:?}");
         }
         return_empty(&mut world.lab, machine);
         may_go(&mut world.lab, machine);
