@@ -21,7 +21,7 @@ pub(crate) struct NewOrigin {
 impl NewOrigin {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let done = self.change.ask(async |node, id| node.new_origin(id).await)?;
-        let text = "recorded the loss: the node is no longer halted";
+        let text = "the node is no longer halted";
         outcome::done(output, "new_origin", None, done, text)
     }
 }
