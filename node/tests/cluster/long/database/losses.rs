@@ -212,6 +212,31 @@ fn a_cut_does_not_make_a_changed_record_pass_as_a_loss() {
 }
 
 #[test]
+fn a_deleted_continuation_is_a_loss() {
+    let mut region = ReplicatedRegion::start(1, HALT);
+    region.wait_for_anchor(0);
+    region.world.lab.kill(0);
+    region.primary.query("UPDATE audit_log SET timeline = 1").unwrap();
+    region.world.lab.start(0);
+    region.assert_halted(0);
+    region.world.lab.sites[0].exequatur(&["audit", "new-origin"]).done();
+    let hidden = region.world.exchange(0, "ada");
+    region.wait_for_anchor(0);
+    region.world.lab.stop(0);
+    let next = "log IN (SELECT log FROM audit_log WHERE predecessor IS NOT NULL)";
+    let delete = format!(
+        "DELETE FROM audit_record WHERE {next}; DELETE FROM audit_edge WHERE {next}; \
+         DELETE FROM audit_log WHERE {next}; UPDATE audit_log SET timeline = NULL"
+    );
+    region.primary.query(&delete).unwrap();
+    region.world.lab.start(0);
+    region.assert_halted(0);
+    region.world.lab.sites[0].exequatur(&["audit", "new-origin"]).done();
+    assert!(only(&region, "records_lost")["lost_records"].as_u64() >= Some(1));
+    region.wait_until_ended(&hidden);
+}
+
+#[test]
 fn a_region_that_is_told_to_halt_waits_for_an_operator() {
     let mut region = ReplicatedRegion::start(1, HALT);
     let early = region.world.exchange(0, "ada");

@@ -3,7 +3,11 @@
 use std::process::Command;
 
 use super::{
-    super::super::{lab::wait_until, revocation::OF_PERSON},
+    super::super::{
+        lab::{http::wall_seconds, wait_until},
+        revocation::OF_PERSON,
+    },
+    hold_replication,
     replicated::ReplicatedRegion,
 };
 use crate::harness::process::Process;
@@ -115,6 +119,31 @@ fn a_refresh_token_that_two_primaries_accept_ends_its_login() {
     assert_eq!(region.world.revoke_for_sure(1, &unknown).status, 200);
     assert_eq!(region.try_refresh(0, &unknown).error_id(), "refresh_token_unacceptable");
     region.world.lab.finish();
+}
+
+#[test]
+fn a_failover_during_a_purge_loses_nothing() {
+    let mut region = ReplicatedRegion::start(1, "");
+    // The purge of an expired row counts itself, and lasts until its statement times out.
+    let slow = "INSERT INTO replay VALUES ('expired', 1); CREATE SEQUENCE purges; \
+         CREATE FUNCTION linger() RETURNS trigger LANGUAGE plpgsql \
+         AS $$BEGIN PERFORM nextval('purges'); PERFORM pg_sleep(3600); RETURN NULL; END$$; \
+         CREATE TRIGGER linger AFTER DELETE ON replay FOR EACH ROW EXECUTE FUNCTION linger()";
+    region.primary.query(slow).unwrap();
+    let standby = region.primary.start_standby().unwrap();
+    // A node purges once a minute, which is as long as one wait lasts.
+    let has_begun = || region.primary.query("SELECT is_called FROM purges").unwrap() == "t";
+    let half = wall_seconds() + 30;
+    wait_until("a purge, or half of its interval", || has_begun() || wall_seconds() > half);
+    wait_until("a purge", has_begun);
+    hold_replication(&standby, &region.primary);
+    let (issued, login) = region.world.exchange_and_keep(0, "ada");
+    region.fail_over(standby);
+    region.assert_issues(0);
+    assert!(region.has_record(&issued));
+    region.refresh(0, &login);
+    region.wait_for_anchor(0);
+    assert!(region.events("log_continued").is_empty());
 }
 
 #[test]
