@@ -53,8 +53,13 @@ fn replace_all(name: &str, may_go: impl Fn(&mut Lab, usize)) {
             assert_eq!(said.code, Some(4), "{said:?}");
             assert!(!said.out.contains("machine: yes"), "{said:?}");
             revoked(&world, other, "joan");
-            let readiness = world.lab.addresses(other).readiness();
-            assert!(readiness.status == 200 || !was_ready[other], "{readiness:?}");
+            let addresses = world.lab.addresses(other);
+            if !was_ready[other] {
+                wait_until("readiness without the absent machine", || {
+                    addresses.readiness().status == 200
+                });
+            }
+            assert_eq!(addresses.readiness().status, 200);
         }
         return_empty(&mut world.lab, machine);
         may_go(&mut world.lab, machine);
