@@ -349,6 +349,8 @@ impl Gateway {
             Ok(Answer { status: 200, body, .. }) => {
                 std::str::from_utf8(body).ok().and_then(|list| is_marked(list, place))
             }
+            // A list that was lost with its node is unknown, so services refuse its tokens.
+            Ok(Answer { status: 404, .. }) if self.may_be_lost(token) => Some(true),
             _ => return self.unserved("status list", &answer),
         };
         let word = match marked {

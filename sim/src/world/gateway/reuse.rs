@@ -174,6 +174,11 @@ impl Gateway {
         }
     }
 
+    /// Returns whether the database may have lost the commit of a token permanently.
+    pub(super) fn may_be_lost(&self, token: TokenIndex) -> bool {
+        self.issuance(token).is_some_and(|request| self.shared.failovers.may_be_lost(request))
+    }
+
     fn issuance(&self, token: TokenIndex) -> Option<Issuance> {
         self.shared.failovers.issuance(&self.shared.tokens.get(token)?.0)
     }
