@@ -2,7 +2,7 @@
 # Longer logic is in .ci/*.sh.
 
 .DEFAULT_GOAL := help
-BENCHMARKS := bench-capacity bench-exchange bench-federation bench-keys bench-overload bench-raft bench-single bench-verify
+BENCHMARKS := bench-exchange bench-federation bench-keys
 .PHONY: help demo test test-long check fix fuzz $(BENCHMARKS) cluster-campaign release test-release keep-release sim-campaign sim-mutants sim-scale drill drills interop
 
 help: ## this list
@@ -83,11 +83,6 @@ sim-scale: ## what more regions cost, from 3 to 30: a table and charts in target
 $(BENCHMARKS): bench-%:
 	.ci/bench.sh $* "$(BASE)" $(ARGS)
 
-bench-capacity: ## how many people can log out a day; BASE=COMMIT, here and below, compares with that commit
 bench-exchange: ## exchanges a second, compared with the bare cryptography
 bench-federation: ## three regions on loopback: revocations over HTTP, and when others refuse
 bench-keys: ## keys in SoftHSM2 and other modules: what the pool of sessions costs, and a key that ends under load
-bench-overload: ## what /jwks and /introspect keep of their speed while bodies are missing, and under junk tokens
-bench-raft: ## three nodes on loopback: proposals, their disk, and an idle node
-bench-single: ## a region on one machine: start, memory, idle core time, failover, and exchanges, compared with BASE
-bench-verify: ## /verify compared with /introspect, and the libraries for services with the JWT libraries beneath them

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs a benchmark: .ci/bench.sh NAME BASE [ARGUMENT]... BASE is a commit to compare with, or empty. Then the programs of
 # both commits run alternately, three times each; the last lines are the medians of BASE, those of this tree, and their
-# ratios. BASE is built in a worktree of its own, target/base. The benchmark `single` compares both programs itself.
+# ratios. BASE is built in a worktree of its own, target/base.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -12,13 +12,11 @@ shift 2
 
 build() {
     local parts=(-p exequatur -p exequatur-sim)
-    case $name in capacity | federation | keys | raft) parts+=(--bins --examples) ;; esac
+    case $name in federation | keys) parts+=(--bins --examples) ;; esac
     # Each tree has a target directory of its own, where the programs find each other.
     (cd "$1" && cargo build --release --target-dir target "${parts[@]}")
     case $name in
         keys) (cd "$1" && cargo build --release --target-dir target -p exequatur-faulty-hsm) ;;
-        # The libraries for services in Python and TypeScript are measured too.
-        verify) (cd "$1" && .ci/install.sh python javascript) ;;
     esac
 }
 
@@ -39,13 +37,6 @@ if [[ -e $BASE_TREE/.git ]]; then
     git -C "$BASE_TREE" checkout --quiet --detach "$base"
 else
     git worktree add --quiet --force --detach "$BASE_TREE" "$base"
-fi
-if [[ $name == single ]]; then
-    # Commits whose regions had no ledger lack this benchmark, so that of this tree runs both programs.
-    (cd "$BASE_TREE" && cargo build --release --target-dir target -p exequatur)
-    build .
-    run . --base "$BASE_TREE/target/release/exequatur" "$@"
-    exit
 fi
 build "$BASE_TREE"
 build .

@@ -20,11 +20,8 @@ use clap::{Parser, Subcommand};
 use exequatur_platform::sync::lock;
 use serde::Serialize;
 
-use bench::{SECONDS_MAX, exchange::Plan};
+use bench::exchange::Plan;
 use world::{INVARIANTS, Invariant};
-
-/// Number of connections of the load generator while other clients misuse the node.
-const CONNECTIONS: u16 = 64;
 
 /// Simulates regions under faults, runs drills on real processes, and measures performance.
 #[derive(Parser)]
@@ -61,8 +58,6 @@ enum Command {
 
 #[derive(Subcommand)]
 enum Bench {
-    /// Measure how many people can log out, and the cost of a revocation.
-    Capacity(bench::capacity::Plan),
     /// Measure token exchanges per second, compared with a server that does only the cryptography
     /// (the floor).
     Exchange(ExchangeArguments),
@@ -72,17 +67,6 @@ enum Bench {
     /// Measure signing with SoftHSM2 and other PKCS#11 libraries, and count requests that fail
     /// while a key is revoked.
     Keys(bench::keys::Plan),
-    /// Measure a node's throughput while other clients send requests without bodies, or invalid
-    /// tokens.
-    Overload(WindowArguments),
-    /// Measure the ledger: proposals to the leader of three nodes on loopback.
-    Raft(bench::raft::Plan),
-    /// Measure a region on a single machine: start, memory, CPU time and exchanges, compared with
-    /// another build, and the time of a failover.
-    Single(SingleArguments),
-    /// Measure the answers to gateways, compared with introspection, and the libraries for
-    /// services, compared with the JWT libraries beneath them.
-    Verify(WindowArguments),
     /// Run the floor as a server. `exchange` starts it.
     #[command(hide = true)]
     Floor(FloorArguments),
@@ -95,31 +79,6 @@ struct ExchangeArguments {
     /// Set by the program itself when it has moved to its core.
     #[arg(long, hide = true)]
     pinned: bool,
-}
-
-#[derive(clap::Args)]
-struct WindowArguments {
-    /// Length of one window, in seconds. Ratios are measured in many windows of a twelfth of it.
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=SECONDS_MAX))]
-    seconds: u16,
-    /// Keep the region's files under target/bench.
-    #[arg(long)]
-    keep_dir: bool,
-    /// Set by the program itself when it has moved to its core.
-    #[arg(long, hide = true)]
-    pinned: bool,
-}
-
-#[derive(clap::Args)]
-struct SingleArguments {
-    #[command(flatten)]
-    window: WindowArguments,
-    /// Another build of `exequatur` to compare with.
-    #[arg(long, value_name = "PROGRAM")]
-    base: Option<PathBuf>,
-    /// Use a PostgreSQL server that the benchmark starts, and not SQLite.
-    #[arg(long)]
-    postgres: bool,
 }
 
 #[derive(clap::Args)]
@@ -147,14 +106,9 @@ fn main() -> ExitCode {
             }
             Ok(())
         }
-        Command::Bench(Bench::Capacity(arguments)) => report(bench::capacity::run(arguments)),
         Command::Bench(Bench::Exchange(arguments)) => exchange(&arguments),
         Command::Bench(Bench::Federation(arguments)) => report(bench::regions::run(arguments)),
         Command::Bench(Bench::Keys(arguments)) => report(bench::keys::run(&arguments)),
-        Command::Bench(Bench::Overload(arguments)) => overload(&arguments),
-        Command::Bench(Bench::Raft(arguments)) => report(bench::raft::run(arguments)),
-        Command::Bench(Bench::Single(arguments)) => single(&arguments),
-        Command::Bench(Bench::Verify(arguments)) => verify(&arguments),
         Command::Bench(Bench::Floor(arguments)) => {
             bench::floor::run(arguments.listen, &arguments.settings).map_err(|e| e.to_string())
         }
@@ -173,28 +127,6 @@ fn exchange(arguments: &ExchangeArguments) -> Result<(), String> {
     let report = bench::exchange::run(&arguments.plan).map_err(|e| e.to_string())?;
     eprint!("{}", report.table());
     say(&report)
-}
-
-fn overload(arguments: &WindowArguments) -> Result<(), String> {
-    report(bench::overload::run(&arguments.plan()?))
-}
-
-fn single(arguments: &SingleArguments) -> Result<(), String> {
-    let SingleArguments { window, base, postgres } = arguments;
-    report(bench::single::run(&window.plan()?, base.as_deref(), *postgres))
-}
-
-fn verify(arguments: &WindowArguments) -> Result<(), String> {
-    report(bench::verify::run(&arguments.plan()?))
-}
-
-impl WindowArguments {
-    /// Moves this program to its core, and returns the plan.
-    fn plan(&self) -> Result<Plan, String> {
-        let Self { seconds, keep_dir, pinned } = *self;
-        bench::pin::to_load_core(pinned).map_err(|e| e.to_string())?;
-        Ok(Plan { seconds, connections: CONNECTIONS, only: None, keep_dir })
-    }
 }
 
 fn report(done: Result<impl Serialize, impl Display>) -> Result<(), String> {

@@ -9,7 +9,6 @@
 //! the program that controls it.
 #![expect(clippy::print_stderr, reason = "a program answers on its standard streams")]
 
-mod measure;
 mod question;
 
 use std::{

@@ -10,7 +10,6 @@
 //!   token, otherwise `no`.
 //! - `revoke-region REGION`: proposes to revoke a region. Returns `decided INDEX` or `failed
 //!   REASON`.
-//! - `single COUNT`, `load CALLERS TOKENS SECONDS`: see [`measure`](super::measure).
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,8 +23,6 @@ use exequatur_ledger::{
     Command, LedgerPosition, Mode, Outcome, Revoke, RevokeRegion, StatusTarget, Target,
 };
 use exequatur_verify::status_list::{LIST_SIZE, ListId};
-
-use super::measure;
 
 /// The time after which a revocation made here expires.
 const LIFETIME: Ttl = Ttl::from_seconds(3_600);
@@ -82,18 +79,6 @@ pub(crate) async fn answer(consensus: &Arc<Consensus>, question: &str) -> String
             }
             None => Err(()),
         },
-        ["single", count] => match count.parse() {
-            Ok(count) => Ok(measure::single(consensus, count).await),
-            Err(_) => Err(()),
-        },
-        ["load", callers, tokens, seconds] => {
-            match (callers.parse(), tokens.parse(), seconds.parse()) {
-                (Ok(callers), Ok(tokens), Ok(seconds)) => {
-                    Ok(measure::load(consensus, callers, tokens, seconds).await)
-                }
-                _ => Err(()),
-            }
-        }
         _ => Err(()),
     };
     answer.unwrap_or_else(|()| format!("failed this is no question: `{question}`"))
@@ -171,7 +156,7 @@ async fn revoke(consensus: &Consensus, targets: Vec<Target>) -> String {
 }
 
 /// Creates revocations that take effect immediately.
-pub(crate) fn revocations(consensus: &Consensus, targets: Vec<Target>) -> Vec<Revoke> {
+fn revocations(consensus: &Consensus, targets: Vec<Target>) -> Vec<Revoke> {
     let owner = consensus.own().region;
     let expires_at: UnixTime = consensus.ledger().time().plus(LIFETIME);
     let revoke = |target| Revoke { owner, target, mode: Mode::Cutoff, expires_at };

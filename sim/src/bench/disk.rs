@@ -4,8 +4,6 @@ use std::{
     fs::File,
     io::{self, Write as _},
     path::Path,
-    sync::Barrier,
-    thread,
     time::Instant,
 };
 
@@ -39,32 +37,6 @@ pub(crate) fn warn_if_in_memory(directory: &Path, write_us: u64) {
     }
 }
 
-/// Makes durable writes in several directories at the same time, like nodes that write one entry.
-/// The directories may share a disk, whose syncs then wait for each other.
-pub(crate) fn writes_together(directories: &[&Path], times: u32) -> io::Result<Histogram> {
-    let together = Barrier::new(directories.len());
-    let write = |directory: &Path| -> Vec<io::Result<Histogram>> {
-        // Continue after an error, because the other writers wait at the barrier.
-        let writes = (0..times).map(|_| {
-            together.wait();
-            durable_writes(directory, 1)
-        });
-        writes.collect()
-    };
-    thread::scope(|scope| {
-        let writers: Vec<_> =
-            directories.iter().map(|directory| scope.spawn(|| write(directory))).collect();
-        let mut latencies = Histogram::new()?;
-        for writer in writers {
-            let written = writer.join().map_err(|_| io::Error::other("a writer panicked"))?;
-            for write in written {
-                latencies.merge(&write?);
-            }
-        }
-        Ok(latencies)
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -75,14 +47,6 @@ mod tests {
         let latencies = durable_writes(directory.path(), 5).unwrap();
         assert_eq!(latencies.total(), 5);
         assert_eq!(directory.path().join("fsync").metadata().unwrap().len(), 5 * 4096);
-    }
-
-    #[test]
-    fn writes_in_several_directories_are_all_counted() {
-        let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let latencies = writes_together(&[one.path(), other.path()], 3).unwrap();
-        assert_eq!(latencies.total(), 6);
-        assert_eq!(other.path().join("fsync").metadata().unwrap().len(), 3 * 4096);
     }
 
     #[test]

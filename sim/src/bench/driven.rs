@@ -7,8 +7,6 @@ use std::{
     process::{ChildStdin, ChildStdout, Command},
 };
 
-use serde::de::DeserializeOwned;
-
 use super::{
     federation::Federation,
     program::{Program, ProgramError},
@@ -117,15 +115,6 @@ impl Driven {
         let log = federation.directory(node).join("run.log");
         let (program, input, output) = Program::start_to_talk("a driven node", &mut command, &log)?;
         Ok(Self { program, input, output: BufReader::new(output) })
-    }
-
-    /// Requests a measurement.
-    pub(crate) fn measure<T: DeserializeOwned>(
-        &mut self,
-        question: &str,
-    ) -> Result<T, DrivenError> {
-        let answer = self.ask(question)?;
-        serde_json::from_str(&answer).map_err(|_| self.unanswered(question, answer))
     }
 
     /// Requests proposals, and checks that they were committed.

@@ -9,12 +9,10 @@ use super::{
     federation::FederationError,
     issuer::IssuerError,
     key::KeyError,
-    libraries::LibraryError,
     load::LoadError,
     program::{Program, ProgramError},
     region::RegionError,
 };
-use crate::world::WorldError;
 
 /// The reason why a run failed.
 #[derive(Debug, thiserror::Error)]
@@ -32,8 +30,6 @@ pub(crate) enum RunError {
     #[error(transparent)]
     Key(#[from] KeyError),
     #[error(transparent)]
-    Library(#[from] LibraryError),
-    #[error(transparent)]
     Load(#[from] LoadError),
     #[error(transparent)]
     Program(#[from] ProgramError),
@@ -48,8 +44,6 @@ pub(crate) enum RunError {
         /// The end of the server's output.
         said: String,
     },
-    #[error(transparent)]
-    World(#[from] WorldError),
 }
 
 impl RunError {

@@ -58,7 +58,6 @@ pub(crate) enum Row {
     /// Introspect tokens.
     Introspection,
     /// Exchange with twenty conditions, and with a next version of the rules, compared with none.
-    /// Also decides the recorded requests again.
     Policies,
     /// Authenticate with `private_key_jwt`, compared with its own floor.
     PrivateKeyJwt,

@@ -4,28 +4,20 @@
 //! The machine is shared and noisy: windows of floor and node alternate, and a row is the median of
 //! its windows. Nothing here is a test, and no test depends on a number from here.
 
-pub(crate) mod capacity;
 mod chains;
 pub(crate) mod exchange;
 pub(crate) mod floor;
-pub(crate) mod overload;
 pub(crate) mod pin;
-pub(crate) mod raft;
 pub(crate) mod regions;
-pub(crate) mod single;
-pub(crate) mod verify;
 
-mod activity;
 mod disk;
 pub(crate) mod driven;
 pub(crate) mod error;
-mod failover;
 pub(crate) mod federation;
 mod histogram;
 pub(crate) mod issuer;
 pub(crate) mod keys;
 mod leader;
-mod libraries;
 pub(crate) mod load;
 pub(crate) mod network;
 mod policies;

@@ -1,18 +1,15 @@
-//! The cost of conditions, of a next version of the rules, and of a replay. Four nodes of the same
+//! The cost of conditions and of a next version of the rules. Four nodes of the same
 //! region file run on one core: one without conditions, two with them, and one that also decides
 //! every request by another version. They are measured at the same time, so that a change of
 //! the machine's speed affects all of them alike.
 
 use std::{fmt::Write as _, path::Path};
 
-use exequatur_platform::clock::{Clock as _, SystemClock};
-use serde::Deserialize;
-
 use super::{
     driven::Binaries,
     error::RunError,
     issuer::SCOPE,
-    program::{self, Program},
+    program::Program,
     region::{Keys, Parties, Region},
     report::{Report, median, number, rounded},
     rows::{Generator, Server},
@@ -34,17 +31,6 @@ class  = "identity"
 action = "pseudonymise"
 to     = "user"
 "#;
-
-/// The part of a replay's result that this benchmark reads.
-#[derive(Deserialize)]
-struct Replayed {
-    comparison: Compared,
-}
-
-#[derive(Deserialize)]
-struct Compared {
-    compared: u64,
-}
 
 /// Measures the rows, and adds them to the report.
 pub(crate) async fn measure(
@@ -85,7 +71,6 @@ pub(crate) async fn measure(
         Some(rounded(median(rounds.iter().filter_map(ratio))))
     };
     [report.policy_ratio, report.policy_unique_ratio, report.shadow_ratio] = [1, 2, 3].map(ratio);
-    report.replay_per_s = Some(replayed(binaries, &plain)?);
     Ok(())
 }
 
@@ -102,22 +87,6 @@ fn stage(region: &Region) -> Result<(), RunError> {
     let next = std::fs::read_to_string(region.file())?.replace("years = 18", "years = 21");
     std::fs::write(region.file().with_extension("next.toml"), next)?;
     Ok(())
-}
-
-/// Decides the requests of the run again, and returns the records per second.
-fn replayed(binaries: &Binaries, region: &Region) -> Result<u64, RunError> {
-    stage(region)?;
-    let next = region.file().with_extension("next.toml").display().to_string();
-    let arguments = ["--output", "json", "policy", "replay", &next, "--since", "1d"];
-    let mut command = region.command_on_core(&binaries.exequatur, &arguments);
-    let clock = SystemClock::start();
-    let started = clock.monotonic();
-    let said = program::output_of("`exequatur policy replay`", &mut command)?;
-    let took = clock.monotonic().saturating_sub(started).as_millis();
-    let Replayed { comparison } = serde_json::from_str(&said).map_err(std::io::Error::other)?;
-    eprintln!("replay: {} records in {took} ms", comparison.compared);
-    let per_second = u128::from(comparison.compared) * 1_000 / took.max(1);
-    Ok(u64::try_from(per_second).unwrap_or(u64::MAX))
 }
 
 /// Returns policies that read each kind of fact and apply to no request of the run. Some of

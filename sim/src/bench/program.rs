@@ -10,15 +10,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{activity::Activity, load, network::Network};
+use super::{load, network::Network};
 
 /// The top folder of the repository, where `.ci/install.sh` installs the packages.
 pub(crate) const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// Maximum time of a start. A start takes a few hundred milliseconds, but may take far longer on a
 /// loaded machine.
 const READY_WITHIN: Duration = Duration::from_secs(60);
-/// Maximum time of an orderly stop. A node needs less than ten seconds.
-const ENDS_WITHIN: Duration = Duration::from_secs(30);
 /// Interval between two checks whether a server is ready. Each check costs its core a little time.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 /// The unit in which the kernel counts the CPU time of a process (`USER_HZ` is 100 everywhere).
@@ -145,20 +143,6 @@ impl Program {
             // An error means that the program has already ended.
             rustix::process::kill_process(process, rustix::process::Signal::TERM).ok();
         }
-    }
-
-    /// Stops the program, and waits until it has ended. A program that hangs is killed.
-    pub(crate) async fn end(mut self) {
-        self.stop();
-        let asked = Instant::now();
-        while !self.has_ended() && asked.elapsed() < ENDS_WITHIN {
-            tokio::time::sleep(LOOK_EVERY).await;
-        }
-    }
-
-    /// Returns the activity of the program's threads so far.
-    pub(crate) fn threads(&self) -> Activity {
-        Activity::of(self.child.id())
     }
 
     /// Kills the program immediately. Unlike a power failure, this does not lose data that the

@@ -99,18 +99,6 @@ impl Region {
         written().map_err(|cause| RegionError { directory: directory.to_owned(), cause })
     }
 
-    /// Removes the calls between services from the region's file, because older programs do not
-    /// know their keys.
-    pub(crate) fn without_calls(self, parties: &Parties) -> Result<Self, RegionError> {
-        let file = self.region_file(parties);
-        let is_call = |line: &&str| line.starts_with("exchange_as") || line.starts_with("calls");
-        let file: String = file.split_inclusive('\n').filter(|line| !is_call(line)).collect();
-        match std::fs::write(self.file(), file) {
-            Ok(()) => Ok(self),
-            Err(cause) => Err(RegionError { directory: self.directory, cause }),
-        }
-    }
-
     /// Runs `exequatur init`, which creates keys and a database.
     pub(crate) fn init(&self, node: &Path) -> Result<(), ProgramError> {
         program::run_to_end("`exequatur init`", &mut self.command(node, &["init"]))
@@ -363,18 +351,6 @@ mod tests {
             client.grants == [Grant::TokenExchange] && client.rate.per_second == 1_000_000
         };
         assert_eq!(policy.clients.values().filter(exchanging).count(), 3);
-    }
-
-    #[test]
-    fn a_region_for_older_programs_has_no_calls() {
-        let (directory, parties) = (tempfile::tempdir().unwrap(), Parties::generate().unwrap());
-        let region = Region::write(directory.path(), Keys::Software, &parties).unwrap();
-        let has_calls = |region: &Region| {
-            let file = std::fs::read_to_string(region.file()).unwrap();
-            ["exchange_as", "calls"].map(|key| file.contains(key))
-        };
-        assert_eq!(has_calls(&region), [true; 2]);
-        assert_eq!(has_calls(&region.without_calls(&parties).unwrap()), [false; 2]);
     }
 
     #[tokio::test]

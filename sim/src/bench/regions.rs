@@ -23,7 +23,6 @@ use super::{
     issuer::GlobalIssuer,
     load::{self, Connection, Load, LoadError, Requests},
     network::Network,
-    raft,
     report::{mib, number, rounded},
     request::{SecretClient, Target},
     wan::Wan,
@@ -98,15 +97,6 @@ pub(crate) struct Report {
     acknowledged_p50_ms: f64,
 }
 
-/// The CPU time of three nodes, for `bench capacity`.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Costs {
-    /// CPU time of all nodes for one revocation over HTTP, in microseconds.
-    pub(super) http_cpu_us: f64,
-    /// CPU time of the busiest idle node, in percent of one core.
-    pub(super) idle_core_percent: f64,
-}
-
 /// The running federation, with its issuer and client.
 struct Stage<'a> {
     plan: Plan,
@@ -120,12 +110,6 @@ struct Stage<'a> {
 /// Runs the plan. Progress goes to standard error.
 pub(crate) fn run(plan: Plan) -> Result<Report, RunError> {
     on_stage(plan, async |stage| Box::pin(stage.measure()).await)
-}
-
-/// Measures the CPU time of nodes, with and without revocations over HTTP.
-pub(super) fn costs(seconds: u16, keep_dir: bool) -> Result<Costs, RunError> {
-    let plan = Plan { seconds, wan: false, keep_dir };
-    on_stage(plan, async |stage| Box::pin(stage.costs()).await)
 }
 
 /// Starts a federation and measures it.
@@ -207,25 +191,6 @@ impl Stage<'_> {
             measured.latencies.percentile(99)
         );
         Ok(report)
-    }
-
-    async fn costs(&mut self) -> Result<Costs, RunError> {
-        self.ready().await?;
-        self.lead().await?;
-        let (_, idle_core_percent) = raft::idle(&self.nodes)?;
-        let seconds = usize::from(self.plan.seconds) + 1;
-        let tokens = self.tokens(seconds * PER_SECOND_MAX / 4).await?;
-        let before = self.core_time()?;
-        let answered = self.revoke(&tokens).await?.answered;
-        let used = self.core_time()?.saturating_sub(before);
-        let http_cpu_us = rounded(used.as_secs_f64() * 1_000_000.0 / number(answered.max(1)));
-        Ok(Costs { http_cpu_us, idle_core_percent })
-    }
-
-    /// Returns the CPU time of all nodes so far.
-    fn core_time(&self) -> Result<Duration, RunError> {
-        let times = self.nodes.iter().map(|node| node.program.core_time());
-        Ok(times.sum::<Result<Duration, _>>()?)
     }
 
     async fn ready(&mut self) -> Result<(), RunError> {

@@ -20,7 +20,6 @@ const IDLE_TARGET_MIB: f64 = 40.0;
 const READY_TARGET_MS: f64 = 300.0;
 const POLICY_TARGET: f64 = 0.95;
 const SHADOW_TARGET: f64 = 0.90;
-const REPLAY_TARGET: f64 = 20_000.0;
 const CHAIN_RATIO_TARGET: f64 = 1.15;
 const CHAIN_OF_FIVE_TARGET: f64 = 1.2;
 const CHAINS_REVOKED_TARGET_MS: f64 = 2_000.0;
@@ -63,8 +62,6 @@ pub(crate) struct Report {
     pub(crate) policy_unique_ratio: Option<f64>,
     /// The same with a next version of the rules.
     pub(crate) shadow_ratio: Option<f64>,
-    /// Recorded tokens that are decided again per second.
-    pub(crate) replay_per_s: Option<u64>,
     /// The cost of exchanging a token that a service has received, over that of exchanging a new
     /// global token.
     pub(crate) chain_ratio: Option<f64>,
@@ -158,7 +155,6 @@ impl Report {
             row("policy_ratio", self.policy_ratio, Target::AtLeast(POLICY_TARGET)),
             row("policy_unique_ratio", self.policy_unique_ratio, Target::None),
             row("shadow_ratio", self.shadow_ratio, Target::AtLeast(SHADOW_TARGET)),
-            row("replay_per_s", count(self.replay_per_s), Target::AtLeast(REPLAY_TARGET)),
             row("chain_ratio", self.chain_ratio, Target::AtMost(CHAIN_RATIO_TARGET)),
             row(
                 "chain_of_five_ratio",
@@ -228,7 +224,6 @@ mod tests {
             "policy_ratio",
             "policy_unique_ratio",
             "shadow_ratio",
-            "replay_per_s",
             "chain_ratio",
             "chain_of_five_ratio",
             "chains_revoked_ms",

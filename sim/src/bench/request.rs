@@ -104,24 +104,6 @@ impl SecretClient {
         let form = Serializer::new(String::new()).append_pair("token", token).finish();
         post(host, "/introspect", Some(&self.authorization), &form)
     }
-
-    /// Returns a gateway's question about a request with a token. With `swaps`, the region
-    /// exchanges a global token.
-    pub(crate) fn verify(&self, target: &Target<'_>, token: &str, swaps: bool) -> Vec<u8> {
-        let mut query = Serializer::new(String::new());
-        query.append_pair("resource", target.resource).append_pair("scope", SCOPE);
-        if swaps {
-            query.append_pair("swap", "true");
-        }
-        format!(
-            "GET /verify?{} HTTP/1.1\r\nHost: {}\r\nProxy-Authorization: {}\r\n\
-             Authorization: Bearer {token}\r\n\r\n",
-            query.finish(),
-            target.host,
-            self.authorization,
-        )
-        .into_bytes()
-    }
 }
 
 /// A client that authenticates with `private_key_jwt` (RFC 7523 section 2.2).

@@ -190,19 +190,6 @@ impl<'a> Generator<'a> {
         Ok(series)
     }
 
-    /// Measures a window of each node with new subject tokens, and returns the exchanges per second.
-    /// Both windows are prepared first, so that they follow each other at once.
-    pub(super) async fn rates(
-        &self,
-        nodes: [(&'static str, &Server<'_>); 2],
-    ) -> Result<[u64; 2], RunError> {
-        let [(first_row, first), (second_row, second)] = nodes;
-        let loads = (self.load_of_new(first)?, self.load_of_new(second)?);
-        let first = window(first_row, first, &loads.0).await?;
-        let second = window(second_row, second, &loads.1).await?;
-        Ok([first.shown(first_row), second.shown(second_row)])
-    }
-
     /// Measures one window of all nodes at the same time, with new subject tokens. Returns the CPU
     /// time that each needs for an exchange, in microseconds.
     pub(super) async fn core_us_together(
@@ -255,26 +242,6 @@ impl<'a> Generator<'a> {
         let asking = &self.parties.resource_server;
         let requests = tokens.iter().map(|token| asking.introspect(node.target.host, token));
         Ok(self.load(node, Requests::Cycle(requests.collect()), ACTIVE_ANSWER))
-    }
-
-    /// Returns a load of a gateway's questions about regional tokens, or about global ones, which
-    /// the region exchanges.
-    pub(crate) async fn verifications(
-        &self,
-        node: &Server<'_>,
-        swaps: bool,
-    ) -> Result<Load, RunError> {
-        let tokens = if swaps {
-            let now = self.clock.now();
-            let minted = (0..INTROSPECTED_TOKENS).map(|_| self.parties.issuer.mint(now));
-            minted.collect::<Result<Vec<_>, KeyError>>()?
-        } else {
-            self.tokens(node).await?
-        };
-        let gateway = &self.parties.by_secret;
-        let requests = tokens.iter().map(|token| gateway.verify(&node.target, token, swaps));
-        // The answer has no body.
-        Ok(self.load(node, Requests::Cycle(requests.collect()), ""))
     }
 
     /// Gets tokens of the region.

@@ -74,7 +74,7 @@ use crate::{bench::request::SecretClient, lock};
 pub(crate) use self::{
     invariants::{ALL as INVARIANTS, Invariant},
     kind::Kind,
-    region::{Layout, OnStale, Region, form},
+    region::{OnStale, Region, form},
     scale::{Load, Measured, measure},
     sites::SITES,
     trace::Violation,

@@ -149,12 +149,6 @@ impl Consensus {
         self.epoch
     }
 
-    /// Returns the number of durable writes to the log since the start.
-    #[must_use]
-    pub fn log_writes(&self) -> u64 {
-        self.log.writes()
-    }
-
     /// Returns true if this node is the leader, as far as it knows.
     #[must_use]
     pub fn leads(&self) -> bool {

@@ -20,10 +20,7 @@ mod writer;
 use std::{
     convert::Infallible,
     fmt, io,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError, RwLock,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, atomic::AtomicU64},
     time::Duration,
 };
 
@@ -104,8 +101,6 @@ struct Shared {
     durable: watch::Sender<Option<LogId>>,
     /// The number of bytes of entries that may still be queued.
     room: Arc<Semaphore>,
-    /// The number of durable writes since the start.
-    writes: AtomicU64,
     /// The size of the last snapshot on the same disk.
     snapshot: Arc<AtomicU64>,
     parts: LogParts,
@@ -137,13 +132,6 @@ impl Shared {
 }
 
 impl LogStore {
-    /// Returns the number of durable writes since the start. Entries that are written together
-    /// share one.
-    #[must_use]
-    pub fn writes(&self) -> u64 {
-        self.shared.writes.load(Ordering::Relaxed)
-    }
-
     /// Pins the genesis of the federation. The directory can never belong to another one.
     ///
     /// # Errors

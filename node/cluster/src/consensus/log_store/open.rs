@@ -3,7 +3,7 @@
 use std::{
     io,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Arc, Mutex, RwLock, atomic::AtomicU64},
+    sync::{Arc, Mutex, RwLock},
 };
 
 use exequatur_ledger::{LogState, membership::NodeId};
@@ -134,7 +134,6 @@ impl LogStore {
             durable: watch::Sender::new(state.last),
             queue: Mutex::new(Queue::new(&state)),
             room: Arc::new(Semaphore::new(QUEUE_BYTES_MAX as usize)),
-            writes: AtomicU64::new(0),
             snapshot: Arc::default(),
             parts,
         };

@@ -3,7 +3,7 @@
 use std::{
     io,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Arc, PoisonError, atomic::Ordering},
+    sync::{Arc, PoisonError},
 };
 
 use exequatur_ledger::{LogId, LogState};
@@ -164,7 +164,6 @@ impl Shared {
             durable::commit(database, changes, next).map_err(|error| error.to_string())
         }))
         .unwrap_or_else(|_| Err("the database panicked: it is damaged".to_owned()));
-        self.writes.fetch_add(1, Ordering::Relaxed);
         failpoint!("fault-ignored", Ok(()));
         committed.map_err(|cause| {
             let fault = StorageFault::LogWrite { cause };
