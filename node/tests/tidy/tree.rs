@@ -1,25 +1,20 @@
 //! The repository as the checkers see it: paths, texts, and a way to say what is wrong where.
 
 use std::fmt;
-use std::path::Path;
 
-use super::{lexer, repository::paths};
+use super::repository::paths;
 
 pub(crate) use super::repository::root;
 
-/// A file of the repository. `code` is the text of a Rust file without comments and literals, line
-/// for line; for other files it is empty.
+/// A file of the repository.
 pub(crate) struct SourceFile {
     pub path: String,
     pub text: String,
-    pub code: String,
 }
 
 impl SourceFile {
     pub(crate) fn new(path: &str, text: &str) -> Self {
-        let rust = Path::new(path).extension().is_some_and(|extension| extension == "rs");
-        let code = if rust { lexer::without_comments_and_literals(text) } else { String::new() };
-        Self { path: path.to_owned(), text: text.to_owned(), code }
+        Self { path: path.to_owned(), text: text.to_owned() }
     }
 
     /// A violation in this file.
