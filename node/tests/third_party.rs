@@ -16,13 +16,11 @@
 mod audit_events;
 #[path = "third-party/cedar_policies.rs"]
 mod cedar_policies;
-#[path = "third-party/client_libraries.rs"]
-mod client_libraries;
 #[expect(dead_code, unused_imports, reason = "each test program needs a part of it")]
 mod harness;
 mod readme;
-#[path = "third-party/service_libraries.rs"]
-mod service_libraries;
+#[path = "third-party/sdk.rs"]
+mod sdk;
 
 use std::{
     io::{BufRead as _, BufReader},
@@ -123,8 +121,8 @@ fn clients_and_services_that_are_not_ours_use_a_federation() {
     readme::demo::require_report(&report);
     a_person_visits_another_region(outer.path(), &report);
     services_call_each_other_and_a_logout_ends_their_tokens(outer.path(), &report);
-    client_libraries::people_of_two_regions_use_services_of_both(outer.path(), &report);
-    service_libraries::services_learn_of_revocations_from_the_feed(outer.path(), &report);
+    sdk::people_of_two_regions_use_services_of_both(outer.path(), &report);
+    sdk::services_learn_of_revocations_from_the_feed(outer.path(), &report);
     a_final_checkpoint_of_an_audit_log_is_verified(outer.path(), &report);
 }
 
@@ -155,7 +153,7 @@ fn a_person_visits_another_region(outer: &Path, report: &Value) {
 fn services_call_each_other_and_a_logout_ends_their_tokens(outer: &Path, report: &Value) {
     let directory = outer.join("demo");
     let with_secret = |id: &str| {
-        let (id, secret) = service_libraries::credentials(&directory.join(format!("{id}.curl")));
+        let (id, secret) = sdk::credentials(&directory.join(format!("{id}.curl")));
         json!({ "id": id, "secret": secret })
     };
     let with_key = |id: &str| json!({ "id": id, "key_file": directory.join(format!("{id}.jwk")) });

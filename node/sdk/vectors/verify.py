@@ -1,6 +1,6 @@
-"""Writes `vectors.json`: requests to services, and the answer that every library must give.
+"""Writes `verify.json`: requests to services, and the answer that every library must give.
 
-    vectors.py [FILE]
+    verify.py [FILE]
 
 Every rule of the libraries has a case. The keys are fixed and all signatures are deterministic, so that the file
 changes only with the cases. It needs the package `cryptography`.
@@ -863,4 +863,4 @@ def main(path):
 
 
 if __name__ == "__main__":
-    main(sys.argv[1] if len(sys.argv) > 1 else pathlib.Path(__file__).with_name("vectors.json"))
+    main(sys.argv[1] if len(sys.argv) > 1 else pathlib.Path(__file__).with_name("verify.json"))

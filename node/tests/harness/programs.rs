@@ -88,18 +88,18 @@ pub(crate) fn nodejs() -> Command {
     command
 }
 
-/// The folder of a client library.
-pub(crate) fn client_library(language: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("clients").join(language)
+/// A path below `node/sdk`.
+pub(crate) fn sdk(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("sdk").join(path)
 }
 
 /// The programs in which people use services, one with each client library. `plan` is their file.
 pub(crate) fn visits(plan: &Path) -> [Command; 2] {
     let (mut python, mut javascript) = (interpreter(), nodejs());
-    let compiled = client_library("typescript");
-    require_installed(&compiled.join("dist/index.js"));
-    python.arg(client_library("python").join("tests/visit.py")).arg(plan);
-    javascript.arg(compiled.join("tests/visit.mjs")).arg(plan);
+    let compiled = sdk("typescript");
+    require_installed(&compiled.join("dist/client/index.js"));
+    python.arg(sdk("python").join("tests/client/visit.py")).arg(plan);
+    javascript.arg(compiled.join("tests/client/visit.mjs")).arg(plan);
     [python, javascript]
 }
 

@@ -63,9 +63,9 @@ impl Libraries {
         };
         let python = Path::new(REPOSITORY).join(".venv/bin/python");
         let crypto = "./node/tests/third-party/js/webcrypto.mjs";
-        let script = "node/clients/typescript/tests/visit.mjs";
+        let script = "node/sdk/typescript/tests/client/visit.mjs";
         let started = Self {
-            python: start("python", &python, &["-I", "node/clients/python/tests/visit.py"])?,
+            python: start("python", &python, &["-I", "node/sdk/python/tests/client/visit.py"])?,
             typescript: start("typescript", Path::new("node"), &["--import", crypto, script])?,
             home: format!("https://{home}.id.example"),
             stand_in: format!("https://{other}.id.example/for/{home}"),

@@ -1,7 +1,7 @@
 //! A service that serves only requests with a valid token. `node/docs/resource-servers.md` shows it.
 
 use axum::{Extension, Router, routing::get};
-use exequatur_resource_server::{Access, Config, RequireLayer, Verifier};
+use exequatur_sdk::{Access, Config, RequireLayer, Verifier};
 
 async fn orders(Extension(caller): Extension<Access>) -> String {
     format!("orders of {}", caller.subject())

@@ -7,7 +7,7 @@
 //!
 //! ```
 //! # use axum::{Extension, Router, routing::get};
-//! use exequatur_resource_server::{Access, Config, Verifier};
+//! use exequatur_sdk::{Access, Config, Verifier};
 //!
 //! async fn orders(Extension(caller): Extension<Access>) -> String {
 //!     format!("orders of {}", caller.subject())
@@ -16,14 +16,14 @@
 //! let config = Config::new("https://eu.id.example", "https://api.eu.example/orders");
 //! let reads = Verifier::new(&config)?.require(&["orders:read"]);
 //! let app: Router = Router::new().route("/orders", get(orders)).layer(reads);
-//! # Ok::<(), exequatur_resource_server::ConfigError>(())
+//! # Ok::<(), exequatur_sdk::ConfigError>(())
 //! ```
 //!
 //! Both arguments are in the region's file: `issuer`, and `id` of the service's `[[resource]]`.
 //! [`testing`] has a region for the tests of a service.
 //!
-//! The packages for Python and TypeScript in `federation/verify` decide in the same way. All pass
-//! the cases of `federation/verify/vectors.json`.
+//! The packages for Python and TypeScript in `node/sdk` decide in the same way. All pass
+//! the cases of `node/sdk/vectors/verify.json`.
 
 mod access;
 mod fetch;

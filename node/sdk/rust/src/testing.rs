@@ -2,7 +2,7 @@
 //!
 //! ```
 //! use axum::{Router, body::Body, http::Request, routing::get};
-//! use exequatur_resource_server::{Config, testing::TestRegion};
+//! use exequatur_sdk::{Config, testing::TestRegion};
 //! use tower::ServiceExt as _;
 //!
 //! # #[tokio::main(flavor = "current_thread")]

@@ -1,4 +1,4 @@
-//! The cases that the libraries of all languages pass: `federation/verify/vectors.json`.
+//! The cases that the libraries of all languages pass: `node/sdk/vectors/verify.json`.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -14,7 +14,7 @@ use crate::{
     used_proofs::PROOFS_KEPT,
 };
 
-const VECTORS: &str = include_str!("../../../federation/verify/vectors.json");
+const VECTORS: &str = include_str!("../../vectors/verify.json");
 
 fn vectors() -> Value {
     serde_json::from_str(VECTORS).unwrap()

@@ -10,16 +10,14 @@ mod region;
 use std::time::{Duration, Instant};
 
 use axum::body::{Body, to_bytes};
-use exequatur_resource_server::{
-    Config, Credentials, Reason, Request, Verifier, testing::TestRegion,
-};
+use exequatur_sdk::{Config, Credentials, Reason, Request, Verifier, testing::TestRegion};
 use exequatur_verify::jose::base64url;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
 use region::{AUDIENCE, Region, revoked};
 use serde_json::json;
 use tower::ServiceExt as _;
 
-const PAGE: &str = include_str!("../../docs/resource-servers.md");
+const PAGE: &str = include_str!("../../../docs/resource-servers.md");
 const EXAMPLE: &str = include_str!("../examples/orders.rs");
 
 fn headers(token: &str) -> HeaderMap {

@@ -1,4 +1,4 @@
-"""Gets tokens for services from the regions of an Exequatur federation. README.md shows how to use it.
+"""Gets tokens for services from the regions of an Exequatur federation.
 
 - `client.py`: the application, and the tokens that it keeps.
 - `global_token.py`: the only code that sends a person's global token, and only to the home region.

@@ -6,7 +6,6 @@ home region first, and no method has a parameter for another destination.
 
 from __future__ import annotations
 
-import base64
 import hashlib
 import json
 import threading
@@ -15,6 +14,7 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any
 
+from .._jose import unverified_claims
 from .region import ExequaturError, Region, Token, Unavailable
 
 TOKEN_EXCHANGE = "urn:ietf:params:oauth:grant-type:token-exchange"
@@ -92,7 +92,7 @@ class GlobalToken:
         homes: HomeRegions,
         region: Callable[[str], Region],
     ) -> None:
-        own = claims_of(text)
+        own = unverified_claims(text)
         claims = claims if own is None else own
         if claims is None:
             raise ExequaturError("the global token is not a JWT: pass the claims of the person's ID token as `claims`")
@@ -140,15 +140,6 @@ class GlobalToken:
             raise
         self._homes.confirm(self._entry)
         return token
-
-
-def claims_of(token: str) -> Mapping[str, Any] | None:
-    """Returns the claims of a JWT, which the home region verifies, or None for another token."""
-    try:
-        claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
-    except (IndexError, RecursionError, ValueError):
-        return None
-    return claims if isinstance(claims, dict) else None
 
 
 def holds(condition: Mapping[str, Any], claims: Mapping[str, Any]) -> bool:

@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-import base64
 import contextlib
-import hashlib
 import time
 import uuid
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any
-from urllib.parse import quote, urlsplit
+from urllib.parse import urlsplit
 
 import requests
 from joserfc import jwt
 from joserfc.jwk import import_key
-from requests.auth import AuthBase, HTTPBasicAuth
+from requests.auth import AuthBase
+
+from .._http import basic_authorization, require_secure
+from .._jose import hash_sha256
 
 ASSERTION_TYPE = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
 ASSERTION_SECONDS = 60
@@ -87,7 +88,7 @@ class Token(AuthBase):
     def __call__(self, request: requests.PreparedRequest) -> requests.PreparedRequest:
         request.headers["Authorization"] = f"DPoP {self.text}" if self._key else f"Bearer {self.text}"
         if self._key:
-            digest = base64.urlsafe_b64encode(hashlib.sha256(self.text.encode()).digest()).decode().rstrip("=")
+            digest = hash_sha256(self.text.encode())
             request.headers["DPoP"] = self._key.proof(str(request.method), str(request.url), ath=digest)
         return request
 
@@ -98,8 +99,7 @@ class Region:
     def __init__(
         self, name: str, issuer: str, credentials: tuple[str, Any], key: Key | None, gets_secret: bool = True
     ) -> None:
-        if not issuer.startswith("https://") and urlsplit(issuer).hostname not in ("127.0.0.1", "localhost"):
-            raise ValueError(f"the issuer of the region `{name}` must be an HTTPS address: `{issuer}`")
+        require_secure(issuer)
         self.name, self.issuer, self._key = name, issuer, key
         self.client_id, secret = credentials
         self._secret = secret if isinstance(secret, str) else Key(secret)
@@ -110,9 +110,7 @@ class Region:
 
     def request(self, form: Mapping[str, str | None]) -> Token:
         """Sends a token request to this region. A redirect is an error, because it could lead to another region."""
-        data = dict(form)
-        # Without `auth`, `requests` would send credentials of ~/.netrc.
-        auth: Callable[..., Any] = lambda request: request
+        data, authorization = dict(form), None
         if isinstance(self._secret, Key):
             data["client_assertion_type"] = ASSERTION_TYPE
             data["client_assertion"] = self._secret.assertion(self.client_id, self.issuer)
@@ -122,11 +120,11 @@ class Region:
                 "client's secret is valid at home too: authenticate with a key, or set `secret_to_stand_ins`"
             )
         else:
-            auth = HTTPBasicAuth(quote(self.client_id, safe=""), quote(self._secret, safe=""))
+            authorization = basic_authorization(self.client_id, self._secret)
         try:
-            status, headers, answer = self._post(data, auth)
+            status, headers, answer = self._post(data, authorization)
             if answer.get("error") == "use_dpop_nonce":
-                status, headers, answer = self._post(data, auth)
+                status, headers, answer = self._post(data, authorization)
         except requests.RequestException as error:
             reason = type(error).__name__
         else:
@@ -136,12 +134,14 @@ class Region:
         # Raised here, the error has no cause that contains the request and its token.
         raise Unavailable(f"the region `{self.name}` does not answer at {self.issuer} ({reason})")
 
-    def _post(self, data: Mapping[str, str | None], auth: Callable[..., Any]) -> tuple[int, Mapping[str, str], Any]:
+    def _post(self, data: Mapping[str, str | None], authorization: str | None) -> tuple[int, Mapping[str, str], Any]:
         url, headers = f"{self.issuer}/token", {"Accept": "application/json"}
+        if authorization:
+            headers["Authorization"] = authorization
         if self._key:
             nonce = {"nonce": self._nonce} if self._nonce else {}
             headers["DPoP"] = self._key.proof("POST", url, **nonce)
-        response = requests.post(url, data, headers=headers, auth=auth, timeout=TIMEOUT, allow_redirects=False)
+        response = requests.post(url, data, headers=headers, auth=_no_netrc, timeout=TIMEOUT, allow_redirects=False)
         self._nonce = response.headers.get("DPoP-Nonce", self._nonce)
         try:
             answer = response.json()
@@ -174,7 +174,12 @@ class Region:
 
     def _ask_in_service(self, timeout: float | tuple[float, float]) -> int:
         url = f"{self.issuer}/in-service"
-        return requests.get(url, auth=lambda request: request, timeout=timeout, allow_redirects=False).status_code
+        return requests.get(url, auth=_no_netrc, timeout=timeout, allow_redirects=False).status_code
+
+
+def _no_netrc(request: requests.PreparedRequest) -> requests.PreparedRequest:
+    """Adds nothing. Without `auth`, `requests` would send credentials of ~/.netrc."""
+    return request
 
 
 def refusal(region: Region, status: int, headers: Mapping[str, str], answer: Mapping[str, Any]) -> ExequaturError:

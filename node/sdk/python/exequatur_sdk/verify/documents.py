@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import json
 import re
 import threading
@@ -11,6 +10,7 @@ from typing import Any, NamedTuple
 
 from joserfc.jwk import Key
 
+from .._jose import decode
 from .proof import CLOCKS_APART_SECONDS
 from .signed import Jws, is_index, modern, public_key, seconds, string
 
@@ -56,9 +56,8 @@ class StatusList:
         self._bits = claims["status_list"]["bits"]
         if type(self._bits) is not int or self._bits not in (1, 2, 4, 8):
             raise ValueError("`bits` is not 1, 2, 4 or 8")
-        lst = claims["status_list"]["lst"]
         stream = zlib.decompressobj()
-        packed = base64.urlsafe_b64decode(lst + "=" * (-len(lst) % 4))
+        packed = decode(claims["status_list"]["lst"])
         self._array = stream.decompress(packed, ARRAY_BYTES_MAX)
         if not stream.eof or stream.unused_data:
             raise ValueError("`lst` is not one complete zlib stream of acceptable length")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import json
 import ssl
 import urllib.error
@@ -10,7 +9,8 @@ import urllib.request
 from collections.abc import Iterator
 from http.client import HTTPException
 from typing import Any, NamedTuple
-from urllib.parse import quote_plus
+
+from .._http import basic_authorization
 
 DOCUMENT_BYTES_MAX = 256 * 1024
 TIMEOUT_SECONDS = 5
@@ -66,9 +66,7 @@ class Http:
 
     def events(self, url: str, client: str, secret: str, last_id: str | None) -> Iterator[Event]:
         """Yields the events of a feed until it ends."""
-        # RFC 6749 section 2.3.1: both are form-encoded first.
-        credentials = base64.b64encode(f"{quote_plus(client)}:{quote_plus(secret)}".encode()).decode()
-        headers = {"Authorization": f"Basic {credentials}", "Accept": "text/event-stream"}
+        headers = {"Authorization": basic_authorization(client, secret), "Accept": "text/event-stream"}
         if last_id is not None:
             headers["Last-Event-ID"] = last_id
         request = urllib.request.Request(url, headers=headers)

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import base64
 import re
 import threading
 from collections import OrderedDict
 from typing import NamedTuple
 from urllib.parse import unquote_to_bytes
 
+from .._jose import encode
 from .answers import Refused
 from .signed import Jws, public_key, seconds
 
@@ -85,7 +85,7 @@ def check_proof(text: str, method: str, url: str, token_digest: bytes, thumbprin
         "jwk": key.thumbprint() == thumbprint,
         "htm": claims.get("htm") == method,
         "htu": address is not None and address == _normal(url),
-        "ath": claims.get("ath") == base64.urlsafe_b64encode(token_digest).rstrip(b"=").decode(),
+        "ath": claims.get("ath") == encode(token_digest),
         "iat": is_recent,
         "jti": isinstance(jti, str) and 1 <= len(jti.encode()) <= JTI_BYTES_MAX,
     }

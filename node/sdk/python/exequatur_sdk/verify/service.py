@@ -5,11 +5,11 @@ from __future__ import annotations
 import hashlib
 import re
 import threading
-from base64 import urlsafe_b64encode
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlsplit
 
+from .._jose import hash_sha256
 from .answers import Access, Refused
 from .documents import LIST_SIZE, HomeStatus, Issuer, PublishedKey
 from .proof import CLOCKS_APART_SECONDS, PROOFS_KEPT, Proof, UsedProofs, check_proof
@@ -176,7 +176,7 @@ class Service:
                 return check_proof(proof, request.method, url, digest, thumbprint, now)
             case {"x5t#S256": str(thumbprint), **others} if not others and scheme == "Bearer":
                 certificate = getattr(request, "certificate", None)
-                shown = certificate and urlsafe_b64encode(hashlib.sha256(certificate).digest()).rstrip(b"=").decode()
+                shown = certificate and hash_sha256(certificate)
                 if not shown or shown != thumbprint:
                     raise Refused("certificate")
                 return None

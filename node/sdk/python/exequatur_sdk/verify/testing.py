@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import hashlib
 import json
 import time
@@ -12,6 +11,7 @@ from typing import Any
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from .._jose import encode, hash_sha256, unverified_claims
 from .documents import LIST_SIZE
 from .http import Event
 from .verifier import Verifier
@@ -26,8 +26,8 @@ class TestRegion:
         self.issuer, self.audience = issuer, audience
         self._seed = hashlib.sha256(f"{issuer} {seed}".encode()).digest()
         self._key = Ed25519PrivateKey.from_private_bytes(self._seed)
-        x = _base64url(self._key.public_key().public_bytes_raw())
-        self._kid = _base64url(hashlib.sha256(f'{{"crv":"Ed25519","kty":"OKP","x":"{x}"}}'.encode()).digest())
+        x = encode(self._key.public_key().public_bytes_raw())
+        self._kid = hash_sha256(f'{{"crv":"Ed25519","kty":"OKP","x":"{x}"}}'.encode())
         self._jwk = {"kty": "OKP", "crv": "Ed25519", "x": x, "kid": self._kid, "alg": "EdDSA", "use": "sig"}
         self._list = f"{issuer}/statuslists/{self._seed[:8].hex()}"
         self._array = bytearray(LIST_SIZE // 8)
@@ -54,7 +54,7 @@ class TestRegion:
             "client_id": "test-client",
             "iat": now,
             "exp": now + seconds,
-            "jti": _base64url(identity[:16]),
+            "jti": encode(identity[:16]),
             "scope": scope,
             "status": {"status_list": {"idx": index, "uri": self._list}},
         }
@@ -62,9 +62,7 @@ class TestRegion:
 
     def revoke(self, token: str) -> None:
         """Revokes a token. The verifiers of this region learn it at once."""
-        payload = token.split(".")[1]
-        claims = json.loads(base64.urlsafe_b64decode(payload + "=" * (-len(payload) % 4)))
-        index = claims["status"]["status_list"]["idx"]
+        index = unverified_claims(token)["status"]["status_list"]["idx"]
         self._array[index // 8] |= 1 << index % 8
         self._tell("revoked", {"list": self._list, "index": index})
 
@@ -104,7 +102,7 @@ class TestRegion:
 
     def _status_list(self) -> str:
         now = int(time.time())
-        lst = _base64url(zlib.compress(self._array))
+        lst = encode(zlib.compress(self._array))
         claims = {
             "iss": self.issuer,
             "sub": self._list,
@@ -118,9 +116,5 @@ class TestRegion:
 
     def _sign(self, typ: str, claims: dict[str, Any]) -> str:
         header = {"alg": "EdDSA", "kid": self._kid, "typ": typ}
-        signed = ".".join(_base64url(json.dumps(part).encode()) for part in (header, claims))
-        return f"{signed}.{_base64url(self._key.sign(signed.encode()))}"
-
-
-def _base64url(data: bytes) -> str:
-    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
+        signed = ".".join(encode(json.dumps(part).encode()) for part in (header, claims))
+        return f"{signed}.{encode(self._key.sign(signed.encode()))}"

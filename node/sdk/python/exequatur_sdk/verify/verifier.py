@@ -9,8 +9,8 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from typing import Any
-from urllib.parse import urlsplit
 
+from .._http import require_secure
 from .answers import Access, Refused
 from .documents import LIST_BYTES_MAX, Issuer, KeyUnknown
 from .http import Http
@@ -24,7 +24,7 @@ ATTEMPT_SECONDS = 30
 WAIT_SECONDS = 2
 FEED_PAUSE_MAX_SECONDS = 30
 
-_log = logging.getLogger("exequatur_verify")
+_log = logging.getLogger("exequatur_sdk.verify")
 
 
 class _Renewal:
@@ -69,7 +69,7 @@ class Verifier:
     ):
         stand_ins = tuple(stand_ins)
         for url in (issuer, *stand_ins):
-            _require_secure(url)
+            require_secure(url)
         self._service = Service(
             issuer,
             audience,
@@ -205,10 +205,3 @@ class Verifier:
                 _log.warning("the feed of %s is interrupted: %s", self._home.issuer, error)
             time.sleep(pause)
             pause = min(2 * pause, FEED_PAUSE_MAX_SECONDS)
-
-
-def _require_secure(url: str) -> None:
-    parts = urlsplit(url)
-    is_loopback = parts.hostname in ("localhost", "127.0.0.1", "::1")
-    if parts.scheme != "https" and not (parts.scheme == "http" and is_loopback):
-        raise ValueError(f"the issuer `{url}` is not an HTTPS URL: only a region on this machine may use `http://`")

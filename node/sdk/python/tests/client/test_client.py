@@ -1,4 +1,4 @@
-"""Runs `cases.json`, which both client libraries share, and what only this one has."""
+"""Runs `vectors/client.json`, which both client libraries share, and what only this one has."""
 
 import contextlib
 import copy
@@ -16,12 +16,11 @@ import requests
 from joserfc import jwt
 from joserfc.jwk import ECKey, import_key
 
-import exequatur_client
-from exequatur_client import Client, ExequaturError
-from tests.federation import Federation, global_token
+from exequatur_sdk.client import Client, ExequaturError, Unavailable
+from tests.client.federation import Federation, global_token
 
-LIBRARIES = pathlib.Path(__file__).parents[2]
-CASES = json.loads((LIBRARIES / "cases.json").read_text())
+SDK = pathlib.Path(__file__).parents[3]
+CASES = json.loads((SDK / "vectors/client.json").read_text())
 
 
 class ClientTest(unittest.TestCase):
@@ -33,10 +32,10 @@ class ClientTest(unittest.TestCase):
             monotonic=lambda: self.now, time=lambda: self.now, sleep=lambda seconds: self.assertEqual(seconds, 0)
         )
         for module in "client", "global_token", "region":
-            self.enterContext(mock.patch(f"exequatur_client.{module}.time", clock))
+            self.enterContext(mock.patch(f"exequatur_sdk.client.{module}.time", clock))
         # A region does not count as silent because the machine pauses.
-        self.enterContext(mock.patch("exequatur_client.global_token.SILENCE_SECONDS", 60))
-        self.enterContext(mock.patch("exequatur_client.region.QUESTION_SECONDS", 60))
+        self.enterContext(mock.patch("exequatur_sdk.client.global_token.SILENCE_SECONDS", 60))
+        self.enterContext(mock.patch("exequatur_sdk.client.region.QUESTION_SECONDS", 60))
 
     def client(self, secret="a secret", key=None, observe=None, secret_to_stand_ins=True):
         credentials = {name: ("shop", secret) for name in ("eu", "us", "ap")}
@@ -107,8 +106,8 @@ class Details(ClientTest):
     def test_a_region_that_accepts_connections_and_does_not_answer_is_replaced_by_its_stand_in(self):
         self.federation.answers, self.federation.standing_in = {"eu": [{"silent": True, "status": 400}]}, True
         token = global_token({"iss": "https://login.example", "address": {"home/region": "EU"}})
-        self.enterContext(mock.patch("exequatur_client.region.TIMEOUT", (3, 600)))
-        self.enterContext(mock.patch("exequatur_client.global_token.SILENCE_SECONDS", 0))
+        self.enterContext(mock.patch("exequatur_sdk.client.region.TIMEOUT", (3, 600)))
+        self.enterContext(mock.patch("exequatur_sdk.client.global_token.SILENCE_SECONDS", 0))
         self.assertEqual(self.client().token_for("https://eu.example", token).text, "us/for/eu 1")
 
     def test_a_silent_home_region_is_asked_every_five_seconds(self):
@@ -158,7 +157,7 @@ class Details(ClientTest):
         self.assertEqual(self.tokens_of(self.client(), "ada", "grace", "ada"), ["us 1", "us 2", "us 1"])
 
     def test_a_client_keeps_the_tokens_that_were_used_last(self):
-        with mock.patch("exequatur_client.client.KEPT_MAX", 1):
+        with mock.patch("exequatur_sdk.client.client.KEPT_MAX", 1):
             issued = self.tokens_of(self.client(), "ada", "grace", "grace", "ada")
         self.assertEqual(issued, ["us 1", "us 2", "us 2", "us 3"])
 
@@ -190,7 +189,7 @@ class Details(ClientTest):
         return jwt.decode(text, import_key(jwk), algorithms=["ES256"]).claims
 
     def test_the_example_of_the_documentation_works(self):
-        page = (LIBRARIES.parent / "docs/clients.md").read_text()
+        page = (SDK.parent / "docs/clients.md").read_text()
         example = page.split("```python\n")[1].split("```")[0]
         known = self.federation.file["regions"]
         regions = {"eu-central": known["eu"], "us-east": known["us"]}
@@ -211,13 +210,13 @@ class Details(ClientTest):
 
     def test_a_region_without_tls_is_refused_at_once(self):
         file = {"regions": {"uk": {"issuer": "http://127.0.0.1.uk.example", "stand_ins": []}}, "home_regions": {}}
-        with self.assertRaisesRegex(ValueError, "must be an HTTPS address"):
+        with self.assertRaisesRegex(ValueError, "is not an HTTPS URL"):
             Client(file, {"uk": ("shop", "s")})
 
     def test_an_error_holds_no_token_that_a_log_could_show(self):
         token = global_token({"iss": "https://staff.example"})
         self.federation.answers = {"us": [{"hang_up": True}]}
-        with self.assertRaises(exequatur_client.Unavailable) as raised:
+        with self.assertRaises(Unavailable) as raised:
             self.client().token_for("https://us.example", token)
         self.assertIsNone(raised.exception.__context__)
 

@@ -20,8 +20,8 @@ from joserfc.jwk import ECKey
 from requests.adapters import HTTPAdapter
 
 # The interpreter runs isolated, and does not find the library by itself.
-sys.path.insert(0, str(pathlib.Path(__file__).parents[1]))
-from exequatur_client import Client, ExequaturError
+sys.path.insert(0, str(pathlib.Path(__file__).parents[2]))
+from exequatur_sdk.client import Client, ExequaturError
 
 
 def lead(nodes):

@@ -4,7 +4,7 @@ import queue
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from exequatur_verify.testing import TestRegion
+from exequatur_sdk.verify.testing import TestRegion
 
 FEED = "/revocations"
 

@@ -16,10 +16,10 @@ import urllib.request
 import uvicorn
 from werkzeug.serving import make_server
 
-from tests.server import Server
+from tests.verify.server import Server
 
 logging.getLogger("werkzeug").setLevel(logging.ERROR)
-PAGE = pathlib.Path(__file__).parents[4] / "node/docs/resource-servers.md"
+PAGE = pathlib.Path(__file__).parents[4] / "docs/resource-servers.md"
 SHOWN_ISSUER = "https://eu.id.example"
 
 

@@ -6,10 +6,10 @@ import time
 import unittest
 from unittest import mock
 
-from exequatur_verify import Refused, Request, Verifier
-from exequatur_verify.http import Http, parse_events
+from exequatur_sdk.verify import Refused, Request, Verifier
+from exequatur_sdk.verify.http import Http, parse_events
 
-from tests.server import FEED, Server
+from tests.verify.server import FEED, Server
 
 
 def event(name, number, **data):
@@ -57,8 +57,8 @@ class Connections(unittest.TestCase):
 
     def test_the_answer_of_the_home_region_decides_about_the_token_of_a_stand_in(self):
         for name in "verifier.WAIT_SECONDS", "http.IN_SERVICE_TIMEOUT_SECONDS":
-            self.enterContext(mock.patch(f"exequatur_verify.{name}", 60))
-        self.enterContext(mock.patch("exequatur_verify.verifier._log"))
+            self.enterContext(mock.patch(f"exequatur_sdk.verify.{name}", 60))
+        self.enterContext(mock.patch("exequatur_sdk.verify.verifier._log"))
         self.enterContext(mock.patch("time.time", return_value=1_782_000_000))
         home, other = Server(self), Server(self)
         stand_in = f"{other.url}/for/eu"

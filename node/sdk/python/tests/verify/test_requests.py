@@ -6,10 +6,10 @@ import unittest
 
 import starlette.requests
 import werkzeug.test
-from exequatur_verify import Refused, Request
-from exequatur_verify.service import Service
+from exequatur_sdk.verify import Refused, Request
+from exequatur_sdk.verify.service import Service
 
-from tests.test_vectors import VECTORS, take
+from tests.verify.test_vectors import VECTORS, take
 
 [BOUND] = [case["steps"] for case in VECTORS["cases"] if case["name"] == "a proof of the token's key"]
 HEADERS = {"authorization": BOUND[-1]["request"]["authorization"], "dpop": BOUND[-1]["request"]["proof"]}

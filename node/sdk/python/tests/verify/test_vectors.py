@@ -1,4 +1,4 @@
-"""The cases that the libraries of all languages pass: `../../vectors.json`."""
+"""The cases that the libraries of all languages pass: `vectors/verify.json`."""
 
 import base64
 import contextlib
@@ -9,10 +9,10 @@ import sys
 import tempfile
 import unittest
 
-from exequatur_verify.answers import REASONS, Refused
-from exequatur_verify.service import Request, Service
+from exequatur_sdk.verify.answers import REASONS, Refused
+from exequatur_sdk.verify.service import Request, Service
 
-FILE = pathlib.Path(__file__).parents[2] / "vectors.json"
+FILE = pathlib.Path(__file__).parents[3] / "vectors/verify.json"
 VECTORS = json.loads(FILE.read_text())
 
 
@@ -90,6 +90,6 @@ class Vectors(unittest.TestCase):
 
     def test_the_file_is_what_its_script_writes(self):
         with tempfile.TemporaryDirectory() as directory:
-            written = pathlib.Path(directory) / "vectors.json"
-            subprocess.run([sys.executable, FILE.with_name("vectors.py"), written], check=True)
-            self.assertTrue(written.read_text() == FILE.read_text(), "run federation/verify/vectors.py")
+            written = pathlib.Path(directory) / "verify.json"
+            subprocess.run([sys.executable, FILE.with_name("verify.py"), written], check=True)
+            self.assertTrue(written.read_text() == FILE.read_text(), "run node/sdk/vectors/verify.py")

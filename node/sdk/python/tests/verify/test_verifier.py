@@ -6,8 +6,8 @@ import threading
 import unittest
 from unittest import mock
 
-from exequatur_verify import Refused, Request, Verifier, verifier
-from exequatur_verify.testing import TestRegion
+from exequatur_sdk.verify import Refused, Request, Verifier, verifier
+from exequatur_sdk.verify.testing import TestRegion
 
 DOCUMENTS = ["/.well-known/openid-configuration", "/jwks"]
 
@@ -85,7 +85,7 @@ class Verifying(unittest.TestCase):
         clock, region = self.stop_the_clock(), Network()
         region.is_away = True
         verifying = region.verifier()
-        with self.assertLogs("exequatur_verify", "WARNING"):
+        with self.assertLogs("exequatur_sdk.verify", "WARNING"):
             for _ in range(50):
                 self.assert_refused("unavailable", verifying, region.token())
         self.assertEqual(len(region.asked), 1)
@@ -169,7 +169,7 @@ class Verifying(unittest.TestCase):
                 return super().get(url, bytes_max).replace(b"https://region.test/jwks", b"https://evil.test/jwks")
 
         region = Elsewhere()
-        with self.assertLogs("exequatur_verify", "WARNING") as logs:
+        with self.assertLogs("exequatur_sdk.verify", "WARNING") as logs:
             self.assert_refused("unavailable", region.verifier(), region.token())
         self.assertIn("`jwks_uri` of its metadata does not begin with the issuer", logs.output[0])
         self.assertEqual(region.asked, DOCUMENTS[:1])

@@ -15,7 +15,7 @@ use axum::{
     http::{StatusCode, Uri},
     routing::get,
 };
-use exequatur_resource_server::{Config, testing::TestRegion};
+use exequatur_sdk::{Config, testing::TestRegion};
 use exequatur_verify::jose::UnverifiedJws;
 use futures_util::stream::unfold;
 use serde_json::json;

@@ -1,7 +1,8 @@
 /** An application that gets tokens for people, and keeps them. */
 
 import type { DPoPHandle } from 'oauth4webapi';
-import { type Claims, type Federation, GlobalToken, HomeRegions } from './global_token.js';
+import type { Claims } from '../claims.js';
+import { type Federation, GlobalToken, HomeRegions } from './global_token.js';
 import { type Credentials, ExequaturError, LoginNeeded, Region, type Token, Unavailable } from './region.js';
 
 const JWT_BEARER = 'urn:ietf:params:oauth:grant-type:jwt-bearer';

@@ -5,6 +5,7 @@
  * home region first, and no method has a parameter for another destination.
  */
 
+import { type Claims, isObject, unverifiedClaims } from '../claims.js';
 import { ExequaturError, type Region, type Token, Unavailable } from './region.js';
 
 const TOKEN_EXCHANGE = 'urn:ietf:params:oauth:grant-type:token-exchange';
@@ -15,8 +16,6 @@ const SILENCE_MS = 3_000;
 const WRONG_SUBJECTS = 3;
 /** The time for which such an entry is not used. */
 const WRONG_PAUSE_SECONDS = 60;
-
-export type Claims = Record<string, unknown>;
 
 /** The content of the file that `exequatur client federation` writes. */
 export interface Federation {
@@ -113,7 +112,7 @@ export class GlobalToken {
     homes: HomeRegions,
     region: (name: string) => Region,
   ) {
-    const own = claimsOf(text);
+    const own = unverifiedClaims(text);
     const known = own ?? claims;
     if (!known) {
       throw new ExequaturError("the global token is not a JWT: pass the claims of the person's ID token as `claims`");
@@ -184,17 +183,6 @@ export class GlobalToken {
   }
 }
 
-/** Returns the claims of a JWT, which the home region verifies, or undefined for another token. */
-function claimsOf(token: string): Claims | undefined {
-  try {
-    const payload = atob((token.split('.')[1] ?? '').replaceAll('-', '+').replaceAll('_', '/'));
-    const claims: unknown = JSON.parse(new TextDecoder().decode(Uint8Array.from(payload, (c) => c.charCodeAt(0))));
-    return isObject(claims) ? claims : undefined;
-  } catch {
-    return undefined;
-  }
-}
-
 /** Returns whether claims meet a condition of the federation's file. */
 function holds(condition: Condition, claims: Claims): boolean {
   const { any, all, not, at, one_of, starts_with, ends_with, same_as, beginning, ending } = condition;
@@ -228,8 +216,4 @@ function member(claims: Claims, pointer: string): unknown {
     found = isObject(found) && Object.hasOwn(found, key) ? found[key] : undefined;
   }
   return found;
-}
-
-function isObject(value: unknown): value is Claims {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
 }

@@ -1,5 +1,5 @@
 /**
- * Gets tokens for services from the regions of an Exequatur federation. README.md shows how to use it.
+ * Gets tokens for services from the regions of an Exequatur federation.
  *
  * - `client.ts`: the application, and the tokens that it keeps.
  * - `global_token.ts`: the only code that sends a person's global token, and only to the home region.
@@ -7,5 +7,6 @@
  */
 
 export { Client, type ClientOptions, type Observation, type TokenOptions } from './client.js';
-export type { Claims, Federation } from './global_token.js';
+export type { Claims } from '../claims.js';
+export type { Federation } from './global_token.js';
 export { ExequaturError, LoginNeeded, Unavailable, type Credentials, type Token } from './region.js';

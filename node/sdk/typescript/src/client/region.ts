@@ -1,6 +1,7 @@
 /** Requests to one region, and its errors. */
 
 import * as oauth from 'oauth4webapi';
+import { fetchStatus, readParts, requireSecure } from '../http.js';
 
 /** The time that a region has to answer. */
 const TIMEOUT_MS = 10_000;
@@ -64,9 +65,7 @@ export class Region {
     readonly dpop: oauth.DPoPHandle | undefined,
     readonly getsSecret = true,
   ) {
-    if (!issuer.startsWith('https://') && !isLocal(issuer)) {
-      throw new TypeError(`the issuer of the region \`${name}\` must be an HTTPS address: \`${issuer}\``);
-    }
+    requireSecure(issuer);
   }
 
   /** Sends a token request to this region. A redirect is an error, because it could lead to another region. */
@@ -77,7 +76,7 @@ export class Region {
     const post = () => oauth.genericTokenEndpointRequest(
       server, client, this.#authenticate, grantType, new URLSearchParams(sent), {
         [oauth.customFetch]: (url, init) => this.#fetch(url, { ...init, redirect: 'manual' } as RequestInit),
-        [oauth.allowInsecureRequests]: isLocal(this.issuer),
+        [oauth.allowInsecureRequests]: new URL(this.issuer).protocol === 'http:',
         ...(this.dpop && { DPoP: this.dpop }),
       },
     );
@@ -129,11 +128,8 @@ export class Region {
     }
   }
 
-  async #askInService(timeout: number): Promise<number> {
-    const signal = AbortSignal.timeout(timeout);
-    const { status, body } = await fetch(`${this.issuer}/in-service`, { redirect: 'manual', signal });
-    void body?.cancel().catch(() => {});
-    return status;
+  #askInService(timeout: number): Promise<number> {
+    return fetchStatus(fetch, `${this.issuer}/in-service`, timeout);
   }
 
   /** Sends a request, and reads the whole answer in time. */
@@ -170,26 +166,13 @@ export class Region {
 
 /** Reads a body to its end. */
 async function read(body: ReadableStream<Uint8Array>, signal: AbortSignal): Promise<string> {
-  const reader = body.getReader();
-  // After a garbage collection, `fetch` of Node.js 20 no longer notices that its signal is aborted.
-  signal.addEventListener('abort', () => void reader.cancel().catch(() => {}));
   const decoder = new TextDecoder();
   let text = '';
-  for (;;) {
-    signal.throwIfAborted();
-    const { done, value } = await reader.read();
-    if (done) break;
-    text += decoder.decode(value, { stream: true });
-  }
-  signal.throwIfAborted();
+  for await (const part of readParts(body, signal)) text += decoder.decode(part, { stream: true });
   return text;
 }
 
 async function refusalOf(response: Response): Promise<Refusal> {
   const answer: unknown = await response.json().catch(() => undefined);
   return typeof answer === 'object' && answer !== null ? answer : {};
-}
-
-function isLocal(issuer: string): boolean {
-  return ['127.0.0.1', 'localhost'].includes(new URL(issuer).hostname);
 }

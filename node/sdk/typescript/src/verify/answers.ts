@@ -38,15 +38,18 @@ export class Refused extends Error {
   readonly reason: Reason;
   readonly status: number;
   /** For `unknown`: the time since which revocations are not known, in seconds since 1970. */
-  readonly since?: number;
+  readonly since?: number | undefined;
   /** @internal A document that could change the answer. */
-  readonly due?: Due;
+  readonly due?: Due | undefined;
   /** @internal */
   scheme: 'Bearer' | 'DPoP' = 'Bearer';
   readonly #error: string;
   readonly #scopes: readonly string[];
 
-  constructor(reason: Reason, more: { detail?: string; scopes?: readonly string[]; since?: number; due?: Due } = {}) {
+  constructor(
+    reason: Reason,
+    more: { detail?: string; scopes?: readonly string[]; since?: number | undefined; due?: Due | undefined } = {},
+  ) {
     const [status, error, description] = REFUSALS[reason];
     super(description + (more.detail ?? ''));
     this.reason = reason;
@@ -78,9 +81,9 @@ export class Access {
   /** In seconds since 1970. */
   readonly expires: number;
   /** The region of a person whom another region serves meanwhile. */
-  readonly home?: string;
+  readonly home?: string | undefined;
   /** If `acceptUnknown` accepts the token: the time since which revocations are not known. */
-  readonly since?: number;
+  readonly since?: number | undefined;
   // Not an own property: what a service logs or sends must not contain all claims.
   readonly #payload: string;
 

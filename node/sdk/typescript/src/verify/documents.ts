@@ -2,8 +2,9 @@
 
 import { inflateSync } from 'node:zlib';
 import { type CryptoKey, importJWK } from 'jose';
+import { type Claims, isObject } from '../claims.js';
 import { CLOCKS_APART_SECONDS } from './proof.js';
-import { type Claims, Jws, Unreadable, isIndex, isObject, older, publicMembers, seconds, string } from './signed.js';
+import { Jws, Unreadable, isIndex, older, publicMembers, seconds, string } from './signed.js';
 
 export const LIST_BYTES_MAX = 2_500_000;
 // Ten million statuses of one bit. A few compressed bytes can expand to far more.
@@ -39,7 +40,7 @@ class StatusList {
   readonly fetched: number;
   readonly expires: number;
   readonly ttl: number;
-  readonly asOf?: number;
+  readonly asOf?: number | undefined;
   readonly #bits: number;
   readonly #array: Uint8Array;
 
@@ -84,13 +85,13 @@ function unpack(lst: string): Uint8Array {
 export class Issuer {
   readonly issuer: string;
   readonly publisher: string;
-  readonly home?: string;
+  readonly home?: string | undefined;
   keys = new Map<string, PublishedKey>();
   keysFetched = 0;
   lists = new Map<string, StatusList>();
   /** The last version of each list that had `as_of`. A node that has just started omits it. */
   readonly dated = new Map<string, StatusList>();
-  asOf?: number;
+  asOf?: number | undefined;
   /** A list that was requested before the last reset is too old. */
   resets = 0;
   #revoked = new Map<string, { marks: Uint8Array; last: number }>();

@@ -1,6 +1,7 @@
 // Requests to a region: bounded documents, and the stream of revocations.
 
-import type { Claims } from './signed.js';
+import type { Claims } from '../claims.js';
+import { type Fetch, fetchStatus, readParts } from '../http.js';
 
 const DOCUMENT_BYTES_MAX = 256 * 1024;
 const TIMEOUT_MS = 5_000;
@@ -9,8 +10,6 @@ const IN_SERVICE_TIMEOUT_MS = 1_000;
 // The feed sends something every 5 s.
 const SILENCE_MS = 15_000;
 const EVENT_CHARACTERS_MAX = 4096;
-
-export type Fetch = typeof globalThis.fetch;
 
 /** Returns a document, past any cache on the way. */
 export async function get(fetch: Fetch, url: string, bytesMax = DOCUMENT_BYTES_MAX): Promise<string> {
@@ -27,15 +26,12 @@ export async function get(fetch: Fetch, url: string, bytesMax = DOCUMENT_BYTES_M
 
 /** Returns true for the status 204, and false for a server error or no answer. Other statuses tell nothing. */
 export async function isInService(fetch: Fetch, url: string): Promise<boolean> {
-  const signal = AbortSignal.timeout(IN_SERVICE_TIMEOUT_MS);
-  const headers = { 'cache-control': 'no-cache' };
-  const response = await fetch(url, { headers, redirect: 'manual', signal }).catch(() => undefined);
-  if (!response) return false;
-  void response.body?.cancel().catch(() => {});
-  if (response.status !== 204 && response.status < 500) {
-    throw new Error(`the answer has the status ${response.status}, not 204 or 503: let the proxy pass this path`);
+  const status = await fetchStatus(fetch, url, IN_SERVICE_TIMEOUT_MS).catch(() => undefined);
+  if (status === undefined) return false;
+  if (status !== 204 && status < 500) {
+    throw new Error(`the answer has the status ${status}, not 204 or 503: let the proxy pass this path`);
   }
-  return response.status === 204;
+  return status === 204;
 }
 
 /** Yields the parts of an answer, until it ends or a signal is aborted. */
@@ -48,22 +44,7 @@ async function* receive(
   // A redirect could lead to any host.
   const response = await fetch(url, { headers, redirect: 'error', signal });
   if (response.status !== 200 || !response.body) throw new Error(`${url} answers with status ${response.status}`);
-  const reader = response.body.getReader();
-  // After a garbage collection, `fetch` of Node.js 20 no longer notices that its signal is aborted.
-  const cancel = () => void reader.cancel().catch(() => {});
-  signal.addEventListener('abort', cancel);
-  try {
-    for (;;) {
-      signal.throwIfAborted();
-      const { done, value } = await reader.read();
-      signal.throwIfAborted();
-      if (done) return;
-      yield value;
-    }
-  } finally {
-    signal.removeEventListener('abort', cancel);
-    cancel();
-  }
+  yield* readParts(response.body, signal);
 }
 
 export interface Event {

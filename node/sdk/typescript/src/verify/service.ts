@@ -1,10 +1,11 @@
 // Decides about requests to one service. Nothing here reads a clock or fetches a document.
 
 import { hash } from 'node:crypto';
+import { type Claims, isObject } from '../claims.js';
 import { Access, Refused } from './answers.js';
 import { HomeStatus, Issuer, LIST_SIZE, type PublishedKey } from './documents.js';
 import { CLOCKS_APART_SECONDS, PROOFS_KEPT, type Proof, UsedProofs, checkProof } from './proof.js';
-import { type Claims, Jws, isIndex, isObject, seconds, string } from './signed.js';
+import { Jws, isIndex, seconds, string } from './signed.js';
 
 const TOKEN_BYTES_MAX = 16 * 1024;
 // RFC 3986 section 3.2, without a user.
@@ -62,7 +63,7 @@ export function isAmong(due: Due, others: readonly Due[]): boolean {
 /** `unknown`: not revoked as far as was known at `since`. */
 export interface Status {
   answer: 'valid' | 'revoked' | 'unknown';
-  since?: number;
+  since?: number | undefined;
 }
 
 /** A token whose signature, issuer and audience are verified. */

@@ -1,13 +1,12 @@
 // Signed texts and public keys, read with jose.
 
 import { type CryptoKey, type JWK, base64url, compactVerify } from 'jose';
+import { type Claims, isObject } from '../claims.js';
 
 const PUBLIC_MEMBERS: Record<string, string[]> = { EC: ['crv', 'x', 'y'], OKP: ['crv', 'x'], RSA: ['n', 'e'] };
 const PRIVATE_MEMBERS = ['d', 'p', 'q', 'dp', 'dq', 'qi', 'oth', 'k'];
 
 const utf8 = new TextDecoder('utf-8', { fatal: true });
-
-export type Claims = Record<string, any>;
 
 /** A text that cannot be read or is not acceptable. */
 export class Unreadable extends Error {}
@@ -80,10 +79,6 @@ export function publicMembers(jwk: unknown): JWK {
   const names = isObject(jwk) ? PUBLIC_MEMBERS[jwk.kty] : undefined;
   if (!isObject(jwk) || !names || PRIVATE_MEMBERS.some((name) => name in jwk)) throw new Unreadable('not a public key');
   return Object.fromEntries(['kty', ...names].map((name) => [name, jwk[name]])) as JWK;
-}
-
-export function isObject(value: unknown): value is Claims {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 
 /** Reads a time in seconds since 1970. */

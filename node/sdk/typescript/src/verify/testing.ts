@@ -2,8 +2,8 @@
 
 import { createHash, createPrivateKey, createPublicKey, sign } from 'node:crypto';
 import { deflateSync } from 'node:zlib';
+import { type Claims, unverifiedClaims } from '../claims.js';
 import { LIST_SIZE } from './documents.js';
-import type { Claims } from './signed.js';
 import { Verifier, type VerifierOptions, tell } from './verifier.js';
 
 // An Ed25519 key in PKCS #8 (RFC 8410 section 7), up to its 32 bytes.
@@ -26,7 +26,7 @@ export class TestRegion {
   readonly #marks = new Uint8Array(LIST_SIZE / 8);
   readonly #verifiers: Verifier[] = [];
   #issued = 0;
-  #cutOffSince?: number;
+  #cutOffSince?: number | undefined;
 
   constructor({ issuer = 'https://region.test', audience = 'https://service.test', seed = 0 }: TestRegionOptions = {}) {
     this.issuer = issuer;
@@ -67,8 +67,7 @@ export class TestRegion {
 
   /** Revokes a token. The verifiers of this region learn it at once. */
   revoke(token: string): void {
-    const payload = Buffer.from(token.split('.')[1] ?? '', 'base64url').toString();
-    const index: number = JSON.parse(payload).status.status_list.idx;
+    const index: number = unverifiedClaims(token)!.status.status_list.idx;
     this.#marks[index >> 3]! |= 1 << (index & 7);
     this.#tell('revoked', { list: this.#list, index });
   }

@@ -1,10 +1,11 @@
 // Verifies requests, and keeps the documents up to date that this needs.
 
+import type { Claims } from '../claims.js';
+import { type Fetch, requireSecure } from '../http.js';
 import { type Access, Refused } from './answers.js';
 import { type Issuer, KeyUnknown, LIST_BYTES_MAX } from './documents.js';
-import { type Credentials, type Fetch, events, get, isInService } from './http.js';
+import { type Credentials, events, get, isInService } from './http.js';
 import { type Due, type Options, type Request, Service, type Status, isAmong } from './service.js';
-import type { Claims } from './signed.js';
 
 // However many tokens name an unknown key, the keys are fetched once in this time.
 const KEYS_PAUSE_MS = 10_000;
@@ -40,7 +41,7 @@ export class Verifier {
   readonly #service: Service;
   readonly #home: Issuer;
   readonly #fetch: Fetch;
-  readonly #feed?: Credentials;
+  readonly #feed?: Credentials | undefined;
   readonly #fail: (failure: Error) => void;
   readonly #renewals = new Map<string, Renewal>();
   readonly #stop = new AbortController();
@@ -204,12 +205,4 @@ async function within(time: number, done: Promise<void>): Promise<void> {
   });
   await Promise.race([done, late]);
   clearTimeout(timer);
-}
-
-function requireSecure(text: string): void {
-  const { protocol, hostname } = URL.canParse(text) ? new URL(text) : { protocol: '', hostname: '' };
-  const isLoopback = ['localhost', '127.0.0.1', '[::1]'].includes(hostname);
-  if (protocol !== 'https:' && !(protocol === 'http:' && isLoopback)) {
-    throw new TypeError(`the issuer \`${text}\` is not an HTTPS URL: only a region on this machine may use \`http://\``);
-  }
 }

@@ -1,4 +1,4 @@
-// Runs `cases.json`, which both client libraries share, and what only this one has.
+// Runs `vectors/client.json`, which both client libraries share, and what only this one has.
 
 import assert from 'node:assert/strict';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -7,10 +7,10 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, mock, test } from 'node:test';
 import { inspect } from 'node:util';
 import * as oauth from 'oauth4webapi';
-import { Client } from '../dist/index.js';
+import { Client } from '../../dist/client/index.js';
 import { Federation, globalToken } from './federation.mjs';
 
-const CASES = JSON.parse(readFileSync(new URL('../../cases.json', import.meta.url)));
+const CASES = JSON.parse(readFileSync(new URL('../../../vectors/client.json', import.meta.url)));
 const STAFF = { iss: 'https://staff.example' };
 
 let federation;
@@ -195,7 +195,7 @@ test('a key signs assertions and proofs with the nonce of each region', async ()
 });
 
 test('the example of the documentation works', async () => {
-  const page = readFileSync(new URL('../../../docs/clients.md', import.meta.url), 'utf8');
+  const page = readFileSync(new URL('../../../../docs/clients.md', import.meta.url), 'utf8');
   const example = page.split('```js\n')[1].split('```')[0].replaceAll('https://api.us.example', federation.url('us'));
   const { eu, us } = federation.file.regions;
   const file = { regions: { 'eu-central': eu, 'us-east': us }, home_regions: { [STAFF.iss]: { fixed: 'eu-central' } } };
@@ -203,7 +203,7 @@ test('the example of the documentation works', async () => {
   writeFileSync(join(directory, 'federation.json'), JSON.stringify(file));
   for (const name of ['eu.secret', 'us.secret']) writeFileSync(join(directory, name), 'a secret\n');
   // Only there does Node.js find the library by its name.
-  const program = new URL('../dist/example.mjs', import.meta.url);
+  const program = new URL('../../dist/example.mjs', import.meta.url);
   writeFileSync(program, `const session = { globalToken: '${globalToken(STAFF)}' };\n${example}`);
   const before = process.cwd();
   try {
@@ -239,7 +239,7 @@ test('a name that is no region is refused at once', () => {
 
 test('a region without TLS is refused at once', () => {
   const file = { regions: { uk: { issuer: 'http://127.0.0.1.uk.example', stand_ins: [] } }, home_regions: {} };
-  assert.throws(() => new Client(file, { uk: { id: 'shop', auth: oauth.None() } }), /must be an HTTPS address/);
+  assert.throws(() => new Client(file, { uk: { id: 'shop', auth: oauth.None() } }), /is not an HTTPS URL/);
 });
 
 test('a client can be logged without global tokens', async () => {

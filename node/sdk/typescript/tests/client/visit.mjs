@@ -13,7 +13,7 @@ import assert from 'node:assert/strict';
 import { readFile } from 'node:fs/promises';
 import { setTimeout } from 'node:timers/promises';
 import * as oauth from 'oauth4webapi';
-import { Client, ExequaturError } from '../dist/index.js';
+import { Client, ExequaturError } from '../../dist/client/index.js';
 
 const readPlan = async () => JSON.parse(await readFile(process.argv[2], 'utf8'));
 const plan = await readPlan();

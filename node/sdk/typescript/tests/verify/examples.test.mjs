@@ -4,10 +4,10 @@ import assert from 'node:assert/strict';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { Server, createServer } from 'node:http';
 import { test } from 'node:test';
-import { TestRegion } from '../dist/testing.js';
+import { TestRegion } from '../../dist/verify/testing.js';
 
 const SHOWN_ISSUER = 'https://eu.id.example';
-const page = await readFile(new URL('../../../../node/docs/resource-servers.md', import.meta.url), 'utf8');
+const page = await readFile(new URL('../../../../docs/resource-servers.md', import.meta.url), 'utf8');
 
 /** Writes the block of the page that its first line names to where it finds its packages, and returns its address. */
 async function example(name, issuer) {
@@ -17,7 +17,7 @@ async function example(name, issuer) {
     .find((text) => text.startsWith(`// ${name}\n`));
   assert.ok(block?.includes(SHOWN_ISSUER), `${name} is not on the page`);
   assert.ok(block.split('\n').slice(1).filter(Boolean).length <= 15, `${name} is longer than 15 lines`);
-  const file = new URL(`../dist/examples/${name}`, import.meta.url);
+  const file = new URL(`../../dist/examples/${name}`, import.meta.url);
   await mkdir(new URL('.', file), { recursive: true });
   await writeFile(file, block.replace(SHOWN_ISSUER, issuer));
   return file.href;

@@ -1,12 +1,12 @@
-// The cases that the libraries of all languages pass: `../../vectors.json`.
+// The cases that the libraries of all languages pass: `vectors/verify.json`.
 
 import assert from 'node:assert/strict';
 import { readFile } from 'node:fs/promises';
 import { test } from 'node:test';
-import { REASONS, Refused } from '../dist/answers.js';
-import { Service } from '../dist/service.js';
+import { REASONS, Refused } from '../../dist/verify/answers.js';
+import { Service } from '../../dist/verify/service.js';
 
-const vectors = JSON.parse(await readFile(new URL('../../vectors.json', import.meta.url), 'utf8'));
+const vectors = JSON.parse(await readFile(new URL('../../../vectors/verify.json', import.meta.url), 'utf8'));
 
 const OPTIONS = {
   stand_ins: 'standIns',

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { test } from 'node:test';
-import { Refused, Verifier } from '../dist/index.js';
-import { Service } from '../dist/service.js';
-import { TestRegion } from '../dist/testing.js';
+import { Refused, Verifier } from '../../dist/verify/index.js';
+import { Service } from '../../dist/verify/service.js';
+import { TestRegion } from '../../dist/verify/testing.js';
 
 const bearer = (token) => ({ method: 'GET', url: '/orders', headers: { authorization: `Bearer ${token}` } });
 const refusedAs = (reason) => (error) => error instanceof Refused && error.reason === reason;
@@ -113,7 +113,7 @@ test("the home region's answer decides about a stand-in's token", async () => {
 });
 
 test('a URL that a server has joined from `Host` does not choose the path of a proof', async () => {
-  const vectors = JSON.parse(readFileSync(new URL('../../vectors.json', import.meta.url)));
+  const vectors = JSON.parse(readFileSync(new URL('../../../vectors/verify.json', import.meta.url)));
   const { steps } = vectors.cases.find(({ name }) => name === "a proof of the token's key");
   const { authorization, proof } = steps.at(-1).request;
   const verify = async (host, path) => {

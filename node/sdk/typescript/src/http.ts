@@ -1,0 +1,42 @@
+// Requests to a region, for clients and services.
+
+export type Fetch = typeof globalThis.fetch;
+
+/** Throws unless the issuer is an HTTPS URL, or an HTTP URL on loopback. */
+export function requireSecure(issuer: string): void {
+  const { protocol, hostname } = URL.canParse(issuer) ? new URL(issuer) : { protocol: '', hostname: '' };
+  const isLoopback = ['localhost', '127.0.0.1', '[::1]'].includes(hostname);
+  if (protocol !== 'https:' && !(protocol === 'http:' && isLoopback)) {
+    throw new TypeError(
+      `the issuer \`${issuer}\` is not an HTTPS URL: only a region on this machine may use \`http://\``,
+    );
+  }
+}
+
+/** Returns the status of an answer, past any cache on the way. Throws if there is none in time. */
+export async function fetchStatus(fetch: Fetch, url: string, timeoutMs: number): Promise<number> {
+  const headers = { 'cache-control': 'no-cache' };
+  const { status, body } = await fetch(url, { headers, redirect: 'manual', signal: AbortSignal.timeout(timeoutMs) });
+  void body?.cancel().catch(() => {});
+  return status;
+}
+
+/** Yields the parts of a body, until it ends or the signal is aborted. */
+export async function* readParts(body: ReadableStream<Uint8Array>, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+  const reader = body.getReader();
+  // After a garbage collection, `fetch` of Node.js 20 no longer notices that its signal is aborted.
+  const cancel = () => void reader.cancel().catch(() => {});
+  signal.addEventListener('abort', cancel);
+  try {
+    for (;;) {
+      signal.throwIfAborted();
+      const { done, value } = await reader.read();
+      signal.throwIfAborted();
+      if (done) return;
+      yield value;
+    }
+  } finally {
+    signal.removeEventListener('abort', cancel);
+    cancel();
+  }
+}
