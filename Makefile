@@ -34,14 +34,15 @@ fix: ## format, and what clippy can repair by itself
 	cargo fmt --manifest-path sim/fuzz/Cargo.toml
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
-interop: ## real providers, gateways and HSMs with the built program; ARGS=nginx tries one (needs root)
+interop: ## real providers, gateways and HSMs with the built program; ARGS=nginx tries one (needs root and micromamba)
+	$(if $(filter-out --write,$(ARGS)),,.ci/test.sh --interop)
 	.ci/install.sh packages python
 	cargo build -p exequatur
 	.venv/bin/python node/tests/interop $(ARGS)
 
 cluster-campaign: ## the tests of faults on three processes, ROUNDS times each (needs root)
-	.ci/install.sh long-packages gateways nextest
-	cargo nextest run -p exequatur --ignore-default-filter --stress-count $(or $(ROUNDS),10) $(or $(ARGS),-E 'test(/^cluster::/)')
+	.ci/install.sh long-packages nextest
+	cargo nextest run -p exequatur --ignore-default-filter --stress-count $(or $(ROUNDS),10) $(or $(ARGS),-E 'test(/^cluster::/) and not test(interop::)')
 
 release: ## packages for this machine's architecture in target/packages, with checksums and a bill of materials
 	.ci/release.sh

@@ -1,20 +1,25 @@
 #!/usr/bin/env bash
-# Runs tests: .ci/test.sh [--long] [NEXTEST ARGUMENT]... Missing tools are installed first. With `--long`, the slow tests
-# of real processes run, which `make test` leaves out. Doc tests run first, so that the last lines are nextest's summary.
+# Runs tests: .ci/test.sh [--long|--interop] [NEXTEST ARGUMENT]... Missing tools are installed first. Doc tests run first,
+# so that the last lines are nextest's summary. An option selects tests that `make test` leaves out:
+# - --long: the slow tests of real processes
+# - --interop: the tests with programs that Debian does not have
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 profile=default packages=(packages)
 [[ ${CI:-} != true ]] || profile=ci
 if [[ ${1:-} == --long ]]; then
-    profile=long packages=(long-packages gateways)
+    profile=long packages=(long-packages)
     # Other cases than in `make test`; a failure names its seed.
     export PROPTEST_RNG_SEED=$RANDOM
+    shift
+elif [[ ${1:-} == --interop ]]; then
+    profile=interop packages=(vault long-packages envoy)
     shift
 fi
 
 .ci/install.sh "${packages[@]}" nextest python javascript
-[[ $profile == long ]] || cargo test --quiet --workspace --doc
+[[ $profile == long || $profile == interop ]] || cargo test --quiet --workspace --doc
 
 # The nodes of tests sync many small files. Each takes milliseconds on a disk, and no time in memory. The path is short,
 # because that of a socket must be. Some tests run programs from there.

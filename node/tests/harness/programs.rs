@@ -55,19 +55,25 @@ pub(crate) fn interpreter() -> Command {
     command
 }
 
-/// The program `bao` of the virtual environment.
-pub(crate) fn openbao() -> PathBuf {
-    of_python("bao")
+/// The program `vault`, from conda-forge.
+pub(crate) fn vault() -> PathBuf {
+    find_interop_program("target/conda/bin/vault")
+}
+
+/// The program `envoy` of the virtual environment.
+pub(crate) fn envoy() -> PathBuf {
+    find_interop_program(".venv/bin/envoy")
+}
+
+fn find_interop_program(path: &str) -> PathBuf {
+    let program = super::repository::root().join(path);
+    assert!(program.exists(), "{} is missing: `make interop` installs it", program.display());
+    program
 }
 
 /// The program `pytest` of the virtual environment.
 pub(crate) fn pytest() -> PathBuf {
-    of_python("pytest")
-}
-
-/// A program that a Python package installs in the virtual environment.
-pub(crate) fn of_python(name: &str) -> PathBuf {
-    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.venv/bin").join(name);
+    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.venv/bin/pytest");
     require_installed(&program);
     program
 }

@@ -12,7 +12,10 @@ mod alerts;
 mod commands;
 pub(super) mod demo;
 mod gateways;
-mod pipelines;
+/// What `make interop` runs.
+mod interop {
+    mod pipelines;
+}
 mod production;
 mod test_issuer;
 

@@ -203,7 +203,7 @@ impl Page<'_> {
         );
         let text = fs::read_to_string(&file).unwrap();
         fs::write(&file, format!("{{\n\tadmin off\n}}\n{text}")).unwrap();
-        let mut command = Command::new(programs::of_python("caddy"));
+        let mut command = Command::new("/usr/bin/caddy");
         command.args(["run", "--adapter", "caddyfile", "--config", &file]);
         command.env("SSL_CERT_FILE", &self.region.authority);
         command.env("XDG_DATA_HOME", self.directory).env("XDG_CONFIG_HOME", self.directory);
@@ -242,7 +242,7 @@ impl Page<'_> {
                 (AUTHORITIES, self.region.authority.clone()),
             ],
         );
-        let mut command = Command::new(programs::of_python("envoy"));
+        let mut command = Command::new(programs::envoy());
         command.args(["-c", &file, "--concurrency", "1", "--log-level", "warn"]);
         command.arg("--use-dynamic-base-id");
         command
@@ -359,6 +359,18 @@ impl Gateway {
 
 #[test]
 fn a_service_behind_each_gateway_gets_only_valid_requests_and_learns_who_sent_them() {
+    require_protection_by(&["nginx", "caddy", "haproxy"]);
+}
+
+/// What `make interop` runs.
+mod interop {
+    #[test]
+    fn a_service_behind_envoy_gets_only_valid_requests_and_learns_who_sent_them() {
+        super::require_protection_by(&["envoy"]);
+    }
+}
+
+fn require_protection_by(gateways: &[&'static str]) {
     let mut world = World::form_with(Plan::PRODUCT, configure);
     let service = Pages::start();
     service.put("/orders?x=1", &json!({"orders": []}));
@@ -372,7 +384,7 @@ fn a_service_behind_each_gateway_gets_only_valid_requests_and_learns_who_sent_th
         service: service.address,
         credentials,
     };
-    let gateways = ["nginx", "caddy", "haproxy", "envoy"].map(|name| Gateway::start(name, &page));
+    let gateways: Vec<_> = gateways.iter().map(|name| Gateway::start(name, &page)).collect();
 
     let login = |person: &str| world.sign(&world.claims(person, REGIONS[HOME].name, 60));
     let [revoked, kept] = ["ada", "grace"].map(|person| region.exchange(&login(person), None));

@@ -73,7 +73,7 @@ fn each_host_and_each_address_of_a_name_is_tried_and_proves_its_own_name() {
     machines.all_issue("the start");
 }
 
-/// An OpenBao that keeps everything in memory.
+/// A Vault that keeps everything in memory.
 struct Vault {
     _process: Process,
     address: String,
@@ -84,34 +84,34 @@ impl Vault {
     /// Starts it with the role of the documentation.
     fn start(server: &PostgresServer) -> Self {
         let (address, directory) = (free_port().unwrap().to_string(), tempfile::tempdir().unwrap());
-        let mut command = Command::new(programs::openbao());
+        let mut command = Command::new(programs::vault());
         command.args(["server", "-dev", "-dev-no-store-token", "-dev-root-token-id=root"]);
         command.arg(format!("-dev-listen-address={address}")).current_dir(&directory);
         let mut process = Process::start(&mut command, &directory.path().join("log"));
         process.says("Development mode should NOT be used");
         let vault = Self { _process: process, address, directory };
-        vault.run("bao secrets enable database");
+        vault.run("vault secrets enable database");
         vault.run(&format!(
-            "bao write database/config/region plugin_name=postgresql-database-plugin \
+            "vault write database/config/region plugin_name=postgresql-database-plugin \
              allowed_roles=node connection_url={}",
             server.url()
         ));
-        let (_, role) = PAGE.split_once("bao write database/roles/node").unwrap();
-        vault.run(&format!("bao write database/roles/node{}", role.split_once("```").unwrap().0));
+        let (_, role) = PAGE.split_once("vault write database/roles/node").unwrap();
+        vault.run(&format!("vault write database/roles/node{}", role.split_once("```").unwrap().0));
         vault
     }
 
     fn run(&self, script: &str) -> String {
         let mut shell = Command::new("sh");
-        shell.args(["-c", &format!("bao() {{ \"$0\" \"$@\"; }}; {script}")]);
-        shell.arg(programs::openbao()).current_dir(&self.directory).env("BAO_TOKEN", "root");
-        run_to_end(shell.env("BAO_ADDR", format!("http://{}", self.address)))
+        shell.args(["-c", &format!("vault() {{ \"$0\" \"$@\"; }}; {script}")]);
+        shell.arg(programs::vault()).current_dir(&self.directory).env("VAULT_TOKEN", "root");
+        run_to_end(shell.env("VAULT_ADDR", format!("http://{}", self.address)))
     }
 
     /// Writes the user and the password of a new lease to files. Returns the lease and the user.
     fn lease(&self) -> [String; 2] {
         let lease: Value =
-            serde_json::from_str(&self.run("bao read -format=json database/creds/node")).unwrap();
+            serde_json::from_str(&self.run("vault read -format=json database/creds/node")).unwrap();
         for name in ["username", "password"] {
             let file = Replacement::begin(&self.directory.path().join(name)).unwrap();
             file.commit(lease["data"][name].as_str().unwrap().as_bytes()).unwrap();
@@ -120,46 +120,52 @@ impl Vault {
     }
 
     fn revoke(&self, lease: &str) {
-        self.run(&format!("bao lease revoke -sync {lease}"));
+        self.run(&format!("vault lease revoke -sync {lease}"));
     }
 }
 
-#[test]
-fn a_node_follows_the_dynamic_roles_of_openbao() {
-    let server = PostgresServer::start_primary().unwrap();
-    server
-        .query("CREATE ROLE region_owner; ALTER DATABASE postgres OWNER TO region_owner")
-        .unwrap();
-    let rules = "host all exequatur 127.0.0.0/8 trust\nhost all all 127.0.0.0/8 scram-sha-256\n";
-    fs::write(server.data().join("pg_hba.conf"), rules).unwrap();
-    server.query("SELECT pg_reload_conf()").unwrap();
-    let vault = Vault::start(&server);
-    let [first, _] = vault.lease();
-    // The lab writes the text between the quotes of `url`.
-    let (address, files) = (server.address(), vault.directory.path().display());
-    let store = format!(
-        "postgres://{address}/postgres\"\nuser_file = \"{files}/username\"\n\
-         password_file = \"{files}/password"
-    );
-    let mut machines = Machines::start(&store, 1);
+/// What `make interop` runs.
+mod interop {
+    use super::*;
 
-    // The node changes to the next user while the first one is still valid.
-    let [second, user] = vault.lease();
-    let writing = format!(
-        "SELECT count(*) > 0 FROM pg_stat_activity WHERE usename = '{user}' AND query = 'COMMIT'"
-    );
-    wait_until("a record of the next user", || {
-        machines.issued.push(machines.world.exchange(0, "ada"));
-        server.query(&writing).unwrap() == "t"
-    });
-    vault.revoke(&first);
-    machines.all_issue("the end of the first lease");
+    #[test]
+    fn a_node_follows_the_dynamic_roles_of_vault() {
+        let server = PostgresServer::start_primary().unwrap();
+        server
+            .query("CREATE ROLE region_owner; ALTER DATABASE postgres OWNER TO region_owner")
+            .unwrap();
+        let rules =
+            "host all exequatur 127.0.0.0/8 trust\nhost all all 127.0.0.0/8 scram-sha-256\n";
+        fs::write(server.data().join("pg_hba.conf"), rules).unwrap();
+        server.query("SELECT pg_reload_conf()").unwrap();
+        let vault = Vault::start(&server);
+        let [first, _] = vault.lease();
+        // The lab writes the text between the quotes of `url`.
+        let (address, files) = (server.address(), vault.directory.path().display());
+        let store = format!(
+            "postgres://{address}/postgres\"\nuser_file = \"{files}/username\"\n\
+             password_file = \"{files}/password"
+        );
+        let mut machines = Machines::start(&store, 1);
 
-    // A lease ends before the files have the next one.
-    vault.revoke(&second);
-    machines.all_refuse("the region's database refuses the login");
-    vault.lease();
-    machines.all_issue("the third lease");
-    machines.all_hold(&server);
-    machines.finish(&server);
+        // The node changes to the next user while the first one is still valid.
+        let [second, user] = vault.lease();
+        let writing = format!(
+            "SELECT count(*) > 0 FROM pg_stat_activity WHERE usename = '{user}' AND query = 'COMMIT'"
+        );
+        wait_until("a record of the next user", || {
+            machines.issued.push(machines.world.exchange(0, "ada"));
+            server.query(&writing).unwrap() == "t"
+        });
+        vault.revoke(&first);
+        machines.all_issue("the end of the first lease");
+
+        // A lease ends before the files have the next one.
+        vault.revoke(&second);
+        machines.all_refuse("the region's database refuses the login");
+        vault.lease();
+        machines.all_issue("the third lease");
+        machines.all_hold(&server);
+        machines.finish(&server);
+    }
 }

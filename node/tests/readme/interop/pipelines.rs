@@ -1,5 +1,5 @@
 //! The recipes of `node/docs/pipelines.md`: the jobs of four platforms, each with a token as its
-//! platform documents it, reach a real database through a real OpenBao, and leave nothing behind.
+//! platform documents it, reach a real database through a real Vault, and leave nothing behind.
 
 use std::{fs, net::TcpStream, os::unix::fs::PermissionsExt as _, path::Path, process::Command};
 
@@ -9,7 +9,7 @@ use exequatur_platform::{
 };
 use serde_json::{Value, json};
 
-use super::{
+use crate::readme::{
     Region, blocks,
     harness::{
         pages::Pages,
@@ -73,20 +73,20 @@ fn a_job_of_each_platform_gets_a_database_credential_that_ends_with_it() {
     let (server, name) = place.split_once('/').unwrap();
     let (host, port) = server.split_once(':').unwrap();
 
-    let bao = free_port().unwrap();
+    let vault = free_port().unwrap();
     let replacements = [
         (ISSUER[0], issuer.clone()),
-        ("export BAO_ADDR=https://bao.example", format!("export BAO_ADDR=http://{bao}")),
+        ("export VAULT_ADDR=https://vault.example", format!("export VAULT_ADDR=http://{vault}")),
         ("db.example/orders", format!("{server}/{name}")),
         ("/var/run/secrets/exequatur/token", MOUNTED.to_owned()),
     ];
-    replace(directory, &["openbao.sh", "job.sh"], &replacements);
+    replace(directory, &["vault.sh", "job.sh"], &replacements);
     replace(directory, &SCRIPTS, &replacements);
-    let _bao = start_openbao(directory, &bao.to_string());
+    let _vault = start_vault(directory, &vault.to_string());
     fs::write(directory.join("db-password"), "change-me").unwrap();
     let environment =
-        [("BAO_ADDR", format!("http://{bao}")), ("BAO_TOKEN", ADMINISTRATOR.to_owned())];
-    run_to_end(shell(directory, &["openbao.sh"]).envs(environment));
+        [("VAULT_ADDR", format!("http://{vault}")), ("VAULT_TOKEN", ADMINISTRATOR.to_owned())];
+    run_to_end(shell(directory, &["vault.sh"]).envs(environment));
 
     let query = "SELECT session_user || ' as ' || current_user";
     let psql = ["psql", "--host", host, "--port", port, "--dbname", name, "--command", query];
@@ -131,34 +131,34 @@ fn replace(directory: &Path, files: &[&str], replacements: &[(&str, String)]) {
     }
 }
 
-/// Starts an OpenBao that keeps everything in memory, and a stand-in for the SPIRE agent's command.
-fn start_openbao(directory: &Path, address: &str) -> Process {
+/// Starts a Vault that keeps everything in memory, and a stand-in for the SPIRE agent's command.
+fn start_vault(directory: &Path, address: &str) -> Process {
     let agent = directory.join("spire-agent");
     fs::write(&agent, "#!/bin/sh\ncat svids.json\n").unwrap();
     fs::set_permissions(&agent, fs::Permissions::from_mode(0o755)).unwrap();
-    let mut command = Command::new(programs::openbao());
+    let mut command = Command::new(programs::vault());
     command.args(["server", "-dev", "-dev-no-store-token"]).current_dir(directory);
     command.arg(format!("-dev-root-token-id={ADMINISTRATOR}"));
     command.arg(format!("-dev-listen-address={address}"));
-    let mut process = Process::start(&mut command, &directory.join("openbao.log"));
-    wait_until("OpenBao", || {
+    let mut process = Process::start(&mut command, &directory.join("vault.log"));
+    wait_until("Vault", || {
         process.require_running();
         TcpStream::connect(address).is_ok()
     });
     process
 }
 
-/// A script of the page, which finds `bao` and `spire-agent`.
+/// A script of the page, which finds `vault` and `spire-agent`.
 fn shell(directory: &Path, arguments: &[&str]) -> Command {
-    let bao = programs::openbao();
-    let path = format!("{}:{}", directory.display(), bao.parent().unwrap().display());
+    let vault = programs::vault();
+    let path = format!("{}:{}", directory.display(), vault.parent().unwrap().display());
     let mut command = Command::new("sh");
     command.args(["-c", "PATH=\"$0:$PATH\"; export PATH; exec sh \"$@\"", &path]).args(arguments);
     command.current_dir(directory);
     command
 }
 
-/// The number of database roles that OpenBao made.
+/// The number of database roles that Vault made.
 fn count_roles(database: &str) -> String {
     let query = "SELECT count(*) FROM pg_roles WHERE rolname LIKE 'v-jwt-%'";
     let mut psql = Command::new("psql");
