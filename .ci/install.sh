@@ -19,6 +19,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 readonly PYTHON_DIR=node/tests/third-party/python
 readonly JAVASCRIPT_DIRS=(node/tests/third-party/js node/sdk/typescript)
 readonly VAULT=2.0.1
+# Ends the wait for an apt that hangs.
+readonly APT_WAIT_SECONDS=1800
 
 say() { printf '%s\n' "install: $*" >&2; }
 
@@ -33,6 +35,25 @@ as_root() {
     fi
 }
 
+# Runs apt-get, and repeats it while another process holds one of its three locks. `DPkg::Lock::Timeout` covers only
+# that of dpkg, not those of the lists and the archives.
+apt_get() {
+    local errors lock last='' deadline=$((SECONDS + APT_WAIT_SECONDS))
+    # Tests start the servers that they need: `SYSTEMD_OFFLINE` prevents the start of the packages' own services.
+    until errors=$(as_root env LC_ALL=C DEBIAN_FRONTEND=noninteractive SYSTEMD_OFFLINE=1 \
+        apt-get -qq "$@" 2>&1 >/dev/null); do
+        if [[ ! $errors =~ 'Could not get lock '([^$'\n']*) ]] || ((SECONDS >= deadline)); then
+            printf '%s\n' "$errors" >&2
+            return 1
+        fi
+        lock=${BASH_REMATCH[1]}
+        [[ $lock == "$last" ]] || say "waiting for $lock"
+        last=$lock
+        sleep 1
+    done
+    [[ -z $errors ]] || printf '%s\n' "$errors" >&2
+}
+
 apt_install() {
     [[ $# -gt 0 ]] || return 0
     if ! command -v apt-get >/dev/null; then
@@ -40,10 +61,8 @@ apt_install() {
         return 1
     fi
     say "Debian packages $*"
-    as_root apt-get update -qq
-    # Tests start the servers that they need: `SYSTEMD_OFFLINE` prevents the start of the packages' own services.
-    as_root env DEBIAN_FRONTEND=noninteractive SYSTEMD_OFFLINE=1 \
-        apt-get install -y -qq --no-install-recommends "$@" >/dev/null
+    apt_get update
+    apt_get install -y --no-install-recommends "$@"
 }
 
 install_compiler() {

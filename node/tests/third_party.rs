@@ -71,6 +71,11 @@ fn a_client_written_with_authlib_and_joserfc_has_its_token_exchanged_verified_an
 }
 
 #[test]
+fn the_install_script_waits_for_a_busy_apt() {
+    programs::run(&mut programs::python("busy_apt.py"));
+}
+
+#[test]
 fn every_audit_event_is_valid_in_the_schema_that_a_siem_expects() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("events.jsonl");
