@@ -10,21 +10,24 @@ const FEDERATION: [&str; 5] = ["core", "exchange", "ledger", "policy", "verify"]
 /// Everything that these crates may be built with, besides each other. None of these opens a file or a socket, asks for
 /// the time, or draws a random number on its own. A new line here is a decision: say why in its
 /// commit.
-const FEDERATION_MAY_USE: [&str; 19] = [
+const FEDERATION_MAY_USE: [&str; 22] = [
     "aws-lc-rs",
     "base64",
     "cedar-policy",
     "crc32c",
     "curve25519-dalek",
     "flate2",
+    "hex",
     "http",
     "jiff",
     "miette",
     "postcard",
     "roaring",
     "rustls-pki-types",
+    "schemars",
     "serde",
     "serde_json",
+    "strsim",
     "thiserror",
     "tlog_tiles",
     "toml",
