@@ -131,7 +131,7 @@ fn names_beyond(
     some.keys().filter(|name| !others.contains_key(*name)).cloned().map(change).collect()
 }
 
-pub(crate) fn scopes_beyond(some: &str, others: &str, change: fn(String) -> Change) -> Vec<Change> {
+fn scopes_beyond(some: &str, others: &str, change: fn(String) -> Change) -> Vec<Change> {
     let beyond = some.split(' ').filter(|scope| !scope.is_empty());
     let beyond = beyond.filter(|scope| !others.split(' ').any(|other| other == *scope));
     beyond.map(|scope| change(scope.to_owned())).collect()

@@ -20,7 +20,6 @@ pub mod issue;
 mod party;
 pub mod policy_tests;
 pub mod rehearsal;
-pub mod replay;
 pub mod requested_grant;
 pub mod revocation;
 pub mod rollout_subject;

@@ -10,7 +10,7 @@ mod leaves;
 mod logs;
 mod new_origin;
 mod recorded_loss;
-pub(super) mod show;
+mod show;
 mod statement;
 mod verifier_keys;
 mod verify;
@@ -76,7 +76,7 @@ pub(super) struct Log {
     #[command(flatten)]
     files: Files,
     /// Id of a log, as listed by `exequatur audit logs`. The default is this node's log, and all
-    /// logs of the region for `audit show --txn` and `policy replay`.
+    /// logs of the region for `audit show --txn`.
     #[arg(long, value_name = "LOG", value_parser = log_id)]
     log: Option<LogId>,
 }

@@ -178,7 +178,7 @@ impl Show {
 }
 
 /// Returns `count` records from the number `from`.
-pub(crate) async fn range(
+pub(super) async fn range(
     store: &dyn Store,
     mut from: u64,
     count: u64,

@@ -72,30 +72,6 @@ fn a_next_version_is_compared_rolled_out_and_reverted() {
 }
 
 #[test]
-fn a_replay_of_an_empty_log_compares_nothing() {
-    let region = Region::new();
-    region.run(&["init"]).done();
-    let next = region.file("region.next.toml", &format!("{REGION}{CONDITION}"));
-    let text = region.run(&["policy", "replay", &next]).done();
-    assert_eq!(
-        text,
-        "\nboth versions decided 0 requests\nnothing was compared: `exequatur config diff` shows the change\n"
-    );
-}
-
-#[test]
-fn a_replay_says_how_many_conditions_it_cannot_apply() {
-    let region = Region::new();
-    region.run(&["init"]).done();
-    let other = "[[condition]]\nid = \"login\"\npolicies = '''\n@max_age(\"1h\") forbid (principal, \
-                 action, resource);\n'''\n";
-    let next = region.file("region.next.toml", &format!("{REGION}{CONDITION}{other}"));
-    let text = region.run(&["policy", "replay", &next]).done();
-    let skipped = "the log lacks the facts for them: 1 of 2 (`login/1`)\n\nboth versions decided 0";
-    assert!(text.contains(skipped), "{text}");
-}
-
-#[test]
 fn the_schema_for_editors_names_the_region() {
     let text = Region::new().run(&["policy", "schema"]).done();
     for name in ["orders-gateway", "orders:read", "email_domain"] {

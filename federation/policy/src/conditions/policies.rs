@@ -142,23 +142,6 @@ impl Conditions {
         format!("{time:?} {network:?} {view_age:?}")
     }
 
-    /// Returns the policies that need only these facts, and the names of the others. A policy that
-    /// requires a stronger or newer login needs `authentication`.
-    #[must_use]
-    pub fn reading_only(&self, facts: &[&str]) -> (Self, Vec<String>) {
-        let Some(evaluation) = &self.evaluation else { return (self.clone(), Vec::new()) };
-        let is_known = |policy: &ConditionPolicy| {
-            let Effect { acr, max_age, .. } = &policy.effect;
-            let is_of_login = acr.is_some() || max_age.is_some();
-            evaluation.reads_of(policy).is_some_and(|reads| reads.is_within(facts))
-                && (!is_of_login || facts.contains(&"authentication"))
-        };
-        let (kept, skipped): (Vec<_>, Vec<_>) = self.policies.iter().cloned().partition(is_known);
-        let skipped = skipped.into_iter().map(|policy| policy.name).collect();
-        let evaluation = evaluation.only(&kept);
-        (Self { policies: kept, evaluation, ..self.clone() }, skipped)
-    }
-
     /// Returns the schema of the region's policies in Cedar's syntax, for editors and other tools.
     ///
     /// # Errors

@@ -44,11 +44,6 @@ impl Reads {
         self.whole_context || self.names.get(name) == Some(&true)
     }
 
-    /// Returns whether the policies read nothing else.
-    pub(super) fn is_within(&self, names: &[&str]) -> bool {
-        !self.whole_context && self.names.keys().all(|name| names.contains(&name.as_str()))
-    }
-
     fn add_part(&mut self, part: &Value, is_used: bool) {
         match part {
             Value::Array(items) => items.iter().for_each(|item| self.add(item)),

@@ -92,7 +92,7 @@ fn one_person_has_the_same_rules_on_every_node_and_a_return_reaches_them_all() {
 }
 
 #[test]
-fn a_chain_and_a_replay_cover_the_logs_of_all_nodes() {
+fn a_chain_covers_the_logs_of_all_nodes() {
     let url = database("chain_in_two_logs");
     let mut world = World::form_with(Plan::PRODUCT, |lab| {
         lab.sites[0].set_store(&url);
@@ -124,15 +124,6 @@ fn a_chain_and_a_replay_cover_the_logs_of_all_nodes() {
         record.unwrap_or_else(|| panic!("{shown}"))
     });
     assert_eq!([parent, child].map(|shown| shown["depth"].as_u64()), [Some(0), Some(1)]);
-
-    let file = site.path("region.toml").display().to_string();
-    let replayed = |words: &[&str]| {
-        let replayed = json(&[&["policy", "replay", file.as_str()], words].concat());
-        replayed["comparison"]["compared"].as_u64().unwrap()
-    };
-    let [there, here] =
-        [parent, child].map(|shown| replayed(&["--log", shown["log"].as_str().unwrap()]));
-    assert!(there > 0 && here > 0, "{there} {here}");
-    assert_eq!(replayed(&[]), there + here);
+    assert_ne!(parent["log"], child["log"]);
     world.lab.finish();
 }

@@ -7,8 +7,7 @@ use exequatur_verify::status_list::{ARRAY_BYTES_MAX, StatusArray, StatusReferenc
 use serde_json::{Value, json};
 
 use super::{
-    exchange, lost_machine::revoke, outcome, process, program, readiness, replay::CONDITION,
-    wait_for, wait_until,
+    exchange, lost_machine::revoke, outcome, process, program, readiness, wait_for, wait_until,
 };
 use crate::lab::{
     LISTS, Lab,
@@ -18,6 +17,10 @@ use crate::lab::{
 };
 
 const BLOCK: [&str; 5] = ["subject", "--mode", "block", "--for", "30d"];
+/// A condition that refuses every request.
+const CONDITION: &str = "\n[[condition]]\nid = \"closed\"\npolicies = '''\n\
+                         forbid (principal, action, resource)\n\
+                         when { context.time.weekday > 0 };\n'''\n";
 
 /// Runs statements, and prints the first value of the last one.
 const SQL: &str = "import sqlite3, sys

@@ -8,7 +8,6 @@ mod key_files;
 mod lost_machine;
 mod metrics;
 mod program;
-mod replay;
 mod rotation;
 mod silent_library;
 mod softhsm;

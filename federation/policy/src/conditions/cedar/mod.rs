@@ -57,12 +57,6 @@ impl Evaluation {
         })
     }
 
-    /// Returns the evaluation of some of the policies; `None` if there are none.
-    pub(super) fn only(&self, policies: &[ConditionPolicy]) -> Option<Self> {
-        let parsed = policies.iter().filter_map(|it| self.all.policy(&PolicyId::new(&it.name)));
-        Self::new(parsed.cloned().collect())
-    }
-
     /// Returns the positions of the policies that apply.
     pub(super) fn applying(
         &self,
@@ -105,14 +99,6 @@ impl Evaluation {
     /// Returns what the policies read.
     pub(super) const fn reads(&self) -> &Reads {
         &self.reads
-    }
-
-    /// Returns what one of the policies reads.
-    pub(super) fn reads_of(&self, policy: &ConditionPolicy) -> Option<Reads> {
-        let form = self.all.policy(&PolicyId::new(&policy.name))?.to_json().ok()?;
-        let mut reads = Reads::default();
-        reads.add(&form);
-        Some(reads)
     }
 }
 

@@ -1,7 +1,5 @@
 //! `exequatur policy`: tries the next version of a region's rules before it applies to everyone.
 
-mod replay;
-
 use clap::{Args, Subcommand};
 use exequatur_exchange::comparison::Comparison;
 use exequatur_policy::rollout::{BUCKETS, Rollout, RulesVersion, StopLimits};
@@ -33,8 +31,6 @@ Examples:
 pub(super) enum Policy {
     /// Show what the next version would decide differently.
     Compare(Compare),
-    /// Decide recorded requests again by a new region file, offline.
-    Replay(replay::Replay),
     /// Withdraw the next version from all subjects.
     Revert(Revert),
     /// Apply the next version to a share of the subjects.
@@ -94,7 +90,6 @@ impl Policy {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         match self {
             Self::Compare(compare) => compare.run(output),
-            Self::Replay(replay) => replay.run(output),
             Self::Revert(Revert { reason, change }) => {
                 let reason = reason.clone();
                 let done = change.ask(async |node, id| node.revert_rules(id, reason).await)?;
