@@ -8,27 +8,13 @@
 //! The policies are parsed once. They are checked against a schema that contains the names of the
 //! region's configuration, so that a misspelt name is an error of the file. Evaluation is a pure
 //! function of [`Facts`].
-//!
-//! Cedar is the largest dependency of the program. Without the Cargo feature `conditions`, it is not
-//! compiled, and each condition is an error of the file.
 
-#![cfg_attr(not(feature = "conditions"), allow(dead_code, reason = "only Cedar reads the facts"))]
-
-#[cfg(feature = "conditions")]
 mod cedar;
 mod effect;
 mod facts;
 mod policies;
 mod reads;
 mod vocabulary;
-#[cfg(any(test, not(feature = "conditions")))]
-#[cfg_attr(feature = "conditions", expect(dead_code, reason = "tests compile both modules"))]
-mod without_cedar;
-
-#[cfg(feature = "conditions")]
-use cedar as engine;
-#[cfg(not(feature = "conditions"))]
-use without_cedar as engine;
 
 pub use effect::Effect;
 pub use facts::{CallerAddress, Facts, LoginFacts, Principal, RequestedTarget};
@@ -37,5 +23,4 @@ pub(crate) use policies::{Finding, Source};
 pub(crate) use vocabulary::{AttributeType, Vocabulary};
 
 #[cfg(test)]
-#[cfg(feature = "conditions")]
 mod tests;

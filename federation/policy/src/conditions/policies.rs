@@ -7,7 +7,7 @@ use exequatur_verify::jose::sha256;
 
 use super::{
     CallerAddress, Effect, Facts, Vocabulary,
-    engine::{self, Evaluation},
+    cedar::{self, Evaluation},
 };
 
 /// The conditions of a region.
@@ -80,7 +80,7 @@ impl Conditions {
         checks_names: bool,
     ) -> (Self, BTreeSet<Finding>) {
         let names = checks_names.then_some(&vocabulary);
-        let Compiled { policies, evaluation, findings } = engine::compile(sources, names);
+        let Compiled { policies, evaluation, findings } = cedar::compile(sources, names);
         let texts = sources.iter().flat_map(|source| [&source.id, &source.text]);
         let digest = sha256(&texts.flat_map(|text| sha256(text.as_bytes())).collect::<Vec<u8>>());
         (Self { policies, evaluation, vocabulary, digest }, findings)
@@ -147,7 +147,7 @@ impl Conditions {
     /// # Errors
     /// A name of the configuration has no form in Cedar's syntax.
     pub fn schema(&self) -> Result<String, String> {
-        engine::schema(&self.vocabulary)
+        cedar::schema(&self.vocabulary)
     }
 }
 

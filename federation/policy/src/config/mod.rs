@@ -61,7 +61,6 @@ use self::{
 };
 use crate::region_policy::RegionPolicy;
 
-#[cfg(feature = "conditions")]
 pub(crate) use self::{check::is_name, diagnostic::meant};
 pub use diagnostic::{Diagnostic, Severity};
 pub use explain::{ConfigFile, KeyDoc, explain, keys};
