@@ -364,7 +364,6 @@ fn the_schema_names_the_configuration() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// The combined policy, which is evaluated first, never hides one that applies.
     #[test]
     fn each_policy_applies_alone_and_together(
         limits in prop::collection::vec((0_u64..4, any::<bool>()), 1..12),

@@ -3,7 +3,6 @@
 mod annotations;
 mod compile;
 mod guard;
-mod quick;
 mod request;
 mod results;
 mod schema;
@@ -15,7 +14,6 @@ use serde_json::Value;
 
 use super::{ConditionPolicy, Facts, NotEvaluated, Vocabulary, reads::Reads};
 use guard::guard_all;
-use quick::any_of;
 use request::{CedarRequest, Names, ReadFacts};
 use results::Results;
 
@@ -27,8 +25,6 @@ pub(super) struct Evaluation {
     names: Names,
     reads: Reads,
     all: PolicySet,
-    /// A policy that applies if any of the others does.
-    any: Option<PolicySet>,
     /// The policies for requests with unreadable facts.
     guarded: PolicySet,
     results: Results,
@@ -47,14 +43,7 @@ impl Evaluation {
         forms.iter().for_each(|form| reads.add(form));
         let guarded = guard_all(policies.iter().map(Policy::id).zip(&forms))?;
         let all = PolicySet::from_policies(policies).ok()?;
-        Some(Self {
-            names: Names::new()?,
-            reads,
-            all,
-            any: any_of(&forms),
-            guarded,
-            results: Results::default(),
-        })
+        Some(Self { names: Names::new()?, reads, all, guarded, results: Results::default() })
     }
 
     /// Returns the positions of the policies that apply.
@@ -77,21 +66,15 @@ impl Evaluation {
         vocabulary: &Vocabulary,
         facts: &Facts<'_>,
     ) -> Result<Vec<usize>, NotEvaluated> {
-        let Self { names, reads, all, any, guarded, .. } = self;
+        let Self { names, reads, all, guarded, .. } = self;
         let request = names.request(&ReadFacts::new(facts, reads), vocabulary);
         let request = request.ok_or_else(|| NotEvaluated {
             policy: policies.first().map(|policy| policy.name.clone()).unwrap_or_default(),
             reason: "the request has no form in Cedar".to_owned(),
             unreadable: None,
         })?;
-        let is_unaffected = |any| evaluate(any, &request).is_ok_and(|applying| applying.is_empty());
-        let applying = if !request.unreadable.is_empty() {
-            evaluate(guarded, &request)?
-        } else if any.as_ref().is_some_and(is_unaffected) {
-            return Ok(Vec::new());
-        } else {
-            evaluate(all, &request)?
-        };
+        let set = if request.unreadable.is_empty() { all } else { guarded };
+        let applying = evaluate(set, &request)?;
         let policies = policies.iter().enumerate();
         Ok(policies.filter(|(_, it)| applying.contains(&it.name)).map(|(at, _)| at).collect())
     }
