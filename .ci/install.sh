@@ -151,8 +151,8 @@ conda_create() {
     micromamba create --yes --quiet --override-channels --channel conda-forge --prefix "$1" "$2" >/dev/null
 }
 
-# Installs a cargo subcommand into cargo's own bin directory. Any installed version will do. If conda-forge has a version
-# and micromamba is there, it takes seconds. Otherwise the program is built from source, which takes minutes.
+# Installs a cargo subcommand into cargo's own bin directory. Any installed version will do. With micromamba, it
+# comes from conda-forge in seconds, if that has a version. Otherwise it is built from source, which takes minutes.
 install_cargo_subcommand() {
     local name=$1 version=$2 conda_version=${3:-}
     command -v "$name" >/dev/null && return

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs tests: .ci/test.sh [--long|--interop] [NEXTEST ARGUMENT]... Missing tools are installed first. Doc tests run first,
-# so that the last lines are nextest's summary. An option selects tests that `make test` leaves out:
+# Runs tests: .ci/test.sh [--long|--interop] [NEXTEST ARGUMENT]... Missing tools are installed first. Doc tests run
+# first, so that the last lines are nextest's summary. An option selects tests that `make test` leaves out:
 # - --long: the slow tests of real processes
 # - --interop: the tests with programs that Debian does not have
 set -euo pipefail
