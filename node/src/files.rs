@@ -6,16 +6,13 @@ use std::{
 };
 
 use clap::Args;
+use exequatur_membership::{
+    Configured, NextPolicy, RulesFile, StoredPolicies, read_named_file, resolve,
+};
 use exequatur_policy::config::{
     Compiled, Diagnostic, FederationSettings, Severity, SourceFile, compile, compile_federation,
 };
-use exequatur_server::{
-    node::{
-        Configured, NextPolicy, StoredPolicies, check_file_access, fingerprint_authorities,
-        read_named_file, resolve,
-    },
-    rules::RulesFile,
-};
+use exequatur_server::node::{check_file_access, fingerprint_authorities};
 
 use super::{CliError, Exit, output::counted};
 

@@ -10,10 +10,11 @@ use clap::{Args, Subcommand};
 use exequatur_cluster::identity::read_document;
 use exequatur_keystore::Purpose;
 use exequatur_ledger::membership::{RegionInvite, RegionRequest, fingerprint};
+use exequatur_membership::{Beginning, Configured, MadeIdentity, has_database, resolve};
+use exequatur_platform::seams::Seams;
 use exequatur_policy::config::KeyProvider;
 use exequatur_server::node::{
-    Beginning, CeremonyRecord, Configured, MadeIdentity, NewPairwise, Seams, check_file_access,
-    has_database, initialise_key_store, resolve,
+    CeremonyRecord, NewPairwise, check_file_access, initialise_key_store,
 };
 use exequatur_verify::jose::Algorithm;
 use serde::Serialize;

@@ -3,8 +3,12 @@
 use std::{os::unix::process::CommandExt as _, pin::Pin, time::Duration};
 
 use clap::{Args, ValueEnum};
-use exequatur_platform::telemetry::logs::{LogFormat, install};
-use exequatur_server::node::{Configured, Node, NodeFault, Seams, StartError};
+use exequatur_membership::Configured;
+use exequatur_platform::{
+    seams::Seams,
+    telemetry::logs::{LogFormat, install},
+};
+use exequatur_server::node::{Node, NodeFault, StartError};
 use exequatur_store::OpenError;
 use tokio::{
     runtime::Handle,

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use exequatur_membership::{location, log_binding, node_id};
 use exequatur_policy::config::{AdminAddress, NodeSettings};
-use exequatur_server::node::{location, log_binding, node_id};
 use exequatur_store::{Location, LoginFiles, copy};
 use serde_json::json;
 

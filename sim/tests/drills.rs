@@ -56,7 +56,7 @@ fn require(name: &str, hold: &[&str]) {
 
 /// Requires that a report matches the published schema.
 fn require_form(report: &Value) {
-    let schema = include_str!("../../node/drill-report/src/report.schema.json");
+    let schema = include_str!("../../node/drill/src/report.schema.json");
     let schema = serde_json::from_str(schema).unwrap();
     let mut faults = Vec::new();
     compare(&schema, report, "report", &mut faults);

@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use exequatur_platform::clock::Clock;
-use exequatur_server::node::Seams;
+use exequatur_platform::{clock::Clock, seams::Seams};
 use serde_json::Value;
 
 use super::{

@@ -7,8 +7,7 @@
 use std::{net::SocketAddr, path::PathBuf};
 
 use exequatur_core::fixed::Fixed;
-use exequatur_platform::{entropy::draw, net::loopback::free_port};
-use exequatur_server::node::Seams;
+use exequatur_platform::{entropy::draw, net::loopback::free_port, seams::Seams};
 use zeroize::Zeroizing;
 
 use super::{

@@ -18,9 +18,9 @@ use exequatur_core::time::Ttl;
 use exequatur_platform::{
     entropy::draw,
     net::{limits::Limits, serve::Server, tls::Tls},
+    seams::Seams,
     telemetry::metrics::Metrics,
 };
-use exequatur_server::node::Seams;
 use exequatur_verify::jose::{Algorithm, base64url};
 use http::{HeaderMap, StatusCode, header};
 use serde_json::{Value, json};

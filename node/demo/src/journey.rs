@@ -8,8 +8,8 @@
 
 use std::time::Duration;
 
+use exequatur_platform::seams::Seams;
 use exequatur_policy::residency::Step;
-use exequatur_server::node::Seams;
 use http::StatusCode;
 use serde_json::{Map, Value};
 

@@ -45,7 +45,7 @@ use std::{
 };
 
 use clap::ValueEnum;
-use exequatur_server::node::Seams;
+use exequatur_platform::seams::Seams;
 
 pub use self::{
     directory::FilesError, federation::FederationError, http::HttpError, issuer::IssuerError,

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use exequatur_server::node::Seams;
+use exequatur_platform::seams::Seams;
 use futures_util::future::{join_all, try_join_all};
 use http::StatusCode;
 

@@ -4,14 +4,16 @@
 
 use std::path::Path;
 
-use exequatur_platform::entropy::{EntropyError, draw};
+use exequatur_platform::{
+    entropy::{EntropyError, draw},
+    seams::Seams,
+};
 use exequatur_policy::{
     claims::GlobalClaims,
     config::{Compiled, Diagnostic, SourceFile, compile},
     residency::{DropCause, ProjectionFault, ProjectionInput, Step, explain},
     subject::{PairwiseKey, Subject},
 };
-use exequatur_server::node::Seams;
 use serde_json::{Map, Value};
 
 use super::files::Layout;

@@ -3,7 +3,7 @@
 
 use std::io::{self, Write};
 
-use exequatur_server::node::Seams;
+use exequatur_platform::seams::Seams;
 use serde_json::Value;
 
 use super::{

@@ -2,9 +2,8 @@
 
 use std::{path::Path, time::Duration};
 
-use exequatur_platform::entropy::SystemEntropy;
+use exequatur_platform::{entropy::SystemEntropy, seams::Seams};
 use exequatur_policy::residency::{ClaimOutcome, DropCause, Step};
-use exequatur_server::node::Seams;
 use http::StatusCode;
 use serde_json::{Map, Value, json};
 

@@ -22,9 +22,10 @@ use exequatur_cli::Files;
 use exequatur_cluster::consensus::Consensus;
 use exequatur_platform::{
     error_chain::with_causes,
+    seams::Seams,
     telemetry::logs::{LogFormat, install},
 };
-use exequatur_server::node::{Node, Seams};
+use exequatur_server::node::Node;
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::mpsc,

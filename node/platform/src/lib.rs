@@ -10,5 +10,6 @@ pub mod memory;
 pub mod net;
 pub mod private_file;
 pub mod rate;
+pub mod seams;
 pub mod sync;
 pub mod telemetry;

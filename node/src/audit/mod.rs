@@ -19,8 +19,8 @@ use std::sync::Arc;
 
 use clap::{Args, Subcommand};
 use exequatur_core::time::UnixTime;
-use exequatur_issuance::audit::PersonalKeys;
-use exequatur_server::node::{location, log_binding, node_id, own_keys};
+use exequatur_issuance::{audit::PersonalKeys, secrets::own_keys};
+use exequatur_membership::{location, log_binding, node_id};
 use exequatur_store::{
     Binding, LogId, OpenError, OpenMode, PAGE_RECORDS_MAX, Store, StoredRecord, open,
 };

@@ -8,7 +8,7 @@ use exequatur_core::{
 use exequatur_issuance::statement::Statement;
 use exequatur_keystore::Purpose;
 use exequatur_ledger::KeyThumbprint;
-use exequatur_server::node::Configured;
+use exequatur_membership::Configured;
 use exequatur_verify::jose::{PublicKey, SigningInput, UnverifiedJws};
 use serde::Serialize;
 use serde_json::Value;

@@ -2,8 +2,8 @@
 //! region.
 
 use clap::Args;
+use exequatur_membership::{StoredPolicies, resolve};
 use exequatur_policy::{config::SourceFile, permissions::Difference};
-use exequatur_server::node::{StoredPolicies, resolve};
 
 use super::{
     super::{CliError, Exit, Files, Output, files::Sources, review},

@@ -6,8 +6,8 @@ use clap::Args;
 use exequatur_cluster::identity::{Founding, TicketError, read_document, sign_command};
 use exequatur_core::fixed::Fixed;
 use exequatur_ledger::{LedgerId, membership::NodeTicket};
+use exequatur_membership::{Membership, open_identity};
 use exequatur_platform::entropy::draw;
-use exequatur_server::node::{Membership, open_identity};
 use serde_json::json;
 
 use super::{

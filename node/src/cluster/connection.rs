@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::Args;
 use exequatur_ledger::membership::NodeId;
+use exequatur_membership::resolve;
 use exequatur_operator::{
     AdminClient, CallError, OperatorCredentials, OperatorEndpoint, OperatorRequestId,
 };
 use exequatur_platform::entropy::SystemEntropy;
 use exequatur_policy::config::AdminAddress;
-use exequatur_server::node::resolve;
 
 use super::{
     super::{CliError, Exit, Files, run::runtime},

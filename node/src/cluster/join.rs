@@ -8,7 +8,7 @@ use std::{
 
 use clap::Args;
 use exequatur_cluster::identity::{DirectoryError, check_genesis, check_invite, read_document};
-use exequatur_server::node::{Membership, OpenIdentity, open_identity};
+use exequatur_membership::{Membership, OpenIdentity, open_identity};
 use serde_json::json;
 
 use super::super::{CliError, Exit, Files, Output, run::system_seams};

@@ -13,10 +13,11 @@ use exequatur_ledger::{
     IdentityKey,
     membership::{BallotFile, LogEnd, NodeId, RecoveryFacts, RecoveryRefused},
 };
-use exequatur_policy::config::FederationSettings;
-use exequatur_server::node::{
-    Configured, Host, Survivor, open_key_store, registrations, with_registered_nodes,
+use exequatur_membership::{
+    Configured, Survivor, open_key_store, registrations, with_registered_nodes,
 };
+use exequatur_policy::config::FederationSettings;
+use exequatur_server::node::Host;
 use serde::Serialize;
 
 use super::{

@@ -3,7 +3,7 @@
 use clap::Args;
 use exequatur_cluster::identity::make_ticket;
 use exequatur_ledger::membership::NodeDescription;
-use exequatur_server::node::{Membership, open_identity};
+use exequatur_membership::{Membership, open_identity};
 use serde_json::json;
 
 use super::super::{

@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use exequatur_membership::Configured;
 use exequatur_policy::config::{
     Compiled, ConfigFile, Diagnostic, RegionsTableError, Severity, ValueFinding, compile, locate,
 };
 use exequatur_server::node::{
-    Configured, FileFault, FileFaultKind, check_file_access, check_files, check_machine,
+    FileFault, FileFaultKind, check_file_access, check_files, check_machine,
 };
 use exequatur_verify::jose::base64url;
 use serde::Serialize;

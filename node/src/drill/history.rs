@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use exequatur_core::time::Ttl;
-use exequatur_drill_report::{History as Reports, Overdue, PROMISES, date};
+use exequatur_drill::{History as Reports, Overdue, PROMISES, date};
 use serde_json::json;
 
 use super::super::{CliError, Exit, Output, output::counted, run::system_seams};

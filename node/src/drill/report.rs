@@ -11,7 +11,7 @@ use exequatur_core::{
     region::RegionId,
     time::{Ttl, UnixTime},
 };
-use exequatur_drill_report::{Figures, Observation, Verdict};
+use exequatur_drill::{Figures, Observation, Verdict};
 use exequatur_policy::{event_kind::EventKind, operator::Action};
 use exequatur_server::node::rfc3339;
 use exequatur_verify::jose::sha256;

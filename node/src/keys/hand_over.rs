@@ -1,9 +1,10 @@
 //! The audit record that precedes each hand-over of a key.
 
 use exequatur_keystore::KeyStore;
+use exequatur_membership::Configured;
 use exequatur_operator::OperatorRequestId;
 use exequatur_policy::operator::Action;
-use exequatur_server::node::{Configured, is_node_running, record_hand_over};
+use exequatur_server::node::{is_node_running, record_hand_over};
 
 use super::super::{
     CliError, Exit,

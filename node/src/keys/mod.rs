@@ -19,9 +19,10 @@ use std::{fs::OpenOptions, io::Write as _, path::Path, sync::Arc};
 
 use clap::Subcommand;
 use exequatur_core::fixed::Fixed;
+use exequatur_issuance::key_plan::{IDENTITY_ALGORITHM, RegionKeysError};
 use exequatur_keystore::{KeyStore, Purpose, Signer};
 use exequatur_ledger::KeyThumbprint;
-use exequatur_server::node::{Configured, IDENTITY_ALGORITHM, StartError, open_key_store};
+use exequatur_membership::{Configured, open_key_store};
 use exequatur_verify::jose::from_base64url;
 
 use super::{CliError, Exit, Output, run::system_seams};
@@ -85,7 +86,7 @@ pub(super) fn key_store(configured: &Configured) -> Result<Arc<dyn KeyStore>, Cl
 
 fn identity(store: &dyn KeyStore) -> Result<Arc<dyn Signer>, CliError> {
     let (purpose, algorithm) = (Purpose::Identity, IDENTITY_ALGORITHM);
-    let missing = StartError::KeyMissing { purpose, algorithm: algorithm.as_str() };
+    let missing = RegionKeysError::KeyMissing { purpose, algorithm: algorithm.as_str() };
     let found = store.find(purpose, algorithm)?;
     found.ok_or_else(|| CliError::local(&missing))
 }

@@ -1,7 +1,7 @@
 //! `exequatur keys new`: creates a new version of a secret of this region.
 
 use clap::{Args, ValueEnum};
-use exequatur_server::node::{DIGEST, TRAILER, next_version};
+use exequatur_issuance::secrets::{DIGEST, TRAILER, next_version};
 use serde_json::json;
 
 use super::{

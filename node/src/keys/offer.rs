@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use exequatur_cluster::identity::{draw_offered, federation_digest, make_offer, offered_key};
 use exequatur_exchange::seal::Offering;
-use exequatur_server::node::{Membership, OFFERED};
+use exequatur_issuance::secrets::OFFERED;
+use exequatur_membership::Membership;
 use serde_json::json;
 
 use super::{

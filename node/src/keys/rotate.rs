@@ -1,9 +1,9 @@
 //! `exequatur keys rotate`: replaces the signing key of a purpose.
 
 use clap::Args;
+use exequatur_issuance::key_plan::key_plan;
 use exequatur_keystore::Purpose;
 use exequatur_ledger::KeyPurpose;
-use exequatur_server::node::key_plan;
 use serde::Serialize;
 
 use super::{

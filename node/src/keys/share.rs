@@ -13,9 +13,10 @@ use exequatur_core::{
     region::{RegionId, RegionNumber},
 };
 use exequatur_exchange::seal::{KeyVersion, Offering, Route};
+use exequatur_issuance::secrets::{DIGEST, PAIRWISE, border, newest_version, next_version};
 use exequatur_keystore::Signer;
+use exequatur_membership::Membership;
 use exequatur_policy::config::Compiled;
-use exequatur_server::node::{DIGEST, Membership, PAIRWISE, border, newest_version, next_version};
 use serde_json::json;
 
 use super::{

@@ -8,10 +8,11 @@ use exequatur_cluster::identity::{
 };
 use exequatur_core::region::{RegionId, RegionNumber};
 use exequatur_exchange::seal::StandInShare;
-use exequatur_keystore::{KeyStore, Secret32};
-use exequatur_server::node::{
-    Membership, OFFERED, border, next_version, stand_in_digest, stand_in_pairwise,
+use exequatur_issuance::secrets::{
+    OFFERED, border, next_version, stand_in_digest, stand_in_pairwise,
 };
+use exequatur_keystore::{KeyStore, Secret32};
+use exequatur_membership::Membership;
 use serde_json::json;
 
 use super::{

@@ -11,8 +11,8 @@ use exequatur_ledger::{
     PolicyVersion,
     membership::{NewRegion, RegionRequest, fingerprint},
 };
+use exequatur_membership::{Admission, Configured, StoredPolicies, examine_request, resolve};
 use exequatur_policy::{config::compile_federation, permissions::Difference};
-use exequatur_server::node::{Admission, Configured, StoredPolicies, examine_request, resolve};
 use serde::Serialize;
 
 use super::super::{

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use exequatur_core::region::{Jurisdiction, RegionId, RegionNumber};
 use exequatur_ledger::membership::fingerprint;
+use exequatur_membership::{InvitedRegion, invite_region};
 use exequatur_policy::config::{SourceFile, assigns_users};
-use exequatur_server::node::{InvitedRegion, invite_region};
 use serde_json::json;
 
 use super::super::{

@@ -12,11 +12,12 @@ use exequatur_cluster::identity::{
 use exequatur_core::{fixed::Fixed, time::UnixTime};
 use exequatur_keystore::{KeyStore as _, Purpose};
 use exequatur_ledger::{LogId, Vote, membership::NodeId};
-use exequatur_policy::config::{SourceFile, compile};
-use exequatur_server::node::{
-    Configured, Membership, NewPairwise, Seams, initialise_identity, initialise_key_store,
-    open_identity, open_key_store,
+use exequatur_membership::{
+    Configured, Membership, initialise_identity, open_identity, open_key_store,
 };
+use exequatur_platform::seams::Seams;
+use exequatur_policy::config::{SourceFile, compile};
+use exequatur_server::node::{NewPairwise, initialise_key_store};
 use exequatur_verify::jose::Algorithm;
 
 use super::softhsm::{Lab, softhsm_test};

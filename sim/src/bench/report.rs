@@ -5,7 +5,7 @@ use std::{cmp::Ordering, fmt::Write as _};
 
 use serde::Serialize;
 
-pub(crate) use exequatur_drill_report::{milliseconds_at, rounded};
+pub(crate) use exequatur_drill::{milliseconds_at, rounded};
 
 /// The target for `exchange_per_s`, relative to the floor. `CACHED_FACTOR` is relative to the floor
 /// too, and `FSYNC_FACTOR` to a durable write. The other targets are absolute.

@@ -8,7 +8,7 @@ use std::{
 };
 
 use exequatur_demo::postgres::{PostgresServer, Relay, url_at};
-use exequatur_drill_report::{Class, Control, Criterion};
+use exequatur_drill::{Class, Control, Criterion};
 use futures_util::future::join_all;
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::{

@@ -14,7 +14,7 @@ mod workload;
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Subcommand, ValueEnum as _};
-use exequatur_drill_report::{History, Verdict};
+use exequatur_drill::{History, Verdict};
 use tokio::{signal::ctrl_c, time::Instant};
 
 pub(crate) use self::name::Name;

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use exequatur_drill_report::{Control, Criterion, files};
+use exequatur_drill::{Control, Criterion, files};
 use tokio::time::sleep;
 
 use super::{

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use exequatur_drill_report::{
+use exequatur_drill::{
     Availability, Charts, Class, Control, Criterion, Line, Lost, Objective, Percentiles, Report,
     Traffic, Verdict, rounded,
 };

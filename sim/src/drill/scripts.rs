@@ -2,7 +2,7 @@
 
 use std::{fs, sync::Arc, time::Duration};
 
-use exequatur_drill_report::{Class, Control, Criterion, files};
+use exequatur_drill::{Class, Control, Criterion, files};
 use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep},

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_drill_report::{Class, Control, Criterion};
+use exequatur_drill::{Class, Control, Criterion};
 use tokio::time::{Instant, sleep};
 
 use super::{

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_drill_report::Class;
+use exequatur_drill::Class;
 use exequatur_platform::clock::{Clock as _, SystemClock};
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::Value;

@@ -14,12 +14,12 @@ use aws_lc_rs::{
     signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _},
 };
 use exequatur_core::{region::RegionNumber, time::UnixTime};
+use exequatur_issuance::secrets::{
+    DIGEST, PAIRWISE, TRAILER, border, stand_in_digest, stand_in_pairwise,
+};
 use exequatur_keystore::{
     Custody, Defect, HeldKey, KeyStore, KeyStoreError, KeyStoreHealth, Outage, Purpose, Records,
     Secret32, SignError, Signer, Signing, pkcs11::DEADLINE_DEFAULT,
-};
-use exequatur_server::node::{
-    DIGEST, PAIRWISE, TRAILER, border, stand_in_digest, stand_in_pairwise,
 };
 use exequatur_verify::jose::{Algorithm, KeyId, PublicKey, sha256};
 

@@ -12,12 +12,14 @@ use exequatur_cluster::{
     consensus::DiskExecutor,
     peer::{CredentialFiles, Directory},
 };
+use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_keystore::KeyStore;
 use exequatur_ledger::membership::Certified;
+use exequatur_membership::{ClusterError, Configured, MemberMachine, PeerLinks};
 use exequatur_operator::{AdminEndpoint, AdminListenError, AdminListener};
-use exequatur_platform::{clock::Clock, telemetry::metrics::Metrics};
+use exequatur_platform::{clock::Clock, seams::Seams, telemetry::metrics::Metrics};
 use exequatur_providers::{Fetch, RootsError};
-use exequatur_server::node::{ClusterError, Configured, Machine, PeerLinks, Seams, StartError};
+use exequatur_server::node::Machine;
 use exequatur_store::{Binding, Hold, Location, OpenError, Sharing, Store};
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use tokio::runtime::Runtime;
@@ -67,7 +69,7 @@ impl Simulated {
     }
 }
 
-impl Machine for Simulated {
+impl MemberMachine for Simulated {
     type Listener = Port;
     type Connector = Asserting;
     type Acceptor = Believing;
@@ -81,21 +83,8 @@ impl Machine for Simulated {
         Port::open(address).await
     }
 
-    async fn listen_for_operators(
-        &self,
-        _: AdminEndpoint,
-        _: &Arc<Metrics>,
-    ) -> Result<Option<AdminListener>, AdminListenError> {
-        // The operators of a world call the node directly.
-        Ok(None)
-    }
-
-    fn open_keys(&self, _: &Configured) -> Result<Arc<dyn KeyStore>, StartError> {
+    fn open_keys(&self, _: &Configured) -> Result<Arc<dyn KeyStore>, RegionKeysError> {
         Ok(Arc::<super::keys::Keys>::clone(&self.region.keys))
-    }
-
-    async fn hold_database(&self, _: &Location, _: Sharing) -> Result<Option<Hold>, OpenError> {
-        Ok(None)
     }
 
     async fn open_database(
@@ -108,10 +97,6 @@ impl Machine for Simulated {
             tokio::time::sleep(RESTART).await;
         }
         Ok(Arc::new(self.region.database.open(binding.log, &self.region.is_cut_off)))
-    }
-
-    fn fetcher(&self, _: Option<&Path>) -> Result<Arc<dyn Fetch>, RootsError> {
-        Ok(Arc::<Provider>::clone(&self.provider))
     }
 
     async fn peers(
@@ -146,5 +131,24 @@ impl Machine for Simulated {
     fn consensus_runtime(&self) -> io::Result<Option<Runtime>> {
         // The world has one thread.
         Ok(None)
+    }
+}
+
+impl Machine for Simulated {
+    async fn listen_for_operators(
+        &self,
+        _: AdminEndpoint,
+        _: &Arc<Metrics>,
+    ) -> Result<Option<AdminListener>, AdminListenError> {
+        // The operators of a world call the node directly.
+        Ok(None)
+    }
+
+    async fn hold_database(&self, _: &Location, _: Sharing) -> Result<Option<Hold>, OpenError> {
+        Ok(None)
+    }
+
+    fn fetcher(&self, _: Option<&Path>) -> Result<Arc<dyn Fetch>, RootsError> {
+        Ok(Arc::<Provider>::clone(&self.provider))
     }
 }

@@ -17,13 +17,13 @@ use exequatur_ledger::{
     LedgerId,
     membership::{Build, Invite, NodeDescription, NodeTicket},
 };
+use exequatur_membership::{
+    Configured, Membership, OpenIdentity, found_alone, initialise_identity, open_identity_with,
+};
 use exequatur_platform::{
     clock::Clock as _,
     entropy::{Entropy, draw},
-};
-use exequatur_server::node::{
-    Configured, Membership, OpenIdentity, Seams, found_alone, initialise_identity,
-    open_identity_with,
+    seams::Seams,
 };
 use exequatur_store::LogId;
 
@@ -450,8 +450,8 @@ url = "sqlite:none"
 
 #[cfg(test)]
 mod tests {
+    use exequatur_issuance::secrets::{stand_in_digest, stand_in_pairwise};
     use exequatur_keystore::KeyStore as _;
-    use exequatur_server::node::{stand_in_digest, stand_in_pairwise};
 
     use super::*;
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use exequatur_cluster::consensus::Consensus;
-use exequatur_server::node::{begin_epoch, node_id};
+use exequatur_membership::{begin_epoch, node_id};
 use exequatur_store::LogId;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 

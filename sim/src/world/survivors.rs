@@ -12,7 +12,7 @@ use std::{
 use exequatur_cluster::consensus::Consensus;
 use exequatur_core::fixed::Digest;
 use exequatur_ledger::membership::{BallotFile, LogEnd, NodeId};
-use exequatur_server::node::{Survivor, node_id};
+use exequatur_membership::{Survivor, node_id};
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 use super::{

@@ -16,12 +16,10 @@ use std::{
 };
 
 use exequatur_core::time::UnixTime;
-use exequatur_platform::net::loopback::free_port;
+use exequatur_membership::{Configured, InitialiseError, initialise_node};
+use exequatur_platform::{net::loopback::free_port, seams::Seams};
 use exequatur_policy::config::Compiled;
-use exequatur_server::node::{
-    Configured, InitialiseError, NewPairwise, Node, NodeFault, Seams, StartError,
-    initialise_key_store, initialise_node,
-};
+use exequatur_server::node::{NewPairwise, Node, NodeFault, StartError, initialise_key_store};
 use exequatur_verify::jose::Algorithm;
 use rustix::process::getppid;
 use serde::Serialize;

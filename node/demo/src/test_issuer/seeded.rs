@@ -7,8 +7,8 @@ use exequatur_core::time::{Moment, Ttl, UnixTime};
 use exequatur_platform::{
     clock::Clock,
     entropy::{Entropy, EntropyError},
+    seams::Seams,
 };
-use exequatur_server::node::Seams;
 use exequatur_verify::jose::sha256;
 
 /// The time since the machine started, at least. An isolated region may have lost the others up to

@@ -2,6 +2,7 @@
 
 use std::{fs, sync::Arc, time::Duration};
 
+use exequatur_membership::RulesFile;
 use exequatur_platform::{blocking::BlockingPool, telemetry::health::Health};
 use exequatur_policy::{
     calls::{Call, Callee},
@@ -14,7 +15,7 @@ use tokio::{sync::Notify, task::JoinSet};
 use super::freshness_test::{
     FEDERATION, Lab, ORDERS, REGION, RELAY, completed, policy, policy_of, signer_jwks,
 };
-use crate::rules::{RuleVersions, RulesControl, RulesFile, RulesReport, RulesWatch, WatchParts};
+use crate::rules::{RuleVersions, RulesControl, RulesReport, RulesWatch, WatchParts};
 
 /// A service to which the installed rules permit no call.
 const BANK: &str = "https://api.eu.example/bank";

@@ -9,9 +9,9 @@ use exequatur_issuance::{
     audit::{AuditLog, HeadKeeper, Sealer, SealerParts, Witness},
     keyring::Signers,
 };
+use exequatur_platform::seams::Seams;
 use exequatur_store::{Store, StoreError};
 
-use super::Seams;
 use super::tasks::Tasks;
 
 /// Anchors this node's log and cosigns the logs of other regions.

@@ -6,22 +6,22 @@ use exequatur_exchange::verified::takes_logouts;
 use exequatur_issuance::{
     audit::{StreamParts, audit_streams},
     drills::Drills,
+    key_rotation::KeyRotator,
 };
-use exequatur_platform::telemetry::health::Health;
+use exequatur_membership::RulesFile;
+use exequatur_platform::{seams::Seams, telemetry::health::Health};
 use exequatur_policy::config::Audit;
 use exequatur_revocation::ViewReport;
 use exequatur_store::Store;
 use tokio::sync::Notify;
 
 use super::{
-    Seams,
-    key_rotator::KeyRotator,
     maintenance::{Conditions, Maintenance},
     tasks::Tasks,
 };
 use crate::{
     facade::{Facade, SharedState},
-    rules::{RulesFile, RulesWatch, WatchParts},
+    rules::{RulesWatch, WatchParts},
 };
 
 /// The parts of a node from which its tasks are created.

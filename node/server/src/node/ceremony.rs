@@ -8,13 +8,14 @@ use std::{
 };
 
 use exequatur_core::{fixed::Fixed, region::RegionId, time::UnixTime};
+use exequatur_issuance::secrets::SECRETS;
 use exequatur_keystore::{Custody, KeyStore, Purpose};
 use exequatur_platform::private_file::{PrivateFileError, Replacement};
 use exequatur_verify::jose::sha256;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{StartError, seal::SECRETS};
+use super::StartError;
 
 /// The contents of the key store after `init` has created the missing keys.
 #[derive(Debug, Serialize)]

@@ -9,14 +9,18 @@ use exequatur_exchange::seal::{RowKey, RowMac, SealKeys};
 use exequatur_issuance::{
     audit::{AuditLog, PersonalKeys},
     issuance_gate::IssuanceGate,
+    key_plan::{RESPONSE_ALGORITHM, RegionKeysError, held_keys},
     keyring::{HeldKeys, Signers},
+    secrets::{PAIRWISE, row_key, seal_keys, stand_in_keys},
     stored_tokens::StoredTokens,
 };
 use exequatur_keystore::KeyStore;
 use exequatur_ledger::KeyPurpose;
+use exequatur_membership::{Configured, resolve};
 use exequatur_platform::{
     entropy::draw,
     rate::{ClientRate, ClientRateLimiter},
+    seams::Seams,
     telemetry::metrics::Metrics,
 };
 use exequatur_policy::{
@@ -33,12 +37,7 @@ use exequatur_revocation::{
 use exequatur_store::{StatusList, Store};
 use exequatur_verify::status_list::{DecoySeed, ListId};
 
-use super::{
-    Configured, Machine, PAIRWISE, Seams, StartError,
-    keystore::{RESPONSE_ALGORITHM, held_keys},
-    resolve,
-    seal::{row_key, seal_keys, stand_in_keys},
-};
+use super::{Machine, StartError};
 use crate::facade::{ClientAuthorities, Documents, Facade, Served, SharedState};
 
 /// The parts of the endpoints' state that need no database. Any fault in them stops the start
@@ -98,7 +97,7 @@ impl Prepared {
         let pairwise = keys
             .secret(PAIRWISE)?
             .map(|secret| PairwiseKey::new(secret.expose()))
-            .ok_or(StartError::SecretMissing { name: PAIRWISE })?;
+            .ok_or(RegionKeysError::SecretMissing { name: PAIRWISE })?;
         let seal = seal_keys(keys, policy)?;
         let policies = std::iter::once(policy).chain(stand_ins);
         let neighbours = neighbours(policies.clone(), machine)?;

@@ -3,10 +3,11 @@
 
 use std::path::PathBuf;
 
+use exequatur_membership::{Configured, resolve};
 use exequatur_platform::private_file::{ForeignFiles, Needs};
 use exequatur_policy::config::{KeyProvider, StoreEngine};
 
-use super::{Configured, named_files::named_files, resolve};
+use super::named_files::named_files;
 
 /// The ends of the names of files that a process creates next to the node's data.
 const BESIDE: [&str; 3] = [".lock", "-shm", "-wal"];

@@ -5,14 +5,16 @@ use std::{io, sync::Arc};
 
 use exequatur_cluster::consensus::DataDirectory;
 use exequatur_exchange::audit::{AuditRecord, Event};
-use exequatur_issuance::audit::{RecordError, WriterStopped, open_log};
+use exequatur_issuance::{
+    audit::{RecordError, WriterStopped, open_log},
+    key_plan::RegionKeysError,
+    secrets::own_keys,
+};
 use exequatur_keystore::KeyStore;
+use exequatur_membership::{Configured, IdentityError, location, log_binding, node_id, resolve};
+use exequatur_platform::seams::Seams;
 use exequatur_policy::operator::Action;
 use exequatur_store::{OpenError, OpenMode, StoreError, open};
-
-use super::{
-    Configured, IdentityError, Seams, StartError, location, log_binding, node_id, own_keys, resolve,
-};
 
 /// The reason why a hand-over has no record.
 #[derive(Debug, thiserror::Error)]
@@ -23,7 +25,7 @@ pub enum HandOverRecordError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error(transparent)]
-    Keys(Box<StartError>),
+    Keys(#[from] RegionKeysError),
     #[error(transparent)]
     Open(#[from] OpenError),
     #[error(transparent)]
@@ -58,7 +60,7 @@ pub async fn record_hand_over(
         reason: None,
     };
     let record = AuditRecord::new(seams.clock.now(), None, event);
-    let personal = own_keys(keys).map_err(|error| HandOverRecordError::Keys(Box::new(error)))?;
+    let personal = own_keys(keys)?;
     let place = location(&configured.compiled.settings, &configured.directory);
     let binding = log_binding(&configured.compiled.policy.region, node_id(configured)?);
     let store = open(&place, &binding, OpenMode::Write).await?;

@@ -1,69 +1,30 @@
 //! Opens the region's key store for `run`, and fills it for `init`. `run` never creates a key
 //! store.
 
-use std::{num::NonZeroU8, sync::Arc};
+use std::sync::Arc;
 
-use exequatur_issuance::keyring::HeldKeys;
+use exequatur_issuance::{
+    key_plan::{RegionKeysError, key_plan},
+    secrets::{PAIRWISE, SECRETS},
+};
 use exequatur_keystore::{
     KeyStore, Purpose,
     delegated::Delegating,
     doctor::{self, Check, DoctorReport, Examination},
-    pkcs11::{self, DEADLINE_DEFAULT, Pkcs11Config, Pkcs11KeyStore, ProbeStep, SESSIONS_DEFAULT},
-    software::{SoftwareConfig, SoftwareKeyStore},
+    pkcs11::{self, ProbeStep},
+    software::SoftwareKeyStore,
 };
-use exequatur_policy::config::{KeyProvider, NodeSettings};
-use exequatur_verify::jose::Algorithm;
+use exequatur_membership::{Configured, KeyStoreConfig, open_key_store};
+use exequatur_platform::seams::Seams;
 
-use super::{Configured, Seams, StartError, check_file_access, resolve, seal::SECRETS};
-
-/// The name of the secret from which users' pseudonyms are derived.
-pub const PAIRWISE: &str = "pairwise";
-/// The algorithm of a region's identity key, which every HSM supports.
-pub const IDENTITY_ALGORITHM: Algorithm = Algorithm::Es256;
-/// The algorithm of signed introspection responses.
-pub(super) const RESPONSE_ALGORITHM: Algorithm = Algorithm::Es256;
-
-/// Returns the keys that sign tokens and introspection responses.
-#[must_use]
-pub fn token_keys(settings: &NodeSettings) -> [(Purpose, Algorithm); 2] {
-    [(Purpose::AccessToken, settings.keys.algorithm), (Purpose::Response, RESPONSE_ALGORITHM)]
-}
-
-/// The key that signs status lists.
-pub const STATUS_LIST_KEY: (Purpose, Algorithm) = (Purpose::StatusList, Algorithm::Es256);
-
-/// The keys that sign heads of the region's audit logs, and cosign those of other regions. If the
-/// key store lacks the algorithm, they have [another one](Purpose::fallback).
-const HEAD_KEYS: [(Purpose, Algorithm); 2] =
-    [(Purpose::Audit, Algorithm::EdDsa), (Purpose::Witness, Algorithm::EdDsa)];
-
-/// The key that signs border grants.
-const BORDER_GRANT_KEY: (Purpose, Algorithm) = (Purpose::BorderGrant, Algorithm::Es256);
-
-/// Returns all keys that a node signs with, and the preferred algorithm of each.
-#[must_use]
-pub fn key_plan(settings: &NodeSettings) -> Vec<(Purpose, Algorithm)> {
-    let federation = [(Purpose::Identity, IDENTITY_ALGORITHM), BORDER_GRANT_KEY];
-    let federation = federation.into_iter().chain(HEAD_KEYS);
-    let asked = settings.keys.of_resources.iter();
-    let asked = asked.map(|algorithm| (Purpose::of_tokens(*algorithm), *algorithm));
-    let every = token_keys(settings).into_iter().chain([STATUS_LIST_KEY]);
-    every.chain(asked).chain(federation).collect()
-}
-
-/// Returns all keys that a running node signs with, including the key in memory.
-pub(super) fn running_plan(settings: &NodeSettings) -> Vec<(Purpose, Algorithm)> {
-    let delegated = (Purpose::AccessTokenDelegated, settings.keys.algorithm);
-    let delegated = settings.keys.delegated.then_some(delegated);
-    key_plan(settings).into_iter().chain(delegated).collect()
-}
+use super::{StartError, check_file_access};
 
 /// Opens the key store for a running node. If the settings delegate signing, access tokens are
 /// signed by a key in memory.
 pub(super) fn open_running_key_store(
     configured: &Configured,
     seams: &Seams,
-) -> Result<Arc<dyn KeyStore>, StartError> {
+) -> Result<Arc<dyn KeyStore>, RegionKeysError> {
     let store = open_key_store(configured, seams)?;
     let keys = &configured.compiled.settings.keys;
     if !keys.delegated {
@@ -77,57 +38,25 @@ pub(super) fn open_running_key_store(
     Ok(Arc::new(store))
 }
 
-/// Loads the region's keys. Returns an error if a purpose has no key.
-pub(super) fn held_keys(
-    keys: &dyn KeyStore,
-    settings: &NodeSettings,
-) -> Result<HeldKeys, StartError> {
-    let plan = running_plan(settings);
-    let held = HeldKeys::read(keys, plan.iter().map(|(purpose, _)| *purpose))?;
-    let missing = |(purpose, _): &&(Purpose, Algorithm)| {
-        purpose.in_ledger().is_some_and(|published| !held.has(published))
-    };
-    match plan.iter().find(missing) {
-        Some((purpose, algorithm)) => {
-            Err(StartError::KeyMissing { purpose: *purpose, algorithm: algorithm.as_str() })
-        }
-        None => Ok(held),
-    }
-}
-
-/// Opens the key store in the settings. There is no fallback to another key store.
-pub fn open_key_store(
-    configured: &Configured,
-    seams: &Seams,
-) -> Result<Arc<dyn KeyStore>, StartError> {
-    let entropy = Arc::clone(&seams.entropy);
-    Ok(match plan(configured) {
-        Provider::Software(config) => Arc::new(SoftwareKeyStore::open(config, entropy)?),
-        Provider::Pkcs11(config) => {
-            Arc::new(Pkcs11KeyStore::open(config, entropy, Arc::clone(&seams.clock))?)
-        }
-    })
-}
-
 /// Opens the key store to restore secrets into it. If a software key store is missing, it is
 /// created first.
 pub fn open_or_create_key_store(
     configured: &Configured,
     seams: &Seams,
 ) -> Result<Arc<dyn KeyStore>, StartError> {
-    make_key_file(&plan(configured), seams)?;
-    open_key_store(configured, seams)
+    make_key_file(&KeyStoreConfig::from(configured), seams)?;
+    Ok(open_key_store(configured, seams)?)
 }
 
 /// Creates the encrypted file of a software key store if there is none.
-fn make_key_file(provider: &Provider, seams: &Seams) -> Result<(), StartError> {
+fn make_key_file(provider: &KeyStoreConfig, seams: &Seams) -> Result<(), StartError> {
     match provider {
         // If the file cannot be accessed, opening it returns the error.
-        Provider::Software(config) if !config.key_file.try_exists().unwrap_or(true) => {
+        KeyStoreConfig::Software(config) if !config.key_file.try_exists().unwrap_or(true) => {
             SoftwareKeyStore::initialise(config.clone(), Arc::clone(&seams.entropy))?;
             Ok(())
         }
-        Provider::Pkcs11(_) | Provider::Software(_) => Ok(()),
+        KeyStoreConfig::Pkcs11(_) | KeyStoreConfig::Software(_) => Ok(()),
     }
 }
 
@@ -157,8 +86,8 @@ pub fn initialise_key_store(
 ) -> Result<Vec<String>, StartError> {
     check_file_access(configured)?;
     let lost_if_missing = new_pairwise == NewPairwise::WithNewDatabase { database_exists: true };
-    let provider = plan(configured);
-    if let Provider::Software(config) = &provider
+    let provider = KeyStoreConfig::from(configured);
+    if let KeyStoreConfig::Software(config) = &provider
         && lost_if_missing
         && !config.key_file.try_exists().unwrap_or(true)
     {
@@ -207,11 +136,11 @@ pub fn examine_key_store(
     let expected = key_plan(&configured.compiled.settings);
     let Seams { entropy, clock, .. } = seams;
     let mut examination = Examination::new(progress);
-    match plan(configured) {
-        Provider::Software(config) => {
+    match KeyStoreConfig::from(configured) {
+        KeyStoreConfig::Software(config) => {
             doctor::examine_software(&mut examination, &config, &expected, entropy);
         }
-        Provider::Pkcs11(config) => {
+        KeyStoreConfig::Pkcs11(config) => {
             doctor::examine_pkcs11(&mut examination, &config, &expected, entropy, clock);
         }
     }
@@ -234,40 +163,12 @@ pub fn probe_key_store(
     seams: &Seams,
     progress: &mut dyn FnMut(ProbeStep),
 ) {
-    match plan(configured) {
-        Provider::Pkcs11(config) => pkcs11::probe(config, &seams.entropy, &seams.clock, progress),
-        Provider::Software(_) => {
-            progress(ProbeStep::Failure("the region file names no HSM".to_owned()));
+    match KeyStoreConfig::from(configured) {
+        KeyStoreConfig::Pkcs11(config) => {
+            pkcs11::probe(config, &seams.entropy, &seams.clock, progress);
         }
-    }
-}
-
-/// The settings for one type of key store.
-enum Provider {
-    Pkcs11(Pkcs11Config),
-    Software(SoftwareConfig),
-}
-
-fn plan(configured: &Configured) -> Provider {
-    let (region, directory) = (&configured.compiled.policy.region, &configured.directory);
-    match &configured.compiled.settings.keys.provider {
-        KeyProvider::Software { file, passphrase_file } => Provider::Software(SoftwareConfig {
-            region: region.clone(),
-            key_file: resolve(directory, file),
-            passphrase_file: resolve(directory, passphrase_file),
-        }),
-        KeyProvider::Pkcs11 { module, slot, pin_file, sessions, session_copies } => {
-            let sessions = u8::try_from(*sessions).ok().and_then(NonZeroU8::new);
-            Provider::Pkcs11(Pkcs11Config {
-                region: region.clone(),
-                module: resolve(directory, module),
-                slot: slot.clone(),
-                pin_file: resolve(directory, pin_file),
-                secrets_file: directory.join(format!("{region}.secrets")),
-                sessions: sessions.unwrap_or(SESSIONS_DEFAULT),
-                session_copies: *session_copies,
-                deadline: DEADLINE_DEFAULT,
-            })
+        KeyStoreConfig::Software(_) => {
+            progress(ProbeStep::Failure("the region file names no HSM".to_owned()));
         }
     }
 }

@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use exequatur_issuance::key_rotation::MAKE_MAX;
 use exequatur_keystore::{KeyStore, KeyStoreHealth, pkcs11::ProbeStep};
 use exequatur_platform::telemetry::health::Health;
 use futures_util::future::BoxFuture;
@@ -21,7 +22,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Node, key_rotator::MAKE_MAX};
+use super::Node;
 
 /// The interval at which the health of the key store is read. Silence is counted in these looks, so
 /// a pause of the machine does not count.

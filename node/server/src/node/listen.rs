@@ -3,6 +3,7 @@
 use std::{net::SocketAddr, path::Path, sync::Arc};
 
 use axum::Router;
+use exequatur_membership::resolve;
 use exequatur_operator::{AdminEndpoint, AdminListenError, AdminListener};
 use exequatur_platform::{
     entropy::Entropy,
@@ -22,7 +23,7 @@ use exequatur_policy::{
 use futures_util::FutureExt as _;
 use tokio::sync::watch;
 
-use super::{Machine, resolve, shutdown::OPERATIONS_MAX};
+use super::{Machine, shutdown::OPERATIONS_MAX};
 use crate::facade::{
     Facade, keys_router,
     stack::{StackLimits, StackParts, stack},
@@ -142,7 +143,7 @@ pub(super) async fn admin<M: Machine>(
 }
 
 /// Opens a listener on the address of a setting.
-pub(super) async fn bound<M: Machine>(
+async fn bound<M: Machine>(
     machine: &M,
     key: &'static str,
     address: SocketAddr,

@@ -11,22 +11,19 @@ use exequatur_core::time::UnixTime;
 use exequatur_exchange::seal::RowMac;
 use exequatur_issuance::audit::{Federation, LossParts, OutboxRow};
 use exequatur_ledger::{Mode, Revoke, Target};
+use exequatur_membership::LISTS_FILE;
 use exequatur_platform::{
     entropy::EntropyError,
     error_chain::with_causes,
     failpoint,
     private_file::{self, PrivateFileError, Replacement},
+    seams::Seams,
     telemetry::health::Health,
 };
 use exequatur_policy::config::Compiled;
 use exequatur_revocation::Outbox;
 use exequatur_store::{Head, LogId, StatusList, Store, StoreError};
 use exequatur_verify::status_list::ListId;
-
-use super::Seams;
-
-/// The name of the file in the node's directory.
-pub(super) const LISTS_FILE: &str = "status-lists";
 
 /// The number of runs whose lists are noted.
 const RUNS: usize = 16;

@@ -10,19 +10,19 @@ use std::{
 };
 
 use exequatur_cluster::{
-    consensus::{DataDirectory, DiskExecutor, DiskThread, LogDisk, SnapshotDisk, Task},
-    peer::{
-        CredentialFiles, CredentialWatch, Directory, TlsAcceptor, TlsConnector,
-        transport::{PeerAcceptor, PeerConnector},
-    },
+    consensus::{DataDirectory, DiskExecutor, DiskThread},
+    peer::{CredentialFiles, CredentialWatch, Directory, TlsAcceptor, TlsConnector},
 };
+use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_keystore::KeyStore;
+use exequatur_membership::{ClusterError, Configured, MemberMachine, PeerLinks};
 use exequatur_operator::{AdminEndpoint, AdminListenError, AdminListener};
 use exequatur_platform::{
     net::{
         certificate::POLL_INTERVAL,
-        listener::{self, Listener},
+        listener::{self},
     },
+    seams::Seams,
     telemetry::metrics::Metrics,
 };
 use exequatur_providers::{Fetch, FetchLimits, HttpFetcher, RootsError, TrustRoots};
@@ -32,7 +32,7 @@ use tokio::{
     runtime::{Builder, Runtime},
 };
 
-use super::{ClusterError, Configured, Seams, StartError, keystore::open_running_key_store};
+use super::keystore::open_running_key_store;
 
 /// The number of threads for consensus. They are separate from those for requests, so that a flood
 /// of requests cannot delay heartbeats. Consensus mostly waits, and slow operations (disk,
@@ -41,34 +41,13 @@ use super::{ClusterError, Configured, Seams, StartError, keystore::open_running_
 const CONSENSUS_THREADS: usize = 1;
 
 /// The machine that a node runs on.
-pub trait Machine: Send + Sync + 'static {
-    /// Accepts connections.
-    type Listener: Listener + 'static;
-    /// Creates connections to other nodes.
-    type Connector: PeerConnector;
-    /// Secures connections from other nodes.
-    type Acceptor: PeerAcceptor<<Self::Listener as Listener>::Io>;
-    /// The disk with the log and its snapshots.
-    type Disk: LogDisk + SnapshotDisk + 'static;
-
-    /// Returns the clock, the source of randomness and the executor of blocking work.
-    fn seams(&self) -> &Seams;
-
-    /// Listens on an address, and returns the bound address.
-    fn listen(
-        &self,
-        address: SocketAddr,
-    ) -> impl Future<Output = io::Result<(Self::Listener, SocketAddr)>> + Send;
-
+pub trait Machine: MemberMachine {
     /// Listens for operators. Returns `None` if they reach the node in another way.
     fn listen_for_operators(
         &self,
         endpoint: AdminEndpoint,
         metrics: &Arc<Metrics>,
     ) -> impl Future<Output = Result<Option<AdminListener>, AdminListenError>>;
-
-    /// Opens the key store that the settings name.
-    fn open_keys(&self, configured: &Configured) -> Result<Arc<dyn KeyStore>, StartError>;
 
     /// Takes the lock on the region's database, if it has one. Waits while another node has it.
     ///
@@ -81,43 +60,9 @@ pub trait Machine: Send + Sync + 'static {
         sharing: Sharing,
     ) -> impl Future<Output = Result<Option<Hold>, OpenError>>;
 
-    /// Opens the region's database for writing by this node.
-    fn open_database(
-        &self,
-        location: &Location,
-        binding: &Binding,
-    ) -> impl Future<Output = Result<Arc<dyn Store>, OpenError>>;
-
     /// Returns the client that fetches the keys of a global issuer. `ca_file` names CA certificates
     /// to trust in addition to the system's.
     fn fetcher(&self, ca_file: Option<&Path>) -> Result<Arc<dyn Fetch>, RootsError>;
-
-    /// Returns the connector for other nodes, which also secures the connections.
-    fn peers(
-        &self,
-        directory: Directory,
-        files: CredentialFiles,
-        metrics: Arc<Metrics>,
-    ) -> impl Future<Output = Result<PeerLinks<Self::Connector, Self::Acceptor>, ClusterError>> + Send;
-
-    /// Returns the disk with this directory.
-    fn disk(&self, directory: &Path) -> Self::Disk;
-
-    /// Returns a worker that runs the jobs of a disk one after the other.
-    fn disk_worker(&self, name: &str) -> io::Result<Arc<dyn DiskExecutor>>;
-
-    /// Returns the runtime for Raft, or `None` to use the runtime of the rest of the node.
-    fn consensus_runtime(&self) -> io::Result<Option<Runtime>>;
-}
-
-/// Both ends of the connections between nodes.
-pub struct PeerLinks<C, A> {
-    /// Creates the connections.
-    pub connector: C,
-    /// Secures incoming connections.
-    pub acceptor: A,
-    /// A task that keeps the credentials current while the node runs.
-    pub credential_refresh: Task,
 }
 
 /// The production implementation: TCP and TLS, files, threads.
@@ -135,7 +80,7 @@ impl Host {
     }
 }
 
-impl Machine for Host {
+impl MemberMachine for Host {
     type Listener = TcpListener;
     type Connector = TlsConnector;
     type Acceptor = TlsAcceptor;
@@ -151,26 +96,8 @@ impl Machine for Host {
         Ok((listener, address))
     }
 
-    async fn listen_for_operators(
-        &self,
-        endpoint: AdminEndpoint,
-        metrics: &Arc<Metrics>,
-    ) -> Result<Option<AdminListener>, AdminListenError> {
-        let Seams { clock, entropy, .. } = &self.seams;
-        let bound = AdminListener::bind(endpoint, Arc::clone(clock), entropy.as_ref(), metrics);
-        bound.await.map(Some)
-    }
-
-    fn open_keys(&self, configured: &Configured) -> Result<Arc<dyn KeyStore>, StartError> {
+    fn open_keys(&self, configured: &Configured) -> Result<Arc<dyn KeyStore>, RegionKeysError> {
         open_running_key_store(configured, &self.seams)
-    }
-
-    async fn hold_database(
-        &self,
-        location: &Location,
-        sharing: Sharing,
-    ) -> Result<Option<Hold>, OpenError> {
-        exequatur_store::hold(location, sharing).await
     }
 
     async fn open_database(
@@ -179,15 +106,6 @@ impl Machine for Host {
         binding: &Binding,
     ) -> Result<Arc<dyn Store>, OpenError> {
         exequatur_store::open(location, binding, OpenMode::Write).await
-    }
-
-    fn fetcher(&self, ca_file: Option<&Path>) -> Result<Arc<dyn Fetch>, RootsError> {
-        let system = self.roots.get_or_init(TrustRoots::system);
-        let connector = match ca_file {
-            None => system.connector(FetchLimits::STANDARD)?,
-            Some(file) => system.with_ca_file(file)?.connector(FetchLimits::STANDARD)?,
-        };
-        Ok(Arc::new(HttpFetcher::new(connector, FetchLimits::STANDARD)))
     }
 
     async fn peers(
@@ -218,5 +136,34 @@ impl Machine for Host {
         let mut builder = Builder::new_multi_thread();
         builder.worker_threads(CONSENSUS_THREADS).thread_name("consensus").enable_all();
         builder.build().map(Some)
+    }
+}
+
+impl Machine for Host {
+    async fn listen_for_operators(
+        &self,
+        endpoint: AdminEndpoint,
+        metrics: &Arc<Metrics>,
+    ) -> Result<Option<AdminListener>, AdminListenError> {
+        let Seams { clock, entropy, .. } = &self.seams;
+        let bound = AdminListener::bind(endpoint, Arc::clone(clock), entropy.as_ref(), metrics);
+        bound.await.map(Some)
+    }
+
+    async fn hold_database(
+        &self,
+        location: &Location,
+        sharing: Sharing,
+    ) -> Result<Option<Hold>, OpenError> {
+        exequatur_store::hold(location, sharing).await
+    }
+
+    fn fetcher(&self, ca_file: Option<&Path>) -> Result<Arc<dyn Fetch>, RootsError> {
+        let system = self.roots.get_or_init(TrustRoots::system);
+        let connector = match ca_file {
+            None => system.connector(FetchLimits::STANDARD)?,
+            Some(file) => system.with_ca_file(file)?.connector(FetchLimits::STANDARD)?,
+        };
+        Ok(Arc::new(HttpFetcher::new(connector, FetchLimits::STANDARD)))
     }
 }

@@ -11,6 +11,7 @@ use exequatur_platform::{
     clock::every,
     error_chain::with_causes,
     failpoint, memory,
+    seams::Seams,
     telemetry::{
         health::{Condition, Health},
         metrics::Metrics,
@@ -23,7 +24,7 @@ use futures_util::{StreamExt as _, stream};
 use prometheus_client::metrics::counter::Counter;
 use tokio::task::{JoinError, JoinSet};
 
-use super::{Seams, facade::draw_list};
+use super::facade::draw_list;
 
 /// The interval at which conditions are checked.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -261,5 +262,4 @@ async fn flush_count(counted: &CountedRefusals, audit: &AuditLog, kind: Counted)
 }
 
 #[cfg(test)]
-#[path = "maintenance_test.rs"]
 mod tests;

@@ -5,25 +5,21 @@ use std::sync::Arc;
 
 use exequatur_cluster::consensus::{Consensus, StandsIn};
 use exequatur_core::fixed::Fixed;
+use exequatur_drill::DrillRunner;
 use exequatur_issuance::{drills::Drills, issuance_gate::IssuanceGate, keyring::KeyRing};
 use exequatur_ledger::{PolicyVersion, Staged};
+use exequatur_membership::{
+    ClusterPart, Configured, PolicyActivation, Registry, RequiredProposals,
+};
 use exequatur_operator::{AdminListener, AdminParts, AdminService};
+use exequatur_platform::seams::Seams;
 use exequatur_policy::{config::FederationSettings, operator::Roles};
 use exequatur_revocation::OutboxSender;
 use tokio::sync::watch;
 
 use super::{
-    Configured, Seams, StartError,
-    anchoring::Anchoring,
-    background_tasks::Serving,
-    cluster::{ClusterPart, control::OperatorsView},
-    drill_run::DrillRunner,
-    key_store_watch::KeyStoreWatch,
-    policy_rollout::PolicyRollout,
-    proposals::RequiredProposals,
-    registry::Registry,
-    revoking::OperatorsRevoker,
-    rotation::HealthExchange,
+    StartError, anchoring::Anchoring, background_tasks::Serving, control::OperatorsView,
+    health_exchange::HealthExchange, key_store_watch::KeyStoreWatch, revoking::OperatorsRevoker,
     tasks::Tasks,
 };
 use crate::{facade::Neighbours, rules::RulesControl};
@@ -38,7 +34,7 @@ pub(super) struct Member {
     sender: OutboxSender,
     admin: Option<(AdminListener, Roles)>,
     registry: Option<Arc<Registry>>,
-    policies: Arc<PolicyRollout>,
+    policies: Arc<PolicyActivation>,
 }
 
 /// Returns the policy in `federation.toml`, which the operator wants to be in force.
@@ -114,7 +110,6 @@ impl Member {
             view_age: Arc::clone(&state.view_age),
             bounds: facade.policy().freshness,
             audit: state.audit.clone(),
-            store: Arc::clone(store),
             drills: Arc::clone(drills),
             facade: Arc::clone(facade),
             rules: serving.rules.as_ref().map(|_| RulesControl {
@@ -124,8 +119,15 @@ impl Member {
                 changed: Arc::clone(&serving.rules_changed),
             }),
         });
-        let (metrics, clock) = (Arc::clone(&state.metrics), Arc::clone(&state.clock));
-        let runner = DrillRunner { view: Arc::clone(&view), metrics, clock };
+        let runner = DrillRunner {
+            region: Arc::<OperatorsView>::clone(&view),
+            drills: Arc::clone(drills),
+            consensus: Arc::clone(consensus),
+            audit: state.audit.clone(),
+            store: Arc::clone(store),
+            metrics: Arc::clone(&state.metrics),
+            clock: Arc::clone(&state.clock),
+        };
         parts.forever(runner.run());
         let Some((listener, roles)) = self.admin else { return };
         let admin = AdminParts {

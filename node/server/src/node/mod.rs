@@ -4,18 +4,14 @@
 mod anchoring;
 mod background_tasks;
 mod ceremony;
-mod cluster;
+mod control;
 mod database_lock;
-mod drill_run;
 mod facade;
 mod file_access;
-mod founding;
 mod hand_over;
-mod identity;
-mod key_rotator;
+mod health_exchange;
 mod key_store_watch;
 mod keystore;
-mod known_regions;
 mod library_watch;
 mod listen;
 mod losses;
@@ -23,32 +19,28 @@ mod machine;
 mod maintenance;
 mod member;
 mod named_files;
-mod new_region;
-mod paths;
-mod policy_rollout;
-mod proposals;
-mod registry;
 mod revoking;
-mod rotation;
-mod seal;
-mod seams;
 mod shutdown;
+mod start_error;
 mod start_record;
 mod startup_state;
-mod stored_policies;
 mod tasks;
 
-use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::Router;
 use exequatur_cluster::consensus::Consensus;
 use exequatur_issuance::{
     audit::{AuditWriter, RecordError, WriterStopped},
     drills::Drills,
+    key_rotation::KeyRotator,
 };
 use exequatur_ledger::KeyPurpose;
+use exequatur_membership::{
+    ClusterFault, ClusterPart, Configured, Restart, follow_epoch, location, with_own_identity,
+};
 use exequatur_operator::Revoker;
-use exequatur_platform::{clock::within, telemetry::metrics::Metrics};
+use exequatur_platform::{clock::within, seams::Seams, telemetry::metrics::Metrics};
 use exequatur_policy::{
     config::{Compiled, NodeSettings},
     freshness::ViewFacts,
@@ -66,70 +58,26 @@ use tokio::{
 
 use self::{
     background_tasks::Serving,
-    cluster::{ClusterPart, next_epoch},
     facade::{Added, Prepared},
-    identity::with_own_identity,
-    key_rotator::KeyRotator,
     member::{Member, gate_of_member, wanted_policy},
     revoking::OperatorsRevoker,
     start_record::record_start,
     startup_state::{Opened, open_region},
 };
-use crate::{
-    facade::{SharedState, router},
-    rules::RulesFile,
-};
+use crate::facade::{SharedState, router};
 
 pub use ceremony::{CeremonyRecord, rfc3339};
-pub use cluster::{ClusterError, ClusterFault, NextEpoch, RecoverError, Restart, Survivor};
 pub use file_access::check_file_access;
-pub use founding::{
-    Beginning, InitialiseError, MadeNode, begin_epoch, found_alone, has_database, initialise_node,
-};
 pub use hand_over::{HandOverRecordError, is_node_running, record_hand_over};
-pub use identity::{
-    IdentityError, MadeIdentity, Membership, OpenIdentity, initialise_identity, node_id,
-    open_identity, open_identity_with,
-};
 pub use keystore::{
-    IDENTITY_ALGORITHM, NewPairwise, PAIRWISE, STATUS_LIST_KEY, examine_key_store,
-    initialise_key_store, key_plan, open_key_store, open_or_create_key_store, probe_key_store,
-    token_keys,
+    NewPairwise, examine_key_store, initialise_key_store, open_or_create_key_store, probe_key_store,
 };
 pub use listen::ListenError;
-pub use machine::{Host, Machine, PeerLinks};
+pub use machine::{Host, Machine};
 pub use named_files::{
-    FileFault, FileFaultKind, check_files, check_machine, fingerprint_authorities, read_named_file,
+    FileFault, FileFaultKind, check_files, check_machine, fingerprint_authorities,
 };
-pub use new_region::{Admission, InvitedRegion, NewRegionFault, examine_request, invite_region};
-pub use paths::{StartError, location, log_binding, resolve};
-pub use registry::{RegisterError, registrations, with_registered_nodes};
-pub use seal::{
-    DIGEST, OFFERED, TRAILER, border, newest_version, next_version, own_keys, stand_in_digest,
-    stand_in_pairwise,
-};
-pub use seams::Seams;
-pub use stored_policies::{NextPolicy, PolicyRolloutError, StoredPolicies};
-
-/// A configuration with the directories of its files, which its relative paths refer to.
-#[derive(Clone, Debug)]
-pub struct Configured {
-    /// The compiled configuration files.
-    pub compiled: Compiled,
-    /// The directory of the region file.
-    pub directory: PathBuf,
-    /// The directory of the federation file.
-    pub federation_directory: PathBuf,
-    /// The text of the region file.
-    pub region_text: String,
-    /// The text of the federation file.
-    pub federation_text: String,
-    /// A policy that waits until the regions agree on it.
-    pub next: Option<NextPolicy>,
-    /// The region file, which the node reads again while it runs. Without it, the node has only the
-    /// installed version of the rules.
-    pub rules: Option<RulesFile>,
-}
+pub use start_error::StartError;
 
 /// A node that is built and has opened its listeners, but does not serve requests yet.
 pub struct Node<M: Machine = Host> {
@@ -226,7 +174,7 @@ impl<M: Machine> Node<M> {
         let prepared = Prepared::new(&configured, keys.as_ref(), &metrics, machine.as_ref())?;
         let (location, sharing) = (location(settings, directory), sharing(settings));
         let hold = machine.hold_database(&location, sharing).await?;
-        Box::pin(next_epoch::follow(&configured, &keys, &machine, &metrics)).await?;
+        Box::pin(follow_epoch(&configured, &keys, &machine, &metrics)).await?;
         let listeners = listen::bind(settings, directory, machine.as_ref(), &metrics).await?;
         let cluster =
             ClusterPart::start(&configured, &keys, &machine, &metrics, hold.is_some()).await?;

@@ -3,15 +3,10 @@
 
 mod machine;
 
-use std::{
-    collections::BTreeMap,
-    fs::File,
-    io::ErrorKind,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, fs::File, io::ErrorKind, path::PathBuf, sync::Arc};
 
 use exequatur_core::time::UnixTime;
+use exequatur_membership::{Configured, read_file, resolve};
 use exequatur_platform::{
     error_chain::with_causes,
     net::certificate::{PairFiles, pair::PairContents},
@@ -20,8 +15,7 @@ use exequatur_platform::{
 use exequatur_policy::config::{ConfigFile, ConfigValues, KeyProvider, Transport};
 use exequatur_providers::TrustRoots;
 
-use super::{Configured, resolve};
-use crate::{facade::ClientAuthorities, rules::read_file};
+use crate::facade::ClientAuthorities;
 
 pub use machine::check_machine;
 
@@ -75,12 +69,6 @@ pub enum FileFaultKind {
     NotMade,
     /// The file cannot be used on any machine.
     Unusable,
-}
-
-/// Reads a file that a region file names, for the compilation of the region file. `directory` is
-/// that of the region file.
-pub fn read_named_file(directory: &Path, path: &str) -> Result<Vec<u8>, String> {
-    read_file(&resolve(directory, path)).map_err(|e| e.to_string())
 }
 
 /// Adds the fingerprints of the files with certificate authorities to the values of a

@@ -8,7 +8,10 @@ use exequatur_exchange::{
     audit::{AuditRecord, Event},
     revocation::{OrderError, RevocationMode, RevocationTarget},
 };
-use exequatur_issuance::audit::{AuditItem, AuditLog};
+use exequatur_issuance::{
+    audit::{AuditItem, AuditLog},
+    key_rotation::KeyRotator,
+};
 use exequatur_ledger::KeyThumbprint;
 use exequatur_operator::{
     OperatorRequestId, RequestedRevocation, RevokeError, Revoked, Revoker, Revoking,
@@ -18,7 +21,7 @@ use exequatur_policy::operator::{Action, Operator};
 use exequatur_revocation::Outbox;
 use exequatur_store::Store;
 
-use super::{background_tasks::Serving, key_rotator::KeyRotator};
+use super::background_tasks::Serving;
 use crate::facade::Facade;
 
 /// Carries out revocations: those of keys and regions itself, and all others with the state of the

@@ -6,6 +6,7 @@ use std::time::Duration;
 use exequatur_cluster::consensus::Consensus;
 use exequatur_core::region::RegionNumber;
 use exequatur_ledger::{Bearer, membership::NodeId};
+use exequatur_membership::{CONSENSUS_MAX, HAND_OVER_MAX, hand_over};
 use exequatur_platform::{clock::within, net::limits::Limits};
 use exequatur_revocation::Outbox;
 use exequatur_store::{Hold, Store};
@@ -19,9 +20,6 @@ use crate::facade::SharedState;
 /// threads that are stuck in an HSM's library, and for the end of the process.
 pub(super) const STOP_MAX: Duration = Duration::from_millis(8_500);
 
-/// The time limit to transfer leadership, which takes three round trips between regions.
-const HAND_OVER_MAX: Duration = Duration::from_millis(1_500);
-
 /// The time for which a node still accepts connections after `/readyz` has failed, if its region
 /// has other nodes. Load balancers notice it meanwhile. Leadership is transferred at the same time,
 /// so the limits of all steps stay as they are.
@@ -29,9 +27,6 @@ const NOTICED_WITHIN: Duration = HAND_OVER_MAX;
 
 /// The time for which health and metrics are still served after the last request has ended.
 pub(super) const OPERATIONS_MAX: Duration = Duration::from_millis(250);
-
-/// The time limit to stop Raft and to close its log.
-pub(super) const CONSENSUS_MAX: Duration = Duration::from_secs(1);
 
 /// The time limit to queue the records with the last counts, and those that wait in memory.
 const COUNTS_MAX: Duration = Duration::from_millis(250);
@@ -68,17 +63,6 @@ pub(super) async fn leave(consensus: &Consensus) {
 /// Returns whether the node's region has another node, which can serve the clients.
 fn has_neighbour(mut members: impl Iterator<Item = (NodeId, RegionNumber)>, own: Bearer) -> bool {
     members.any(|(node, region)| region == own.region && node != own.node)
-}
-
-/// Prepares the node to leave its federation: it makes no more proposals, and another node takes
-/// over leadership.
-pub(super) async fn hand_over(consensus: &Consensus) {
-    let error = match within(HAND_OVER_MAX, consensus.drain()).await {
-        Ok(Ok(())) => return,
-        Ok(Err(error)) => error.to_string(),
-        Err(elapsed) => elapsed.to_string(),
-    };
-    tracing::warn!(error, "no other node took over leadership before the shutdown");
 }
 
 /// Queues the records that the node has kept in memory. A record that is queued is saved, even if

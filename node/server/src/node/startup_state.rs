@@ -7,20 +7,19 @@ use exequatur_issuance::{
     audit::{AuditLog, AuditWriter, OutboxRow, PersonalKeys, open_log},
     keyring::Signers,
 };
-use exequatur_platform::telemetry::{health::Health, metrics::Metrics};
+use exequatur_membership::{ClusterPart, Configured, location, log_binding, own_address, resolve};
+use exequatur_platform::{
+    seams::Seams,
+    telemetry::{health::Health, metrics::Metrics},
+};
 use exequatur_revocation::{DrawnList, Outbox, OutboxParts, OutboxSender, SharedView};
 use exequatur_store::{AuthenticatedStore, RolloutFile, Store};
 
 use super::{
-    Configured, Machine, Seams, StartError,
+    Machine, StartError,
     anchoring::Anchoring,
-    cluster::ClusterPart,
     facade::{Prepared, draw_list},
-    founding::refuse_outdated,
-    location, log_binding,
     losses::{EarlierLists, loss_parts},
-    registry::own_address,
-    resolve,
 };
 
 /// Opens the region's database, registers the node in it, and reads what the node needs of it.
@@ -64,6 +63,16 @@ pub(super) async fn open_region<M: Machine>(
             Err(error)
         }
     }
+}
+
+/// Refuses a ledger that is older than the region's database: another machine has founded the
+/// region's ledger again, and this one does not have its revocations.
+async fn refuse_outdated(store: &dyn Store, epoch: u32) -> Result<(), StartError> {
+    let latest = store.reopen_outbox(epoch, u64::MAX).await;
+    if latest.as_ref().is_ok_and(|latest| *latest <= epoch) {
+        return Ok(());
+    }
+    Err(StartError::OutdatedLedger { latest: latest? })
 }
 
 /// The parts that are created with data from the database.

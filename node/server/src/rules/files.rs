@@ -3,10 +3,11 @@
 
 use std::{
     cell::RefCell,
-    io::{self, ErrorKind},
+    io::ErrorKind,
     path::{Path, PathBuf},
 };
 
+use exequatur_membership::read_file;
 use exequatur_policy::{
     config::{Compiled, Severity, SourceFile, compile},
     region_policy::RegionPolicy,
@@ -15,18 +16,6 @@ use exequatur_policy::{
 use exequatur_verify::jose::sha256;
 
 use super::Version;
-
-/// The maximum size of a region file, and of a file that it names.
-const FILE_BYTES_MAX: u64 = 1024 * 1024;
-
-/// The region file that a node was started with.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RulesFile {
-    /// The path of the file.
-    pub path: PathBuf,
-    /// True if `/readyz` reports that the file differs from the rules that the node applies.
-    pub reports_drift: bool,
-}
 
 /// A file and everything that it names, as last read.
 #[derive(Default)]
@@ -44,14 +33,6 @@ pub(super) enum Changed {
     Absent,
     /// The file was replaced. The text of an error is for operators.
     Now(Result<Box<RegionPolicy>, String>),
-}
-
-impl RulesFile {
-    /// Returns the path of the next version: `region.next.toml` for `region.toml`.
-    #[must_use]
-    pub fn next(&self) -> PathBuf {
-        self.path.with_extension("next.toml")
-    }
 }
 
 impl Watched {
@@ -111,19 +92,6 @@ impl Watched {
 
 fn beside(path: &Path, file: &str) -> PathBuf {
     path.parent().unwrap_or(Path::new("")).join(file)
-}
-
-/// Reads a configuration file, or a file that one names.
-pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
-    let found = std::fs::metadata(path)?;
-    // A device or a pipe may have no end.
-    if !found.is_file() {
-        return Err(io::Error::other("not a regular file"));
-    }
-    if found.len() > FILE_BYTES_MAX {
-        return Err(io::Error::other(format!("larger than {FILE_BYTES_MAX} bytes")));
-    }
-    std::fs::read(path)
 }
 
 /// Returns the reason why the installed file no longer describes what the node applies.

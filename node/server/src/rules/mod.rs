@@ -28,8 +28,6 @@ use exequatur_policy::{
 
 pub(crate) use control::RulesControl;
 pub use control::RulesReport;
-pub use files::RulesFile;
-pub(crate) use files::read_file;
 pub use nodes::NodeRules;
 pub(crate) use watch::{RulesWatch, WatchParts};
 

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, fs, path::PathBuf};
 use exequatur_core::time::{Moment, Ttl, UnixTime};
 use exequatur_exchange::seal::{ReaderKey, Versions};
 use exequatur_issuance::audit::{faulty::FaultyStore, open_log};
+use exequatur_membership::RulesFile;
 use exequatur_platform::{
     blocking::BlockingPool,
     clock::{Clock, testing::HandClock},

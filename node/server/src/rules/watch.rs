@@ -5,6 +5,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use exequatur_core::time::Ttl;
 use exequatur_exchange::audit::{AuditRecord, Event};
 use exequatur_issuance::audit::AuditLog;
+use exequatur_membership::RulesFile;
 use exequatur_platform::{
     blocking::{self, Blocking},
     clock::{Clock, next_tick, within},
@@ -15,7 +16,7 @@ use exequatur_store::{Note, Store, StoreError};
 use tokio::sync::Notify;
 
 use super::{
-    NodeRules, RuleVersions, RulesFile, Version, View,
+    NodeRules, RuleVersions, Version, View,
     files::{Changed, Watched, drift},
     nodes::{ROLLOUT, SeenNotes},
 };

@@ -13,6 +13,7 @@ use exequatur_core::{fixed::Fixed, region::RegionId, time::UnixTime};
 use exequatur_exchange::seal::ReaderKey;
 use exequatur_issuance::audit::{CountedRefusals, PersonalKeys, open_log};
 use exequatur_ledger::membership::{Build, LEVELS, NodeId};
+use exequatur_membership::log_binding;
 use exequatur_operator::{AdminEndpoint, AdminListener, AdminParts, AdminService};
 use exequatur_platform::{
     clock::{Clock as _, SystemClock},
@@ -21,7 +22,6 @@ use exequatur_platform::{
     telemetry::metrics::Metrics,
 };
 use exequatur_policy::operator::{Role, Roles};
-use exequatur_server::node::log_binding;
 use exequatur_store::{Binding, Location, OpenMode, open};
 use serde_json::Value;
 use tokio::sync::oneshot;

@@ -12,7 +12,7 @@ use super::{
     Invariant,
 };
 use canary::Canary;
-use exequatur_server::node::own_keys;
+use exequatur_issuance::secrets::own_keys;
 
 #[expect(
     clippy::indexing_slicing,

@@ -3,18 +3,16 @@
 
 use std::sync::Arc;
 
+use exequatur_membership::{
+    Configured, MemberMachine as _, location, log_binding, node_id, resolve,
+};
 use exequatur_operator::check_socket_path;
-use exequatur_platform::{error_chain::with_causes, telemetry::metrics::Metrics};
+use exequatur_platform::{error_chain::with_causes, seams::Seams, telemetry::metrics::Metrics};
 use exequatur_policy::config::{AdminAddress, ConfigFile, KeyProvider, StoreEngine};
 use exequatur_store::{Binding, LogId, OpenError, OpenMode, open};
 
-use super::{
-    super::{
-        Configured, Host, Machine as _, Seams, StartError, facade::Prepared, location, log_binding,
-        node_id, resolve,
-    },
-    FileFault, FileFaultKind, named_files,
-};
+use super::{FileFault, FileFaultKind, named_files};
+use crate::node::{Host, StartError, facade::Prepared};
 
 /// Finds the faults of this machine. Call this only on the machine of the node. `files` are the
 /// faults of the named files. If there are any, keys and secrets are not loaded, because that would

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use exequatur_server::node::{log_binding, node_id};
+use exequatur_membership::{log_binding, node_id};
 use exequatur_store::{Location, OpenMode, PAGE_RECORDS_MAX, open, verify};
 use serde_json::Value;
 

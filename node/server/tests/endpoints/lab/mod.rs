@@ -17,7 +17,7 @@ use std::{
     sync::Arc,
 };
 
-use exequatur_server::node::Seams;
+use exequatur_platform::seams::Seams;
 use tempfile::TempDir;
 
 use self::{

@@ -8,12 +8,10 @@ use std::{
     thread::JoinHandle,
 };
 
-use exequatur_platform::clock::Clock;
+use exequatur_membership::{Configured, initialise_node, location};
+use exequatur_platform::{clock::Clock, seams::Seams};
 use exequatur_policy::config::{SourceFile, compile};
-use exequatur_server::node::{
-    Configured, NewPairwise, Node, Seams, StartError, initialise_key_store, initialise_node,
-    location,
-};
+use exequatur_server::node::{NewPairwise, Node, StartError, initialise_key_store};
 use exequatur_store::Location;
 use tokio::{runtime::Runtime, sync::oneshot};
 

@@ -3,39 +3,40 @@
 use std::{collections::BTreeSet, pin::Pin, sync::Arc};
 
 use exequatur_cluster::consensus::{
-    Consensus, StandInQuestion, VoterChange,
+    Consensus, ServedClient, StandInQuestion, VoterChange,
     control::{Acting, Cluster, ClusterStatus, ControlError, RegionChange, ViewStatus},
 };
 use exequatur_core::{fixed::Digest, region::RegionId};
+use exequatur_drill::DrilledRegion;
 use exequatur_issuance::{audit::AuditLog, drills::Drills};
 use exequatur_ledger::{
     LogEntry,
     membership::{Invite, NodeId, NodeTicket},
 };
+use exequatur_membership::PolicyActivation;
 use exequatur_policy::{
-    drill::{DrillPlan, Obstacle, StandInState},
+    drill::{DrillPlan, Obstacle, Scene, StandInState},
     freshness::Bounds,
+    region_policy::RegionPolicy,
     rollout::StopLimits,
 };
 use exequatur_revocation::ViewAge;
-use exequatur_store::Store;
 
-use crate::{facade::Facade, node::policy_rollout::PolicyRollout, rules::RulesControl};
+use crate::{facade::Facade, rules::RulesControl};
 
 /// The operators' access to consensus and the parts that depend on it.
-pub(in crate::node) struct OperatorsView {
-    pub(in crate::node) consensus: Arc<Consensus>,
-    pub(in crate::node) policies: Arc<PolicyRollout>,
-    pub(in crate::node) view_age: Arc<ViewAge>,
+pub(super) struct OperatorsView {
+    pub(super) consensus: Arc<Consensus>,
+    pub(super) policies: Arc<PolicyActivation>,
+    pub(super) view_age: Arc<ViewAge>,
     /// The region's own limits for the age of the view.
-    pub(in crate::node) bounds: Bounds,
-    pub(in crate::node) audit: AuditLog,
-    pub(in crate::node) store: Arc<dyn Store>,
-    pub(in crate::node) drills: Arc<Drills>,
+    pub(super) bounds: Bounds,
+    pub(super) audit: AuditLog,
+    pub(super) drills: Arc<Drills>,
     /// The endpoints, with those for the users of other regions.
-    pub(in crate::node) facade: Arc<Facade>,
+    pub(super) facade: Arc<Facade>,
     /// The versions of the region's rules, if the node reads its region file again.
-    pub(in crate::node) rules: Option<RulesControl>,
+    pub(super) rules: Option<RulesControl>,
 }
 
 impl OperatorsView {
@@ -212,5 +213,23 @@ impl Cluster for OperatorsView {
 
     fn entry(&self, index: Option<u64>) -> Acting<'_, LogEntry> {
         Box::pin(self.consensus.entry(index))
+    }
+}
+
+impl DrilledRegion for OperatorsView {
+    fn policy(&self) -> &RegionPolicy {
+        self.facade.policy()
+    }
+
+    fn scene(&self) -> Scene {
+        self.status().scene()
+    }
+
+    fn served_clients(&self) -> Vec<ServedClient> {
+        self.facade.answer_home(false).clients
+    }
+
+    fn forget_served(&self) {
+        self.facade.forget_served();
     }
 }

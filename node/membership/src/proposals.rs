@@ -81,30 +81,33 @@ fn matter(command: &Command) -> Matter {
 }
 
 /// The commands that the node must propose.
-pub(super) struct RequiredProposals {
-    pub(super) consensus: Arc<Consensus>,
-    pub(super) clock: Arc<dyn Clock>,
+pub struct RequiredProposals {
+    /// Takes the proposals.
+    pub consensus: Arc<Consensus>,
+    /// The node's clock.
+    pub clock: Arc<dyn Clock>,
     /// The region's keys.
-    pub(super) keys: Arc<KeyRing>,
-    /// The age at which a key is replaced, and the time for which it can still verify tokens
-    /// afterwards.
-    pub(super) rotate_every: Ttl,
-    pub(super) overlap: Ttl,
+    pub keys: Arc<KeyRing>,
+    /// The age at which a key is replaced.
+    pub rotate_every: Ttl,
+    /// The time for which a replaced key still verifies tokens.
+    pub overlap: Ttl,
     /// The digest of the region's configuration.
-    pub(super) configuration: Digest,
+    pub configuration: Digest,
     /// The policy in `federation.toml`.
-    pub(super) policy: Staged,
+    pub policy: Staged,
     /// The drill that runs on this node.
-    pub(super) drills: Arc<Drills>,
-    pub(super) audit: AuditLog,
+    pub drills: Arc<Drills>,
+    /// The audit log. The region returns to service only while it can be written.
+    pub audit: AuditLog,
     /// True if a file with the policy in force withdraws another one that the region has staged. If
     /// the nodes find each other, only one machine may have the new file.
-    pub(super) withdraws: bool,
+    pub withdraws: bool,
 }
 
 impl RequiredProposals {
     /// Proposes required commands until the node stops.
-    pub(super) async fn run(self) {
+    pub async fn run(self) {
         let mut announced = false;
         let mut renewed = None;
         let mut left_alone = LeftAlone::default();

@@ -8,23 +8,23 @@ use exequatur_policy::config::FederationSettings;
 use exequatur_store::{Store, StoreError, StoredRegistration};
 
 /// The regions that have a number and an identity key.
-pub(super) struct KnownRegions(pub(super) BTreeMap<RegionNumber, (RegionId, IdentityKey)>);
+pub(crate) struct KnownRegions(pub(crate) BTreeMap<RegionNumber, (RegionId, IdentityKey)>);
 
 impl KnownRegions {
-    pub(super) fn of(federation: &FederationSettings) -> Self {
+    pub(crate) fn of(federation: &FederationSettings) -> Self {
         let known = federation.regions.iter();
         let known =
             known.filter_map(|(id, region)| Some((region.number?, (id.clone(), region.identity?))));
         Self(known.collect())
     }
 
-    pub(super) fn name(&self, region: RegionNumber) -> Option<&RegionId> {
+    pub(crate) fn name(&self, region: RegionNumber) -> Option<&RegionId> {
         self.0.get(&region).map(|(name, _)| name)
     }
 
     /// Returns the registrations that the identity key of their region has signed. Others are
     /// ignored.
-    pub(super) fn verified<'d>(
+    pub(crate) fn verified<'d>(
         &self,
         documents: impl Iterator<Item = &'d [u8]>,
     ) -> Vec<Registration> {
@@ -34,7 +34,7 @@ impl KnownRegions {
 
     /// Returns whether a row can be true: it removes a node, or has the registration of that node.
     /// The signature of an unknown region cannot be checked, and [`Self::verified`] omits its rows.
-    pub(super) fn is_authentic(&self, stored: &StoredRegistration) -> bool {
+    pub(crate) fn is_authentic(&self, stored: &StoredRegistration) -> bool {
         let is_signed = |known: Registration| {
             known.node.id().bits() == stored.node
                 && (self.name(known.node.region()).is_none() || self.verify(&known))
@@ -44,7 +44,7 @@ impl KnownRegions {
 
     /// Reads the registrations without the forged ones, which are reported. The rows in `checked`
     /// are known to be authentic.
-    pub(super) async fn read(
+    pub(crate) async fn read(
         &self,
         store: &dyn Store,
         checked: &[StoredRegistration],
@@ -58,7 +58,7 @@ impl KnownRegions {
         Ok(stored)
     }
 
-    pub(super) fn verify(&self, known: &Registration) -> bool {
+    pub(crate) fn verify(&self, known: &Registration) -> bool {
         let region = self.0.get(&known.node.region());
         region.is_some_and(|(_, identity)| known.verify(identity))
     }

@@ -14,10 +14,6 @@ use std::{
 use exequatur_cluster::consensus::{Consensus, SharedLedger};
 use exequatur_core::time::Ttl;
 use exequatur_exchange::audit::{AuditRecord, Event};
-use exequatur_issuance::{
-    audit::AuditLog,
-    keyring::{HeldKeys, KeyChange, KeyRing, RotationPlan, thumbprint},
-};
 use exequatur_keystore::{KeyStore, KeyStoreError, Purpose, Revision};
 use exequatur_ledger::{ActivateKey, Command, KeyPurpose, KeyState, KeyThumbprint};
 use exequatur_platform::{
@@ -25,6 +21,7 @@ use exequatur_platform::{
     clock::every,
     error_chain::with_causes,
     failpoint,
+    seams::Seams,
 };
 use exequatur_policy::config::{Keys, NodeSettings};
 use exequatur_verify::jose::{Algorithm, KeyId};
@@ -33,7 +30,11 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Seams, keystore::running_plan};
+use crate::{
+    audit::AuditLog,
+    key_plan::running_plan,
+    keyring::{HeldKeys, KeyChange, KeyRing, RotationPlan, thumbprint},
+};
 
 /// The interval at which the ledger is checked for keys that another node of the region has
 /// created.
@@ -44,7 +45,7 @@ const GLANCES: u32 = 5;
 /// The maximum time for a key store to respond.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// The maximum time to create a key. Some HSMs need minutes for an RSA key.
-pub(super) const MAKE_MAX: Duration = Duration::from_secs(300);
+pub const MAKE_MAX: Duration = Duration::from_secs(300);
 /// The maximum number of unanswered calls, each of which blocks a thread. Above it, the key store
 /// is not called.
 const UNANSWERED_MAX: usize = 8;
@@ -57,16 +58,18 @@ const ROLLOUT_MAX: Duration = Duration::from_secs(10);
 const UNDER_WAY: Duration = Duration::from_millis(500);
 
 /// Rotates the region's signing keys.
-pub(super) struct KeyRotator {
-    pub(super) keys: Arc<KeyRing>,
+pub struct KeyRotator {
+    /// The keys that the node signs with.
+    pub keys: Arc<KeyRing>,
     audit: AuditLog,
-    pub(super) store: Arc<dyn KeyStore>,
+    /// The key store that has them.
+    pub store: Arc<dyn KeyStore>,
     /// The purposes for which keys must exist, with the algorithm for each.
     plan: Vec<(Purpose, Algorithm)>,
-    /// The age at which a key is replaced, and the time for which it can still verify tokens
-    /// afterwards.
-    pub(super) rotate_every: Ttl,
-    pub(super) overlap: Ttl,
+    /// The age at which a key is replaced.
+    pub rotate_every: Ttl,
+    /// The time for which a replaced key still verifies tokens.
+    pub overlap: Ttl,
     /// The queue of requests for a successor. Only [`Self::run`] reads it and accesses the key
     /// store, so that an older state never replaces a newer one.
     replacements: (mpsc::Sender<Replacement>, Mutex<mpsc::Receiver<Replacement>>),
@@ -96,7 +99,7 @@ enum KeyRotationError {
 
 impl KeyRotator {
     /// Creates the task that rotates the keys in the settings.
-    pub(super) fn new(
+    pub fn new(
         keys: Arc<KeyRing>,
         audit: AuditLog,
         store: Arc<dyn KeyStore>,
@@ -120,7 +123,7 @@ impl KeyRotator {
     }
 
     /// Rotates keys periodically. Never returns.
-    pub(super) async fn run(&self) -> Infallible {
+    pub async fn run(&self) -> Infallible {
         let mut ticks = every(GLANCE_INTERVAL);
         let (mut logged, mut glances) = (false, GLANCES);
         let mut looked_for = BTreeMap::new();
@@ -161,7 +164,7 @@ impl KeyRotator {
     /// Replaces a key that is about to be ended, if the region signs with it now. Afterwards the
     /// region signs with the new key, so no request fails. This waits for a few seconds only,
     /// because the end of a stolen key must not depend on a node that is down.
-    pub(super) async fn succeed(&self, consensus: &Consensus, ended: KeyThumbprint) {
+    pub async fn succeed(&self, consensus: &Consensus, ended: KeyThumbprint) {
         let keys = &self.keys;
         let row = consensus.ledger().key(consensus.own().region, ended).map(|row| row.purpose);
         let signs = |purpose: &KeyPurpose| {
@@ -171,7 +174,7 @@ impl KeyRotator {
         // A key in memory needs no successor, because the key store signs in its place.
         let kept = row.filter(|purpose| *purpose != KeyPurpose::AccessTokenDelegated);
         let Some(purpose) = kept.filter(signs) else { return };
-        let policy_rollout = async {
+        let replacement = async {
             let (granted, successor) = oneshot::channel();
             let sent = self.replacements.0.send(Replacement { purpose, ended, granted }).await;
             sent.map_err(|_| BrokeOff)?;
@@ -181,7 +184,7 @@ impl KeyRotator {
             tokio::time::sleep(UNDER_WAY).await;
             Ok::<(), KeyRotationError>(())
         };
-        match timeout(ROLLOUT_MAX, policy_rollout).await {
+        match timeout(ROLLOUT_MAX, replacement).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
                 let error = with_causes(&error);

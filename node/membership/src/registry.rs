@@ -20,7 +20,7 @@ use exequatur_core::{
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
-use exequatur_keystore::{KeyStore, Signer};
+use exequatur_keystore::{KeyStore, KeyStoreError, Signer};
 use exequatur_ledger::{
     CLOCK_SECONDS_APART_MAX, LedgerId,
     membership::{NodeId, RegisteredNode, Registration},
@@ -32,12 +32,15 @@ use exequatur_platform::{
 };
 use exequatur_policy::config::{Compiled, FederationNode};
 use exequatur_revocation::ViewAge;
-use exequatur_store::{Store, StoreError, StoredRegistration, local_address, registered};
+use exequatur_store::{
+    OpenError, Store, StoreError, StoredRegistration, local_address, registered,
+};
 use tokio::sync::watch;
 
-use super::{
-    Configured, OpenIdentity, StartError, identity::with_own_identity, known_regions::KnownRegions,
-    location,
+use crate::{
+    configured::{Configured, location},
+    identity::{OpenIdentity, with_own_identity},
+    known_regions::KnownRegions,
 };
 
 /// The interval at which the registrations are read.
@@ -69,8 +72,18 @@ pub enum RegisterError {
     Store(#[from] StoreError),
 }
 
+/// The reason why the registered nodes cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum RegisteredNodesError {
+    #[error(transparent)]
+    KeyStore(#[from] KeyStoreError),
+    #[error(transparent)]
+    Open(#[from] OpenError),
+}
+
 /// This node's registration, and the other nodes of the federation.
-pub(super) struct Registry {
+pub struct Registry {
     /// The registration of this node, without its address and its time.
     own: RegisteredNode,
     regions: KnownRegions,
@@ -88,7 +101,7 @@ pub(super) struct Registry {
 }
 
 impl Registry {
-    pub(super) fn new(
+    pub(crate) fn new(
         configured: &Configured,
         open: &OpenIdentity,
         pin: &Pin,
@@ -120,28 +133,28 @@ impl Registry {
     }
 
     /// Returns the other nodes with their addresses, which change while the node runs.
-    pub(super) fn nodes(&self) -> RegisteredNodes {
+    pub(crate) fn nodes(&self) -> RegisteredNodes {
         self.nodes.clone()
     }
 
     /// Returns what the nodes tell each other.
-    pub(super) fn gossip(&self) -> Gossip {
+    pub(crate) fn gossip(&self) -> Gossip {
         self.gossip.clone()
     }
 
     /// Returns the time at which the registrations were requested that last contained this node.
-    pub(super) fn place(&self) -> watch::Receiver<Duration> {
+    pub(crate) fn place(&self) -> watch::Receiver<Duration> {
         self.confirmed.subscribe()
     }
 
     /// Returns a signal that this node was removed.
-    pub(super) fn removed(&self) -> watch::Receiver<bool> {
+    pub(crate) fn removed(&self) -> watch::Receiver<bool> {
         self.removed.subscribe()
     }
 
     /// Registers this node, and returns its registration. An empty address means that it accepts no
     /// connections.
-    pub(super) async fn register(
+    pub(crate) async fn register(
         &self,
         store: &dyn Store,
         address: &str,
@@ -187,7 +200,7 @@ impl Registry {
     }
 
     /// Registers this node with the address at which it now listens, and reads the others.
-    pub(super) async fn begin(
+    pub async fn begin(
         &self,
         store: &dyn Store,
         consensus: &Consensus,
@@ -210,7 +223,7 @@ impl Registry {
     }
 
     /// Reads the registrations until the node stops.
-    pub(super) async fn watch(
+    pub async fn watch(
         self: Arc<Self>,
         store: Arc<dyn Store>,
         consensus: Arc<Consensus>,
@@ -373,7 +386,7 @@ fn is_accepted(
 
 /// Returns the address at which other nodes reach this one, or `None` if it has no peer port or
 /// does not know its address.
-pub(super) async fn own_address(
+pub async fn own_address(
     configured: &Configured,
     consensus: &Consensus,
     peer: Option<SocketAddr>,
@@ -389,7 +402,7 @@ pub(super) async fn own_address(
 }
 
 /// Returns the address at which other nodes reach the peer port of this machine, if it is known.
-pub(super) async fn reachable_at(configured: &Configured, peer: SocketAddr) -> Option<String> {
+pub(crate) async fn reachable_at(configured: &Configured, peer: SocketAddr) -> Option<String> {
     let settings = &configured.compiled.settings;
     if let Some(address) = &settings.cluster.address {
         return Some(address.clone());
@@ -403,7 +416,7 @@ pub(super) async fn reachable_at(configured: &Configured, peer: SocketAddr) -> O
 
 /// Returns the registrations in the region's database that the identity keys of their regions have
 /// signed. The region's identity key must be in the settings. The node may be running.
-pub async fn registrations(configured: &Configured) -> Result<Vec<Registration>, StartError> {
+pub async fn registrations(configured: &Configured) -> Result<Vec<Registration>, OpenError> {
     let Compiled { policy, settings, federation, .. } = &configured.compiled;
     let place = location(settings, &configured.directory);
     let documents = registered(&place, &policy.region).await?;
@@ -415,7 +428,7 @@ pub async fn registrations(configured: &Configured) -> Result<Vec<Registration>,
 pub async fn with_registered_nodes(
     configured: Configured,
     keys: &dyn KeyStore,
-) -> Result<Configured, StartError> {
+) -> Result<Configured, RegisteredNodesError> {
     let mut configured = with_own_identity(configured, keys)?;
     if configured.compiled.federation.lists_nodes() {
         return Ok(configured);

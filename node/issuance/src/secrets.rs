@@ -9,8 +9,10 @@ use exequatur_exchange::seal::{DigestKey, KeyVersion, ReaderKey, RowKey, SealKey
 use exequatur_keystore::{KeyStore, KeyStoreError, Secret32};
 use exequatur_policy::{region_policy::RegionPolicy, subject::PairwiseKey};
 
-use super::{PAIRWISE, StartError};
+use crate::key_plan::RegionKeysError;
 
+/// The name of the secret from which users' pseudonyms are derived.
+pub const PAIRWISE: &str = "pairwise";
 /// The name of the keys for digests, without the version.
 pub const DIGEST: &str = "digest";
 /// The name of the keys that encrypt the region's own data, without the version.
@@ -21,7 +23,7 @@ pub const OFFERED: &str = "hpke1";
 const FIRST_DIGEST: &str = "digest1";
 const FIRST_TRAILER: &str = "trailer1";
 /// The secrets that `init` creates and that a node needs to start.
-pub(super) const SECRETS: [&str; 3] = [PAIRWISE, FIRST_DIGEST, FIRST_TRAILER];
+pub const SECRETS: [&str; 3] = [PAIRWISE, FIRST_DIGEST, FIRST_TRAILER];
 
 /// The maximum version of a secret. Keys of this kind are replaced at most once a year.
 const VERSIONS_MAX: u16 = 32;
@@ -49,12 +51,12 @@ pub fn stand_in_digest(home: RegionNumber) -> String {
 
 /// Returns the keys to serve users of a region that this one stands in for. Pseudonyms and digests
 /// use that region's keys, and encryption uses this region's keys.
-pub(super) fn stand_in_keys(
+pub fn stand_in_keys(
     store: &dyn KeyStore,
     here: &SealKeys,
     home: &RegionPolicy,
-) -> Result<(PairwiseKey, SealKeys), StartError> {
-    let missing = || StartError::StandInKeysMissing { home: home.region.clone() };
+) -> Result<(PairwiseKey, SealKeys), RegionKeysError> {
+    let missing = || RegionKeysError::StandInKeysMissing { home: home.region.clone() };
     let number = home.region_number;
     let pairwise = newest_version(store, &stand_in_pairwise(number))?.ok_or_else(missing)?;
     let digest = versions(store, &stand_in_digest(number), DigestKey::new)?.ok_or_else(missing)?;
@@ -65,11 +67,8 @@ pub(super) fn stand_in_keys(
 
 /// Reads all keys in the key store that encrypt and decrypt token data. Returns an error if a key
 /// that the policy requires is missing.
-pub(super) fn seal_keys(
-    store: &dyn KeyStore,
-    policy: &RegionPolicy,
-) -> Result<SealKeys, StartError> {
-    let missing = |name| StartError::SecretMissing { name };
+pub fn seal_keys(store: &dyn KeyStore, policy: &RegionPolicy) -> Result<SealKeys, RegionKeysError> {
+    let missing = |name| RegionKeysError::SecretMissing { name };
     let digest = versions(store, DIGEST, DigestKey::new)?.ok_or(missing(FIRST_DIGEST))?;
     let own = own_keys(store)?;
     let (here, to, from) = (policy.region_number, BTreeMap::new(), BTreeMap::new());
@@ -83,22 +82,22 @@ pub(super) fn seal_keys(
         }
     }
     match policy.foreign_readers().into_iter().find(|(number, _)| !keys.to.contains_key(number)) {
-        Some((_, reader)) => Err(StartError::BorderKeyMissing { reader }),
+        Some((_, reader)) => Err(RegionKeysError::BorderKeyMissing { reader }),
         None => Ok(keys),
     }
 }
 
 /// Returns the keys that encrypt the region's own data.
-pub fn own_keys(store: &dyn KeyStore) -> Result<Versions<ReaderKey>, StartError> {
-    let missing = StartError::SecretMissing { name: FIRST_TRAILER };
+pub fn own_keys(store: &dyn KeyStore) -> Result<Versions<ReaderKey>, RegionKeysError> {
+    let missing = RegionKeysError::SecretMissing { name: FIRST_TRAILER };
     versions(store, TRAILER, ReaderKey::new)?.ok_or(missing)
 }
 
 /// Returns the key that authenticates rows of the database. It comes from the first version of its
 /// secret, which every node has, also one that was not restarted since a newer one was made.
-pub(super) fn row_key(store: &dyn KeyStore) -> Result<RowKey, StartError> {
+pub fn row_key(store: &dyn KeyStore) -> Result<RowKey, RegionKeysError> {
     let secret = store.secret(FIRST_TRAILER)?;
-    Ok(RowKey::new(secret.ok_or(StartError::SecretMissing { name: FIRST_TRAILER })?.expose()))
+    Ok(RowKey::new(secret.ok_or(RegionKeysError::SecretMissing { name: FIRST_TRAILER })?.expose()))
 }
 
 /// Returns the newest version of a secret, with its value.

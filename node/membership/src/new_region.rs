@@ -7,7 +7,7 @@ use exequatur_core::{
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
-use exequatur_keystore::KeyStore;
+use exequatur_keystore::{KeyStore, KeyStoreError};
 use exequatur_ledger::{
     PolicyVersion,
     membership::{
@@ -15,20 +15,18 @@ use exequatur_ledger::{
         RegionRequest, RegionRequestError, Registration,
     },
 };
-use exequatur_platform::private_file::PrivateFileError;
+use exequatur_platform::{private_file::PrivateFileError, seams::Seams};
 use exequatur_policy::config::{
     NewRegionError, OwnRegion, SourceFile, compile_federation, shared_rules, with_identity,
     with_region,
 };
 use exequatur_store::{OpenError, OpenMode, StoreError, StoredRegistration, open};
 
-use super::{
-    Configured, IdentityError, Membership, OpenIdentity, PolicyRolloutError, RegisterError, Seams,
-    StartError, StoredPolicies,
-    identity::{open_identity_with, with_own_identity},
-    location, log_binding,
-    registry::{Registry, reachable_at, registrations},
-    stored_policies::{compiled_with, federation_file},
+use crate::{
+    configured::{Configured, location, log_binding},
+    identity::{IdentityError, Membership, OpenIdentity, open_identity_with, with_own_identity},
+    registry::{RegisterError, Registry, reachable_at, registrations},
+    stored_policies::{NextPolicyError, StoredPolicies, compiled_with, federation_file},
 };
 
 /// The lifetime of an invite, which an operator has to carry to another region.
@@ -86,7 +84,7 @@ pub enum NewRegionFault {
     #[error("the region's identity key cannot sign the document")]
     Sign(#[from] LedgerSignError),
     #[error(transparent)]
-    Stored(#[from] PolicyRolloutError),
+    Stored(#[from] NextPolicyError),
     #[error("cannot save a copy of federation.toml in `cluster.directory`")]
     NotSaved(#[from] PrivateFileError),
     #[error(transparent)]
@@ -96,13 +94,7 @@ pub enum NewRegionFault {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
-    Start(Box<StartError>),
-}
-
-impl From<StartError> for NewRegionFault {
-    fn from(error: StartError) -> Self {
-        Self::Start(Box::new(error))
-    }
+    KeyStore(#[from] KeyStoreError),
 }
 
 /// A region that is invited.
@@ -146,7 +138,7 @@ struct Own {
 
 impl Own {
     async fn open(configured: &Configured, keys: &dyn KeyStore) -> Result<Self, NewRegionFault> {
-        let configured = with_own_identity(configured.clone(), keys).map_err(StartError::from)?;
+        let configured = with_own_identity(configured.clone(), keys)?;
         if configured.compiled.federation.lists_nodes() {
             return Err(NewRegionFault::ListsNodes);
         }
@@ -275,7 +267,7 @@ fn admitted_by(policy: &SourceFile, applicant: &Applicant) -> Option<PolicyVersi
 }
 
 /// Returns the configuration of an invited region with the policy that admits it.
-pub(super) async fn with_invitation(
+pub(crate) async fn with_invitation(
     configured: Configured,
     invite: &RegionInvite,
     keys: &dyn KeyStore,
@@ -299,7 +291,7 @@ pub(super) async fn with_invitation(
 }
 
 /// Registers the first node of an invited region, and returns the region's request.
-pub(super) async fn ask_to_join(
+pub(crate) async fn ask_to_join(
     membership: &Membership<'_>,
     configured: &Configured,
     keys: &dyn KeyStore,

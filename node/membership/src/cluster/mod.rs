@@ -3,32 +3,26 @@
 //! state.
 
 mod anchor;
-pub(super) mod control;
 mod local_peer_state;
-pub(super) mod next_epoch;
+mod next_epoch;
 mod recover;
 mod start;
 
-use std::{fmt, io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use exequatur_cluster::{
-    consensus::{
-        Consensus, FaultSignal, OlderThanLedger, OpenLogError, RestoreError, StartRaftError, Task,
-        control::RECOVER_ADVICE,
-    },
-    identity::{DirectoryError, StartRefused},
-    peer::{CredentialError, PeerServer, limits::PeerLimits},
+    consensus::{Consensus, FaultSignal, OlderThanLedger, Task, control::RECOVER_ADVICE},
+    peer::{PeerServer, limits::PeerLimits},
 };
 use exequatur_core::time::Ttl;
 use exequatur_keystore::KeyStore;
-use exequatur_ledger::membership::HasYielded;
 use exequatur_platform::{
     clock::{every, within},
+    seams::Seams,
     telemetry::{health::Condition, metrics::Metrics},
 };
 use exequatur_policy::region_policy::RegionPolicy;
 use exequatur_revocation::{Diverged, Prober, ViewAge};
-use exequatur_store::{OpenError, StoreError};
 use futures_util::FutureExt as _;
 use tokio::{
     runtime::{Handle, Runtime},
@@ -41,125 +35,35 @@ use self::{
     next_epoch::EpochWatch,
     start::{Assembled, assemble},
 };
-use super::{
-    Configured, IdentityError, ListenError, Machine, Seams,
-    listen::bound,
-    policy_rollout::PolicyRollout,
+use crate::{
+    cluster_error::{ClusterError, ClusterFault, Restart},
+    configured::Configured,
+    machine::MemberMachine,
+    policy_activation::PolicyActivation,
     registry::Registry,
-    shutdown::{CONSENSUS_MAX, hand_over},
 };
 
-pub use self::recover::{NextEpoch, RecoverError, Survivor};
+pub use self::{
+    next_epoch::follow_epoch,
+    recover::{NextEpoch, RecoverError, Survivor},
+};
 
 /// The interval at which the state of Raft is checked.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The time limit to transfer leadership, which takes three round trips between regions.
+pub const HAND_OVER_MAX: Duration = Duration::from_millis(1_500);
+
+/// The time limit to stop Raft and to close its log.
+pub const CONSENSUS_MAX: Duration = Duration::from_secs(1);
+
 /// The reason why a node that has just started is not ready.
 const AWAITS_VOTE: &str = "this node has not caught up with the ledger, or waits for its vote";
 
-/// The reason why the node cannot take part in its federation. Each message names the fault and the
-/// solution.
-#[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages describe the variants")]
-pub enum ClusterError {
-    #[error("cannot record the start of the node in an anchor, which every start requires")]
-    Anchor(#[source] io::Error),
-    #[error(transparent)]
-    Credentials(#[from] CredentialError),
-    #[error(
-        "cannot open the region's database, which is needed to send revocations again in the next \
-         epoch; nothing has changed"
-    )]
-    Database(#[source] OpenError),
-    #[error(transparent)]
-    Directory(#[from] DirectoryError),
-    #[error(transparent)]
-    HasYielded(#[from] HasYielded),
-    #[error(transparent)]
-    Identity(#[from] IdentityError),
-    #[error(transparent)]
-    Listen(#[from] ListenError),
-    #[error("cannot write the Raft log")]
-    Log(#[source] io::Error),
-    #[error(transparent)]
-    LogOpen(#[from] OpenLogError),
-    #[error(transparent)]
-    Machine(#[from] RestoreError),
-    #[error(
-        "the federation has other nodes, but this one has no `listen.peer` for connections with \
-         them: add it to the region file"
-    )]
-    NoPeerPort,
-    #[error(
-        "this node has pinned no federation yet: run `exequatur init` for a region on a single \
-         machine, or else `exequatur cluster bootstrap` or `exequatur cluster join`"
-    )]
-    NotPinned,
-    #[error(
-        "the region's database, which is needed to send revocations again in the next epoch, does \
-         not answer; nothing has changed"
-    )]
-    Outbox(#[source] StoreError),
-    #[error(transparent)]
-    Raft(#[from] StartRaftError),
-    #[error(transparent)]
-    Refused(#[from] StartRefused),
-    #[error("cannot start a thread for Raft")]
-    Thread(#[source] io::Error),
-    #[error("the start of Raft was interrupted")]
-    BrokeOff,
-    #[error("cannot set up TLS between nodes")]
-    Tls(#[from] rustls::Error),
-}
-
-/// The reason why a node must be restarted, after it has stopped in an orderly way.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Restart {
-    /// The next policy is in force.
-    Policy,
-    /// The node follows into the next epoch.
-    Epoch,
-}
-
-impl fmt::Display for Restart {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Policy => "the federation's policy has changed",
-            Self::Epoch => "another node has founded the next epoch, and this node follows",
-        })
-    }
-}
-
-/// The reason why a running node must leave its federation.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ClusterFault {
-    /// The disk failed, or an entry cannot be applied. A restart does not help.
-    #[error("{0}")]
-    Storage(String),
-    /// The ledger requires a newer release.
-    #[error(transparent)]
-    Older(OlderThanLedger),
-    /// The ledger differs from that of most voters.
-    #[error(transparent)]
-    Diverged(Diverged),
-    /// The region has removed the node.
-    #[error(
-        "the region has removed this node, or has continued without it, so this node has stopped. To \
-         let the machine join as a new node, move `cluster.directory` and `cluster.anchor` away, and \
-         run `exequatur init`"
-    )]
-    Removed,
-    /// Raft stopped.
-    #[error("Raft has stopped: {0}")]
-    Consensus(String),
-    /// A task that must not end has ended.
-    #[error("{0} ended unexpectedly")]
-    Ended(&'static str),
-}
-
 /// The running consensus and its tasks.
-pub(super) struct ClusterPart {
-    pub(super) consensus: Arc<Consensus>,
+pub struct ClusterPart {
+    /// The handle for proposals and for the ledger.
+    pub consensus: Arc<Consensus>,
     runtime: Option<Runtime>,
     parts: JoinSet<&'static str>,
     stop: watch::Sender<bool>,
@@ -167,16 +71,16 @@ pub(super) struct ClusterPart {
     older: watch::Receiver<Option<OlderThanLedger>>,
     diverged: watch::Receiver<Option<Diverged>>,
     /// A signal that the node must be restarted.
-    pub(super) restart: watch::Receiver<Option<Restart>>,
+    pub restart: watch::Receiver<Option<Restart>>,
     /// The age of the revocation view, which the leader confirms; `None` if this node is the only
     /// one. It then decides everything itself, so its view is complete.
-    pub(super) view_age: Option<Arc<ViewAge>>,
+    pub view_age: Option<Arc<ViewAge>>,
     /// The address for other nodes, or `None` if there are none.
-    pub(super) peer: Option<SocketAddr>,
+    pub peer: Option<SocketAddr>,
     /// The registered nodes, unless `federation.toml` lists the nodes.
-    pub(super) registry: Option<Arc<Registry>>,
+    pub registry: Option<Arc<Registry>>,
     /// Lets the region accept another policy.
-    pub(super) policies: Arc<PolicyRollout>,
+    pub policies: Arc<PolicyActivation>,
 }
 
 /// The parts for connections with other nodes.
@@ -190,7 +94,7 @@ struct PeerPort<L> {
 impl ClusterPart {
     /// Starts consensus, and listens for connections of other nodes if the region has
     /// `listen.peer`. `database_has_clock` is true if the database is on a server.
-    pub(super) async fn start<M: Machine>(
+    pub async fn start<M: MemberMachine>(
         configured: &Configured,
         keys: &Arc<dyn KeyStore>,
         machine: &Arc<M>,
@@ -211,7 +115,9 @@ impl ClusterPart {
             // Open the port first: a node that cannot be reached must not vote.
             let port = match peer {
                 Some(peer) => {
-                    let (listener, address) = bound(machine.as_ref(), "peer", peer).await?;
+                    let bound = machine.listen(peer).await;
+                    let (listener, address) =
+                        bound.map_err(|source| ClusterError::Listen { address: peer, source })?;
                     Some(PeerPort { listener, address, max_staleness })
                 }
                 None => None,
@@ -238,7 +144,7 @@ impl ClusterPart {
         }
     }
 
-    fn run<M: Machine>(
+    fn run<M: MemberMachine>(
         assembled: Assembled<M::Acceptor>,
         port: Option<PeerPort<M::Listener>>,
         runtime: Option<Runtime>,
@@ -260,7 +166,7 @@ impl ClusterPart {
         let (diverged_sender, diverged) = watch::channel(None);
         let (restarts, restart) = watch::channel(None);
         let Seams { clock, blocking, .. } = seams;
-        let policies = Arc::new(policies.policy_rollout(&consensus, restarts.clone(), blocking));
+        let policies = Arc::new(policies.activation(&consensus, restarts.clone(), blocking));
         let epochs = EpochWatch {
             consensus: Arc::clone(&consensus),
             observations: Arc::clone(&greeter.observations),
@@ -319,7 +225,7 @@ impl ClusterPart {
     }
 
     /// Waits for a fault that requires the node to stop, and returns it.
-    pub(super) async fn failed(&mut self) -> ClusterFault {
+    pub async fn failed(&mut self) -> ClusterFault {
         let mut storage = self.fault.watch();
         let mut removed = removed(self.registry.as_ref());
         let mut look = every(LOOK_INTERVAL);
@@ -354,7 +260,7 @@ impl ClusterPart {
 
     /// Leaves the federation: hands over leadership, waits for running calls, stops consensus and
     /// closes the log.
-    pub(super) async fn stop(mut self) {
+    pub async fn stop(mut self) {
         if !self.consensus.is_draining() {
             hand_over(&self.consensus).await;
         }
@@ -375,7 +281,7 @@ impl ClusterPart {
     }
 
     /// Reports the state of Raft in `/readyz`. Never returns.
-    pub(super) async fn report(consensus: Arc<Consensus>, condition: Condition) {
+    pub async fn report(consensus: Arc<Consensus>, condition: Condition) {
         let mut look = every(LOOK_INTERVAL);
         let mut draining = consensus.draining();
         let mut logged = None;
@@ -413,6 +319,17 @@ impl ClusterPart {
         condition.not_ready("this node is drained: restart it to take part again");
         std::future::pending::<()>().await;
     }
+}
+
+/// Prepares the node to leave its federation: it makes no more proposals, and another node takes
+/// over leadership.
+pub async fn hand_over(consensus: &Consensus) {
+    let error = match within(HAND_OVER_MAX, consensus.drain()).await {
+        Ok(Ok(())) => return,
+        Ok(Err(error)) => error.to_string(),
+        Err(elapsed) => elapsed.to_string(),
+    };
+    tracing::warn!(error, "no other node took over leadership before the shutdown");
 }
 
 /// Starts tasks on the runtime for Raft, or on the present one. Each returns its name when it ends.

@@ -8,26 +8,32 @@ mod seen;
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
 use exequatur_cluster::consensus::{
-    StandInQuestion,
-    control::{Cluster as _, ControlError, RegionChange},
+    Consensus, ServedClient, StandInQuestion,
+    control::{ControlError, RegionChange},
 };
 use exequatur_core::{
     region::{RegionId, RegionNumber},
     time::UnixTime,
 };
-use exequatur_drill_report::{Figures, rounded};
 use exequatur_exchange::audit::{AuditRecord, Event};
-use exequatur_issuance::drills::RunningDrill;
+use exequatur_issuance::{
+    audit::AuditLog,
+    drills::{Drills, RunningDrill},
+};
 use exequatur_ledger::{RegionState, ReturnDelay};
 use exequatur_platform::{
     clock::{Clock, every},
     telemetry::metrics::Metrics,
 };
-use exequatur_policy::drill::{Drill, DrillPlan, LossScene, Obstacle, StandInState};
+use exequatur_policy::{
+    drill::{Drill, DrillPlan, LossScene, Obstacle, Scene, StandInState},
+    region_policy::RegionPolicy,
+};
+use exequatur_store::Store;
 use tokio::time::{sleep, timeout};
 
 use self::seen::{Counts, Seen, interrupted};
-use super::cluster::control::OperatorsView;
+use crate::{Figures, rounded};
 
 /// The interval at which the node checks that a drill may continue.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,11 +43,37 @@ const BACK_MAX: Duration = Duration::from_secs(60);
 /// The interval at which the region tries to return.
 const BACK_INTERVAL: Duration = Duration::from_millis(250);
 
+/// What a drill needs to know of the node's endpoints.
+pub trait DrilledRegion: Send + Sync {
+    /// Returns the region's policy.
+    fn policy(&self) -> &RegionPolicy;
+
+    /// Returns the state of the federation, as this node sees it.
+    fn scene(&self) -> Scene;
+
+    /// Returns the figures of the clients since [`Self::forget_served`].
+    fn served_clients(&self) -> Vec<ServedClient>;
+
+    /// Drops the figures of clients.
+    fn forget_served(&self);
+}
+
 /// Runs the drills of a node.
-pub(super) struct DrillRunner {
-    pub(super) view: Arc<OperatorsView>,
-    pub(super) metrics: Arc<Metrics>,
-    pub(super) clock: Arc<dyn Clock>,
+pub struct DrillRunner {
+    /// The endpoints.
+    pub region: Arc<dyn DrilledRegion>,
+    /// The drills that operators begin and end.
+    pub drills: Arc<Drills>,
+    /// Takes the region out of service, and asks its stand-in.
+    pub consensus: Arc<Consensus>,
+    /// Receives the figures.
+    pub audit: AuditLog,
+    /// The region's database, with the audit log and the outbox.
+    pub store: Arc<dyn Store>,
+    /// The source of the numbers of requests.
+    pub metrics: Arc<Metrics>,
+    /// The node's clock.
+    pub clock: Arc<dyn Clock>,
 }
 
 /// A drill that this node runs.
@@ -60,12 +92,12 @@ struct Followed {
 
 impl DrillRunner {
     /// Runs drills until the node stops.
-    pub(super) async fn run(self) -> Infallible {
+    pub async fn run(self) -> Infallible {
         tokio::join!(self.record_return(), self.run_all()).1
     }
 
     async fn run_all(&self) -> Infallible {
-        let mut changes = self.view.drills.changes();
+        let mut changes = self.drills.changes();
         loop {
             let is_ours = |running: &Option<RunningDrill>| {
                 running.as_ref().is_some_and(|running| running.plan.drill != Drill::LeaderLoss)
@@ -95,9 +127,9 @@ impl DrillRunner {
             self.end(running.began);
             return false;
         };
-        self.view.facade.forget_served();
+        self.region.forget_served();
         let change = self.change(RegionState::Draining, Some(stand_in.clone()));
-        let left = self.view.consensus.set_region(&change).await.and_then(|()| self.is_alone());
+        let left = self.consensus.set_region(&change).await.and_then(|()| self.is_alone());
         let has_left = left.is_ok();
         if !has_left {
             self.end(running.began);
@@ -113,7 +145,7 @@ impl DrillRunner {
 
     /// Checks again that no other region is in a drill, because two may have begun at once.
     fn is_alone(&self) -> Result<(), ControlError> {
-        let consensus = &self.view.consensus;
+        let consensus = &self.consensus;
         if consensus.ledger().is_other_in_drill(consensus.own().region) {
             return Err(ControlError::Obstacle(Obstacle::OtherDrill));
         }
@@ -126,7 +158,7 @@ impl DrillRunner {
         Followed {
             began_at,
             began,
-            stand_in: stand_in.and_then(|name| self.view.consensus.region_number(name).ok()),
+            stand_in: stand_in.and_then(|name| self.consensus.region_number(name).ok()),
             served_at: began,
             seen: Seen::new(running.plan.length, Counts::of(&self.metrics)),
             running,
@@ -153,7 +185,7 @@ impl DrillRunner {
 
     /// Waits until an operator has stopped the drill that began at this time.
     async fn stopped(&self, began: Duration) {
-        let mut changes = self.view.drills.changes();
+        let mut changes = self.drills.changes();
         let is_over = |current: &Option<RunningDrill>| {
             current.as_ref().is_none_or(|current| current.began != began)
         };
@@ -163,9 +195,9 @@ impl DrillRunner {
 
     /// Ends the drill that began at this time, if it still runs.
     fn end(&self, began: Duration) {
-        let current = self.view.drills.current();
+        let current = self.drills.current();
         if current.is_some_and(|current| current.began == began) {
-            self.view.drills.end();
+            self.drills.end();
         }
     }
 
@@ -175,9 +207,9 @@ impl DrillRunner {
     }
 
     fn obstacle(&self, drill: &Followed, stand_in: StandInState) -> Option<Obstacle> {
-        let scene = self.view.status().scene();
+        let scene = self.region.scene();
         let Some(region) = drill.stand_in else { return drill.running.plan.drill.obstacle(&scene) };
-        let consensus = &self.view.consensus;
+        let consensus = &self.consensus;
         let in_drill = consensus.ledger().drill(consensus.own().region) == Some(region);
         let unserved = self.clock.monotonic().saturating_sub(drill.served_at);
         let failed_there = drill.seen.failed_there();
@@ -188,7 +220,7 @@ impl DrillRunner {
     async fn ask(&self, drill: &mut Followed) -> StandInState {
         let Some(stand_in) = drill.stand_in else { return StandInState::Silent };
         let question = StandInQuestion::default();
-        let Ok(answer) = self.view.consensus.ask_region(stand_in, question).await else {
+        let Ok(answer) = self.consensus.ask_region(stand_in, question).await else {
             return StandInState::Silent;
         };
         let state = StandInState::of(answer.refusal.as_deref(), !answer.faults.is_empty());
@@ -204,9 +236,9 @@ impl DrillRunner {
         let (ended, took) = (self.clock.monotonic(), self.passed(&drill));
         self.end(drill.running.began);
         let counts = Counts::of(&self.metrics);
-        drill.seen.note_refused(&self.view.facade.answer_home(false).clients, took);
+        drill.seen.note_refused(&self.region.served_clients(), took);
         let interrupted = if drill.stand_in.is_some() {
-            interrupted(self.view.facade.policy(), self.view.drills.interrupted())
+            interrupted(self.region.policy(), self.drills.interrupted())
         } else {
             Vec::new()
         };
@@ -217,7 +249,7 @@ impl DrillRunner {
             if returns { timeout(BACK_MAX, back.as_mut()).await.ok() } else { Some(false) };
         let back_after = self.clock.monotonic().saturating_sub(ended);
         self.ask(&mut drill).await;
-        let (policy, plan) = (self.view.facade.policy(), &drill.running.plan);
+        let (policy, plan) = (self.region.policy(), &drill.running.plan);
         let figures = Figures {
             began_by: drill.running.began_by.to_string(),
             began_at: drill.began_at,
@@ -241,7 +273,7 @@ impl DrillRunner {
         let figures = serde_json::to_value(figures).unwrap_or_default();
         let event = Event::DrillEnded { drill: drill.as_str(), why, figures };
         let record = AuditRecord::new(self.clock.now(), None, event);
-        if self.view.audit.record_only(&record).await.is_err() {
+        if self.audit.record_only(&record).await.is_err() {
             tracing::error!("cannot record the end of the drill in the audit log");
         }
     }
@@ -250,14 +282,11 @@ impl DrillRunner {
     /// keeps it out. Only the answer of the ledger counts, because an earlier command may still
     /// take effect.
     async fn back(&self) -> bool {
-        let consensus = &self.view.consensus;
+        let consensus = &self.consensus;
         let (own, change) = (consensus.own().region, self.change(RegionState::Active, None));
         loop {
-            let hold = if self.view.audit.authorizes() {
-                ReturnDelay::None
-            } else {
-                ReturnDelay::NoAuditLog
-            };
+            let hold =
+                if self.audit.authorizes() { ReturnDelay::None } else { ReturnDelay::NoAuditLog };
             let may_return = consensus.ledger().may_return(own, hold, self.clock.now());
             let Some(may_return) = may_return else { return false };
             if may_return {
@@ -272,7 +301,7 @@ impl DrillRunner {
 
     /// Returns a change of this region's state.
     fn change(&self, state: RegionState, stand_in: Option<RegionId>) -> RegionChange {
-        RegionChange { region: self.view.facade.policy().region.clone(), state, stand_in }
+        RegionChange { region: self.region.policy().region.clone(), state, stand_in }
     }
 }
 

@@ -16,16 +16,23 @@ use exequatur_core::{
     fixed::Digest,
     region::{RegionId, RegionNumber},
 };
+use exequatur_issuance::key_plan::{IDENTITY_ALGORITHM, RegionKeysError};
 use exequatur_keystore::{KeyStore, KeyStoreError, Purpose, Signer};
 use exequatur_ledger::{
     IdentityKey, LedgerId,
     membership::{LEVELS, NodeDescription, NodeId, NodeTicket},
 };
-use exequatur_platform::entropy::{Entropy, EntropyError};
+use exequatur_platform::{
+    entropy::{Entropy, EntropyError},
+    seams::Seams,
+};
 use exequatur_policy::config::{ClusterSettings, Compiled, FederationSettings};
 use exequatur_verify::jose::Algorithm;
 
-use super::{Configured, IDENTITY_ALGORITHM, Seams, StartError, open_key_store, resolve};
+use crate::{
+    configured::{Configured, resolve},
+    key_store::open_key_store,
+};
 
 /// The part of a configuration that makes a region a member of a federation.
 pub struct Membership<'c> {
@@ -80,7 +87,7 @@ pub enum IdentityError {
     #[error("`{0}` has no `number` in federation.toml: write one in its [[region]]")]
     NoNumber(RegionId),
     #[error(transparent)]
-    KeyStore(Box<StartError>),
+    KeyStore(Box<RegionKeysError>),
     #[error("the anchor {place} is missing: run `exequatur init`, which makes it")]
     NoAnchor { place: String },
     #[error(
@@ -122,26 +129,26 @@ impl<'c> Membership<'c> {
         !self.has_peers() || self.federation().finds_nodes(&self.configured.compiled.policy.region)
     }
 
-    pub(super) const fn configured(&self) -> &'c Configured {
+    pub(crate) const fn configured(&self) -> &'c Configured {
         self.configured
     }
 
     /// Returns whether the machine has the directory or the anchor of a node.
-    pub(super) fn has_files(&self) -> Result<bool, IdentityError> {
+    pub(crate) fn has_files(&self) -> Result<bool, IdentityError> {
         let directory = self.directory();
         let has_anchor = || Ok::<_, IdentityError>(self.file_anchor(&directory)?.read()?.is_some());
         Ok(directory.contents()? == Contents::Node || has_anchor()?)
     }
 
     /// Returns whether the node has run.
-    pub(super) fn has_started(&self) -> Result<bool, IdentityError> {
+    pub(crate) fn has_started(&self) -> Result<bool, IdentityError> {
         let anchor = self.file_anchor(&self.directory())?.read()?;
         Ok(anchor.is_some_and(|anchor| anchor.starts > 0))
     }
 
     /// Returns whether the directory contains a node that has pinned a federation and can still
     /// join it. `invited_to` is the ledger in the region's invite.
-    pub(super) fn is_pinned(
+    pub(crate) fn is_pinned(
         &self,
         keys: &dyn KeyStore,
         invited_to: Option<LedgerId>,
@@ -176,7 +183,7 @@ impl<'c> Membership<'c> {
         &self.configured.compiled.federation
     }
 
-    pub(super) fn directory(&self) -> ClusterDirectory {
+    pub(crate) fn directory(&self) -> ClusterDirectory {
         ClusterDirectory::new(resolve(&self.configured.directory, &self.cluster.directory))
     }
 
@@ -187,7 +194,7 @@ impl<'c> Membership<'c> {
     /// Moves the directory and the anchor of a node away if the region has another identity key
     /// now, or joins another federation. A previous key was lost with the key store, so the region
     /// can found its ledger again. Returns the new path of the directory.
-    pub(super) fn set_aside(
+    pub(crate) fn set_aside(
         &self,
         keys: &dyn KeyStore,
         invited_to: Option<LedgerId>,
@@ -233,14 +240,14 @@ impl<'c> Membership<'c> {
     }
 
     /// Returns the region's identity key. If `federation.toml` pins a key, it must be the same.
-    pub(super) fn region_key(
+    pub(crate) fn region_key(
         &self,
         keys: &dyn KeyStore,
     ) -> Result<(Arc<dyn Signer>, IdentityKey), IdentityError> {
         let algorithm: Algorithm = IDENTITY_ALGORITHM;
         let (purpose, missing) = (Purpose::Identity, algorithm.as_str());
-        let found = keys.find(purpose, algorithm).map_err(StartError::from);
-        let missing = StartError::KeyMissing { purpose, algorithm: missing };
+        let found = keys.find(purpose, algorithm).map_err(RegionKeysError::from);
+        let missing = RegionKeysError::KeyMissing { purpose, algorithm: missing };
         let signer = found.and_then(|signer| signer.ok_or(missing));
         let signer = signer.map_err(|error| IdentityError::KeyStore(Box::new(error)))?;
         let ours = IdentityKey::from_public(signer.public_key()).ok_or(LedgerSignError::Kind)?;
@@ -314,7 +321,7 @@ pub async fn initialise_identity(
 
 /// Adds the region's identity key to the settings of the federation, if federation.toml has none
 /// for it. Without a key in the key store, nothing changes.
-pub(super) fn with_own_identity(
+pub fn with_own_identity(
     mut configured: Configured,
     keys: &dyn KeyStore,
 ) -> Result<Configured, KeyStoreError> {

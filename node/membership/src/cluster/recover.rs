@@ -32,13 +32,15 @@ use exequatur_verify::jose::sha256;
 use futures_util::future::join_all;
 
 use super::{
-    ClusterError,
     anchor::Remembering,
     start::{credential_files, facts, log_parts, open_state, peer_directory},
 };
-use crate::node::{
-    Configured, IdentityError, Machine, Membership, OpenIdentity, identity::open_identity_with,
-    location, log_binding, stored_policies,
+use crate::{
+    cluster_error::ClusterError,
+    configured::{Configured, location, log_binding},
+    identity::{IdentityError, Membership, OpenIdentity, open_identity_with},
+    machine::MemberMachine,
+    stored_policies,
 };
 
 /// A stopped node, with the contents of its log and snapshots. While this value exists, no other
@@ -101,7 +103,7 @@ impl From<TooMany> for RecoverError {
     }
 }
 
-impl<'c, M: Machine> Survivor<'c, M> {
+impl<'c, M: MemberMachine> Survivor<'c, M> {
     /// Opens the data of a stopped node. The directory must match its anchors.
     ///
     /// # Errors
@@ -289,7 +291,7 @@ impl<'c, M: Machine> Survivor<'c, M> {
 
 /// Sends the region's revocations to the federation again, except those up to entry `committed`.
 /// They are in the ledger, and may have been lifted since.
-pub(super) async fn send_again<M: Machine>(
+pub(super) async fn send_again<M: MemberMachine>(
     configured: &Configured,
     machine: &M,
     node: NodeId,

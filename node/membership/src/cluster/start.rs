@@ -31,14 +31,17 @@ use exequatur_platform::{clock::Clock, net::certificate::PairFiles, telemetry::m
 use exequatur_policy::config::FederationSettings;
 
 use super::{
-    ClusterError,
     anchor::Remembering,
     local_peer_state::{Listed, LocalKey, NodePeerState},
     next_epoch::Following,
 };
-use crate::node::{
-    Configured, IdentityError, Machine, Membership, OpenIdentity, PeerLinks,
-    identity::open_identity_with, policy_rollout::Policies, registry::Registry, resolve,
+use crate::{
+    cluster_error::ClusterError,
+    configured::{Configured, resolve},
+    identity::{IdentityError, Membership, OpenIdentity, open_identity_with},
+    machine::{MemberMachine, PeerLinks},
+    policy_activation::Policies,
+    registry::Registry,
 };
 
 /// The parts that are opened before any task starts.
@@ -65,7 +68,7 @@ struct Place {
 }
 
 /// Opens all parts and starts consensus on the current runtime.
-pub(super) async fn assemble<M: Machine>(
+pub(super) async fn assemble<M: MemberMachine>(
     configured: Configured,
     keys: Arc<dyn KeyStore>,
     machine: Arc<M>,
@@ -194,7 +197,7 @@ struct Disk {
 }
 
 /// Opens the log, compares it with the anchors, counts the start, and loads the state.
-fn open_disk<M: Machine>(
+fn open_disk<M: MemberMachine>(
     machine: &M,
     node: &NodeIdentity,
     directory: &Path,
@@ -238,7 +241,7 @@ fn open_disk<M: Machine>(
 }
 
 /// Returns the dependencies of a directory's log.
-pub(super) fn log_parts<M: Machine>(
+pub(super) fn log_parts<M: MemberMachine>(
     machine: &M,
     data: &Arc<M::Disk>,
     remembering: &Arc<Remembering>,
@@ -254,7 +257,7 @@ pub(super) fn log_parts<M: Machine>(
 }
 
 /// Loads the state from the snapshots of a directory and its log.
-pub(super) fn open_state<M: Machine>(
+pub(super) fn open_state<M: MemberMachine>(
     machine: &M,
     data: Arc<M::Disk>,
     store: &LogStore,

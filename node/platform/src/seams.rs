@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use exequatur_platform::{
+use crate::{
     blocking::{Blocking, BlockingPool},
     clock::{Clock, SystemClock},
     entropy::{Entropy, SystemEntropy},
 };
 
 /// The clock, the randomness and the executor that all parts of a node use. A simulator replaces
-/// them, and the [`Machine`](super::Machine).
+/// them, and the `Machine` of a node.
 #[derive(Clone)]
 pub struct Seams {
     /// The clock.

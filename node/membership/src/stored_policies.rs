@@ -7,13 +7,11 @@ use exequatur_core::fixed::{Digest, Fixed};
 use exequatur_ledger::PolicyVersion;
 use exequatur_platform::private_file::{self, PrivateFileError, Replacement};
 use exequatur_policy::config::{
-    Compiled, Diagnostic, FederationSettings, Severity, SourceFile, compile, compile_federation,
+    Compiled, Diagnostic, Severity, SourceFile, compile, compile_federation,
 };
 use exequatur_store::ROLLOUT_FILE;
 
-use super::losses::LISTS_FILE;
-
-use super::{Configured, read_named_file};
+use crate::configured::{Configured, NextPolicy, read_named_file};
 
 /// The file with the text of the policy in force, in the directory of the node.
 const IN_FORCE: &str = "policy.toml";
@@ -21,8 +19,10 @@ const IN_FORCE: &str = "policy.toml";
 const BEFORE: &str = "policy.before";
 /// The file with a policy that this region has accepted, and that may not be in force yet.
 const ACCEPTED: &str = "policy.next";
+/// The file with the status lists of the last runs of the node.
+pub const LISTS_FILE: &str = "status-lists";
 /// The files that a new directory takes over from the previous one.
-pub(super) const KEPT: [&str; 5] = [IN_FORCE, BEFORE, ACCEPTED, ROLLOUT_FILE, LISTS_FILE];
+pub(crate) const KEPT: [&str; 5] = [IN_FORCE, BEFORE, ACCEPTED, ROLLOUT_FILE, LISTS_FILE];
 /// The maximum size of a configuration file.
 const TEXT_BYTES_MAX: usize = 1_024 * 1_024;
 
@@ -32,22 +32,10 @@ pub struct StoredPolicies {
     directory: PathBuf,
 }
 
-/// A policy that waits until the regions agree on it.
-#[derive(Clone, Debug)]
-pub struct NextPolicy {
-    /// The federation settings in the file.
-    pub settings: FederationSettings,
-    /// The text of the file.
-    pub text: String,
-    /// True if operators of this region have accepted the policy. The node then activates it as
-    /// soon as all regions have staged it.
-    pub is_accepted: bool,
-}
-
 /// The reason why a file cannot be the next policy.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
-pub enum PolicyRolloutError {
+pub enum NextPolicyError {
     #[error(
         "`{file}` differs from the policy in force but has version {got}: give it a version above \
          {in_force}, or restore the policy in force from `{}`", kept.display()
@@ -70,7 +58,7 @@ impl StoredPolicies {
     }
 
     /// Returns the text of the policy in force, if the node has saved one.
-    pub fn in_force(&self) -> Result<Option<SourceFile>, PolicyRolloutError> {
+    pub fn in_force(&self) -> Result<Option<SourceFile>, NextPolicyError> {
         self.text(IN_FORCE)
     }
 
@@ -80,19 +68,19 @@ impl StoredPolicies {
         self.directory.join(IN_FORCE)
     }
 
-    fn text(&self, name: &str) -> Result<Option<SourceFile>, PolicyRolloutError> {
+    fn text(&self, name: &str) -> Result<Option<SourceFile>, NextPolicyError> {
         let path = self.directory.join(name);
         let Some(bytes) = self.read(name, TEXT_BYTES_MAX)? else { return Ok(None) };
         let name = path.display().to_string();
-        let text = String::from_utf8(bytes).map_err(|_| PolicyRolloutError::Damaged(path))?;
+        let text = String::from_utf8(bytes).map_err(|_| NextPolicyError::Damaged(path))?;
         Ok(Some(SourceFile { name, text }))
     }
 
     /// Returns the policy that this region has accepted, if its version is higher than `version`.
-    pub fn accepted(&self, version: u64) -> Result<Option<NextPolicy>, PolicyRolloutError> {
+    pub fn accepted(&self, version: u64) -> Result<Option<NextPolicy>, NextPolicyError> {
         let Some(file) = self.text(ACCEPTED)? else { return Ok(None) };
         let settings = compile_federation(&file)
-            .map_err(|_| PolicyRolloutError::Damaged(self.directory.join(ACCEPTED)))?;
+            .map_err(|_| NextPolicyError::Damaged(self.directory.join(ACCEPTED)))?;
         let is_later = settings.policy.version > version;
         Ok(is_later.then_some(NextPolicy { settings, text: file.text, is_accepted: true }))
     }
@@ -114,7 +102,7 @@ impl StoredPolicies {
     }
 
     /// Returns the digest of the previous policy. Nodes that still apply it may connect.
-    pub(super) fn before(&self) -> Option<Digest> {
+    pub(crate) fn before(&self) -> Option<Digest> {
         let bytes = self.read(BEFORE, 32).ok()??;
         Some(Fixed(bytes.try_into().ok()?))
     }
@@ -128,11 +116,11 @@ impl StoredPolicies {
         file: &str,
         next: PolicyVersion,
         in_force: PolicyVersion,
-    ) -> Result<(), PolicyRolloutError> {
+    ) -> Result<(), NextPolicyError> {
         if next.version > in_force.version {
             return Ok(());
         }
-        Err(PolicyRolloutError::Version {
+        Err(NextPolicyError::Version {
             file: file.to_owned(),
             got: next.version,
             in_force: in_force.version,
@@ -141,7 +129,7 @@ impl StoredPolicies {
     }
 
     /// Saves the text of the policy in force, and the digest of the previous one.
-    pub(super) fn keep(&self, text: &str, before: Option<Digest>) -> Result<(), PrivateFileError> {
+    pub(crate) fn keep(&self, text: &str, before: Option<Digest>) -> Result<(), PrivateFileError> {
         if let Some(before) = before {
             Replacement::begin(&self.directory.join(BEFORE))?.commit(before.bytes())?;
         }
@@ -158,12 +146,12 @@ impl StoredPolicies {
 }
 
 /// Returns the text of a `federation.toml`, with the name that messages use.
-pub(super) fn federation_file(text: &str) -> SourceFile {
+pub(crate) fn federation_file(text: &str) -> SourceFile {
     SourceFile { name: "federation.toml".to_owned(), text: text.to_owned() }
 }
 
 /// Compiles the region file with another `federation.toml`, or returns the first error in them.
-pub(super) fn compiled_with(configured: &Configured, federation: &str) -> Result<Compiled, String> {
+pub(crate) fn compiled_with(configured: &Configured, federation: &str) -> Result<Compiled, String> {
     let region =
         SourceFile { name: "region.toml".to_owned(), text: configured.region_text.clone() };
     let read = |path: &str| read_named_file(&configured.directory, path);

@@ -1,4 +1,6 @@
-//! The reports of drills: `report.json` for programs, `report.html` and `report.md` for people, and
+//! Runs the drills of a region in production, and writes the reports of all drills.
+//!
+//! A report is `report.json` for programs, `report.html` and `report.md` for people, and
 //! `junit.xml` for test tools. Drills in the laboratory and drills on a federation in production
 //! have the same report. A region signs `report.json` (`report.jwt`).
 
@@ -6,6 +8,7 @@ mod charts;
 mod history;
 mod live;
 mod report;
+mod runner;
 mod text;
 
 pub use charts::{Charts, Traffic};
@@ -15,3 +18,4 @@ pub use report::{
     Availability, Class, Control, Criterion, Line, Lost, Objective, Percentiles, Report,
     ReportFiles, Verdict, milliseconds_at, rounded,
 };
+pub use runner::{DrillRunner, DrilledRegion};

@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, time::Duration};
 
 use exequatur_cluster::consensus::{ServedClient, StandInAnswer};
 use exequatur_core::time::Ttl;
-use exequatur_drill_report::{Class, ClientFigures, Figures, Interrupted, RequestFigures};
 use exequatur_platform::telemetry::metrics::{Endpoint, Metrics, Tally};
 use exequatur_policy::{
     drill::{Drill, DrillPlan, Interruption},
@@ -13,6 +12,7 @@ use exequatur_policy::{
 };
 
 use super::seconds;
+use crate::{Class, ClientFigures, Figures, Interrupted, RequestFigures};
 
 /// The maximum number of periods and of clients in the figures, and of names for each interruption.
 /// They keep the record below the limit of the audit log.
@@ -269,9 +269,9 @@ mod tests {
 
     use super::*;
 
-    const FEDERATION: &str = include_str!("../../../../../region-configs/federation.toml");
-    const REGION: &str = include_str!("../../../../../region-configs/us-east.toml");
-    const JWKS: &str = include_str!("../../../../../region-configs/clients/catalogue-api.jwks");
+    const FEDERATION: &str = include_str!("../../../../region-configs/federation.toml");
+    const REGION: &str = include_str!("../../../../region-configs/us-east.toml");
+    const JWKS: &str = include_str!("../../../../region-configs/clients/catalogue-api.jwks");
 
     fn policy() -> RegionPolicy {
         let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };

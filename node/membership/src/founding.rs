@@ -30,6 +30,7 @@ use exequatur_platform::{
     entropy::{EntropyError, draw},
     failpoint,
     private_file::PrivateFileError,
+    seams::Seams,
 };
 use exequatur_policy::config::{Compiled, FederationNode, FederationSettings};
 use exequatur_store::{
@@ -37,14 +38,16 @@ use exequatur_store::{
     StoreError, StoredRegistration, check_free, create, enter, hold, open, registered,
 };
 
-use super::{
-    Configured, IdentityError, MadeIdentity, Membership, NewRegionFault, Seams, StartError,
-    StoredPolicies,
-    identity::{initialise_identity, node_id, open_identity_with, with_own_identity},
-    location, log_binding,
-    new_region::{ask_to_join, with_invitation},
-    open_key_store,
+use crate::{
+    configured::{Configured, location, log_binding},
+    identity::{
+        IdentityError, MadeIdentity, Membership, initialise_identity, node_id, open_identity_with,
+        with_own_identity,
+    },
+    key_store::open_key_store,
+    new_region::{NewRegionFault, ask_to_join, with_invitation},
     registry::{RegisterError, Registry},
+    stored_policies::StoredPolicies,
 };
 
 /// The maximum time that the founding waits for another node to release the database.
@@ -457,16 +460,6 @@ async fn take(place: &Location) -> Result<Option<Hold>, InitialiseError> {
             Err(_late) => return Err(NoPlace::InUse.into()),
         }
     }
-}
-
-/// Refuses a ledger that is older than the region's database: another machine has founded the
-/// region's ledger again, and this one does not have its revocations.
-pub(super) async fn refuse_outdated(store: &dyn Store, epoch: u32) -> Result<(), StartError> {
-    let latest = store.reopen_outbox(epoch, u64::MAX).await;
-    if latest.as_ref().is_ok_and(|latest| *latest <= epoch) {
-        return Ok(());
-    }
-    Err(StartError::OutdatedLedger { latest: latest? })
 }
 
 /// Returns true if the region's database exists, with any logs and of any version.

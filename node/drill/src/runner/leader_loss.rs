@@ -3,9 +3,7 @@
 
 use std::time::Duration;
 
-use exequatur_cluster::consensus::control::Cluster as _;
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_drill_report::Figures;
 use exequatur_policy::{drill::DrillPlan, event_kind::EventKind, operator::Action};
 use exequatur_store::PAGE_RECORDS_MAX;
 use serde::Deserialize;
@@ -15,6 +13,7 @@ use super::{
     BACK_INTERVAL, BACK_MAX, DrillRunner, seconds,
     seen::{Counts, Seen},
 };
+use crate::Figures;
 
 /// The time for which the operator's command is searched in the audit log, in addition to the
 /// duration of the drill.
@@ -32,7 +31,7 @@ struct Commanded {
 impl DrillRunner {
     /// Records the figures of the drill that has stopped this node, if there was one.
     pub(super) async fn record_return(&self) {
-        let Some(plan) = self.view.drills.survived() else { return };
+        let Some(plan) = self.drills.survived() else { return };
         let Some(Commanded { at, operator, .. }) = self.command(plan).await else {
             tracing::error!(
                 "the audit log has no record of the beginning of the drill, so there is no report: \
@@ -45,7 +44,7 @@ impl DrillRunner {
         let length = Duration::from_secs(plan.length.seconds().into());
         let back_after = self.clock.monotonic().saturating_sub(length);
         let since = Duration::from_secs(self.clock.now().since(at));
-        let (consensus, policy) = (&self.view.consensus, self.view.facade.policy());
+        let (consensus, policy) = (&self.consensus, self.region.policy());
         let seen = Seen::new(plan.length, Counts::default());
         let figures = Figures {
             began_by: operator,
@@ -66,7 +65,7 @@ impl DrillRunner {
     /// Waits until this node follows a leader, or leads, and knows the revocations of all regions.
     async fn follows(&self) {
         loop {
-            let scene = self.view.status().scene();
+            let scene = self.region.scene();
             if scene.led && scene.fresh {
                 return;
             }
@@ -76,7 +75,7 @@ impl DrillRunner {
 
     /// Finds the operator's command in the audit log of this node.
     async fn command(&self, plan: &DrillPlan) -> Option<Commanded> {
-        let store = &self.view.store;
+        let store = &self.store;
         let oldest = self.clock.now().minus(plan.length).minus(SEARCHED);
         let mut end = store.audit_tail().await.ok()?.size();
         while end > 0 {

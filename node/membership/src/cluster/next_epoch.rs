@@ -38,21 +38,27 @@ use tokio::{
 };
 
 use super::{
-    ClusterError, LOOK_INTERVAL, Restart,
     anchor::Remembering,
     local_peer_state::LocalKey,
     recover::send_again,
     start::{credential_files, facts, log_parts, peer_directory},
 };
-use crate::node::{
-    Configured, IdentityError, Machine, Membership, OpenIdentity, PeerLinks,
-    identity::open_identity_with, stored_policies, with_registered_nodes,
+use crate::{
+    cluster_error::{ClusterError, Restart},
+    configured::Configured,
+    identity::{Membership, OpenIdentity, open_identity_with},
+    machine::{MemberMachine, PeerLinks},
+    registry::with_registered_nodes,
+    stored_policies,
 };
 
 /// The interval at which a node that has yielded asks for the notice.
 const ASK_EVERY: Duration = Duration::from_secs(2);
 /// The part of the node that reports a problem with another epoch.
 const PART: &str = "epoch";
+
+/// The interval at which the notices of peers are checked.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The place of a node in its federation, from which it may follow into another epoch.
 pub(super) struct Following {
@@ -208,7 +214,7 @@ impl EpochWatch {
 ///
 /// # Errors
 /// A file cannot be read or written. A later start tries again.
-pub(in crate::node) async fn follow<M: Machine>(
+pub async fn follow_epoch<M: MemberMachine>(
     configured: &Configured,
     keys: &Arc<dyn KeyStore>,
     machine: &Arc<M>,
@@ -241,7 +247,7 @@ pub(in crate::node) async fn follow<M: Machine>(
         (Some(ballot), _) => {
             let own = outside(&membership, &pin, &found);
             let known = Box::pin(with_registered_nodes(configured.clone(), keys.as_ref())).await;
-            let configured = &known.map_err(|error| IdentityError::KeyStore(error.into()))?;
+            let configured = &known?;
             let federation = &configured.compiled.federation;
             let files = credential_files(configured, federation, found.node, &signer);
             let files = files.ok_or(ClusterError::NoPeerPort)?;
@@ -264,7 +270,7 @@ pub(in crate::node) async fn follow<M: Machine>(
 }
 
 /// Creates the directory of the next epoch, with an empty log, and puts it in place of the old one.
-async fn move_on<M: Machine>(
+async fn move_on<M: MemberMachine>(
     configured: &Configured,
     machine: &M,
     following: &Following,

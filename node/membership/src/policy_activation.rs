@@ -27,9 +27,11 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{
-    Configured, IdentityError, Membership, NextPolicy, Restart, StoredPolicies,
-    stored_policies::{compiled_with, federation_file},
+use crate::{
+    cluster_error::Restart,
+    configured::{Configured, NextPolicy},
+    identity::{IdentityError, Membership},
+    stored_policies::{StoredPolicies, compiled_with, federation_file},
 };
 
 /// The time that the node continues without issuing tokens, so that the operator who changed the
@@ -57,7 +59,7 @@ const COPIED_LOOK: Duration = Duration::from_millis(100);
 const IN_FORCE_MAX: Duration = Duration::from_secs(3);
 
 /// The policies that a node starts with.
-pub(super) struct Policies {
+pub(crate) struct Policies {
     texts: Arc<Texts>,
     configured: Arc<Configured>,
     gossip: Gossip,
@@ -72,7 +74,7 @@ struct Texts {
 }
 
 impl Policies {
-    pub(super) fn of(configured: &Configured, gossip: Gossip) -> Result<Self, IdentityError> {
+    pub(crate) fn of(configured: &Configured, gossip: Gossip) -> Result<Self, IdentityError> {
         let (policy, text) =
             (configured.compiled.federation.policy.digest, &configured.federation_text);
         gossip.keep_policy(policy, text);
@@ -89,21 +91,21 @@ impl Policies {
 
     /// Returns the other policies that a peer may apply: the previous one, and the next one if this
     /// node has its file.
-    pub(super) fn others(&self) -> Vec<Digest> {
+    pub(crate) fn others(&self) -> Vec<Digest> {
         let next = self.configured.next.as_ref().map(|next| next.settings.policy.digest);
         self.texts.kept.before().into_iter().chain(next).collect()
     }
 
     /// Returns what follows the ledger's policy.
-    pub(super) fn policy_rollout(
+    pub(crate) fn activation(
         self,
         consensus: &Arc<Consensus>,
         restarts: watch::Sender<Option<Restart>>,
         blocking: &Arc<dyn Blocking>,
-    ) -> PolicyRollout {
+    ) -> PolicyActivation {
         let Self { texts, configured, gossip } = self;
         let (consensus, blocking) = (Arc::clone(consensus), Arc::clone(blocking));
-        PolicyRollout { consensus, texts, configured, gossip, restarts, blocking }
+        PolicyActivation { consensus, texts, configured, gossip, restarts, blocking }
     }
 }
 
@@ -170,7 +172,7 @@ impl Texts {
 }
 
 /// Follows the policy of the ledger, and lets the region accept another one.
-pub(super) struct PolicyRollout {
+pub struct PolicyActivation {
     consensus: Arc<Consensus>,
     texts: Arc<Texts>,
     /// The configuration with the policy that the node applies.
@@ -182,9 +184,9 @@ pub(super) struct PolicyRollout {
     blocking: Arc<dyn Blocking>,
 }
 
-impl PolicyRollout {
+impl PolicyActivation {
     /// Watches the ledger until the next policy is in force.
-    pub(super) async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut published = self.consensus.published();
         let (mut looked_at, mut proposed): (_, Option<Instant>) = (None, None);
         loop {
@@ -335,7 +337,7 @@ impl PolicyRollout {
     /// Activates a version of the policy, once operators of the other regions have done the same.
     /// If this region has not staged it, the region accepts it: from a file that a command has
     /// saved, or from another region.
-    pub(super) async fn activate(&self, version: u64) -> Result<(), ControlError> {
+    pub async fn activate(&self, version: u64) -> Result<(), ControlError> {
         if self.is_in_force(version) {
             return self.withdraw().await;
         }

@@ -27,7 +27,7 @@ impl DrillRunner {
         let mut which = Outstanding { after: None, beyond: None, now: began };
         let mut rows = Vec::new();
         loop {
-            let page = self.view.store.outbox(which).await.ok()?;
+            let page = self.store.outbox(which).await.ok()?;
             let Some(last) = page.last() else { return Some(rows) };
             which.after = Some(last.key);
             rows.extend(page.iter().map(|row| (row.key, row.state)));

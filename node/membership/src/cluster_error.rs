@@ -1,0 +1,116 @@
+//! The reasons why a node cannot take part in its federation, or must stop doing so.
+
+use std::{fmt, io, net::SocketAddr};
+
+use exequatur_cluster::{
+    consensus::{OlderThanLedger, OpenLogError, RestoreError, StartRaftError},
+    identity::{DirectoryError, StartRefused},
+    peer::CredentialError,
+};
+use exequatur_ledger::membership::HasYielded;
+use exequatur_revocation::Diverged;
+use exequatur_store::{OpenError, StoreError};
+
+use crate::{identity::IdentityError, registry::RegisteredNodesError};
+
+/// The reason why the node cannot take part in its federation. Each message names the fault and the
+/// solution.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum ClusterError {
+    #[error("cannot record the start of the node in an anchor, which every start requires")]
+    Anchor(#[source] io::Error),
+    #[error(transparent)]
+    Credentials(#[from] CredentialError),
+    #[error(
+        "cannot open the region's database, which is needed to send revocations again in the next \
+         epoch; nothing has changed"
+    )]
+    Database(#[source] OpenError),
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    #[error(transparent)]
+    HasYielded(#[from] HasYielded),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error("cannot listen on `{address}` (`listen.peer`)")]
+    Listen { address: SocketAddr, source: io::Error },
+    #[error("cannot write the Raft log")]
+    Log(#[source] io::Error),
+    #[error(transparent)]
+    LogOpen(#[from] OpenLogError),
+    #[error(transparent)]
+    Machine(#[from] RestoreError),
+    #[error(
+        "the federation has other nodes, but this one has no `listen.peer` for connections with \
+         them: add it to the region file"
+    )]
+    NoPeerPort,
+    #[error(
+        "this node has pinned no federation yet: run `exequatur init` for a region on a single \
+         machine, or else `exequatur cluster bootstrap` or `exequatur cluster join`"
+    )]
+    NotPinned,
+    #[error(
+        "the region's database, which is needed to send revocations again in the next epoch, does \
+         not answer; nothing has changed"
+    )]
+    Outbox(#[source] StoreError),
+    #[error(transparent)]
+    Raft(#[from] StartRaftError),
+    #[error(transparent)]
+    Refused(#[from] StartRefused),
+    #[error(transparent)]
+    RegisteredNodes(#[from] RegisteredNodesError),
+    #[error("cannot start a thread for Raft")]
+    Thread(#[source] io::Error),
+    #[error("the start of Raft was interrupted")]
+    BrokeOff,
+    #[error("cannot set up TLS between nodes")]
+    Tls(#[from] rustls::Error),
+}
+
+/// The reason why a node must be restarted, after it has stopped in an orderly way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restart {
+    /// The next policy is in force.
+    Policy,
+    /// The node follows into the next epoch.
+    Epoch,
+}
+
+impl fmt::Display for Restart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Policy => "the federation's policy has changed",
+            Self::Epoch => "another node has founded the next epoch, and this node follows",
+        })
+    }
+}
+
+/// The reason why a running node must leave its federation.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ClusterFault {
+    /// The disk failed, or an entry cannot be applied. A restart does not help.
+    #[error("{0}")]
+    Storage(String),
+    /// The ledger requires a newer release.
+    #[error(transparent)]
+    Older(OlderThanLedger),
+    /// The ledger differs from that of most voters.
+    #[error(transparent)]
+    Diverged(Diverged),
+    /// The region has removed the node.
+    #[error(
+        "the region has removed this node, or has continued without it, so this node has stopped. To \
+         let the machine join as a new node, move `cluster.directory` and `cluster.anchor` away, and \
+         run `exequatur init`"
+    )]
+    Removed,
+    /// Raft stopped.
+    #[error("Raft has stopped: {0}")]
+    Consensus(String),
+    /// A task that must not end has ended.
+    #[error("{0} ended unexpectedly")]
+    Ended(&'static str),
+}

@@ -1,0 +1,62 @@
+//! Opens the key store that the settings name. It has the region's identity key.
+
+use std::{num::NonZeroU8, sync::Arc};
+
+use exequatur_issuance::key_plan::RegionKeysError;
+use exequatur_keystore::{
+    KeyStore,
+    pkcs11::{DEADLINE_DEFAULT, Pkcs11Config, Pkcs11KeyStore, SESSIONS_DEFAULT},
+    software::{SoftwareConfig, SoftwareKeyStore},
+};
+use exequatur_platform::seams::Seams;
+use exequatur_policy::config::KeyProvider;
+
+use crate::configured::{Configured, resolve};
+
+/// The settings for one type of key store.
+pub enum KeyStoreConfig {
+    /// An HSM.
+    Pkcs11(Pkcs11Config),
+    /// An encrypted file.
+    Software(SoftwareConfig),
+}
+
+impl From<&Configured> for KeyStoreConfig {
+    fn from(configured: &Configured) -> Self {
+        let (region, directory) = (&configured.compiled.policy.region, &configured.directory);
+        match &configured.compiled.settings.keys.provider {
+            KeyProvider::Software { file, passphrase_file } => Self::Software(SoftwareConfig {
+                region: region.clone(),
+                key_file: resolve(directory, file),
+                passphrase_file: resolve(directory, passphrase_file),
+            }),
+            KeyProvider::Pkcs11 { module, slot, pin_file, sessions, session_copies } => {
+                let sessions = u8::try_from(*sessions).ok().and_then(NonZeroU8::new);
+                Self::Pkcs11(Pkcs11Config {
+                    region: region.clone(),
+                    module: resolve(directory, module),
+                    slot: slot.clone(),
+                    pin_file: resolve(directory, pin_file),
+                    secrets_file: directory.join(format!("{region}.secrets")),
+                    sessions: sessions.unwrap_or(SESSIONS_DEFAULT),
+                    session_copies: *session_copies,
+                    deadline: DEADLINE_DEFAULT,
+                })
+            }
+        }
+    }
+}
+
+/// Opens the key store in the settings. There is no fallback to another key store.
+pub fn open_key_store(
+    configured: &Configured,
+    seams: &Seams,
+) -> Result<Arc<dyn KeyStore>, RegionKeysError> {
+    let entropy = Arc::clone(&seams.entropy);
+    Ok(match KeyStoreConfig::from(configured) {
+        KeyStoreConfig::Software(config) => Arc::new(SoftwareKeyStore::open(config, entropy)?),
+        KeyStoreConfig::Pkcs11(config) => {
+            Arc::new(Pkcs11KeyStore::open(config, entropy, Arc::clone(&seams.clock))?)
+        }
+    })
+}

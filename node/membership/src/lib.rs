@@ -1,0 +1,45 @@
+//! A node's membership in its federation: its identity, the founding of a ledger, the joining of
+//! machines and regions, the activation of the federation's policy, and recovery in a new epoch.
+//!
+//! The rules are in `exequatur_ledger`, and Raft is in `exequatur_cluster`. This crate applies them to
+//! a node's configuration, directory, database and key store.
+
+mod cluster;
+mod cluster_error;
+mod configured;
+mod founding;
+mod identity;
+mod key_store;
+mod known_regions;
+mod machine;
+mod new_region;
+mod policy_activation;
+mod proposals;
+mod registry;
+mod stored_policies;
+
+pub use cluster::{
+    CONSENSUS_MAX, ClusterPart, HAND_OVER_MAX, NextEpoch, RecoverError, Survivor, follow_epoch,
+    hand_over,
+};
+pub use cluster_error::{ClusterError, ClusterFault, Restart};
+pub use configured::{
+    Configured, NextPolicy, RulesFile, location, log_binding, read_file, read_named_file, resolve,
+};
+pub use founding::{
+    Beginning, InitialiseError, MadeNode, begin_epoch, found_alone, has_database, initialise_node,
+};
+pub use identity::{
+    IdentityError, MadeIdentity, Membership, OpenIdentity, initialise_identity, node_id,
+    open_identity, open_identity_with, with_own_identity,
+};
+pub use key_store::{KeyStoreConfig, open_key_store};
+pub use machine::{MemberMachine, PeerLinks};
+pub use new_region::{Admission, InvitedRegion, NewRegionFault, examine_request, invite_region};
+pub use policy_activation::PolicyActivation;
+pub use proposals::RequiredProposals;
+pub use registry::{
+    RegisterError, RegisteredNodesError, Registry, own_address, registrations,
+    with_registered_nodes,
+};
+pub use stored_policies::{LISTS_FILE, NextPolicyError, StoredPolicies};

@@ -1,0 +1,77 @@
+//! What a member of a federation needs of its machine: connections, disks, threads, the key store and
+//! the database.
+
+use std::{io, net::SocketAddr, path::Path, sync::Arc};
+
+use exequatur_cluster::{
+    consensus::{DiskExecutor, LogDisk, SnapshotDisk, Task},
+    peer::{
+        CredentialFiles, Directory,
+        transport::{PeerAcceptor, PeerConnector},
+    },
+};
+use exequatur_issuance::key_plan::RegionKeysError;
+use exequatur_keystore::KeyStore;
+use exequatur_platform::{net::listener::Listener, seams::Seams, telemetry::metrics::Metrics};
+use exequatur_store::{Binding, Location, OpenError, Store};
+use tokio::runtime::Runtime;
+
+use crate::{cluster_error::ClusterError, configured::Configured};
+
+/// The machine that consensus runs on. A simulator provides its own.
+pub trait MemberMachine: Send + Sync + 'static {
+    /// Accepts connections.
+    type Listener: Listener + 'static;
+    /// Creates connections to other nodes.
+    type Connector: PeerConnector;
+    /// Secures connections from other nodes.
+    type Acceptor: PeerAcceptor<<Self::Listener as Listener>::Io>;
+    /// The disk with the log and its snapshots.
+    type Disk: LogDisk + SnapshotDisk + 'static;
+
+    /// Returns the clock, the source of randomness and the executor of blocking work.
+    fn seams(&self) -> &Seams;
+
+    /// Listens on an address, and returns the bound address.
+    fn listen(
+        &self,
+        address: SocketAddr,
+    ) -> impl Future<Output = io::Result<(Self::Listener, SocketAddr)>> + Send;
+
+    /// Opens the key store that the settings name.
+    fn open_keys(&self, configured: &Configured) -> Result<Arc<dyn KeyStore>, RegionKeysError>;
+
+    /// Opens the region's database for writing by this node.
+    fn open_database(
+        &self,
+        location: &Location,
+        binding: &Binding,
+    ) -> impl Future<Output = Result<Arc<dyn Store>, OpenError>>;
+
+    /// Returns the connector for other nodes, which also secures the connections.
+    fn peers(
+        &self,
+        directory: Directory,
+        files: CredentialFiles,
+        metrics: Arc<Metrics>,
+    ) -> impl Future<Output = Result<PeerLinks<Self::Connector, Self::Acceptor>, ClusterError>> + Send;
+
+    /// Returns the disk with this directory.
+    fn disk(&self, directory: &Path) -> Self::Disk;
+
+    /// Returns a worker that runs the jobs of a disk one after the other.
+    fn disk_worker(&self, name: &str) -> io::Result<Arc<dyn DiskExecutor>>;
+
+    /// Returns the runtime for Raft, or `None` to use the runtime of the rest of the node.
+    fn consensus_runtime(&self) -> io::Result<Option<Runtime>>;
+}
+
+/// Both ends of the connections between nodes.
+pub struct PeerLinks<C, A> {
+    /// Creates the connections.
+    pub connector: C,
+    /// Secures incoming connections.
+    pub acceptor: A,
+    /// A task that keeps the credentials current while the node runs.
+    pub credential_refresh: Task,
+}
