@@ -21,7 +21,7 @@ const RPC: &[&str] = &[
     "node/cluster/src/consensus/convert",
     "node/cluster/src/consensus/network",
     "node/cluster/src/consensus/service",
-    "node/server/src/facade/ext_authz",
+    "node/server/src/facade/gateway/ext_authz",
 ];
 
 /// Returns whether a line imports a library, or has a path that begins with it. Comments and string

@@ -19,7 +19,7 @@ use exequatur_issuance::{drills::Drills, statement::Evidence};
 use exequatur_platform::sync::lock;
 use exequatur_policy::operator::Action;
 
-use super::{Facade, SharedState};
+use super::state::{Facade, SharedState};
 
 /// The time between two signatures for the same region. Each one writes an audit record.
 const SIGNED_INTERVAL: Duration = Duration::from_secs(10);

@@ -5,35 +5,27 @@ use std::sync::Arc;
 
 use axum::{
     Router,
-    extract::{Path, Request, State},
+    extract::{Request, State},
     middleware::{Next, from_fn_with_state},
-    response::{IntoResponse as _, Response},
+    response::Response,
     routing::{get, post},
 };
-use bytes::Bytes;
-use exequatur_core::refusal::{self, RefusalId};
+use exequatur_core::refusal;
 use exequatur_issuance::audit::Counted;
 use exequatur_platform::{net::authority, telemetry::metrics::Endpoint};
 use http::{
-    HeaderValue, StatusCode, Uri,
-    header::{CACHE_CONTROL, CONTENT_TYPE},
+    Uri,
     uri::{Authority, Scheme},
 };
-use serde_json::json;
 
 use super::{
-    Facade, ext_authz,
-    metadata::jwk_set,
-    pipeline::{self, JSON, PROOF_NONCE, fresh_nonce},
-    refusal::render,
-    request_id::RequestId,
-    status_list,
+    gateway::ext_authz,
+    message::{error_response::render, request_id::RequestId},
+    pipeline,
+    public::{authorize, challenge, error_text, in_service, jwks, metadata, refuse, status_list},
+    stack::{Unserved, readable_from_any_origin},
+    state::Facade,
 };
-use crate::facade::stack::{Unserved, readable_from_any_origin};
-
-/// The maximum time for which clients may cache a document. New keys are published for longer than
-/// this before they sign.
-const DOCUMENT_CACHE: HeaderValue = HeaderValue::from_static("public, max-age=300");
 
 /// Returns the public endpoints of a region, and those of the regions that it stands in for.
 pub fn router(facade: Arc<Facade>) -> Router {
@@ -99,67 +91,6 @@ pub fn unserved(facade: &Facade, why: Unserved, id: Option<&RequestId>) -> Respo
     render(&facade.policy.issuer, &refusal.into(), &id, why.retry_after_seconds())
 }
 
-/// Returns a nonce for the next proof, so that clients can avoid a first refusal
-/// (draft-ietf-oauth-attestation-based-client-auth section 6.3). The response does not depend on
-/// the request.
-async fn challenge(State(facade): State<Arc<Facade>>) -> Response {
-    let nonce = fresh_nonce(&facade);
-    let body = json!({ "attestation_challenge": nonce }).to_string();
-    let headers = [
-        (CONTENT_TYPE, JSON.to_owned()),
-        (CACHE_CONTROL, "no-store".to_owned()),
-        (PROOF_NONCE, nonce),
-    ];
-    (headers, body).into_response()
-}
-
-/// Says whether this issuer serves its users now: 204, or the refusal that every token request would
-/// get. If a home region does not answer, its clients ask the stand-in here before they send it a
-/// person's token.
-async fn in_service(State(facade): State<Arc<Facade>>, request: Request) -> Response {
-    facade.shared.view_age.catch_up().await;
-    match facade.out_of_service() {
-        Some(id) => refuse(&facade, &request, id),
-        None => (StatusCode::NO_CONTENT, [(CACHE_CONTROL, "no-store")]).into_response(),
-    }
-}
-
-async fn jwks(State(facade): State<Arc<Facade>>) -> Response {
-    let set = jwk_set(facade.issuer.keys(), facade.documents.certificates);
-    document(set, "application/jwk-set+json")
-}
-
-async fn metadata(State(facade): State<Arc<Facade>>) -> Response {
-    document(facade.documents.metadata.clone(), "application/json")
-}
-
-/// Serves the page that `error_uri` points to: the entry in the error catalogue.
-async fn error_text(
-    State(facade): State<Arc<Facade>>,
-    Path(id): Path<String>,
-    request: Request,
-) -> Response {
-    match RefusalId::find(&id) {
-        Some(found) => explained(found),
-        None => refuse(&facade, &request, refusal::NOT_FOUND),
-    }
-}
-
-/// Serves the authorization endpoint, which explains that the region has no login. The metadata
-/// names it because OpenID Connect Discovery 1.0 section 3 requires it, and some clients refuse
-/// metadata without it although they use other grants. It never redirects: no client has a
-/// redirection URI here.
-async fn authorize(State(facade): State<Arc<Facade>>) -> Response {
-    let refused = refusal::LOGIN_NOT_OFFERED;
-    facade.shared.counted.count(Counted::Stranger(refused.as_str()), facade.shared.clock.now());
-    (StatusCode::BAD_REQUEST, explained(refused)).into_response()
-}
-
-fn explained(id: RefusalId) -> Response {
-    let text = format!("{id}\n\n{}\n{}\n", id.description(), id.remedy());
-    document(text.into(), "text/plain; charset=utf-8")
-}
-
 async fn unknown_address(State(facade): State<Arc<Facade>>, request: Request) -> Response {
     refuse(&facade, &request, refusal::NOT_FOUND)
 }
@@ -208,19 +139,4 @@ fn foreign_hosts(facade: &Facade) -> Arc<[Host]> {
     let is_own = |host: &Host| own.as_ref().is_some_and(|own| own.is(&host.authority));
     let all = facade.policy.region_issuers.values().filter_map(|issuer| Host::of(issuer));
     all.filter(|host| !is_own(host)).collect()
-}
-
-/// Creates the refusal of a request without credentials, and counts it.
-pub(super) fn refuse(facade: &Facade, request: &Request, id: RefusalId) -> Response {
-    facade.shared.counted.count(Counted::Stranger(id.as_str()), facade.shared.clock.now());
-    let request_id = request.extensions().get().map(RequestId::to_string).unwrap_or_default();
-    render(&facade.policy.issuer, &id.into(), &request_id, None)
-}
-
-fn document(body: Bytes, media: &'static str) -> Response {
-    let mut response = body.into_response();
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(media));
-    headers.insert(CACHE_CONTROL, DOCUMENT_CACHE);
-    response
 }

@@ -7,26 +7,25 @@
 #[cfg(test)]
 mod tests;
 
-use std::convert::Infallible;
-use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
-use std::time::Duration;
+use std::{convert::Infallible, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
-use axum::Router;
-use axum::body::Body;
+use axum::{Router, body::Body};
 use bytes::Bytes;
 use exequatur_platform::{entropy::Entropy, net::whole, telemetry::metrics::Metrics};
 use futures_util::FutureExt as _;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Version, header};
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::watch;
-use tower::limit::ConcurrencyLimitLayer;
-use tower::load_shed::{LoadShedLayer, error::Overloaded};
-use tower::timeout::{TimeoutLayer, error::Elapsed};
-use tower::{BoxError, Service, ServiceBuilder, ServiceExt as _, service_fn};
+use tower::{
+    BoxError, Service, ServiceBuilder, ServiceExt as _,
+    limit::ConcurrencyLimitLayer,
+    load_shed::{LoadShedLayer, error::Overloaded},
+    service_fn,
+    timeout::{TimeoutLayer, error::Elapsed},
+};
 use tower_http::set_header::SetResponseHeaderLayer;
 
-use crate::facade::request_id::RequestId;
+use super::message::request_id::RequestId;
 
 /// The maximum number of simultaneous requests. With 120 µs of CPU time each, two cores finish them
 /// within 0.1 s. More requests would only wait and use memory.

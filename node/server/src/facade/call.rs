@@ -1,0 +1,240 @@
+//! A request on its way through an endpoint, and the records that all endpoints write of it.
+
+use std::{
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use exequatur_core::{
+    refusal::{self, Refusal, RefusalId},
+    time::UnixTime,
+};
+use exequatur_exchange::{
+    audit::{AuditRecord, Event},
+    authenticate::{AuthenticatedClient, Replay},
+    binding,
+    token::RegionalToken,
+};
+use exequatur_issuance::{
+    audit::{AuditItem, Counted, RecordError},
+    issuer::IssueError,
+};
+use exequatur_platform::{
+    net::listener::Remote,
+    telemetry::{metrics::Endpoint, trace::TraceParent},
+};
+use exequatur_policy::{
+    client::ClientId, conditions::CallerAddress, freshness::ViewFacts, region_policy::RegionPolicy,
+};
+use http::{HeaderName, request::Parts};
+
+use super::{
+    message::{refused::Refused, request_id::RequestId},
+    state::{Facade, SharedState, refusal_log::RefusedRequest},
+};
+
+/// The header with a proof of possession (RFC 9449 section 4.1).
+pub(super) const PROOF: HeaderName = HeaderName::from_static("dpop");
+
+/// The header with the nonce for the next proof.
+pub(super) const PROOF_NONCE: HeaderName = HeaderName::from_static("dpop-nonce");
+
+/// A request in the pipeline.
+pub(super) struct Call<'f> {
+    /// The state of the region.
+    pub(super) facade: &'f Facade,
+    /// The part of it that all regions' endpoints share.
+    pub(super) shared: &'f SharedState,
+    /// The endpoint that received the request.
+    pub(super) endpoint: Endpoint,
+    /// A random id, with which an operator finds the audit record of a response.
+    pub(super) request_id: String,
+    pub(super) now: UnixTime,
+    /// The address from which the request came. Behind a proxy, it is that of the proxy.
+    pub(super) network: Option<CallerAddress>,
+    /// The genuine token of this region that a service wants to exchange. The record of a refusal
+    /// names it.
+    pub(super) parent: OnceLock<Arc<RegionalToken>>,
+    pub(super) started: Duration,
+    assertion_used: AtomicBool,
+}
+
+impl<'f> Call<'f> {
+    /// Begins a call. The time of the decision is read after the whole request has arrived, because
+    /// a body may take long.
+    pub(super) fn begin(
+        facade: &'f Facade,
+        endpoint: Endpoint,
+        started: Duration,
+        parts: &Parts,
+    ) -> Self {
+        Self {
+            facade,
+            shared: &facade.shared,
+            endpoint,
+            request_id: parts.extensions.get().map(RequestId::to_string).unwrap_or_default(),
+            now: facade.shared.clock.now(),
+            network: parts.extensions.get().and_then(Remote::address).map(CallerAddress::new),
+            parent: OnceLock::new(),
+            started,
+            assertion_used: AtomicBool::new(false),
+        }
+    }
+
+    /// Records that an audit record of this request has used the client's assertion.
+    pub(super) fn assertion_is_used(&self) {
+        self.assertion_used.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the region's policy.
+    pub(super) fn policy(&self) -> &'f RegionPolicy {
+        &self.facade.policy
+    }
+
+    /// Returns the current age of the revocation view. A request reads it before the view itself,
+    /// for the decision, and again before the response is sent, because a slow signature or a
+    /// paused machine may have aged the view.
+    pub(super) fn view(&self) -> ViewFacts {
+        self.shared.view_age.facts()
+    }
+
+    /// Returns `clock_apart` instead of a refusal that depends on time, if this node's clock
+    /// disagrees with the region's database or with every other region, because this node may be
+    /// wrong.
+    pub(super) fn judged_by_clock(&self, refusal: Refusal) -> Refusal {
+        if self.facade.issuance_gate.is_in_step() {
+            refusal
+        } else {
+            Refusal { id: refusal::CLOCK_APART, ..refusal }
+        }
+    }
+
+    /// Logs the cause of a refusal. `client` is the client that has authenticated.
+    pub(super) fn log(&self, client: Option<&ClientId>, refusal: &Refusal) {
+        let trace = TraceParent::current();
+        let request = RefusedRequest {
+            id: &self.request_id,
+            trace_id: trace.as_ref().map(TraceParent::trace_id),
+            endpoint: self.endpoint.name(),
+            client,
+        };
+        self.facade.refusal_log.add(request, refusal, self.shared.clock.monotonic());
+    }
+
+    /// Ensures that a client assertion was not used before. This is for requests that record
+    /// nothing else.
+    pub(super) async fn save_replay(
+        &self,
+        client: &AuthenticatedClient<'_>,
+    ) -> Result<(), Refused> {
+        let is_used = self.assertion_used.load(Ordering::Relaxed);
+        let Some(replay) = client.replay().filter(|_| !is_used) else { return Ok(()) };
+        let (client, endpoint) = (client.client().id.clone(), self.endpoint.name());
+        let kind = Counted::Authentication(client.clone(), endpoint);
+        let event = Event::ClientAuthenticated { client, endpoint };
+        let record = AuditRecord::new(self.now, Some(self.request_id.clone()), event);
+        self.record(&record, Some(kind), Some(replay)).await?;
+        self.assertion_is_used();
+        Ok(())
+    }
+
+    /// Records the refusal of an authenticated client's request. Returns another refusal if that
+    /// fails.
+    pub(super) async fn record_refusal(
+        &self,
+        client: &AuthenticatedClient<'_>,
+        refused: Refused,
+    ) -> Refused {
+        let id = refused.refusal.id;
+        self.log(Some(&client.client().id), &refused.refusal);
+        self.facade.count_refused(&client.client().id, id);
+        // The audit log is unavailable, so the refusal cannot be recorded.
+        if id == refusal::AUDIT_UNAVAILABLE {
+            return refused;
+        }
+        let (name, endpoint) = (&client.client().id, self.endpoint.name());
+        // A node that cannot keep up must not write a record for each request. A gateway asks about
+        // requests of others, who must not cause a record each.
+        let is_of_others = id.is_about_text() || self.endpoint == Endpoint::Verify;
+        // A blocked service continues to ask about each request that it gets.
+        let is_blocked = id == refusal::CLIENT_BLOCKED && self.endpoint != Endpoint::Token;
+        let is_counted = is_of_others || is_blocked || id == refusal::OVERLOADED;
+        let kind = is_counted.then(|| self.counted_refusal(client, id));
+        let parent = self.parent.get().map(Arc::as_ref);
+        let record =
+            AuditRecord::of_refusal(self.now, &self.request_id, name, endpoint, id, parent);
+        // The refusal uses the client's assertion, unless an earlier request or record has used it.
+        // When a client is asked for a nonce, many libraries repeat the request with the same
+        // assertion.
+        let keeps = [refusal::CLIENT_ASSERTION_REPLAYED, refusal::PROOF_NONCE_NEEDED].contains(&id);
+        let used = self.assertion_used.load(Ordering::Relaxed);
+        let replay = client.replay().filter(|_| !used && !keeps);
+        self.record(&record, kind, replay).await.err().unwrap_or(refused)
+    }
+
+    pub(super) fn counted_refusal(
+        &self,
+        client: &AuthenticatedClient<'_>,
+        id: RefusalId,
+    ) -> Counted {
+        Counted::Refusal(client.client().id.clone(), self.endpoint.name(), id.as_str())
+    }
+
+    /// Saves a record and marks the client's assertion as used. After the first few events of a
+    /// kind, further ones are only counted, and only the assertion is saved. The same holds while the
+    /// log cannot be written, so that a gateway still learns that a token is invalid.
+    async fn record(
+        &self,
+        record: &AuditRecord,
+        kind: Option<Counted>,
+        replay: Option<Replay>,
+    ) -> Result<(), Refused> {
+        let SharedState { audit, counted, .. } = self.shared;
+        if let Some(kind) = kind.clone().filter(|kind| !counted.reserve_record(kind)) {
+            if let Some(replay) = replay {
+                audit.use_up(replay).await.map_err(|e| unrecorded(&e))?;
+            }
+            counted.count(kind, self.now);
+            return Ok(());
+        }
+        let item = AuditItem::of(record).map_err(|_| refusal::INTERNAL_FAULT)?;
+        let item = match replay {
+            Some(replay) => item.once(replay),
+            None => item,
+        };
+        match (audit.record(item).await, kind) {
+            (Ok(_), _) => {}
+            (Err(_), Some(kind)) if replay.is_none() => counted.count(kind, self.now),
+            (Err(error), _) => return Err(unrecorded(&error)),
+        }
+        Ok(())
+    }
+}
+
+/// Returns a nonce for the next DPoP proof or client attestation proof.
+pub(super) fn fresh_nonce(facade: &Facade) -> String {
+    binding::nonce(&facade.seal.digest, facade.shared.clock.now())
+}
+
+/// Returns the refusal of a request whose record could not be saved.
+pub(super) fn unrecorded(error: &RecordError) -> Refused {
+    match error {
+        RecordError::Replayed { .. } => refusal::CLIENT_ASSERTION_REPLAYED
+            .because("an earlier request has used the assertion, and it is valid once")
+            .into(),
+        RecordError::Halted => refusal::AUDIT_HALTED.into(),
+        RecordError::Overloaded
+        | RecordError::TooLarge { .. }
+        | RecordError::Full
+        | RecordError::Fenced
+        | RecordError::Unavailable => Refused::because(refusal::AUDIT_UNAVAILABLE, error),
+    }
+}
+
+/// Returns the refusal of a request for which the key store made no signature.
+pub(super) const fn unsigned(error: &IssueError) -> RefusalId {
+    if error.is_overload() { refusal::OVERLOADED } else { refusal::SIGNING_UNAVAILABLE }
+}

@@ -1,0 +1,243 @@
+//! Envoy's external authorization over gRPC: the same decision as `/verify`, in Envoy's messages.
+//! Envoy cannot use `/verify` itself, because it appends the path of the request that it asks about.
+
+use std::{collections::HashMap, sync::Arc};
+
+use axum::{
+    Router, body::Body, extract::Request as HttpRequest, response::Response as HttpResponse,
+};
+use exequatur_platform::{net::read_body, telemetry::metrics::Endpoint};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, StatusCode, Uri,
+    header::{AUTHORIZATION, CONTENT_TYPE, PROXY_AUTHORIZATION, RETRY_AFTER, WWW_AUTHENTICATE},
+};
+use tonic::{Code, Request, Response, Status};
+
+use self::wire::{
+    authorization_server::{Authorization, AuthorizationServer},
+    check_response::HttpResponse as Outcome,
+};
+use super::{FORWARDED_HOST, FORWARDED_METHOD, FORWARDED_PROTO, FORWARDED_URI};
+use crate::facade::{call::PROOF, pipeline, state::Facade};
+
+/// The path of the only method.
+const PATH: &str = "/envoy.service.auth.v3.Authorization/Check";
+/// The context extension that contains the parameters of `/verify`.
+const QUERY: &str = "query";
+/// Headers of a refusal that Envoy passes on.
+const OF_REFUSAL: [HeaderName; 3] = [CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE];
+/// `OVERWRITE_IF_EXISTS_OR_ADD`: the header replaces the one that the client has sent.
+const OVERWRITE: i32 = 2;
+
+/// The messages and stubs that are generated from `proto/ext_authz.proto`.
+#[expect(
+    unreachable_pub,
+    unused_qualifications,
+    clippy::allow_attributes,
+    clippy::allow_attributes_without_reason,
+    reason = "generated code; the protocol file documents it"
+)]
+mod wire {
+    include!("../../../proto/ext_authz.rs");
+}
+
+/// The authorization service for Envoy.
+struct ExtAuthz(Arc<Facade>);
+
+/// Returns the route of the service.
+pub(crate) fn route(facade: &Arc<Facade>) -> Router<Arc<Facade>> {
+    Router::new().route_service(PATH, AuthorizationServer::new(ExtAuthz(Arc::clone(facade))))
+}
+
+#[tonic::async_trait]
+impl Authorization for ExtAuthz {
+    async fn check(
+        &self,
+        request: Request<wire::CheckRequest>,
+    ) -> Result<Response<wire::CheckResponse>, Status> {
+        let (metadata, extensions, message) = request.into_parts();
+        let mut question = question(message.attributes.unwrap_or_default());
+        *question.extensions_mut() = extensions;
+        if let Some(credentials) = metadata.into_headers().remove(PROXY_AUTHORIZATION) {
+            question.headers_mut().insert(PROXY_AUTHORIZATION, credentials);
+        }
+        let answer = pipeline::serve(&self.0, Endpoint::Verify, question).await;
+        Ok(Response::new(reply(answer).await))
+    }
+}
+
+/// Returns the request to `/verify` that asks the same question.
+fn question(attributes: wire::Attributes) -> HttpRequest {
+    let wire::Attributes { request, mut context_extensions } = attributes;
+    let http = request.and_then(|request| request.http).unwrap_or_default();
+    // A URL would drop the requirements that follow `#`.
+    let query = context_extensions.remove(QUERY).filter(|query| !query.contains('#'));
+    let query = query.unwrap_or_default();
+    let mut question = HttpRequest::new(Body::empty());
+    // A text that is not a query is refused, because the parameter `resource` is then missing.
+    *question.uri_mut() = Uri::try_from(format!("/verify?{query}")).unwrap_or_default();
+    let headers = question.headers_mut();
+    for (name, value) in [
+        (FORWARDED_METHOD, &http.method),
+        (FORWARDED_PROTO, &http.scheme),
+        (FORWARDED_HOST, &http.host),
+        (FORWARDED_URI, &http.path),
+    ] {
+        // A value that is not valid in a header is missing, and the proof that needs it is refused.
+        if let Ok(value) = HeaderValue::from_str(value) {
+            headers.insert(name, value);
+        }
+    }
+    let raw = http.header_map.unwrap_or_default().headers;
+    for name in [AUTHORIZATION, PROOF] {
+        for value in sent(&http.headers, &raw, &name) {
+            headers.append(&name, value);
+        }
+    }
+    question
+}
+
+/// Returns the values of a header of the client's request, which Envoy sends in one of two forms.
+fn sent(
+    joined: &HashMap<String, String>,
+    raw: &[wire::Header],
+    name: &HeaderName,
+) -> Vec<HeaderValue> {
+    let joined = joined.get(name.as_str()).map(|value| HeaderValue::from_str(value));
+    let raw = raw.iter().filter(|header| header.key == name.as_str());
+    let raw = raw.map(|header| HeaderValue::from_maybe_shared(header.raw_value.clone()));
+    // A token or a proof with other characters is not valid.
+    joined
+        .into_iter()
+        .chain(raw)
+        .map(|value| value.unwrap_or(HeaderValue::from_static("?")))
+        .collect()
+}
+
+async fn reply(answer: HttpResponse) -> wire::CheckResponse {
+    let (parts, body) = answer.into_parts();
+    if parts.status == StatusCode::OK {
+        let headers = options(&parts.headers, |name| {
+            *name == AUTHORIZATION || name.as_str().starts_with("exequatur-")
+        });
+        let outcome = Outcome::OkResponse(wire::OkResponse { headers });
+        return response(Code::Ok, outcome);
+    }
+    let body = read_body(body).await.unwrap_or_default();
+    let outcome = Outcome::DeniedResponse(wire::DeniedResponse {
+        status: Some(wire::HttpStatus { code: parts.status.as_u16().into() }),
+        headers: options(&parts.headers, |name| OF_REFUSAL.contains(name)),
+        body: String::from_utf8_lossy(&body).into_owned(),
+    });
+    response(Code::PermissionDenied, outcome)
+}
+
+fn response(code: Code, outcome: Outcome) -> wire::CheckResponse {
+    wire::CheckResponse {
+        status: Some(wire::Status { code: code.into() }),
+        http_response: Some(outcome),
+    }
+}
+
+/// Returns some headers in Envoy's form.
+fn options(
+    headers: &HeaderMap,
+    is_wanted: impl Fn(&HeaderName) -> bool,
+) -> Vec<wire::HeaderOption> {
+    let wanted = headers.iter().filter(|(name, _)| is_wanted(name));
+    let option = |(name, value): (&HeaderName, &HeaderValue)| wire::HeaderOption {
+        header: Some(wire::Header {
+            key: name.as_str().to_owned(),
+            value: String::from_utf8_lossy(value.as_bytes()).into_owned(),
+            ..wire::Header::default()
+        }),
+        append_action: OVERWRITE,
+    };
+    wanted.map(option).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::{wire::authorization_client::AuthorizationClient, *};
+    use crate::facade::tests::lab::{Lab, ORDERS, by_gateway};
+
+    /// Returns Envoy's question about a request with a token.
+    fn asked(query: &str, token: &str) -> wire::CheckRequest {
+        let extensions = HashMap::from([(QUERY.to_owned(), query.to_owned())]);
+        let headers = HashMap::from([("authorization".to_owned(), format!("Bearer {token}"))]);
+        let http = wire::HttpRequest { headers, ..wire::HttpRequest::default() };
+        let request = Some(wire::Request { http: Some(http) });
+        let attributes = wire::Attributes { request, context_extensions: extensions };
+        wire::CheckRequest { attributes: Some(attributes) }
+    }
+
+    /// Returns a header for the service, which replaces the one of the client.
+    fn header<'a>(headers: &'a [wire::HeaderOption], name: &str) -> &'a str {
+        let named = headers.iter().filter(|option| option.append_action == OVERWRITE);
+        let mut named = named.filter_map(|option| option.header.as_ref());
+        named.find(|header| header.key == name).map_or("", |header| header.value.as_str())
+    }
+
+    #[tokio::test]
+    async fn envoy_gets_the_answers_of_verify() {
+        let lab = Lab::start().await;
+        lab.confirm();
+        let token = lab.token(ORDERS).await;
+        let credentials = by_gateway();
+        let credentials = credentials.headers_ref().unwrap()["authorization"].to_str().unwrap();
+        let facade = Arc::new(lab.facade);
+        let service: Router = route(&facade).with_state(Arc::clone(&facade));
+        let mut client = AuthorizationClient::new(service);
+        let query = format!("resource={ORDERS}");
+        let mut raw = asked(&query, "");
+        let http =
+            raw.attributes.as_mut().unwrap().request.as_mut().unwrap().http.as_mut().unwrap();
+        http.headers.clear();
+        let header_map = wire::Header {
+            key: "authorization".to_owned(),
+            raw_value: format!("Bearer {token}").into(),
+            ..wire::Header::default()
+        };
+        http.header_map = Some(wire::HeaderMap { headers: vec![header_map] });
+
+        for (question, credentials, status, error_id) in [
+            (asked(&query, &token), credentials, 200, ""),
+            (raw, credentials, 200, ""),
+            (asked(&query, "x"), credentials, 401, "access_token_invalid"),
+            (asked("no query", &token), credentials, 500, "parameter_missing"),
+            (asked(&format!("{query}#&role=admin"), &token), credentials, 500, "parameter_missing"),
+            (
+                asked(&format!("{query}&scope=+"), &token),
+                credentials,
+                500,
+                "parameter_not_accepted",
+            ),
+            (asked(&query, &token), "Basic x", 500, "client_authentication_failed"),
+        ] {
+            let mut request = Request::new(question);
+            request.metadata_mut().insert("proxy-authorization", credentials.parse().unwrap());
+            let answer = client.check(request).await.unwrap().into_inner();
+            match answer.http_response.unwrap() {
+                Outcome::OkResponse(allowed) => {
+                    assert_eq!((answer.status.unwrap().code, status), (0, 200));
+                    assert_eq!(
+                        header(&allowed.headers, "authorization"),
+                        format!("Bearer {token}")
+                    );
+                    assert_eq!(header(&allowed.headers, "exequatur-client"), "gateway");
+                    assert_eq!(header(&allowed.headers, "exequatur-roles"), "\"\"");
+                }
+                Outcome::DeniedResponse(denied) => {
+                    assert_ne!(answer.status.unwrap().code, 0);
+                    assert_eq!(denied.status.unwrap().code, status);
+                    let body: Value = serde_json::from_str(&denied.body).unwrap();
+                    assert_eq!(body["error_id"], error_id);
+                    let challenge = header(&denied.headers, "www-authenticate");
+                    assert_eq!(challenge.is_empty(), status != 401, "{challenge}");
+                }
+            }
+        }
+    }
+}

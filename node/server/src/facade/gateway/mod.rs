@@ -1,0 +1,345 @@
+//! `GET` and `POST /verify`: tells a gateway whether it may let a request through, and who has sent
+//! it. With `swap=true`, a global token is exchanged for a regional one in the gateway's name.
+
+pub(super) mod ext_authz;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use exequatur_core::{
+    oauth::{GRANT_TOKEN_EXCHANGE, TokenType},
+    refusal::{self, Refusal, RefusalId},
+    time::UnixTime,
+};
+use exequatur_exchange::{
+    authenticate::AuthenticatedClient,
+    gateway::{
+        Denial, GatewayConditions, Presentation, depends_on_clock, forwarded_url, is_of_region,
+        reusable_until,
+    },
+    introspection::Introspection,
+};
+use exequatur_policy::region_policy::RegionPolicy;
+use exequatur_verify::jose::{ProofRequest, base64url, sha256};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, header::AUTHORIZATION, request::Parts};
+
+use super::{
+    call::{Call, PROOF},
+    introspect::TokenLookup,
+    message::{
+        answer::{AS_OF, Answer},
+        form::Form,
+        refused::Refused,
+    },
+    state::swapped_tokens::SwappedToken,
+    token::{exchange_for_gateway, proofs},
+};
+
+/// The parameters in a URL.
+const OF_URL: [&str; 5] = ["resource", "scope", "role", "swap", "client_id"];
+/// The parameters in a form. It also contains the token and all credentials.
+const OF_FORM: [&str; 10] = [
+    "resource",
+    "scope",
+    "role",
+    "swap",
+    "token",
+    "token_type_hint",
+    "client_id",
+    "client_secret",
+    "client_assertion",
+    "client_assertion_type",
+];
+
+/// The method of the request that the gateway asks about.
+pub(super) const FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
+/// The scheme of its URL.
+pub(super) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+/// Its host, with the port.
+pub(super) const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+/// Its path and query.
+pub(super) const FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
+
+const SUBJECT: HeaderName = HeaderName::from_static("exequatur-subject");
+const CLIENT: HeaderName = HeaderName::from_static("exequatur-client");
+const SCOPE: HeaderName = HeaderName::from_static("exequatur-scope");
+const ROLES: HeaderName = HeaderName::from_static("exequatur-roles");
+const CLAIMS: HeaderName = HeaderName::from_static("exequatur-claims");
+
+/// The value of a header that has nothing to say. Several gateways ignore an empty header, and the
+/// service would then get the one that the client has sent.
+const NOTHING: &str = "\"\"";
+
+/// The cause for a token that cannot be part of a header.
+const NOT_ASCII: &str = "the token contains characters that are not visible ASCII";
+
+/// The token of the request that the gateway asks about.
+struct SentToken<'r> {
+    text: &'r str,
+    /// True for `Authorization: DPoP`.
+    is_dpop: bool,
+    authorization: HeaderValue,
+}
+
+/// A token with what the region knows of it.
+struct Judged {
+    token: Introspection,
+    /// The time up to which all revocations are known.
+    as_of: UnixTime,
+    /// The headers for the service, except the time.
+    headers: HeaderMap,
+}
+
+pub(super) async fn answer(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    parts: &Parts,
+    form: &Form,
+) -> Result<Answer, Refused> {
+    let is_form = parts.method == Method::POST;
+    let other = call.facade.rules.other();
+    let conditions = conditions(call, other.as_deref(), client, form, is_form)?;
+    let swaps = match form.optional("swap")? {
+        None | Some("false") => false,
+        Some("true") => true,
+        Some(_) => return Err(refusal::PARAMETER_NOT_ACCEPTED.into()),
+    };
+    let sent = if is_form { in_form(parts, form)? } else { in_header(parts)? };
+    let judged = if swaps && !sent.is_dpop {
+        swapped(call, client, &conditions, &sent).await?
+    } else {
+        judge(call, client, &sent, &TokenLookup::of(call.facade, sent.text).await?)?
+    };
+    check(call, &conditions, &judged.token, &sent, &parts.headers)?;
+    call.save_replay(client).await?;
+    let Judged { as_of, mut headers, .. } = judged;
+    headers.insert(AS_OF, HeaderValue::from(as_of.seconds()));
+    Ok(Answer::Allowed(headers))
+}
+
+fn conditions<'p>(
+    call: &Call<'p>,
+    other: Option<&'p RegionPolicy>,
+    client: &AuthenticatedClient<'_>,
+    form: &Form,
+    is_form: bool,
+) -> Result<GatewayConditions<'p>, Refused> {
+    let is_known = if is_form { form.has_only(&OF_FORM) } else { form.has_only(&OF_URL) };
+    if !is_known {
+        return Err(refusal::PARAMETER_NOT_ACCEPTED.into());
+    }
+    let scopes = form.all("scope").flat_map(|list| list.split(' ')).map(str::to_owned).collect();
+    let roles = form.all("role").map(str::to_owned).collect();
+    let resource = form.required("resource")?;
+    Ok(GatewayConditions::new(call.policy(), other, client, resource, scopes, roles)?)
+}
+
+/// Reads the token from the header `Authorization`. Another scheme is for the service.
+fn in_header(parts: &Parts) -> Result<SentToken<'_>, Refusal> {
+    let mut values = parts.headers.get_all(AUTHORIZATION).iter();
+    let (value, None) = (values.next().ok_or(refusal::ACCESS_TOKEN_MISSING)?, values.next()) else {
+        let text = "the request has several `Authorization` headers";
+        return Err(refusal::ACCESS_TOKEN_INVALID.because(text));
+    };
+    let text = value.to_str().map_err(|_| refusal::ACCESS_TOKEN_INVALID.because(NOT_ASCII))?;
+    let (scheme, text) = text.split_once(' ').ok_or(refusal::ACCESS_TOKEN_MISSING)?;
+    let is_dpop = scheme.eq_ignore_ascii_case("dpop");
+    if !is_dpop && !scheme.eq_ignore_ascii_case("bearer") {
+        return Err(refusal::ACCESS_TOKEN_MISSING.into());
+    }
+    Ok(SentToken { text: text.trim(), is_dpop, authorization: value.clone() })
+}
+
+/// Reads the token from a form. It is bound to a key if the request has a proof.
+fn in_form<'r>(parts: &Parts, form: &'r Form) -> Result<SentToken<'r>, Refusal> {
+    let text = form.optional("token")?.ok_or(refusal::ACCESS_TOKEN_MISSING)?;
+    let is_dpop = parts.headers.contains_key(&PROOF);
+    let scheme = if is_dpop { "DPoP" } else { "Bearer" };
+    Ok(SentToken { text, is_dpop, authorization: authorization(scheme, text)? })
+}
+
+fn authorization(scheme: &str, token: &str) -> Result<HeaderValue, Refusal> {
+    let value = HeaderValue::try_from(format!("{scheme} {token}"));
+    value.map_err(|_| refusal::ACCESS_TOKEN_INVALID.because(NOT_ASCII))
+}
+
+fn judge(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    sent: &SentToken<'_>,
+    found: &TokenLookup,
+) -> Result<Judged, Refused> {
+    let (token, as_of) = found.judge(call, client, sent.text)?;
+    let headers = headers(&token, sent.authorization.clone())?;
+    Ok(Judged { token, as_of, headers })
+}
+
+/// Returns the regional token for a global one. A regional token passes unchanged.
+async fn swapped(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    conditions: &GatewayConditions<'_>,
+    sent: &SentToken<'_>,
+) -> Result<Judged, Refused> {
+    let key = conditions.cache_key(client, &decision_digest(call, sent.text));
+    if let Some(judged) = cached(call, client, &key)? {
+        return Ok(judged);
+    }
+    let found = TokenLookup::of(call.facade, sent.text).await?;
+    if found.token().is_some() || is_of_region(call.policy(), sent.text) {
+        return judge(call, client, sent, &found);
+    }
+    let turn = call.facade.swapped.turn(key).ok_or(refusal::OVERLOADED)?;
+    let mut refused = turn.begin().await;
+    if let Some(refused) = &*refused {
+        return Err(refused.clone());
+    }
+    // The request before this one may have exchanged the token.
+    if let Some(judged) = cached(call, client, &key)? {
+        return Ok(judged);
+    }
+    let outcome = Box::pin(exchange(call, client, conditions, key, sent.text)).await;
+    turn.end();
+    // A fault of this request alone does not concern the others.
+    let shared = outcome.as_ref().err();
+    *refused = shared.filter(|r| Denial::of(r.refusal.id) != Denial::Misconfigured).cloned();
+    outcome
+}
+
+/// Returns a digest of a global token and of everything else that can change the decision about it:
+/// the versions of the rules, and the facts of the request that their conditions read.
+fn decision_digest(call: &Call<'_>, global_token: &str) -> [u8; 32] {
+    let rules = &call.facade.rules;
+    let mut parts = sha256(global_token.as_bytes()).to_vec();
+    parts.extend(rules.revision().to_be_bytes());
+    // The subject is not known yet, so both versions may apply.
+    let other = rules.other();
+    let view_age = call.view().age().map(|age| age.as_secs());
+    for policy in std::iter::once(call.policy()).chain(other.as_deref()) {
+        parts.extend(policy.conditions.situation(call.now, call.network, view_age).bytes());
+    }
+    sha256(&parts)
+}
+
+/// Returns a cached token, unless it has ended in the meantime.
+fn cached(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    key: &[u8; 32],
+) -> Result<Option<Judged>, Refused> {
+    let Some(known) = call.facade.swapped.find(key, call.now) else { return Ok(None) };
+    let found = TokenLookup::again(call.facade, &known.token);
+    let (token, as_of) = found.judge(call, client, "")?;
+    Ok(token.is_active().then(|| Judged { token, as_of, headers: known.headers.clone() }))
+}
+
+async fn exchange(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    conditions: &GatewayConditions<'_>,
+    key: [u8; 32],
+    global_token: &str,
+) -> Result<Judged, Refused> {
+    let scope = conditions.scope();
+    let form = Form::from_iter([
+        ("grant_type", GRANT_TOKEN_EXCHANGE),
+        ("subject_token", global_token),
+        ("subject_token_type", TokenType::AccessToken.urn()),
+        ("resource", conditions.resource()),
+        ("scope", scope.as_str()),
+    ]);
+    let issued = exchange_for_gateway(call, client, &form).await.map_err(|mut refused| {
+        // A version of the rules has the scope, but not the one for this subject.
+        if refused.refusal.id == refusal::SCOPE_UNKNOWN {
+            refused.refusal.id = refusal::SCOPE_NOT_ALLOWED;
+        }
+        refused
+    })?;
+    let text = issued.token.as_str();
+    let found = TokenLookup::of(call.facade, text).await?;
+    let (token, as_of) = found.judge(call, client, text)?;
+    let headers = headers(&token, authorization("Bearer", text)?)?;
+    if let Some(regional) = found.token().filter(|_| token.is_active()) {
+        let swapped = SwappedToken {
+            token: Arc::clone(regional),
+            headers: headers.clone(),
+            until: reusable_until(&issued.authorization),
+        };
+        call.facade.swapped.keep(key, swapped);
+    }
+    Ok(Judged { token, as_of, headers })
+}
+
+fn check(
+    call: &Call<'_>,
+    conditions: &GatewayConditions<'_>,
+    token: &Introspection,
+    sent: &SentToken<'_>,
+    headers: &HeaderMap,
+) -> Result<(), Refused> {
+    let by_clock = |refusal: Refusal| {
+        if depends_on_clock(&refusal) { call.judged_by_clock(refusal) } else { refusal }
+    };
+    if !sent.is_dpop {
+        conditions.check(token, &Presentation::Bearer).map_err(by_clock)?;
+        return Ok(());
+    }
+    let forwarded = |name: HeaderName| {
+        // The gateway may have added its value to one of its caller.
+        if headers.get_all(&name).iter().nth(1).is_some() {
+            let text = format!("the request has several `{name}` headers");
+            return Err(refusal::PROOF_INVALID.because(text));
+        }
+        let value = headers.get(&name).and_then(|value| value.to_str().ok());
+        value.ok_or_else(|| refusal::PARAMETER_MISSING.of_parameter(name.as_str()))
+    };
+    let [scheme, host, path] = [FORWARDED_PROTO, FORWARDED_HOST, FORWARDED_URI].map(forwarded);
+    let digest = sha256(sent.text.as_bytes());
+    let request = ProofRequest {
+        method: forwarded(FORWARDED_METHOD)?,
+        url: &forwarded_url(scheme?, host?, path?)?,
+        token: Some(&digest),
+        now: call.now,
+    };
+    let presented = Presentation::Dpop { proofs: &proofs(headers)?, request };
+    if let Some(proof) = conditions.check(token, &presented).map_err(by_clock)? {
+        call.facade.proofs.use_up(&proof, token.text("sub"), call.now)?;
+    }
+    Ok(())
+}
+
+/// Returns the headers for the service. Each request has all of them, and none is empty.
+fn headers(token: &Introspection, authorization: HeaderValue) -> Result<HeaderMap, RefusalId> {
+    let claims = serde_json::to_vec(token.members()).map_err(|_| refusal::INTERNAL_FAULT)?;
+    let roles: Vec<String> = token.roles().map(escaped).collect();
+    let texts = [
+        (SUBJECT, escaped(token.text("sub"))),
+        (CLIENT, escaped(token.text("client_id"))),
+        (SCOPE, token.text("scope").to_owned()),
+        (ROLES, roles.join(",")),
+        (CLAIMS, base64url(&claims)),
+    ];
+    let mut headers = HeaderMap::with_capacity(texts.len() + 2);
+    for (name, text) in texts {
+        let text = if text.is_empty() { NOTHING.to_owned() } else { text };
+        headers.insert(name, HeaderValue::try_from(text).map_err(|_| refusal::INTERNAL_FAULT)?);
+    }
+    headers.insert(AUTHORIZATION, authorization);
+    // Neither logs nor the compression of HTTP/2 may remember them.
+    headers.values_mut().for_each(|value| value.set_sensitive(true));
+    Ok(headers)
+}
+
+/// Percent-encodes a name, so that a header and a list with commas can contain it.
+fn escaped(name: &str) -> String {
+    let mut escaped = String::with_capacity(name.len());
+    for byte in name.bytes() {
+        if byte.is_ascii_graphic() && !b"\"%,".contains(&byte) {
+            escaped.push(byte.into());
+        } else {
+            escaped.push_str(&format!("%{byte:02X}"));
+        }
+    }
+    escaped
+}

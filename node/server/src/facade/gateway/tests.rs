@@ -1,0 +1,380 @@
+//! Tests of the answers to gateways: tokens that are exchanged for them, the audit log, and proofs of
+//! possession.
+
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
+use axum::extract::Request;
+use exequatur_cluster::consensus::SharedLedger;
+use exequatur_core::{
+    oauth::{GRANT_TOKEN_EXCHANGE, TokenType},
+    time::Ttl,
+};
+use exequatur_exchange::revocation::Revocation;
+use exequatur_issuance::audit::Counted;
+use exequatur_platform::{
+    clock::Clock as _,
+    net::listener::{Remote, RemoteOrigin},
+    telemetry::{logs::testing::LogLines, metrics::Endpoint},
+};
+use exequatur_policy::client::ClientId;
+use exequatur_verify::{
+    jose::{Algorithm, PublicKey, base64url, sha256},
+    status_list::StatusReference,
+};
+use futures_util::future::join3;
+use http::request::Builder;
+use serde_json::{Value, json};
+
+use crate::facade::{
+    call::fresh_nonce,
+    pipeline::serve,
+    tests::lab::{Lab, ORDERS, PAYROLL, REGION, Said, by_gateway, payload, policy, policy_of},
+};
+
+/// Returns a question of the client `gateway` about a request with this `Authorization`.
+fn question(query: &str, authorization: &str) -> Builder {
+    let credentials = by_gateway().headers_ref().unwrap()["authorization"].clone();
+    Request::get(format!("/verify?{query}"))
+        .header("proxy-authorization", credentials)
+        .header("authorization", authorization)
+}
+
+async fn ask(lab: &Lab, question: Builder) -> Said {
+    let request = question.body(axum::body::Body::empty()).unwrap();
+    Said::of(serve(&lab.facade, Endpoint::Verify, request).await).await
+}
+
+async fn swap(lab: &Lab, resource: &str, global_token: &str) -> Said {
+    let query = format!("resource={resource}&swap=true");
+    ask(lab, question(&query, &format!("Bearer {global_token}"))).await
+}
+
+/// Returns the token that a service gets.
+async fn swapped(lab: &Lab, resource: &str, global_token: &str) -> String {
+    let said = swap(lab, resource, global_token).await;
+    assert_eq!(said.status, 200);
+    said.header("authorization").strip_prefix("Bearer ").unwrap().to_owned()
+}
+
+#[tokio::test]
+async fn an_exchanged_token_is_used_again_until_it_is_revoked_or_ends() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    let global_token = lab.provider_token("1");
+    let first = swapped(&lab, ORDERS, &global_token).await;
+    assert_eq!(payload(&first)["aud"], ORDERS);
+    lab.pass(269);
+    lab.confirm();
+    assert_eq!(swapped(&lab, ORDERS, &global_token).await, first);
+    assert_eq!(swapped(&lab, ORDERS, &first).await, first, "a regional token passes unchanged");
+    lab.pass(1);
+    let second = swapped(&lab, ORDERS, &global_token).await;
+    assert_ne!(second, first, "it would end in 30 s");
+
+    let issuer = &lab.facade.policy.issuer;
+    let status = StatusReference::from_claim(&payload(&second)["status"], issuer).unwrap();
+    let expires = lab.clock.now().plus(lab.facade.policy.access_token_ttl);
+    lab.facade.shared.revocations.mark([Revocation { status, expires }]);
+    assert_ne!(swapped(&lab, ORDERS, &global_token).await, second, "it was revoked");
+    let answer = swap(&lab, ORDERS, &second).await;
+    assert_eq!(answer.error(), (401, "access_token_invalid".to_owned()));
+    assert_eq!(lab.records("token_authorized").await.len(), 3);
+    // Another service gets another token, here an opaque one.
+    assert!(swapped(&lab, PAYROLL, &global_token).await.starts_with("exq_"));
+}
+
+#[tokio::test]
+async fn after_a_change_of_the_rules_an_earlier_token_is_not_used_again() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    let global_token = lab.provider_token("1");
+    let first = swapped(&lab, ORDERS, &global_token).await;
+    lab.facade.rules.show_complete(policy());
+    assert_ne!(swapped(&lab, ORDERS, &global_token).await, first);
+}
+
+#[tokio::test]
+async fn a_condition_decides_about_each_request_with_the_same_token() {
+    let when =
+        |condition: &str| format!("forbid (principal, action, resource) when {{ {condition} }};");
+    for (policy, error) in [
+        (when("context.network.isInRange(ip(\"192.0.2.0/24\"))"), (403, "condition_not_met")),
+        (when("context.authentication.age > 4"), (403, "condition_not_met")),
+        (when("context.view_age > 4"), (403, "condition_not_met")),
+        (format!("@max_age(\"4s\") {}", when("true")), (401, "authentication_insufficient")),
+    ] {
+        let lab = Lab::start().await;
+        lab.confirm();
+        let condition = format!("[[condition]]\nid = \"c\"\npolicies = '''{policy}'''\n");
+        lab.facade.rules.show_complete(policy_of(&format!("{REGION}{condition}")));
+        let global_token = lab.provider_token("1");
+        let send = async |address: [u8; 4]| {
+            let origin = RemoteOrigin::Network((address, 443).into());
+            let query = format!("resource={ORDERS}&swap=true");
+            let question = question(&query, &format!("Bearer {global_token}"));
+            ask(&lab, question.extension(Remote { origin, certificates: None })).await
+        };
+        let first = send([10, 1, 2, 3]).await;
+        let second = send([10, 1, 2, 3]).await;
+        assert_eq!((first.status, second.status), (200, 200), "{policy}");
+        assert_eq!(second.header("authorization"), first.header("authorization"), "{policy}");
+        lab.pass(5);
+        let (status, id) = error;
+        assert_eq!(send([192, 0, 2, 7]).await.error(), (status, id.to_owned()), "{policy}");
+    }
+}
+
+#[tokio::test]
+async fn a_scope_that_only_the_next_version_has_is_no_mistake_of_the_gateway() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    let global_token = lab.provider_token("1");
+    let send = async || {
+        let query = format!("resource={ORDERS}&scope=openid&swap=true");
+        ask(&lab, question(&query, &format!("Bearer {global_token}"))).await
+    };
+    assert_eq!(send().await.error(), (500, "scope_unknown".to_owned()));
+    let mut next = policy();
+    next.resources.get_mut(ORDERS).unwrap().scopes = vec!["openid".to_owned()];
+    next.rules_digest = [1; 32];
+    lab.facade.rules.show_complete(next.clone());
+    assert_eq!(send().await.status, 200);
+    lab.facade.rules.show_share(next, 0);
+    assert_eq!(send().await.error(), (403, "scope_not_allowed".to_owned()));
+}
+
+#[tokio::test]
+async fn simultaneous_requests_with_one_token_cause_one_exchange_and_share_its_failure() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    let global_token = lab.provider_token("1");
+    let (begun, end) = lab.next_signature_fails();
+    let fail = async {
+        begun.await.unwrap();
+        end.send(()).unwrap();
+    };
+    let requests = (swap(&lab, ORDERS, &global_token), swap(&lab, ORDERS, &global_token));
+    let (first, second, ()) = join3(requests.0, requests.1, fail).await;
+    for answer in [first, second] {
+        assert_eq!(answer.error(), (503, "signing_unavailable".to_owned()));
+        assert_ne!(answer.header("retry-after"), "");
+    }
+    assert_eq!(lab.records("token_authorized").await.len(), 1);
+    swapped(&lab, ORDERS, &global_token).await;
+}
+
+#[tokio::test]
+async fn requests_of_strangers_are_counted_and_a_stale_view_is_not_their_fault() {
+    let lab = Lab::start().await;
+    let junk = || question(&format!("resource={ORDERS}"), "Bearer x");
+    let stale = ask(&lab, junk()).await;
+    assert_eq!(stale.error(), (503, "view_stale".to_owned()));
+    assert_eq!((stale.header("www-authenticate"), stale.header("retry-after")), ("", "2"));
+    lab.confirm();
+    for _ in 0..100 {
+        let answer = ask(&lab, junk()).await;
+        assert_eq!(answer.error(), (401, "access_token_invalid".to_owned()));
+    }
+    let refused = lab.records("refused").await;
+    assert_eq!(refused.len(), 6, "five of each reason");
+    let reason = "access_token_invalid";
+    let kind = Counted::Refusal(ClientId::new("gateway"), "verify", reason);
+    assert_eq!(lab.facade.shared.counted.take(&kind).map(|row| row.count), Some(95));
+}
+
+#[tokio::test]
+async fn only_the_log_says_why_a_token_is_not_active() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    let expired = lab.token(ORDERS).await;
+    lab.pass(300);
+    lab.confirm();
+    let revoked = lab.token(ORDERS).await;
+    let issuer = &lab.facade.policy.issuer;
+    let status = StatusReference::from_claim(&payload(&revoked)["status"], issuer).unwrap();
+    let expires = lab.clock.now().plus(lab.facade.policy.access_token_ttl);
+    lab.facade.shared.revocations.mark([Revocation { status, expires }]);
+    let (signed, _) = revoked.rsplit_once('.').unwrap();
+    let forged = format!("{signed}.{}", expired.rsplit_once('.').unwrap().1);
+    let lines = LogLines::default();
+    let _listening = lines.listen();
+    for (token, cause) in [
+        (expired, "`exp` has passed"),
+        (revoked, "the token is revoked"),
+        (forged, "the signature does not verify"),
+        (lab.provider_token("1"), "set `swap=true`"),
+        ("x".to_owned(), "neither a JWT nor an opaque access token"),
+    ] {
+        let is_logged = || lines.take_with_fields().concat().contains(cause);
+        assert_eq!(lab.introspect(&token).await.json(), json!({"active": false}));
+        assert!(is_logged(), "/introspect: {cause}");
+        let question = question(&format!("resource={ORDERS}"), &format!("Bearer {token}"));
+        let answer = ask(&lab, question).await;
+        assert_eq!(answer.error(), (401, "access_token_invalid".to_owned()));
+        assert!(!answer.json().to_string().contains(cause), "the caller learns: {cause}");
+        assert!(is_logged(), "/verify: {cause}");
+    }
+}
+
+/// Signs a proof of possession.
+fn proof(key: &Ed25519KeyPair, claims: &Value) -> String {
+    let public = PublicKey::ed25519(key.public_key().as_ref().try_into().unwrap()).unwrap();
+    let jwk = public.to_jwk(Algorithm::EdDsa);
+    let header = json!({"typ": "dpop+jwt", "alg": "EdDSA", "jwk": jwk});
+    let part = |value: &Value| base64url(value.to_string().as_bytes());
+    let input = format!("{}.{}", part(&header), part(claims));
+    format!("{input}.{}", base64url(key.sign(input.as_bytes()).as_ref()))
+}
+
+/// Returns a token for orders that is bound to a key.
+async fn bound_token(lab: &Lab, key: &Ed25519KeyPair) -> String {
+    let now = lab.clock.now().seconds();
+    let claims = json!({
+        "jti": "0", "htm": "POST", "htu": lab.facade.policy.token_endpoint(), "iat": now,
+        "nonce": fresh_nonce(&lab.facade),
+    });
+    let global_token = lab.provider_token("1");
+    let form = [
+        ("grant_type", GRANT_TOKEN_EXCHANGE),
+        ("subject_token", global_token.as_str()),
+        ("subject_token_type", TokenType::AccessToken.urn()),
+        ("resource", ORDERS),
+    ];
+    let request = by_gateway().header("dpop", proof(key, &claims));
+    let issued = lab.send(Endpoint::Token, &form, request).await.json();
+    issued["access_token"].as_str().unwrap().to_owned()
+}
+
+#[tokio::test]
+async fn a_bound_token_needs_a_proof_for_the_request_that_the_gateway_received() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    let key = Ed25519KeyPair::from_seed_unchecked(&[5; 32]).unwrap();
+    let now = lab.clock.now().seconds();
+    let token = bound_token(&lab, &key).await;
+
+    let query = format!("resource={ORDERS}");
+    let send = async |scheme: &str, jti: &str, host: Option<&str>| {
+        let claims = json!({
+            "jti": jti, "htm": "PUT", "htu": "https://shop.example/orders/7", "iat": now,
+            "ath": base64url(&sha256(token.as_bytes())),
+        });
+        let question = question(&query, &format!("{scheme} {token}"))
+            .header("dpop", proof(&key, &claims))
+            .header("x-forwarded-method", "PUT")
+            .header("x-forwarded-proto", "https")
+            .header("x-forwarded-uri", "/orders/7?x=1");
+        let question = match host {
+            Some(host) => question.header("x-forwarded-host", host),
+            None => question,
+        };
+        ask(&lab, question).await
+    };
+    let shop = Some("shop.example");
+    assert_eq!(send("DPoP", "1", shop).await.status, 200);
+    for (scheme, jti, host, status, id) in [
+        ("DPoP", "1", shop, 401, "proof_replayed"),
+        ("DPoP", "2", Some("other.example"), 401, "proof_invalid"),
+        ("Bearer", "3", shop, 401, "access_token_bound"),
+        // The gateway does not say which request it has received.
+        ("DPoP", "4", None, 500, "parameter_missing"),
+    ] {
+        let answer = send(scheme, jti, host).await;
+        assert_eq!(answer.error(), (status, id.to_owned()));
+        assert_eq!(answer.header("www-authenticate").starts_with("DPoP "), status == 401, "{id}");
+    }
+}
+
+#[tokio::test]
+async fn no_forwarded_header_chooses_another_part_of_the_url() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    let key = Ed25519KeyPair::from_seed_unchecked(&[5; 32]).unwrap();
+    let token = bound_token(&lab, &key).await;
+    let mut jti = 0;
+    let mut send = async |scheme: &str, host: &str, paths: &[&str]| {
+        jti += 1;
+        let claims = json!({
+            "jti": jti.to_string(), "htm": "GET", "htu": "https://shop.example/orders/7",
+            "iat": lab.clock.now(), "ath": base64url(&sha256(token.as_bytes())),
+        });
+        let question = question(&format!("resource={ORDERS}"), &format!("DPoP {token}"))
+            .header("dpop", proof(&key, &claims))
+            .header("x-forwarded-method", "GET")
+            .header("x-forwarded-proto", scheme)
+            .header("x-forwarded-host", host);
+        ask(&lab, paths.iter().fold(question, |it, path| it.header("x-forwarded-uri", *path))).await
+    };
+    assert_eq!(send("HTTPS", "Shop.example:443", &["/orders/7?next=/a@b"]).await.status, 200);
+    let cases: [(&str, &str, &[&str]); 8] = [
+        ("https", "shop.example/orders/7#", &["/admin"]),
+        ("https", "shop.example/orders/7?", &["/admin"]),
+        ("https", "shop.example/orders", &["/7"]),
+        ("https://shop.example/orders/7?", "admin.example", &["/"]),
+        ("https", "shop", &[".example/orders/7"]),
+        ("https", "", &["shop.example/orders/7"]),
+        ("https", "shop.example", &["/orders/7#/../../admin"]),
+        ("https", "shop.example", &["/orders/7", "/admin"]),
+    ];
+    let mut accepted = Vec::new();
+    for case @ (scheme, host, paths) in cases {
+        let answer = send(scheme, host, paths).await;
+        if answer.status == 200 {
+            accepted.push(case);
+        } else {
+            assert_eq!(answer.error(), (401, "proof_invalid".to_owned()), "{case:?}");
+        }
+    }
+    assert!(accepted.is_empty(), "{accepted:?}");
+}
+
+#[tokio::test]
+async fn a_blank_requirement_is_a_mistake_of_the_gateway() {
+    let lab = Lab::start().await;
+    lab.confirm();
+    let bearer = format!("Bearer {}", lab.token(ORDERS).await);
+    let mut wrong = Vec::new();
+    for blank in ["scope=+", "scope=%20%20", "scope=a+", "scope=+a", "scope=a++b", "role=+"] {
+        let answer = ask(&lab, question(&format!("resource={ORDERS}&{blank}"), &bearer)).await;
+        if answer.status != 500 || answer.error().1 != "parameter_not_accepted" {
+            wrong.push((blank, answer.status));
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:?}");
+}
+
+#[tokio::test]
+async fn a_node_that_knows_that_its_clock_is_wrong_does_not_blame_the_caller_of_a_service() {
+    let mut lab = Lab::start().await;
+    lab.confirm();
+    let key = Ed25519KeyPair::from_seed_unchecked(&[5; 32]).unwrap();
+    let token = bound_token(&lab, &key).await;
+    let issued = lab.clock.now().seconds();
+    let send = async |lab: &Lab, method: &str| {
+        let claims = json!({
+            "jti": "1", "htm": method, "htu": "https://shop.example/", "iat": issued,
+            "ath": base64url(&sha256(token.as_bytes())),
+        });
+        let question = question(&format!("resource={ORDERS}"), &format!("DPoP {token}"))
+            .header("dpop", proof(&key, &claims))
+            .header("x-forwarded-method", "GET")
+            .header("x-forwarded-proto", "https")
+            .header("x-forwarded-host", "shop.example")
+            .header("x-forwarded-uri", "/");
+        ask(lab, question).await.error()
+    };
+    // First the proof is too old, then the token has expired too.
+    for (seconds, id) in [(100, "proof_invalid"), (200, "access_token_invalid")] {
+        lab.pass(seconds);
+        lab.confirm();
+        let now = lab.clock.now();
+        let ledger = SharedLedger::with_times([now; 4]);
+        lab.facade.issuance_gate = lab.gate(ledger.clone());
+        assert_eq!(send(&lab, "GET").await, (401, id.to_owned()));
+        let moment = lab.clock.moment();
+        assert!(!ledger.compare_clock(moment, now.minus(Ttl::from_seconds(100)), moment));
+        assert_eq!(send(&lab, "GET").await, (503, "clock_apart".to_owned()));
+        if id == "proof_invalid" {
+            assert_eq!(send(&lab, "PUT").await, (401, id.to_owned()), "not a fault of time");
+        }
+    }
+}

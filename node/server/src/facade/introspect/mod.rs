@@ -1,0 +1,198 @@
+//! `POST /introspect` (RFC 7662) and its signed responses (RFC 9701).
+
+pub(super) mod offline;
+
+use std::sync::Arc;
+
+use exequatur_core::{
+    refusal::{self, RefusalId},
+    time::UnixTime,
+};
+use exequatur_exchange::{
+    authenticate::AuthenticatedClient,
+    foreign::{ForeignToken, NotForeign},
+    introspection::{
+        Introspection, introspect, introspect_foreign, introspect_unknown, judge_view,
+    },
+    token::{OpaqueToken, OpaqueUse, RegionalToken},
+};
+use exequatur_issuance::stored_tokens::LookupSender;
+use exequatur_ledger::Ledger;
+use exequatur_platform::net::is_media_type;
+use exequatur_policy::freshness::ViewFacts;
+use exequatur_verify::jose::{UnverifiedJws, sha256};
+use http::{HeaderMap, header::ACCEPT};
+
+use super::{
+    call::{Call, unsigned},
+    lookup::{completed, find_opaque, find_signed, refuse_unreadable},
+    message::{
+        answer::{Answer, JSON},
+        form::Form,
+        refused::Refused,
+    },
+    state::Facade,
+};
+
+/// The media type of a signed response (RFC 9701 section 4).
+const SIGNED: &str = "application/token-introspection+jwt";
+
+pub(super) async fn answer(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    headers: &HeaderMap,
+    form: &Form,
+) -> Result<Answer, Refused> {
+    // The parameter `token_type_hint` is ignored, because a wrong hint must not change the result
+    // (RFC 7662 section 2.1).
+    let text = form.required("token")?;
+    call.save_replay(client).await?;
+    let found = TokenLookup::of(call.facade, text).await?;
+    let (answer, as_of) = found.judge(call, client, text)?;
+    if let Some(refusal) = answer.refusal() {
+        call.log(Some(&client.client().id), &refusal);
+    }
+    let (media, body) = if wants_signed(headers) {
+        (SIGNED, signed(call, client, &answer, as_of).await?)
+    } else {
+        let body = serde_json::to_vec(answer.members()).map_err(|_| refusal::INTERNAL_FAULT)?;
+        (JSON, body)
+    };
+    // Check the view again, because signing may have taken long.
+    found.permit(call, &call.view())?;
+    Ok(Answer::Introspection { media, body, as_of })
+}
+
+/// What a text is that should be a token.
+pub(super) struct TokenLookup {
+    /// The token with all of its claims, if it is a valid one of this region.
+    token: Option<Arc<RegionalToken>>,
+    /// The parsed text, if it is not. It may be a token of another region.
+    read: Option<UnverifiedJws>,
+}
+
+impl TokenLookup {
+    /// Looks a text up.
+    pub(super) async fn of(facade: &Facade, text: &str) -> Result<Self, Refused> {
+        let (found, read) = if OpaqueToken::is_one(OpaqueUse::Access, text) {
+            (find_opaque(facade, text, LookupSender::Stranger).await?, None)
+        } else {
+            find_signed(facade, text)
+        };
+        let token = match found {
+            Some(token) => completed(facade, text, token).await?,
+            None => None,
+        };
+        refuse_unreadable(token.as_deref())?;
+        let read = token.is_none().then(|| read.or_else(|| UnverifiedJws::parse(text).ok()));
+        Ok(Self { token, read: read.flatten() })
+    }
+
+    /// Returns the result for a token that was found before. Its key may have been revoked since.
+    pub(super) fn again(facade: &Facade, token: &Arc<RegionalToken>) -> Self {
+        let keys = facade.issuer.keys();
+        let is_valid = token.key().is_none_or(|kid| keys.verifying_token(kid).is_some());
+        Self { token: is_valid.then(|| Arc::clone(token)), read: None }
+    }
+
+    /// Returns the token, if it is a valid one of this region.
+    pub(super) const fn token(&self) -> Option<&Arc<RegionalToken>> {
+        self.token.as_ref()
+    }
+
+    /// Returns what a client may know of the token, and the time up to which all revocations are
+    /// known.
+    pub(super) fn judge(
+        &self,
+        call: &Call<'_>,
+        client: &AuthenticatedClient<'_>,
+        text: &str,
+    ) -> Result<(Introspection, UnixTime), Refused> {
+        let shared = call.shared;
+        // INVARIANT: read the age of the view before the view itself. In the reverse order, the
+        // response could lack a revocation that its `as_of` time claims to include.
+        let view = call.view();
+        self.permit(call, &view)?;
+        let as_of = view.as_of().ok_or(refusal::VIEW_STALE)?;
+        // Only a token of another region needs the ledger's keys. The endpoints that serve another
+        // region's users do not have them.
+        let judges_others = call.policy().home_elsewhere().is_none();
+        let is_own = |read: &UnverifiedJws| read.issuer() == Some(call.policy().issuer.as_str());
+        let read = self.read.as_ref().filter(|read| judges_others && !is_own(read));
+        let ledger = shared.revocations.ledger().load();
+        let foreign =
+            read.map(|read| find_foreign(call, text, read, &ledger.ledger)).transpose()?;
+        let revocations = shared.revocations.current();
+        let (policy, ledger) = (call.policy(), &ledger.ledger);
+        let answer = match (self.token.as_deref(), foreign) {
+            (token @ Some(_), _) => introspect(policy, client, token, &revocations, call.now),
+            (None, Some(Ok(foreign))) => {
+                introspect_foreign(policy, client, &foreign, ledger, &revocations, call.now)
+            }
+            (None, Some(Err(cause))) => Introspection::inactive(cause),
+            (None, None) => introspect_unknown(policy, text, self.read.as_ref(), |kid| {
+                call.facade.issuer.keys().verifying_token(kid).is_some()
+            }),
+        };
+        Ok((answer, as_of))
+    }
+
+    /// Checks that the view of revocations is fresh enough for the token.
+    fn permit(&self, call: &Call<'_>, view: &ViewFacts) -> Result<(), RefusalId> {
+        judge_view(call.policy(), self.token.as_deref(), self.read.as_ref(), view).permit()
+    }
+}
+
+async fn signed(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    answer: &Introspection,
+    as_of: UnixTime,
+) -> Result<Vec<u8>, Refused> {
+    let (issuer, caller) = (&call.facade.issuer, client.client().id.as_str());
+    match issuer.sign_introspection(call.policy(), caller, answer, call.now, as_of).await {
+        Ok(signed) => Ok(signed.as_str().as_bytes().to_vec()),
+        Err(error) => Err(Refused::because(unsigned(&error), &error)),
+    }
+}
+
+/// Finds a token of another region. Its signature must verify, or have been verified before, with a
+/// key that the ledger has for that region. The inner error is the reason why the token is invalid.
+fn find_foreign(
+    call: &Call<'_>,
+    text: &str,
+    read: &UnverifiedJws,
+    ledger: &Ledger,
+) -> Result<Result<Arc<ForeignToken>, &'static str>, Refused> {
+    let facade = call.facade;
+    let digest = sha256(text.as_bytes());
+    let found = match facade.foreign.find(&digest) {
+        Some(known) => known,
+        None => match ForeignToken::verify(read, call.policy(), ledger, call.now) {
+            Ok(token) => {
+                let token = Arc::new(token.open(&facade.seal));
+                facade.foreign.keep(&digest, &token);
+                token
+            }
+            Err(NotForeign::NoToken(cause)) => return Ok(Err(cause)),
+            Err(NotForeign::KeyUnknown) => return Err(refusal::REGION_KEY_UNKNOWN.into()),
+        },
+    };
+    refuse_unreadable(Some(found.token()))?;
+    Ok(Ok(found))
+}
+
+fn wants_signed(headers: &HeaderMap) -> bool {
+    let accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let mut ranges = accepted.flat_map(|list| list.split(','));
+    ranges.any(|range| {
+        let mut parameters = range.split(';').skip(1).map(str::trim);
+        is_media_type(range, SIGNED) && !parameters.any(is_weight_of_zero)
+    })
+}
+
+/// Returns true for `q=0` in any notation, which means "not acceptable" (RFC 9110 section 12.4.2).
+fn is_weight_of_zero(parameter: &str) -> bool {
+    let weight = parameter.strip_prefix(['q', 'Q']).and_then(|rest| rest.strip_prefix('='));
+    weight.is_some_and(|weight| weight.parse() == Ok(0.0_f32))
+}

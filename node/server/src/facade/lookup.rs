@@ -1,0 +1,154 @@
+//! Finds the tokens of this region, and what the region has stored about them.
+
+use std::sync::Arc;
+
+use exequatur_core::refusal;
+use exequatur_exchange::{
+    grants::StoredLogin,
+    seal::UnsealError,
+    stored_subject::StoredSubject,
+    token::{OpaqueToken, OpaqueUse, RegionalToken},
+};
+use exequatur_issuance::stored_tokens::{LookupSender, StoredTokenError};
+use exequatur_verify::jose::{JwkSet, UnverifiedJws, sha256};
+use serde_json::{Map, Value};
+
+use super::{message::refused::Refused, state::Facade};
+
+impl From<StoredTokenError> for Refused {
+    fn from(error: StoredTokenError) -> Self {
+        Self::because(refusal::TOKEN_UNREADABLE, &error)
+    }
+}
+
+/// Finds a token of this region that a client has sent. A signed token must have been signed by this node, or its
+/// signature must verify or have been verified before; its key must still be valid. An opaque token
+/// must have been issued in this region.
+pub(super) async fn find(
+    facade: &Facade,
+    text: &str,
+) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
+    if OpaqueToken::is_one(OpaqueUse::Access, text) {
+        find_opaque(facade, text, LookupSender::Client).await
+    } else {
+        Ok(find_signed(facade, text).0)
+    }
+}
+
+pub(super) async fn find_opaque(
+    facade: &Facade,
+    text: &str,
+    sender: LookupSender,
+) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
+    let digest = sha256(text.as_bytes());
+    if let Some(known) = facade.tokens.find(&digest) {
+        return Ok(Some(known));
+    }
+    let stored = find_stored(facade, digest, sender).await?;
+    // A stand-in stores the tokens of all its issuers in one database.
+    let issuer = facade.policy.issuer.as_str();
+    let stored = stored.filter(|stored| stored.get("iss").and_then(Value::as_str) == Some(issuer));
+    let token = stored.and_then(|stored| RegionalToken::of_stored(&stored, issuer));
+    let Some(token) = token else { return Ok(None) };
+    let token = Arc::new(token.open(&facade.seal));
+    facade.tokens.keep(&digest, &token);
+    Ok(Some(token))
+}
+
+/// Adds the stored claims to a token. If they were deleted, the token is no longer active.
+pub(super) async fn completed(
+    facade: &Facade,
+    text: &str,
+    token: Arc<RegionalToken>,
+) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
+    let Some(id) = token.stored_id() else { return Ok(Some(token)) };
+    let Some(stored) = find_stored(facade, id, LookupSender::Stranger).await? else {
+        return Ok(None);
+    };
+    let token = Arc::new(Arc::unwrap_or_clone(token).complete(stored));
+    facade.tokens.keep(&sha256(text.as_bytes()), &token);
+    Ok(Some(token))
+}
+
+/// Finds the login of a refresh token. A text of another form causes no lookup.
+pub(super) async fn find_login(
+    facade: &Facade,
+    refresh_token: &str,
+) -> Result<Option<StoredLogin>, StoredTokenError> {
+    if !OpaqueToken::is_one(OpaqueUse::Refresh, refresh_token) {
+        return Ok(None);
+    }
+    let stored =
+        find_stored(facade, sha256(refresh_token.as_bytes()), LookupSender::Client).await?;
+    Ok(stored.as_ref().and_then(StoredLogin::from_stored))
+}
+
+/// Finds what the region has stored about the subject of a token.
+pub(super) async fn find_subject(
+    facade: &Facade,
+    token: &str,
+) -> Result<Option<StoredSubject>, StoredTokenError> {
+    let shared = &facade.shared;
+    shared.stored_tokens.find_subject(token, shared.revocations.past(shared.clock.now())).await
+}
+
+pub(super) async fn find_stored(
+    facade: &Facade,
+    id: [u8; 32],
+    sender: LookupSender,
+) -> Result<Option<Map<String, Value>>, StoredTokenError> {
+    // A token may still be valid although it has expired by this machine's clock, which may be
+    // ahead.
+    let past = facade.shared.revocations.past(facade.shared.clock.now());
+    facade.shared.stored_tokens.find(id, past, sender).await
+}
+
+/// Returns the token, and the parsed text unless the cache had the token.
+pub(super) fn find_signed(
+    facade: &Facade,
+    text: &str,
+) -> (Option<Arc<RegionalToken>>, Option<UnverifiedJws>) {
+    let digest = sha256(text.as_bytes());
+    if let Some(known) = facade.tokens.find(&digest) {
+        return (with_valid_key(facade, known), None);
+    }
+    let read = UnverifiedJws::parse(text).ok();
+    (read.as_ref().and_then(|jws| verify(facade, jws, &digest)), read)
+}
+
+/// Finds a signed token of this region as [`find`] does, after its text was parsed.
+pub(super) fn find_parsed(facade: &Facade, jws: &UnverifiedJws) -> Option<Arc<RegionalToken>> {
+    let digest = jws.digest();
+    match facade.tokens.find(&digest) {
+        Some(known) => with_valid_key(facade, known),
+        None => verify(facade, jws, &digest),
+    }
+}
+
+/// Returns a token that was verified before, unless its key is no longer valid.
+fn with_valid_key(facade: &Facade, known: Arc<RegionalToken>) -> Option<Arc<RegionalToken>> {
+    facade.issuer.keys().verifying_token(known.key()?).map(|_| known)
+}
+
+fn verify(facade: &Facade, jws: &UnverifiedJws, digest: &[u8; 32]) -> Option<Arc<RegionalToken>> {
+    let jwk = facade.issuer.keys().verifying_token(jws.kid()?)?;
+    let issuer = &facade.policy.issuer;
+    let token = match facade.issuer.recognise(jws) {
+        Some(genuine) => RegionalToken::of_genuine(genuine, issuer)?,
+        None => RegionalToken::verify(jws, &JwkSet::from_keys([jwk]), issuer)?,
+    };
+    let token = Arc::new(token.open(&facade.seal));
+    facade.tokens.keep(digest, &token);
+    Some(token)
+}
+
+/// Refuses the request if the token's trailer is encrypted with a key that this node does not have.
+/// Such a token must not be reported as inactive.
+pub(super) fn refuse_unreadable(token: Option<&RegionalToken>) -> Result<(), Refused> {
+    match token.map(RegionalToken::sealed) {
+        Some(Err(error @ UnsealError::KeyUnknown { .. })) => {
+            Err(Refused::because(refusal::SEAL_KEY_MISSING, &error))
+        }
+        _ => Ok(()),
+    }
+}

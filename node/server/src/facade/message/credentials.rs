@@ -1,0 +1,252 @@
+//! Reads client credentials from a request (RFC 6749 section 2.3.1, RFC 7521 section 4.2,
+//! draft-ietf-oauth-attestation-based-client-auth sections 4 and 5.1). `exequatur_exchange`
+//! verifies them.
+
+use base64::{
+    Engine as _, alphabet,
+    engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
+};
+use exequatur_core::refusal::{self, Refusal};
+use exequatur_exchange::authenticate::{Attestation, ClientCredentials};
+use http::{
+    HeaderMap, HeaderName,
+    header::{AUTHORIZATION, PROXY_AUTHORIZATION},
+};
+use zeroize::Zeroizing;
+
+use super::form::{Form, decode};
+
+/// The header with an attester's statement about one instance of a client.
+pub(crate) const ATTESTATION: HeaderName = HeaderName::from_static("oauth-client-attestation");
+/// The header with the instance's proof of its key.
+const ATTESTATION_PROOF: HeaderName = HeaderName::from_static("oauth-client-attestation-pop");
+
+/// The maximum length of an Authorization header with client id and secret, escaped and encoded.
+const AUTHORIZATION_BYTES_MAX: usize = 1_024;
+
+/// Base64 as RFC 7617 has it. Some clients leave out the padding.
+const BASE64: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, ANY_PADDING);
+/// Base64url, which some clients send in place of it.
+const BASE64URL: GeneralPurpose = GeneralPurpose::new(&alphabet::URL_SAFE, ANY_PADDING);
+const ANY_PADDING: GeneralPurposeConfig =
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
+
+/// Collects the credentials of a request.
+///
+/// # Errors
+/// A parameter is repeated, or the Authorization header cannot be read.
+pub(crate) fn collect(headers: &HeaderMap, form: &Form) -> Result<ClientCredentials, Refusal> {
+    let basic = basic(headers, &AUTHORIZATION)?;
+    let client_id = form.optional("client_id")?;
+    let secret = form.optional("client_secret")?;
+    let assertion = form.optional("client_assertion")?;
+    let kind = form.optional("client_assertion_type")?;
+    match (basic, secret, assertion) {
+        // If the client authenticates in another way, its attestation is ignored.
+        (None, None, None) => attestation(headers, client_id),
+        (Some((id, secret)), None, None) => {
+            if client_id.is_some_and(|named| named != id) {
+                return Err(failed("`client_id` is not the id in the Authorization header"));
+            }
+            Ok(ClientCredentials::Secret { client_id: id, secret, in_body: false })
+        }
+        (None, Some(secret), None) => Ok(ClientCredentials::Secret {
+            client_id: client_id
+                .ok_or_else(|| failed("the body has `client_secret` without `client_id`"))?
+                .to_owned(),
+            secret: Zeroizing::new(secret.to_owned()),
+            in_body: true,
+        }),
+        (None, None, Some(assertion)) => Ok(ClientCredentials::Assertion {
+            kind: kind.unwrap_or_default().to_owned(),
+            assertion: Zeroizing::new(assertion.to_owned()),
+            client_id: client_id.map(str::to_owned),
+            published: None,
+        }),
+        _ => Ok(ClientCredentials::Several),
+    }
+}
+
+/// Collects the credentials of a gateway. Every other header may be a copy of the request that the
+/// gateway asks about.
+///
+/// # Errors
+/// The `Proxy-Authorization` header cannot be read.
+pub(crate) fn of_gateway(headers: &HeaderMap) -> Result<ClientCredentials, Refusal> {
+    let basic = basic(headers, &PROXY_AUTHORIZATION)?;
+    Ok(basic.map_or(ClientCredentials::Absent, |(client_id, secret)| ClientCredentials::Secret {
+        client_id,
+        secret,
+        in_body: false,
+    }))
+}
+
+fn failed(cause: &'static str) -> Refusal {
+    refusal::CLIENT_AUTHENTICATION_FAILED.because(cause)
+}
+
+/// Reads a client attestation and its proof. An attestation without a proof is useless, and the
+/// proof of another protocol is not accepted.
+fn attestation(headers: &HeaderMap, client_id: Option<&str>) -> Result<ClientCredentials, Refusal> {
+    let sole = |name: &HeaderName| {
+        let mut values = headers.get_all(name).iter();
+        match (values.next(), values.next()) {
+            (None, _) => Ok(None),
+            (Some(value), None) => {
+                let text = value.to_str();
+                let text = text.map_err(|_| failed("the attestation or its proof is not a JWT"))?;
+                Ok(Some(text.to_owned()))
+            }
+            (Some(_), Some(_)) => Err(Refusal::from(refusal::CLIENT_AUTHENTICATION_REPEATED)),
+        }
+    };
+    let Some(attestation) = sole(&ATTESTATION)? else { return Ok(ClientCredentials::Absent) };
+    let proof = sole(&ATTESTATION_PROOF)?;
+    let proof = proof.ok_or_else(|| failed("the attestation came without a proof"))?;
+    Ok(ClientCredentials::Attestation(Attestation {
+        attestation,
+        proof,
+        client_id: client_id.map(str::to_owned),
+        published: None,
+        challenged_until: None,
+    }))
+}
+
+/// Returns id and secret of a header with the scheme `Basic`. Both are form-encoded before they are
+/// joined (RFC 6749 section 2.3.1).
+fn basic(
+    headers: &HeaderMap,
+    name: &HeaderName,
+) -> Result<Option<(String, Zeroizing<String>)>, Refusal> {
+    let mut values = headers.get_all(name).iter();
+    let value = match (values.next(), values.next()) {
+        (None, _) => return Ok(None),
+        (Some(value), None) => value,
+        (Some(_), Some(_)) => return Err(refusal::CLIENT_AUTHENTICATION_REPEATED.into()),
+    };
+    let unreadable = "the header with its credentials is not `Basic` with an encoded id and secret";
+    read_basic(value.as_bytes()).map(Some).ok_or_else(|| failed(unreadable))
+}
+
+fn read_basic(header: &[u8]) -> Option<(String, Zeroizing<String>)> {
+    if header.len() > AUTHORIZATION_BYTES_MAX {
+        return None;
+    }
+    let text = std::str::from_utf8(header).ok()?;
+    let (scheme, encoded) = text.split_once(' ')?;
+    if !scheme.eq_ignore_ascii_case("basic") {
+        return None;
+    }
+    let encoded = encoded.trim();
+    let joined = BASE64.decode(encoded).or_else(|_| BASE64URL.decode(encoded));
+    let joined = Zeroizing::new(joined.ok()?);
+    let colon = joined.iter().position(|byte| *byte == b':')?;
+    let (id, secret) = joined.split_at(colon);
+    let secret = decode(secret.strip_prefix(b":")?)?;
+    Some((decode(id)?, Zeroizing::new(secret)))
+}
+
+#[cfg(test)]
+mod tests {
+    use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+    use exequatur_core::refusal::RefusalId;
+    use http::header::CONTENT_TYPE;
+
+    use super::*;
+
+    fn collected(authorization: Option<&str>, body: &str) -> Result<ClientCredentials, RefusalId> {
+        let mut headers = HeaderMap::new();
+        headers.insert(CONTENT_TYPE, "application/x-www-form-urlencoded".parse().unwrap());
+        let form = Form::parse(&headers, body.as_bytes()).unwrap();
+        if let Some(value) = authorization {
+            headers.insert(AUTHORIZATION, value.parse().unwrap());
+        }
+        collect(&headers, &form).map_err(|refusal| refusal.id)
+    }
+
+    fn basic_header(joined: &str) -> String {
+        format!("Basic {}", STANDARD.encode(joined))
+    }
+
+    #[test]
+    fn decodes_id_and_secret_of_a_basic_header() {
+        let collected = collected(Some(&basic_header("a%3Ab:s%2B%20")), "").unwrap();
+        let ClientCredentials::Secret { client_id, secret, in_body: false } = collected else {
+            panic!("{collected:?}")
+        };
+        assert_eq!((client_id.as_str(), secret.as_str()), ("a:b", "s+ "));
+    }
+
+    #[test]
+    fn clients_that_encode_as_in_tokens_are_understood() {
+        for joined in ["a:b", "a:bc", "a:bcd", "ab:\u{3ff}\u{3ff}"] {
+            let header = format!("Basic {}", URL_SAFE_NO_PAD.encode(joined));
+            let collected = collected(Some(&header), "");
+            assert!(matches!(collected, Ok(ClientCredentials::Secret { .. })), "{joined}");
+        }
+    }
+
+    #[test]
+    fn a_gateway_has_its_credentials_in_a_header_of_its_own() {
+        let mut headers = HeaderMap::new();
+        headers.insert(AUTHORIZATION, "Bearer x".parse().unwrap());
+        headers.insert(ATTESTATION, "a.b.c".parse().unwrap());
+        assert!(matches!(of_gateway(&headers), Ok(ClientCredentials::Absent)));
+        headers.insert(PROXY_AUTHORIZATION, basic_header("a:b").parse().unwrap());
+        assert!(matches!(
+            of_gateway(&headers),
+            Ok(ClientCredentials::Secret { in_body: false, .. })
+        ));
+        headers.insert(PROXY_AUTHORIZATION, "Bearer x".parse().unwrap());
+        let refusal = of_gateway(&headers).unwrap_err();
+        assert_eq!(refusal.id, refusal::CLIENT_AUTHENTICATION_FAILED);
+    }
+
+    #[test]
+    fn two_ways_at_once_are_several() {
+        let header = basic_header("a:b");
+        for body in ["client_secret=b&client_id=a", "client_assertion=x"] {
+            assert!(
+                matches!(collected(Some(&header), body), Ok(ClientCredentials::Several)),
+                "{body}"
+            );
+        }
+        let both = collected(None, "client_secret=b&client_id=a&client_assertion=x");
+        assert!(matches!(both, Ok(ClientCredentials::Several)));
+    }
+
+    #[test]
+    fn a_header_that_is_no_basic_header_fails() {
+        for header in
+            ["Bearer x", "Basic", "Basic !", "Basic YWI=", "basic  YTpi:", &basic_header("a:%zz")]
+        {
+            let result = collected(Some(header), "");
+            assert_eq!(result.err(), Some(refusal::CLIENT_AUTHENTICATION_FAILED), "{header}");
+        }
+    }
+
+    #[test]
+    fn an_attestation_comes_once_and_with_a_proof() {
+        let form = Form::default();
+        let collected = |names: &[HeaderName]| {
+            let mut headers = HeaderMap::new();
+            for name in names {
+                headers.append(name, "a.b.c".parse().unwrap());
+            }
+            collect(&headers, &form).map_err(|refusal| refusal.id)
+        };
+        let both = collected(&[ATTESTATION, ATTESTATION_PROOF]);
+        assert!(matches!(both, Ok(ClientCredentials::Attestation(_))));
+        assert!(matches!(collected(&[ATTESTATION_PROOF]), Ok(ClientCredentials::Absent)));
+        let failed = collected(&[ATTESTATION]).err();
+        assert_eq!(failed, Some(refusal::CLIENT_AUTHENTICATION_FAILED));
+        let twice = collected(&[ATTESTATION, ATTESTATION_PROOF, ATTESTATION_PROOF]).err();
+        assert_eq!(twice, Some(refusal::CLIENT_AUTHENTICATION_REPEATED));
+    }
+
+    #[test]
+    fn a_client_id_that_contradicts_the_header_fails() {
+        let result = collected(Some(&basic_header("a:b")), "client_id=c");
+        assert_eq!(result.err(), Some(refusal::CLIENT_AUTHENTICATION_FAILED));
+    }
+}

@@ -1,0 +1,43 @@
+//! The result of a refused request, before it is recorded and rendered.
+
+use std::error::Error;
+
+use exequatur_core::refusal::{Refusal, RefusalId};
+use exequatur_platform::{error_chain::with_causes, rate::RetryAfter};
+
+/// A refused request.
+#[derive(Clone, Debug)]
+pub(crate) struct Refused {
+    pub(crate) refusal: Refusal,
+    pub(crate) retry_after_seconds: Option<u32>,
+    /// The fault that caused the refusal. It is logged once, not for each request.
+    pub(crate) fault: Option<String>,
+}
+
+impl Refused {
+    /// Refuses a request that may succeed after this number of seconds.
+    pub(crate) fn until(id: RefusalId, seconds: u32) -> Self {
+        Self { retry_after_seconds: Some(seconds), ..id.into() }
+    }
+
+    /// Refuses a request because of a fault of the node or of a part that it needs.
+    pub(crate) fn because(id: RefusalId, fault: &(dyn Error + 'static)) -> Self {
+        Self { fault: Some(with_causes(fault)), ..id.into() }
+    }
+
+    pub(crate) fn after(id: RefusalId, wait: RetryAfter) -> Self {
+        Self::until(id, u32::try_from(wait.seconds).unwrap_or(u32::MAX))
+    }
+}
+
+impl From<RefusalId> for Refused {
+    fn from(id: RefusalId) -> Self {
+        Refusal::from(id).into()
+    }
+}
+
+impl From<Refusal> for Refused {
+    fn from(refusal: Refusal) -> Self {
+        Self { refusal, retry_after_seconds: None, fault: None }
+    }
+}

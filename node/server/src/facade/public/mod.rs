@@ -1,0 +1,104 @@
+//! The endpoints that need no credentials: metadata, keys, status lists, nonces and the pages of errors.
+
+pub(super) mod status_list;
+
+use std::sync::Arc;
+
+use axum::{
+    extract::{Path, Request, State},
+    response::{IntoResponse as _, Response},
+};
+use bytes::Bytes;
+use exequatur_core::refusal::{self, RefusalId};
+use exequatur_issuance::audit::Counted;
+use http::{
+    HeaderValue, StatusCode,
+    header::{CACHE_CONTROL, CONTENT_TYPE},
+};
+use serde_json::json;
+
+use super::{
+    call::{PROOF_NONCE, fresh_nonce},
+    message::{answer::JSON, error_response::render, request_id::RequestId},
+    state::{Facade, documents::jwk_set},
+};
+
+/// The maximum time for which clients may cache a document. New keys are published for longer than
+/// this before they sign.
+const DOCUMENT_CACHE: HeaderValue = HeaderValue::from_static("public, max-age=300");
+
+/// Returns a nonce for the next proof, so that clients can avoid a first refusal
+/// (draft-ietf-oauth-attestation-based-client-auth section 6.3). The response does not depend on
+/// the request.
+pub(super) async fn challenge(State(facade): State<Arc<Facade>>) -> Response {
+    let nonce = fresh_nonce(&facade);
+    let body = json!({ "attestation_challenge": nonce }).to_string();
+    let headers = [
+        (CONTENT_TYPE, JSON.to_owned()),
+        (CACHE_CONTROL, "no-store".to_owned()),
+        (PROOF_NONCE, nonce),
+    ];
+    (headers, body).into_response()
+}
+
+/// Says whether this issuer serves its users now: 204, or the refusal that every token request would
+/// get. If a home region does not answer, its clients ask the stand-in here before they send it a
+/// person's token.
+pub(super) async fn in_service(State(facade): State<Arc<Facade>>, request: Request) -> Response {
+    facade.shared.view_age.catch_up().await;
+    match facade.out_of_service() {
+        Some(id) => refuse(&facade, &request, id),
+        None => (StatusCode::NO_CONTENT, [(CACHE_CONTROL, "no-store")]).into_response(),
+    }
+}
+
+pub(super) async fn jwks(State(facade): State<Arc<Facade>>) -> Response {
+    let set = jwk_set(facade.issuer.keys(), facade.documents.certificates);
+    document(set, "application/jwk-set+json")
+}
+
+pub(super) async fn metadata(State(facade): State<Arc<Facade>>) -> Response {
+    document(facade.documents.metadata.clone(), "application/json")
+}
+
+/// Serves the page that `error_uri` points to: the entry in the error catalogue.
+pub(super) async fn error_text(
+    State(facade): State<Arc<Facade>>,
+    Path(id): Path<String>,
+    request: Request,
+) -> Response {
+    match RefusalId::find(&id) {
+        Some(found) => explained(found),
+        None => refuse(&facade, &request, refusal::NOT_FOUND),
+    }
+}
+
+/// Serves the authorization endpoint, which explains that the region has no login. The metadata
+/// names it because OpenID Connect Discovery 1.0 section 3 requires it, and some clients refuse
+/// metadata without it although they use other grants. It never redirects: no client has a
+/// redirection URI here.
+pub(super) async fn authorize(State(facade): State<Arc<Facade>>) -> Response {
+    let refused = refusal::LOGIN_NOT_OFFERED;
+    facade.shared.counted.count(Counted::Stranger(refused.as_str()), facade.shared.clock.now());
+    (StatusCode::BAD_REQUEST, explained(refused)).into_response()
+}
+
+fn explained(id: RefusalId) -> Response {
+    let text = format!("{id}\n\n{}\n{}\n", id.description(), id.remedy());
+    document(text.into(), "text/plain; charset=utf-8")
+}
+
+/// Creates the refusal of a request without credentials, and counts it.
+pub(super) fn refuse(facade: &Facade, request: &Request, id: RefusalId) -> Response {
+    facade.shared.counted.count(Counted::Stranger(id.as_str()), facade.shared.clock.now());
+    let request_id = request.extensions().get().map(RequestId::to_string).unwrap_or_default();
+    render(&facade.policy.issuer, &id.into(), &request_id, None)
+}
+
+fn document(body: Bytes, media: &'static str) -> Response {
+    let mut response = body.into_response();
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(media));
+    headers.insert(CACHE_CONTROL, DOCUMENT_CACHE);
+    response
+}

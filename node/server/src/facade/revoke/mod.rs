@@ -1,0 +1,151 @@
+//! `POST /revoke` (RFC 7009). The response is 200 only if the revocation is committed to the ledger.
+//! Otherwise it is 503, and the node continues to send the revocation.
+
+mod operator;
+mod revocable;
+
+use exequatur_core::refusal;
+use exequatur_exchange::{
+    audit::{AuditRecord, Event},
+    authenticate::AuthenticatedClient,
+    grants::StoredLogin,
+    revocation::{Revocation, RevokeDecision, revoke},
+};
+use exequatur_issuance::audit::AuditItem;
+use exequatur_platform::failpoint;
+use exequatur_revocation::{Draft, Outbox, Requester, Sent};
+use exequatur_verify::jose::base64url;
+use tokio::time::Instant;
+
+use self::revocable::{RevocableText, find_revocable};
+use super::{
+    call::{Call, unrecorded},
+    lookup::find_login,
+    message::{answer::Answer, form::Form, refused::Refused},
+};
+
+pub(super) async fn answer(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    form: &Form,
+) -> Result<Answer, Refused> {
+    // The parameter `token_type_hint` is ignored, because a wrong hint must not change the result
+    // (RFC 7009 section 2.1).
+    let text = form.required("token")?;
+    let found = find_revocable(call.facade, text).await?;
+    let token = match &found {
+        RevocableText::Login(login) => return end_login(call, client, login).await,
+        RevocableText::Token(token) => Ok(token.as_ref()),
+        RevocableText::Nothing(reason) => Err(*reason),
+    };
+    // A token that has expired by this machine's clock may still be valid by the other regions'
+    // clocks.
+    let past = call.shared.revocations.past(call.now);
+    match revoke(client, token, past) {
+        RevokeDecision::Revoke { revocation, token_id } => {
+            let event =
+                Event::TokenRevoked { token_id, client: client.client().id.clone(), reused: false };
+            send(call, client, revocation, item(call, client, event)?).await
+        }
+        RevokeDecision::Nothing => {
+            call.save_replay(client).await?;
+            Ok(Answer::Empty)
+        }
+        RevokeDecision::Refused(id) => Err(id.into()),
+    }
+}
+
+/// Ends the login of a refresh token, and with the login every token that was derived from it (RFC
+/// 7009 section 2.1).
+async fn end_login(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    login: &StoredLogin,
+) -> Result<Answer, Refused> {
+    if *login.client() != client.client().id {
+        return Err(refusal::TOKEN_OF_ANOTHER_CLIENT.into());
+    }
+    send(call, client, login.revocation(), item(call, client, ended(login, false))?).await
+}
+
+fn ended(login: &StoredLogin, reused: bool) -> Event {
+    let parent_sha256 = base64url(login.parent());
+    Event::LoginEnded { client: login.client().clone(), parent_sha256, reused }
+}
+
+/// Ends the login of a refresh token that was used twice.
+pub(super) async fn end_reused(call: &Call<'_>, refresh_token: &str) -> Result<(), Refused> {
+    let Some(login) = find_login(call.facade, refresh_token).await? else { return Ok(()) };
+    let record = AuditRecord::new(call.now, Some(call.request_id.clone()), ended(&login, true));
+    let item = AuditItem::of(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
+    let outbox = call.shared.outbox.as_ref().ok_or(refusal::INTERNAL_FAULT)?;
+    let draft = outbox.draft(vec![outbox.of_token(login.revocation())]);
+    let draft = draft.map_err(|_| refusal::INTERNAL_FAULT)?;
+    call.shared.audit.record(draft.attach(item)).await.map_err(|e| unrecorded(&e))?;
+    let mut delivery = outbox.deliver(&draft);
+    delivery.propose().await;
+    delivery.end(Instant::now()).await;
+    Ok(())
+}
+
+fn item(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    event: Event,
+) -> Result<AuditItem, Refused> {
+    let record = AuditRecord::new(call.now, Some(call.request_id.clone()), event);
+    let item = AuditItem::of(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
+    Ok(match client.replay() {
+        Some(replay) => item.once(replay),
+        None => item,
+    })
+}
+
+async fn record(call: &Call<'_>, item: AuditItem) -> Result<Instant, Refused> {
+    call.shared.audit.record(item).await.map_err(|e| unrecorded(&e))?;
+    call.assertion_is_used();
+    Ok(Instant::now())
+}
+
+/// Saves the revocation and proposes it to the federation.
+async fn send(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    revocation: Revocation,
+    item: AuditItem,
+) -> Result<Answer, Refused> {
+    let outbox = call.shared.outbox.as_ref().ok_or(refusal::INTERNAL_FAULT)?;
+    let draft = outbox.draft(vec![outbox.of_token(revocation)]);
+    let draft = draft.map_err(|_| refusal::INTERNAL_FAULT)?;
+    let item = draft.attach(item);
+    // If the client used an assertion, save the record first: a repeated assertion must not cause a
+    // proposal.
+    let once = client.replay().is_some();
+    let early = if once { Some(record(call, item.clone()).await?) } else { None };
+    failpoint!("revoke-save");
+    let sent = if let Some(saved) = early {
+        let mut delivery = outbox.deliver(&draft);
+        delivery.propose().await;
+        delivery.end(saved).await
+    } else {
+        let (audit, age) = (&call.shared.audit, &call.shared.view_age);
+        let sent = Box::pin(outbox.send(&draft, item, Requester::Client, audit, age)).await;
+        sent.map_err(|e| unrecorded(&e))?
+    };
+    outcome(call, outbox, &draft, sent)
+}
+
+fn outcome(call: &Call<'_>, outbox: &Outbox, draft: &Draft, sent: Sent) -> Result<Answer, Refused> {
+    failpoint!("revoke-answer");
+    failpoint!("revoke-answered-early", Ok(Answer::Receipt(draft.receipt())));
+    match sent {
+        Sent::Committed => {
+            call.shared.metrics.revocations.inc();
+            Ok(Answer::Receipt(draft.receipt()))
+        }
+        Sent::Refused(_) => Err(refusal::REVOCATION_REFUSED.into()),
+        Sent::Unknown if outbox.is_shared() => Err(refusal::REVOCATION_PENDING.into()),
+        Sent::Unknown => Err(refusal::REVOCATION_PENDING_HERE.into()),
+        Sent::Unsaved => Err(refusal::AUDIT_UNAVAILABLE.into()),
+    }
+}

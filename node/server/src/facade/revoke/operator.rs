@@ -1,0 +1,183 @@
+//! Carries out operators' revocations of anything except keys and regions. Like the revocations of
+//! clients, they are sent through the outbox.
+
+use std::{sync::Arc, time::Duration};
+
+use exequatur_cluster::consensus::control::ControlError;
+use exequatur_exchange::{
+    audit::{AuditRecord, Event},
+    revocation::{self, OrderError, RevocationMode, RevocationTarget, RevocationView, Unrevocable},
+};
+use exequatur_issuance::audit::AuditItem;
+use exequatur_ledger::Revoke;
+use exequatur_operator::{
+    OperatorRequestId, RequestedRevocation, RevocationEffect, RevokeError, Revoked,
+};
+use exequatur_platform::clock::within;
+use exequatur_policy::operator::Operator;
+use exequatur_revocation::{Draft, Ended, Outbox, Requester, RevocationTally, Sent};
+use exequatur_store::Store;
+use tokio::time::Instant;
+
+use super::revocable::{RevocableText, find_revocable};
+use crate::facade::state::{Facade, SharedState};
+
+/// The maximum time that an operator waits for the number of tokens that a revocation has ended.
+/// The revocation is already in force.
+const COUNT_MAX: Duration = Duration::from_secs(10);
+
+impl Facade {
+    /// Returns the state for the given home region: this region, or one that it stands in for.
+    fn of_home(self: &Arc<Self>, home: Option<&str>) -> Result<&Arc<Self>, RevokeError> {
+        let Some(home) = home.filter(|home| *home != self.policy.region.as_str()) else {
+            return Ok(self);
+        };
+        let mut others = self.stand_ins.iter();
+        others.find(|other| other.policy.region.as_str() == home).ok_or(RevokeError::NoStandIn)
+    }
+
+    /// Revokes anything except keys and regions on behalf of an operator. `store` is the region's
+    /// database, which contains the tokens that the revocation ends.
+    pub(crate) async fn revoke(
+        self: &Arc<Self>,
+        operator: &Operator,
+        id: OperatorRequestId,
+        revocation: &RequestedRevocation<'_>,
+        store: &dyn Store,
+    ) -> Result<Revoked, RevokeError> {
+        let (measure, facade) = (revocation.measure, self.of_home(revocation.home)?);
+        let shared = &facade.shared;
+        let outbox = shared.outbox.as_ref().ok_or(ControlError::NoQuorum)?;
+        let found;
+        let mut named = revocation.target;
+        if let RevocationTarget::TokenText(text) = named {
+            found = facade.find_at_any_issuer(text).await?;
+            named = match &found {
+                RevocableText::Token(token) => RevocationTarget::Token(token),
+                RevocableText::Login(login) => RevocationTarget::Login(login.revocation()),
+                RevocableText::Nothing(reason) => return Err(OrderError::from(*reason).into()),
+            };
+        }
+        let now = shared.clock.now();
+        let present = shared.revocations.present(shared.view_age.facts().age(), now);
+        let mut revocations =
+            revocation::order(&facade.policy, &facade.seal, named, measure, present)?;
+        let before = shared.revocations.current();
+        let is_lift = measure == RevocationMode::Lift;
+        if is_lift {
+            // The region may have made digest keys since the block, and the ledger has no block
+            // under them.
+            let lifts = revocations.into_iter().filter_map(|lift| before.lift(lift, now));
+            revocations = lifts.collect();
+            if revocations.is_empty() {
+                return Err(RevokeError::NotBlocked);
+            }
+        }
+        let wall = shared.clock.moment().wall;
+        revocations.iter_mut().for_each(|revoke| *revoke = before.block(*revoke, wall));
+        let draft = outbox.draft(revocations.clone())?;
+        outbox.check(&draft).map_err(RevokeError::Refused)?;
+        let event = Event::OperatorRevoked {
+            operator: operator.name().to_owned(),
+            kind: named.kind(),
+            name: named.public_name(),
+            home: facade.policy.home_elsewhere().cloned(),
+            mode: mode(measure),
+            receipt: draft.receipt(),
+        };
+        let record = AuditRecord::new(now, Some(id.to_string()), event);
+        let item = draft.attach(AuditItem::of(&record)?);
+        let agreed = deliver(shared, outbox, &draft, item, is_lift).await?;
+        shared.metrics.revocations.inc();
+        let may_return = revocation::may_return(&facade.policy, &named, measure);
+        let effect = if is_lift || matches!(named, RevocationTarget::Rule(_)) {
+            None
+        } else {
+            Some(facade.effect(&named, &revocations, &before, store).await)
+        };
+        Ok(Revoked { receipt: draft.receipt(), agreed, may_return, effect })
+    }
+
+    /// Finds what a text revokes, for this region's users or those of a region that it stands in
+    /// for.
+    async fn find_at_any_issuer(&self, text: &str) -> Result<RevocableText, RevokeError> {
+        let mut found = find_revocable(self, text).await?;
+        for other in &self.stand_ins {
+            if matches!(found, RevocableText::Nothing(Unrevocable::Elsewhere)) {
+                found = find_revocable(other, text).await?;
+            }
+        }
+        Ok(found)
+    }
+
+    /// Determines the effect of a revocation on the tokens that this region has issued.
+    async fn effect(
+        &self,
+        named: &RevocationTarget<'_>,
+        revocations: &[Revoke],
+        before: &RevocationView,
+        store: &dyn Store,
+    ) -> RevocationEffect {
+        let now = self.shared.clock.now();
+        let of_one = |alive: bool| Some(Ended { tokens: alive.into(), known: true });
+        let ended = if let RevocationTarget::Token(token) = named {
+            of_one(token.expires() > now && !before.is_revoked(&token.revocable(), now))
+        } else if let RevocationTarget::Login(login) = named {
+            of_one(login.expires > now && !before.is_marked(login.status))
+        } else {
+            let tally = RevocationTally { revocations, issuer: self.seal.region, before, now };
+            let count = tally.count(store, self.shared.revocations.past(now));
+            match within(COUNT_MAX, count).await {
+                Ok(Ok(ended)) => Some(ended),
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, "cannot count the tokens that a revocation ended");
+                    None
+                }
+                Err(_late) => None,
+            }
+        };
+        let mut homes = revocation::homes(&self.policy, named);
+        let is_home = homes.remove(&self.policy.region);
+        RevocationEffect {
+            region: self.policy.region.to_string(),
+            ended: ended.map(|ended| ended.tokens),
+            known: ended.is_some_and(|ended| ended.known)
+                || matches!(named, RevocationTarget::Client(_)),
+            is_home,
+            elsewhere: homes.iter().map(ToString::to_string).collect(),
+        }
+    }
+}
+
+/// Records and sends a revocation, and returns whether the federation has agreed.
+async fn deliver(
+    shared: &SharedState,
+    outbox: &Outbox,
+    draft: &Draft,
+    item: AuditItem,
+    is_lift: bool,
+) -> Result<bool, RevokeError> {
+    // A lift grants access, so it needs its record first, like a token.
+    let sent = if is_lift {
+        shared.audit.record(item).await?;
+        let (saved, mut delivery) = (Instant::now(), outbox.deliver(draft));
+        delivery.propose().await;
+        delivery.end(saved).await
+    } else {
+        outbox.send(draft, item, Requester::Operator, &shared.audit, &shared.view_age).await?
+    };
+    match sent {
+        Sent::Unsaved => Err(RevokeError::Unsaved),
+        Sent::Committed => Ok(true),
+        Sent::Unknown => Ok(false),
+        Sent::Refused(objection) => Err(RevokeError::Refused(objection)),
+    }
+}
+
+const fn mode(measure: RevocationMode) -> &'static str {
+    match measure {
+        RevocationMode::Cutoff => "cutoff",
+        RevocationMode::Block(_) => "block",
+        RevocationMode::Lift => "lift",
+    }
+}

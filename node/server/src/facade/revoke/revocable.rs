@@ -1,0 +1,147 @@
+//! Finds the token or the login that a client or an operator wants to revoke. A text is unknown only
+//! if nothing that this federation accepts can depend on it.
+
+use std::{sync::Arc, time::Duration};
+
+use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_exchange::{
+    grants::StoredLogin,
+    revocation::{Unrevocable, bare_token},
+    seal::UnsealError,
+    token::{OpaqueToken, OpaqueUse, RegionalToken},
+};
+use exequatur_issuance::stored_tokens::{LookupSender, StoredTokenError};
+use exequatur_ledger::KeyPurpose;
+use exequatur_platform::clock::within;
+use exequatur_store::{IssuedToken, Store, StoreError};
+use exequatur_verify::{
+    jose::{JwkSet, UnverifiedJws, sha256},
+    status_list::StatusReference,
+};
+use serde_json::Value;
+
+use crate::facade::{
+    lookup::{find, find_stored},
+    state::Facade,
+};
+
+/// The maximum time for looking up the record of a token.
+const LOOK_MAX: Duration = Duration::from_secs(2);
+/// The maximum time for which a border grant outlives the token that it is for: its own lifetime.
+const GRANT_OUTLIVES: Ttl = Ttl::from_seconds(60);
+
+/// What a text revokes.
+pub(super) enum RevocableText {
+    /// An access token or a border grant, with the tokens that were issued for it.
+    Token(Arc<RegionalToken>),
+    /// The login of a refresh token.
+    Login(Box<StoredLogin>),
+    /// Nothing, for this reason.
+    Nothing(Unrevocable),
+}
+
+/// Finds what a text revokes.
+pub(super) async fn find_revocable(
+    facade: &Facade,
+    text: &str,
+) -> Result<RevocableText, StoredTokenError> {
+    use RevocableText::{Login, Nothing, Token};
+    let text = bare_token(text);
+    let read = UnverifiedJws::parse(text).ok();
+    let own = facade.opaque_origin();
+    if let Some(reason) = Unrevocable::by_form(&facade.policy, own, text, read.as_ref()) {
+        return Ok(Nothing(reason));
+    }
+    if OpaqueToken::is_one(OpaqueUse::Refresh, text) {
+        let stored = find_stored(facade, sha256(text.as_bytes()), LookupSender::Client).await?;
+        return Ok(match stored.as_ref().map(StoredLogin::from_stored) {
+            Some(Some(login)) => Login(Box::new(login)),
+            Some(None) => Nothing(Unrevocable::Unconfirmed),
+            None => unknown(facade).await?,
+        });
+    }
+    if let Some(token) = find(facade, text).await? {
+        return Ok(Token(token));
+    }
+    if OpaqueToken::is_one(OpaqueUse::Access, text) {
+        return unknown(facade).await;
+    }
+    let (issuer, keys) = (&facade.policy.issuer, facade.issuer.keys());
+    let Some(jws) = read.filter(|jws| jws.issuer() == Some(issuer)) else {
+        return Ok(Nothing(Unrevocable::Unknown));
+    };
+    let kid = jws.kid().unwrap_or_default();
+    let for_grants = keys.verifying(KeyPurpose::BorderGrant, kid);
+    if for_grants.is_none() && keys.verifying_token(kid).is_none() {
+        return find_recorded(facade, &jws).await;
+    }
+    let grant = RegionalToken::verify_grant(&jws, &JwkSet::from_keys(for_grants), issuer);
+    let grant = grant.map(|grant| Arc::new(grant.open(&facade.seal)));
+    Ok(grant.map_or(Nothing(Unrevocable::Unknown), Token))
+}
+
+/// Confirms that a token which the database lacks is unknown. After a failover, the machine that
+/// issued it may be about to save it again.
+async fn unknown(facade: &Facade) -> Result<RevocableText, StoredTokenError> {
+    let store = facade.shared.store.as_ref();
+    if store.is_shared() {
+        let read = async { Ok((store.log_state().await?.server, store.audit_logs().await?)) };
+        let read: Result<_, StoreError> =
+            within(LOOK_MAX, read).await.map_err(|_| StoredTokenError::Late)?;
+        let (server, logs) = read?;
+        let is_written = |log| !logs.iter().any(|next| next.predecessor == Some(log));
+        if logs.iter().any(|stored| stored.missed_failover(server) && is_written(stored.log)) {
+            return Err(StoredTokenError::Restoring);
+        }
+    }
+    Ok(RevocableText::Nothing(Unrevocable::Unknown))
+}
+
+/// Finds a token whose key is revoked, or is not known to this node yet. The token, or others that
+/// were issued for it, may still be valid. Its trailer proves that this region issued its `jti` to a
+/// client, and the record with the same trailer confirms its index and its expiry.
+async fn find_recorded(
+    facade: &Facade,
+    jws: &UnverifiedJws,
+) -> Result<RevocableText, StoredTokenError> {
+    use RevocableText::{Nothing, Token};
+    let shared = &facade.shared;
+    let claimed = RegionalToken::of_stored(jws.payload(), &facade.policy.issuer);
+    let Some(token) = claimed.map(|token| token.open(&facade.seal)) else {
+        return Ok(Nothing(Unrevocable::Unknown));
+    };
+    let trailer = match token.sealed() {
+        Ok(trailer) => trailer.to_bytes(),
+        Err(UnsealError::KeyUnknown { .. }) => return Ok(Nothing(Unrevocable::Unconfirmed)),
+        Err(_) => return Ok(Nothing(Unrevocable::Unknown)),
+    };
+    // The record of a border grant lasts as long as the token that it is for.
+    let until = jws.payload().get("exq_until").and_then(Value::as_u64);
+    let until = until.map_or(token.expires(), UnixTime::from_seconds);
+    if until <= shared.revocations.past(shared.clock.now()) {
+        return Ok(Nothing(Unrevocable::Unknown));
+    }
+    let record = within(LOOK_MAX, find_record(shared.store.as_ref(), token.status(), until)).await;
+    let is_confirmed = record.map_err(|_| StoredTokenError::Late)??.is_some_and(|record| {
+        record.trailer == trailer && token.expires() <= until.plus(GRANT_OUTLIVES)
+    });
+    Ok(if is_confirmed { Token(Arc::new(token)) } else { Nothing(Unrevocable::Unconfirmed) })
+}
+
+/// Finds the record of the token that has this index and expires at this time.
+async fn find_record(
+    store: &dyn Store,
+    status: StatusReference,
+    expires: UnixTime,
+) -> Result<Option<IssuedToken>, StoreError> {
+    let mut last = None;
+    loop {
+        let mut page = store.issued(last, expires).await?;
+        page.retain(|record| record.expires_at == expires);
+        last = page.last().copied();
+        let found = page.into_iter().find(|record| record.status() == status);
+        if found.is_some() || last.is_none() {
+            return Ok(found);
+        }
+    }
+}

@@ -1,0 +1,305 @@
+//! The readiness of this region to serve the users of another region that is lost.
+//!
+//! The stand-in applies the other region's own file, so its rules decide as at home. What can
+//! differ is what the region needs of others: the keys of providers and clients, and clients'
+//! certificates.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use exequatur_cluster::consensus::{ServedClient, StandInAnswer, control::StandInStatus};
+use exequatur_core::refusal::RefusalId;
+use exequatur_exchange::{requested_grant::Asked, verified::is_identity_assertion};
+use exequatur_ledger::{KeyPurpose, NoStandIn};
+use exequatur_platform::{clock::every, sync::lock, telemetry::health::Condition};
+use exequatur_policy::{
+    client::{ClientAuth, ClientId},
+    drill::Interruption,
+    freshness::{DataScope, judge},
+    region_policy::RegionPolicy,
+};
+use exequatur_verify::jose::UnverifiedJws;
+
+use super::Facade;
+
+/// The interval at which the region checks itself. It is short, because no node can issue tokens in
+/// the first moments after its start.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Returns why users or clients of a region would get no token here. `unusable` are the providers
+/// and the addresses of clients' keys for which this region has no keys.
+fn faults(policy: &RegionPolicy, unusable: &BTreeSet<String>) -> Vec<String> {
+    let providers = policy.upstreams.iter().filter(|(issuer, _)| unusable.contains(*issuer));
+    let providers = providers.map(|(_, upstream)| {
+        format!("the keys of the provider `{}` are not available here", upstream.name)
+    });
+    let clients = policy.clients.values().filter_map(|client| {
+        let id = &client.id;
+        let has_certificate = matches!(client.auth, ClientAuth::Certificate(_));
+        if has_certificate && policy.certificate_base.is_none() {
+            return Some(format!("`{id}` has a certificate, which needs `listen.mtls` here"));
+        }
+        let address = policy.published_keys(id)?;
+        let is_missing = unusable.contains(address);
+        is_missing.then(|| format!("the keys of `{id}` are not available here, from {address}"))
+    });
+    providers.chain(clients).collect()
+}
+
+/// Returns what a refused request wanted, if the region's stand-in cannot do it either. `assertion`
+/// is the parameter of that name.
+fn interruption(asked: &Asked<'_>, assertion: Option<&str>) -> Option<Interruption> {
+    match asked {
+        Asked::Refresh(_) => Some(Interruption::StoredLogins),
+        // The provider issues identity assertions for the stand-in too.
+        Asked::Redemption(_)
+            if assertion.is_some_and(|it| is_identity_assertion(&UnverifiedJws::parse(it))) =>
+        {
+            None
+        }
+        Asked::Redemption(_) => Some(Interruption::Arrivals),
+        Asked::Exchange(_)
+            if asked.is_for_outside() || asked.key_purpose() == KeyPurpose::BorderGrant =>
+        {
+            Some(Interruption::BorderCrossings)
+        }
+        Asked::Call(_) => Some(Interruption::Calls),
+        Asked::Exchange(_) | Asked::Own(_) => None,
+    }
+}
+
+/// What clients got here since the last drill of their region began. The region itself counts only
+/// the requests that it refuses because it is out of service.
+#[derive(Debug, Default)]
+pub(crate) struct ServedClients(Mutex<BTreeMap<ClientId, Served>>);
+
+/// What a client got.
+#[derive(Clone, Copy, Debug, Default)]
+struct Served {
+    /// The time of its first token on the monotonic clock.
+    first: Option<Duration>,
+    /// The time of its first request that failed.
+    first_failed: Option<Duration>,
+    tokens: u64,
+    failed: u64,
+}
+
+impl ServedClients {
+    fn issued(&self, client: &ClientId, now: Duration) {
+        let mut clients = lock(&self.0);
+        let served = clients.entry(client.clone()).or_default();
+        served.first.get_or_insert(now);
+        served.tokens += 1;
+    }
+
+    fn failed(&self, client: &ClientId, now: Duration) {
+        let mut clients = lock(&self.0);
+        let served = clients.entry(client.clone()).or_default();
+        served.first_failed.get_or_insert(now);
+        served.failed += 1;
+    }
+
+    /// Returns the figures of each client at `now`.
+    fn figures(&self, now: Duration) -> Vec<ServedClient> {
+        let figures = |(client, served): (&ClientId, &Served)| {
+            let ago = |at: Option<Duration>| at.map(|at| milliseconds(now.saturating_sub(at)));
+            ServedClient {
+                client: client.as_str().to_owned(),
+                first_ms_ago: ago(served.first),
+                failed_ms_ago: ago(served.first_failed),
+                tokens: served.tokens,
+                failed: served.failed,
+            }
+        };
+        lock(&self.0).iter().map(figures).collect()
+    }
+}
+
+fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl Facade {
+    /// Returns true if this issuer serves the users of another region.
+    fn is_stand_in(&self) -> bool {
+        self.policy.home_elsewhere().is_some()
+    }
+
+    /// Counts a token for a client of another region.
+    pub(crate) fn count_issued(&self, client: &ClientId) {
+        if self.is_stand_in() {
+            self.served.issued(client, self.shared.clock.monotonic());
+        }
+    }
+
+    /// Counts a refused request of a client of another region, if this region was the cause.
+    pub(crate) fn count_refused(&self, client: &ClientId, refusal: RefusalId) {
+        if self.is_stand_in() && refusal.status() >= 500 {
+            self.served.failed(client, self.shared.clock.monotonic());
+        }
+    }
+
+    /// Counts a request of a client of this region that was refused because the region issues no
+    /// tokens. `assertion` is the parameter of that name. Requests of another region's clients are
+    /// no part of this region's drill.
+    pub(crate) fn count_unserved(
+        &self,
+        client: &ClientId,
+        asked: &Asked<'_>,
+        assertion: Option<&str>,
+    ) {
+        if self.is_stand_in() {
+            return;
+        }
+        match interruption(asked, assertion) {
+            Some(interruption) => self.issuance_gate.interrupt(interruption),
+            None => self.served.failed(client, self.shared.clock.monotonic()),
+        }
+    }
+
+    /// Drops the figures of clients when a drill begins.
+    pub(crate) fn forget_served(&self) {
+        lock(&self.served.0).clear();
+    }
+
+    /// Answers the region whose users are served here. `begins` means that its drill is about to
+    /// begin.
+    pub(crate) fn answer_home(&self, begins: bool) -> StandInAnswer {
+        if begins {
+            self.forget_served();
+        }
+        StandInAnswer {
+            refusal: self.out_of_service().map(|id| id.as_str().to_owned()),
+            faults: self.stand_in_faults(),
+            clients: self.served.figures(self.shared.clock.monotonic()),
+            view_age_ms: self.shared.view_age.facts().age().map(milliseconds),
+            statement: None,
+        }
+    }
+
+    /// Returns the state for each region that this one stands in for.
+    pub(crate) fn stand_ins(&self) -> &[Arc<Self>] {
+        &self.stand_ins
+    }
+
+    /// Fetches the keys of this issuer's providers when they are due. Never returns.
+    pub(crate) async fn keep_provider_keys_fresh(self: Arc<Self>) -> Infallible {
+        self.shared.keys.keep_fresh().await
+    }
+
+    /// Returns why this issuer does not serve its users now: the refusal that every token request
+    /// would get.
+    pub(crate) fn out_of_service(&self) -> Option<RefusalId> {
+        self.blocked().or_else(|| self.issuance_gate.refusal_unasked())
+    }
+
+    /// Returns why this node cannot issue tokens now, even if it is asked to stand in.
+    fn blocked(&self) -> Option<RefusalId> {
+        let view = self.shared.view_age.facts();
+        let stale = judge(&self.policy.freshness, DataScope::Resident, &view).permit().err();
+        stale.or_else(|| self.issuance_gate.refusal(KeyPurpose::AccessToken))
+    }
+
+    /// Returns why users or clients of the other region would get no token here.
+    pub(crate) fn stand_in_faults(&self) -> Vec<String> {
+        let status = self.shared.keys.status().into_iter().chain(self.shared.client_keys.status());
+        let unusable = status.filter(|status| !status.usable).map(|status| status.issuer).collect();
+        let mut found = faults(&self.policy, &unusable);
+        found.extend(self.introspector.as_ref().and_then(|introspector| introspector.fault()));
+        found.extend(self.blocked().map(|refusal| {
+            let id = refusal.as_str();
+            format!("this node issues no tokens (`exequatur explain {id}`)")
+        }));
+        found
+    }
+
+    /// Returns whether this region can serve the users of the other one.
+    pub(crate) fn stand_in_status(&self) -> StandInStatus {
+        match self.issuance_gate.check_asked() {
+            Ok(()) if self.blocked().is_none() => StandInStatus::Serving,
+            Err(NoStandIn::Outdated) => StandInStatus::Outdated,
+            Err(NoStandIn::NotAsked) if self.stand_in_faults().is_empty() => StandInStatus::Ready,
+            Ok(()) | Err(NoStandIn::NotAsked) => StandInStatus::Unready,
+        }
+    }
+
+    /// Reports in `/readyz` whether the region can stand in for the others. Never returns.
+    pub(crate) async fn report_stand_ins(self: Arc<Self>, condition: Condition) -> Infallible {
+        let mut check = every(CHECK_INTERVAL);
+        loop {
+            check.tick().await;
+            let reasons = self.stand_ins.iter().flat_map(|other| {
+                let home = &other.policy.region;
+                let outdated = (other.stand_in_status() == StandInStatus::Outdated)
+                    .then(|| "the copy of its files is out of date".to_owned());
+                let found = outdated.into_iter().chain(other.stand_in_faults());
+                found.map(move |fault| format!("`{home}`: {fault}")).collect::<Vec<_>>()
+            });
+            let reasons: Vec<String> = reasons.collect();
+            if reasons.is_empty() {
+                condition.ready();
+            } else {
+                condition.degraded(reasons.join("; "));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use exequatur_policy::{
+        client::ClientKeys,
+        config::{SourceFile, compile},
+    };
+
+    use super::*;
+
+    const FEDERATION: &str = include_str!("../../../../../region-configs/federation.toml");
+    const REGION: &str = include_str!("../../../../../region-configs/us-east.toml");
+    const JWKS: &str = include_str!("../../../../../region-configs/clients/catalogue-api.jwks");
+
+    #[test]
+    fn a_client_counts_from_its_first_token_and_its_first_failure() {
+        let served = ServedClients::default();
+        let client = ClientId::new("orders-gateway");
+        served.failed(&client, Duration::from_secs(1));
+        assert_eq!(served.figures(Duration::from_secs(1))[0].first_ms_ago, None);
+        for seconds in [2, 5] {
+            served.issued(&client, Duration::from_secs(seconds));
+        }
+        let expected = ServedClient {
+            client: "orders-gateway".to_owned(),
+            first_ms_ago: Some(4_000),
+            failed_ms_ago: Some(5_000),
+            tokens: 2,
+            failed: 1,
+        };
+        assert_eq!(served.figures(Duration::from_secs(6)), [expected]);
+    }
+
+    #[test]
+    fn each_missing_key_is_named_with_the_clients_that_it_affects() {
+        let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
+        let read = |_: &str| Ok(JWKS.as_bytes().to_vec());
+        let mut policy = compile(&source(REGION), &source(FEDERATION), &read).unwrap().policy;
+        let address = "https://catalogue.example.com/jwks";
+        for client in policy.clients.values_mut() {
+            if let ClientAuth::PrivateKeyJwt { keys, .. } = &mut client.auth {
+                *keys = ClientKeys::Published(address.into());
+            }
+        }
+        let found = |unusable: &[&str]| {
+            faults(&policy, &unusable.iter().map(|name| (*name).to_owned()).collect())
+        };
+        assert!(found(&["https://login.example.org"]).is_empty(), "no client needs this provider");
+        let provider = found(&["https://login.example.com/realms/global"]);
+        assert_eq!(provider.len(), 1, "{provider:?}");
+        assert!(provider[0].contains("the provider `"), "{provider:?}");
+        let clients = found(&[address]);
+        assert!(!clients.is_empty() && clients.iter().all(|fault| fault.ends_with(address)));
+    }
+}

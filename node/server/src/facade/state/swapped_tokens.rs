@@ -1,0 +1,161 @@
+//! The regional tokens that gateways got for the global tokens of their clients. They are in memory
+//! only. The caller must judge a token by the current revocations each time.
+//!
+//! Many requests with the same global token may come at once. One of them exchanges it, and the
+//! others wait.
+
+use std::{
+    collections::HashMap,
+    num::NonZeroUsize,
+    sync::{Arc, Mutex},
+};
+
+use exequatur_core::time::UnixTime;
+use exequatur_exchange::token::RegionalToken;
+use exequatur_platform::{sync::lock, telemetry::metrics::CacheMeters};
+use http::HeaderMap;
+use lru::LruCache;
+use tokio::sync::{Mutex as AsyncMutex, MutexGuard as AsyncMutexGuard};
+
+use crate::facade::message::refused::Refused;
+
+/// The maximum number of cached tokens. With about 8 KiB for each, they use 64 MiB.
+const TOKENS_MAX: NonZeroUsize = NonZeroUsize::new(8_192).unwrap();
+/// The maximum number of requests that wait for exchanges. This is half of the requests that the
+/// node serves simultaneously, so a provider that does not respond leaves capacity for others.
+const WAITING_MAX: usize = 512;
+
+/// A regional token for a global one.
+pub(crate) struct SwappedToken {
+    pub(crate) token: Arc<RegionalToken>,
+    /// The headers that pass the token and its claims to a service.
+    pub(crate) headers: HeaderMap,
+    /// The time from which a new token is needed.
+    pub(crate) until: UnixTime,
+}
+
+/// Regional tokens by gateway, global token, resource and scopes.
+pub(crate) struct SwappedTokens {
+    kept: Mutex<LruCache<[u8; 32], Arc<SwappedToken>>>,
+    /// The exchanges in progress.
+    turns: Mutex<HashMap<[u8; 32], Slot>>,
+    meters: CacheMeters,
+}
+
+/// The refusal of the exchange in progress, for the requests that wait for it.
+type Slot = Arc<AsyncMutex<Option<Refused>>>;
+
+/// The place of a request among those with the same global token.
+pub(crate) struct Turn<'t> {
+    tokens: &'t SwappedTokens,
+    key: [u8; 32],
+    slot: Slot,
+}
+
+impl SwappedTokens {
+    /// Creates an empty cache.
+    pub(crate) fn new(meters: CacheMeters) -> Self {
+        let kept = Mutex::new(LruCache::sparse(TOKENS_MAX));
+        Self { kept, turns: Mutex::default(), meters }
+    }
+
+    /// Returns the token under a key, unless a new one is needed.
+    pub(crate) fn find(&self, key: &[u8; 32], now: UnixTime) -> Option<Arc<SwappedToken>> {
+        let found = lock(&self.kept).get(key).filter(|token| now < token.until).map(Arc::clone);
+        let meter = if found.is_some() { &self.meters.hits } else { &self.meters.misses };
+        meter.inc();
+        found
+    }
+
+    /// Caches a token.
+    pub(crate) fn keep(&self, key: [u8; 32], token: SwappedToken) {
+        lock(&self.kept).put(key, Arc::new(token));
+    }
+
+    /// Returns the place of a request that needs a new token, or `None` if too many are waiting.
+    pub(crate) fn turn(&self, key: [u8; 32]) -> Option<Turn<'_>> {
+        let mut turns = lock(&self.turns);
+        // The table has one reference to each slot, and each request another one.
+        let waiting: usize = turns.values().map(|slot| Arc::strong_count(slot) - 1).sum();
+        if waiting >= WAITING_MAX {
+            return None;
+        }
+        let slot = Arc::clone(turns.entry(key).or_default());
+        Some(Turn { tokens: self, key, slot })
+    }
+}
+
+impl Turn<'_> {
+    /// Waits until no other request exchanges the token. The value is the refusal of the request
+    /// before this one, if it was refused.
+    pub(crate) async fn begin(&self) -> AsyncMutexGuard<'_, Option<Refused>> {
+        self.slot.lock().await
+    }
+
+    /// Ends the exchange. Later requests do not get its refusal.
+    pub(crate) fn end(&self) {
+        self.remove_if(|_| true);
+    }
+
+    fn remove_if(&self, condition: impl FnOnce(&Slot) -> bool) {
+        let mut turns = lock(&self.tokens.turns);
+        let current = turns.get(&self.key);
+        if current.is_some_and(|slot| Arc::ptr_eq(slot, &self.slot) && condition(slot)) {
+            turns.remove(&self.key);
+        }
+    }
+}
+
+impl Drop for Turn<'_> {
+    /// Removes the slot of a request that was cancelled, unless others wait.
+    fn drop(&mut self) {
+        // The table has one reference, and this value the other.
+        self.remove_if(|slot| Arc::strong_count(slot) == 2);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use exequatur_core::refusal;
+    use exequatur_platform::telemetry::metrics::Metrics;
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    const KEY: [u8; 32] = [1; 32];
+
+    #[tokio::test]
+    async fn requests_with_one_token_take_turns_and_share_a_refusal() {
+        let tokens = SwappedTokens::new(Metrics::new().cache("test"));
+        let turn = |key| tokens.turn(key).unwrap();
+        let (first, second) = (turn(KEY), turn(KEY));
+        let mut exchanging = first.begin().await;
+        assert!(second.begin().now_or_never().is_none(), "the second one waits");
+        assert!(turn([2; 32]).begin().now_or_never().is_some(), "another token does not");
+        *exchanging = Some(refusal::ACCESS_TOKEN_INVALID.into());
+        first.end();
+        drop(exchanging);
+        assert!(second.begin().await.is_some());
+        assert!(turn(KEY).begin().await.is_none(), "a later request tries again");
+    }
+
+    #[test]
+    fn a_cancelled_exchange_leaves_nothing() {
+        let tokens = SwappedTokens::new(Metrics::new().cache("test"));
+        let turn = |key| tokens.turn(key).unwrap();
+        let (first, second) = (turn(KEY), turn(KEY));
+        drop(first);
+        assert_eq!(lock(&tokens.turns).len(), 1, "another request waits");
+        drop(second);
+        assert_eq!(lock(&tokens.turns).len(), 0);
+    }
+
+    #[test]
+    fn a_provider_that_does_not_answer_holds_a_limited_number_of_requests() {
+        let tokens = SwappedTokens::new(Metrics::new().cache("test"));
+        let mut waiting: Vec<_> = (0..WAITING_MAX).map(|_| tokens.turn(KEY).unwrap()).collect();
+        assert!(tokens.turn(KEY).is_none() && tokens.turn([2; 32]).is_none());
+        drop(waiting.pop());
+        assert!(tokens.turn([2; 32]).is_some(), "there is room again");
+    }
+}

@@ -1,0 +1,515 @@
+//! The endpoints of a region without a node around them. The audit log and the signatures are real.
+//! Tests control the clock and the duration of a signature.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroU32,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use aws_lc_rs::{
+    rand::SystemRandom,
+    signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _},
+};
+use axum::{body::Body, extract::Request, response::Response};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use exequatur_cluster::consensus::SharedLedger;
+use exequatur_core::{
+    fixed::Fixed,
+    region::RegionNumber,
+    time::{Ttl, UnixTime},
+};
+use exequatur_exchange::seal::{DigestKey, ReaderKey, SealKeys, Versions};
+use exequatur_issuance::{
+    audit::{CountedRefusals, faulty::FaultyStore, open_log},
+    drills::Drills,
+    issuance_gate::IssuanceGate,
+    keyring::Signers,
+    stored_tokens::StoredTokens,
+};
+use exequatur_keystore::{HeldKey, Outage, SignError, Signer, Signing};
+use exequatur_ledger::KeyPurpose;
+use exequatur_platform::{
+    clock::{Clock, testing::HandClock},
+    entropy::SystemEntropy,
+    rate::{ClientRate, ClientRateLimiter},
+    telemetry::metrics::{Endpoint, Metrics},
+};
+use exequatur_policy::{
+    client::SecretHash,
+    config::{SourceFile, compile, secret_hash_text},
+    region_policy::RegionPolicy,
+    subject::PairwiseKey,
+};
+use exequatur_providers::{Fetch, FetchError, IssuerSource, KeyAges, KeySets, PostForm, RemoteUrl};
+use exequatur_revocation::{DrawnList, Feed, IssuedAt, SharedView, StatusIndexes, ViewAge};
+use exequatur_store::Store;
+use exequatur_verify::{
+    jose::{Algorithm, KeyId, PublicKey, SigningInput},
+    status_list::{DecoySeed, ListId},
+};
+use futures_util::future::BoxFuture;
+use http::{HeaderMap, request::Builder};
+use http_body_util::BodyExt as _;
+use serde_json::{Map, Value, json};
+use tokio::{sync::oneshot, task::JoinSet};
+
+use crate::facade::{
+    message::certificates::ClientAuthorities,
+    pipeline::serve,
+    state::{Facade, Served, SharedState, documents::Documents},
+};
+
+pub(crate) const FEDERATION: &str = include_str!("../../../../../region-configs/federation.toml");
+const GLOBAL: &str = "https://login.example.com/realms/global";
+pub(crate) const ORDERS: &str = "https://api.eu.example/orders";
+pub(crate) const BANK: &str = "https://api.eu.example/bank";
+/// A resource whose tokens are opaque.
+pub(crate) const PAYROLL: &str = "https://api.eu.example/payroll";
+/// A resource whose tokens are opaque, and which calls another one.
+pub(crate) const RELAY: &str = "https://api.eu.example/relay";
+const SECRET: &str = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQ";
+pub(crate) const REGION: &str = r#"
+[region]
+name         = "eu-central"
+jurisdiction = "EU"
+issuer       = "https://eu-central.id.example"
+[listen]
+plain_http = true
+[keys]
+provider = "software"
+software = { file = "keys", passphrase_file = "passphrase" }
+[store]
+url = "sqlite:region.db"
+[revocation]
+max_staleness = "10s"
+stale_ttl     = "30s"
+local_max     = "10m"
+[[upstream]]
+name   = "global"
+preset = "keycloak"
+issuer = "https://login.example.com/realms/global"
+[[resource]]
+id            = "https://api.eu.example/orders"
+introspect_as = ["gateway", "signer"]
+[[resource]]
+id            = "https://api.eu.example/bank"
+introspect_as = ["gateway"]
+on_stale      = "refuse"
+[[resource]]
+id            = "https://api.eu.example/payroll"
+token         = "opaque"
+introspect_as = ["gateway"]
+[[resource]]
+id            = "https://api.eu.example/relay"
+token         = "opaque"
+introspect_as = ["gateway"]
+exchange_as   = ["gateway"]
+calls         = [{ to = "https://api.eu.example/orders" }]
+[[client]]
+id           = "gateway"
+auth         = { secret_sha256 = ["SECRET_HASH"] }
+grants       = ["token-exchange"]
+resources    = ["https://api.eu.example/orders", "https://api.eu.example/bank", "https://api.eu.example/payroll", "https://api.eu.example/relay"]
+upstream_ids = ["gateway"]
+[[client]]
+id     = "signer"
+auth   = { private_key_jwt = "signer.jwks" }
+grants = []
+"#;
+
+/// A key that takes as much time for a signature as a test requests.
+struct SlowSigner {
+    key: EcdsaKeyPair,
+    public: PublicKey,
+    id: KeyId,
+    clock: Arc<HandClock>,
+    takes_seconds: AtomicU64,
+    is_overloaded: AtomicBool,
+    /// Channels for the next signature if it fails: it reports its begin, and waits for its end.
+    failing: Mutex<Option<(oneshot::Sender<()>, oneshot::Receiver<()>)>>,
+}
+
+impl SlowSigner {
+    fn new(clock: &Arc<HandClock>) -> Arc<Self> {
+        let key = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap();
+        let public = PublicKey::p256_from_point(key.public_key().as_ref()).unwrap();
+        let (id, clock) = (public.thumbprint(), Arc::clone(clock));
+        let (takes_seconds, is_overloaded) = (AtomicU64::default(), AtomicBool::default());
+        let failing = Mutex::default();
+        Arc::new(Self { key, public, id, clock, takes_seconds, is_overloaded, failing })
+    }
+
+    fn signature(&self, message: &[u8]) -> Vec<u8> {
+        self.key.sign(&SystemRandom::new(), message).unwrap().as_ref().to_vec()
+    }
+}
+
+impl Signer for SlowSigner {
+    fn key_id(&self) -> &KeyId {
+        &self.id
+    }
+
+    fn algorithm(&self) -> Algorithm {
+        Algorithm::Es256
+    }
+
+    fn public_key(&self) -> &PublicKey {
+        &self.public
+    }
+
+    fn sign<'a>(&'a self, message: &'a [u8]) -> Signing<'a> {
+        Box::pin(async move {
+            if self.is_overloaded() {
+                return Err(SignError::Unavailable(Outage::Overloaded));
+            }
+            self.clock.sleep(Duration::from_secs(self.takes_seconds.load(Ordering::SeqCst)));
+            let failing = self.failing.lock().unwrap().take();
+            if let Some((begins, end)) = failing {
+                begins.send(()).unwrap();
+                end.await.unwrap();
+                return Err(SignError::Unavailable(Outage::DeviceFailed));
+            }
+            Ok(self.signature(message))
+        })
+    }
+
+    fn is_overloaded(&self) -> bool {
+        self.is_overloaded.load(Ordering::SeqCst)
+    }
+}
+
+/// A fetcher that returns the provider's key set.
+struct Jwks(String);
+
+impl Fetch for Jwks {
+    fn fetch<'a>(
+        &'a self,
+        _: &'a RemoteUrl,
+        _: Option<PostForm>,
+    ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
+        Box::pin(async { Ok(Bytes::from(self.0.clone())) })
+    }
+}
+
+pub(crate) struct Lab {
+    pub(crate) facade: Facade,
+    pub(crate) clock: Arc<HandClock>,
+    signer: Arc<SlowSigner>,
+    provider: Arc<SlowSigner>,
+    pub(crate) store: Arc<FaultyStore>,
+    _writing: JoinSet<()>,
+}
+
+pub(crate) struct Said {
+    pub(crate) status: u16,
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: Bytes,
+}
+
+impl Said {
+    pub(crate) async fn of(response: Response) -> Self {
+        let (parts, body) = response.into_parts();
+        let body = body.collect().await.unwrap().to_bytes();
+        Self { status: parts.status.as_u16(), headers: parts.headers, body }
+    }
+
+    pub(crate) fn json(&self) -> Value {
+        serde_json::from_slice(&self.body).unwrap()
+    }
+
+    pub(crate) fn error(&self) -> (u16, String) {
+        (self.status, self.json()["error_id"].as_str().unwrap_or_default().to_owned())
+    }
+
+    /// Returns a header, or an empty text.
+    pub(crate) fn header(&self, name: &str) -> &str {
+        self.headers.get(name).map_or("", |value| value.to_str().unwrap())
+    }
+
+    pub(crate) fn as_of(&self) -> Option<u64> {
+        self.header("exequatur-as-of").parse().ok()
+    }
+}
+
+pub(crate) fn policy() -> RegionPolicy {
+    policy_of(REGION)
+}
+
+/// Completes a region file in which the secret's hash is missing.
+pub(crate) fn completed(region: &str) -> String {
+    region.replace("SECRET_HASH", &secret_hash_text(&SecretHash::of([1; 16], SECRET)))
+}
+
+/// Returns the file with the keys of the client `signer`.
+pub(crate) fn signer_jwks() -> String {
+    json!({"keys": [client_key().1.to_jwk(Algorithm::EdDsa)]}).to_string()
+}
+
+/// Returns the policy of a region file in which the secret's hash is missing.
+pub(crate) fn policy_of(region: &str) -> RegionPolicy {
+    let source = |text: String| SourceFile { name: "x.toml".to_owned(), text };
+    let region = source(completed(region));
+    let read = |_: &str| Ok(signer_jwks().into_bytes());
+    compile(&region, &source(FEDERATION.to_owned()), &read).unwrap().policy
+}
+
+/// Returns the key of the client `signer`.
+fn client_key() -> (Ed25519KeyPair, PublicKey) {
+    let key = Ed25519KeyPair::from_seed_unchecked(&[9; 32]).unwrap();
+    let public = PublicKey::ed25519(key.public_key().as_ref().try_into().unwrap());
+    (key, public.unwrap())
+}
+
+pub(crate) fn list() -> DrawnList {
+    DrawnList {
+        id: ListId::new(1),
+        drawn_at: UnixTime::default(),
+        decoys: DecoySeed::new(&[3; 32]),
+    }
+}
+
+pub(crate) fn seal_keys() -> SealKeys {
+    SealKeys {
+        region: RegionNumber::FIRST,
+        digest: Versions::only(DigestKey::new(&[1; 32])),
+        own: Versions::only(ReaderKey::new(&[2; 32])),
+        to: BTreeMap::new(),
+        from: BTreeMap::new(),
+    }
+}
+
+fn documents(policy: &RegionPolicy) -> Documents {
+    let signing = Algorithm::Es256;
+    let known = BTreeSet::from([signing]);
+    Documents::new(policy, &known, signing, false, Ttl::from_seconds(10)).unwrap()
+}
+
+impl Lab {
+    pub(crate) async fn start() -> Self {
+        let clock = Arc::new(HandClock::default());
+        let time: Arc<dyn Clock> = Arc::<HandClock>::clone(&clock);
+        let entropy = Arc::new(SystemEntropy::default());
+        let (metrics, policy) = (Arc::new(Metrics::new()), Arc::new(policy()));
+        let (signer, provider) = (SlowSigner::new(&clock), SlowSigner::new(&clock));
+        let held = [KeyPurpose::AccessToken, KeyPurpose::Response].map(|purpose| {
+            let made_at = UnixTime::default();
+            (purpose, HeldKey { signer: Arc::<SlowSigner>::clone(&signer), made_at })
+        });
+        let (held, overlap) = (held.into_iter().collect(), Ttl::from_seconds(3_600));
+        let (ledger, region) = (SharedLedger::empty(), RegionNumber::FIRST);
+        let signers = Signers::new(held, ledger.clone(), region, overlap, Arc::clone(&time));
+        let jwks = json!({"keys": [provider.public.to_jwk(Algorithm::Es256)]});
+        let fetch = Arc::new(Jwks(jwks.to_string()));
+        let keys = IssuerSource::new(GLOBAL, Some("https://login.example.com/keys"), fetch);
+        let keys = KeySets::new([keys.unwrap()], KeyAges::STANDARD, Arc::clone(&time));
+        let store = FaultyStore::new().await;
+        let database: Arc<dyn Store> = Arc::<FaultyStore>::clone(&store);
+        let (audit, writer) =
+            open_log(database, Arc::<SystemEntropy>::clone(&entropy), seal_keys().own)
+                .await
+                .unwrap();
+        let mut writing = JoinSet::new();
+        writing.spawn(async move { writer.run().await.unwrap() });
+        let many = NonZeroU32::new(1_000).unwrap();
+        let rate = |id: &str| (id.to_owned(), ClientRate { per_second: many, burst: many });
+        let (own, feeds) = (Arc::<SystemEntropy>::clone(&entropy), metrics.status_lists.clone());
+        let feed = Feed::new(&policy.issuer, own, feeds);
+        let client_keys = KeySets::new([], KeyAges::STANDARD, Arc::clone(&time)).unwrap();
+        let served = Served {
+            documents: documents(&policy),
+            policy,
+            pairwise: PairwiseKey::new(&[7; 32]),
+            seal: seal_keys(),
+            authorities: ClientAuthorities::default(),
+            introspector: None,
+            rates: ClientRateLimiter::new(["gateway", "signer"].map(rate), Arc::clone(&time)),
+        };
+        let shared = SharedState {
+            audit,
+            counted: Arc::new(CountedRefusals::default()),
+            keys: Arc::new(keys.unwrap()),
+            client_keys: Arc::new(client_keys),
+            stored_tokens: Arc::new(StoredTokens::new(
+                Arc::<FaultyStore>::clone(&store),
+                seal_keys(),
+                Arc::<SystemEntropy>::clone(&entropy),
+            )),
+            store: Arc::<FaultyStore>::clone(&store),
+            issued_at: IssuedAt::default(),
+            revocations: Arc::new(SharedView::new(region, ledger)),
+            view_age: Arc::new(ViewAge::of_member(Arc::clone(&time))),
+            outbox: None,
+            refused_logouts: Arc::default(),
+            neighbours: None,
+            indexes: Arc::new(StatusIndexes::new(&list(), Arc::<SystemEntropy>::clone(&entropy))),
+            lists: Arc::default(),
+            feed: Arc::new(feed.unwrap()),
+            metrics,
+            clock: time,
+            entropy,
+        };
+        let facade = Facade::new(served, IssuanceGate::default(), signers, shared, Vec::new());
+        Self { facade, clock, signer, provider, store, _writing: writing }
+    }
+
+    /// Records a successful probe at the current time.
+    pub(crate) fn confirm(&self) {
+        self.facade.shared.view_age.confirmed(self.clock.moment());
+    }
+
+    pub(crate) fn pass(&self, seconds: u64) {
+        self.clock.pass(Duration::from_secs(seconds));
+    }
+
+    pub(crate) fn signing_takes(&self, seconds: u64) {
+        self.signer.takes_seconds.store(seconds, Ordering::SeqCst);
+    }
+
+    /// Makes the next signature fail. The first channel reports that it has begun, and the second
+    /// one ends it.
+    pub(crate) fn next_signature_fails(&self) -> (oneshot::Receiver<()>, oneshot::Sender<()>) {
+        let ((begins, begun), (end, ended)) = (oneshot::channel(), oneshot::channel());
+        *self.signer.failing.lock().unwrap() = Some((begins, ended));
+        (begun, end)
+    }
+
+    /// Makes the key store too slow for the requests, or fast enough again.
+    pub(crate) fn overload_signer(&self, is_overloaded: bool) {
+        self.signer.is_overloaded.store(is_overloaded, Ordering::SeqCst);
+    }
+
+    pub(crate) async fn post(
+        &self,
+        endpoint: Endpoint,
+        form: &[(&str, &str)],
+        accept: &str,
+    ) -> Said {
+        self.send(endpoint, form, by_gateway().header("accept", accept)).await
+    }
+
+    pub(crate) async fn send(
+        &self,
+        endpoint: Endpoint,
+        form: &[(&str, &str)],
+        request: Builder,
+    ) -> Said {
+        Said::of(serve(&self.facade, endpoint, with_form(request, form)).await).await
+    }
+
+    /// Returns a token that the provider has just issued.
+    pub(crate) fn provider_token(&self, id: &str) -> String {
+        self.provider_token_with(id, &json!({}))
+    }
+
+    /// Returns such a token with some claims replaced.
+    pub(crate) fn provider_token_with(&self, id: &str, changes: &Value) -> String {
+        let now = self.clock.now().seconds();
+        let mut claims: Map<String, Value> = serde_json::from_value(json!({
+            "iss": GLOBAL, "aud": "https://exequatur.example", "sub": "ada", "typ": "Bearer",
+            "azp": "gateway", "home_region": "eu", "iat": now, "auth_time": now, "exp": now + 3_600,
+            "jti": format!("onrtac:{id}"), "scope": "openid profile", "preferred_username": "ada",
+        }))
+        .unwrap();
+        claims.extend(changes.as_object().unwrap().clone());
+        let input = SigningInput::new(Algorithm::Es256, "JWT", &self.provider.id, &claims).unwrap();
+        let signed = input.with_signature(&self.provider.signature(input.as_bytes()));
+        signed.as_str().to_owned()
+    }
+
+    /// Exchanges a token that the provider has just issued.
+    pub(crate) async fn exchange(&self, resource: &str) -> Said {
+        let signed = self.provider_token(&self.clock.now().seconds().to_string());
+        self.exchange_token(&signed, resource).await
+    }
+
+    pub(crate) async fn exchange_token(&self, subject_token: &str, resource: &str) -> Said {
+        let form = [
+            ("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange"),
+            ("subject_token", subject_token),
+            ("subject_token_type", "urn:ietf:params:oauth:token-type:access_token"),
+            ("resource", resource),
+        ];
+        self.post(Endpoint::Token, &form, "*/*").await
+    }
+
+    /// Returns a new token for a resource.
+    pub(crate) async fn token(&self, resource: &str) -> String {
+        let said = self.exchange(resource).await;
+        assert_eq!(said.status, 200, "{:?}", said.body);
+        said.json()["access_token"].as_str().unwrap().to_owned()
+    }
+
+    pub(crate) async fn introspect(&self, token: &str) -> Said {
+        self.post(Endpoint::Introspect, &[("token", token)], "application/json").await
+    }
+
+    pub(crate) async fn introspect_signed(&self, token: &str) -> Said {
+        let accept = "application/token-introspection+jwt";
+        self.post(Endpoint::Introspect, &[("token", token)], accept).await
+    }
+
+    /// Introspects a token as the client `signer`, with an assertion that was made at this time.
+    pub(crate) async fn introspect_by_assertion(&self, made: UnixTime) -> Said {
+        let made = made.seconds();
+        let claims = json!({
+            "iss": "signer", "sub": "signer", "aud": self.facade.policy.issuer,
+            "jti": made.to_string(), "iat": made, "exp": made + 60,
+        });
+        let (key, public) = client_key();
+        let input = SigningInput::new(Algorithm::EdDsa, "JWT", &public.thumbprint(), &claims);
+        let input = input.unwrap();
+        let assertion = input.with_signature(key.sign(input.as_bytes()).as_ref());
+        let form = [
+            ("client_assertion_type", "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"),
+            ("client_assertion", assertion.as_str()),
+            ("token", "no token at all"),
+        ];
+        self.send(Endpoint::Introspect, &form, Request::post("/")).await
+    }
+
+    /// Returns the conditions of a ledger for issuing tokens. It does not have the region's keys.
+    pub(crate) fn gate(&self, ledger: SharedLedger) -> IssuanceGate {
+        let time: Arc<dyn Clock> = Arc::<HandClock>::clone(&self.clock);
+        let metrics = Arc::clone(&self.facade.shared.metrics);
+        let drills = Arc::new(Drills::new(Arc::clone(&time), metrics));
+        let (keys, policy) = (Arc::clone(self.facade.issuer.keys()), Fixed([0; 32]));
+        IssuanceGate::of_member(ledger, RegionNumber::FIRST, keys, policy, time, drills)
+    }
+
+    /// Returns the records of an event from the audit log.
+    pub(crate) async fn records(&self, event: &str) -> Vec<Value> {
+        let page = self.store.audit_page(0, 1_000).await.unwrap();
+        let all = page.iter().map(|row| serde_json::from_slice::<Value>(&row.sealed.record));
+        all.map(Result::unwrap).filter(|record| record["event"] == event).collect()
+    }
+}
+
+/// Returns a request of the client `gateway` without a body.
+pub(crate) fn by_gateway() -> Builder {
+    let basic = STANDARD.encode(format!("gateway:{SECRET}"));
+    Request::post("/").header("authorization", format!("Basic {basic}"))
+}
+
+fn with_form(request: Builder, form: &[(&str, &str)]) -> Request {
+    let mut body = form_urlencoded::Serializer::new(String::new());
+    let body = body.extend_pairs(form).finish();
+    let request = request.header("content-type", "application/x-www-form-urlencoded");
+    request.body(Body::from(body)).unwrap()
+}
+
+/// Returns a request of the client `gateway` with a form.
+pub(crate) fn request(form: &[(&str, &str)]) -> Request {
+    with_form(by_gateway(), form)
+}
+
+pub(crate) fn payload(jws: &str) -> Value {
+    let part = jws.split('.').nth(1).unwrap();
+    let bytes = base64::engine::general_purpose::URL_SAFE_NO_PAD.decode(part).unwrap();
+    serde_json::from_slice(&bytes).unwrap()
+}

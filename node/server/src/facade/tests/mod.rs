@@ -1,0 +1,7 @@
+//! Tests of what holds for all endpoints.
+
+mod blocked;
+mod faults;
+mod freshness;
+mod junk;
+pub(super) mod lab;

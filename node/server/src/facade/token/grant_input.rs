@@ -1,0 +1,256 @@
+//! Collects the tokens and grants that a token request presents, with everything that a decision
+//! needs to know about them: the keys of their issuers, and data that the region has stored.
+
+use std::sync::Arc;
+
+use exequatur_core::{oauth::GRANT_TOKEN_EXCHANGE, refusal};
+use exequatur_exchange::{
+    authenticate::AuthenticatedClient,
+    decision::{GrantInput, TokenFacts},
+    grants::{EarlierUse, RegionalSubject, StoredLogin},
+    requested_grant::Asked,
+    stored_subject::StoredSubject,
+    token::{OpaqueToken, OpaqueUse, RegionalToken},
+    verified::{IssuerKeys, Presented},
+};
+use exequatur_issuance::{audit::RecordError, stored_tokens::StoredTokenError};
+use exequatur_ledger::Ledger;
+use exequatur_platform::failpoint;
+use exequatur_policy::trust::Upstream;
+use exequatur_providers::Unanswered;
+use exequatur_verify::jose::{JwsError, UnverifiedJws, sha256};
+
+use crate::facade::{
+    call::{Call, unrecorded},
+    issuer_keys::{find_keys, issuer_keys},
+    lookup::{find, find_login, find_parsed, find_subject, refuse_unreadable},
+    message::{form::Form, refused::Refused},
+    state::Facade,
+};
+
+/// The maximum length of an opaque token that is sent to a provider for introspection.
+const OPAQUE_BYTES_MAX: usize = 4 * 1024;
+/// The time after which a client may repeat a request that only an operator can make succeed.
+const REFUSED_RETRY_SECONDS: u32 = 60;
+
+/// The subject token of an exchange, before it is known whether the request can succeed.
+pub(super) struct SubjectToken {
+    presented: Presented,
+    /// The token, if a region should have issued it.
+    regional: Option<RegionalSubject>,
+}
+
+impl SubjectToken {
+    /// Reads the subject token of an exchange; `None` for other grants, or if it is missing.
+    pub(super) async fn read(
+        call: &Call<'_>,
+        client: &AuthenticatedClient<'_>,
+        form: &Form,
+        grant_type: &str,
+    ) -> Result<Option<Self>, Refused> {
+        if grant_type != GRANT_TOKEN_EXCHANGE {
+            return Ok(None);
+        }
+        let Some(text) = form.optional("subject_token")? else { return Ok(None) };
+        let presented = read(call.facade, text);
+        let mut regional = RegionalSubject::of(call.policy(), client.client(), text, &presented);
+        if let Some(RegionalSubject::Own(token)) = &mut regional {
+            *token = if let Presented::Read(Ok(jws)) = &presented {
+                find_parsed(call.facade, jws)
+            } else {
+                find(call.facade, text).await?
+            };
+            if let Some(token) = token.as_ref() {
+                call.parent.get_or_init(|| Arc::clone(token));
+            }
+            refuse_unreadable(token.as_deref())?;
+        }
+        Ok(Some(Self { presented, regional }))
+    }
+
+    /// Returns the token, if a region should have issued it.
+    pub(super) const fn regional(&self) -> Option<&RegionalSubject> {
+        self.regional.as_ref()
+    }
+}
+
+/// The tokens that a client sent, with the keys of their issuers.
+pub(super) enum Sent {
+    Tokens(Box<TokenFacts>, Option<Box<TokenFacts>>),
+    /// A token of this region, what is stored about its subject, and whether there is an actor
+    /// token.
+    Call(Arc<RegionalToken>, Option<Box<StoredSubject>>, bool),
+    Grant(Box<Result<UnverifiedJws, JwsError>>, Option<IssuerKeys>),
+    Login(Option<Box<StoredLogin>>, Option<EarlierUse>),
+    Nothing,
+}
+
+impl Sent {
+    /// Returns true if the subject token should be cached once it is verified.
+    pub(super) fn is_first_seen(&self) -> bool {
+        let Self::Tokens(subject, _) = self else { return false };
+        matches!(subject.presented, Presented::Verified(_))
+    }
+
+    /// Returns what the decision reads.
+    pub(super) fn grant_input(self, ledger: &Ledger) -> GrantInput<'_> {
+        match self {
+            Self::Tokens(subject, actor) => {
+                GrantInput::Tokens { subject: *subject, actor: actor.map(|actor| *actor) }
+            }
+            Self::Call(token, subject, has_actor) => GrantInput::Call { token, subject, has_actor },
+            Self::Grant(assertion, keys) => {
+                GrantInput::Grant { assertion: *assertion, keys, ledger }
+            }
+            Self::Login(login, used) => GrantInput::Login { login, used },
+            Self::Nothing => GrantInput::Nothing,
+        }
+    }
+}
+
+/// Collects the tokens of a request, and the keys that verify them. `subject` is the subject token
+/// of an exchange.
+pub(super) async fn gather(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    form: &Form,
+    asked: &Asked<'_>,
+    subject: Option<SubjectToken>,
+) -> Result<Sent, Refused> {
+    match asked {
+        Asked::Exchange(_) => {}
+        Asked::Redemption(_) => {
+            let presented = Presented::Read(UnverifiedJws::parse(form.required("assertion")?));
+            let keys = issuer_keys(call, &presented).await?;
+            let Presented::Read(assertion) = presented else {
+                return Err(refusal::INTERNAL_FAULT.into());
+            };
+            return Ok(Sent::Grant(Box::new(assertion), keys));
+        }
+        Asked::Call(_) => return gather_call(call, form, subject).await,
+        Asked::Own(_) => return Ok(Sent::Nothing),
+        Asked::Refresh(_) => {
+            let login = find_login(call.facade, form.required("refresh_token")?).await?;
+            let used = match &login {
+                Some(login) => earlier_use(call, login).await?,
+                None => None,
+            };
+            return Ok(Sent::Login(login.map(Box::new), used));
+        }
+    }
+    let text = form.required("subject_token")?;
+    if let Some(grant) = asked.onward_grant(text) {
+        return Ok(Sent::Grant(Box::new(Ok(grant)), None));
+    }
+    let client = client.client().id.as_str();
+    let SubjectToken { presented, .. } = subject.ok_or(refusal::INTERNAL_FAULT)?;
+    let subject = gather_token(call, client, text, presented).await?;
+    let actor = match form.optional("actor_token")? {
+        Some(text) => {
+            let presented = read(call.facade, text);
+            Some(Box::new(gather_token(call, client, text, presented).await?))
+        }
+        None => None,
+    };
+    Ok(Sent::Tokens(Box::new(subject), actor))
+}
+
+/// Collects a token that a service has received, and what the region has stored about its subject.
+async fn gather_call(
+    call: &Call<'_>,
+    form: &Form,
+    subject: Option<SubjectToken>,
+) -> Result<Sent, Refused> {
+    let Some(RegionalSubject::Own(Some(token))) = subject.and_then(|subject| subject.regional)
+    else {
+        return Err(refusal::INTERNAL_FAULT.into());
+    };
+    let subject = find_subject(call.facade, form.required("subject_token")?).await?;
+    let has_actor = form.optional("actor_token")?.is_some();
+    Ok(Sent::Call(token, subject.map(Box::new), has_actor))
+}
+
+/// Returns the earlier use of a login's refresh token, or `None` if it was not used. The next
+/// refresh token was created at that time.
+async fn earlier_use(call: &Call<'_>, login: &StoredLogin) -> Result<Option<EarlierUse>, Refused> {
+    if find_next(call.facade, login).await?.is_none() {
+        return Ok(None);
+    }
+    // The earlier request may still fail, and then takes the next refresh token back. Prevent this
+    // before this request returns the same one.
+    match call.shared.audit.use_up(login.returned_again()).await {
+        Ok(()) | Err(RecordError::Replayed { .. }) => {}
+        Err(error) => return Err(unrecorded(&error)),
+    }
+    let Some(next) = find_next(call.facade, login).await? else { return Ok(None) };
+    let is_next_used = find_next(call.facade, &next).await?.is_some();
+    failpoint!("used-long-ago", Ok(Some(EarlierUse { at: Default::default(), is_next_used })));
+    Ok(Some(EarlierUse { at: next.made(), is_next_used }))
+}
+
+/// Finds the login that is stored for the next refresh token.
+async fn find_next(
+    facade: &Facade,
+    login: &StoredLogin,
+) -> Result<Option<StoredLogin>, StoredTokenError> {
+    find_login(facade, login.next().as_str()).await
+}
+
+/// Reads a token, unless it was verified before.
+fn read(facade: &Facade, text: &str) -> Presented {
+    match facade.subjects.find(&sha256(text.as_bytes())) {
+        Some(known) => Presented::Known(known),
+        None => Presented::Read(UnverifiedJws::parse(text)),
+    }
+}
+
+/// Verifies a token with its issuer's keys, or asks its provider about it.
+async fn gather_token(
+    call: &Call<'_>,
+    client: &str,
+    text: &str,
+    presented: Presented,
+) -> Result<TokenFacts, Refused> {
+    if let (Some(introspector), Some(upstream), Presented::Read(read)) =
+        (&call.facade.introspector, call.policy().introspected_upstream(), &presented)
+        && may_be_of(upstream, text, read)
+    {
+        let asked = introspector.ask(upstream, client, text).await;
+        let token = asked.map_err(|error| unanswered(&error))?;
+        return Ok(TokenFacts { presented: Presented::Introspected(token), keys: None });
+    }
+    let keys = find_keys(call, &presented, None).await?;
+    let Some(IssuerKeys::Available(set)) = &keys else {
+        return Ok(TokenFacts { presented, keys });
+    };
+    let presented = presented.verified(call.policy(), set);
+    if !matches!(presented, Presented::Read(Ok(_))) {
+        return Ok(TokenFacts { presented, keys });
+    }
+    let keys = find_keys(call, &presented, Some(set)).await?;
+    Ok(TokenFacts { presented, keys })
+}
+
+/// Returns the refusal of a token that its provider did not introspect. `/readyz` and the log name
+/// the fault of the provider.
+fn unanswered(error: &Unanswered) -> Refused {
+    match error {
+        Unanswered::Busy => Refused::because(refusal::ISSUER_SILENT, error),
+        Unanswered::Fetch(_) | Unanswered::NoAnswer(_) => refusal::ISSUER_SILENT.into(),
+        Unanswered::RegionRefused => {
+            Refused::until(refusal::ISSUER_REFUSES_REGION, REFUSED_RETRY_SECONDS)
+        }
+    }
+}
+
+/// Returns true if a text may be sent to a provider for introspection: it is a JWT of that
+/// provider, or not a JWT. So no provider receives a JWT of another one. Opaque and encrypted
+/// tokens do not name their provider.
+fn may_be_of(upstream: &Upstream, text: &str, read: &Result<UnverifiedJws, JwsError>) -> bool {
+    let is_ours =
+        [OpaqueUse::Access, OpaqueUse::Refresh].iter().any(|used| OpaqueToken::is_one(*used, text));
+    match read {
+        Ok(jws) => jws.issuer() == Some(&upstream.issuer),
+        Err(_) => !is_ours && text.len() <= OPAQUE_BYTES_MAX && text.matches('.').count() != 2,
+    }
+}

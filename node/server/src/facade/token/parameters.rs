@@ -1,0 +1,72 @@
+//! The parameters of a token request, and the JSON response.
+
+use exequatur_core::refusal;
+use exequatur_exchange::{decision::ExchangeRequest, verified::resources_of_assertion};
+use exequatur_issuance::issuer::Issued;
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::facade::{
+    call::Call,
+    message::{answer::Answer, form::Form, refused::Refused},
+};
+
+/// The response of RFC 8693 section 2.2.1 and RFC 6749 section 5.1.
+#[derive(Serialize)]
+struct TokenAnswer<'a> {
+    access_token: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    issued_token_type: Option<&'a str>,
+    token_type: &'static str,
+    expires_in: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refresh_token: Option<&'a str>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    scope: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    authorization_details: Option<Value>,
+}
+
+/// Reads all parameters of the request from the form.
+pub(super) fn parse(form: &Form) -> Result<ExchangeRequest, Refused> {
+    let owned = |text: Option<&str>| text.map(str::to_owned);
+    let mut resource: Vec<String> = form.all("resource").map(str::to_owned).collect();
+    if let Some(assertion) = form.optional("assertion")?
+        && resource.is_empty()
+        && form.all("audience").next().is_none()
+    {
+        resource = resources_of_assertion(assertion);
+    }
+    Ok(ExchangeRequest {
+        grant_type: form.required("grant_type")?.to_owned(),
+        subject_token_type: form.optional("subject_token_type")?.unwrap_or_default().to_owned(),
+        actor_token_type: owned(form.optional("actor_token_type")?),
+        resource,
+        audience: form.all("audience").map(str::to_owned).collect(),
+        scope: owned(form.optional("scope")?),
+        requested_token_type: owned(form.optional("requested_token_type")?),
+        authorization_details: owned(form.optional("authorization_details")?),
+    })
+}
+
+/// The usual length of a response without its access token.
+const OTHER_MEMBERS_BYTES: usize = 256;
+
+/// Creates the response with an issued token.
+pub(super) fn render(call: &Call<'_>, issued: &Issued) -> Result<Answer, Refused> {
+    let token = &issued.authorization.token;
+    let continuation = issued.authorization.continuation.as_ref();
+    let (issued_token_type, token_type) = issued.authorization.types();
+    let answer = TokenAnswer {
+        access_token: issued.token.as_str(),
+        issued_token_type,
+        token_type,
+        expires_in: token.expires.since(call.now),
+        refresh_token: continuation.map(|next| next.refresh_token.as_str()),
+        scope: &token.scope,
+        authorization_details: token.authorization_details(),
+    };
+    let mut json = Vec::with_capacity(answer.access_token.len() + OTHER_MEMBERS_BYTES);
+    serde_json::to_writer(&mut json, &answer).map_err(|_| refusal::INTERNAL_FAULT)?;
+    Ok(Answer::Json(json))
+}

@@ -1,0 +1,169 @@
+//! Tests of the requests that a region counts during its drill, because its stand-in cannot serve
+//! them either.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use exequatur_cluster::consensus::SharedLedger;
+use exequatur_core::{
+    fixed::Fixed,
+    oauth::{
+        GRANT_JWT_BEARER, GRANT_REFRESH_TOKEN, GRANT_TOKEN_EXCHANGE, TYP_BORDER_GRANT,
+        TYP_IDENTITY_ASSERTION, TokenType,
+    },
+    region::{RegionId, RegionNumber},
+    time::Ttl,
+};
+use exequatur_issuance::{drills::Drills, issuance_gate::IssuanceGate};
+use exequatur_platform::{
+    clock::{Clock, testing::HandClock},
+    telemetry::metrics::Endpoint,
+};
+use exequatur_policy::{
+    drill::{Drill, DrillPlan, Interruption},
+    region_policy::RegionPolicy,
+};
+use exequatur_verify::jose::base64url;
+use serde_json::json;
+
+use crate::{
+    facade::tests::lab::{Lab, ORDERS, REGION, RELAY, policy_of},
+    rules::RuleVersions,
+};
+
+const US_EAST: &str = "https://us-east.id.example";
+/// A server outside the federation.
+const TRAVEL: &str = "https://login.travel.example";
+/// The ways of users out of the region and into it.
+const BORDERS: &str = r#"
+[[transfer]]
+id          = "visits"
+to          = "us-east"
+clients     = { gateway = "gateway" }
+purposes    = ["visit"]
+legal_basis = { code = "contract" }
+limits      = { ttl = "300s", expires = 2099-12-31 }
+owner       = "privacy-office"
+[[transfer]]
+id          = "travel"
+to          = "https://login.travel.example"
+clients     = { gateway = "exequatur" }
+purposes    = ["booking"]
+legal_basis = { code = "contract" }
+limits      = { ttl = "60s", expires = 2099-12-31 }
+owner       = "privacy-office"
+[[import]]
+from     = "us-east"
+purposes = ["visit"]
+"#;
+
+/// Returns the policy of a region with everything that a stand-in cannot do.
+fn region() -> RegionPolicy {
+    let client = r#"grants       = ["token-exchange"]"#;
+    let more = r#"grants       = ["token-exchange", "jwt-bearer"]
+refresh_for  = "1h"
+transfers    = ["visits", "travel"]"#;
+    let resource = r#"introspect_as = ["gateway", "signer"]"#;
+    let readable = format!("{resource}\nintrospect_in = [\"us-east\"]");
+    policy_of(&format!("{}{BORDERS}", REGION.replace(client, more).replace(resource, &readable)))
+}
+
+/// Returns the endpoints for a policy while this region is in a drill, and a token that a service
+/// has received before.
+async fn in_drill(policy: RegionPolicy) -> (Lab, Arc<Drills>, String) {
+    let mut lab = Lab::start().await;
+    lab.facade.policy = Arc::new(policy);
+    lab.facade.rules = Arc::new(RuleVersions::new(Arc::clone(&lab.facade.policy)));
+    lab.confirm();
+    let received = lab.token(RELAY).await;
+    let time: Arc<dyn Clock> = Arc::<HandClock>::clone(&lab.clock);
+    let drills = Arc::new(Drills::new(Arc::clone(&time), Arc::clone(&lab.facade.shared.metrics)));
+    let (keys, policy) = (Arc::clone(lab.facade.issuer.keys()), Fixed([0; 32]));
+    // By a ledger without entries, no region may issue tokens.
+    let (ledger, region) = (SharedLedger::empty(), RegionNumber::FIRST);
+    let gate = IssuanceGate::of_member(ledger, region, keys, policy, time, Arc::clone(&drills));
+    lab.facade.issuance_gate = gate;
+    let plan = DrillPlan {
+        drill: Drill::RegionLoss,
+        length: Ttl::from_seconds(600),
+        stand_in: Some(RegionId::new("us-east").unwrap()),
+    };
+    assert!(drills.begin(plan, "operator").is_some());
+    (lab, drills, received)
+}
+
+fn counted(drills: &Drills) -> BTreeMap<Interruption, u64> {
+    drills.interrupted().filter(|(_, requests)| *requests > 0).collect()
+}
+
+/// Returns the form of an exchange. `parameter` names the target.
+fn exchange<'f>(
+    subject_token: &'f str,
+    parameter: &'f str,
+    target: &'f str,
+) -> [(&'f str, &'f str); 4] {
+    [
+        ("grant_type", GRANT_TOKEN_EXCHANGE),
+        ("subject_token_type", TokenType::AccessToken.urn()),
+        ("subject_token", subject_token),
+        (parameter, target),
+    ]
+}
+
+fn redemption(assertion: &str) -> [(&str, &str); 3] {
+    [("grant_type", GRANT_JWT_BEARER), ("assertion", assertion), ("resource", ORDERS)]
+}
+
+/// Returns a grant of this type. It is refused before its signature is checked.
+fn grant(typ: &str) -> String {
+    let parts = [json!({"alg": "ES256", "kid": "key", "typ": typ}), json!({"iss": US_EAST})];
+    let [header, payload] = parts.map(|part| base64url(part.to_string().as_bytes()));
+    format!("{header}.{payload}.{}", base64url(&[1; 64]))
+}
+
+#[tokio::test]
+async fn each_loss_that_is_named_before_a_drill_is_counted_during_it() {
+    let (lab, drills, received) = in_drill(region()).await;
+    for interruption in Interruption::ALL {
+        assert!(!interruption.affected(&lab.facade.policy).is_empty(), "{interruption:?}");
+    }
+    let (global, border_grant) = (lab.provider_token("drill"), grant(TYP_BORDER_GRANT));
+    let refresh =
+        [("grant_type", GRANT_REFRESH_TOKEN), ("refresh_token", "one"), ("resource", ORDERS)];
+    let cases: [(&[(&str, &str)], Interruption); 5] = [
+        (&refresh, Interruption::StoredLogins),
+        (&exchange(&global, "audience", US_EAST), Interruption::BorderCrossings),
+        (&exchange(&global, "audience", TRAVEL), Interruption::BorderCrossings),
+        (&redemption(&border_grant), Interruption::Arrivals),
+        (&exchange(&received, "resource", ORDERS), Interruption::Calls),
+    ];
+    let mut expected: BTreeMap<Interruption, u64> = BTreeMap::new();
+    for (form, interruption) in cases {
+        let said = lab.post(Endpoint::Token, form, "*/*").await;
+        assert_eq!(said.status, 503, "{:?}", said.error());
+        *expected.entry(interruption).or_default() += 1;
+        assert_eq!(counted(&drills), expected);
+    }
+    // Only other regions receive the requests of this kind.
+    let uncounted = Interruption::ALL.into_iter().filter(|it| !expected.contains_key(it));
+    assert!(uncounted.eq([Interruption::ForeignIntrospection]));
+    assert!(lab.facade.answer_home(false).clients.is_empty(), "no client waits for the stand-in");
+
+    // The stand-in serves such requests, so the client waits for it.
+    let assertion = grant(TYP_IDENTITY_ASSERTION);
+    for form in [&exchange(&global, "resource", ORDERS)[..], &redemption(&assertion)] {
+        let said = lab.post(Endpoint::Token, form, "*/*").await;
+        assert_eq!(said.status, 503, "{:?}", said.error());
+    }
+    assert_eq!(counted(&drills), expected);
+    assert_eq!(lab.facade.answer_home(false).clients[0].failed, 2);
+}
+
+#[tokio::test]
+async fn requests_of_another_region_s_clients_do_not_count_in_this_region_s_drill() {
+    let here = RegionPolicy { issuer: US_EAST.to_owned(), ..region() };
+    let (lab, drills, received) = in_drill(region().served_by(&here)).await;
+    let call = exchange(&received, "resource", ORDERS);
+    let said = lab.post(Endpoint::Token, &call, "*/*").await;
+    assert_eq!(said.status, 503, "{:?}", said.error());
+    assert_eq!(counted(&drills), BTreeMap::new());
+}

@@ -1,0 +1,5 @@
+//! Tests of the token endpoint.
+
+mod interrupted;
+mod refresh;
+mod staged;

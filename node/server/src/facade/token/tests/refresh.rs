@@ -1,0 +1,105 @@
+//! Tests of refresh tokens whose request fails or is repeated.
+
+use std::sync::Arc;
+
+use exequatur_core::{oauth::GRANT_REFRESH_TOKEN, time::Ttl};
+use exequatur_issuance::{audit::faulty::FaultyStore, stored_tokens::StoredTokens};
+use exequatur_platform::{entropy::SystemEntropy, telemetry::metrics::Endpoint};
+use exequatur_policy::client::ClientId;
+use exequatur_store::Store as _;
+use futures_util::future::join;
+
+use crate::{
+    facade::tests::lab::{Lab, ORDERS, Said, policy, seal_keys},
+    rules::RuleVersions,
+};
+
+/// Returns a region that stores logins, and the first refresh token of one.
+async fn logged_in() -> (Lab, String) {
+    let mut lab = Lab::start().await;
+    lab.confirm();
+    let clients = &mut Arc::make_mut(&mut lab.facade.policy).clients;
+    clients.get_mut(&ClientId::new("gateway")).unwrap().refresh_for =
+        Some(Ttl::from_seconds(3_600));
+    let token = refresh_token(&lab.exchange(ORDERS).await);
+    (lab, token)
+}
+
+async fn refresh(lab: &Lab, token: &str) -> Said {
+    let form =
+        [("grant_type", GRANT_REFRESH_TOKEN), ("refresh_token", token), ("resource", ORDERS)];
+    lab.post(Endpoint::Token, &form, "*/*").await
+}
+
+fn refresh_token(said: &Said) -> String {
+    let answer = said.json();
+    answer["refresh_token"].as_str().unwrap_or_else(|| panic!("{answer}")).to_owned()
+}
+
+#[tokio::test]
+async fn a_refresh_token_whose_request_failed_is_valid_again() {
+    let (lab, first) = logged_in().await;
+    let (_begun, end) = lab.next_signature_fails();
+    end.send(()).unwrap();
+    let failed = refresh(&lab, &first).await;
+    assert_eq!(failed.error(), (503, "signing_unavailable".to_owned()));
+    // A used refresh token is accepted again for a minute only.
+    lab.pass(120);
+    lab.confirm();
+    let next = refresh_token(&refresh(&lab, &first).await);
+    assert_ne!(next, first);
+}
+
+#[tokio::test]
+async fn after_a_revert_a_login_has_the_scopes_that_the_new_rules_lacked() {
+    let mut lab = Lab::start().await;
+    lab.confirm();
+    let mut installed = policy();
+    installed.clients.get_mut(&ClientId::new("gateway")).unwrap().refresh_for =
+        Some(Ttl::from_seconds(3_600));
+    installed.resources.get_mut(ORDERS).unwrap().scopes =
+        vec!["openid".to_owned(), "profile".to_owned()];
+    let mut next = installed.clone();
+    next.resources.get_mut(ORDERS).unwrap().scopes = vec!["openid".to_owned()];
+    next.rules_digest = [1; 32];
+    lab.facade.policy = Arc::new(installed);
+    lab.facade.rules = Arc::new(RuleVersions::new(Arc::clone(&lab.facade.policy)));
+    lab.facade.rules.show_complete(next.clone());
+    let first = lab.exchange(ORDERS).await;
+    assert_eq!(first.json()["scope"], "openid");
+    lab.facade.rules.show_share(next, 0);
+    let later = refresh(&lab, &refresh_token(&first)).await;
+    assert_eq!(later.json()["scope"], "openid profile");
+}
+
+#[tokio::test]
+async fn a_text_that_is_no_refresh_token_causes_no_lookup() {
+    let (mut lab, token) = logged_in().await;
+    let closed = FaultyStore::new().await;
+    closed.close().await;
+    let entropy = Arc::new(SystemEntropy::default());
+    lab.facade.shared.stored_tokens = Arc::new(StoredTokens::new(closed, seal_keys(), entropy));
+    assert_eq!(refresh(&lab, &token).await.error(), (503, "token_unreadable".to_owned()));
+    let other = refresh(&lab, "no refresh token").await;
+    assert_eq!(other.error(), (400, "refresh_token_unacceptable".to_owned()));
+}
+
+#[tokio::test]
+async fn a_refresh_token_that_another_request_returned_stays_valid_when_the_first_one_fails() {
+    let (lab, first) = logged_in().await;
+    let (begun, end) = lab.next_signature_fails();
+    let repeated = async {
+        begun.await.unwrap();
+        let repeated = refresh(&lab, &first).await;
+        end.send(()).unwrap();
+        repeated
+    };
+    let (failed, repeated) = join(refresh(&lab, &first), repeated).await;
+    assert_eq!(failed.error(), (503, "signing_unavailable".to_owned()));
+    let second = refresh_token(&repeated);
+    let third = refresh_token(&refresh(&lab, &second).await);
+    // The first one does not begin another line of refresh tokens. This region has no federation in
+    // which it could end the login, so it refuses the request for that reason.
+    assert_eq!(refresh(&lab, &first).await.error(), (503, "internal_fault".to_owned()));
+    refresh_token(&refresh(&lab, &third).await);
+}
