@@ -83,12 +83,6 @@ impl VerifiedToken {
         &self.claims
     }
 
-    /// Frees the claims. The token cannot be admitted again.
-    pub fn drop_claims(&mut self) {
-        self.verified_by = None;
-        self.claims = GlobalClaims::new(serde_json::Map::new());
-    }
-
     /// Returns `typ` of the header.
     pub(crate) fn typ(&self) -> Option<&str> {
         self.typ.as_deref()

@@ -8,8 +8,6 @@ mod staged;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
-
 use exequatur_core::refusal::{self, Refusal, RefusalId};
 use exequatur_exchange::{
     audit::{AuditRecord, Event},
@@ -128,25 +126,14 @@ async fn issue_checked(
     let sent = gather(call, client, form, &asked, subject).await?;
     let first_seen = sent.is_first_seen();
     let keeps_login = headers.is_some() && client.client().refresh_for.is_some();
-    let Decided { rules, signed_by, mut authorization } =
+    let Decided { rules, signed_by, authorization } =
         decide(call, client, request, checked, sent, proved.as_ref(), keeps_login)?;
     let is_opaque = authorization.token.form == TokenForm::Opaque;
     let opaque = is_opaque.then(|| drawn(facade, OpaqueUse::Access)).transpose()?;
     failpoint!("token-record");
     let item = audit_item(call, client, &rules, &authorization, opaque.as_ref())?;
-    if let Origin::Exchange(exchanged) = &mut authorization.origin {
-        let token = &mut exchanged.subject_token;
-        if first_seen {
-            facade.subjects.keep(token.digest(), token);
-        }
-        // Many requests wait for the disk together. Their claims would displace other data from
-        // the CPU's caches. A gateway still needs the expiry time.
-        if let Some(token) = Arc::get_mut(token).filter(|_| headers.is_some()) {
-            token.drop_claims();
-        }
-    }
     let issued = record_and_issue(call, authorization, item, opaque).await?;
-    note(facade, &issued.authorization.origin);
+    note(facade, &issued.authorization.origin, first_seen);
     // This is the last check, so nothing that takes time may follow it.
     match permit_to_leave(call, &rules, signed_by, &issued) {
         Ok(()) => {
@@ -246,10 +233,16 @@ fn signing_key(facade: &Facade, asked: &Asked<'_>) -> Result<(KeyId, Algorithm),
     signing.ok_or(refusal::SIGNING_KEY_WAITS)
 }
 
-/// Counts a token by its origin.
-fn note(facade: &Facade, origin: &Origin) {
+/// Counts a token by its origin, and caches the global token that it was issued for.
+fn note(facade: &Facade, origin: &Origin, first_seen: bool) {
     match origin {
-        Origin::Exchange(exchanged) => facade.logins.note(exchanged),
+        Origin::Exchange(exchanged) => {
+            facade.logins.note(exchanged);
+            if first_seen {
+                let token = &exchanged.subject_token;
+                facade.subjects.keep(token.digest(), token);
+            }
+        }
         Origin::Call(_) => {
             facade.shared.metrics.calls.inc();
         }
