@@ -5,8 +5,6 @@ use std::time::Duration;
 
 /// The shortest heartbeat interval. With a shorter one, a busy scheduler looks like a lost leader.
 const HEARTBEAT_MIN: Duration = Duration::from_millis(100);
-/// The heartbeat interval from which an idle leader leaves out every second heartbeat.
-const HEARTBEAT_LONG: Duration = Duration::from_millis(300);
 /// The time that a failover takes in addition to heartbeats and round trips, to open connections
 /// and because of slow disks.
 const FAILOVER_ALLOWANCE: Duration = Duration::from_secs(1);
@@ -45,15 +43,6 @@ impl RaftTiming {
         }
     }
 
-    /// Returns the interval between heartbeats while all views are recent. The leader's lease
-    /// lasts 4 heartbeats, so a part of it remains if they are twice as far apart. With short
-    /// heartbeats, a busy scheduler would use that part up.
-    #[must_use]
-    pub fn idle_heartbeat(&self) -> Duration {
-        let factor = if self.heartbeat < HEARTBEAT_LONG { 1 } else { 2 };
-        self.heartbeat.saturating_mul(factor)
-    }
-
     /// Returns the time without contact after which a leader counts as lost. It is two election
     /// timeouts, so that a running election causes no alarm.
     #[must_use]
@@ -61,9 +50,8 @@ impl RaftTiming {
         self.election_max.saturating_mul(2)
     }
 
-    /// Returns the longest time until the leader has confirmed a probe after a failover: the time
-    /// until its next heartbeat, which may be up to a quarter of the interval late, and one round
-    /// trip.
+    /// Returns the longest time until the leader has confirmed a probe: the time until its next
+    /// heartbeat, which may be up to a quarter of the interval late, and one round trip.
     #[must_use]
     pub fn probe_max(&self) -> Duration {
         (self.heartbeat.saturating_mul(5) / 4).saturating_add(self.max_rtt)
@@ -99,7 +87,7 @@ mod tests {
     #[test]
     fn the_times_of_a_wide_federation_follow_the_round_trip() {
         let timing = RaftTiming::new(ms(250));
-        assert_eq!((timing.heartbeat, timing.idle_heartbeat()), (ms(375), ms(750)));
+        assert_eq!(timing.heartbeat, ms(375));
         assert_eq!((timing.election_min, timing.election_max), (ms(1_125), ms(1_500)));
         assert_eq!(timing.failover_max, ms(3_000 + 1_000 + 1_000));
         let probe = Duration::from_micros(468_750) + ms(250);
@@ -110,7 +98,7 @@ mod tests {
     #[test]
     fn near_regions_do_not_beat_faster_than_a_scheduler_allows() {
         let timing = RaftTiming::new(ms(1));
-        assert_eq!((timing.heartbeat, timing.idle_heartbeat()), (ms(100), ms(100)));
+        assert_eq!(timing.heartbeat, ms(100));
         assert_eq!(timing.failover_max, ms(800 + 4 + 1_000));
     }
 

@@ -15,7 +15,6 @@ use openraft::{
     async_runtime::{Instant as _, WatchReceiver as _},
     storage::RaftStateMachine,
 };
-use tokio::time::Instant;
 
 use super::TypeConfig;
 
@@ -31,8 +30,6 @@ pub struct LeaderContact {
 struct Heard {
     /// The last leader, and the time of its last message.
     last: Option<(NodeId, Duration)>,
-    /// The time of that message on the clock of Raft's timers.
-    at: Option<Instant>,
     /// For each earlier leader, the time of its last message, and of the first message of the next
     /// leader.
     replaced: BTreeMap<NodeId, (Duration, Duration)>,
@@ -59,7 +56,6 @@ impl LeaderContact {
     pub(super) fn heard(&self, leader: NodeId) {
         let now = self.clock.monotonic();
         let mut heard = lock(&self.heard);
-        heard.at = Some(Instant::now());
         if let Some((before, at)) = heard.last.replace((leader, now))
             && before != leader
         {
@@ -72,11 +68,6 @@ impl LeaderContact {
         let (lost, elected) = *lock(&self.heard).replaced.get(&leader)?;
         let ago = self.clock.monotonic().saturating_sub(elected);
         Some(Election { took: elected.saturating_sub(lost), ago })
-    }
-
-    /// Returns the time since the last message of a leader, or `None` if there was none.
-    pub(super) fn silence(&self) -> Option<Duration> {
-        lock(&self.heard).at.map(|at| at.elapsed())
     }
 
     /// Returns the leader that sent the last message, unless it has been silent for too long.

@@ -1,7 +1,7 @@
-//! Background tasks of consensus: sends heartbeats, writes the first entry, keeps the members in
-//! line with the ledger, reports the time of an idle region, triggers snapshots, and moves leadership
-//! to preferred nodes and away from nodes that no longer vote or whose disk is full. None of these
-//! tasks waits for another one, because without a quorum some never end.
+//! Background tasks of consensus: writes the first entry, keeps the members in line with the
+//! ledger, reports the time of an idle region, triggers snapshots, and moves leadership to preferred
+//! nodes and away from nodes that no longer vote or whose disk is full. None of these tasks waits for
+//! another one, because without a quorum some never end.
 
 use std::{sync::Arc, time::Duration};
 
@@ -49,7 +49,6 @@ impl Maintenance {
     /// Runs the maintenance tasks until the node stops.
     pub(crate) async fn run(self) {
         tokio::join!(
-            self.consensus.keep_pace(),
             self.keep_members(),
             self.report_time(),
             self.keep_log_short(),
@@ -112,7 +111,8 @@ impl Maintenance {
         }
     }
 
-    /// Reports a full disk, and gives up leadership while it is full.
+    /// Reports a full disk. While it is full, the node votes, but gives up leadership and starts no
+    /// election.
     async fn watch_disk(&self) {
         let consensus = &self.consensus;
         let (mut look, mut was_full) = (every(IDLE_INTERVAL), false);
@@ -125,6 +125,7 @@ impl Maintenance {
                 (Some(_), true) | (None, false) => {}
             }
             was_full = shortage.is_some();
+            consensus.raft.runtime_config().elect(!was_full);
             consensus.report(DISK, shortage);
             if was_full {
                 self.hand_over_without_room().await;

@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use exequatur_core::{fixed::Fixed, region::RegionNumber};
 use exequatur_ledger::{Bearer, LedgerId, membership::RaftTiming};
 use exequatur_platform::clock::SystemClock;
-use openraft::{Membership, alias::EntryPayloadOf};
+use openraft::{Membership, Vote, alias::EntryPayloadOf, raft::AppendEntriesRequest};
 use tokio::{sync::watch, task::JoinSet};
 
 use super::*;
 use crate::{
     consensus::{
         ConsensusParts, FederationMap, Network, Probed, RaftMember, Running, Snapshots, TypeConfig,
+        disk::simulated::SimulatedDisk,
         log_store::tests::fixture::{fresh, revoke},
         start,
         state_machine::tests::{Node, start as open},
@@ -32,11 +33,15 @@ fn member(world: &World, number: u64) -> (RaftId, RaftMember) {
 
 /// Starts node 1 as the only voter, and waits until it leads.
 async fn alone(world: &World) -> (Running, Snapshots) {
-    alone_at(world, None).await
+    let (running, snapshots, _) = alone_at(world, None).await;
+    (running, snapshots)
 }
 
 /// Starts the same node in a region whose database confirms its place at these times.
-async fn alone_at(world: &World, place: Option<watch::Receiver<Duration>>) -> (Running, Snapshots) {
+async fn alone_at(
+    world: &World,
+    place: Option<watch::Receiver<Duration>>,
+) -> (Running, Snapshots, SimulatedDisk) {
     let peer = world.node(1).await;
     let (disk, _) = fresh();
     let Node { store, machine, snapshots } = open(&disk);
@@ -60,7 +65,7 @@ async fn alone_at(world: &World, place: Option<watch::Receiver<Duration>>) -> (R
     });
     let running = running.await.unwrap();
     until("the node leads", || running.consensus.leads()).await;
-    (running, snapshots)
+    (running, snapshots, disk)
 }
 
 #[tokio::test]
@@ -111,9 +116,38 @@ async fn a_snapshot_is_made_while_a_change_of_members_cannot_be_committed() {
 async fn the_only_voter_confirms_no_view_before_the_database_confirms_its_place() {
     let world = World::new();
     let (confirmed, place) = watch::channel(Duration::ZERO);
-    let (running, _) = alone_at(&world, Some(place)).await;
+    let (running, ..) = alone_at(&world, Some(place)).await;
     let probe = || running.consensus.probed(node_id(2), None);
     assert_eq!(probe().await, Probed::NoQuorum);
     confirmed.send_replace(Duration::MAX);
     assert!(matches!(probe().await, Probed::Confirmed(_)));
+}
+
+#[tokio::test]
+async fn a_node_with_a_full_disk_starts_no_election_until_it_has_space() {
+    let world = World::new();
+    let (Running { consensus, .. }, _, disk) = alone_at(&world, None).await;
+    let maintenance =
+        Maintenance { consensus: Arc::clone(&consensus), genesis: None, connects: false };
+    let _tasks = JoinSet::from_iter([async move { maintenance.watch_disk().await }]);
+    disk.set_capacity(Some(32 * 1024 * 1024));
+    let is_full = || consensus.problems().iter().any(|problem| problem.contains("is full"));
+    until("the full disk is reported", is_full).await;
+
+    // Another leader deposes the only voter, which may campaign again at the next tick.
+    let vote = Vote::new_committed(9, RaftId(node_id(2)));
+    let heartbeat =
+        AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+    consensus.raft.append_entries(heartbeat).await.unwrap();
+    let mut server = consensus.raft.server_metrics();
+    until("the node is deposed", || server.borrow_watched().vote.leader_id.term >= 9).await;
+    let campaign = async {
+        while server.borrow_and_update().vote == vote {
+            server.changed().await.unwrap();
+        }
+    };
+    assert!(timeout_at(Instant::now() + consensus.timing.election_max, campaign).await.is_err());
+
+    disk.set_capacity(None);
+    until("the node leads again", || consensus.leads()).await;
 }

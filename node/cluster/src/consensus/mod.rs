@@ -24,7 +24,6 @@ mod log_store;
 mod maintenance;
 mod members;
 mod network;
-mod pacemaker;
 mod policies;
 mod problems;
 mod proposer;

@@ -2,17 +2,11 @@
 //! confirmed. Leases are not used, because they rely on clocks, and a leader that was suspended
 //! would still trust its own lease.
 //!
-//! A request waits for the leader's next heartbeat, which all waiting requests share.
+//! A request waits for the leader's next regular heartbeat, and costs no messages of its own.
 //! openraft counts only responses to heartbeats and entries that were sent after the request
 //! arrived.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    future::Future,
-    pin::Pin,
-    sync::Mutex,
-    time::Duration,
-};
+use std::{collections::BTreeSet, future::Future, pin::Pin, sync::Mutex, time::Duration};
 
 use exequatur_core::fixed::Digest;
 use exequatur_ledger::{
@@ -25,10 +19,7 @@ use openraft::{
     async_runtime::WatchReceiver as _,
     errors::{LinearizableReadError, RaftError},
 };
-use tokio::{
-    sync::Notify,
-    time::{Instant, timeout},
-};
+use tokio::time::timeout;
 
 use super::{
     Consensus, ProbeConfirmation, Probed, Raft, RaftId, convert::from_vote,
@@ -69,18 +60,11 @@ pub(super) struct LeaderReads {
     /// The comparison results of one term. A leader's ledger is not replaced while it leads, so the
     /// results remain valid in that time.
     comparisons: Mutex<(u64, Agreement)>,
-    /// The time of each node's last confirmed probe.
-    confirmed: Mutex<BTreeMap<NodeId, Instant>>,
-    /// The time for which a confirmed view can wait for the heartbeats of an idle leader.
-    recent: Duration,
-    /// Signals that a node without a recent view waits for a heartbeat.
-    pub(super) urgent: Notify,
 }
 
 impl LeaderReads {
-    pub(super) fn new(raft: Raft, ledger: SharedLedger, recent: Duration) -> Self {
-        let (comparisons, confirmed) = (Mutex::default(), Mutex::default());
-        Self { raft, ledger, comparisons, confirmed, recent, urgent: Notify::new() }
+    pub(super) fn new(raft: Raft, ledger: SharedLedger) -> Self {
+        Self { raft, ledger, comparisons: Mutex::default() }
     }
 
     /// Responds to a probe from a node whose ledger has this state.
@@ -95,15 +79,7 @@ impl LeaderReads {
             Probed::Confirmed(ProbeConfirmation { read_index, verdict: DigestVerdict::Same })
         });
         let at_next_heartbeat = LinearizerOption::new(Some(Duration::ZERO), false);
-        let read = self.raft.get_read_log_id(at_next_heartbeat);
-        let hurry = async {
-            if lock(&self.confirmed).get(&node).is_none_or(|at| at.elapsed() > self.recent) {
-                self.urgent.notify_one();
-            }
-        };
-        // The request is queued first, because only a later heartbeat confirms it.
-        let (read, ()) = tokio::join!(biased; read, hurry);
-        let (id, _) = match read {
+        let (id, _) = match self.raft.get_read_log_id(at_next_heartbeat).await {
             Ok(read) => read,
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
                 return Probed::NotLeader { leader: forward.leader_id.map(|RaftId(id)| id) };
@@ -113,7 +89,6 @@ impl LeaderReads {
             }
             Err(RaftError::Fatal(_)) => return Probed::NotLeader { leader: None },
         };
-        lock(&self.confirmed).insert(node, Instant::now());
         let verdict = self.compare(node, own, state);
         if matches!(verdict, DigestVerdict::Differs | DigestVerdict::Minority { .. }) {
             tracing::error!(%node, ?state, ?verdict, "the ledgers of nodes differ (I-C3)");

@@ -193,7 +193,8 @@ impl<C: PeerConnector> Elsewhere for (Forwarder<C>, Duration) {
 /// Starts consensus. All its tasks end with the current runtime.
 pub async fn start<C: PeerConnector>(parts: ConsensusParts<C>) -> Result<Running, StartRaftError> {
     let connects = parts.network.connects();
-    let config = Arc::new(config(parts.ledger, &parts.timing).validate()?);
+    let config =
+        Arc::new(config(parts.ledger, &parts.timing, parts.log.space().has_room()).validate()?);
     let shared = parts.machine.shared();
     let wants_snapshot = parts.machine.wants_snapshot();
     let (elsewhere, observations) = (parts.network.forwarder(), parts.network.observations());
@@ -220,7 +221,7 @@ pub async fn start<C: PeerConnector>(parts: ConsensusParts<C>) -> Result<Running
         members: Members::new(raft.clone(), shared.clone()),
         maker: ProposalMaker::new(made, Arc::clone(&parts.clock)),
         elsewhere: Arc::new((elsewhere.clone(), patience.saturating_mul(4))),
-        reads: LeaderReads::new(raft.clone(), shared.clone(), parts.timing.election_max),
+        reads: LeaderReads::new(raft.clone(), shared.clone()),
         raft,
         shared,
         leader,
@@ -335,7 +336,7 @@ fn snapshot_reader(genesis: Digest) -> Arc<ReadSnapshot> {
 }
 
 /// Returns openraft's configuration. A test shows the effect of each setting.
-fn config(ledger: LedgerId, timing: &RaftTiming) -> Config {
+fn config(ledger: LedgerId, timing: &RaftTiming, has_room: bool) -> Config {
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     Config {
         cluster_name: ledger.cluster.to_string(),
@@ -352,6 +353,8 @@ fn config(ledger: LedgerId, timing: &RaftTiming) -> Config {
         // Half of the maximum, because openraft adds to this value.
         max_in_snapshot_log_to_keep: u64::MAX / 2,
         replication_lag_threshold: LAG_FOR_SNAPSHOT,
+        // A node with a full disk must not lead. Maintenance follows the disk after the start.
+        enable_elect: has_room,
         // A node that was cut off must not replace a leader that the other nodes can reach.
         enable_pre_vote: Some(true),
         // A restarted leader must be elected again, because its state may be outdated.
