@@ -9,8 +9,8 @@ help: ## this list
 	@grep -hE '^[a-z-]+: .*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+): .*## /\1\t/' | expand -t 18
 
 demo: ## a global issuer and three regions on loopback, and one exchange shown step by step
-	cargo build --profile demo -p exequatur
-	target/demo/exequatur demo $(ARGS)
+	cargo build --profile demo -p exequatur -p exequatur-dev
+	target/demo/exequatur-dev demo $(ARGS)
 
 test: ## the tests of a change; installs what is missing and starts a PostgreSQL of its own
 	.ci/test.sh $(ARGS)

@@ -2,8 +2,9 @@
 # Builds the release of this machine's architecture: .ci/release.sh [--program FILE] [DIRECTORY]
 #
 # DIRECTORY (target/packages) then contains a tarball, a Debian package, a bill of materials (CycloneDX), the release
-# notes and SHA256SUMS. The same sources give the same bytes, in any folder: times are that of the last commit, or
-# SOURCE_DATE_EPOCH. `--program` packages a program that is already built, for tests.
+# notes, a tarball with `exequatur-dev` and SHA256SUMS. The same sources give the same bytes, in any folder: times are that
+# of the last commit, or SOURCE_DATE_EPOCH. `--program` packages a program that is already built, and the `exequatur-dev`
+# beside it, for tests.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -11,9 +12,9 @@ readonly FILES=node/packaging BUILD=target/packages-build
 
 say() { printf '%s\n' "release: $*" >&2; }
 
-# Builds the program without any path of this machine in it.
+# Builds the programs without any path of this machine in them.
 build() {
-    local cargo_home=${CARGO_HOME:-$HOME/.cargo} sysroot rust=() c=() map
+    local cargo_home=${CARGO_HOME:-$HOME/.cargo} sysroot rust=() c=() map package
     sysroot=$(rustc --print sysroot)
     for map in "$sysroot=rust" "$cargo_home=cargo" "$PWD=exequatur"; do
         rust+=("'--remap-path-prefix=$map'")
@@ -21,8 +22,11 @@ build() {
     done
     # These variables would replace the flags of .cargo/config.toml. Those of `--config` are added to them.
     unset RUSTFLAGS CARGO_ENCODED_RUSTFLAGS
-    CFLAGS="${c[*]}" CXXFLAGS="${c[*]}" cargo --config "build.rustflags=[$(IFS=,; printf %s "${rust[*]}")]" \
-        build --locked --release --package exequatur --target-dir "$BUILD"
+    # One package at a time, so that the node gets no feature that only `exequatur-dev` needs.
+    for package in exequatur exequatur-dev; do
+        CFLAGS="${c[*]}" CXXFLAGS="${c[*]}" cargo --config "build.rustflags=[$(IFS=,; printf %s "${rust[*]}")]" \
+            build --locked --release --package "$package" --target-dir "$BUILD"
+    done
 }
 
 # Writes the files to $stage as the Debian package installs them.
@@ -52,9 +56,18 @@ write_files() {
     find "$stage" -type f ! -perm 0755 -exec chmod 0644 {} +
 }
 
-# The folders of the tarball are those below a prefix such as /usr/local.
+# Writes the files of `exequatur-dev` to a folder. It has a mock issuer, so no package of the node contains it.
+write_dev_files() {
+    local documents=$1/usr/share/doc/exequatur-dev
+    install -D -m 0755 "$(dirname "$program")/exequatur-dev" "$1/usr/bin/exequatur-dev"
+    install -D -m 0644 --target-directory "$documents" LICENSE-*
+    python3 "$FILES/components.py" licenses exequatur-dev | gzip -9n >"$documents/third-party-licenses.gz"
+}
+
+# tarball FOLDER NAME. The folders of the tarball are those below a prefix such as /usr/local.
 tarball() {
-    tar --create --directory "$stage" --sort=name --format=gnu --mtime="@$SOURCE_DATE_EPOCH" \
+    local name=$2
+    tar --create --directory "$1" --sort=name --format=gnu --mtime="@$SOURCE_DATE_EPOCH" \
         --owner=0 --group=0 --numeric-owner \
         --transform="s,^usr,$name,;s,zsh/vendor-completions,zsh/site-functions," usr |
         gzip -9n >"$directory/$name.tar.gz"
@@ -112,7 +125,7 @@ fi
 version=$("$program" --version)
 version=${version#exequatur }
 architecture=$(dpkg --print-architecture)
-name=exequatur-$version-linux-$(uname -m)
+suffix=$version-linux-$(uname -m)
 
 work=$(mktemp -d)
 trap 'rm -rf -- "$work"' EXIT
@@ -121,7 +134,9 @@ mkdir "$stage"
 rm -f -- "$directory"/exequatur[-_]* "$directory/SHA256SUMS"
 
 write_files
-tarball
+tarball "$stage" "exequatur-$suffix"
+write_dev_files "$work/dev"
+tarball "$work/dev" "exequatur-dev-$suffix"
 debian_package
 python3 "$FILES/components.py" bom >"$directory/exequatur-$version.cdx.json"
 notes >"$directory/exequatur-$version.md"

@@ -3,8 +3,8 @@
 #
 # Two builds in two folders must give the same files. The Debian package is then installed in a new Debian system, which
 # systemd-nspawn boots without a network. There, the commands of node/docs/install.md get a token from a region whose
-# provider is that of `exequatur demo`, update the package, return to the old one and remove it. `--program` packages a
-# program that is already built.
+# provider is that of `exequatur-dev demo`, update the package, return to the old one and remove it. `--program`
+# packages a program that is already built.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -104,8 +104,8 @@ require_restart() {
 }
 
 mkdir provider
-tar --extract --file "$(echo exequatur-*.tar.gz)" --strip-components=1 --directory provider
-provider/bin/exequatur demo --output json --dir demo >demo.json &
+for tarball in exequatur-*.tar.gz; do tar --extract --file "$tarball" --strip-components=1 --directory provider; done
+provider/bin/exequatur-dev demo --output json --dir demo >demo.json &
 demo=$!
 # Without `input`, jq 1.6 succeeds on an empty file.
 until jq --exit-status --null-input input.exchange demo.json >/dev/null 2>&1; do

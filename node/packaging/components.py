@@ -3,6 +3,7 @@
     components.py bom       the bill of materials, as CycloneDX 1.6 (JSON)
     components.py licenses  the license texts of all libraries in the program
 
+A further argument names another program than `exequatur`.
 Both are the same for the same sources. The time in the bill of materials is SOURCE_DATE_EPOCH.
 """
 
@@ -18,7 +19,7 @@ import uuid
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-PROGRAM = "exequatur"
+PROGRAM = sys.argv[2] if len(sys.argv) > 2 else "exequatur"
 LICENSE_FILE = re.compile(r"(LICEN[CS]E|COPYING|COPYRIGHT|NOTICE)([.-].*)?", re.IGNORECASE)
 # Folders of vendored C code that is not compiled into the program.
 NOT_COMPILED = {"benches", "examples", "fuzz", "test", "tests", "third_party", "util"}
@@ -155,7 +156,7 @@ def time_of_release():
 
 
 def main():
-    wanted = sys.argv[1:]
+    wanted = sys.argv[1:2]
     if wanted == ["bom"]:
         json.dump(Components().bill_of_materials(), sys.stdout, indent=2, ensure_ascii=False)
         print()

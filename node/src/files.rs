@@ -185,7 +185,9 @@ fn default_config() -> PathBuf {
     if here.is_file() { here } else { PathBuf::from(INSTALLED) }
 }
 
-pub(super) fn parent(path: &Path) -> PathBuf {
+/// Returns the directory that the relative paths in a file refer to.
+#[must_use]
+pub fn parent(path: &Path) -> PathBuf {
     path.parent().unwrap_or_else(|| Path::new("")).to_owned()
 }
 
@@ -206,7 +208,7 @@ pub(super) fn install(path: &Path, text: &str) -> io::Result<()> {
 }
 
 /// Reads a configuration file.
-pub(super) fn read(path: &Path) -> Result<SourceFile, CliError> {
+pub fn read(path: &Path) -> Result<SourceFile, CliError> {
     let text = fs::read_to_string(path).map_err(|error| unreadable(path, &error))?;
     Ok(SourceFile { name: path.display().to_string(), text })
 }

@@ -7,7 +7,6 @@ mod audit;
 mod client;
 mod cluster;
 mod config;
-mod demo;
 mod drill;
 mod explain;
 mod fetcher;
@@ -29,7 +28,6 @@ mod revoked;
 mod run;
 mod stand_in;
 mod store;
-mod test_issuer;
 mod token;
 mod transfer;
 mod try_token;
@@ -53,7 +51,7 @@ pub use output::{Format, Output};
 Exit codes: 0 done, 1 error here, 2 error elsewhere, 3 refused by the rules, 4 degraded, or
 `pending`: the request waits for other regions.
 Results go to standard output, errors and the log to standard error. Secrets are read from files,
-never from arguments.
+never from arguments. The demo and the test issuer are in the program `exequatur-dev`.
 
 First steps:
   exequatur init region --from https://login.example.com/realms/global
@@ -86,8 +84,6 @@ enum Command {
     /// Check, test, compare and explain the configuration files.
     #[command(subcommand)]
     Config(config::Config),
-    /// Start an identity provider and three regions on loopback, and show an exchange.
-    Demo(demo::Demo),
     /// Test how a running federation copes with a failure.
     #[command(subcommand)]
     Drill(drill::Drill),
@@ -131,8 +127,6 @@ Examples:
     /// Move the region's database.
     #[command(subcommand)]
     Store(store::Store),
-    /// Run a region on loopback that issues the same tokens in every test.
-    TestIssuer(test_issuer::TestIssuer),
     /// Read and verify tokens.
     #[command(subcommand)]
     Token(token::Token),
@@ -235,7 +229,6 @@ pub fn main(out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
         Command::Cluster(command) => command.run(&mut output),
         Command::Completions(command) => command.run(&mut output),
         Command::Config(command) => command.run(&mut output),
-        Command::Demo(command) => command.run(&mut output),
         Command::Drill(command) => command.run(&mut output),
         Command::Explain(command) => command.run(&mut output),
         Command::Health(command) => command.run(&mut output),
@@ -250,11 +243,15 @@ pub fn main(out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
         Command::Run(command) => command.run(),
         Command::StandIn(command) => command.run(&mut output),
         Command::Store(command) => command.run(&mut output),
-        Command::TestIssuer(command) => command.run(&mut output),
         Command::Token(command) => command.run(&mut output),
         Command::Transfer(command) => command.run(&mut output),
         Command::Try(command) => command.run(&mut output),
     };
+    finish(result, err)
+}
+
+/// Writes the error of a command, and returns its exit code.
+pub fn finish(result: Result<(), CliError>, err: &mut dyn Write) -> ExitCode {
     match result {
         Ok(()) | Err(CliError { exit: Exit::Unread, .. }) => ExitCode::SUCCESS,
         Err(error) => {
@@ -269,7 +266,7 @@ pub fn main(out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
 
 /// Writes help and version to standard output. A wrong argument is a local error. Clap's own exit
 /// code for it would mean a remote error.
-fn usage<'s>(report: &clap::Error, out: &'s mut dyn Write, err: &'s mut dyn Write) -> ExitCode {
+pub fn usage<'s>(report: &clap::Error, out: &'s mut dyn Write, err: &'s mut dyn Write) -> ExitCode {
     let is_error = report.use_stderr();
     let stream = if is_error { err } else { out };
     // Nothing more can be done if the stream is closed.

@@ -61,7 +61,7 @@ impl<'a> Output<'a> {
     }
 
     /// Does the same as [`Self::result`], and returns the error of the stream.
-    pub(super) fn write<T: Serialize>(
+    pub fn write<T: Serialize>(
         &mut self,
         value: &T,
         text: impl FnOnce(&mut dyn Write) -> io::Result<()>,

@@ -30,7 +30,7 @@ const GUIDES: [(&str, &str); 17] = [
     ("exequatur run", "one-region.md#one-region"),
     ("exequatur stand-in", "operations.md#a-region-that-stands-in-for-another"),
     ("exequatur store", "one-region.md#grow"),
-    ("exequatur test-issuer", "test-issuer.md#a-test-issuer"),
+    ("exequatur-dev test-issuer", "test-issuer.md#a-test-issuer"),
     ("exequatur transfer", "../../federation/docs/cross-border.md#across-borders"),
 ];
 
@@ -61,11 +61,13 @@ fn every_guide_belongs_to_a_command() {
 
 /// The reference of all commands, in Markdown.
 fn commands() -> String {
-    let mut program = Cli::command().disable_help_subcommand(true);
-    program.build();
-    let mut page = header("Command line", "the help texts of the program");
+    let mut page = header("Command line", "the help texts of the programs");
     page.push_str("\nEvery command also has the options `--help` and `--output`.\n");
-    describe(&program, &mut page);
+    for program in [Cli::command(), exequatur_dev::Cli::command()] {
+        let mut program = program.disable_help_subcommand(true);
+        program.build();
+        describe(&program, &mut page);
+    }
     page
 }
 

@@ -110,7 +110,7 @@ fn a_client_written_with_openid_client_and_oauth4webapi_has_its_token_exchanged_
 
 /// Starts the regions of the demo, and returns what it reports.
 fn demo(directory: &Path) -> (Demo, Value) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+    let mut command = Command::new(programs::exequatur_dev());
     command.args(["demo", "--output", "json", "--dir"]).arg(directory);
     let mut running = Demo(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
     let mut line = String::new();
@@ -194,8 +194,7 @@ fn a_final_checkpoint_of_an_audit_log_is_verified(outer: &Path, report: &Value) 
     let run = |region: &str, arguments: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
         command.args(arguments).arg("--config").arg(directory.join(region).join("region.toml"));
-        let output = command.arg("--federation").arg(directory.join("federation.toml")).output();
-        let output = output.unwrap();
+        let output = command.output().unwrap();
         if !output.status.success() {
             return Err(String::from_utf8_lossy(&output.stderr).into_owned());
         }

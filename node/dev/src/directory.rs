@@ -9,7 +9,7 @@ use std::{
 
 use exequatur_platform::entropy::{Entropy, EntropyError, draw};
 
-use super::key::KeyError;
+use crate::kit::key::KeyError;
 
 /// Prefix of the name of a temporary directory.
 const DIRECTORY_PREFIX: &str = "exequatur-demo-";
@@ -20,17 +20,14 @@ const FILE_MODE: u32 = 0o600;
 
 /// The demo's directory. If it is temporary, it is removed when this value is dropped.
 #[derive(Debug)]
-pub struct DemoDirectory {
+pub(crate) struct DemoDirectory {
     path: PathBuf,
     temporary: bool,
 }
 
 /// The reason why the demo's files could not be created.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum FilesError {
-    #[error("cannot create the demo's certificates")]
-    Certificate(#[from] rcgen::Error),
+pub(crate) enum FilesError {
     #[error(transparent)]
     Entropy(#[from] EntropyError),
     #[error("`{}` cannot be {verb}", path.display())]
@@ -52,7 +49,7 @@ pub enum FilesError {
 impl DemoDirectory {
     /// Returns the directory `named`, which is created if it does not exist, or a new one in the
     /// system's directory for temporary files.
-    pub fn prepare(named: Option<&Path>, entropy: &dyn Entropy) -> Result<Self, FilesError> {
+    pub(crate) fn prepare(named: Option<&Path>, entropy: &dyn Entropy) -> Result<Self, FilesError> {
         let directory = match named {
             Some(path) => Self { path: empty_directory(path)?, temporary: false },
             None => {
@@ -84,16 +81,6 @@ impl DemoDirectory {
         !self.temporary
     }
 
-    /// Creates a subdirectory with the same permissions. It is kept or removed with this directory.
-    ///
-    /// # Errors
-    /// Returns [`FilesError::Io`] if the directory cannot be created.
-    pub(crate) fn below(&self, name: &str) -> Result<Self, FilesError> {
-        let path = self.path.join(name);
-        make(&path)?;
-        Ok(Self { path, temporary: false })
-    }
-
     pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }
@@ -103,25 +90,8 @@ impl DemoDirectory {
     /// # Errors
     /// Returns [`FilesError::Io`] if the file exists or cannot be written.
     pub(crate) fn write(&self, name: &str, content: &str) -> Result<PathBuf, FilesError> {
-        self.put(name, content, OpenOptions::new().write(true).create_new(true))
-    }
-
-    /// Replaces the contents of an existing file.
-    ///
-    /// # Errors
-    /// Returns [`FilesError::Io`] if the file does not exist or cannot be written.
-    pub(crate) fn rewrite(&self, name: &str, content: &str) -> Result<PathBuf, FilesError> {
-        self.put(name, content, OpenOptions::new().write(true).truncate(true))
-    }
-
-    fn put(
-        &self,
-        name: &str,
-        content: &str,
-        options: &mut OpenOptions,
-    ) -> Result<PathBuf, FilesError> {
         let path = self.file(name);
-        let opened = options.mode(FILE_MODE).open(&path);
+        let opened = OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&path);
         match opened.and_then(|mut file| file.write_all(content.as_bytes())) {
             Ok(()) => Ok(path),
             Err(source) => Err(FilesError::Io { path, verb: "written", source }),

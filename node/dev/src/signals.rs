@@ -5,14 +5,14 @@ use std::{future::pending, io};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// SIGINT (Ctrl-C), SIGTERM and SIGHUP (the terminal was closed).
-pub(super) struct Signals([Signal; 3]);
+pub(crate) struct Signals([Signal; 3]);
 
 impl Signals {
     /// Catches the signals from now on.
     ///
     /// # Errors
     /// A signal handler could not be installed.
-    pub(super) fn listen() -> io::Result<Self> {
+    pub(crate) fn listen() -> io::Result<Self> {
         let on = |kind| signal(kind);
         Ok(Self([
             on(SignalKind::interrupt())?,
@@ -22,7 +22,7 @@ impl Signals {
     }
 
     /// Resolves when one of the signals arrives.
-    pub(super) async fn any(&mut self) {
+    pub(crate) async fn any(&mut self) {
         let [interrupt, terminate, hangup] = &mut self.0;
         tokio::select! {
             Some(()) = interrupt.recv() => {}

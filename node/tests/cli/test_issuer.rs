@@ -9,6 +9,7 @@ use std::{
     process::{Command, Stdio},
 };
 
+use exequatur_dev::kit::output;
 use exequatur_platform::net::loopback::free_port;
 use exequatur_verify::{
     jose::UnverifiedJws,
@@ -18,11 +19,11 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{
-    exequatur,
     harness::{
         feed::Follower,
         http::{Answer, HttpRequest, basic},
         process::Process,
+        programs::exequatur_dev,
         wait::wait_until,
     },
     region::Region,
@@ -52,7 +53,7 @@ impl TestIssuer {
     fn start(arguments: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("services.toml"), SERVICES).unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+        let mut command = Command::new(exequatur_dev());
         command.args(["test-issuer", "--output", "json"]).args(arguments);
         command.current_dir(&directory).env("TMPDIR", directory.path());
         let log = directory.path().join("log");
@@ -274,8 +275,9 @@ fn wrong_arguments_are_refused_with_their_reason() {
         (vec!["--seed", "1", "--config", &torn], "torn.toml:2:"),
         (vec!["--seed", "1", "--config", "missing.toml"], "cannot be read"),
     ] {
-        let answer = exequatur([&["test-issuer"][..], &arguments].concat());
-        assert!(answer.failed(1).contains(reason), "{arguments:?}: {}", answer.err);
+        let answer = output(Command::new(exequatur_dev()).arg("test-issuer").args(&arguments));
+        let answer = answer.unwrap();
+        assert!(answer.code == Some(1) && answer.err.contains(reason), "{arguments:?}: {answer:?}");
     }
 }
 
@@ -315,7 +317,7 @@ fn it_ends_with_the_process_that_started_it() {
     let port = free_port().unwrap();
     let script = format!("\"$0\" test-issuer --seed 6 --port {} & wait", port.port());
     let mut shell = Command::new("sh");
-    shell.args(["-c", &script, env!("CARGO_BIN_EXE_exequatur")]);
+    shell.args(["-c", &script]).arg(exequatur_dev());
     let mut shell = Process::start(&mut shell, &directory.path().join("log"));
     wait_until("the test issuer", || {
         shell.require_running();

@@ -38,6 +38,12 @@ impl Drop for GlobalIssuer {
     }
 }
 
+/// The program `exequatur-dev`. Cargo builds it for the tests of the workspace, but not for those
+/// of this package alone.
+pub(crate) fn exequatur_dev() -> PathBuf {
+    exequatur_dev::kit::find_program("exequatur-dev").unwrap_or_else(|error| panic!("{error}"))
+}
+
 /// A Python program, run by the interpreter of the virtual environment.
 pub(crate) fn python(program: &str) -> Command {
     let mut command = interpreter();

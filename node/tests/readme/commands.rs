@@ -31,6 +31,8 @@ fn bites_on_a_command_or_an_option_that_was_renamed() {
     let program = program();
     for (text, expected) in [
         ("Run `exequatur\nkeys burn KID`.", Some("burn")),
+        ("`exequatur demo`", Some("demo")),
+        ("`exequatur-dev demo --twice`", Some("--twice")),
         ("```text\neu# exequatur revoke key KID\n```", Some("key")),
         (" ```text\n exequatur run --log json \\\n   --logs json\n ```", Some("--logs")),
         ("```text\neu# exequatur keys revoke KID --reason \"a lost backup\"\n```", None),
@@ -42,8 +44,10 @@ fn bites_on_a_command_or_an_option_that_was_renamed() {
     }
 }
 
+/// Returns a command whose subcommands are the programs.
 fn program() -> Command {
-    let mut program = Cli::command();
+    let programs = [Cli::command(), exequatur_dev::Cli::command()];
+    let mut program = Command::new("shell").subcommands(programs).subcommand_required(true);
     program.build();
     program
 }
@@ -67,14 +71,14 @@ fn shown(text: &str) -> Vec<String> {
         }
     }
     found.extend(sentences.split('`').skip(1).step_by(2).map(str::to_owned));
-    found.retain(|code| code.starts_with("exequatur "));
+    found.retain(|code| code.starts_with("exequatur ") || code.starts_with("exequatur-dev "));
     found
 }
 
 /// Returns the first subcommand or option that the program does not know. Other words are values.
 fn unknown_word<'c>(program: &Command, command: &'c str) -> Option<&'c str> {
     let mut known = program;
-    for word in command.split_whitespace().skip(1) {
+    for word in command.split_whitespace() {
         let word = word.trim_matches(|c: char| !c.is_alphanumeric() && c != '-');
         if let Some(option) = word.strip_prefix("--") {
             let name = option.split('=').next();

@@ -1,4 +1,4 @@
-//! `exequatur demo` as a newcomer runs it: the built binary, a global issuer and a region of its
+//! `exequatur-dev demo` as a newcomer runs it: the built binary, a global issuer and a region of its
 //! own. RFC 8693, RFC 7662, RFC 7009.
 
 use std::{
@@ -10,7 +10,7 @@ use std::{
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::{Value, json};
 
-use super::harness::process::Demo;
+use super::harness::{process::Demo, programs::exequatur_dev};
 
 /// The headings of the story, in their order.
 const PARTS: [&str; 14] = [
@@ -48,7 +48,7 @@ pub(crate) fn require_report(report: &Value) {
 #[test]
 fn the_story_is_told_its_commands_work_and_a_signal_ends_it() {
     let outer = tempfile::tempdir().unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+    let mut command = Command::new(exequatur_dev());
     command.arg("demo").env("TMPDIR", outer.path());
     let mut running = Demo(command.stdout(Stdio::piped()).spawn().unwrap());
     let mut lines = BufReader::new(running.0.stdout.take().unwrap()).lines();
@@ -113,7 +113,7 @@ fn a_directory_that_holds_something_is_left_alone() {
 }
 
 fn demo(directory: &Path, arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
+    let mut command = Command::new(exequatur_dev());
     command.arg("demo").arg("--dir").arg(directory).args(arguments);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command

@@ -12,11 +12,13 @@ use super::{
 
 const PORT: &str = "8500";
 
-/// A command that finds `exequatur` on its path.
+/// A command that finds `exequatur-dev` on its path.
 pub(super) fn command(directory: &Path) -> Command {
-    let program = Path::new(env!("CARGO_BIN_EXE_exequatur")).parent().unwrap();
+    let program = programs::exequatur_dev();
     let mut command = Command::new("sh");
-    command.args(["-c", "PATH=\"$0:$PATH\"; export PATH; exec \"$@\""]).arg(program);
+    command
+        .args(["-c", "PATH=\"$0:$PATH\"; export PATH; exec \"$@\""])
+        .arg(program.parent().unwrap());
     command.current_dir(directory);
     command
 }

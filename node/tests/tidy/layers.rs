@@ -3,9 +3,11 @@
 use super::tree::{SourceFile, Violation, assert_bites, assert_none, files};
 
 /// A library and the only places that may name it.
-const HOMES: [(&str, &[&str]); 9] = [
+const HOMES: [(&str, &[&str]); 10] = [
     ("cryptoki", &["node/keystore/pkcs11-calls", "node/keystore/src/pkcs11"]),
     ("cryptoki_sys", &["node/keystore/pkcs11-calls", "sim/faulty-hsm"]),
+    // The mock issuer must not become a part of the program `exequatur`.
+    ("exequatur_dev", &["node/dev", "node/tests", "sim"]),
     ("exequatur_sim", &["sim"]),
     ("openraft", &["node/cluster/src/consensus"]),
     ("prost", RPC),
@@ -67,6 +69,7 @@ fn bites_on_a_library_away_from_home() {
         ("node/revocation/src/probe.rs", "use openraft::{Raft, Config};"),
         ("node/cluster/src/consensus/log_store.rs", "use tonic::Status;"),
         ("node/server/src/node.rs", "extern crate exequatur_sim;"),
+        ("node/src/run.rs", "use exequatur_dev::kit::GlobalIssuer;"),
         ("federation/policy/src/claims.rs", "#[derive(sqlx::FromRow)] struct A;"),
     ];
     for (path, line) in cases {

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use exequatur_demo::SoftHsmError;
+use exequatur_dev::kit::KitError;
 
 use super::{
     driven::DrivenError,
@@ -36,7 +36,7 @@ pub(crate) enum RunError {
     #[error(transparent)]
     Region(#[from] RegionError),
     #[error(transparent)]
-    Slot(#[from] SoftHsmError),
+    Slot(#[from] KitError),
     #[error("row {row}: {cause}\n{said}")]
     Window {
         row: &'static str,

@@ -122,7 +122,7 @@ async fn measure(plan: &Plan) -> Result<Report, RunError> {
         policies::measure(binaries, directory.path(), &parties, &generator, report).await?;
     }
     if run.wants(Row::Softhsm) {
-        let slot = softhsm::slot(&directory.path().join("slot")).await?;
+        let slot = softhsm::slot(&directory.path().join("slot"))?;
         let region = write_region(directory.path(), "softhsm", Keys::Slot(slot), &parties)?;
         region.init(&run.binaries.exequatur)?;
         run.on_softhsm(&region, &generator).await?;

@@ -13,15 +13,8 @@ use std::{
     time::Duration,
 };
 
-use exequatur_demo::{
-    SoftHsmError,
-    certificate::{Authority, CertificateWithKey},
-    softhsm::{ENVIRONMENT, Slot},
-};
-use exequatur_platform::{
-    clock::{Clock as _, SystemClock},
-    net::loopback::free_port,
-};
+use exequatur_dev::kit::{Authority, KitError, SOFTHSM2_CONF, Slot};
+use exequatur_platform::net::loopback::free_port;
 use serde_json::Value;
 
 use crate::services::{services, stand_in_table};
@@ -103,14 +96,14 @@ pub(crate) enum FederationError {
     #[error("unexpected output of `{command}`: {said}")]
     Said { command: &'static str, said: String },
     #[error(transparent)]
-    Slot(#[from] SoftHsmError),
+    Slot(#[from] KitError),
     #[error("the nodes elected no leader within {} s", LEADER_WITHIN.as_secs())]
     NoLeader,
 }
 
 impl Federation {
     /// Forms a federation in `directory`, which must be an existing absolute path.
-    pub(crate) async fn form(
+    pub(crate) fn form(
         directory: &Path,
         exequatur: &Path,
         parties: Parties<'_>,
@@ -120,7 +113,7 @@ impl Federation {
         for (name, _) in REGIONS.into_iter().take(parties.regions) {
             let mut home = Home::new(directory.join(name)).map_err(files)?;
             if parties.hsm {
-                home.slot = Some(softhsm::slot(&home.directory).await?);
+                home.slot = Some(softhsm::slot(&home.directory)?);
             }
             nodes.push(home);
         }
@@ -232,7 +225,7 @@ impl Federation {
         command.arg("--federation").arg(directory.join("federation.toml"));
         command.current_dir(directory);
         if let Some(slot) = self.nodes.get(node).and_then(|home| home.slot.as_ref()) {
-            command.env(ENVIRONMENT, &slot.environment);
+            command.env(SOFTHSM2_CONF, &slot.configuration);
         }
     }
 
@@ -301,11 +294,8 @@ impl Federation {
         ids: &[String],
         files: impl Fn(io::Error) -> FederationError + Copy,
     ) -> Result<(), FederationError> {
-        let failed = |error| files(io::Error::other(error));
-        let now = SystemClock::start().now();
         for (number, (region, _)) in REGIONS.into_iter().take(self.len()).enumerate() {
-            let authority = Authority::new(&format!("authority of {region}"), now);
-            let authority = authority.map_err(failed)?;
+            let authority = Authority::new(&format!("authority of {region}"))?;
             for home in &self.nodes {
                 let path = home.directory.join("tls").join(format!("{region}-ca.pem"));
                 fs::write(path, &authority.pem).map_err(files)?;
@@ -314,10 +304,7 @@ impl Federation {
                 continue;
             };
             let uri = format!("spiffe://bench/region/{region}/node/{id}");
-            let CertificateWithKey { certificate, key } =
-                authority.node(&uri, now).map_err(failed)?;
-            fs::write(home.directory.join("peer.pem"), certificate).map_err(files)?;
-            write_private(&home.directory.join("peer.key"), &key).map_err(files)?;
+            authority.issue(&[&uri])?.write(&home.directory, "peer")?;
         }
         Ok(())
     }

@@ -74,12 +74,10 @@ pub(crate) fn run(plan: &Plan) -> Result<Report, RunError> {
     let upstream = issuer.issuer();
     let parties = Parties { upstream, client: &client, regions: 3, hsm: true, stand_in: false };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let forming = Federation::form(directory.path(), &binaries.exequatur, parties);
-    let federation = runtime.block_on(forming)?;
+    let federation = Federation::form(directory.path(), &binaries.exequatur, parties)?;
     let softhsm = slots::rates("softhsm", || federation.command(0, &EXAMINE))?;
     let parties = region::Parties::generate()?;
-    let slow = slots::seconds_when_slow(&binaries, directory.path(), &parties);
-    let doctor_s = runtime.block_on(slow)?;
+    let doctor_s = slots::seconds_when_slow(&binaries, directory.path(), &parties)?;
     let mut modules = BTreeMap::new();
     for module in &plan.modules {
         modules.extend(module.measure(&binaries, directory.path(), &parties)?);

@@ -32,7 +32,7 @@ mod slots;
 mod softhsm;
 pub(crate) mod wan;
 
-pub(crate) use exequatur_demo::key;
+pub(crate) use exequatur_dev::kit::key;
 
 /// Maximum length of a window, in seconds. Tokens are minted before a window starts, and an hour of
 /// them would fill the memory.

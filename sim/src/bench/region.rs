@@ -11,7 +11,7 @@ use std::{
     process::Command,
 };
 
-use exequatur_demo::softhsm::{ENVIRONMENT, Slot};
+use exequatur_dev::kit::{SOFTHSM2_CONF, Slot};
 use exequatur_platform::net::loopback::free_port;
 use exequatur_policy::config::secret_hash_text;
 
@@ -154,7 +154,7 @@ impl Region {
         command.arg("--config").arg(self.directory.join("region.toml"));
         command.arg("--federation").arg(self.directory.join("federation.toml"));
         if let Keys::Slot(slot) = &self.keys {
-            command.env(ENVIRONMENT, &slot.environment);
+            command.env(SOFTHSM2_CONF, &slot.configuration);
         }
     }
 
@@ -353,10 +353,10 @@ mod tests {
         assert_eq!(policy.clients.values().filter(exchanging).count(), 3);
     }
 
-    #[tokio::test]
-    async fn a_slot_stands_in_the_files_as_it_was_made() {
+    #[test]
+    fn a_slot_stands_in_the_files_as_it_was_made() {
         let directory = tempfile::tempdir().unwrap();
-        let slot = softhsm::slot(directory.path()).await.unwrap();
+        let slot = softhsm::slot(directory.path()).unwrap();
         let pin = slot.pin_file.display().to_string();
         let provider = compiled(directory.path(), Keys::Slot(slot)).settings.keys.provider;
         assert!(

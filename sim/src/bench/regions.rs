@@ -127,8 +127,7 @@ fn on_stage<T>(
     let upstream = issuer.issuer();
     let parties = Parties { upstream, client: &client, regions: 3, hsm: false, stand_in: false };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let forming = Federation::form(directory.path(), &binaries.exequatur, parties);
-    let federation = runtime.block_on(forming)?;
+    let federation = Federation::form(directory.path(), &binaries.exequatur, parties)?;
     let wan = if plan.wan {
         let peer = |node| (Network::default(), federation.peer(node));
         Some(Wan::start(federation.len(), peer, None)?)

@@ -8,7 +8,7 @@ use std::{
     time::Instant,
 };
 
-use exequatur_demo::softhsm::{ENVIRONMENT, Slot};
+use exequatur_dev::kit::{SOFTHSM2_CONF, Slot};
 use serde::Deserialize;
 
 use super::{
@@ -97,7 +97,7 @@ impl Module {
             module: library.clone(),
             label: LABEL,
             pin_file: pin_file.clone(),
-            environment: std::env::var_os(ENVIRONMENT).unwrap_or_default().into(),
+            configuration: std::env::var_os(SOFTHSM2_CONF).unwrap_or_default().into(),
         };
         let region = write_region(directory, name, Keys::Slot(slot), parties)?;
         region.init(&binaries.exequatur)?;
@@ -131,7 +131,7 @@ pub(crate) fn rates(name: &str, examine: impl Fn() -> Command) -> Result<Rates, 
 }
 
 /// Returns the time in seconds of one examination of a device that makes 60 signatures per second.
-pub(crate) async fn seconds_when_slow(
+pub(crate) fn seconds_when_slow(
     binaries: &Binaries,
     directory: &Path,
     parties: &Parties,
@@ -140,7 +140,7 @@ pub(crate) async fn seconds_when_slow(
     if !library.exists() {
         return Err(DrivenError::Missing { path: library }.into());
     }
-    let slot = softhsm::slot(&directory.join("slow-slot")).await?;
+    let slot = softhsm::slot(&directory.join("slow-slot"))?;
     let slot = Slot { module: library, ..slot };
     let region = write_region(directory, "slow", Keys::Slot(slot), parties)?;
     region.init(&binaries.exequatur)?;

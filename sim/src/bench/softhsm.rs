@@ -7,20 +7,14 @@ use std::{
     path::Path,
 };
 
-use exequatur_demo::{
-    SoftHsmError,
-    directory::DemoDirectory,
-    softhsm::{Slot, make_slot},
-};
-use exequatur_platform::entropy::SystemEntropy;
+use exequatur_dev::kit::{KitError, Slot};
 
 /// The label of the slot.
 pub(crate) const LABEL: &str = "bench";
 
 /// Creates a slot whose files are in `directory`, which must be new or empty.
-pub(crate) async fn slot(directory: &Path) -> Result<Slot, SoftHsmError> {
-    let entropy = SystemEntropy::default();
-    make_slot(LABEL, &DemoDirectory::prepare(Some(directory), &entropy)?, &entropy).await
+pub(crate) fn slot(directory: &Path) -> Result<Slot, KitError> {
+    Slot::create(directory, LABEL)
 }
 
 /// Returns the settings for a slot in the `[keys]` table.

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use exequatur_demo::postgres::{PostgresServer, Relay, url_at};
+use exequatur_dev::kit::postgres::{PostgresServer, Relay, url_at};
 use exequatur_drill::{Class, Control, Criterion};
 use futures_util::future::join_all;
 use serde::{Deserialize, de::DeserializeOwned};

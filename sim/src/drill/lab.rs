@@ -83,7 +83,7 @@ impl Lab {
         let client = SecretClient::generate("drill").map_err(LabError::of)?;
         let upstream = issuer.issuer();
         let parties = Parties { upstream, client: &client, regions, hsm: true, stand_in: true };
-        let federation = Federation::form(directory.path(), &program, parties).await;
+        let federation = Federation::form(directory.path(), &program, parties);
         let federation = federation.map_err(LabError::of)?;
         let made: Result<Vec<_>, _> = (0..federation.len()).map(|_| Network::own()).collect();
         let (networks, shared) = match made {

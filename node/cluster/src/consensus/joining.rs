@@ -15,8 +15,11 @@ use futures_util::future::join_all;
 use super::{Answer, Consensus, Forwarded, Forwarder};
 use crate::peer::transport::PeerConnector;
 
-/// The interval at which the ticket is sent.
-const SEND_EVERY: Duration = Duration::from_secs(2);
+/// The first pause between two attempts. At its start, a node has not read the addresses of the
+/// others yet.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+/// The pause doubles up to this one.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The time limit for an answer.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
@@ -28,9 +31,10 @@ pub(super) async fn join<C: PeerConnector>(
 ) {
     // The node does not know the level in force before it has the ledger.
     let mut levels = (LEVELS.lowest..=LEVELS.highest).cycle();
-    let mut due = tokio::time::interval(SEND_EVERY);
+    let mut pause = Duration::ZERO;
     loop {
-        due.tick().await;
+        tokio::time::sleep(pause).await;
+        pause = pause.saturating_mul(2).clamp(PAUSE_MIN, PAUSE_MAX);
         if consensus.ledger().member(consensus.own.node).is_some() {
             return std::future::pending().await;
         }

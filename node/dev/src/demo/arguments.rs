@@ -1,5 +1,4 @@
-//! `exequatur demo`: starts an identity provider and three regions on loopback, and shows an
-//! exchange.
+//! The arguments of `exequatur-dev demo`.
 
 use std::{
     io::{IsTerminal as _, stderr, stdout},
@@ -7,25 +6,25 @@ use std::{
 };
 
 use clap::Args;
-use exequatur_demo::{DemoOptions, Story, Streams, run};
+use exequatur_cli::{CliError, Format, Output};
+use exequatur_platform::seams::Seams;
 
-use super::{
-    CliError, Format, Output,
-    run::{runtime, system_seams},
-};
+use super::{DemoOptions, Story, Streams, run};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
+The regions are processes of `exequatur`, which must be beside this program or on PATH.
+
 Without --dir, the files are deleted when the demo ends. With --output json they are kept, because
 the output names one of them.
 
 Examples:
-  exequatur demo
-  exequatur demo --once --output json | jq .exchange.rules
-  exequatur demo --story keys --hsm
-  exequatur demo --story chain --once
-  exequatur demo --dir eu                   (then read eu/eu-central/region.toml)")]
-pub(super) struct Demo {
+  exequatur-dev demo
+  exequatur-dev demo --once --output json | jq .exchange.rules
+  exequatur-dev demo --story keys --hsm
+  exequatur-dev demo --story chain --once
+  exequatur-dev demo --dir eu               (then read eu/eu-central/region.toml)")]
+pub(crate) struct Arguments {
     /// Exit after the story. By default the regions run until Ctrl-C.
     #[arg(long)]
     once: bool,
@@ -43,8 +42,8 @@ pub(super) struct Demo {
     dir: Option<PathBuf>,
 }
 
-impl Demo {
-    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+impl Arguments {
+    pub(crate) async fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let options = DemoOptions {
             once: self.once,
             story: self.story,
@@ -57,8 +56,6 @@ impl Demo {
                 && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty()),
         };
         let streams = Streams { out: output.stream(), progress: &mut stderr() };
-        runtime()?
-            .block_on(run(&options, &system_seams(), streams))
-            .map_err(|error| CliError::local(&error))
+        Ok(run(&options, &Seams::system(), streams).await?)
     }
 }

@@ -10,10 +10,10 @@ use serde_json::json;
 use super::{
     http::{Answer, Credentials, HttpError},
     journey::{JourneyError, Traveller},
-    key::Es256Key,
     propagation::ready_within,
     requests::member,
 };
+use crate::kit::key::Es256Key;
 
 /// The lifetime of a client assertion.
 const ASSERTION_LIFETIME: Ttl = Ttl::from_seconds(120);

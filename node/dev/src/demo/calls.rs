@@ -1,7 +1,7 @@
 //! The parts of a region's file with which services call each other for a user.
 
 use super::configuration::{
-    BILLING, BILLING_API, INTROSPECTOR, ORDERS_API, OTHER_REGION, REGION, Region, SCOPE, STOCK,
+    BILLING, BILLING_API, INTROSPECTOR, ORDERS_API, OTHER_REGION, REGION, SCOPE, STOCK, Tables,
     commented,
 };
 
@@ -19,7 +19,7 @@ pub(crate) struct Calls {
 impl Calls {
     /// Returns the settings of a region. Two services are in the first region, and the one that
     /// they call is in the second.
-    pub(crate) fn of(region: &Region<'_>) -> Self {
+    pub(crate) fn of(region: &Tables<'_>) -> Self {
         match region.site.name {
             REGION => Self { of_orders: of_orders(), tables: billing_service(region) },
             OTHER_REGION => Self { tables: stock_service(region), ..Self::default() },
@@ -29,7 +29,7 @@ impl Calls {
 }
 
 /// Returns `auth` of a client with a key. A client with a secret cannot exchange a bound token.
-fn auth(region: &Region<'_>, client: &str) -> String {
+fn auth(region: &Tables<'_>, client: &str) -> String {
     format!(r#"{{ private_key_jwt = "{}/{client}.jwks" }}"#, region.shared.display())
 }
 
@@ -47,7 +47,7 @@ scopes = {{ "{SCOPE}" = ["invoices:read"], "orders:write" = ["invoices:create"] 
     )
 }
 
-fn billing_service(region: &Region<'_>) -> String {
+fn billing_service(region: &Tables<'_>) -> String {
     let service = commented("[[resource]]", "the next service");
     let called = commented("[[resource.calls]]", "it calls a service in another region");
     let caller = commented("[[client]]", &format!("the first service; key: {ORDERS_API}.jwk"));
@@ -91,7 +91,7 @@ owner       = "privacy-office"
     )
 }
 
-fn stock_service(region: &Region<'_>) -> String {
+fn stock_service(region: &Tables<'_>) -> String {
     let service = commented("[[resource]]", &format!("a service that {BILLING_API} calls"));
     let client = commented("[[client]]", &format!("a service of {REGION}"));
     let of_billing = auth(region, BILLING_API);

@@ -7,7 +7,7 @@ use exequatur_core::oauth::{GRANT_TOKEN_EXCHANGE, TokenType};
 
 use super::{
     configuration::{GATEWAY, INTROSPECTOR, OTHER_REGION, REGION, RESOURCE, SCOPE},
-    files::{FEDERATION_FILE, Layout},
+    files::Layout,
     journey::Endpoints,
 };
 
@@ -66,16 +66,16 @@ REGIONAL=$(sed 's/.*"access_token":"\([^"]*\)".*/\1/' $D/regional.json)
         )
     }
 
-    /// Returns commands of this program that inspect the region. They need `$D` from
+    /// Returns commands of `exequatur` that inspect the region. They need `$D` from
     /// [`Self::exchange`].
     pub(crate) fn records(self) -> String {
         let executable = self.executable.display();
         format!(
             "E={executable}\n\
-             $E audit show --config $D/{REGION}/region.toml --federation $D/{FEDERATION_FILE}\n\
-             $E audit verify --config $D/{REGION}/region.toml --federation $D/{FEDERATION_FILE}\n\
-             $E cluster status --config $D/{REGION}/region.toml --federation $D/{FEDERATION_FILE}\n\
-             $E cluster entry --config $D/{REGION}/region.toml --federation $D/{FEDERATION_FILE}\n\
+             $E audit show --config $D/{REGION}/region.toml\n\
+             $E audit verify --config $D/{REGION}/region.toml\n\
+             $E cluster status --config $D/{REGION}/region.toml\n\
+             $E cluster entry --config $D/{REGION}/region.toml\n\
              $E explain {}",
             self.error_id
         )
@@ -115,7 +115,7 @@ REGIONAL=$(sed 's/.*"access_token":"\([^"]*\)".*/\1/' $D/regional.json)
 #[cfg(test)]
 mod tests {
 
-    use crate::testing;
+    use crate::demo::testing;
 
     #[test]
     fn a_shell_can_read_the_commands() {

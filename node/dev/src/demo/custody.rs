@@ -52,7 +52,7 @@ impl Traveller<'_> {
 
     async fn keys(&self) -> Result<Vec<Value>, JourneyError> {
         let listing = self.program.run(&["keys", "list", "--output", "json"]).await?;
-        let mut keys: Vec<Value> = serde_json::from_slice(&listing).unwrap_or_default();
+        let mut keys: Vec<Value> = serde_json::from_str(&listing).unwrap_or_default();
         keys.retain(|key| key.get("region").is_some_and(|of| of == self.layout.site.name));
         Ok(keys)
     }

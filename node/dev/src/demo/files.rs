@@ -1,122 +1,78 @@
 //! The files of the demo's regions. Each region has a directory that only its owner can enter, with
-//! its configuration, certificate and passphrase. The directory above contains the shared files,
-//! the clients' credentials for `curl`, and the clients' keys.
-//!
-//! This module writes what an operator would write by hand. It starts no process and reads no file.
+//! its configuration, certificate and keys. The directory above contains the authority's
+//! certificate, the clients' credentials for `curl`, and the clients' keys.
 
-use std::{net::SocketAddr, path::PathBuf};
+use std::path::{Path, PathBuf};
 
-use exequatur_core::fixed::Fixed;
-use exequatur_platform::{entropy::draw, net::loopback::free_port, seams::Seams};
 use zeroize::Zeroizing;
 
-use super::{
-    bound::KeyClient,
-    certificate::{Authority, CertificateWithKey},
-    configuration::{self, Site},
+use super::{bound::KeyClient, configuration::Tables, http::Credentials};
+use crate::{
     directory::{DemoDirectory, FilesError},
-    http::Credentials,
-    key::Es256Key,
-    softhsm::Slot,
+    kit::{
+        AUDIENCE, Authority, FEDERATION_FILE, KitError, Node, REGION_FILE, Region, RegionFile,
+        Slot, key::Es256Key,
+    },
 };
 
-/// The file that all regions share.
-pub(crate) const FEDERATION_FILE: &str = "federation.toml";
 /// The certificate of the authority for all regions' endpoints.
 pub(crate) const AUTHORITY_FILE: &str = "ca.pem";
 
-/// The paths and addresses of one region.
+/// The paths and the issuer of one region.
 #[derive(Debug)]
 pub(crate) struct Layout {
-    /// The region's number, name and jurisdiction.
-    pub(crate) site: Site,
-    /// The region's directory.
-    pub(crate) directory: PathBuf,
+    pub(crate) site: Region,
     /// The region's file.
     pub(crate) config: PathBuf,
     /// The federation's file.
     pub(crate) federation: PathBuf,
     /// The certificate of the authority for all regions' endpoints, or `None` over plain HTTP.
     pub(crate) authority: Option<PathBuf>,
-    /// The log file, which contains the region's standard error.
-    pub(crate) log: PathBuf,
-    /// The region's issuer.
     pub(crate) issuer: String,
-    /// The region's operations listener.
-    pub(crate) operations: SocketAddr,
-    /// The region's listener for other nodes.
-    pub(crate) peer: SocketAddr,
 }
 
-/// The values of the files that differ between runs.
-#[derive(Debug)]
-pub(crate) struct FileValues<'a> {
+/// What all regions of one run have in common.
+#[derive(Clone, Copy)]
+pub(crate) struct Surroundings<'a> {
+    /// The path of `exequatur`.
+    pub(crate) program: &'a Path,
     /// The `iss` of the global issuer.
     pub(crate) upstream: &'a str,
-    /// `true` if the regions' endpoints are served without TLS.
-    pub(crate) plain_http: bool,
-    /// The hashes of the clients' secrets, as `exequatur client secret` prints them.
-    pub(crate) secret_hashes: configuration::SecretHashes<'a>,
+    /// The authority that certifies the regions' endpoints, or `None` for plain HTTP.
+    pub(crate) authority: Option<&'a Authority>,
+    /// True if the keys are in SoftHSM.
+    pub(crate) hsm: bool,
 }
 
-/// A region's directory, and its slot if its keys are in SoftHSM.
-#[derive(Debug)]
-pub(crate) struct Place {
-    pub(crate) site: Site,
-    pub(crate) directory: DemoDirectory,
-    pub(crate) slot: Option<Slot>,
+impl Layout {
+    pub(crate) fn new(node: &Node) -> Self {
+        Self {
+            site: node.file.region,
+            config: node.path(REGION_FILE),
+            federation: node.path(FEDERATION_FILE),
+            authority: node.file.tls.then(|| node.directory.with_file_name(AUTHORITY_FILE)),
+            issuer: node.file.issuer.clone(),
+        }
+    }
 }
 
-/// Writes every file that a region needs before `exequatur init`. `above` is the directory of the
-/// shared files and of the regions' directories. `authority` certifies the region's server, and is
-/// `None` over plain HTTP.
-pub(crate) fn write(
-    above: &DemoDirectory,
-    place: &Place,
-    values: &FileValues<'_>,
-    authority: Option<&Authority>,
-    seams: &Seams,
-) -> Result<Layout, FilesError> {
-    let Place { site, directory, slot } = place;
-    let port = || free_port().map_err(FilesError::Port);
-    let [public, operations, peer] = [port()?, port()?, port()?];
-    if let Some(authority) = authority {
-        let CertificateWithKey { certificate, key } = authority.server(seams.clock.now())?;
-        directory.write("tls.pem", &certificate)?;
-        directory.write("tls.key", &key)?;
-    }
-    if slot.is_none() {
-        let passphrase = Zeroizing::new(Fixed(draw::<32>(seams.entropy.as_ref())?).to_string());
-        directory.write("passphrase", &passphrase)?;
-    }
-    directory.below("anchor")?;
-    let name = site.name;
-    let issuer = match values.plain_http {
-        true => format!("http://{public}/{name}"),
-        false => format!("https://localhost:{}/{name}", public.port()),
+/// Writes the directory of a region below that of the shared files.
+pub(crate) fn write(tables: Tables<'_>, around: Surroundings<'_>) -> Result<Node, KitError> {
+    let (name, mut file) = (tables.site.name, RegionFile::new(tables.site, around.upstream)?);
+    let directory = tables.shared.join(name);
+    file.tls = around.authority.is_some();
+    file.issuer = match file.tls {
+        true => format!("https://localhost:{}/{name}", file.public.port()),
+        false => format!("http://{}/{name}", file.public),
     };
-    let region = configuration::Region {
-        site: *site,
-        shared: above.path(),
-        directory: directory.path(),
-        issuer: &issuer,
-        public,
-        operations,
-        peer,
-        slot: slot.as_ref(),
-        values,
-    };
-    Ok(Layout {
-        site: *site,
-        directory: directory.path().to_owned(),
-        config: directory.write("region.toml", &region.to_toml())?,
-        federation: above.file(FEDERATION_FILE),
-        authority: authority.map(|_| above.file(AUTHORITY_FILE)),
-        log: directory.file("region.log"),
-        issuer,
-        operations,
-        peer,
-    })
+    file.slot = around.hsm.then(|| Slot::create(&directory, name)).transpose()?;
+    file.logout_audience = Some(AUDIENCE.to_owned());
+    file.tables = tables.to_toml();
+    let node = Node::new(directory, around.program, file)?;
+    if let Some(authority) = around.authority {
+        authority.issue(&["localhost", "127.0.0.1"])?.write(&node.directory, "tls")?;
+    }
+    Ok(node)
 }
 
 /// Writes a client's credentials to a file for `curl -K`, so that no command contains a secret.
@@ -149,12 +105,12 @@ pub(crate) fn new_key_client(
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
+    use std::{fs, os::unix::fs::PermissionsExt as _};
 
     use exequatur_platform::entropy::SystemEntropy;
 
     use super::*;
-    use crate::testing;
+    use crate::demo::testing;
 
     fn written(plain_http: bool) -> (tempfile::TempDir, Layout) {
         let outer = tempfile::tempdir().unwrap();
@@ -176,7 +132,7 @@ mod tests {
             names.push(entry.file_name().into_string().unwrap());
         }
         names.sort();
-        assert_eq!(names, ["anchor", "passphrase", "region.toml", "tls.key", "tls.pem"]);
+        assert_eq!(names, ["anchor", "federation.toml", "region.toml", "tls.key", "tls.pem"]);
         assert!(layout.issuer.starts_with("https://localhost:"));
     }
 

@@ -1,35 +1,20 @@
-//! A small HTTP client that trusts one certificate authority. It uses no trust store of the system,
-//! no environment variables and no proxy, and follows no redirects. The endpoints are defined
-//! elsewhere.
+//! Sends forms to the regions, and reads their responses.
 
-use std::{io, time::Duration};
-
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use exequatur_platform::{error_chain::with_causes, net::tls::provider};
-use http::{Method, Request, StatusCode, header};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::{
-    client::legacy::{Client, connect::HttpConnector},
-    rt::TokioExecutor,
-};
-use rustls::{ClientConfig, RootCertStore};
-use rustls_pki_types::{CertificateDer, pem::PemObject as _};
+use exequatur_platform::error_chain::with_causes;
+use http::{StatusCode, header};
+use reqwest::{Client, RequestBuilder};
 use serde_json::{Map, Value};
 
-/// Timeout of a request. All servers are on this machine, but a node in a debugger may be slow, and
-/// so may a loaded machine.
-const DEADLINE: Duration = Duration::from_secs(60);
-/// Maximum size of a response body. Responses are metadata, keys and tokens of a few KiB.
-const BODY_BYTES_MAX: usize = 64 * 1024;
+use crate::kit::{KitError, http_client};
+
 /// Maximum number of characters of a body that an error shows.
 const EXCERPT_CHARS: usize = 300;
 
 /// The client. It reuses connections.
 #[derive(Clone, Debug)]
 pub(crate) struct HttpClient {
-    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    client: Client,
 }
 
 /// A client's credentials for `client_secret_basic` (RFC 6749 section 2.3.1).
@@ -52,14 +37,9 @@ pub(crate) struct Answer {
 
 /// The reason why there is no usable response.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum HttpError {
-    #[error("cannot use the demo's certificate authority: {0}")]
-    Authority(String),
+pub(crate) enum HttpError {
     #[error("no answer from `{url}`: {reason}")]
     Connection { url: String, reason: String },
-    #[error("no complete response from `{url}` within {} s", DEADLINE.as_secs())]
-    Deadline { url: String },
     /// The response violates the protocol. The response is not shown, because it may contain a
     /// token.
     #[error("`{url}` answered without {missing}")]
@@ -73,28 +53,8 @@ pub enum HttpError {
 impl HttpClient {
     /// Returns a client that trusts the authority in a PEM text. Without an authority, only `http`
     /// works.
-    ///
-    /// # Errors
-    /// Returns [`HttpError::Authority`] if the certificate cannot be used.
-    pub(crate) fn new(authority_pem: Option<&str>) -> Result<Self, HttpError> {
-        let unusable = |reason: &dyn std::error::Error| HttpError::Authority(reason.to_string());
-        let mut roots = RootCertStore::empty();
-        if let Some(pem) = authority_pem {
-            let certificate =
-                CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|e| unusable(&e))?;
-            roots.add(certificate).map_err(|e| unusable(&e))?;
-        }
-        let tls = ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .map_err(|e| unusable(&e))?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls)
-            .https_or_http()
-            .enable_http1()
-            .build();
-        Ok(Self { client: Client::builder(TokioExecutor::new()).build(connector) })
+    pub(crate) fn new(authority_pem: Option<&str>) -> Result<Self, KitError> {
+        Ok(Self { client: http_client(authority_pem)? })
     }
 
     /// Sends a `GET` request.
@@ -102,8 +62,7 @@ impl HttpClient {
     /// # Errors
     /// See [`HttpError`]. No status is an error.
     pub(crate) async fn get(&self, url: &str) -> Result<Answer, HttpError> {
-        let request = Request::builder().method(Method::GET).uri(url).body(Full::default());
-        self.send(url, request).await
+        send(url, self.client.get(url)).await
     }
 
     /// Sends a form in a `POST` request.
@@ -128,49 +87,28 @@ impl HttpClient {
         form: &[(&str, &str)],
     ) -> Result<Answer, HttpError> {
         let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
-        let mut request = Request::builder()
-            .method(Method::POST)
-            .uri(url)
-            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-        if let Some(credentials) = credentials {
-            request = request.header(header::AUTHORIZATION, credentials.header_value());
+        let request = self.client.post(url).body(body);
+        let mut request = request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        if let Some(Credentials { id, secret }) = credentials {
+            // The demo's ids and secrets need no percent-encoding.
+            request = request.basic_auth(id, Some(secret.as_str()));
         }
         if let Some(proof) = proof {
             request = request.header("dpop", proof);
         }
-        self.send(url, request.body(Full::from(body))).await
-    }
-
-    async fn send(
-        &self,
-        url: &str,
-        request: http::Result<Request<Full<Bytes>>>,
-    ) -> Result<Answer, HttpError> {
-        let broken = |error: &(dyn std::error::Error + 'static)| HttpError::Connection {
-            url: url.to_owned(),
-            reason: with_causes(error),
-        };
-        let request = request.map_err(|e| broken(&e))?;
-        let exchange = async {
-            let response = self.client.request(request).await.map_err(|e| broken(&e))?;
-            let status = response.status();
-            let nonce = response.headers().get("dpop-nonce").and_then(|nonce| nonce.to_str().ok());
-            let nonce = nonce.map(str::to_owned);
-            let body = Limited::new(response.into_body(), BODY_BYTES_MAX).collect().await;
-            let body = body.map_err(|e| broken(&io::Error::other(e)))?.to_bytes();
-            Ok(Answer { url: url.to_owned(), status, nonce, body })
-        };
-        let late = |_| HttpError::Deadline { url: url.to_owned() };
-        tokio::time::timeout(DEADLINE, exchange).await.map_err(late)?
+        send(url, request).await
     }
 }
 
-impl Credentials {
-    /// Returns the value of the `Authorization` header. The demo's ids and secrets need no
-    /// percent-encoding.
-    fn header_value(&self) -> String {
-        format!("Basic {}", STANDARD.encode(format!("{}:{}", self.id, *self.secret)))
-    }
+async fn send(url: &str, request: RequestBuilder) -> Result<Answer, HttpError> {
+    let broken = |error: reqwest::Error| HttpError::Connection {
+        url: url.to_owned(),
+        reason: with_causes(&error.without_url()),
+    };
+    let response = request.send().await.map_err(broken)?;
+    let nonce = response.headers().get("dpop-nonce").and_then(|nonce| nonce.to_str().ok());
+    let (status, nonce) = (response.status(), nonce.map(str::to_owned));
+    Ok(Answer { url: url.to_owned(), status, nonce, body: response.bytes().await.map_err(broken)? })
 }
 
 impl Answer {
@@ -240,13 +178,6 @@ mod tests {
     fn an_answer_that_is_no_object_is_an_error_that_shows_nothing_of_it() {
         let error = answer(StatusCode::OK, r#""eyJ...""#).object().err().unwrap().to_string();
         assert_eq!(error, "`http://localhost/x` answered without a JSON object");
-    }
-
-    #[test]
-    fn credentials_are_sent_as_rfc_6749_writes_them() {
-        let secret = zeroize::Zeroizing::new("abc".to_owned());
-        let credentials = Credentials { id: "orders-api", secret };
-        assert_eq!(credentials.header_value(), "Basic b3JkZXJzLWFwaTphYmM=");
     }
 
     #[tokio::test]

@@ -19,13 +19,13 @@ use super::{
     configuration::OTHER_REGION,
     files::Layout,
     http::{Credentials, HttpClient, HttpError},
-    key::KeyError,
     program::{Program, ProgramError},
     propagation::{Abroad, Spread},
     requests::claims_of,
     rules::{self, RulesError},
     stolen::Stolen,
 };
+use crate::kit::key::KeyError;
 
 /// The user who is logged out. The other steps use another user.
 const LEAVER: &str = "0c9a4e52-6f1b-4b7e-8c1d-7f6a3c2b9d41";
@@ -122,8 +122,7 @@ pub(crate) struct Audit {
 
 /// The reason why the journey ended early.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum JourneyError {
+pub(crate) enum JourneyError {
     #[error(transparent)]
     Http(#[from] HttpError),
     #[error(transparent)]
@@ -193,8 +192,8 @@ impl Traveller<'_> {
 
     /// Ends all logins of a user.
     async fn end_logins(&self, user: &str) -> Result<(), JourneyError> {
-        let words = ["revoke", "subject", "--upstream", "global", "--from", "-"];
-        self.program.run_with_input(&words, user).await?;
+        self.program.0.write("user", user).map_err(ProgramError::from)?;
+        self.program.run(&["revoke", "subject", "--upstream", "global", "--from", "user"]).await?;
         Ok(())
     }
 }

@@ -83,7 +83,7 @@ pub(crate) fn milliseconds(took: Duration) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing;
+    use crate::demo::testing;
 
     #[test]
     fn the_object_has_the_members_that_programs_rely_on() {

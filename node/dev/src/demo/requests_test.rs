@@ -13,13 +13,15 @@ use tokio::net::TcpListener;
 
 use super::*;
 use crate::{
-    bound::KeyClient,
-    files::Layout,
-    http::{Credentials, HttpClient},
-    journey::Clients,
-    key::Es256Key,
-    program::Program,
-    testing,
+    demo::{
+        bound::KeyClient,
+        files::Layout,
+        http::{Credentials, HttpClient},
+        journey::Clients,
+        program::Program,
+        testing,
+    },
+    kit::{Node, REGIONS, RegionFile, key::Es256Key},
 };
 
 /// Returns a region that gives fixed responses.
@@ -61,7 +63,10 @@ async fn in_region<T>(
     let client = |id| KeyClient { id, key: Es256Key::generate().unwrap() };
     let [orders, billing] = ["orders-api", "billing-api"].map(client);
     let clients = Clients { gateway, introspector, orders, billing };
-    let (http, program) = (HttpClient::new(None).unwrap(), Program::current().unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let file = RegionFile::new(REGIONS[0], "http://127.0.0.1:1").unwrap();
+    let program = Program(Node::new(directory.path(), "/usr/bin/exequatur", file).unwrap());
+    let http = HttpClient::new(None).unwrap();
     let layout = Layout { issuer, authority: None, ..testing::layout() };
     let traveller = Traveller {
         http: &http,

@@ -20,8 +20,7 @@ use super::files::Layout;
 
 /// The reason why the rules cannot be explained.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum RulesError {
+pub(crate) enum RulesError {
     #[error(transparent)]
     Entropy(#[from] EntropyError),
     #[error("the demo's configuration is invalid:{}", listed(.0))]
@@ -90,7 +89,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::testing::{seams, written};
+    use crate::demo::testing::{seams, written};
 
     const ISSUER: &str = "http://127.0.0.1:1/realms/global";
 

@@ -1,43 +1,51 @@
 //! One run of the demo: writes the files, starts the regions, prints the story, and stops
 //! everything in order.
 
-use std::io::{self, Write};
+use std::{
+    io::{self, Write},
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use exequatur_platform::seams::Seams;
 use serde_json::Value;
+use tokio::task::block_in_place;
 
 use super::{
     DemoError, DemoOptions, Story, Streams,
-    certificate::Authority,
     chain::Chain,
     commands::Commands,
-    configuration::{BILLING_API, GATEWAY, INTROSPECTOR, ORDERS_API, SITES, SecretHashes, Site},
+    configuration::{BILLING_API, GATEWAY, INTROSPECTOR, ORDERS_API, SITES, SecretHashes, Tables},
     custody::Custody,
-    directory::{DemoDirectory, FilesError},
     federation::{Agreed, Failover, LogoutEntry, Regions},
-    files::{self, FileValues, Layout, Place},
-    founding::{self, Seat},
+    files::{self, Layout, Surroundings},
     http::{Credentials, HttpClient},
     journey::{Clients, Journey, Traveller},
     page::Page,
-    program::{Program, ProgramError},
+    program::{Program, ProgramError, Report},
     propagation::Abroad,
     report::report,
+    story,
+};
+use crate::{
+    directory::DemoDirectory,
+    kit::{self, Authority, FederationFile, GlobalIssuer, Node},
     signals::Signals,
-    softhsm, story,
 };
 
 /// One run of the demo, after the start of the global issuer.
 pub(super) struct Stage<'a> {
     pub(super) options: &'a DemoOptions,
     pub(super) seams: &'a Seams,
-    pub(super) issuer: String,
-    pub(super) mint_url: String,
+    /// The path of `exequatur`.
+    pub(super) program: PathBuf,
+    pub(super) issuer: &'a GlobalIssuer,
 }
 
-/// The regions' files and programs, and the clients' credentials.
+/// The regions of a federation that is formed, and the clients' credentials.
 struct Prepared {
-    seats: Vec<Seat>,
+    nodes: Vec<Node>,
+    layouts: Vec<Layout>,
     clients: Clients,
     http: HttpClient,
 }
@@ -68,11 +76,14 @@ impl Stage<'_> {
             DemoDirectory::prepare(self.options.dir.as_deref(), self.seams.entropy.as_ref())?;
         let Streams { out, progress } = streams;
         let mut progress = Page::new(progress, false);
+        let prepared = block_in_place(|| self.prepare(&directory, &mut progress));
+        // Ctrl-C also ends the commands that form the federation.
         let prepared = tokio::select! {
+            biased;
             () = signals.any() => return Err(DemoError::Interrupted),
-            prepared = Box::pin(self.prepare(&directory, &mut progress)) => prepared?,
+            () = tokio::task::yield_now() => prepared?,
         };
-        let mut regions = Regions::start(&prepared.seats)?;
+        let mut regions = Regions::start(&prepared.nodes)?;
         let travelled = tokio::select! {
             () = signals.any() => Err(DemoError::Interrupted),
             tale = Box::pin(self.travel(&prepared, &mut regions, &mut progress)) => tale,
@@ -80,8 +91,7 @@ impl Stage<'_> {
         let printed = travelled.and_then(|tale| match (self.options.output_json, &tale) {
             (true, Tale::Token(results)) => {
                 directory.keep();
-                let layouts = prepared.seats.iter().map(|seat| &seat.layout);
-                write(&report(results, layouts), out)
+                write(&report(results, prepared.layouts.iter()), out)
             }
             (true, Tale::Chain(chain)) => write(&chain.report(), out),
             (true, Tale::Keys(custody)) => write(&custody.report(), out),
@@ -94,7 +104,7 @@ impl Stage<'_> {
             ended => ended,
         };
         // On every path, stop the regions and wait for their end. The first error is the cause.
-        let stopped = regions.stop().await;
+        let stopped = block_in_place(|| regions.stop());
         result.and(stopped.map_err(DemoError::from))?;
         if !self.options.once {
             // Ignore errors, because the terminal may have been closed.
@@ -103,74 +113,45 @@ impl Stage<'_> {
         Ok(())
     }
 
-    /// Writes the files, creates the regions' keys and databases, and founds the federation.
-    async fn prepare(
-        &self,
-        above: &DemoDirectory,
-        page: &mut Page<'_>,
-    ) -> Result<Prepared, DemoError> {
+    /// Writes the files, and forms the federation.
+    fn prepare(&self, above: &DemoDirectory, page: &mut Page<'_>) -> Result<Prepared, DemoError> {
+        let (program, upstream, hsm) = (&self.program, self.issuer.issuer(), self.options.hsm);
         story::opening(page)?;
-        story::up(page, "global issuer", &self.issuer, None)?;
-        let now = self.seams.clock.now();
-        let program = Program::current()?;
-        let (gateway, gateway_hash) = new_client(&program, GATEWAY).await?;
-        let (introspector, hash) = new_client(&program, INTROSPECTOR).await?;
+        story::up(page, "global issuer", upstream, None)?;
+        let (gateway, gateway_hash) = new_client(program, GATEWAY)?;
+        let (introspector, hash) = new_client(program, INTROSPECTOR)?;
         let secret_hashes = SecretHashes { gateway: &gateway_hash, introspector: &hash };
-        let orders = files::new_key_client(above, ORDERS_API)?;
-        let billing = files::new_key_client(above, BILLING_API)?;
-        let plain_http = self.options.plain_http;
-        let values = FileValues { upstream: &self.issuer, plain_http, secret_hashes };
-        let authority = match plain_http {
-            true => None,
-            false => {
-                let made = Authority::new("Exequatur demo authority", now);
-                Some(made.map_err(FilesError::from)?)
-            }
-        };
-        if let Some(authority) = &authority {
-            above.write(files::AUTHORITY_FILE, &authority.pem)?;
-        }
-        let mut seats = Vec::new();
-        for site in SITES {
-            let place = self.place(site, above).await?;
-            let layout = files::write(above, &place, &values, authority.as_ref(), self.seams)?;
-            let program =
-                Program::current()?.with_files(layout.config.clone(), layout.federation.clone());
-            let program = match &place.slot {
-                Some(slot) => program.with_environment(softhsm::ENVIRONMENT, &slot.environment),
-                None => program,
-            };
-            seats.push(Seat { place, layout, program });
-        }
         for credentials in [&gateway, &introspector] {
             files::write_credentials(above, credentials)?;
         }
-        let layouts: Vec<&Layout> = seats.iter().map(|seat| &seat.layout).collect();
-        founding::draft(above, &layouts)?;
+        let orders = files::new_key_client(above, ORDERS_API)?;
+        let billing = files::new_key_client(above, BILLING_API)?;
+        let authority = || Authority::new("Exequatur demo authority");
+        let authority = (!self.options.plain_http).then(authority).transpose()?;
+        if let Some(authority) = &authority {
+            above.write(files::AUTHORITY_FILE, &authority.pem)?;
+        }
+        let around = Surroundings { program, upstream, authority: authority.as_ref(), hsm };
+        let tables = SITES.map(|site| Tables { site, shared: above.path(), secret_hashes });
+        let nodes = tables.into_iter().map(|tables| files::write(tables, around));
+        let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
         story::up(page, "files", &above.path().display().to_string(), None)?;
-        let started = self.seams.clock.monotonic();
-        founding::found(above, &seats, now).await?;
-        let took = self.seams.clock.monotonic().saturating_sub(started);
-        let founded = match self.options.hsm {
-            true => "founded by three regions with keys in SoftHSM",
-            false => "founded by three regions with keys in files",
-        };
-        story::up(page, "federation", founded, Some(took))?;
-        let http = HttpClient::new(authority.map(|authority| authority.pem).as_deref())?;
-        Ok(Prepared { seats, clients: Clients { gateway, introspector, orders, billing }, http })
-    }
 
-    /// Creates a region's directory, and its slot if keys are in SoftHSM.
-    async fn place(&self, site: Site, above: &DemoDirectory) -> Result<Place, DemoError> {
-        let directory = above.below(site.name)?;
-        let slot = match self.options.hsm {
-            true => {
-                let entropy = self.seams.entropy.as_ref();
-                Some(softhsm::make_slot(site.name, &directory, entropy).await?)
-            }
-            false => None,
-        };
-        Ok(Place { site, directory, slot })
+        let started = self.seams.clock.monotonic();
+        let name = "demo".to_owned();
+        kit::form(&nodes, &FederationFile { name, witnesses: true, ..FederationFile::default() })?;
+        let (home, readers) = nodes.split_first().ok_or(DemoError::NoRegion)?;
+        readers.iter().try_for_each(|reader| kit::share_key(home, reader))?;
+        let took = self.seams.clock.monotonic().saturating_sub(started);
+        let keys = if hsm { "SoftHSM" } else { "files" };
+        let formed = format!("three regions have joined by invites, with keys in {keys}");
+        story::up(page, "federation", &formed, Some(took))?;
+        Ok(Prepared {
+            layouts: nodes.iter().map(Layout::new).collect(),
+            nodes,
+            clients: Clients { gateway, introspector, orders, billing },
+            http: HttpClient::new(authority.map(|authority| authority.pem).as_deref())?,
+        })
     }
 
     async fn travel(
@@ -179,23 +160,22 @@ impl Stage<'_> {
         regions: &mut Regions<'_>,
         page: &mut Page<'_>,
     ) -> Result<Tale, DemoError> {
-        let Prepared { seats, clients, http } = prepared;
+        let Prepared { nodes, layouts, clients, http } = prepared;
         let started = self.seams.clock.monotonic();
-        let agreed = regions.wait_until_agreed(http, self.seams).await?;
+        let agreed = block_in_place(|| regions.wait_until_agreed())?;
         let took = self.seams.clock.monotonic().saturating_sub(started);
-        for Seat { layout, .. } in seats {
+        for layout in layouts {
             story::up(page, layout.site.name, &format!("ready at {}", layout.issuer), None)?;
         }
         let said = format!("{} leads, {} nodes vote", agreed.leader, agreed.voters);
         story::up(page, "leader", &said, Some(took))?;
-        let home = seats.first().ok_or(DemoError::NoRegion)?;
-        let abroad: Vec<Abroad> =
-            seats.iter().skip(1).map(|seat| Abroad::new(&seat.layout)).collect();
+        let (home, layout) = nodes.first().zip(layouts.first()).ok_or(DemoError::NoRegion)?;
+        let abroad: Vec<Abroad> = layouts.iter().skip(1).map(Abroad::new).collect();
         let traveller = Traveller {
             http,
-            program: &home.program,
-            layout: &home.layout,
-            mint_url: &self.mint_url,
+            program: &Program(home.clone()),
+            layout,
+            mint_url: &self.issuer.mint_url(),
             clients,
             abroad: &abroad,
             seams: self.seams,
@@ -206,8 +186,9 @@ impl Stage<'_> {
             Story::Token => {}
         }
         let journey = traveller.travel().await?;
-        let entry = regions.last_logout(self.seams.clock.as_ref()).await?;
-        let failover = regions.lose_leader(&agreed.leader, http, self.seams).await?;
+        let clock = self.seams.clock.as_ref();
+        let entry = regions.last_logout(clock).await?;
+        let failover = block_in_place(|| regions.lose_leader(&agreed.leader, clock))?;
         Ok(Tale::Token(Box::new(StoryResult { journey, agreed, entry, failover })))
     }
 
@@ -232,19 +213,19 @@ impl Stage<'_> {
         directory: &DemoDirectory,
         out: &mut dyn Write,
     ) -> Result<(), DemoError> {
-        let home = prepared.seats.first().ok_or(DemoError::NoRegion)?;
-        let journey = &results.journey;
+        let layout = prepared.layouts.first().ok_or(DemoError::NoRegion)?;
+        let (journey, mint_url) = (&results.journey, &self.issuer.mint_url());
         let commands = Commands {
             directory: directory.path(),
-            layout: &home.layout,
+            layout,
             endpoints: &journey.endpoints,
-            mint_url: &self.mint_url,
-            executable: home.program.executable(),
+            mint_url,
+            executable: &self.program,
             error_id: &journey.refused.error_id,
         };
         let mut page = Page::new(out, self.options.colour);
         story::exchange(&mut page, commands, &journey.exchange)?;
-        story::journey(&mut page, journey, &self.mint_url)?;
+        story::journey(&mut page, journey, mint_url)?;
         story::federation(&mut page, results)?;
         if !self.options.once {
             story::closing(&mut page, commands)?;
@@ -270,11 +251,9 @@ async fn stay_up(regions: &mut Regions<'_>, signals: &mut Signals) -> Result<(),
 }
 
 /// Creates a client's credentials and the hash of its secret, with `exequatur client secret`.
-async fn new_client(
-    program: &Program,
-    id: &'static str,
-) -> Result<(Credentials, String), ProgramError> {
-    let report = program.report(&["client", "secret"]).await?;
+fn new_client(program: &Path, id: &'static str) -> Result<(Credentials, String), ProgramError> {
+    const SECRET: [&str; 4] = ["client", "secret", "--output", "json"];
+    let report = Report::parse(&SECRET, &kit::run(Command::new(program).args(SECRET))?)?;
     let secret = zeroize::Zeroizing::new(report.text("client_secret")?.to_owned());
     Ok((Credentials { id, secret }, report.text("secret_sha256")?.to_owned()))
 }

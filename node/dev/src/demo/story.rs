@@ -11,7 +11,6 @@ use super::{
     border::Border,
     commands::Commands,
     configuration::{GATEWAY, INTROSPECTOR, OTHER_REGION},
-    directory::DemoDirectory,
     journey::{Exchange, Journey},
     page::{COLUMNS, Cell, Page, Tone, cut},
     propagation::Spread,
@@ -19,6 +18,7 @@ use super::{
     stage::StoryResult,
     stolen::Stolen,
 };
+use crate::directory::DemoDirectory;
 
 /// The last line of a demo that keeps running.
 pub(crate) const RUNNING: &str = "The demo runs until you press Ctrl-C.";
@@ -370,7 +370,7 @@ fn text(value: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing;
+    use crate::demo::testing;
 
     const MINT_URL: &str = "http://127.0.0.1:40000/realms/global/mint";
 

@@ -9,17 +9,18 @@ use serde_json::{Map, Value, json};
 
 use super::{
     border::Border,
-    certificate::Authority,
     commands::Commands,
-    configuration::{BILLING_API, ORDERS_API, SITES, SecretHashes},
-    directory::DemoDirectory,
+    configuration::{BILLING_API, ORDERS_API, SITES, SecretHashes, Tables},
     federation::{Agreed, Failover, LogoutEntry},
-    files::{self, FileValues, Layout, Place},
-    founding,
+    files::{self, Layout, Surroundings},
     journey::{Audit, Endpoints, Exchange, Journey, Refused, Regional},
     propagation::Spread,
     stage::StoryResult,
     stolen::Stolen,
+};
+use crate::{
+    directory::DemoDirectory,
+    kit::{Authority, FEDERATION_FILE, FederationFile, Region},
 };
 
 pub(crate) fn seams() -> Seams {
@@ -36,29 +37,33 @@ pub(crate) fn written(outer: &Path, plain_http: bool) -> Vec<Layout> {
         files::new_key_client(&above, id).unwrap();
     }
     let upstream = "http://127.0.0.1:1/realms/global";
-    let values = FileValues { upstream, plain_http, secret_hashes };
-    let seams = seams();
-    let authority = Authority::new("an authority", seams.clock.now()).unwrap();
-    let authority = (!plain_http).then_some(&authority);
-    let layouts = SITES.map(|site| {
-        let place = Place { site, directory: above.below(site.name).unwrap(), slot: None };
-        files::write(&above, &place, &values, authority, &seams).unwrap()
-    });
-    founding::draft(&above, &layouts.each_ref()).unwrap();
-    layouts.into()
+    let authority = (!plain_http).then(|| Authority::new("an authority").unwrap());
+    let (program, authority) = (Path::new("/usr/bin/exequatur"), authority.as_ref());
+    let around = Surroundings { program, upstream, authority, hsm: false };
+    let tables = |site| Tables { site, shared: above.path(), secret_hashes };
+    let nodes = SITES.map(|site| files::write(tables(site), around).unwrap());
+    let mut federation = FederationFile::default().to_toml(&nodes[0].file);
+    for node in &nodes[1..] {
+        let (Region { name, jurisdiction }, issuer) = (node.file.region, &node.file.issuer);
+        federation += &format!(
+            "[[region]]\nname = {name:?}\njurisdiction = {jurisdiction:?}\nissuer = {issuer:?}\n"
+        );
+        let map = "[upstream.home_region.map]\n";
+        federation = federation.replace(map, &format!("{map}{name} = {name:?}\n"));
+    }
+    for node in &nodes {
+        node.write(FEDERATION_FILE, &federation).unwrap();
+    }
+    nodes.iter().map(Layout::new).collect()
 }
 
 pub(crate) fn layout() -> Layout {
     Layout {
         site: SITES[0],
-        directory: "/tmp/exequatur-demo-0123456789abcdef/eu-central".into(),
-        peer: ([127, 0, 0, 1], 40003).into(),
         config: "/tmp/exequatur-demo-0123456789abcdef/eu-central/region.toml".into(),
-        federation: "/tmp/exequatur-demo-0123456789abcdef/federation.toml".into(),
+        federation: "/tmp/exequatur-demo-0123456789abcdef/eu-central/federation.toml".into(),
         authority: Some("/tmp/exequatur-demo-0123456789abcdef/ca.pem".into()),
-        log: "/tmp/exequatur-demo-0123456789abcdef/eu-central/region.log".into(),
         issuer: "https://localhost:40001/eu-central".to_owned(),
-        operations: ([127, 0, 0, 1], 40002).into(),
     }
 }
 
@@ -171,7 +176,7 @@ fn spread() -> Spread {
 pub(crate) fn results() -> StoryResult {
     StoryResult {
         journey: journey(),
-        agreed: Agreed { leader: "eu-central".to_owned(), term: 1, voters: 3, applied_index: 5 },
+        agreed: Agreed { leader: "eu-central".to_owned(), voters: 3, applied_index: 5 },
         entry: LogoutEntry { index: 5, frame: "01".repeat(90) },
         failover: Failover {
             killed: "eu-central".to_owned(),

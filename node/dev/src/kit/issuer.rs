@@ -1,11 +1,14 @@
-//! The demo's global identity provider: discovery (OpenID Connect Discovery section 4), a JWK set
-//! and access tokens shaped like Keycloak's, over real HTTP on loopback. It also signs logout
-//! tokens.
+//! A global identity provider: discovery (OpenID Connect Discovery section 4), a JWK set, and access
+//! tokens and logout tokens shaped like Keycloak's, over HTTP.
 //!
-//! It stands in for the provider that users log in to. It has no login and issues a token for every
-//! request, so it must listen only on loopback.
+//! It has no login and issues a token for every request, so it listens only on loopback.
 
-use std::{convert::Infallible, net::Ipv4Addr, sync::Arc};
+use std::{
+    io,
+    net::{SocketAddr, TcpListener},
+    sync::{Arc, Mutex},
+    thread::{self, JoinHandle},
+};
 
 use axum::{
     Json, Router,
@@ -16,24 +19,28 @@ use axum::{
 use bytes::Bytes;
 use exequatur_core::time::Ttl;
 use exequatur_platform::{
-    entropy::draw,
-    net::{limits::Limits, serve::Server, tls::Tls},
-    seams::Seams,
+    clock::{Clock as _, SystemClock},
+    entropy::{SystemEntropy, draw},
+    net::{limits::Limits, loopback::free_port, serve::Server, tls::Tls},
+    sync::lock,
     telemetry::metrics::Metrics,
 };
 use exequatur_verify::jose::{Algorithm, base64url};
 use http::{HeaderMap, StatusCode, header};
 use serde_json::{Value, json};
-use tokio::net::TcpListener;
+use tokio::sync::oneshot;
 
-use super::key::Es256Key;
+use super::{
+    KitError,
+    key::{Es256Key, KeyError},
+};
 
 /// The path of the realm in the issuer URL, as in Keycloak.
 const REALM_PATH: &str = "/realms/global";
 /// The default `aud` of tokens.
-pub(crate) const AUDIENCE: &str = "exequatur";
+pub const AUDIENCE: &str = "exequatur";
 /// The client that users log in with (`azp`).
-pub(crate) const PARTY: &str = "gateway";
+pub const PARTY: &str = "gateway";
 /// The default home region of users.
 const HOME_REGION: &str = "eu-central";
 /// The default roles of users.
@@ -50,12 +57,19 @@ const LOGOUT_LIFETIME: Ttl = Ttl::from_seconds(120);
 /// Maximum length of a value that a request can choose. Names of regions and audiences are short.
 const VALUE_BYTES_MAX: usize = 64;
 
-/// The provider, listening but not serving yet.
-pub(crate) struct GlobalIssuer {
-    listener: TcpListener,
-    /// The URL of the key set.
-    keys: String,
-    provider: Arc<Provider>,
+/// A running provider, with a thread of its own. Dropping the value stops it.
+pub struct GlobalIssuer {
+    issuer: String,
+    address: SocketAddr,
+    provider: Mutex<Arc<Provider>>,
+    /// `None` while the provider is stopped.
+    server: Mutex<Option<ServerThread>>,
+}
+
+struct ServerThread {
+    /// The thread ends when this is dropped.
+    keep_running: oneshot::Sender<()>,
+    thread: JoinHandle<()>,
 }
 
 /// The claims of a token that a request can choose.
@@ -68,76 +82,124 @@ struct Wanted {
     subject: String,
 }
 
-/// The keys and the name with which the provider signs tokens.
-pub(crate) struct Provider {
+/// The key and the name with which the provider signs tokens.
+struct Provider {
     issuer: String,
     key: Es256Key,
-    seams: Seams,
-}
-
-/// The reason why there is no global issuer.
-#[derive(Debug, thiserror::Error)]
-pub enum IssuerError {
-    /// The key could not be created.
-    #[error("cannot create the global issuer's key")]
-    Key,
-    /// No loopback port could be bound.
-    #[error("the global issuer cannot listen on loopback")]
-    Listen(#[from] std::io::Error),
 }
 
 impl GlobalIssuer {
-    /// Creates a key and binds a loopback port. Connections wait until [`Self::serve`] runs.
-    pub(crate) async fn bind(seams: &Seams) -> Result<Self, IssuerError> {
-        Self::bind_as(seams, None).await
+    /// Starts a provider with a new key. Its `iss` is its URL.
+    ///
+    /// # Errors
+    /// The key cannot be created, or no port is free.
+    pub fn start() -> Result<Self, KitError> {
+        Self::start_as(None)
     }
 
-    /// Does the same as [`Self::bind`], with a given `iss` for tokens. By default it is the address.
-    pub(crate) async fn bind_as(seams: &Seams, issuer: Option<&str>) -> Result<Self, IssuerError> {
-        let key = Es256Key::generate().map_err(|_| IssuerError::Key)?;
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        let address = format!("http://{}{REALM_PATH}", listener.local_addr()?);
-        let keys = format!("{address}/jwks");
-        let issuer = issuer.map_or(address, str::to_owned);
-        let provider = Provider { issuer, key, seams: seams.clone() };
-        Ok(Self { listener, keys, provider: Arc::new(provider) })
+    /// Starts a provider whose tokens may have another `iss`.
+    pub(crate) fn start_as(issuer: Option<&str>) -> Result<Self, KitError> {
+        let address = free_port().map_err(KitError::Listen)?;
+        let issuer = issuer.map_or_else(|| format!("http://{address}{REALM_PATH}"), str::to_owned);
+        let provider = Arc::new(Provider { issuer: issuer.clone(), key: Es256Key::generate()? });
+        let server = serve(address, Arc::clone(&provider)).map_err(KitError::Listen)?;
+        let (provider, server) = (Mutex::new(provider), Mutex::new(Some(server)));
+        Ok(Self { issuer, address, provider, server })
     }
 
     /// Returns the `iss` of tokens.
-    pub(crate) fn url(&self) -> &str {
-        self.provider.issuer()
+    #[must_use]
+    pub fn issuer(&self) -> &str {
+        &self.issuer
+    }
+
+    /// Returns the address at which the provider listens.
+    #[must_use]
+    pub const fn address(&self) -> SocketAddr {
+        self.address
     }
 
     /// Returns the URL of the key set.
-    pub(crate) fn keys_url(&self) -> &str {
-        &self.keys
+    #[must_use]
+    pub fn keys_url(&self) -> String {
+        format!("http://{}{REALM_PATH}/jwks", self.address)
     }
 
     /// Returns the URL that responds to a `POST` request with a token.
-    pub(crate) fn mint_url(&self) -> String {
-        mint_url(self.url())
+    #[must_use]
+    pub fn mint_url(&self) -> String {
+        format!("http://{}{REALM_PATH}/mint", self.address)
     }
 
-    /// Returns the part that signs tokens.
-    pub(crate) fn provider(&self) -> Arc<Provider> {
-        Arc::clone(&self.provider)
+    /// Returns the key set that the provider publishes.
+    #[must_use]
+    pub fn jwk_set(&self) -> Value {
+        lock(&self.provider).key.to_jwk_set()
     }
 
-    /// Serves until the future is dropped.
-    pub(crate) async fn serve(self) -> Infallible {
-        let server = Server {
-            service: router(self.provider),
-            tls: Tls::Plain,
-            limits: Limits::public(),
-            meters: Metrics::new().connections("global_issuer"),
-        };
-        let _drained = server.serve(self.listener, std::future::pending()).await;
-        std::future::pending().await
+    /// Returns a token with exactly these claims.
+    ///
+    /// # Errors
+    /// The library failed.
+    pub fn sign(&self, claims: &Value) -> Result<String, KeyError> {
+        let provider = Arc::clone(&lock(&self.provider));
+        provider.key.sign("JWT", claims)
+    }
+
+    /// Closes the listener and all connections.
+    pub fn stop(&self) {
+        let server = lock(&self.server).take();
+        if let Some(ServerThread { keep_running, thread }) = server {
+            drop(keep_running);
+            // A thread that has panicked has closed them too.
+            thread.join().ok();
+        }
+    }
+
+    /// Serves again at the same address, with a new key.
+    ///
+    /// # Errors
+    /// The key cannot be created, or the port is taken.
+    pub fn restart(&self) -> Result<(), KitError> {
+        self.stop();
+        let provider = Provider { issuer: self.issuer.clone(), key: Es256Key::generate()? };
+        let provider = Arc::new(provider);
+        let server = serve(self.address, Arc::clone(&provider)).map_err(KitError::Listen)?;
+        *lock(&self.provider) = provider;
+        *lock(&self.server) = Some(server);
+        Ok(())
     }
 }
 
-fn mint_url(issuer: &str) -> String {
-    format!("{issuer}/mint")
+impl Drop for GlobalIssuer {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+fn serve(address: SocketAddr, provider: Arc<Provider>) -> io::Result<ServerThread> {
+    let listener = TcpListener::bind(address)?;
+    listener.set_nonblocking(true)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let listener = {
+        let _entered = runtime.enter();
+        tokio::net::TcpListener::from_std(listener)?
+    };
+    let server = Server {
+        service: router(provider),
+        tls: Tls::Plain,
+        limits: Limits::public(),
+        meters: Metrics::new().connections("global_issuer"),
+    };
+    let (keep_running, stopped) = oneshot::channel();
+    let serving = async {
+        tokio::select! {
+            _ = server.serve(listener, std::future::pending()) => {}
+            _ = stopped => {}
+        }
+    };
+    let builder = thread::Builder::new().name("global-issuer".to_owned());
+    Ok(ServerThread { keep_running, thread: builder.spawn(move || runtime.block_on(serving))? })
 }
 
 fn router(provider: Arc<Provider>) -> Router {
@@ -227,46 +289,36 @@ fn token_response(token: Option<String>) -> Response {
     }
 }
 
+fn random_id() -> Option<String> {
+    draw::<16>(&SystemEntropy::default()).ok().map(|bytes| base64url(&bytes))
+}
+
 impl Provider {
-    /// Returns the `iss` of tokens.
-    pub(crate) fn issuer(&self) -> &str {
-        &self.issuer
-    }
-
     fn token(&self, wanted: &Wanted) -> Option<String> {
-        self.sign(&self.payload(wanted)?)
-    }
-
-    /// Signs the payload of a token. Returns `None` if the library fails.
-    pub(crate) fn sign(&self, payload: &Value) -> Option<String> {
-        self.key.sign("JWT", payload).ok()
+        self.key.sign("JWT", &self.payload(wanted)?).ok()
     }
 
     /// Returns a logout token that names a session (OpenID Connect Back-Channel Logout 1.0 section
     /// 2.4).
     fn logout_token(&self, session: &str) -> Option<String> {
-        let issued = self.seams.clock.now();
+        let issued = SystemClock::start().now();
         let payload = json!({
             "iss": self.issuer,
             "aud": AUDIENCE,
             "iat": issued,
             "exp": issued.plus(LOGOUT_LIFETIME),
-            "jti": self.random()?,
+            "jti": random_id()?,
             "sid": session,
             "events": { "http://schemas.openid.net/event/backchannel-logout": {} },
         });
         self.key.sign("logout+jwt", &payload).ok()
     }
 
-    fn random(&self) -> Option<String> {
-        draw::<16>(self.seams.entropy.as_ref()).ok().map(|bytes| base64url(&bytes))
-    }
-
     /// Returns the claims of a Keycloak access token for a fictitious user. The telephone number is
     /// one that Germany reserves for films.
     fn payload(&self, wanted: &Wanted) -> Option<Value> {
         let roles: Vec<&str> = wanted.roles.split(' ').collect();
-        let issued = self.seams.clock.now();
+        let issued = SystemClock::start().now();
         Some(json!({
             "iss": self.issuer,
             "sub": wanted.subject,
@@ -275,8 +327,8 @@ impl Provider {
             "typ": "Bearer",
             "iat": issued,
             "exp": issued.plus(LIFETIME),
-            "jti": self.random()?,
-            "sid": self.random()?,
+            "jti": random_id()?,
+            "sid": random_id()?,
             "scope": wanted.scope,
             "region": wanted.home_region,
             "name": "Demo Person",
@@ -292,90 +344,76 @@ impl Provider {
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpStream;
+
     use exequatur_verify::jose::{JwkSet, UnverifiedJws};
 
-    use super::*;
-    use crate::{http::HttpClient, testing};
+    use super::{super::blocking_http_client, *};
 
-    /// Runs `ask` while the issuer serves.
-    async fn with_issuer<T>(ask: impl AsyncFnOnce(String, HttpClient) -> T) -> T {
-        let issuer = GlobalIssuer::bind(&testing::seams()).await.unwrap();
-        let url = issuer.url().to_owned();
-        tokio::select! {
-            never = issuer.serve() => match never {},
-            answer = ask(url, HttpClient::new(None).unwrap()) => answer,
+    fn get(url: &str) -> String {
+        blocking_http_client(None).unwrap().get(url).send().unwrap().text().unwrap()
+    }
+
+    fn post(url: &str, form: &str) -> Result<UnverifiedJws, StatusCode> {
+        let request = blocking_http_client(None).unwrap().post(url).body(form.to_owned());
+        let response = request.send().unwrap();
+        match response.status() {
+            StatusCode::OK => Ok(UnverifiedJws::parse(&response.text().unwrap()).unwrap()),
+            status => Err(status),
         }
     }
 
-    #[tokio::test]
-    async fn its_tokens_verify_with_the_keys_that_its_discovery_document_points_to() {
-        with_issuer(async |issuer, http| {
-            let well_known = format!("{issuer}/.well-known/openid-configuration");
-            let document = http.get(&well_known).await.unwrap().object().unwrap();
-            assert_eq!(document["issuer"], issuer);
-            let jwks = http.get(document["jwks_uri"].as_str().unwrap()).await.unwrap();
-            let keys = JwkSet::parse(&jwks.body).unwrap();
+    #[test]
+    fn tokens_verify_with_the_keys_that_discovery_names() {
+        let provider = GlobalIssuer::start().unwrap();
+        let document = get(&format!("{}/.well-known/openid-configuration", provider.issuer()));
+        let document: Value = serde_json::from_str(&document).unwrap();
+        assert_eq!(document["issuer"], provider.issuer());
+        let keys = JwkSet::parse(get(document["jwks_uri"].as_str().unwrap()).as_bytes()).unwrap();
 
-            let token = http.post(&mint_url(&issuer), None, &[]).await.unwrap();
-            let jws = UnverifiedJws::parse(std::str::from_utf8(&token.body).unwrap()).unwrap();
-            let key = keys.select(jws.kid()).unwrap();
-            jws.verify(&key.key, Algorithm::Es256).unwrap();
-            assert_eq!(jws.typ(), Some("JWT"));
-            assert_eq!(jws.issuer(), Some(issuer.as_str()));
-            assert_eq!(jws.payload()["typ"], "Bearer");
-            assert_eq!(jws.payload()["azp"], PARTY);
-            assert_eq!(jws.payload()["aud"], AUDIENCE);
-        })
-        .await;
+        let jws = post(&provider.mint_url(), "").unwrap();
+        jws.verify(&keys.select(jws.kid()).unwrap().key, Algorithm::Es256).unwrap();
+        assert_eq!((jws.typ(), jws.issuer()), (Some("JWT"), Some(provider.issuer())));
+        assert_eq!(jws.payload()["typ"], "Bearer");
+        assert_eq!(jws.payload()["azp"], PARTY);
+        assert_eq!(jws.payload()["aud"], AUDIENCE);
     }
 
-    #[tokio::test]
-    async fn a_token_for_another_audience_or_region_can_be_had() {
-        with_issuer(async |issuer, http| {
-            let form = [("audience", "billing"), ("region", "us-east")];
-            let token = http.post(&mint_url(&issuer), None, &form).await.unwrap();
-            let jws = UnverifiedJws::parse(std::str::from_utf8(&token.body).unwrap()).unwrap();
-            assert_eq!(jws.payload()["aud"], "billing");
-            assert_eq!(jws.payload()["region"], "us-east");
-        })
-        .await;
+    #[test]
+    fn a_request_chooses_audience_and_region_and_gets_new_ids() {
+        let provider = GlobalIssuer::start().unwrap();
+        let mint = || post(&provider.mint_url(), "audience=billing&region=us-east").unwrap();
+        let [first, second] = [mint(), mint()].map(UnverifiedJws::into_payload);
+        assert_eq!((&first["aud"], &first["region"]), (&json!("billing"), &json!("us-east")));
+        assert!(first["jti"] != second["jti"] && first["sid"] != second["sid"]);
     }
 
-    #[tokio::test]
-    async fn a_logout_token_names_the_session_and_needs_one() {
-        with_issuer(async |issuer, http| {
-            let url = format!("{}/logout", mint_url(&issuer));
-            let token = http.post(&url, None, &[("sid", "77")]).await.unwrap();
-            let jws = UnverifiedJws::parse(token.text().unwrap()).unwrap();
-            assert_eq!(jws.typ(), Some("logout+jwt"));
-            assert_eq!(jws.payload()["sid"], "77");
-            assert_eq!(http.post(&url, None, &[]).await.unwrap().status, StatusCode::BAD_REQUEST);
-        })
-        .await;
+    #[test]
+    fn a_logout_token_names_the_session_and_needs_one() {
+        let provider = GlobalIssuer::start().unwrap();
+        let url = format!("{}/logout", provider.mint_url());
+        let jws = post(&url, "sid=77").unwrap();
+        assert_eq!((jws.typ(), &jws.payload()["sid"]), (Some("logout+jwt"), &json!("77")));
+        assert_eq!(post(&url, "").err(), Some(StatusCode::BAD_REQUEST));
     }
 
-    #[tokio::test]
-    async fn two_tokens_share_neither_id_nor_session() {
-        with_issuer(async |issuer, http| {
-            let mut seen = std::collections::BTreeSet::new();
-            for _ in 0..2 {
-                let token = http.post(&mint_url(&issuer), None, &[]).await.unwrap();
-                let jws = UnverifiedJws::parse(std::str::from_utf8(&token.body).unwrap()).unwrap();
-                assert!(seen.insert(jws.payload()["jti"].to_string()));
-                assert!(seen.insert(jws.payload()["sid"].to_string()));
-            }
-        })
-        .await;
+    #[test]
+    fn refuses_an_empty_or_overlong_value() {
+        let provider = GlobalIssuer::start().unwrap();
+        for value in ["", &"x".repeat(VALUE_BYTES_MAX + 1)] {
+            let answer = post(&provider.mint_url(), &format!("audience={value}"));
+            assert_eq!(answer.err(), Some(StatusCode::BAD_REQUEST));
+        }
     }
 
-    #[tokio::test]
-    async fn refuses_an_empty_or_overlong_value() {
-        with_issuer(async |issuer, http| {
-            for value in ["", &"x".repeat(VALUE_BYTES_MAX + 1)] {
-                let answer = http.post(&mint_url(&issuer), None, &[("audience", value)]).await;
-                assert_eq!(answer.unwrap().status, StatusCode::BAD_REQUEST);
-            }
-        })
-        .await;
+    #[test]
+    fn a_stopped_provider_refuses_connections_and_restarts_with_another_key() {
+        let provider = GlobalIssuer::start().unwrap();
+        let before = provider.jwk_set();
+        provider.stop();
+        assert!(TcpStream::connect(provider.address()).is_err());
+        provider.restart().unwrap();
+        assert_ne!(provider.jwk_set(), before);
+        assert_eq!(get(&provider.keys_url()), provider.jwk_set().to_string());
     }
 }

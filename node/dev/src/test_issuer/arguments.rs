@@ -1,20 +1,22 @@
-//! `exequatur test-issuer`: runs a region on loopback for the tests of other software.
+//! The arguments of `exequatur-dev test-issuer`.
 
 use std::path::PathBuf;
 
 use clap::Args;
+use exequatur_cli::{
+    CliError, Files, Output,
+    files::{Sources, parent, read},
+};
 use exequatur_core::time::UnixTime;
-use exequatur_demo::test_issuer::{Started, TestIssuerOptions, completed, run};
-use exequatur_platform::telemetry::logs::{LogFormat, install};
+use exequatur_platform::{
+    seams::Seams,
+    telemetry::logs::{LogFormat, install},
+};
 use exequatur_policy::config::{Compiled, SourceFile};
 use exequatur_verify::jose::Algorithm;
 use tracing_subscriber::filter::LevelFilter;
 
-use super::{
-    CliError, Files, Output,
-    files::{Sources, parent, read},
-    run::{runtime, system_seams},
-};
+use super::{Started, TestIssuerOptions, region::completed, run};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -33,10 +35,10 @@ The test issuer listens on loopback only, and `iss` is its address. No service i
 its tokens. It ends on SIGTERM, and with the process that started it.
 
 Examples:
-  exequatur test-issuer --seed 7 --port 8500
-  exequatur test-issuer --seed 7 --config services.toml --output json > issuer.json &
-  exequatur test-issuer --seed 7 --algorithm EdDSA --at 2030-01-01T00:00:00Z")]
-pub(super) struct TestIssuer {
+  exequatur-dev test-issuer --seed 7 --port 8500
+  exequatur-dev test-issuer --seed 7 --config services.toml --output json > issuer.json &
+  exequatur-dev test-issuer --seed 7 --algorithm EdDSA --at 2030-01-01T00:00:00Z")]
+pub(crate) struct Arguments {
     /// The number from which keys, token ids and status list indexes follow.
     #[arg(long, value_name = "N")]
     seed: u64,
@@ -62,8 +64,8 @@ pub(super) struct TestIssuer {
     log_level: LevelFilter,
 }
 
-impl TestIssuer {
-    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+impl Arguments {
+    pub(crate) async fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         install(LogFormat::Text, self.log_level)?;
         let options = TestIssuerOptions {
             seed: self.seed,
@@ -81,9 +83,7 @@ impl TestIssuer {
                 writeln!(out, "curl {issuer}/test/token -d user=ann")
             })
         };
-        runtime()?
-            .block_on(run(options, &system_seams(), started))
-            .map_err(|error| CliError::local(&error))
+        Ok(Box::pin(run(options, &Seams::system(), started)).await?)
     }
 
     /// Reads the services. A file that contains nothing else is completed.

@@ -36,7 +36,7 @@ use super::{
     region::{CLAIMS, CLIENT, SECRET},
     seeded::Scope,
 };
-use crate::issuer::{AUDIENCE, Provider};
+use crate::kit::{AUDIENCE, GlobalIssuer};
 
 /// The parameters of `/test/token` with which the global token is made.
 const OWN: [&str; 4] = ["age", "claims", "client_id", "user"];
@@ -55,7 +55,7 @@ const PROOF: &str = "dpop";
 pub(super) struct TestParts {
     pub(super) seed: u64,
     pub(super) policy: RegionPolicy,
-    pub(super) provider: Arc<Provider>,
+    pub(super) provider: Arc<GlobalIssuer>,
     pub(super) isolation: Isolation,
     pub(super) clock: Arc<dyn Clock>,
 }
@@ -178,7 +178,7 @@ impl TestEndpoints {
             "acr": service.and_then(|service| service.acr.as_deref()),
             (CLAIMS): claims,
         });
-        provider.sign(&payload).ok_or_else(|| Fault {
+        provider.sign(&payload).map_err(|_| Fault {
             status: StatusCode::INTERNAL_SERVER_ERROR,
             description: "the global token cannot be signed".to_owned(),
         })

@@ -1,9 +1,10 @@
-//! `exequatur test-issuer`: a region on loopback whose tokens repeat, for the tests of services,
+//! `exequatur-dev test-issuer`: a region on loopback whose tokens repeat, for the tests of services,
 //! gateways and clients.
 //!
 //! It runs the same node as `exequatur run`. Only the configuration, the clock and the source of
 //! randomness differ.
 
+mod arguments;
 mod endpoints;
 mod region;
 mod seeded;
@@ -31,11 +32,11 @@ use self::{
 };
 use super::{
     directory::{DemoDirectory, FilesError},
-    issuer::{GlobalIssuer, IssuerError},
+    kit::{GlobalIssuer, KitError},
     signals::Signals,
 };
 
-pub use self::region::completed;
+pub(crate) use self::arguments::Arguments;
 
 /// The `iss` of the global tokens. The pseudonyms of users follow from it, so it never changes.
 const PROVIDER: &str = "http://127.0.0.1/provider";
@@ -47,36 +48,35 @@ const READY_CHECKED_EVERY: Duration = Duration::from_millis(10);
 
 /// Options from the command line.
 #[derive(Clone, Debug)]
-pub struct TestIssuerOptions {
+struct TestIssuerOptions {
     /// The number from which keys, token ids and status list indexes follow.
-    pub seed: u64,
+    seed: u64,
     /// The time at which the clock stands, or `None` for the machine's clock.
-    pub at: Option<UnixTime>,
+    at: Option<UnixTime>,
     /// The loopback port, or `None` for a free one.
-    pub port: Option<u16>,
+    port: Option<u16>,
     /// The signature algorithm of tokens, or `None` for that of the region file.
-    pub algorithm: Option<Algorithm>,
+    algorithm: Option<Algorithm>,
     /// The region whose services and clients are taken over, or `None` for one example service.
-    pub services: Option<Compiled>,
+    services: Option<Compiled>,
 }
 
 /// The addresses and credentials that a test needs.
 #[derive(Clone, Debug, Serialize)]
-pub struct Started {
+struct Started {
     /// The `iss` of the tokens, and the base URL of all endpoints.
-    pub issuer: String,
+    issuer: String,
     /// The client that may introspect the tokens of every service.
-    pub client_id: &'static str,
+    client_id: &'static str,
     /// The secret of this client and of all others.
-    pub client_secret: &'static str,
+    client_secret: &'static str,
     /// The services for which there are tokens.
-    pub resources: Vec<String>,
+    resources: Vec<String>,
 }
 
 /// The reason why the test issuer failed.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum TestIssuerError {
+enum TestIssuerError {
     #[error(transparent)]
     Files(#[from] FilesError),
     #[error(transparent)]
@@ -84,7 +84,7 @@ pub enum TestIssuerError {
     #[error("the test issuer cannot write its output or receive signals")]
     Output(#[from] io::Error),
     #[error(transparent)]
-    Provider(#[from] IssuerError),
+    Provider(#[from] KitError),
     #[error(transparent)]
     Start(Box<StartError>),
     #[error(transparent)]
@@ -101,7 +101,7 @@ impl From<StartError> for TestIssuerError {
 
 /// Runs the test issuer until its parent process ends, or until SIGINT, SIGTERM or SIGHUP. Calls
 /// `started` as soon as it accepts connections. When this function returns, its files are deleted.
-pub async fn run(
+async fn run(
     options: TestIssuerOptions,
     machine: &Seams,
     started: impl FnOnce(&Started) -> io::Result<()>,
@@ -111,12 +111,12 @@ pub async fn run(
     // The name of the directory must not follow from the seed: two issuers may have the same.
     let directory = DemoDirectory::prepare(None, machine.entropy.as_ref())?;
     let seams = seeded::seams(machine, at);
-    let global = GlobalIssuer::bind_as(&seams, Some(PROVIDER)).await?;
+    let global = Arc::new(GlobalIssuer::start_as(Some(PROVIDER))?);
     let public: SocketAddr = match port {
         Some(port) => (Ipv4Addr::LOCALHOST, port).into(),
         None => free_port().map_err(FilesError::Port)?,
     };
-    let compiled = on_loopback(services, algorithm, public, global.keys_url())?;
+    let compiled = on_loopback(services, algorithm, public, &global.keys_url())?;
     let policy = compiled.policy.clone();
     let configured = Configured {
         compiled,
@@ -137,7 +137,7 @@ pub async fn run(
     let parts = TestParts {
         seed,
         policy,
-        provider: global.provider(),
+        provider: Arc::clone(&global),
         isolation: node.isolation(),
         clock: Arc::clone(&seams.clock),
     };
@@ -165,9 +165,7 @@ pub async fn run(
             () = parent_ended => {}
         }
     };
-    // The provider serves while the region fetches its keys.
     tokio::select! {
-        never = global.serve() => match never {},
         error = start => Err(error.into()),
         served = node.serve(Box::pin(stop)) => {
             served.map_err(|fault| TestIssuerError::Node(Box::new(fault)))

@@ -22,7 +22,7 @@ use exequatur_policy::{
 use exequatur_verify::jose::Algorithm;
 
 use super::{PROVIDER, TestIssuerError};
-use crate::issuer::AUDIENCE;
+use crate::kit::AUDIENCE;
 
 /// The client that may get and introspect tokens for every service.
 pub(super) const CLIENT: &str = "test-client";
@@ -69,8 +69,7 @@ const LIST_PUBLISHED_EVERY: Ttl = Ttl::from_seconds(1);
 
 /// Completes a file that contains only `[[resource]]` tables to the files of a region and of its
 /// federation. Returns `None` if the file describes a region itself.
-#[must_use]
-pub fn completed(services: &str) -> Option<[String; 2]> {
+pub(super) fn completed(services: &str) -> Option<[String; 2]> {
     let table = match services.parse::<toml::Table>() {
         Ok(table) if table.keys().all(|key| key == "resource") => table,
         // The compiler reports the error, with its line.

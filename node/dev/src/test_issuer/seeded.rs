@@ -31,7 +31,7 @@ pub(super) struct Scope {
 impl Scope {
     /// Creates a scope. Its random bytes depend on the seed and the label.
     pub(super) fn new(seed: u64, label: &str) -> Self {
-        let key = sha256(format!("exequatur test-issuer {seed} {label}").as_bytes());
+        let key = sha256(format!("exequatur-dev test-issuer {seed} {label}").as_bytes());
         Self { key, drawn: Cell::new(0), behind: Ttl::default() }
     }
 
@@ -114,7 +114,6 @@ mod tests {
     use exequatur_platform::entropy::draw;
 
     use super::*;
-    use crate::testing;
 
     fn drawn(seams: &Seams) -> [u8; 40] {
         draw(seams.entropy.as_ref()).unwrap()
@@ -122,7 +121,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_seed_and_the_label_decide_what_a_scope_draws() {
-        let seams = seams(&testing::seams(), None);
+        let seams = seams(&Seams::system(), None);
         let of = |seed, label| Scope::new(seed, label).run(|| drawn(&seams));
         let first = of(7, "a");
         assert_eq!(Scope::new(7, "a").run_async(async { drawn(&seams) }).await, first);
@@ -137,7 +136,7 @@ mod tests {
     #[test]
     fn the_clock_stands_where_it_is_set_and_is_behind_in_a_scope() {
         let at = UnixTime::from_seconds(1_800_000_000);
-        let seams = seams(&testing::seams(), Some(at));
+        let seams = seams(&Seams::system(), Some(at));
         assert_eq!((seams.clock.now(), seams.clock.moment().unix_time()), (at, at));
         let hour = Ttl::from_seconds(3_600);
         let behind = Scope::new(1, "").behind(hour).run(|| seams.clock.now());

@@ -7,7 +7,7 @@ use std::{
     process::Command,
 };
 
-use exequatur_demo::postgres::PostgresServer;
+use exequatur_dev::kit::postgres::PostgresServer;
 use exequatur_platform::{net::loopback::free_port, private_file::Replacement};
 use serde_json::Value;
 use tempfile::TempDir;

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use exequatur_demo::postgres::PostgresServer;
+use exequatur_dev::kit::postgres::PostgresServer;
 
 use super::super::super::{
     lab::{http::exchange_of, wait_until},

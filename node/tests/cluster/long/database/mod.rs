@@ -12,7 +12,7 @@ mod waking;
 
 use std::time::Duration;
 
-use exequatur_demo::postgres::PostgresServer;
+use exequatur_dev::kit::postgres::PostgresServer;
 
 use super::super::lab::wait_until;
 

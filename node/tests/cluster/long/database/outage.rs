@@ -3,7 +3,7 @@
 
 use std::{fs, net::SocketAddr};
 
-use exequatur_demo::postgres::{PostgresServer, Relay, url_at};
+use exequatur_dev::kit::postgres::{PostgresServer, Relay, url_at};
 use exequatur_platform::net::loopback::free_port;
 use serde_json::{Value, json};
 use tempfile::TempDir;

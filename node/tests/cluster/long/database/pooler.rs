@@ -7,7 +7,7 @@ use std::{
     process::Command,
 };
 
-use exequatur_demo::postgres::{PostgresServer, Relay, url_at};
+use exequatur_dev::kit::postgres::{PostgresServer, Relay, url_at};
 use exequatur_platform::net::loopback::free_port;
 use rustix::process::{Signal, geteuid};
 use tempfile::TempDir;

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_demo::postgres::{PostgresServer, Relay, url_at};
+use exequatur_dev::kit::postgres::{PostgresServer, Relay, url_at};
 use exequatur_platform::failpoints::{DATABASE_SESSION, DATABASE_STATEMENT};
 
 use super::{

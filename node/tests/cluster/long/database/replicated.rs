@@ -1,6 +1,6 @@
 //! A region whose database has a standby, and what its clients and auditors do.
 
-use exequatur_demo::postgres::{PostgresServer, Relay, url_at};
+use exequatur_dev::kit::postgres::{PostgresServer, Relay, url_at};
 use serde_json::Value;
 
 use super::{

@@ -5,7 +5,7 @@ use std::{
     net::TcpStream,
 };
 
-use exequatur_demo::postgres::PostgresServer;
+use exequatur_dev::kit::postgres::PostgresServer;
 
 use super::super::super::{
     lab::{

@@ -1,0 +1,38 @@
+//! Starts real regions on one machine, for the demo, tests, drills and benchmarks.
+//!
+//! A [`RegionFile`] describes a region, and a [`Node`] is its directory with the program that runs
+//! there. [`form`] makes nodes a federation with the commands that operators use. A [`Process`] ends
+//! when its value is dropped.
+//!
+//! All functions block. An async caller uses `spawn_blocking` or `block_in_place`.
+
+mod certificate;
+mod error;
+mod federation;
+mod federation_file;
+mod http;
+mod issuer;
+pub mod key;
+mod node;
+pub mod postgres;
+mod process;
+mod region_file;
+mod softhsm;
+mod wait;
+
+pub use self::{
+    certificate::{Authority, CertifiedKey},
+    error::KitError,
+    federation::{
+        JoinRequest, Leader, add_machine, copy_keys, form, invite, share_key,
+        share_stand_in_secrets, wait_for_leader,
+    },
+    federation_file::{FederationFile, with_next_version},
+    http::{blocking_http_client, http_client},
+    issuer::{AUDIENCE, GlobalIssuer, PARTY},
+    node::{FEDERATION_FILE, Node, REGION_FILE},
+    process::{Output, Process, find_program, output, run},
+    region_file::{REGIONS, Region, RegionFile},
+    softhsm::{SOFTHSM2_CONF, Slot},
+    wait::{PATIENCE, wait_for},
+};

@@ -1,0 +1,140 @@
+//! Writes `region.toml`.
+
+use std::{
+    fmt::{self, Display, Formatter},
+    net::SocketAddr,
+};
+
+use exequatur_platform::net::loopback::free_port;
+
+use super::{KitError, Slot};
+
+/// The regions that are used unless a caller needs others.
+pub const REGIONS: [Region; 5] = [
+    Region { name: "eu-central", jurisdiction: "EU" },
+    Region { name: "us-east", jurisdiction: "US" },
+    Region { name: "ap-southeast", jurisdiction: "SG" },
+    Region { name: "ca-central", jurisdiction: "CA" },
+    Region { name: "ap-northeast", jurisdiction: "JP" },
+];
+
+/// A region of a federation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Region {
+    /// Its name, which is also the value of the claim `region` for its users.
+    pub name: &'static str,
+    /// Its jurisdiction.
+    pub jurisdiction: &'static str,
+}
+
+/// The values of a machine's `region.toml`. [`Display`] writes the file. Its paths are relative to
+/// the machine's directory.
+#[derive(Clone, Debug)]
+pub struct RegionFile {
+    /// The region of the machine.
+    pub region: Region,
+    /// `iss` of the region's tokens.
+    pub issuer: String,
+    /// The other jurisdictions under which a stand-in may serve the region's users.
+    pub served_under: Vec<&'static str>,
+    /// The listener for clients.
+    pub public: SocketAddr,
+    /// The listener for `/readyz` and `/metrics`.
+    pub operations: SocketAddr,
+    /// The listener for other nodes, or `None` for a machine without others.
+    pub peer: Option<SocketAddr>,
+    /// The address at which other nodes reach the machine, if it is not `peer`.
+    pub address: Option<String>,
+    /// True if clients are served with `tls.pem` and `tls.key`, and not over plain HTTP.
+    pub tls: bool,
+    /// The slot with the region's keys, or `None` for a key file.
+    pub slot: Option<Slot>,
+    /// The URL of the database.
+    pub store: String,
+    /// `iss` of the global issuer, whose name is `global`.
+    pub upstream: String,
+    /// `aud` of the global issuer's logout tokens.
+    pub logout_audience: Option<String>,
+    /// All further tables, such as claim rules, services and clients.
+    pub tables: String,
+}
+
+impl RegionFile {
+    /// Returns a machine with free loopback ports, plain HTTP, a key file and SQLite.
+    ///
+    /// # Errors
+    /// No port is free.
+    pub fn new(region: Region, upstream: &str) -> Result<Self, KitError> {
+        let port = || free_port().map_err(KitError::Listen);
+        Ok(Self {
+            region,
+            issuer: format!("https://{}.id.example", region.name),
+            served_under: Vec::new(),
+            public: port()?,
+            operations: port()?,
+            peer: Some(port()?),
+            address: None,
+            tls: false,
+            slot: None,
+            store: "sqlite:region.db".to_owned(),
+            upstream: upstream.to_owned(),
+            logout_audience: None,
+            tables: String::new(),
+        })
+    }
+
+    /// Returns the file without the parts that can name other regions.
+    pub(super) fn without_rules(&self) -> Self {
+        Self { served_under: Vec::new(), tables: String::new(), ..self.clone() }
+    }
+
+    fn write_listeners(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let Self { public, operations, .. } = self;
+        writeln!(f, "\n[listen]\npublic     = \"{public}\"\noperations = \"{operations}\"")?;
+        if self.tls {
+            writeln!(f, r#"tls        = {{ certificate = "tls.pem", private_key = "tls.key" }}"#)?;
+        } else {
+            writeln!(f, "plain_http = true")?;
+        }
+        if let Some(peer) = self.peer {
+            writeln!(f, "peer       = \"{peer}\"")?;
+        }
+        writeln!(f, "admin      = \"unix:admin.sock\"")?;
+        writeln!(f, "\n[cluster]\ndirectory = \"cluster\"\nanchor    = \"anchor/node\"")?;
+        match &self.address {
+            Some(address) => writeln!(f, "address   = \"{address}\""),
+            None => Ok(()),
+        }
+    }
+
+    fn write_keys(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let Some(Slot { module, label, pin_file, .. }) = &self.slot else {
+            let files = r#"{ file = "keys.sealed", passphrase_file = "passphrase" }"#;
+            return writeln!(f, "\n[keys]\nprovider = \"software\"\nsoftware = {files}");
+        };
+        let (module, pin) = (module.display(), pin_file.display());
+        let slot = format!(r#"{{ module = "{module}", slot = "{label}", pin_file = "{pin}" }}"#);
+        writeln!(f, "\n[keys]\nprovider = \"pkcs11\"\npkcs11   = {slot}")
+    }
+}
+
+impl Display for RegionFile {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let Self { region: Region { name, jurisdiction }, issuer, store, upstream, .. } = self;
+        writeln!(f, "# `exequatur config explain KEY` explains a key of this file.\n")?;
+        writeln!(f, "[region]\nname         = \"{name}\"\njurisdiction = \"{jurisdiction}\"")?;
+        writeln!(f, "issuer       = \"{issuer}\"")?;
+        if !self.served_under.is_empty() {
+            writeln!(f, "served_under = {:?}", self.served_under)?;
+        }
+        self.write_listeners(f)?;
+        self.write_keys(f)?;
+        writeln!(f, "\n[store]\nurl = \"{store}\"")?;
+        writeln!(f, "\n[[upstream]]\nname   = \"global\"\npreset = \"keycloak\"")?;
+        writeln!(f, "issuer = \"{upstream}\"")?;
+        if let Some(audience) = &self.logout_audience {
+            writeln!(f, "logout_audience = [\"{audience}\"]")?;
+        }
+        f.write_str(&self.tables)
+    }
+}

@@ -1,0 +1,13 @@
+//! Tools for development: the program `exequatur-dev` with the demo and the test issuer, and the
+//! [`kit`] that starts real regions for the demo, tests, drills and benchmarks.
+//!
+//! The program `exequatur` does not link this crate, so a node contains no mock issuer.
+
+mod cli;
+mod demo;
+mod directory;
+pub mod kit;
+mod signals;
+mod test_issuer;
+
+pub use cli::{Cli, main};
