@@ -1,4 +1,5 @@
-//! The endpoints that need no credentials: metadata, keys, status lists, nonces and the pages of errors.
+//! The endpoints that need no credentials: metadata, keys, status lists, nonces and the pages of
+//! errors.
 
 pub(super) mod status_list;
 
