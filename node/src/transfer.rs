@@ -106,9 +106,6 @@ struct Entry<'a> {
     note: Option<&'a str>,
     claims: &'a [String],
     scopes: &'a [String],
-    /// The regions to which users may continue from there.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    onward: Vec<&'a str>,
     token_seconds: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     acr: Option<&'a str>,
@@ -124,9 +121,6 @@ struct Import<'a> {
     purposes: Vec<&'a str>,
     claims: Vec<&'a str>,
     scopes: Vec<&'a str>,
-    /// The regions to which these users may continue.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    onward: Vec<&'a str>,
 }
 
 impl Transfer {
@@ -164,7 +158,6 @@ impl<'a> Borders<'a> {
             note: rule.legal_basis.note.as_deref(),
             claims: &rule.claims,
             scopes: &rule.scopes,
-            onward: rule.onward.iter().map(RegionId::as_str).collect(),
             token_seconds: rule.limits.ttl.seconds(),
             acr: rule.limits.acr.as_deref(),
             last_day: rule.limits.last_day(),
@@ -176,7 +169,6 @@ impl<'a> Borders<'a> {
             purposes: texts(&rule.purposes),
             claims: texts(&rule.claims),
             scopes: texts(&rule.scopes),
-            onward: rule.onward.iter().map(RegionId::as_str).collect(),
         });
         let logouts =
             policy.upstreams.values().flat_map(|upstream| upstream.forward_logouts.keys());
@@ -260,7 +252,7 @@ impl<'a> Borders<'a> {
                 out,
                 "| {} | {} | {} | {basis} | {} | {} | {} | {} |",
                 entry.id,
-                with_onward(entry.to, &entry.onward),
+                entry.to,
                 listed(entry.purposes),
                 listed(entry.claims),
                 listed(entry.scopes),
@@ -275,7 +267,7 @@ impl<'a> Borders<'a> {
         writeln!(out, "| from | purposes | claims | scopes |\n|---|---|---|---|")?;
         for import in &self.imports {
             let (purposes, claims) = (listed(&import.purposes), listed(&import.claims));
-            let from = with_onward(import.from, &import.onward);
+            let from = import.from;
             writeln!(out, "| {from} | {purposes} | {claims} | {} |", listed(&import.scopes))?;
         }
         Ok(())
@@ -300,15 +292,6 @@ fn stand_ins(compiled: &Compiled) -> Vec<StandInEntry<'_>> {
         }
     }
     entries
-}
-
-/// Formats a region with the regions to which users may continue from there.
-fn with_onward(region: &str, onward: &[&str]) -> String {
-    if onward.is_empty() {
-        region.to_owned()
-    } else {
-        format!("{region}, and on to {}", listed(onward))
-    }
 }
 
 fn listed(texts: &[impl AsRef<str>]) -> String {

@@ -215,9 +215,9 @@ catalogue! {
     TRANSFER_NOT_ALLOWED = "transfer_not_allowed", 400 InvalidTarget,
         "No transfer rule allows this client to get a border grant for that region.",
         "Add a `[[transfer]]` that names the region and the client, and add its id to `transfers` of the client.";
-    ONWARD_NOT_ALLOWED = "onward_not_allowed", 400 InvalidTarget,
-        "Users from another region may not continue to that region.",
-        "Add the region to `onward` in the `[[transfer]]` of the home region and in the `[[import]]` of this region. Otherwise, get a grant for that region at the home region.";
+    SECOND_BORDER = "second_border", 400 InvalidTarget,
+        "The user comes from another region, and cannot cross a second border.",
+        "Get a border grant for that region at the user's home region, with the global token. The home region needs a `[[transfer]]` to that region.";
     TRANSFER_EXPIRED = "transfer_expired", 400 InvalidTarget,
         "The transfer rule has expired.",
         "Ask the rule's owner to review it and to set a new `limits.expires`.";

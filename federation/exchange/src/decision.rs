@@ -31,7 +31,7 @@ use crate::{
     checks::{TokenTarget, actor, requester, revocation_check},
     grants::{
         Continuation, EarlierUse, RegionalSubject, StoredLogin, border_grant, border_redemption,
-        call, client_credentials, identity_assertion, onward, refresh_token,
+        call, client_credentials, identity_assertion, refresh_token,
         token_exchange::{self, Scopes},
     },
     issue::IssueContext,
@@ -242,8 +242,6 @@ pub struct Redeemed {
     pub subject: String,
     /// The login that the grant describes.
     pub authentication: Authentication,
-    /// The transfer rule and its destination, if the subject continues to a third region.
-    pub transfer: Option<(String, Destination)>,
 }
 
 /// The party of an actor token, for the record.
@@ -375,13 +373,6 @@ pub fn decide(
                 requester::check_actor(context, actor)?;
             }
             exchange(context, asked, subject, actor)
-        }
-        (Asked::Exchange(asked), GrantInput::Grant { assertion, ledger, .. }) => {
-            let crossing = asked.onward()?;
-            revocation_check::check(context, [])?;
-            revocation_check::check_border(context, &crossing)?;
-            let grant = border_redemption::accept(context, assertion, ledger)?;
-            onward::issue(context, crossing, &grant)
         }
         (Asked::Redemption(resource), GrantInput::Grant { assertion, keys, .. })
             if is_identity_assertion(&assertion) =>

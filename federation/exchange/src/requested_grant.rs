@@ -3,7 +3,7 @@
 use exequatur_core::{
     oauth::{
         GRANT_CLIENT_CREDENTIALS, GRANT_JWT_BEARER, GRANT_REFRESH_TOKEN, GRANT_TOKEN_EXCHANGE,
-        TOKEN_TYPE_IDENTITY_ASSERTION, TYP_BORDER_GRANT, TokenType,
+        TOKEN_TYPE_IDENTITY_ASSERTION, TokenType,
     },
     refusal::{self, Refusal},
 };
@@ -13,7 +13,6 @@ use exequatur_policy::{
     freshness::{self, DataScope, Freshness, ViewFacts},
     region_policy::{RegionPolicy, Resource},
 };
-use exequatur_verify::jose::UnverifiedJws;
 
 use crate::{
     authenticate::AuthenticatedClient,
@@ -48,35 +47,7 @@ pub struct AskedExchange<'policy> {
     pub target: TokenTarget<'policy>,
 }
 
-impl<'policy> AskedExchange<'policy> {
-    /// Returns the border crossing to a third region, for a subject token that is a border grant.
-    pub(crate) fn onward(self) -> Result<Crossing<'policy>, Refusal> {
-        if self.subject_type != TokenType::Jwt {
-            return Err(refusal::SUBJECT_TOKEN_TYPE_UNSUPPORTED.into());
-        }
-        if self.actor_type.is_some() {
-            return Err(refusal::ACTOR_TOKEN_TYPE_UNSUPPORTED.into());
-        }
-        match self.target {
-            TokenTarget::Beyond(crossing) => Ok(crossing),
-            TokenTarget::Resource(_) => Err(refusal::SUBJECT_TOKEN_UNTRUSTED
-                .because("the subject token is a border grant, and the target is a service")),
-        }
-    }
-}
-
 impl Asked<'_> {
-    /// Parses a subject token if it is a border grant that is exchanged for a grant to a third
-    /// region. Returns `None` for any other subject token.
-    #[must_use]
-    pub fn onward_grant(&self, subject_token: &str) -> Option<UnverifiedJws> {
-        let Self::Exchange(AskedExchange { target: TokenTarget::Beyond(_), .. }) = self else {
-            return None;
-        };
-        let grant = UnverifiedJws::parse(subject_token).ok()?;
-        (grant.typ() == Some(TYP_BORDER_GRANT)).then_some(grant)
-    }
-
     /// Judges whether the view of revocations is fresh enough for this request.
     #[must_use]
     pub fn freshness(&self, policy: &RegionPolicy, view: &ViewFacts) -> Freshness {

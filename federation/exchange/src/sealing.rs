@@ -14,7 +14,6 @@ use serde_json::Value;
 
 use crate::{
     checks::{TokenTarget, revocation_check::login_time},
-    grants::border_redemption::Grant,
     issue::IssueContext,
     party::Identity,
     seal::{
@@ -50,10 +49,9 @@ pub(crate) fn of_login(
     let region = context.policy.region_number;
     let login = context.login.map(|of| Ancestor { region, status: of.reference, client });
     let (there, others, rule) = match target {
-        TokenTarget::Resource(resource) => (None, &resource.introspect_in, None),
-        // Regions to which the subject may continue check revocations too, so they are readers.
+        TokenTarget::Resource(resource) => (None, resource.introspect_in.as_slice(), None),
         TokenTarget::Beyond(crossing) => {
-            (crossing.there, &crossing.rule.onward, Some(crossing.rule_reference()))
+            (crossing.there, [].as_slice(), Some(crossing.rule_reference()))
         }
     };
     let others = numbers(context, others).chain(there);
@@ -140,76 +138,24 @@ fn of_resident(
 
 /// Returns the sealed data of a token that is issued for a border grant: the digests from the
 /// grant's region, and the grant as an ancestor. Only the home region creates digests for other
-/// regions, so only this region can check such an access token. A grant for a third region also
-/// states how the subject came there.
+/// regions, so only this region can check such an access token.
 ///
 /// Refuses a token with more ancestors than a trailer can name, because their revocation would not
-/// end it. A border grant needs room for itself, as the ancestor of the token that it is for.
+/// end it.
 pub(crate) fn of_grant(
     context: &IssueContext<'_>,
-    grant: &Grant<'_>,
-    target: TokenTarget<'_>,
+    grant: Ancestor,
+    trailer: &Trailer,
 ) -> Result<Sealed, Refusal> {
-    let position = context.sealing.position;
-    let trailer = &grant.trailer;
-    let ancestors =
-        std::iter::once(grant.ancestor()).chain(trailer.ancestors.items().iter().copied());
-    let ancestors: Vec<Ancestor> = ancestors.collect();
-    let client = client_of(context);
-    let (onward, own_entry) = match target {
-        TokenTarget::Resource(_) => (None, 0),
-        TokenTarget::Beyond(crossing) => (Some(crossing.rule_reference()).zip(crossing.there), 1),
-    };
-    if ancestors.len() + own_entry > ANCESTORS_MAX {
-        return Err(refusal::CHAIN_TOO_LONG.into());
-    }
-    let ancestors = List::new(ancestors).map_err(|_| refusal::CHAIN_TOO_LONG)?;
-    let next = onward.map(|(rule, reader)| {
-        let ancestors = ancestors.clone();
-        (reader, Trailer { position, client, rule: Some(rule), ancestors, ..Trailer::default() })
-    });
-    let onward_rule = trailer.onward_rule.or(onward.map(|(rule, _)| rule));
-    let own = Trailer { position, client, ancestors, onward_rule, ..trailer.clone() };
-    sealed(context, own, &next.into_iter().collect())
+    let ancestors = std::iter::once(grant).chain(trailer.ancestors.items().iter().copied());
+    let ancestors = List::new(ancestors.collect()).map_err(|_| refusal::CHAIN_TOO_LONG)?;
+    let (position, client) = (context.sealing.position, client_of(context));
+    sealed(context, Trailer { position, client, ancestors, ..trailer.clone() }, &BTreeMap::new())
 }
 
 fn client_of(context: &IssueContext<'_>) -> ClientReference {
     let number = context.client.client().id.number();
     ClientReference { region: Some(context.policy.region_number), number }
-}
-
-/// Combines the sealed data of the regions that a subject came through: the last one, and the home
-/// region if that is another. Returns `None` if they contradict each other. The result has the
-/// older of the two ledger positions.
-pub(crate) fn arrived(
-    source: RegionNumber,
-    last: &Trailer,
-    home: Option<Trailer>,
-) -> Option<Trailer> {
-    // A subject from another region must come with a rule and a client of the sending region.
-    // Without them, the subject would count as a resident. With those of a third region, the
-    // sending region could not revoke the tokens.
-    if last.rule?.region != source || last.client.region != Some(source) {
-        return None;
-    }
-    let Some(home) = home else {
-        let whole = Trailer { onward_rule: None, ..last.clone() };
-        return (last.home == Some(source)).then_some(whole);
-    };
-    let ancestors = last.ancestors.items();
-    // The last region cannot hide the client that requested the first crossing, because the home
-    // region names it too.
-    let fits = home.subject.is_some()
-        && home.rule.is_some()
-        && ancestors.iter().any(|ancestor| ancestor.client == home.client)
-        && home.ancestors.items().iter().all(|ancestor| ancestors.contains(ancestor));
-    fits.then(|| Trailer {
-        position: last.position.min(home.position),
-        client: last.client,
-        ancestors: last.ancestors.clone(),
-        onward_rule: last.rule,
-        ..home
-    })
 }
 
 fn sealed(

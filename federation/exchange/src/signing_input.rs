@@ -5,7 +5,7 @@ use exequatur_verify::jose::{Algorithm, KeyId, SigningInput};
 
 use crate::{
     seal::SEALED_READER_BYTES,
-    token::{TokenKind, UnsignedToken},
+    token::UnsignedToken,
 };
 
 /// Largest token that is issued, without the data sealed for other regions. Clients send it in a
@@ -26,9 +26,7 @@ pub(crate) fn laid_out(
         Algorithm::EdDsa | Algorithm::Es256 => 87,
         Algorithm::Ps256 | Algorithm::Rs256 => 513,
     };
-    let from_home = matches!(&token.kind, TokenKind::BorderGrant { origin: Some(_), .. });
     let readers = token.sealed.as_array().map_or(0, |blocks| blocks.len().saturating_sub(1));
-    let readers = readers + usize::from(from_home);
     if input.as_bytes().len() + signature_bytes > TOKEN_BYTES_MAX + readers * SEALED_READER_BYTES {
         let text = format!("the claims would make a token of more than {TOKEN_BYTES_MAX} bytes");
         return Err(refusal::SUBJECT_TOKEN_CLAIMS.because(text));

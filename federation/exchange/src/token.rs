@@ -38,10 +38,6 @@ const STORED_CLAIM: &str = "exq_stored";
 /// The subject's home region, if a stand-in issued the token.
 pub(crate) const HOME_CLAIM: &str = "exq_home";
 
-/// The regions to which the subject of a border grant may continue.
-pub(crate) const ONWARD_CLAIM: &str = "exq_onward";
-/// The home region's data for a third region.
-pub(crate) const ORIGIN_CLAIM: &str = "exq_origin";
 /// The number of calls between services that have led to the token for a border grant.
 pub(crate) const CALLS_CLAIM: &str = "exq_calls";
 
@@ -184,10 +180,6 @@ pub enum TokenKind {
     BorderGrant {
         /// The latest expiry time of that access token (`exq_until`).
         until: UnixTime,
-        /// The regions to which the subject may continue from there (`exq_onward`).
-        onward: Vec<RegionId>,
-        /// The home region's data, if another region issues the grant (`exq_origin`).
-        origin: Option<Value>,
         /// The number of calls between services that have led to that access token (`exq_calls`).
         calls: u8,
     },

@@ -37,7 +37,6 @@ mod decisions {
     #[path = "../../../ledger/tests/ledger/world.rs"]
     mod ledger;
     mod logout;
-    mod onward;
     mod outside_servers;
     mod own_tokens;
     mod properties;
@@ -51,6 +50,7 @@ mod decisions {
     mod revocation;
     mod revocation_check;
     mod sealed;
+    mod second_border;
     mod service_formats;
     mod stand_in;
     mod unreadable;

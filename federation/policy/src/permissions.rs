@@ -139,10 +139,6 @@ pub fn permits(policy: &RegionPolicy) -> BTreeSet<Permit> {
             let text = format!("users from {} can get the scope `{scope}`", rule.from);
             sentences.push((About::Import, text));
         }
-        for region in &rule.onward {
-            let text = format!("users from {} can be sent on to {region}", rule.from);
-            sentences.push((About::Border, text));
-        }
     }
     for resource in policy.resources.values() {
         service(policy, resource, &mut sentences);
@@ -177,9 +173,6 @@ fn border(policy: &RegionPolicy, rule: &TransferRule, sentences: &mut Vec<(About
         }
         for scope in &rule.scopes {
             say(format!("the scope `{scope}` is sent to {way}"));
-        }
-        for region in &rule.onward {
-            say(format!("users can be sent on to {region} from {way}"));
         }
         for (here, there) in &rule.clients {
             say(format!("`{here}` sends users to {way}, and `{there}` receives them"));

@@ -277,13 +277,11 @@ impl RegionPolicy {
     }
 
     /// Returns all other regions that receive sealed data: regions that may introspect tokens of
-    /// this region, and regions that users can be transferred to, directly or through another
-    /// region.
+    /// this region, and regions that users can be transferred to.
     #[must_use]
     pub fn foreign_readers(&self) -> BTreeMap<RegionNumber, RegionId> {
         let named = self.resources.values().flat_map(|resource| &resource.introspect_in);
         let named = named.chain(self.transfers.values().filter_map(|rule| rule.to.region()));
-        let named = named.chain(self.transfers.values().flat_map(|rule| &rule.onward));
         named.filter_map(|id| Some((*self.region_numbers.get(id)?, id.clone()))).collect()
     }
 

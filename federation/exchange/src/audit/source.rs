@@ -70,11 +70,10 @@ impl Source {
                     ..Self::default()
                 };
             }
-            Origin::Grant(Redeemed { digest, region, issuer, subject, transfer, .. }) => {
+            Origin::Grant(Redeemed { digest, region, issuer, subject, .. }) => {
                 let (issuer, subject) = (issuer.clone(), subject.clone());
                 return Self {
                     parent: Some(*digest),
-                    transfer: transfer.clone(),
                     from: Some(region.clone()),
                     personal: Some(Personal { issuer, subject, regional_subject, actor: None }),
                     ..Self::default()

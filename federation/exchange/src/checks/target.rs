@@ -94,7 +94,7 @@ fn choices(client: &Client) -> String {
 
 /// Returns whether `name` is the issuer of another region, or of a server that a transfer rule
 /// leads to.
-fn is_beyond(policy: &RegionPolicy, name: &str) -> bool {
+pub(crate) fn is_beyond(policy: &RegionPolicy, name: &str) -> bool {
     let mut others = policy.region_issuers.iter().filter(|(region, _)| **region != policy.region);
     others.any(|(_, issuer)| issuer == name)
         || policy.transfers.values().any(|rule| rule.to.is_server(name))

@@ -178,13 +178,11 @@ pub(crate) fn limited(
     let rule = crossing.rule;
     let ends = ends.min(rule.limits.expires);
     let until = ends.min(context.now.plus(rule.limits.ttl));
-    // A chain of calls crosses one border only.
-    let onward = if calls == 0 { rule.onward.clone() } else { Vec::new() };
     // Other regions cannot check `may_act`, so their services cannot call others for the user.
     let calls = if may_act.is_some() { CALLS_MAX } else { calls };
     let (kind, expires) = match crossing.there {
         Some(_) => {
-            let kind = TokenKind::BorderGrant { until, onward, origin: None, calls };
+            let kind = TokenKind::BorderGrant { until, calls };
             (kind, ends.min(context.now.plus(GRANT_TTL)))
         }
         None => (TokenKind::IdentityAssertion, until),

@@ -6,16 +6,15 @@
 
 use exequatur_core::{
     refusal::{self, Refusal},
-    region::RegionId,
+    region::{RegionId, RegionNumber},
     time::{Ttl, UnixTime},
 };
 use exequatur_ledger::Ledger;
 use exequatur_policy::{
-    claims::RegionalClaims,
     client::{ActsAs, Client},
     freshness::DataScope,
     region_policy::{RegionPolicy, Resource},
-    residency::{ImportRule, TransferPurpose, TransferRule},
+    residency::{ImportRule, TransferPurpose},
     subject::Subject,
     trust::check_times,
 };
@@ -38,10 +37,10 @@ use crate::{
     issue::{IssueContext, TokenContent},
     party::{KnownParty, Pseudonyms},
     revocation::Revocable,
-    seal::{Ancestor, SEALED_CLAIM, TokenName, Trailer, UnsealError},
+    seal::{Ancestor, SEALED_CLAIM, Trailer, UnsealError},
     sealing,
     stored_subject::StoredSubject,
-    token::{CALLS_CLAIM, GRANT_PROFILE, ONWARD_CLAIM, ORIGIN_CLAIM},
+    token::{CALLS_CLAIM, GRANT_PROFILE},
     verified::SUBJECT_BYTES_MAX,
 };
 
@@ -52,19 +51,17 @@ pub(crate) const CLOCK_SLACK: Ttl = Ttl::from_seconds(30);
 pub(crate) struct Grant<'policy> {
     /// The import rule for users of the issuing region.
     rule: &'policy ImportRule,
-    /// The import rule for users of the home region, if another region issued the grant.
-    home: Option<&'policy ImportRule>,
     region: &'policy RegionId,
-    pub(crate) issuer: &'policy str,
+    issuer: &'policy str,
     token: ForeignToken,
-    /// The combined sealed data of the regions that the subject came through.
-    pub(crate) trailer: Trailer,
+    /// The data that the home region has sealed for this one.
+    trailer: Trailer,
     digest: [u8; 32],
-    pub(crate) purpose: TransferPurpose,
-    pub(crate) subject: String,
+    purpose: TransferPurpose,
+    subject: String,
     /// The latest expiry time of a token for this grant.
-    pub(crate) until: UnixTime,
-    pub(crate) replay: Replay,
+    until: UnixTime,
+    replay: Replay,
 }
 
 /// Checks a border grant, and that no revocation covers it.
@@ -107,13 +104,12 @@ pub(crate) fn accept<'a>(
     let (region, issuer) = source(policy, &token).ok_or_else(|| missing("iss"))?;
     let rule = policy.imports.get(region).filter(|rule| rule.purposes.contains(&purpose.name));
     let rule = rule.ok_or(refusal::IMPORT_NOT_ALLOWED)?;
-    let origin = payload.get(ORIGIN_CLAIM);
-    let origin = origin.map(|claim| home(context, claim, &purpose)).transpose()?;
-    let (home, said) = origin.unzip();
     let token = token.open(context.sealing.keys);
     let trailer = token.token().sealed().map_err(unopened)?;
-    let trailer = sealing::arrived(token.source(), trailer, said);
-    let trailer = trailer.ok_or_else(|| missing(SEALED_CLAIM))?;
+    if !is_from_home(trailer, token.source()) {
+        return Err(missing(SEALED_CLAIM));
+    }
+    let trailer = trailer.clone();
     let revocable = Revocable::of_trailer(token.token().status(), &trailer);
     let revocable = Revocable { issuer: Some(token.source()), ..revocable };
     if context.revocations.is_revoked(&revocable, now) {
@@ -122,7 +118,6 @@ pub(crate) fn accept<'a>(
     let key = replay_key("border_grant", issuer, token.token().token_id());
     Ok(Grant {
         rule,
-        home,
         region,
         issuer,
         digest: jws.digest(),
@@ -151,56 +146,22 @@ fn unopened(error: UnsealError) -> Refusal {
     id.because(error.to_string())
 }
 
-/// Reads the home region's part of a grant that another region issued. The import rules for both
-/// regions apply, and only the home region identifies the subject.
-fn home<'a>(
-    context: &IssueContext<'a>,
-    claim: &Value,
-    purpose: &TransferPurpose,
-) -> Result<(&'a ImportRule, Trailer), Refusal> {
-    let IssueContext { policy, sealing, revocations, .. } = *context;
-    let text = |name: &str| claim.get(name).and_then(Value::as_str);
-    let name = text("iss").zip(text("jti")).map(|(issuer, id)| TokenName { issuer, id });
-    let invalid =
-        |why: &str| refusal::GRANT_UNACCEPTABLE.because(format!("`{ORIGIN_CLAIM}` {why}"));
-    let name = name.ok_or_else(|| invalid("has no `iss` or no `jti`"))?;
-    let mut others = policy.region_issuers.iter().filter(|(region, _)| **region != policy.region);
-    let region = others.find(|(_, issuer)| *issuer == name.issuer).map(|(region, _)| region);
-    let number = region.and_then(|region| policy.region_numbers.get(region));
-    let (region, number) =
-        region.zip(number).ok_or_else(|| invalid("does not name another region"))?;
-    let rule = policy.imports.get(region).filter(|rule| rule.purposes.contains(&purpose.name));
-    let rule = rule.ok_or(refusal::IMPORT_NOT_ALLOWED)?;
-    let said = sealing.keys.open_from(*number, name, claim.get(SEALED_CLAIM)).map_err(unopened)?;
-    if said.home != Some(*number) {
-        return Err(invalid("names a region that is not the subject's home"));
-    }
-    if !revocations.serves(*number) {
-        return Err(invalid("names a region that is out of service"));
-    }
-    Ok((rule, said))
+/// Returns whether a trailer names `source` as the subject's home, with a rule and a client of that
+/// region. Without a rule, the subject would count as a resident. With the rule or the client of
+/// another region, `source` could not revoke the tokens.
+fn is_from_home(trailer: &Trailer, source: RegionNumber) -> bool {
+    let regions = [trailer.home, trailer.rule.map(|rule| rule.region), trailer.client.region];
+    regions == [Some(source); 3]
 }
 
 impl Grant<'_> {
-    /// Returns whether the home region and this one allow the subject to continue to a third
-    /// region. The third region cannot issue a further grant.
-    pub(crate) fn lets_go_on_to(&self, region: &RegionId) -> bool {
-        let named = self.payload().get(ONWARD_CLAIM).and_then(Value::as_array);
-        let named = named.is_some_and(|regions| regions.iter().any(|r| r == region.as_str()));
-        named && self.home.is_none() && self.rule.onward.contains(region)
-    }
-
-    pub(crate) fn payload(&self) -> &Map<String, Value> {
+    fn payload(&self) -> &Map<String, Value> {
         self.token.token().payload()
-    }
-
-    pub(crate) fn token_id(&self) -> &str {
-        self.token.token().token_id()
     }
 
     /// Returns the number of calls between services that have led to a token for this grant. If it
     /// is not valid, no further call is possible.
-    pub(crate) fn calls(&self) -> u8 {
+    fn calls(&self) -> u8 {
         let calls = self.payload().get(CALLS_CLAIM);
         let valid = |calls: &Value| calls.as_u64().and_then(|calls| calls.try_into().ok());
         calls.map_or(0, |calls| valid(calls).unwrap_or(u8::MAX))
@@ -208,37 +169,26 @@ impl Grant<'_> {
 
     /// Returns the ancestor entry for tokens derived from this grant. Revoking the grant or its
     /// client revokes them too.
-    pub(crate) const fn ancestor(&self) -> Ancestor {
+    const fn ancestor(&self) -> Ancestor {
         let (region, status) = (self.token.source(), self.token.token().status());
         Ancestor { region, status, client: self.trailer.client }
     }
 
-    /// Returns the target's scopes that the grant carries and the import rule accepts. For users
-    /// from a third region, both rules must name them.
-    pub(crate) fn scopes<'k>(&self, known: &'k [String]) -> Vec<&'k str> {
-        let rules = || std::iter::once(self.rule).chain(self.home);
+    /// Returns the target's scopes that the grant carries and the import rule accepts.
+    fn scopes<'k>(&self, known: &'k [String]) -> Vec<&'k str> {
         let mut scopes = carried(known, self.payload());
-        scopes.retain(|scope| rules().all(|rule| rule.scopes.contains(*scope)));
+        scopes.retain(|scope| self.rule.scopes.contains(*scope));
         scopes
     }
 
-    /// Returns the claims that the import rule accepts. For users from a third region, both rules
-    /// must name them.
-    pub(crate) fn taken(&self) -> RegionalClaims {
-        let taken = self.rule.take(self.payload());
-        taken.filter(|name| self.home.is_none_or(|home| home.claims.contains(name)))
-    }
-
-    /// Returns the grant's data for the record. `rule` is the transfer rule under which the subject
-    /// continues to a third region.
-    pub(crate) fn redeemed(&self, rule: Option<&TransferRule>) -> Redeemed {
+    /// Returns the grant's data for the record.
+    fn redeemed(&self) -> Redeemed {
         Redeemed {
             digest: self.digest,
             region: self.region.clone(),
             issuer: self.issuer.to_owned(),
             subject: self.subject.clone(),
             authentication: Login::of_grant(self.payload(), CLOCK_SLACK).facts(),
-            transfer: rule.map(|rule| (rule.id.clone(), rule.to.clone())),
         }
     }
 }
@@ -265,10 +215,10 @@ pub(crate) fn redeem(
     floor.check(&login, orders, context.now)?;
     let scope = scope::narrow(context.scope, &resource.scopes, grant.scopes(&resource.scopes))?;
     let pseudonyms = Pseudonyms::of_resource(resource, context.pairwise);
-    let sealed = sealing::of_grant(context, grant, target)?;
+    let sealed = sealing::of_grant(context, grant.ancestor(), &grant.trailer)?;
     let actors = actors(context.client.client(), grant);
     let actor_claim = actors.claim(&pseudonyms);
-    let claims = grant.taken();
+    let claims = grant.rule.take(payload);
     // The last token of a chain names it too, although it cannot be exchanged.
     let chain = (!resource.calls.is_empty() || grant.calls() > 0).then(|| {
         let (issuer, value) = (grant.issuer.to_owned(), grant.subject.clone());
@@ -293,7 +243,7 @@ pub(crate) fn redeem(
         chain,
         ..TokenContent::default()
     };
-    let origin = Origin::Grant(grant.redeemed(None));
+    let origin = Origin::Grant(grant.redeemed());
     let token = context.issue(target, content, sealed, freshness, DataScope::Border, origin)?;
     Ok(token.once(grant.replay))
 }
@@ -306,7 +256,7 @@ pub(crate) fn carried<'k>(known: &'k [String], payload: &Map<String, Value>) -> 
 
 /// Returns this region's pseudonym for a party of the other region. Services of different sectors
 /// cannot compare their pseudonyms.
-pub(crate) fn renamed(pseudonyms: &Pseudonyms<'_>, issuer: &str, name: &str) -> String {
+fn renamed(pseudonyms: &Pseudonyms<'_>, issuer: &str, name: &str) -> String {
     let party = Subject { issuer, tenant: None, value: name };
     pseudonyms.person(&party)
 }

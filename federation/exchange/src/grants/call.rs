@@ -29,7 +29,7 @@ use crate::{
     checks::{
         TokenTarget, actor,
         authentication::{Floor, Login},
-        requester, revocation_check, scope,
+        requester, revocation_check, scope, target::is_beyond,
     },
     decision::{Authorization, Called, ExchangeRequest, Origin},
     grants::{
@@ -58,6 +58,8 @@ pub enum RegionalSubject {
     OtherKind,
     /// An access token of another region, or of a region that stands in for another.
     Elsewhere,
+    /// A border grant of another region. It can only be redeemed.
+    BorderGrant,
     /// A text that is not a token, from a client that can exchange only tokens of this region.
     Unreadable(JwsError),
 }
@@ -76,8 +78,7 @@ pub struct AskedCall<'policy> {
 
 impl RegionalSubject {
     /// Returns the kind of a subject token, or `None` if a provider should have issued it. The caller
-    /// must find the token of [`Self::Own`]. Border grants of other regions are exchanged by other
-    /// rules.
+    /// must find the token of [`Self::Own`].
     #[must_use]
     pub fn of(
         policy: &RegionPolicy,
@@ -112,8 +113,9 @@ impl RegionalSubject {
             let is_access_token = typ.is_some_and(|typ| TYPS_ACCESS_TOKEN.contains(&typ));
             return Some(if is_access_token { own() } else { Self::OtherKind });
         }
-        let is_elsewhere = typ != Some(TYP_BORDER_GRANT) && is_other_region(policy, issuer);
-        is_elsewhere.then_some(Self::Elsewhere)
+        let is_grant = typ == Some(TYP_BORDER_GRANT);
+        let kind = if is_grant { Self::BorderGrant } else { Self::Elsewhere };
+        is_other_region(policy, issuer).then_some(kind)
     }
 
     /// Returns the token, if a service may have received it. `kind` is its declared type.
@@ -122,6 +124,10 @@ impl RegionalSubject {
             Self::Own(token) if kind != TokenType::IdToken => token,
             Self::Own(_) | Self::OtherKind => {
                 let text = "only access tokens of this region can be exchanged";
+                return Err(refusal::SUBJECT_TOKEN_KIND.because(text));
+            }
+            Self::BorderGrant => {
+                let text = "a border grant is redeemed with the grant type `jwt-bearer`";
                 return Err(refusal::SUBJECT_TOKEN_KIND.because(text));
             }
             Self::NotReceived => return Err(not_received()),
@@ -155,6 +161,10 @@ pub(crate) fn precheck<'policy>(
     let kind = request.subject_type()?;
     if request.actor_token_type.is_some() {
         return Err(refusal::ACTOR_TOKEN_TYPE_UNSUPPORTED.into());
+    }
+    let mut targets = request.resource.iter().chain(&request.audience);
+    if matches!(subject, RegionalSubject::BorderGrant) && targets.any(|it| is_beyond(policy, it)) {
+        return Err(refusal::SECOND_BORDER.into());
     }
     let token = subject.access_token(kind)?;
     let caller = policy.resources.get(token.audience());
@@ -418,8 +428,7 @@ fn for_region(
     let rule = crossing.rule;
     revocation_check::check_border(context, &crossing)?;
     if asked.is_visitor {
-        let text = "the user comes from another region, and calls lead over one border only";
-        return Err(refusal::ONWARD_NOT_ALLOWED.because(text));
+        return Err(refusal::SECOND_BORDER.into());
     }
     let (login, is_person) = (parent.login(), matches!(subject.party, KnownParty::Person { .. }));
     let freshness = permit(context, rule, is_person, &login, parent.orders(context.policy))?;

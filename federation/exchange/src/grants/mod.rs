@@ -5,7 +5,6 @@ pub(crate) mod border_redemption;
 pub(crate) mod call;
 pub(crate) mod client_credentials;
 pub(crate) mod identity_assertion;
-pub(crate) mod onward;
 pub(crate) mod refresh_token;
 pub(crate) mod token_exchange;
 

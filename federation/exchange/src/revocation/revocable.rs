@@ -42,8 +42,6 @@ pub struct Revocable<'a> {
     /// The transfer rule under which the token was issued: the region that made the rule, and its
     /// number.
     pub rule: Option<(RegionNumber, u32)>,
-    /// The transfer rule of a second border crossing, in the same form.
-    pub onward_rule: Option<(RegionNumber, u32)>,
     /// The tokens from which this one was derived, with their clients.
     pub ancestors: &'a [Ancestor],
 }
@@ -61,7 +59,6 @@ impl<'a> Revocable<'a> {
             session: None,
             login: LoginTime { seconds: 0, dates_session: false },
             rule: None,
-            onward_rule: None,
             ancestors: &[],
         }
     }
@@ -79,7 +76,6 @@ impl<'a> Revocable<'a> {
             session: owned(trailer.session.map(|digest| digest.fixed())),
             login: trailer.login,
             rule: trailer.rule.map(|rule| (rule.region, rule.number)),
-            onward_rule: trailer.onward_rule.map(|rule| (rule.region, rule.number)),
             ancestors: trailer.ancestors.items(),
         }
     }
@@ -91,9 +87,8 @@ impl<'a> Revocable<'a> {
         let ancestors = self.ancestors.iter().map(|ancestor| registered(ancestor.client));
         let clients = std::iter::once(self.client).chain(ancestors).flatten();
         let clients = clients.map(|(owner, number)| (owner, Target::Client(number)));
-        let rules = [self.rule, self.onward_rule].into_iter().flatten();
-        let rules = rules.map(|(owner, number)| (owner, Target::TransferRule(number)));
-        [subject, session].into_iter().flatten().chain(clients).chain(rules)
+        let rule = self.rule.map(|(owner, number)| (owner, Target::TransferRule(number)));
+        [subject, session].into_iter().flatten().chain(clients).chain(rule)
     }
 }
 

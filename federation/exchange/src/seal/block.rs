@@ -1,7 +1,7 @@
 //! One trailer, sealed for one reader.
 //!
 //! ```text
-//! version u8 | reader u16 | key u16 | AES-256-GCM(trailer, 190 bytes) | tag, 16 bytes
+//! version u8 | reader u16 | key u16 | AES-256-GCM(trailer, 184 bytes) | tag, 16 bytes
 //! ```
 //!
 //! Each token has its own key, which is used once, so the nonce is zero. The key is derived by
@@ -23,7 +23,7 @@ use super::{
     trailer::{TRAILER_BYTES, number},
 };
 
-/// Length of a block in bytes: 282 characters of base64url.
+/// Length of a block in bytes: 274 characters of base64url.
 pub const BLOCK_BYTES: usize = HEAD_BYTES + TRAILER_BYTES + TAG_BYTES;
 
 const VERSION: u8 = 1;

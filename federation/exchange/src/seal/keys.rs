@@ -136,16 +136,6 @@ impl SealKeys {
     }
 }
 
-/// Returns the claim `exq` with only the block for one region; `None` if there is none.
-pub(crate) fn only_block_of(claim: &Value, reader: RegionNumber) -> Option<Value> {
-    let block = claim.as_array()?.iter().find(|block| {
-        let bytes = block.as_str().and_then(from_base64url);
-        let bytes = bytes.and_then(|bytes| <[u8; BLOCK_BYTES]>::try_from(bytes).ok());
-        bytes.and_then(|bytes| Head::of(&bytes).ok()).is_some_and(|h| h.reader == Some(reader))
-    });
-    Some(Value::Array(vec![block?.clone()]))
-}
-
 fn sealed(
     reader: RegionNumber,
     keys: &Versions<ReaderKey>,

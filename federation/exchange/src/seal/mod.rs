@@ -21,7 +21,6 @@ pub use handover::{
     Handover, KeyOffer, KeyShare, Offering, Point, Route, STAND_IN_PIECES_MAX, StandInHandover,
     StandInShare,
 };
-pub(crate) use keys::only_block_of;
 pub use keys::{SEALED_CLAIM, SEALED_READER_BYTES, SealError, SealKeys, Versions};
 pub use open_error::UnsealError;
 pub use row::{RowKey, RowMac};

@@ -19,7 +19,7 @@ pub const ANCESTORS_MAX: usize = 6;
 pub const TRAILER_BYTES: usize = FIXED_BYTES + ANCESTORS_MAX * ANCESTOR_BYTES;
 
 /// Length of all fields before the ancestors.
-const FIXED_BYTES: usize = 70;
+const FIXED_BYTES: usize = 64;
 const ANCESTOR_BYTES: usize = 20;
 
 const HAS_SUBJECT: u8 = 1;
@@ -33,7 +33,7 @@ pub struct Trailer {
     /// The ledger position that the node had applied when it issued the token.
     pub position: LedgerPosition,
     /// The home region of the subject, which made the digests and may revoke them; `None` in
-    /// the trailer for a third region, which also gets one from the home region.
+    /// an empty trailer.
     pub home: Option<RegionNumber>,
     /// The digest of the subject for the reader.
     pub subject: Option<SubjectDigest>,
@@ -46,8 +46,6 @@ pub struct Trailer {
     pub client: ClientReference,
     /// The transfer rule under which the subject left its home region.
     pub rule: Option<RuleReference>,
-    /// The transfer rule under which the subject continued to a third region.
-    pub onward_rule: Option<RuleReference>,
     /// The tokens that this one was derived from, the latest first. If one of them or its client is
     /// revoked, so is this token.
     pub ancestors: List<Ancestor, ANCESTORS_MAX>,
@@ -119,9 +117,8 @@ impl Trailer {
         writer.put(self.subject.map_or([0; 16], |digest| digest.fixed().0));
         writer.put(self.session.map_or([0; 16], |digest| digest.fixed().0));
         writer.reference(self.client.region, self.client.number);
-        for rule in [self.rule, self.onward_rule] {
-            writer.reference(rule.map(|rule| rule.region), rule.map_or(0, |rule| rule.number));
-        }
+        let rule = self.rule;
+        writer.reference(rule.map(|rule| rule.region), rule.map_or(0, |rule| rule.number));
         writer.put(self.login.seconds.to_be_bytes());
         for Ancestor { region, status, client } in self.ancestors.items() {
             writer.put(region.number().to_be_bytes());
@@ -146,7 +143,7 @@ impl Trailer {
         let subject = SubjectDigest::from_fixed(Fixed(reader.take()?));
         let session = SessionDigest::from_fixed(Fixed(reader.take()?));
         let client = client(&mut reader)?;
-        let [rule, onward_rule] = [rule(&mut reader)?, rule(&mut reader)?];
+        let rule = rule(&mut reader)?;
         let seconds = u32::from_be_bytes(reader.take()?);
         let mut ancestors = Vec::new();
         for _ in 0..count {
@@ -160,7 +157,6 @@ impl Trailer {
             login: LoginTime { seconds, dates_session: flags & DATES_SESSION != 0 },
             client,
             rule,
-            onward_rule,
             ancestors: List::new(ancestors).ok()?,
         };
         // This rejects unknown flags, and data in unused fields.

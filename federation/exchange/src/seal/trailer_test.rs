@@ -44,7 +44,6 @@ fn full() -> Trailer {
         login: LoginTime { seconds: 0x2526_2728, dates_session: true },
         client: ClientReference { region: Some(region(0x1112)), number: 0x1314_1516 },
         rule: Some(RuleReference { region: region(0x1718), number: 0x191a_1b1c }),
-        onward_rule: Some(RuleReference { region: region(0x1d1e), number: 0x1f20_2122 }),
         ancestors: List::new((0..6).map(ancestor).collect()).unwrap(),
     }
 }
@@ -213,7 +212,7 @@ fn bytes_that_no_trailer_has_are_refused() {
         bytes[at] = byte;
         Trailer::from_bytes(&bytes)
     };
-    // An unknown flag; ancestors without a region; digests without their flags; rules without a
+    // An unknown flag; ancestors without a region; digests without their flags; a rule without a
     // region; data in an unused ancestor, at its beginning and its end.
     for (at, byte) in [
         (0, 8),
@@ -223,8 +222,7 @@ fn bytes_that_no_trailer_has_are_refused() {
         (16, 1),
         (32, 1),
         (57, 1),
-        (63, 1),
-        (71, 1),
+        (65, 1),
         (TRAILER_BYTES - 1, 1),
     ] {
         assert!(with(at, byte).is_none(), "byte {at}");
@@ -233,7 +231,7 @@ fn bytes_that_no_trailer_has_are_refused() {
     more[1] += 1;
     assert!(Trailer::from_bytes(&more).is_none(), "more ancestors than fit");
     let mut beyond = full().to_bytes();
-    beyond[80..84].copy_from_slice(&LIST_SIZE.to_be_bytes());
+    beyond[74..78].copy_from_slice(&LIST_SIZE.to_be_bytes());
     assert!(Trailer::from_bytes(&beyond).is_none(), "an index after the end of its list");
 }
 
@@ -268,7 +266,6 @@ prop_compose! {
         login in any::<(u32, bool)>(),
         client in any::<u32>(),
         rule in proptest::option::of((1_u16.., any::<u32>())),
-        onward_rule in proptest::option::of((1_u16.., any::<u32>())),
         ancestors in prop::collection::vec(ancestors(), 0..=ANCESTORS_MAX),
     ) -> Trailer {
         let rule_of = |(of, number)| RuleReference { region: region(of), number };
@@ -280,7 +277,6 @@ prop_compose! {
             login: LoginTime { seconds: login.0, dates_session: login.1 },
             client: ClientReference { region: RegionNumber::new(regions.1), number: client },
             rule: rule.map(rule_of),
-            onward_rule: onward_rule.map(rule_of),
             ancestors: List::new(ancestors).unwrap(),
         }
     }
@@ -302,7 +298,7 @@ proptest! {
         let claim = keys.seal(token, &trailer, &BTreeMap::new()).unwrap();
         prop_assert!(keys.open(token, Some(&claim)) == Ok(trailer));
         let length = claim[0].as_str().unwrap().len();
-        prop_assert_eq!(length, 282);
+        prop_assert_eq!(length, 274);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::{
-    CALLS_CLAIM, GRANT_PROFILE, HOME_CLAIM, ONWARD_CLAIM, ORIGIN_CLAIM, STORED_CLAIM, TokenKind,
+    CALLS_CLAIM, GRANT_PROFILE, HOME_CLAIM, STORED_CLAIM, TokenKind,
     UnsignedToken,
 };
 use crate::seal::SEALED_CLAIM;
@@ -101,15 +101,9 @@ impl UnsignedToken {
         if let Some(txn) = &self.txn {
             put("txn", Text(txn.as_str()));
         }
-        if let TokenKind::BorderGrant { until, onward, origin, calls } = &self.kind {
+        if let TokenKind::BorderGrant { until, calls } = &self.kind {
             put("exq_profile", Text(GRANT_PROFILE));
             put("exq_until", Time(*until));
-            if !onward.is_empty() {
-                put(ONWARD_CLAIM, Made(json!(onward)));
-            }
-            if let Some(origin) = origin {
-                put(ORIGIN_CLAIM, Member::Value(origin));
-            }
             if !self.claims.unreadable().is_empty() {
                 put(UNREADABLE_CLAIM, Made(json!(self.claims.unreadable())));
             }

@@ -522,11 +522,6 @@ fn each_fault_of_a_grant_has_its_own_cause() {
         (changed(json!({"iss": GLOBAL})), "`iss` is an `[[upstream]]`"),
         (changed(json!({"status": null})), "a claim"),
         (changed(json!({"jti": "another"})), "trailer"),
-        (changed(json!({"exq_origin": {}})), "has no `iss`"),
-        (
-            changed(json!({"exq_origin": {"iss": GLOBAL, "jti": "1"}})),
-            "does not name another region",
-        ),
     ] {
         let cause = regions.redeem(&grant).unwrap_err().cause.unwrap().to_string();
         assert!(cause.contains(part), "{part} is missing: {cause}");

@@ -41,7 +41,6 @@ fn token(position: u64, ancestors: &[Ancestor]) -> Revocable<'_> {
         subject: Some((region(2), PERSON)),
         session: Some((region(2), SESSION)),
         rule: Some((region(2), 6)),
-        onward_rule: Some((region(3), 22)),
         ancestors,
         ..Revocable::of_status(reference(5, 9))
     }
@@ -58,7 +57,6 @@ fn reasons() -> Vec<(u16, Target)> {
         (2, Target::TransferRule(6)),
         (2, Target::Client(7)),
         (3, Target::Client(21)),
-        (3, Target::TransferRule(22)),
         (3, Target::Status(status(11, 2))),
         (3, Target::List(ListId::new(11))),
         (2, Target::Status(status(12, 4))),

@@ -233,8 +233,7 @@ fn check_ways(tables: &Tables<'_>, report: &mut Report<'_>) {
 fn check_imports(tables: &Tables<'_>, report: &mut Report<'_>) {
     let mut regions = BTreeSet::new();
     let of_services = tables.resources.iter().flat_map(|(_, r)| &r.scopes);
-    let scopes = of_services.chain(tables.transfers.iter().flat_map(|(_, t)| &t.scopes));
-    let scopes: Vec<&str> = scopes.map(String::as_str).collect();
+    let scopes: Vec<&str> = of_services.map(String::as_str).collect();
     for (table, rule) in &tables.imports {
         known(
             &table.texts("scopes"),
@@ -246,12 +245,6 @@ fn check_imports(tables: &Tables<'_>, report: &mut Report<'_>) {
             let message = format!("two imports are for the region `{}`", rule.from);
             let hint = "merge them into one table".to_owned();
             report.error(&table.location_of("from"), message, Some(hint));
-        }
-        let led_to = |region| tables.transfers.iter().any(|(_, t)| t.to.region() == Some(region));
-        for region in rule.onward.iter().filter(|region| !led_to(region)) {
-            let message = format!("no transfer goes to `{region}`");
-            let hint = "add a `[[transfer]]` to that region".to_owned();
-            report.warning(&table.location_of("onward"), message, Some(hint));
         }
     }
 }

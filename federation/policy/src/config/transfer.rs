@@ -11,7 +11,6 @@ use super::{
 };
 use crate::{
     client::ClientId,
-    region_policy::FOREIGN_READERS_MAX,
     residency::{
         Destination, ImportRule, LegalBasis, LegalBasisCode, TransferLimits, TransferRule,
         is_protocol_claim,
@@ -20,9 +19,6 @@ use crate::{
 
 /// The maximum lifetime in seconds of a token that another region issues after a transfer.
 const TTL_SECONDS_MAX: u32 = 3_600;
-/// The maximum length of `onward`. Together with the destination, a token can be sealed for
-/// [`FOREIGN_READERS_MAX`] regions.
-const ONWARD_MAX: usize = FOREIGN_READERS_MAX - 1;
 
 /// Reads one `[[transfer]]` table of the region `here`.
 pub(super) fn compile(
@@ -43,17 +39,6 @@ pub(super) fn compile(
         Some((ClientId::new(&ours), ClientId::new(theirs.value.as_str()?)))
     });
     let clients = clients.collect();
-    let past = [here, to.as_ref().and_then(Destination::region)];
-    let onward = onward(table, past, federation, report);
-    if onward.len() > ONWARD_MAX {
-        let message = format!("`onward` can list at most {ONWARD_MAX} regions");
-        let hint = "each region adds 200 bytes to every grant".to_owned();
-        report.error(&table.location_of("onward"), message, Some(hint));
-    }
-    if matches!(to, Some(Destination::Server(_))) && !onward.is_empty() {
-        let message = "`onward` is not allowed for a server outside the federation";
-        report.error(&table.location_of("onward"), message, None);
-    }
     let legal_basis = legal_basis(table, here, to.as_ref(), federation, report);
     let limits = limits(table, report);
     Some(TransferRule {
@@ -65,32 +50,9 @@ pub(super) fn compile(
         legal_basis: legal_basis?,
         claims: table.strings("claims"),
         scopes: table.strings("scopes"),
-        onward,
         limits: limits?,
         owner: table.text("owner")?.value,
     })
-}
-
-/// Reads `onward`. It must not contain the two regions of the rule.
-fn onward(
-    table: &Table<'_>,
-    past: [Option<&RegionId>; 2],
-    federation: &Federation,
-    report: &mut Report<'_>,
-) -> Vec<RegionId> {
-    let mut regions = Vec::new();
-    for name in table.texts("onward") {
-        let Some(region) = federation.region(&name, report) else { continue };
-        if past.contains(&Some(&region)) {
-            report.error(&name.location, format!("`{region}` is already part of this rule"), None);
-        }
-        if regions.contains(&region) {
-            report.error(&name.location, format!("`{region}` is listed twice"), None);
-        } else {
-            regions.push(region);
-        }
-    }
-    regions
 }
 
 /// Reads a destination: the name of a region, or the issuer of an authorization server outside the
@@ -147,7 +109,6 @@ pub(super) fn compile_import(
         purposes: purposes.into_iter().collect(),
         claims: table.strings("claims").into_iter().collect(),
         scopes: table.strings("scopes").into_iter().collect(),
-        onward: onward(table, [here, from.as_ref()], federation, report).into_iter().collect(),
         from: from?,
     })
 }

@@ -23,8 +23,6 @@ pub struct ImportRule {
     pub claims: BTreeSet<String>,
     /// The accepted scopes. Their names are the same in both regions.
     pub scopes: BTreeSet<String>,
-    /// The regions that the users may be sent on to.
-    pub onward: BTreeSet<RegionId>,
 }
 
 impl ImportRule {
@@ -74,7 +72,6 @@ mod tests {
             purposes: names(&["support"]),
             claims: names(&["roles", "adult", "long", "deep", "many", "nothing"]),
             scopes: BTreeSet::new(),
-            onward: BTreeSet::new(),
         };
         let payload = json!({
             "roles": ["reader"], "adult": true, "email": "a@b.example", "long": "x".repeat(257),

@@ -32,8 +32,6 @@ pub struct TransferRule {
     pub claims: Vec<String>,
     /// The scopes that are sent, by their names at the destination.
     pub scopes: Vec<String>,
-    /// The regions that users may be sent on to from the destination.
-    pub onward: Vec<RegionId>,
     /// The limits of the transfer.
     pub limits: TransferLimits,
     /// The role that is responsible for the rule. It is never a person's name.

@@ -25,13 +25,13 @@ const RULE: &str = "support-abroad";
 
 /// One region lets its people out, another takes them in.
 fn open_the_border(lab: &Lab) {
-    let_out(lab, HOME, RULE, ABROAD, "");
-    take_in(lab, ABROAD, HOME, "");
+    let_out(lab, HOME, RULE, ABROAD);
+    take_in(lab, ABROAD, HOME);
     share_key(lab, HOME, ABROAD);
 }
 
-/// Writes the rule by which people leave a region for another; `more` is the rest of it.
-fn let_out(lab: &Lab, node: usize, rule: &str, to: usize, more: &str) {
+/// Writes the rule by which people leave a region for another.
+fn let_out(lab: &Lab, node: usize, rule: &str, to: usize) {
     let to = REGIONS[to].name;
     let upstream_ids = "upstream_ids = [\"gateway\"]\n";
     lab.edit(node, |text| {
@@ -49,13 +49,13 @@ claims      = ["email_domain"]
 scopes      = ["orders:read"]
 limits      = {{ ttl = "300s", expires = 2099-12-31 }}
 owner       = "privacy-office"
-{more}"#
+"#
             )
     });
 }
 
-/// Writes the rule by which people from another region come; `more` is the rest of it.
-fn take_in(lab: &Lab, node: usize, from: usize, more: &str) {
+/// Writes the rule by which people from another region come.
+fn take_in(lab: &Lab, node: usize, from: usize) {
     let from = REGIONS[from].name;
     lab.edit(node, |text| {
         let grants = "\"client-credentials\"]";
@@ -67,7 +67,7 @@ from     = "{from}"
 purposes = ["support"]
 claims   = ["email_domain"]
 scopes   = ["orders:read"]
-{more}"#
+"#
             )
     });
 }
@@ -96,11 +96,6 @@ impl World {
     fn ask_for_grant(&self, person: &str) -> Answer {
         let subject = self.sign(&self.claims(person, REGIONS[HOME].name, 60));
         self.grant(HOME, ABROAD, &subject, TokenType::AccessToken)
-    }
-
-    /// Asks the region that a person is in for a grant to continue to another region.
-    fn go_on(&self, grant: &str) -> Answer {
-        self.grant(ABROAD, ELSEWHERE, grant, TokenType::Jwt)
     }
 
     /// Asks for a grant until a region may give any: others have to know its key.
@@ -296,73 +291,20 @@ fn a_logout_at_home_ends_what_another_region_issued() {
 }
 
 #[test]
-fn a_person_goes_on_to_a_third_region_and_every_region_on_the_way_can_end_it() {
-    let world = World::form_after(|lab| {
-        let elsewhere = REGIONS[ELSEWHERE].name;
-        let onward = format!("onward = [\"{elsewhere}\"]\n");
-        let_out(lab, HOME, RULE, ABROAD, &onward);
-        take_in(lab, ABROAD, HOME, &onward);
-        let_out(lab, ABROAD, "support-further", ELSEWHERE, "");
-        take_in(lab, ELSEWHERE, ABROAD, "");
-        take_in(lab, ELSEWHERE, HOME, "");
-        for (from, to) in [(HOME, ABROAD), (HOME, ELSEWHERE), (ABROAD, ELSEWHERE)] {
-            share_key(lab, from, to);
-        }
-    });
-    let travel = |person: &str| {
-        let first = text(&world.ask_for_grant(person).json, "access_token");
-        let reply = world.go_on(&first);
-        assert_eq!((reply.status, &reply.json["token_type"]), (200, &json!("N_A")), "{reply:?}");
-        let again = world.go_on(&first);
-        assert_eq!((again.status, again.error_id()), (400, "grant_replayed"), "{again:?}");
-        let second = text(&reply.json, "access_token");
-        let reply = world.redeem(ELSEWHERE, &second);
-        assert_eq!(reply.status, 200, "{reply:?}");
-        (first, second, text(&reply.json, "access_token"))
-    };
-    let introspected = |token: &str| world.introspected_at(ELSEWHERE, token);
-    let over = |token: &str| {
-        wait_until("the end of a token in the third region", || {
-            introspected(token) == json!({"active": false})
-        });
-    };
-    let (_, _, ada) = travel("ada");
-    let said = introspected(&ada);
-    assert_eq!((&said["active"], &said["iss"]), (&json!(true), &json!(issuer(ELSEWHERE))));
-    assert_eq!(said["email_domain"], "example.com");
-    let ((of_grace, _, grace), (_, of_edsger, edsger), (_, _, barbara)) =
-        (travel("grace"), travel("edsger"), travel("barbara"));
-    // A client at home ends its grant, one in between its own, an operator at home a person, another a rule.
-    assert_eq!(world.revoke_for_sure(HOME, &of_grace).status, 200);
-    over(&grace);
-    assert_eq!(world.revoke_for_sure(ABROAD, &of_edsger).status, 200);
-    over(&edsger);
-    world.operate(HOME, "ada", &OF_PERSON).done();
-    over(&ada);
-    assert_eq!(introspected(&barbara)["active"], true);
-    // Services that verify tokens offline learn of the revocation from the status list.
-    let ada = World::issued(&ada);
-    wait_until("the place of a token in its list", || world.is_listed(ELSEWHERE, ada.status));
-    world.lab.sites[ABROAD].exequatur(&["transfer", "suspend", "support-further"]).done();
-    over(&barbara);
-    world.lab.finish();
-}
-
-#[test]
 fn a_region_that_does_not_agree_to_a_crossing_refuses_it() {
     let world = World::form_after(|lab| {
         open_the_border(lab);
-        let_out(lab, ABROAD, "support-further", ELSEWHERE, "");
-        let_out(lab, ELSEWHERE, "support-back", ABROAD, "");
+        let_out(lab, ABROAD, "support-further", ELSEWHERE);
+        let_out(lab, ELSEWHERE, "support-back", ABROAD);
         share_key(lab, ABROAD, ELSEWHERE);
         share_key(lab, ELSEWHERE, ABROAD);
     });
     let refused = |answer: &Answer, id: &str| {
         assert_eq!((answer.status, answer.error_id()), (400, id), "{answer:?}");
     };
-    // The home region's rule names no region to which users may continue.
+    // A person crosses one border only.
     let grant = text(&world.ask_for_grant("ada").json, "access_token");
-    refused(&world.go_on(&grant), "onward_not_allowed");
+    refused(&world.grant(ABROAD, ELSEWHERE, &grant, TokenType::Jwt), "second_border");
     // The region accepts users of the home region only.
     let subject = world.sign(&world.claims("grace", REGIONS[ELSEWHERE].name, 60));
     let grant = world.grant(ELSEWHERE, ABROAD, &subject, TokenType::AccessToken);

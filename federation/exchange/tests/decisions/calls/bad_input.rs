@@ -270,7 +270,7 @@ const ROWS: &[Row] = &[
         let issued = [(), ()].map(|()| r.redeem(&grant, |_| ()).unwrap());
         used_twice(&issued, refusal::GRANT_REPLAYED)
     }),
-    ("45 a second border", "onward_not_allowed", |r| {
+    ("45 a second border", "second_border", |r| {
         let token = visitor(r);
         r.us.refusal("stock-api", &token, |ask| ask.request.resource = vec![ISSUER.to_owned()])
     }),

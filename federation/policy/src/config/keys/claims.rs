@@ -161,12 +161,6 @@ pub(super) static TRANSFER: Shape = Shape {
             "Scopes that are sent, by their names at the destination. Without any, users get no \
             token there for services that have scopes.",
         ),
-        optional(
-            "onward",
-            TEXTS,
-            "Regions that users may be sent on to from the destination, if its rules allow it; at \
-            most 3. None by default.",
-        ),
         required("limits", Kind::Table(&TRANSFER_LIMITS), "Limits of the transfer."),
         required(
             "owner",
@@ -191,12 +185,6 @@ pub(super) static IMPORT: Shape = Shape {
             "Scopes that are accepted: of border grants, and of that region's tokens that are \
             introspected here. None by default. Without any, users get no token for services that \
             have scopes.",
-        ),
-        optional(
-            "onward",
-            TEXTS,
-            "Regions that these users may be sent on to by a `[[transfer]]` of this region, if \
-            their home region allows it. None by default.",
         ),
     ],
 };

@@ -59,16 +59,16 @@ pub(super) async fn answer(call: &Call<'_>, form: &Form) -> Result<Answer, Refus
     revocations.extend(abroad);
     let draft = outbox.draft(revocations).map_err(|_| refusal::INTERNAL_FAULT)?;
     let nowhere = BTreeMap::new();
-    let onward = if is_first { &logout.upstream().forward_logouts } else { &nowhere };
+    let receivers = if is_first { &logout.upstream().forward_logouts } else { &nowhere };
     let event = Event::ProviderRevoked {
         upstream: logout.upstream().name.clone(),
         kind: named.kind(),
         receipt: draft.receipt(),
-        to: onward.keys().cloned().collect(),
+        to: receivers.keys().cloned().collect(),
     };
     let record = AuditRecord::new(call.now, Some(call.request_id.clone()), event);
     let item = AuditItem::of(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
-    let forward = forward(call, onward, token, logout.replay.key);
+    let forward = forward(call, receivers, token, logout.replay.key);
     let item = draft.attach(item).once(logout.replay);
     // Save the record first: a repeated token must not cause another proposal.
     let saved = shared.audit.record(item.clone()).await;
@@ -146,13 +146,13 @@ fn reported(call: &Call<'_>, refused: RefusedLogout<'_>) -> Refusal {
 /// Forwards the token to other regions in the same request that the provider sends.
 async fn forward(
     call: &Call<'_>,
-    onward: &BTreeMap<RegionId, String>,
+    receivers: &BTreeMap<RegionId, String>,
     token: &str,
     key: [u8; 32],
 ) -> Result<(), Refused> {
     let Some(fetch) = call.shared.neighbours.as_deref() else { return Ok(()) };
     let (clock, forwarded) = (call.shared.clock.as_ref(), &call.facade.forwarded_logouts);
-    forwarded.forward(fetch, clock, onward, token, key).await.map_err(|wait| {
+    forwarded.forward(fetch, clock, receivers, token, key).await.map_err(|wait| {
         let seconds = u32::try_from(wait.as_secs() + 1).unwrap_or(u32::MAX);
         Refused::until(refusal::LOGOUT_NOT_FORWARDED, seconds)
     })

@@ -139,9 +139,6 @@ pub(super) async fn gather(
         }
     }
     let text = form.required("subject_token")?;
-    if let Some(grant) = asked.onward_grant(text) {
-        return Ok(Sent::Grant(Box::new(Ok(grant)), None));
-    }
     let client = client.client().id.as_str();
     let SubjectToken { presented, .. } = subject.ok_or(refusal::INTERNAL_FAULT)?;
     let subject = gather_token(call, client, text, presented).await?;
