@@ -42,7 +42,6 @@ fn require(name: &str, hold: &[&str]) {
         assert_eq!(criterion.unwrap()["ok"], true, "{name}: {report:#}");
     }
     assert!(text("report.md").contains("| criterion |"));
-    assert_eq!(text("report.jwt").split('.').count(), 3, "a region has signed for it");
     assert!(text("junit.xml").contains("<testsuite name="));
     let page = text("report.html");
     assert!(page.contains("<svg") && !page.contains("src=") && !page.contains("href="), "{page}");
@@ -204,6 +203,5 @@ mod long {
         require_form(&report);
         assert_eq!(report["verdict"], "invalid");
         assert_eq!(report["invalid_because"][0], "the drill was interrupted");
-        assert!(!folder.path().join("report.jwt").exists(), "no signature on a partial report");
     }
 }

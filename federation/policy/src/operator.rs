@@ -53,7 +53,7 @@ pub enum Action {
     NewOrigin,
     /// Take a region out of service, or return it to service.
     SetRegion,
-    /// Record the digest of a file in the audit log.
+    /// Let another region record and sign the digest of a drill's report.
     Attest,
     /// Begin a drill.
     BeginDrill,

@@ -2,7 +2,7 @@
 //!
 //! A report is `report.json` for programs, `report.html` and `report.md` for people, and
 //! `junit.xml` for test tools. Drills in the laboratory and drills on a federation in production
-//! have the same report. A region signs `report.json` (`report.jwt`).
+//! have the same report. A region signs `report.json` of a live drill (`report.jwt`).
 
 mod charts;
 mod history;

@@ -21,8 +21,7 @@ pub struct Evidence {
     /// The root of their hash tree, in hexadecimal digits.
     pub root: String,
     /// The other region that has sent the digest. The region that signs has not seen the file.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub requested_by: Option<String>,
+    pub requested_by: String,
 }
 
 /// A statement with the public key that verifies it.

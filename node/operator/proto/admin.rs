@@ -122,8 +122,8 @@ pub struct Attestation {
     #[prost(bytes = "bytes", tag = "1")]
     pub digest: ::prost::bytes::Bytes,
     /// The name of another region that signs a statement about the file.
-    #[prost(string, optional, tag = "2")]
-    pub region: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, tag = "2")]
+    pub region: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DrillPlan {

@@ -48,10 +48,10 @@ pub(super) enum Order {
     RaiseLevel(u16),
     NewOrigin,
     SetRegion(RegionChange),
-    /// Records a digest. `by` is another region that signs a statement about it.
+    /// Lets the region `by` record a digest, and sign a statement about it.
     Attest {
         digest: Digest,
-        by: Option<RegionId>,
+        by: RegionId,
     },
     BeginDrill(DrillPlan),
     EndDrill,
@@ -116,8 +116,7 @@ impl Order {
                     Some(other) => format!("{region} {state}, stand-in {other}"),
                 })
             }
-            Self::Attest { digest, by: None } => Some(digest.to_string()),
-            Self::Attest { digest, by: Some(region) } => Some(format!("{digest} in {region}")),
+            Self::Attest { digest, by: region } => Some(format!("{digest} in {region}")),
             Self::BeginDrill(DrillPlan { drill, length, stand_in }) => {
                 let seconds = length.seconds();
                 Some(match stand_in {
@@ -172,7 +171,7 @@ impl Order {
                 let invite = Some(cluster.invite(ticket).await?);
                 return Ok(Returned { invite, ..Returned::default() });
             }
-            Self::Attest { digest, by: Some(region) } => {
+            Self::Attest { digest, by: region } => {
                 let statement = Some(cluster.attest_in(region, digest).await?);
                 return Ok(Returned { statement, ..Returned::default() });
             }
@@ -199,8 +198,8 @@ impl Order {
                 cluster.roll_out(version, share, limits).await
             }
             Self::RevertRules(reason) => cluster.revert_rules(reason).await,
-            // The audit record is the whole effect of these actions.
-            Self::Attest { by: None, .. } | Self::HandOver(..) => Ok(()),
+            // The audit record is the whole effect of this action.
+            Self::HandOver(..) => Ok(()),
         }?;
         Ok(Returned::default())
     }
@@ -319,7 +318,7 @@ fn set_region(message: &wire::RegionChange) -> Result<Order, Unmet> {
 }
 
 fn attest(message: &wire::Attestation) -> Result<Order, Unmet> {
-    let by = message.region.as_deref().map(region).transpose()?;
+    let by = region(&message.region)?;
     let digest = message.digest.as_ref().try_into().map(Fixed);
     Ok(Order::Attest { digest: digest.map_err(|_| malformed("a digest has 32 bytes"))?, by })
 }

@@ -199,16 +199,6 @@ impl AdminClient {
         self.done(id, Action::SetRegion(change)).await
     }
 
-    /// Records the SHA-256 digest of a file in the node's audit log.
-    pub async fn attest(
-        &mut self,
-        id: OperatorRequestId,
-        digest: &Digest,
-    ) -> Result<Done, CallError> {
-        let digest = digest.bytes().to_vec().into();
-        self.done(id, Action::Attest(wire::Attestation { digest, region: None })).await
-    }
-
     /// Lets another region record the SHA-256 digest of a file, and returns the statement that it
     /// has signed.
     pub async fn attest_in(
@@ -217,7 +207,7 @@ impl AdminClient {
         region: &RegionId,
         digest: &Digest,
     ) -> Result<String, CallError> {
-        let (digest, region) = (digest.bytes().to_vec().into(), Some(region.to_string()));
+        let (digest, region) = (digest.bytes().to_vec().into(), region.to_string());
         let reply = self.act(id, Action::Attest(wire::Attestation { digest, region })).await?;
         reply.statement.ok_or_else(|| CallError::NotUnderstood {
             message: "it has no statement: check whether the node runs an older version".to_owned(),

@@ -15,7 +15,7 @@ use super::{
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-`exequatur audit attest` and `exequatur audit incident` write statements. This command verifies
+`exequatur drill report` and `exequatur audit incident` write statements. This command verifies
 the signature, and asks a node of any region whose key it is. Nodes know a key for 400 days after
 it was replaced. The time in the statement is the region's own claim. Its auditor can check it
 with `exequatur audit show` and `exequatur audit verify --anchored`.

@@ -1,7 +1,6 @@
 //! `exequatur audit`: reads the region's audit logs while the node runs. Each verb has its own
-//! file. Only `attest` and `new-origin` change something. They ask the node to do it.
+//! file. Only `new-origin` changes something. It asks the node to do it.
 
-mod attest;
 mod chain;
 mod check;
 mod checkpoint;
@@ -32,8 +31,6 @@ use super::{CliError, Exit, Files, Output, keys::key_store, run::runtime};
 Exit codes: 0 done, 1 error here, or the log was changed, 2 the node cannot be reached or cannot do
 it now, 3 refused, or the statement is not genuine, 4 the log has a recorded loss.")]
 pub(super) enum Audit {
-    /// Record the digest of a file in the log, and sign a statement about it.
-    Attest(attest::Attest),
     /// Verify a statement that a region signed with its audit key.
     Check(check::Check),
     /// Print a final checkpoint of an audit log, with the signatures of the witnesses.
@@ -84,7 +81,6 @@ pub(super) struct Log {
 impl Audit {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         match self {
-            Self::Attest(attest) => attest.run(output),
             Self::Check(check) => check.run(output),
             Self::Checkpoint(checkpoint) => checkpoint.run(output),
             Self::Incident(incident) => incident.run(output),

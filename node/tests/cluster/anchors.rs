@@ -105,34 +105,4 @@ mod long {
         }
         lab.finish();
     }
-
-    #[test]
-    fn what_a_region_signs_for_can_be_checked_in_any_other() {
-        let lab = Lab::form(Plan::PRODUCT);
-        let (home, abroad) = (&lab.sites[0], &lab.sites[1]);
-        let [file, statement] = ["minutes.txt", "minutes.jwt"].map(|name| home.path(name));
-        fs::write(&file, "the drill was held").unwrap();
-        let [named, signed] = [&file, &statement].map(|path| path.display().to_string());
-        wait_until("the region's audit key in the ledger", || anchored(&lab, 1, "eu-central") > 0);
-        let attest = ["audit", "attest", &named, "--write", &signed];
-        let said = home.exequatur(&attest).done();
-        let digest = said.trim_end().rsplit(' ').next().unwrap().to_owned();
-        let records = home.exequatur(&["audit", "show", "--last", "9", "--output", "json"]).done();
-        assert!(records.contains(&digest), "{records}");
-        assert!(home.exequatur(&attest).refused(1).contains("it already exists"));
-
-        let check = ["audit", "check", &signed, "--file", &named];
-        let said = abroad.exequatur(&check).done();
-        assert!(said.starts_with("signed by eu-central:\n") && said.contains(&digest), "{said}");
-        let documented = include_str!("../../docs/operations.md");
-        assert!(documented.contains("--file report.json\nsigned by eu-central:\n"));
-        fs::write(&file, "no drill was held").unwrap();
-        assert!(abroad.exequatur(&check).refused(3).contains("another file"));
-        let whole = fs::read_to_string(&statement).unwrap();
-        let (head, signature) = whole.rsplit_once('.').unwrap();
-        let reversed: String = signature.chars().rev().collect();
-        fs::write(&statement, format!("{head}.{reversed}")).unwrap();
-        assert!(abroad.exequatur(&check[..3]).refused(3).contains("not a valid statement"));
-        lab.finish();
-    }
 }

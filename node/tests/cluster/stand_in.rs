@@ -304,6 +304,22 @@ mod long {
         world.lab.finish();
     }
 
+    /// Checks in a third region that a statement is genuine, and is about this file only.
+    fn check_statement(world: &World, statement: &str, file: &str) {
+        let third = &world.lab.sites[THIRD];
+        let check = |statement, file| third.exequatur(&["audit", "check", statement, "--file", file]);
+        let said = check(statement, file).done();
+        assert!(said.starts_with("signed by us-east:\n"), "{said}");
+        assert!(said.contains("requested_by: \"eu-central\""), "{said}");
+        assert!(check(statement, statement).refused(3).contains("another file"));
+        let text = std::fs::read_to_string(statement).unwrap();
+        let (signed, signature) = text.rsplit_once('.').unwrap();
+        let reversed: String = signature.chars().rev().collect();
+        let forged = third.path("forged.jwt").display().to_string();
+        std::fs::write(&forged, format!("{signed}.{reversed}")).unwrap();
+        assert!(check(&forged, file).refused(3).contains("not a valid statement"));
+    }
+
     /// Writes the report of a drill that an operator has stopped. A region that stayed signs it,
     /// and every region can verify it.
     fn file_report(world: &World) {
@@ -315,9 +331,7 @@ mod long {
             said.out.contains("signed by us-east")
         });
         let [statement, json] = ["report.jwt", "report.json"].map(file);
-        let check = ["audit", "check", &statement, "--file", &json];
-        let checked = world.lab.sites[THIRD].exequatur(&check).done();
-        assert!(checked.contains("requested_by: \"eu-central\""), "{checked}");
+        check_statement(world, &statement, &json);
         let own =
             ["report", "--out", &folder.display().to_string(), "--signed-by", REGIONS[HOME].name];
         assert!(drill(&own).refused(1).contains("was in the drill"));

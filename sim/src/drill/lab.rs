@@ -245,18 +245,6 @@ impl Lab {
         ended.map(drop).ok_or_else(|| LabError(format!("node {node} does not stop")))
     }
 
-    /// Makes a region record and sign a file, and a region check the signature. Tries several
-    /// regions, because some may be lost.
-    pub(super) fn attest(&self, file: &Path, statement: &Path) -> Result<(), LabError> {
-        let [name, signed] = [file, statement].map(|path| path.display().to_string());
-        let regions = 0..self.federation.len();
-        let attest = ["audit", "attest", "--write", &signed];
-        let said = regions.clone().map(|region| self.command(region, &attest, Some(&name)));
-        first_done(said)?;
-        let check = ["audit", "check", "--file", &name];
-        first_done(regions.rev().map(|region| self.command(region, &check, Some(&signed))))
-    }
-
     /// Kills a node immediately, like a power failure.
     pub(super) fn kill(&mut self, node: usize) {
         if let Some(place) = self.nodes.get_mut(node) {
@@ -322,17 +310,6 @@ fn wall_clock() -> Result<PathBuf, LabError> {
     let missing =
         || LabError::of("cannot change a node's clock: install the package `libfaketime`");
     files.into_iter().find(|file| file.exists()).ok_or_else(missing)
-}
-
-fn first_done(said: impl Iterator<Item = Result<String, LabError>>) -> Result<(), LabError> {
-    let mut failure = None;
-    for said in said {
-        match said {
-            Ok(_) => return Ok(()),
-            Err(error) => failure = Some(error),
-        }
-    }
-    Err(failure.unwrap_or_else(|| LabError::of("there is no region")))
 }
 
 /// Copies a folder and its contents.

@@ -198,23 +198,18 @@ impl Plan<'_> {
         };
         eprint!("{}", cleared());
         let mut observed = std::mem::take(&mut stage.observed);
-        let whole = failure.is_none();
         observed.broken_off = failure;
         let seen = clients.seen();
         let setting = Setting { regions, shared, seed: self.how.seed, took: began.elapsed() };
         let report = report(self.name, observed, &seen, setting);
         // Print the report first, because writing the files may fail.
         print!("{}", report.markdown());
-        let files = report.write(&self.folder, &charts(&report, &seen)).map_err(|error| {
+        report.write(&self.folder, &charts(&report, &seen)).map_err(|error| {
             LabError(format!("the report in `{}`: {error}", self.folder.display()))
         })?;
         drop(seen);
         if interrupted {
             return Err(Failed::BrokenOff(self.folder.join("report.html")));
-        }
-        // A region signs only the reports of complete drills.
-        if whole {
-            tokio::task::block_in_place(|| lab.attest(&files.json, &files.statement))?;
         }
         Ok(report.verdict)
     }

@@ -35,7 +35,10 @@ async fn call(client: &mut AdminClient, action: Action) -> Option<Cause> {
         Action::ActivatePolicy => client.activate_policy(id(), 2).await.map(drop),
         Action::RaiseLevel => client.raise_level(id(), 2).await.map(drop),
         Action::NewOrigin => client.new_origin(id()).await.map(drop),
-        Action::Attest => client.attest(id(), &Fixed([7; 32])).await.map(drop),
+        Action::Attest => {
+ let region = RegionId::new("us-east").unwrap();
+ client.attest_in(id(), &region, &Fixed([7; 32])).await.map(drop)
+}
         Action::BeginDrill => {
             let (drill, length) = (Drill::Evacuation, Ttl::from_seconds(60));
             client.begin_drill(id(), &DrillPlan { drill, length, stand_in: None }).await.map(drop)

@@ -107,7 +107,7 @@ impl Neighbours {
             log: store.log().to_string(),
             records: tail.size(),
             root: Fixed(tail.root()).to_string(),
-            requested_by: Some(name.to_string()),
+            requested_by: name.to_string(),
         };
         let signed = self.facade.issuer.sign_evidence(&evidence).await;
         Ok(signed.map_err(|error| failed(&error))?.as_str().to_owned())
