@@ -14,8 +14,8 @@ use exequatur_core::{
     region::RegionId,
 };
 use exequatur_exchange::{
-    decision::ExchangeRequest,
     rehearsal::{RehearsalFacts, rehearse},
+    request::ExchangeRequest,
 };
 use exequatur_platform::entropy::draw;
 use exequatur_policy::{

@@ -12,7 +12,7 @@
 )]
 
 #[expect(dead_code, reason = "the tests of the formats need more of it")]
-#[path = "../../federation/exchange/tests/audit_events/mod.rs"]
+#[path = "../../federation/audit/tests/audit_events/mod.rs"]
 mod audit_events;
 #[path = "third-party/cedar_policies.rs"]
 mod cedar_policies;
@@ -28,7 +28,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use exequatur_policy::event_kind::EventKind;
+use exequatur_audit::EventKind;
 use harness::{
     process::Demo,
     programs,

@@ -22,15 +22,14 @@ use exequatur_policy::{
     region_policy::RegionPolicy,
     trust::{TimeFault, check_times},
 };
-use exequatur_verify::jose::{
-    JwkSet, KeyId, NotVerified, UnverifiedJws, VerifiableAlgorithm, sha256,
-};
+use exequatur_verify::jose::{JwkSet, KeyId, NotVerified, UnverifiedJws, VerifiableAlgorithm};
 use serde_json::Value;
 use zeroize::Zeroizing;
 
 use crate::{
     binding::{Confirmation, ProvedKey},
     cause,
+    single_use::{Replay, replay_key},
 };
 
 pub use attested::{Attestation, challenged_until};
@@ -176,26 +175,6 @@ impl fmt::Debug for ClientCredentials {
             Self::Secret { .. } => "Secret(redacted)",
             Self::Several => "Several",
         })
-    }
-}
-
-/// The record that a single-use value, such as an assertion, was used. It contains only a digest of
-/// the value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Replay {
-    /// SHA-256 over the kind, issuer and id of the value.
-    pub key: [u8; 32],
-    /// The time from which the value is refused because of its age.
-    pub expires: UnixTime,
-    /// The refusal if it is used again.
-    pub refusal: RefusalId,
-}
-
-impl Replay {
-    /// Returns the refusal of a value that is used again.
-    #[must_use]
-    pub fn refused(&self) -> Refusal {
-        self.refusal.because("an earlier request has used it, and it is valid once")
     }
 }
 
@@ -453,14 +432,4 @@ fn audience_fits(jws: &UnverifiedJws, policy: &RegionPolicy, rule: AssertionAudi
     };
     sole == policy.issuer
         || (rule == AssertionAudience::IssuerOrTokenEndpoint && sole == policy.token_endpoint())
-}
-
-/// Returns the replay key of a single-use value.
-pub(crate) fn replay_key(kind: &str, issuer: &str, id: &str) -> [u8; 32] {
-    let mut input = Vec::with_capacity(kind.len() + issuer.len() + id.len() + 16);
-    for part in [kind, issuer, id] {
-        input.extend_from_slice(&(part.len() as u64).to_be_bytes());
-        input.extend_from_slice(part.as_bytes());
-    }
-    sha256(&input)
 }

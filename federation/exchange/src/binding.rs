@@ -15,8 +15,8 @@ use exequatur_verify::jose::{KeyId, Proof, ProofRequest, base64url, from_base64u
 use serde_json::{Map, Value, json};
 
 use crate::{
-    authenticate::{Replay, replay_key},
     seal::{DigestKey, Versions},
+    single_use::{Replay, replay_key},
 };
 
 /// Lifetime of a nonce, and thus of a proof that was created in advance.
@@ -215,5 +215,4 @@ impl Bound {
 }
 
 #[cfg(test)]
-#[path = "binding_test.rs"]
 mod tests;

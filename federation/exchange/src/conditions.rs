@@ -5,20 +5,18 @@
 
 use exequatur_core::refusal::{self, Refusal};
 use exequatur_policy::{
-    claims::GlobalClaims,
     conditions::{ConditionPolicy, Effect, Facts, LoginFacts, Principal, RequestedTarget},
     trust::Upstream,
 };
-use serde_json::Value;
 
 use crate::{
+    authorization::{Exchanged, Origin, TokenContent},
     checks::{
         TokenTarget,
-        authentication::{Floor, Login},
+        authentication::{Floor, Login, methods},
     },
-    decision::{Exchanged, Origin},
-    grants::border_redemption::CLOCK_SLACK,
-    issue::{IssueContext, TokenContent},
+    context::IssueContext,
+    foreign::CLOCK_SLACK,
     party::KnownParty,
     token::TokenKind,
     verified::Party,
@@ -166,11 +164,4 @@ impl<'a> Subject<'a> {
             },
         }
     }
-}
-
-/// Returns the methods of a login (RFC 8176), if the token names them.
-pub(crate) fn methods(claims: &GlobalClaims) -> Option<Vec<String>> {
-    let named = claims.members().get("amr")?;
-    let methods = named.as_array().map_or(std::slice::from_ref(named), Vec::as_slice);
-    Some(methods.iter().filter_map(Value::as_str).map(str::to_owned).collect())
 }

@@ -8,7 +8,7 @@ use exequatur_core::{
     fixed::Fixed,
     oauth::{TYP_BORDER_GRANT, TYPS_ACCESS_TOKEN},
     region::RegionNumber,
-    time::UnixTime,
+    time::{Ttl, UnixTime},
 };
 use exequatur_ledger::{CLOCK_SECONDS_APART_MAX, KeyPurpose, KeyThumbprint, Ledger};
 use exequatur_policy::{region_policy::RegionPolicy, trust::issued_at};
@@ -18,6 +18,9 @@ use crate::{revocation::Revocable, seal::SealKeys, token::RegionalToken};
 
 /// The maximum difference between the clocks of two regions. The leader's clock is between them.
 const CLOCKS_APART_MAX: u64 = 2 * CLOCK_SECONDS_APART_MAX;
+
+/// Maximum time that the clock of a region that issues a border grant may be ahead.
+pub(crate) const CLOCK_SLACK: Ttl = Ttl::from_seconds(30);
 
 /// The cause for a token whose key the ledger has, but no longer accepts.
 pub(crate) const KEY_ENDED: &str =

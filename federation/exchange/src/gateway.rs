@@ -10,12 +10,13 @@ use exequatur_policy::region_policy::{RegionPolicy, Resource};
 use exequatur_verify::jose::{ProofRequest, UnverifiedJws, numeric_date, sha256};
 
 use crate::{
-    authenticate::{AuthenticatedClient, Replay},
+    authenticate::AuthenticatedClient,
+    authorization::{Authorization, Origin},
     binding::{Bound, Confirmation, prove_to_service},
     cause,
     checks::scope,
-    decision::{Authorization, Origin},
     introspection::{Introspection, may_ask},
+    single_use::Replay,
     token::{OpaqueToken, OpaqueUse},
 };
 

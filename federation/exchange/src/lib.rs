@@ -1,31 +1,50 @@
-//! Decides on token requests, introspection and revocation, and defines the audit records.
+//! Decides on token requests, introspection and revocation.
+//!
+//! Modules import downwards only:
+//!
+//! | modules | contain |
+//! |---|---|
+//! | [`decision`], [`introspection`], [`gateway`], [`rehearsal`], [`record`] | what a node or a command calls |
+//! | [`requested_grant`], [`grants`] | one file for each grant type |
+//! | `issue`, `conditions`, `sealing` | the steps that build a token |
+//! | [`authorization`], [`stored_login`], [`stored_subject`] | the results of a grant |
+//! | [`checks`] | the checks that grants share |
+//! | [`context`], [`request`] | the input of a grant |
+//! | [`authenticate`], [`verified`], [`foreign`], [`revocation`] | clients, presented tokens, and what is revoked |
+//! | [`token`], [`seal`], [`binding`], [`single_use`] | the parts of a token |
 //!
 //! Nothing in this crate reads a clock, a file, a socket, the environment or a source of
 //! randomness. Decisions receive everything they need as arguments.
 
-pub mod audit;
 pub mod authenticate;
+pub mod authorization;
 pub mod binding;
 pub mod border_preview;
 mod cause;
 pub mod checks;
 pub mod comparison;
 mod conditions;
+pub mod context;
 pub mod decision;
 pub mod foreign;
 pub mod gateway;
 pub mod grants;
 pub mod introspection;
-pub mod issue;
+mod issue;
 mod party;
 pub mod policy_tests;
+pub mod record;
 pub mod rehearsal;
+pub mod request;
 pub mod requested_grant;
 pub mod revocation;
 pub mod rollout_subject;
 pub mod seal;
-pub mod sealing;
+mod sealing;
+pub mod signature_cache;
 mod signing_input;
+pub mod single_use;
+pub mod stored_login;
 pub mod stored_subject;
 pub mod token;
 pub mod verified;

@@ -1,6 +1,7 @@
 //! The names of the parties in a token: pseudonyms for users, plain names for services and clients.
 
-use exequatur_core::fixed::Fixed;
+use exequatur_core::{fixed::Fixed, region::RegionNumber};
+use exequatur_ledger::trailer::{SessionDigest, SubjectDigest};
 use exequatur_policy::{
     client::ClientId,
     region_policy::Resource,
@@ -9,7 +10,10 @@ use exequatur_policy::{
 use exequatur_verify::jose::{base64url, sha256};
 use serde_json::{Value, json};
 
-use crate::verified::{Admitted, Party, SUBJECT_BYTES_MAX};
+use crate::{
+    seal::DigestKey,
+    verified::{Admitted, Party, SUBJECT_BYTES_MAX},
+};
 
 /// The key and the sector from which pseudonyms are derived, and the form of all names.
 #[derive(Clone, Copy)]
@@ -202,4 +206,23 @@ fn service_subject(upstream: &str, tenant: Option<&str>, id: &str) -> String {
         return name;
     }
     format!("client-sha256:{}", base64url(&sha256(name.as_bytes())))
+}
+
+/// Returns the digests of a token's subject and login session for one reader.
+pub(crate) fn digests(
+    key: &DigestKey,
+    reader: RegionNumber,
+    identity: &Identity<'_>,
+) -> (SubjectDigest, Option<SessionDigest>) {
+    let Identity { subject, is_service, session } = *identity;
+    if is_service {
+        let session = session.map(|value| key.session(reader, &Subject { value, ..subject }));
+        return (key.service(reader, &subject), session);
+    }
+    let session = match session {
+        Some(value) => key.session(reader, &Subject { value, ..subject }),
+        // A logout that names the person revokes this digest.
+        None => key.unnamed_session(reader, &subject),
+    };
+    (key.subject(reader, &subject), Some(session))
 }

@@ -19,8 +19,8 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::{
-    decision::ExchangeRequest,
     rehearsal::{RehearsalFacts, rehearse},
+    request::ExchangeRequest,
     token::UnsignedToken,
 };
 

@@ -27,16 +27,19 @@ use exequatur_verify::{
 
 use crate::{
     authenticate::AuthenticatedClient,
+    authorization::Authorization,
     checks::requester,
-    decision::{Authorization, ExchangeRequest, GrantInput, TokenFacts, decide, exchange},
+    context::{IssueContext, Sealing},
+    decision::{GrantInput, decide, exchange},
     grants::RegionalSubject,
-    issue::IssueContext,
+    request::ExchangeRequest,
     requested_grant::{Asked, AskedExchange, precheck},
     revocation::RevocationView,
     seal::{DigestKey, ReaderKey, SealKeys, Versions},
-    sealing::Sealing,
     token::{RegionalToken, TokenId, UnsignedToken},
-    verified::{Admitted, IssuerKeys, Party, Presented, TokenRole, admit, admit_unsigned},
+    verified::{
+        Admitted, IssuerKeys, Party, Presented, TokenFacts, TokenRole, admit, admit_unsigned,
+    },
 };
 
 /// The input of a rehearsal.
@@ -269,5 +272,4 @@ fn admit_subject(
 }
 
 #[cfg(test)]
-#[path = "rehearsal_test.rs"]
 mod tests;

@@ -16,9 +16,9 @@ use exequatur_policy::{
 
 use crate::{
     authenticate::AuthenticatedClient,
-    checks::{TokenTarget, scope, target},
-    decision::ExchangeRequest,
-    grants::{AskedCall, Crossing, RegionalSubject, call},
+    checks::{Crossing, TokenTarget, scope, target},
+    grants::{AskedCall, RegionalSubject, call},
+    request::ExchangeRequest,
 };
 
 /// The token that a request asks for, by grant type.

@@ -8,30 +8,19 @@ use exequatur_core::{
     refusal::{self, Refusal},
     region::{RegionId, RegionNumber},
 };
-use exequatur_ledger::LedgerPosition;
-use exequatur_policy::subject::Subject;
+use exequatur_ledger::trailer::{
+    ANCESTORS_MAX, Ancestor, ClientReference, LoginTime, RuleReference, Trailer,
+};
 use serde_json::Value;
 
 use crate::{
     checks::{TokenTarget, revocation_check::login_time},
-    issue::IssueContext,
-    party::Identity,
-    seal::{
-        ANCESTORS_MAX, Ancestor, ClientReference, DigestKey, LoginTime, RuleReference, SealKeys,
-        SessionDigest, SubjectDigest, TokenName, Trailer,
-    },
+    context::{IssueContext, Sealing},
+    party::{Identity, digests},
+    seal::TokenName,
     token::RegionalToken,
     verified::Admitted,
 };
-
-/// The keys and the ledger position with which a token is sealed.
-#[derive(Clone, Copy, Debug)]
-pub struct Sealing<'a> {
-    /// The region's keys, with one for each region that may be asked about the token.
-    pub keys: &'a SealKeys,
-    /// The position of the ledger by which the request is judged.
-    pub position: LedgerPosition,
-}
 
 /// The sealed data of a token: the claim, and its content for this region.
 pub(crate) struct Sealed {
@@ -167,23 +156,4 @@ fn sealed(
     // A node that lacks a key does not start, so only the cryptographic library can fail here.
     let claim = context.sealing.keys.seal(token, &own, others);
     Ok(Sealed { claim: claim.map_err(|_| refusal::INTERNAL_FAULT)?, own })
-}
-
-/// Returns the digests of a token's subject and login session for one reader.
-pub(crate) fn digests(
-    key: &DigestKey,
-    reader: RegionNumber,
-    identity: &Identity<'_>,
-) -> (SubjectDigest, Option<SessionDigest>) {
-    let Identity { subject, is_service, session } = *identity;
-    if is_service {
-        let session = session.map(|value| key.session(reader, &Subject { value, ..subject }));
-        return (key.service(reader, &subject), session);
-    }
-    let session = match session {
-        Some(value) => key.session(reader, &Subject { value, ..subject }),
-        // A logout that names the person revokes this digest.
-        None => key.unnamed_session(reader, &subject),
-    };
-    (key.subject(reader, &subject), Some(session))
 }

@@ -3,10 +3,7 @@
 use exequatur_core::refusal::{self, Refusal};
 use exequatur_verify::jose::{Algorithm, KeyId, SigningInput};
 
-use crate::{
-    seal::SEALED_READER_BYTES,
-    token::UnsignedToken,
-};
+use crate::{seal::SEALED_READER_BYTES, token::UnsignedToken};
 
 /// Largest token that is issued, without the data sealed for other regions. Clients send it in a
 /// header of every request to a resource.

@@ -8,7 +8,7 @@ use std::fmt;
 
 use exequatur_core::{
     refusal::{self, Refusal},
-    time::UnixTime,
+    time::{Ttl, UnixTime},
 };
 use exequatur_policy::{
     claims::RegionalClaims, region_policy::RegionPolicy, rollout::RulesVersion,
@@ -16,8 +16,10 @@ use exequatur_policy::{
 use serde_json::{Map, Value, json};
 
 use crate::{
-    checks::{actor::Actors, authentication::Login},
-    conditions::methods,
+    checks::{
+        actor::Actors,
+        authentication::{Login, methods},
+    },
     party::KnownParty,
     token::TokenId,
     verified::Admitted,
@@ -78,6 +80,11 @@ impl StoredSubject {
         self.may_act = subject.token.claims().members().get("may_act").cloned();
         self.methods = methods(subject.token.claims());
         self
+    }
+
+    /// Returns the stored facts about the login.
+    pub(crate) fn login(&self, clock_slack: Ttl) -> Login<'_> {
+        Login { acr: self.acr.as_deref(), time: self.authenticated, clock_slack }
     }
 
     /// Returns the tenant that the subject belongs to.

@@ -11,13 +11,14 @@ use exequatur_core::{
     region::{RegionId, RegionNumber},
     time::UnixTime,
 };
+use exequatur_ledger::trailer::Trailer;
 use exequatur_policy::{
     claims::RegionalClaims, client::ClientId, details::Detail, region_policy::TokenForm,
     residency::TransferPurpose,
 };
 use exequatur_verify::{
     jose::{
-        GenuineJws, JwkSet, PublicKey, SigningInput, UnverifiedJws, VerifiableAlgorithm, base64url,
+        JwkSet, PublicKey, SigningInput, UnverifiedJws, VerifiableAlgorithm, base64url,
         from_base64url, sha256,
     },
     status_list::StatusReference,
@@ -27,7 +28,8 @@ use serde_json::{Map, Value};
 use crate::{
     binding::Confirmation,
     revocation::Revocable,
-    seal::{SEALED_CLAIM, SealKeys, TokenName, Trailer, UnsealError},
+    seal::{SEALED_CLAIM, SealKeys, TokenName, UnsealError},
+    signature_cache::GenuineJws,
 };
 
 pub use opaque::{OpaqueOrigin, OpaqueToken, OpaqueUse};

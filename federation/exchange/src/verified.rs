@@ -35,14 +35,14 @@ use self::{
     kind::check_kind,
     refusals::Ids,
 };
-use crate::{binding::Bound, cause, decision::TokenFacts};
+use crate::{binding::Bound, cause};
 
 pub(crate) use self::{assertion::admit_assertion, home::is_token_of_service};
 pub use self::{
     assertion::{is_identity_assertion, resources_of_assertion},
     introspected::NoAnswer,
     logout::{Logout, LogoutFault, RefusedLogout, logged_out, takes_logouts},
-    presented::Presented,
+    presented::{Presented, TokenFacts},
 };
 
 /// Longest accepted subject, in bytes (OpenID Connect Core section 2 allows 255 characters).

@@ -10,8 +10,6 @@
 
 mod decisions {
     mod attested_clients;
-    #[path = "../audit_events/mod.rs"]
-    mod audit_events;
     mod authorization_details;
     mod borders;
     mod bound;
@@ -27,7 +25,6 @@ mod decisions {
     mod exchange_subjects;
     mod exchange_targets;
     mod exchange_tenants;
-    mod exported;
     mod freshness;
     mod gateways;
     mod identity_assertions;

@@ -28,6 +28,7 @@ pub mod rotation;
 mod rules;
 mod snapshot;
 mod state;
+pub mod trailer;
 mod usage;
 
 pub use admission::{Bearer, CLOCK_SECONDS_APART_MAX, admit};

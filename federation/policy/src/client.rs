@@ -40,6 +40,12 @@ impl ClientId {
     }
 }
 
+impl From<ClientId> for Arc<str> {
+    fn from(id: ClientId) -> Self {
+        id.0
+    }
+}
+
 /// Returns the number that represents an id in data that must not contain text.
 pub(crate) fn number_of(id: &str) -> u32 {
     let [a, b, c, d, ..] = sha256(id.as_bytes());

@@ -10,7 +10,6 @@ pub mod conditions;
 pub mod config;
 pub mod details;
 pub mod drill;
-pub mod event_kind;
 pub mod freshness;
 pub mod operator;
 pub mod permissions;

@@ -10,13 +10,16 @@ use exequatur_core::{
     time::UnixTime,
 };
 use exequatur_exchange::{
-    decision::Authorization, introspection::Introspection, token::OpaqueToken,
+    authorization::Authorization,
+    introspection::Introspection,
+    signature_cache::{GenuineJws, SignedHere},
+    token::OpaqueToken,
 };
 use exequatur_keystore::{Outage, SignError, Signer, Signing};
 use exequatur_ledger::KeyPurpose;
 use exequatur_platform::{clock::Clock, failpoint, sync::lock, telemetry::metrics::SignerMeters};
 use exequatur_policy::region_policy::RegionPolicy;
-use exequatur_verify::jose::{GenuineJws, SignedHere, SignedToken, SigningInput, UnverifiedJws};
+use exequatur_verify::jose::{SignedToken, SigningInput, UnverifiedJws};
 use futures_util::future::join_all;
 use prometheus_client::metrics::gauge::Gauge;
 

@@ -11,9 +11,9 @@ use std::{
     time::Duration,
 };
 
+use exequatur_audit::{AuditRecord, Event};
 use exequatur_cluster::consensus::{Consensus, SharedLedger};
 use exequatur_core::time::Ttl;
-use exequatur_exchange::audit::{AuditRecord, Event};
 use exequatur_keystore::{KeyStore, KeyStoreError, Purpose, Revision};
 use exequatur_ledger::{ActivateKey, Command, KeyPurpose, KeyState, KeyThumbprint};
 use exequatur_platform::{

@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 
 use exequatur_core::region::RegionNumber;
-use exequatur_exchange::seal::{DigestKey, KeyVersion, ReaderKey, RowKey, SealKeys, Versions};
+use exequatur_exchange::seal::{DigestKey, KeyVersion, ReaderKey, SealKeys, Versions};
 use exequatur_keystore::{KeyStore, KeyStoreError, Secret32};
 use exequatur_policy::{region_policy::RegionPolicy, subject::PairwiseKey};
+use exequatur_store::RowKey;
 
 use crate::key_plan::RegionKeysError;
 

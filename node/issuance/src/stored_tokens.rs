@@ -8,9 +8,9 @@ use std::{sync::Arc, time::Duration};
 
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::{
-    decision::Authorization,
-    grants::StoredLogin,
+    authorization::Authorization,
     seal::{SealError, SealKeys, UnsealError},
+    stored_login::StoredLogin,
     stored_subject::StoredSubject,
     token::{OpaqueToken, UnsignedToken, presented_subject_id, stored_id, stored_subject_id},
 };

@@ -8,8 +8,8 @@ use axum::{
     middleware::{Next, from_fn, from_fn_with_state},
     response::{IntoResponse as _, Response as HttpResponse},
 };
+use exequatur_audit::Event;
 use exequatur_cluster::consensus::control::Cluster;
-use exequatur_exchange::audit::Event;
 use exequatur_issuance::audit::{AuditLog, Counted, CountedRefusals};
 use exequatur_platform::{
     clock::Clock,
@@ -191,7 +191,7 @@ impl AdminService {
         let replaced = order.as_ref().and_then(|order| order.change_of_voters().0);
         let event = Event::OperatorRefused {
             operator: operator.name().to_owned(),
-            action,
+            action: action.as_str(),
             target,
             replaced: replaced.map(|node| node.to_string()),
             cause: unmet.cause.as_str(),

@@ -4,8 +4,8 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
+use exequatur_audit::{AuditRecord, Event};
 use exequatur_cluster::consensus::control::Cluster;
-use exequatur_exchange::audit::{AuditRecord, Event};
 use exequatur_issuance::audit::AuditLog;
 use exequatur_platform::clock::Clock;
 use exequatur_policy::operator::Operator;
@@ -156,7 +156,7 @@ impl AdminWorker {
         let (replaced, accepts_reduced_survival) = order.change_of_voters();
         let event = Event::OperatorActing {
             operator: operator.name().to_owned(),
-            action: order.action(),
+            action: order.action().as_str(),
             target: order.target(),
             replaced: replaced.map(|node| node.to_string()),
             accepts_reduced_survival,
@@ -178,7 +178,7 @@ impl AdminWorker {
         let action = order.action();
         let event = Event::OperatorActed {
             operator: operator.name().to_owned(),
-            action,
+            action: action.as_str(),
             target: order.target(),
             replaced: order.change_of_voters().0.map(|node| node.to_string()),
             outcome,

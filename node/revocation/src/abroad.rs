@@ -17,11 +17,8 @@
 use std::time::Duration;
 
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::{
-    revocation::{DeliveryOutcome, PendingRevocations, Revocable, Revocation},
-    seal::Trailer,
-};
-use exequatur_ledger::Revoke;
+use exequatur_exchange::revocation::{DeliveryOutcome, PendingRevocations, Revocable, Revocation};
+use exequatur_ledger::{Revoke, trailer::Trailer};
 use exequatur_store::{IssuedToken, Store, StoreError};
 use tokio::time::timeout;
 
@@ -80,13 +77,13 @@ impl Outbox {
 
 #[cfg(test)]
 mod tests {
+    use exequatur_audit::Frontier;
     use exequatur_core::{fixed::Fixed, region::RegionNumber};
-    use exequatur_exchange::{
-        audit::Frontier,
-        seal::{SessionDigest, SubjectDigest},
-    };
     use exequatur_issuance::audit::faulty::FaultyStore;
-    use exequatur_ledger::{Mode, Target};
+    use exequatur_ledger::{
+        Mode, Target,
+        trailer::{SessionDigest, SubjectDigest},
+    };
 
     use super::{super::cascade::tests::issued, *};
 

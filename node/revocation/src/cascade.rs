@@ -21,12 +21,11 @@ use std::{
 };
 
 use exequatur_core::fixed::Fixed;
-use exequatur_exchange::{
-    revocation::{News, Revocable, Revocation, RevocationView, TOKENS_CUTOFF_LIFETIME},
-    seal::Trailer,
+use exequatur_exchange::revocation::{
+    News, Revocable, Revocation, RevocationView, TOKENS_CUTOFF_LIFETIME,
 };
 use exequatur_issuance::audit::{AuditLog, LogHistory};
-use exequatur_ledger::{KeyThumbprint, Mode, Revoke, Target};
+use exequatur_ledger::{KeyThumbprint, Mode, Revoke, Target, trailer::Trailer};
 use exequatur_platform::clock::{Clock, next_tick};
 use exequatur_store::{IssuedToken, Store, StoreError};
 use exequatur_verify::status_list::StatusReference;
@@ -357,15 +356,13 @@ impl Cascade {
 pub(super) mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
+    use exequatur_audit::{Frontier, Salts, seal};
     use exequatur_cluster::consensus::SharedLedger;
     use exequatur_core::{fixed::List, region::RegionNumber, time::UnixTime};
-    use exequatur_exchange::{
-        audit::{Frontier, Salts, seal},
-        seal::{Ancestor, ClientReference, RowMac, SubjectDigest},
-    };
     use exequatur_issuance::audit::faulty::FaultyStore;
+    use exequatur_ledger::trailer::{Ancestor, ClientReference, SubjectDigest};
     use exequatur_platform::clock::testing::HandClock;
-    use exequatur_store::Append;
+    use exequatur_store::{Append, RowMac};
     use exequatur_verify::status_list::ListId;
 
     use super::*;

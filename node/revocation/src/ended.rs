@@ -2,11 +2,8 @@
 //! effect.
 
 use exequatur_core::{region::RegionNumber, time::UnixTime};
-use exequatur_exchange::{
-    revocation::{PendingRevocations, Revocable, RevocationView},
-    seal::Trailer,
-};
-use exequatur_ledger::Revoke;
+use exequatur_exchange::revocation::{PendingRevocations, Revocable, RevocationView};
+use exequatur_ledger::{Revoke, trailer::Trailer};
 use exequatur_store::{IssuedToken, Store, StoreError};
 
 /// A revocation, with the data needed to count its effect.
@@ -69,13 +66,13 @@ impl RevocationTally<'_> {
 
 #[cfg(test)]
 mod tests {
+    use exequatur_audit::Frontier;
     use exequatur_core::fixed::{Fixed, List};
-    use exequatur_exchange::{
-        audit::Frontier,
-        seal::{Ancestor, ClientReference, SessionDigest, SubjectDigest},
-    };
     use exequatur_issuance::audit::faulty::FaultyStore;
-    use exequatur_ledger::{Mode, StatusTarget, Target};
+    use exequatur_ledger::{
+        Mode, StatusTarget, Target,
+        trailer::{Ancestor, ClientReference, SessionDigest, SubjectDigest},
+    };
     use exequatur_verify::status_list::{ListId, StatusReference};
 
     use super::{super::cascade::tests::issued, *};

@@ -10,7 +10,9 @@ use exequatur_platform::{
     failpoint,
     sync::lock,
 };
-use exequatur_verify::status_list::{DecoySeed, LIST_SIZE, ListId, StatusReference};
+use exequatur_verify::status_list::{LIST_SIZE, ListId, StatusReference};
+
+use crate::decoys::DecoySeed;
 
 /// The number of used indexes at which a list gets no more tokens. Beyond it, finding a free index
 /// at random would take more than two attempts on average.

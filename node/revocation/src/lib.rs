@@ -5,6 +5,7 @@
 mod abroad;
 mod backlog;
 mod cascade;
+pub mod decoys;
 mod ended;
 mod feed;
 mod indexes;

@@ -21,7 +21,7 @@ use exequatur_policy::{config::StatusLists, freshness::AsOf};
 use exequatur_store::{StatusList, Store};
 use exequatur_verify::{
     jose::{KeyId, SigningInput},
-    status_list::{DecoySeed, ListId, Marks, Publication, StatusArray, StatusListError},
+    status_list::{ListId, Marks, Publication, StatusArray, StatusListError},
 };
 use tokio::{
     sync::{mpsc, oneshot},
@@ -32,6 +32,7 @@ use super::{
     Feed, SharedView, ViewAge,
     published::{PublishedList, PublishedLists},
 };
+use crate::decoys::DecoySeed;
 
 /// The time for which a list is published after its last use: the maximum lifetime of a token, and
 /// ten minutes for delayed updates of the last use and for clock differences.

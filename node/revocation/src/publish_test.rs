@@ -8,7 +8,7 @@ use exequatur_core::{
     region::{RegionId, RegionNumber},
     time::Moment,
 };
-use exequatur_exchange::{revocation::Revocation, seal::RowMac};
+use exequatur_exchange::revocation::Revocation;
 use exequatur_keystore::{
     HeldKey, KeyStore as _, Outage, Purpose, Signing,
     software::{SoftwareConfig, SoftwareKeyStore},
@@ -17,7 +17,7 @@ use exequatur_platform::{
     blocking::BlockingPool, entropy::SystemEntropy, telemetry::metrics::Metrics,
 };
 use exequatur_policy::freshness::AsOf;
-use exequatur_store::{Binding, Location, LogId, OpenMode, create, open};
+use exequatur_store::{Binding, Location, LogId, OpenMode, RowMac, create, open};
 use exequatur_verify::{
     jose::{Algorithm, from_base64url, parse_object},
     status_list::{ARRAY_BYTES_MAX, LIST_SIZE, StatusReference, uri},

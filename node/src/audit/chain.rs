@@ -51,8 +51,8 @@ fn link(record: &StoredRecord) -> Option<Link> {
 
 #[cfg(test)]
 mod tests {
+    use exequatur_audit::SealedRecord;
     use exequatur_core::time::UnixTime;
-    use exequatur_exchange::audit::SealedRecord;
     use serde_json::json;
 
     use super::*;

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use clap::Args;
 use exequatur_core::{fixed::Fixed, oauth::TYP_INCIDENT, time::UnixTime};
-use exequatur_exchange::audit;
 use exequatur_ledger::KeyThumbprint;
 use exequatur_store::{PAGE_RECORDS_MAX, Store};
 use exequatur_verify::jose::{KeyId, base64url};
@@ -48,7 +47,7 @@ struct Report {
     records: u64,
     root: String,
     #[serde(flatten)]
-    incident: audit::Incident,
+    incident: exequatur_audit::Incident,
 }
 
 impl Incident {
@@ -90,7 +89,7 @@ async fn counted(
     iat: UnixTime,
 ) -> Result<Report, CliError> {
     let tail = store.audit_tail().await?;
-    let mut incident = audit::Incident::of(kid);
+    let mut incident = exequatur_audit::Incident::of(kid);
     let mut from = 0;
     while from < tail.size() {
         let left = u32::try_from(tail.size().saturating_sub(from)).unwrap_or(u32::MAX);

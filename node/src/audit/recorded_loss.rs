@@ -1,6 +1,6 @@
 //! Finds the record in which a node has said that a log lacks records.
 
-use exequatur_exchange::audit::Loss;
+use exequatur_audit::Loss;
 use exequatur_store::{LogId, RecordId, Store, StoredLog};
 use serde::{Deserialize, Serialize};
 

@@ -12,9 +12,9 @@ use std::{
 };
 
 use clap::Args;
+use exequatur_audit::{Gap, Loss, LossCause};
 use exequatur_cluster::consensus::control::AuditLogStatus;
 use exequatur_core::fixed::Fixed;
-use exequatur_exchange::audit::{Gap, Loss, LossCause};
 use exequatur_ledger::{LogName, TreeHead, read_checkpoint};
 use exequatur_platform::error_chain::with_causes;
 use exequatur_server::node::rfc3339;

@@ -6,13 +6,14 @@ use std::{
 };
 
 use clap::Args;
+use exequatur_audit::EventKind;
 use exequatur_core::{
     fixed::Fixed,
     region::RegionId,
     time::{Ttl, UnixTime},
 };
 use exequatur_drill::{Figures, Observation, Verdict};
-use exequatur_policy::{event_kind::EventKind, operator::Action};
+use exequatur_policy::operator::Action;
 use exequatur_server::node::rfc3339;
 use exequatur_verify::jose::sha256;
 use serde::{Deserialize, Serialize};

@@ -17,8 +17,8 @@ use exequatur_core::{
 };
 use exequatur_exchange::{
     border_preview::arrivals,
-    decision::ExchangeRequest,
     rehearsal::{RehearsalFacts, rehearse},
+    request::ExchangeRequest,
 };
 use exequatur_platform::entropy::draw;
 use exequatur_policy::{

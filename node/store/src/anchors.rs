@@ -1,8 +1,9 @@
 //! Reads the data for anchoring an audit log.
 
-use exequatur_exchange::{audit::Frontier, seal::RowMac};
+use exequatur_audit::Frontier;
 
 use super::LogId;
+use crate::RowMac;
 
 /// The maximum number of leaves in a response of
 /// [`Store::audit_leaves`](super::Store::audit_leaves): 256 KiB.

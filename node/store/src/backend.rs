@@ -2,8 +2,8 @@
 
 use std::{panic::AssertUnwindSafe, sync::Arc};
 
+use exequatur_audit::Frontier;
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::audit::Frontier;
 use exequatur_platform::failpoint;
 use futures_util::future::{Future, FutureExt as _};
 use sqlx::{

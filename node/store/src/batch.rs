@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use exequatur_audit::Frontier;
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::audit::Frontier;
 
 use super::{
     Append, AppendOutcome, Appended, IssuedToken, OutboxKey, OutboxRow, ReplayEntry, StoredRecord,
@@ -86,7 +86,7 @@ pub fn admit_again(base: &Frontier, items: Vec<Append>) -> AdmittedBatch {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_exchange::audit::{Salts, seal};
+    use exequatur_audit::{Salts, seal};
 
     use super::*;
 

@@ -3,17 +3,15 @@
 //! Unreadable content of a row with a `mac` is no error, because one forged row must not hide the
 //! others. It becomes a value that fails authentication.
 
+use exequatur_audit::{Frontier, Personal, SealedRecord};
 use exequatur_core::{region::RegionNumber, time::UnixTime};
-use exequatur_exchange::{
-    audit::{Frontier, Personal, SealedRecord},
-    seal::RowMac,
-};
 use exequatur_ledger::{FinalHead, Mode, Revoke, Target};
 
 use super::{
     IssuedToken, LogId, OutboxKey, OutboxState, RecordId, StatusList, StoreError, StoredEdge,
     StoredLog, StoredRecord, StoredRow, UNREADABLE_TRAILER,
 };
+use crate::RowMac;
 
 /// The columns of a record in the order in which both databases select them.
 pub(super) type RecordRow =

@@ -21,6 +21,7 @@ mod notes;
 mod open;
 mod outbox;
 mod postgres;
+mod row_mac;
 mod sqlite;
 mod statements;
 mod streams;
@@ -28,13 +29,12 @@ mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use exequatur_audit::{Frontier, SealedRecord};
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::{
-    audit::{Frontier, SealedRecord},
-    revocation::search_keys,
-    seal::{RowMac, TRAILER_BYTES, Trailer},
+use exequatur_ledger::{
+    FinalHead,
+    trailer::{TRAILER_BYTES, Trailer, search_keys},
 };
-use exequatur_ledger::FinalHead;
 use exequatur_verify::status_list::{ListId, StatusReference};
 use futures_util::future::BoxFuture;
 
@@ -56,6 +56,7 @@ pub use outbox::{
     Outstanding, StoredRow,
 };
 pub use postgres::{Entrance, Hold, Occupants};
+pub use row_mac::{RowKey, RowMac};
 pub use streams::{StreamPosition, StreamStore};
 pub use verify::{Head, VerifiedLog, VerifyError, verify};
 

@@ -9,8 +9,8 @@ use std::{
     sync::atomic::{AtomicI64, AtomicU64, Ordering},
 };
 
+use exequatur_audit::Frontier;
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::{audit::Frontier, seal::RowMac};
 use futures_util::future::BoxFuture;
 use sqlx::AssertSqlSafe;
 
@@ -23,6 +23,7 @@ use super::{
     },
     column::{self, LogColumns},
 };
+use crate::RowMac;
 
 /// Selects logs with the time of their last record, and the epoch of their writer.
 const LOGS: &str = "SELECT log, predecessor, size, frontier, mac, timeline, claims, loss_log, \

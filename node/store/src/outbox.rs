@@ -2,8 +2,9 @@
 //! pending.
 
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::seal::RowMac;
 use exequatur_ledger::{CLOCK_SECONDS_APART_MAX, Revoke};
+
+use crate::RowMac;
 
 /// The maximum number of rows in a response: half a megabyte with about 120 bytes per row.
 pub const OUTBOX_PAGE: u32 = 4_096;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use exequatur_audit::Frontier;
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::audit::Frontier;
 use exequatur_ledger::FinalHead;
 use futures_util::future::BoxFuture;
 use sqlx::AssertSqlSafe;

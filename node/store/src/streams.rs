@@ -1,8 +1,8 @@
 //! The data for audit streams: the public parts of records, and how far each stream has copied
 //! them.
 
+use exequatur_audit::PublicRecord;
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::{audit::PublicRecord, seal::RowMac};
 use futures_util::future::BoxFuture;
 
 use super::{
@@ -10,6 +10,7 @@ use super::{
     backend::{Backend, Value, log, page, seq, time},
     column,
 };
+use crate::RowMac;
 
 /// The progress of an audit stream in one log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

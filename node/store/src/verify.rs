@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use exequatur_exchange::audit::{Frontier, LeafError};
+use exequatur_audit::{Frontier, LeafError};
 
 use super::{PAGE_RECORDS_MAX, Store, StoreError};
 

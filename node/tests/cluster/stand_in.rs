@@ -307,7 +307,8 @@ mod long {
     /// Checks in a third region that a statement is genuine, and is about this file only.
     fn check_statement(world: &World, statement: &str, file: &str) {
         let third = &world.lab.sites[THIRD];
-        let check = |statement, file| third.exequatur(&["audit", "check", statement, "--file", file]);
+        let check =
+            |statement, file| third.exequatur(&["audit", "check", statement, "--file", file]);
         let said = check(statement, file).done();
         assert!(said.starts_with("signed by us-east:\n"), "{said}");
         assert!(said.contains("requested_by: \"eu-central\""), "{said}");

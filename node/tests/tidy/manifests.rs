@@ -5,7 +5,7 @@ use toml::{Table, Value};
 use super::tree::{SourceFile, Violation, assert_bites, assert_none, file};
 
 /// The crates below `federation`.
-const FEDERATION: [&str; 5] = ["core", "exchange", "ledger", "policy", "verify"];
+const FEDERATION: [&str; 6] = ["audit", "core", "exchange", "ledger", "policy", "verify"];
 
 /// Everything that these crates may be built with, besides each other. None of these opens a file or a socket, asks for
 /// the time, or draws a random number on its own. A new line here is a decision: say why in its
@@ -151,6 +151,31 @@ fn federation_depends_on_nothing_that_does_input_or_output() {
     assert_none(
         &federation_manifests().flat_map(|manifest| unlisted(&manifest)).collect::<Vec<_>>(),
     );
+}
+
+/// Returns the crates of the workspace that a crate is built with, directly or through others.
+fn crates_below(name: &str) -> Vec<String> {
+    let workspace: Table = file("Cargo.toml").text.parse().unwrap();
+    let path = |name: &str| workspace["workspace"]["dependencies"][name].get("path")?.as_str();
+    let (mut found, mut open) = (Vec::new(), vec![name.to_owned()]);
+    while let Some(name) = open.pop() {
+        let manifest = file(&format!("{}/Cargo.toml", path(&name).unwrap()));
+        for Dependency { name, .. } in dependencies(&manifest) {
+            if path(&name).is_some() && !found.contains(&name) {
+                found.push(name.clone());
+                open.push(name);
+            }
+        }
+    }
+    found
+}
+
+#[test]
+fn store_depends_on_neither_policy_nor_exchange() {
+    let below = crates_below("exequatur-store");
+    let has = |name: &str| below.iter().any(|it| it == name);
+    assert!(has("exequatur-audit"), "{below:?}");
+    assert!(!has("exequatur-policy") && !has("exequatur-exchange"), "{below:?}");
 }
 
 #[test]

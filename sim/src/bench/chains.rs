@@ -8,21 +8,21 @@ use std::{
     time::{Duration, Instant},
 };
 
+use exequatur_audit::Frontier;
 use exequatur_cluster::consensus::SharedLedger;
 use exequatur_core::{
     fixed::List,
     region::{RegionId, RegionNumber},
     time::Ttl,
 };
-use exequatur_exchange::{
-    audit::Frontier,
-    seal::{Ancestor, ClientReference, RowMac, Trailer},
+use exequatur_ledger::{
+    Mode, Revoke, Target as Revoked,
+    trailer::{Ancestor, ClientReference, Trailer},
 };
-use exequatur_ledger::{Mode, Revoke, Target as Revoked};
 use exequatur_platform::clock::{Clock, SystemClock};
 use exequatur_revocation::{Cascade, SharedView, ViewAge};
 use exequatur_store::{
-    Append, Binding, IssuedToken, Location, LogId, OpenMode, OutboxKey, create, open,
+    Append, Binding, IssuedToken, Location, LogId, OpenMode, OutboxKey, RowMac, create, open,
 };
 use exequatur_verify::status_list::{ListId, StatusReference};
 use serde_json::Value;

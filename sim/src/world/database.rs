@@ -17,8 +17,8 @@ use std::{
     time::Duration,
 };
 
+use exequatur_audit::Frontier;
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::audit::Frontier;
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
     Append, Appended, Claim, Erasure, ISSUED_PAGE, IssuedToken, LEAVES_PAGE, LogId, OUTBOX_PAGE,

@@ -6,12 +6,12 @@ use std::{
     time::Duration,
 };
 
+use exequatur_audit::Frontier;
 use exequatur_cluster::consensus::{
     Consensus, LedgerView,
     control::{ClusterStatus, NodeState},
 };
 use exequatur_core::fixed::Digest;
-use exequatur_exchange::audit::Frontier;
 use exequatur_ledger::LogName;
 
 use super::{

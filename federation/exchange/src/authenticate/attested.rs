@@ -16,13 +16,13 @@ use exequatur_verify::jose::{JwkSet, JwsError, PublicKey, UnverifiedJws, numeric
 use serde_json::Value;
 
 use super::{
-    AuthenticatedClient, JTI_BYTES_MAX, Replay, UNKNOWN_CLIENT, audience_fits, failed, out_of_time,
-    replay_key,
+    AuthenticatedClient, JTI_BYTES_MAX, UNKNOWN_CLIENT, audience_fits, failed, out_of_time,
 };
 use crate::{
     binding::{CLIENT_CLOCK_SLACK, is_nonce_until},
     cause,
     seal::{DigestKey, Versions},
+    single_use::{Replay, replay_key},
 };
 
 const TYP_ATTESTATION: &str = "oauth-client-attestation+jwt";

@@ -10,7 +10,7 @@ use exequatur_policy::{claims::GlobalClaims, region_policy::Resource, trust::Ups
 use exequatur_verify::jose::numeric_date;
 use serde_json::{Map, Value};
 
-use crate::{stored_subject::StoredSubject, token::Authentication, verified::Admitted};
+use crate::{token::Authentication, verified::Admitted};
 
 /// The required authentication.
 #[derive(Clone, Copy)]
@@ -27,7 +27,7 @@ pub(crate) struct Login<'a> {
     pub(crate) acr: Option<&'a str>,
     /// The time of the login (`auth_time`).
     pub(crate) time: Option<UnixTime>,
-    clock_slack: Ttl,
+    pub(crate) clock_slack: Ttl,
 }
 
 impl<'a> Login<'a> {
@@ -48,11 +48,6 @@ impl<'a> Login<'a> {
     /// Returns the facts for a client's own request, which has no login.
     pub(crate) const fn none() -> Self {
         Self { acr: None, time: None, clock_slack: Ttl::from_seconds(0) }
-    }
-
-    /// Returns the login that the region has stored for a token.
-    pub(crate) fn of_stored(stored: &'a StoredSubject, clock_slack: Ttl) -> Self {
-        Self { acr: stored.acr.as_deref(), time: stored.authenticated, clock_slack }
     }
 
     /// Returns the login that a border grant describes.
@@ -157,4 +152,11 @@ fn reaches<'o>(
         Some(rank(acr)? >= rank(floor)?)
     });
     reached.reduce(|all, one| all && one) == Some(true)
+}
+
+/// Returns the methods of a login (RFC 8176), if the token names them.
+pub(crate) fn methods(claims: &GlobalClaims) -> Option<Vec<String>> {
+    let named = claims.members().get("amr")?;
+    let methods = named.as_array().map_or(std::slice::from_ref(named), Vec::as_slice);
+    Some(methods.iter().filter_map(Value::as_str).map(str::to_owned).collect())
 }

@@ -2,9 +2,11 @@
 
 pub(crate) mod actor;
 pub(crate) mod authentication;
+pub(crate) mod crossing;
 pub(crate) mod requester;
 pub(crate) mod revocation_check;
 pub(crate) mod scope;
 pub(crate) mod target;
 
+pub use crossing::Crossing;
 pub use target::TokenTarget;

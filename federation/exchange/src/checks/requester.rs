@@ -8,7 +8,7 @@ use exequatur_core::{
 use exequatur_policy::{claims::Pointer, client::BoundSubject};
 
 use crate::{
-    authenticate::AuthenticatedClient, cause, checks::TokenTarget, issue::IssueContext,
+    authenticate::AuthenticatedClient, cause, checks::TokenTarget, context::IssueContext,
     verified::Admitted,
 };
 

@@ -6,17 +6,16 @@ use exequatur_core::{
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
+use exequatur_ledger::trailer::{Ancestor, LoginTime, RuleReference};
 use exequatur_policy::{client::ClientId, region_policy::RegionPolicy};
 use exequatur_verify::jose::numeric_date;
 use serde_json::Value;
 
 use crate::{
-    grants::Crossing,
-    issue::IssueContext,
-    party::Identity,
+    checks::Crossing,
+    context::IssueContext,
+    party::{Identity, digests},
     revocation::{Login, RevocationStatus},
-    seal::{Ancestor, LoginTime, RuleReference},
-    sealing::digests,
     token::RegionalToken,
     verified::Admitted,
 };

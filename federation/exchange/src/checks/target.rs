@@ -13,8 +13,8 @@ use exequatur_policy::{
 
 use crate::{
     cause,
-    decision::ExchangeRequest,
-    grants::{Crossing, border_grant as border},
+    checks::crossing::{Crossing, crossing},
+    request::ExchangeRequest,
 };
 
 /// The target of a token.
@@ -44,7 +44,7 @@ pub(crate) fn resolve<'policy>(
         }
         let purpose =
             requested_purpose(details).map_err(|_| refusal::AUTHORIZATION_DETAILS_UNSUPPORTED)?;
-        let crossing = border::crossing(policy, client, issuer, purpose.as_deref())?;
+        let crossing = crossing(policy, client, issuer, purpose.as_deref())?;
         return Ok(TokenTarget::Beyond(crossing));
     }
     let resource = resource(policy, client, request)?;

@@ -8,30 +8,26 @@
 
 use exequatur_core::{
     refusal::{self, Refusal},
-    region::RegionNumber,
     time::{Ttl, UnixTime},
 };
 use exequatur_policy::{
     calls::CALLS_MAX,
-    client::{Client, ClientId},
     freshness::{DataScope, Freshness},
-    region_policy::RegionPolicy,
-    residency::{Destination, TransferPurpose, TransferRule},
+    residency::{TransferPurpose, TransferRule},
     subject::Subject,
 };
 use serde_json::{Value, json};
 
 use crate::{
+    authorization::{Authorization, Origin, TokenContent},
     checks::{
-        TokenTarget,
+        Crossing, TokenTarget,
         actor::Actors,
         authentication::{Floor, Login},
         scope,
     },
-    decision::{Authorization, Origin},
-    issue::{IssueContext, TokenContent},
+    context::IssueContext,
     party::Pseudonyms,
-    seal::RuleReference,
     sealing,
     token::{Authentication, TokenKind},
     verified::{Admitted, Party},
@@ -39,70 +35,6 @@ use crate::{
 
 /// Lifetime of a border grant.
 pub(crate) const GRANT_TTL: Ttl = Ttl::from_seconds(60);
-
-/// A border crossing that a transfer rule allows.
-#[derive(Clone, Copy, Debug)]
-pub struct Crossing<'policy> {
-    /// The transfer rule that allows the crossing.
-    pub rule: &'policy TransferRule,
-    /// The purpose of the crossing, one of those in the rule.
-    pub purpose: &'policy str,
-    /// The client's id at the target.
-    pub client: &'policy ClientId,
-    /// The issuer of the other region or server.
-    pub issuer: &'policy str,
-    /// This region's number.
-    pub here: RegionNumber,
-    /// The number of the other region; `None` for a server outside the federation.
-    pub there: Option<RegionNumber>,
-}
-
-impl Crossing<'_> {
-    /// Returns the numbers of the transfer rule.
-    pub(crate) fn rule_reference(&self) -> RuleReference {
-        RuleReference { region: self.here, number: self.rule.number() }
-    }
-}
-
-/// Finds the border crossing that a client requests. The purpose may be omitted if there is only
-/// one.
-pub(crate) fn crossing<'policy>(
-    policy: &'policy RegionPolicy,
-    client: &Client,
-    issuer: &str,
-    purpose: Option<&str>,
-) -> Result<Crossing<'policy>, Refusal> {
-    let region = policy.region_issuers.iter().find(|(_, known)| *known == issuer);
-    let there = match region {
-        Some((region, _)) => {
-            Some(*policy.region_numbers.get(region).ok_or(refusal::TRANSFER_NOT_OFFERED)?)
-        }
-        None => None,
-    };
-    let leads_there = |rule: &&TransferRule| match (&rule.to, region) {
-        (Destination::Region(to), Some((region, _))) => to == region,
-        (Destination::Server(to), None) => to == issuer,
-        (Destination::Region(_), None) | (Destination::Server(_), Some(_)) => false,
-    };
-    let rules = policy.transfers.values().filter(leads_there);
-    let rules = rules.filter(|rule| client.transfers.contains(&rule.id));
-    let ways = rules.filter_map(|rule| Some((rule, rule.clients.get(&client.id)?)));
-    let ways = ways.flat_map(|(rule, there)| {
-        rule.purposes.iter().map(move |purpose| (rule, there, purpose.as_str()))
-    });
-    let ways: Vec<_> = ways.collect();
-    let (rule, client, purpose) = match (purpose, ways.as_slice()) {
-        (_, []) => return Err(refusal::TRANSFER_NOT_ALLOWED.into()),
-        (None, [only]) => *only,
-        (None, _) => return Err(refusal::PURPOSE_MISSING.into()),
-        (Some(wanted), ways) => {
-            let found = ways.iter().find(|(_, _, purpose)| *purpose == wanted);
-            *found.ok_or(refusal::PURPOSE_NOT_ALLOWED)?
-        }
-    };
-    let issuer = region.map_or_else(|| rule.to.as_str(), |(_, issuer)| issuer);
-    Ok(Crossing { rule, purpose, client, issuer, here: policy.region_number, there })
-}
 
 /// Issues a border grant or an identity assertion. Each step can only restrict the result.
 pub(crate) fn issue(

@@ -7,9 +7,12 @@
 use exequatur_core::{
     refusal::{self, Refusal},
     region::{RegionId, RegionNumber},
-    time::{Ttl, UnixTime},
+    time::UnixTime,
 };
-use exequatur_ledger::Ledger;
+use exequatur_ledger::{
+    Ledger,
+    trailer::{Ancestor, Trailer},
+};
 use exequatur_policy::{
     client::{ActsAs, Client},
     freshness::DataScope,
@@ -22,7 +25,7 @@ use exequatur_verify::jose::{JwsError, UnverifiedJws};
 use serde_json::{Map, Value};
 
 use crate::{
-    authenticate::{Replay, replay_key},
+    authorization::{Authorization, Origin, Redeemed, TokenContent},
     binding::Bound,
     cause,
     checks::{
@@ -31,21 +34,18 @@ use crate::{
         authentication::{Floor, Login},
         requester, scope,
     },
-    decision::{Authorization, Origin, Redeemed},
-    foreign::{ForeignToken, NotForeign},
+    context::IssueContext,
+    foreign::{CLOCK_SLACK, ForeignToken, NotForeign},
     grants::border_grant::GRANT_TTL,
-    issue::{IssueContext, TokenContent},
     party::{KnownParty, Pseudonyms},
     revocation::Revocable,
-    seal::{Ancestor, SEALED_CLAIM, Trailer, UnsealError},
+    seal::{SEALED_CLAIM, UnsealError},
     sealing,
+    single_use::{Replay, replay_key},
     stored_subject::StoredSubject,
     token::{CALLS_CLAIM, GRANT_PROFILE},
     verified::SUBJECT_BYTES_MAX,
 };
-
-/// Maximum time that the clock of the other region may be ahead.
-pub(crate) const CLOCK_SLACK: Ttl = Ttl::from_seconds(30);
 
 /// A border grant that this region accepts from this client.
 pub(crate) struct Grant<'policy> {

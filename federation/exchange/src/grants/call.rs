@@ -11,6 +11,7 @@ use exequatur_core::{
     oauth::{TYP_BORDER_GRANT, TYPS_ACCESS_TOKEN, TokenType},
     refusal::{self, Refusal, RefusalCause},
 };
+use exequatur_ledger::trailer::Trailer;
 use exequatur_policy::{
     calls::{CALLS_MAX, Call, Callee},
     client::Client,
@@ -24,23 +25,22 @@ use exequatur_verify::jose::JwsError;
 use serde_json::Value;
 
 use crate::{
+    authorization::{Authorization, Called, Origin, TokenContent},
     binding::Bound,
     cause,
     checks::{
-        TokenTarget, actor,
+        Crossing, TokenTarget, actor,
         authentication::{Floor, Login},
-        requester, revocation_check, scope, target::is_beyond,
+        crossing::crossing,
+        requester, revocation_check, scope,
+        target::is_beyond,
     },
-    decision::{Authorization, Called, ExchangeRequest, Origin},
-    grants::{
-        Crossing,
-        border_grant::{crossing, limited, outermost, permit, sector},
-        border_redemption::CLOCK_SLACK,
-    },
-    issue::{IssueContext, TokenContent},
+    context::IssueContext,
+    foreign::CLOCK_SLACK,
+    grants::border_grant::{limited, outermost, permit, sector},
     party::{KnownParty, Pseudonyms},
+    request::ExchangeRequest,
     revocation::is_other_region,
-    seal::Trailer,
     sealing,
     stored_subject::StoredSubject,
     token::{OpaqueToken, OpaqueUse, RegionalToken},
@@ -331,7 +331,7 @@ fn upstream<'policy>(
 impl Parent<'_> {
     fn login(&self) -> Login<'_> {
         let slack = self.upstream.map_or(CLOCK_SLACK, |upstream| upstream.clock_slack);
-        Login::of_stored(self.subject, slack)
+        self.subject.login(slack)
     }
 
     /// Returns the context classes of each provider at which the user may have logged in.

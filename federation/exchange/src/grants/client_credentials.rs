@@ -4,14 +4,14 @@ use exequatur_core::refusal::Refusal;
 use exequatur_policy::{freshness::DataScope, region_policy::Resource};
 
 use crate::{
+    authorization::{Authorization, Origin, TokenContent},
     checks::{
         TokenTarget,
         actor::Actors,
         authentication::{Floor, Login},
         requester, scope,
     },
-    decision::{Authorization, Origin},
-    issue::{IssueContext, TokenContent},
+    context::IssueContext,
     party::{KnownParty, Pseudonyms},
     sealing,
     stored_subject::StoredSubject,

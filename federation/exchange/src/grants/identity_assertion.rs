@@ -8,9 +8,9 @@ use exequatur_verify::jose::{JwsError, UnverifiedJws};
 use serde_json::Value;
 
 use crate::{
-    decision::Authorization,
+    authorization::Authorization,
+    context::IssueContext,
     grants::token_exchange::{self, Scopes},
-    issue::IssueContext,
     verified::{IssuerKeys, admit_assertion},
 };
 
@@ -22,7 +22,9 @@ pub(crate) fn redeem(
     assertion: Result<UnverifiedJws, JwsError>,
     keys: Option<&IssuerKeys>,
 ) -> Result<Authorization, Refusal> {
-    let (subject, replay) = admit_assertion(context, resource, assertion, keys)?;
+    let IssueContext { policy, client, now, .. } = *context;
+    let (subject, replay) =
+        admit_assertion(policy, &client.client().id, resource, assertion, keys, now)?;
     if !subject.bound.is_held(context.proved) {
         return Err(refusal::GRANT_BOUND.into());
     }

@@ -8,6 +8,4 @@ pub(crate) mod identity_assertion;
 pub(crate) mod refresh_token;
 pub(crate) mod token_exchange;
 
-pub use border_grant::Crossing;
 pub use call::{AskedCall, RegionalSubject};
-pub use refresh_token::{Continuation, Drawn, EarlierUse, StoredLogin};

@@ -7,14 +7,14 @@ use exequatur_policy::{
 use serde_json::Value;
 
 use crate::{
+    authorization::{Authorization, Origin, TokenContent},
     checks::{
         TokenTarget,
         actor::{self, Actors},
         authentication::{Floor, Login},
         requester, revocation_check, scope,
     },
-    decision::{Authorization, Origin},
-    issue::{IssueContext, TokenContent},
+    context::IssueContext,
     party::{KnownParty, Pseudonyms},
     sealing,
     stored_subject::StoredSubject,

@@ -10,13 +10,14 @@ mod pending;
 mod reach;
 mod revocable;
 mod revoke;
+mod unrevocable;
 mod view;
 
 pub use clock_bounds::{past, present};
 pub use delivery_outcome::DeliveryOutcome;
 pub use lists::{ListStamp, ListView};
 pub(crate) use logout_retention::logout_reach;
-pub use news::{News, reference_key, search_keys};
+pub use news::News;
 pub use order::{
     BLOCK_MAX, OrderError, RevocationMode, RevocationTarget, RevokedParty, SESSION_CUTOFF_LIFETIME,
     TOKENS_CUTOFF_LIFETIME, order,
@@ -24,8 +25,9 @@ pub use order::{
 pub use pending::PendingRevocations;
 pub use reach::{homes, may_return};
 pub use revocable::{
-    Login, OwnedDigest, PERSON_CUTOFF_LIFETIME, Revocable, RevocationStatus, ended_at,
+    Login, OwnedDigest, PERSON_CUTOFF_LIFETIME, Revocable, Revocation, RevocationStatus, ended_at,
 };
-pub(crate) use revoke::is_other_region;
-pub use revoke::{Revocation, RevokeDecision, Unrevocable, bare_token, revoke};
+pub use revoke::{RevokeDecision, bare_token, revoke};
+pub use unrevocable::Unrevocable;
+pub(crate) use unrevocable::is_other_region;
 pub use view::RevocationView;

@@ -4,11 +4,11 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use exequatur_core::{fixed::Fixed, region::RegionNumber};
-use exequatur_ledger::{ListRow, Logouts, Owner, RegionRow, SharedRevocations, login_key};
+use exequatur_ledger::{
+    ListRow, Logouts, Owner, RegionRow, SharedRevocations, login_key, trailer::reference_key,
+};
 use exequatur_verify::status_list::{ListId, StatusReference};
 use roaring::RoaringBitmap;
-
-use crate::seal::Trailer;
 
 /// The maximum number of keys. Looking up more would take longer than reading all tokens of a
 /// region with millions of people.
@@ -21,25 +21,9 @@ pub struct News {
     /// or a region.
     pub everything: bool,
     /// The keys of revoked sessions and persons ([`login_key`]), and of revoked tokens from which
-    /// others may be derived ([`reference_key`]). [`search_keys`] returns those of a token.
+    /// others may be derived ([`reference_key`]).
+    /// [`search_keys`](exequatur_ledger::trailer::search_keys) returns those of a token.
     pub keys: BTreeSet<u64>,
-}
-
-/// Returns the number by which a database finds the tokens that were derived from the token with
-/// this status list index. List ids are random, so two tokens practically never share a number.
-#[must_use]
-pub fn reference_key(status: StatusReference) -> u64 {
-    status.list.bits().wrapping_add(status.index.into())
-}
-
-/// Returns the numbers by which a database finds a token when its person, its session or a token
-/// from which it was derived is revoked.
-#[must_use]
-pub fn search_keys(trailer: &Trailer) -> BTreeSet<u64> {
-    let subject = trailer.subject.map(|digest| login_key(&digest.fixed()));
-    let session = trailer.session.map(|digest| login_key(&digest.fixed()));
-    let ancestors = trailer.ancestors.items().iter().map(|ancestor| reference_key(ancestor.status));
-    subject.into_iter().chain(session).chain(ancestors).collect()
 }
 
 impl News {

@@ -5,10 +5,11 @@ use exequatur_core::{
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
-use exequatur_ledger::{LedgerPosition, Mode, Target, logout_lifetime};
+use exequatur_ledger::{
+    LedgerPosition, Mode, Target, logout_lifetime,
+    trailer::{Ancestor, ClientReference, LoginTime, Trailer},
+};
 use exequatur_verify::status_list::StatusReference;
-
-use crate::seal::{Ancestor, ClientReference, LoginTime, Trailer};
 
 /// Retention time of an operator's cut-off of a person, in which older logins are recognised. It is
 /// the longest retention time of the ledger, less one hour by which the ledger's time may be behind.
@@ -20,6 +21,15 @@ pub const PERSON_CUTOFF_LIFETIME: Ttl = Ttl::from_seconds(400 * 24 * 3_600 - 3_6
 
 /// The digest of a person or session, with the region that owns it.
 pub type OwnedDigest = (RegionNumber, Fixed<16>);
+
+/// One revoked token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Revocation {
+    /// The status list index of the token.
+    pub status: StatusReference,
+    /// The expiry time of the token.
+    pub expires: UnixTime,
+}
 
 /// All attributes of a token that a revocation can match. Unknown attributes are `None` or empty,
 /// and an unknown `position` is the default one, which every cut-off covers.

@@ -16,12 +16,10 @@ use aws_lc_rs::{
     hkdf::{HKDF_SHA256, Salt},
 };
 use exequatur_core::region::RegionNumber;
+use exequatur_ledger::trailer::{TRAILER_BYTES, Trailer};
 use zeroize::Zeroizing;
 
-use super::{
-    Trailer, UnsealError,
-    trailer::{TRAILER_BYTES, number},
-};
+use super::UnsealError;
 
 /// Length of a block in bytes: 274 characters of base64url.
 pub const BLOCK_BYTES: usize = HEAD_BYTES + TRAILER_BYTES + TAG_BYTES;
@@ -145,7 +143,8 @@ impl fmt::Debug for ReaderKey {
 
 impl Head {
     fn to_bytes(self) -> [u8; HEAD_BYTES] {
-        let ([r0, r1], [k0, k1]) = (number(self.reader), self.key.0.to_be_bytes());
+        let [r0, r1] = self.reader.map_or(0, RegionNumber::number).to_be_bytes();
+        let [k0, k1] = self.key.0.to_be_bytes();
         [VERSION, r0, r1, k0, k1]
     }
 

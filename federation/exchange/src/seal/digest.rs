@@ -8,26 +8,12 @@ use std::fmt;
 
 use aws_lc_rs::hmac;
 use exequatur_core::{fixed::Fixed, region::RegionNumber};
-use exequatur_ledger::Target;
+use exequatur_ledger::trailer::{DIGEST_BYTES, SessionDigest, SubjectDigest};
 use exequatur_policy::subject::Subject;
-
-/// Length of a truncated HMAC in bytes, as in the ledger's rows. Collisions among all people of a
-/// federation are practically impossible.
-const DIGEST_BYTES: usize = 16;
 
 /// The digest key of a home region: its holder can test guesses about users.
 #[derive(Clone)]
 pub struct DigestKey(hmac::Key);
-
-/// The digest of a person or a service of a global issuer, for one region. It is pseudonymous: it
-/// is compared, replicated when the user is revoked, and never logged.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SubjectDigest(Fixed<DIGEST_BYTES>);
-
-/// The digest of a login session at a global issuer, for one region. It is as pseudonymous as a
-/// [`SubjectDigest`].
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SessionDigest(Fixed<DIGEST_BYTES>);
 
 impl DigestKey {
     /// Takes 32 secret bytes.
@@ -39,28 +25,28 @@ impl DigestKey {
     /// Returns the digest of a person for one reader.
     #[must_use]
     pub fn subject(&self, reader: RegionNumber, subject: &Subject<'_>) -> SubjectDigest {
-        SubjectDigest(self.digest("subject", reader, subject))
+        SubjectDigest::from_fixed(self.digest("subject", reader, subject))
     }
 
     /// Returns the digest of a service for one reader. It differs from every user's digest, so a
     /// user whose name equals that of a service is not confused with it.
     #[must_use]
     pub fn service(&self, reader: RegionNumber, service: &Subject<'_>) -> SubjectDigest {
-        SubjectDigest(self.digest("service", reader, service))
+        SubjectDigest::from_fixed(self.digest("service", reader, service))
     }
 
     /// Returns the digest of a login session for one reader. `session.value` is the `sid` of
     /// `session.issuer`.
     #[must_use]
     pub fn session(&self, reader: RegionNumber, session: &Subject<'_>) -> SessionDigest {
-        SessionDigest(self.digest("session", reader, session))
+        SessionDigest::from_fixed(self.digest("session", reader, session))
     }
 
     /// Returns the digest for all logins of a person whose tokens name no session, for one reader.
     /// It differs from the digest of every named session.
     #[must_use]
     pub fn unnamed_session(&self, reader: RegionNumber, subject: &Subject<'_>) -> SessionDigest {
-        SessionDigest(self.digest("unnamed session", reader, subject))
+        SessionDigest::from_fixed(self.digest("unnamed session", reader, subject))
     }
 
     /// Returns the tag that authenticates a nonce of the region with this time.
@@ -96,61 +82,9 @@ impl DigestKey {
     }
 }
 
-impl SubjectDigest {
-    /// Takes the bytes of an existing digest.
-    #[must_use]
-    pub const fn from_fixed(bytes: Fixed<DIGEST_BYTES>) -> Self {
-        Self(bytes)
-    }
-
-    /// Returns the digest in the ledger's form.
-    #[must_use]
-    pub const fn fixed(self) -> Fixed<DIGEST_BYTES> {
-        self.0
-    }
-
-    /// Returns the revocation target of this user or service at its reader.
-    #[must_use]
-    pub const fn target(self) -> Target {
-        Target::Subject(self.0)
-    }
-}
-
-impl SessionDigest {
-    /// Takes the bytes of an existing digest.
-    #[must_use]
-    pub const fn from_fixed(bytes: Fixed<DIGEST_BYTES>) -> Self {
-        Self(bytes)
-    }
-
-    /// Returns the digest in the ledger's form.
-    #[must_use]
-    pub const fn fixed(self) -> Fixed<DIGEST_BYTES> {
-        self.0
-    }
-
-    /// Returns the revocation target of this session at its reader.
-    #[must_use]
-    pub const fn target(self) -> Target {
-        Target::Session(self.0)
-    }
-}
-
 impl fmt::Debug for DigestKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("DigestKey(redacted)")
-    }
-}
-
-impl fmt::Debug for SubjectDigest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SubjectDigest(redacted)")
-    }
-}
-
-impl fmt::Debug for SessionDigest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SessionDigest(redacted)")
     }
 }
 

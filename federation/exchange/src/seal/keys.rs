@@ -6,13 +6,12 @@
 use std::collections::BTreeMap;
 
 use exequatur_core::region::RegionNumber;
+use exequatur_ledger::trailer::Trailer;
 use exequatur_policy::region_policy::FOREIGN_READERS_MAX;
 use exequatur_verify::jose::{base64url, from_base64url};
 use serde_json::Value;
 
-use super::{
-    BLOCK_BYTES, DigestKey, KeyVersion, ReaderKey, TokenName, Trailer, UnsealError, block::Head,
-};
+use super::{BLOCK_BYTES, DigestKey, KeyVersion, ReaderKey, TokenName, UnsealError, block::Head};
 
 /// The claim that carries sealed trailers.
 pub const SEALED_CLAIM: &str = "exq";

@@ -9,21 +9,15 @@ mod digest;
 mod handover;
 mod keys;
 mod open_error;
-mod row;
 mod stored;
-mod trailer;
 #[cfg(test)]
-mod trailer_test;
+mod tests;
 
 pub use block::{BLOCK_BYTES, KeyVersion, ReaderKey, TokenName};
-pub use digest::{DigestKey, SessionDigest, SubjectDigest};
+pub use digest::DigestKey;
 pub use handover::{
     Handover, KeyOffer, KeyShare, Offering, Point, Route, STAND_IN_PIECES_MAX, StandInHandover,
     StandInShare,
 };
 pub use keys::{SEALED_CLAIM, SEALED_READER_BYTES, SealError, SealKeys, Versions};
 pub use open_error::UnsealError;
-pub use row::{RowKey, RowMac};
-pub use trailer::{
-    ANCESTORS_MAX, Ancestor, ClientReference, LoginTime, RuleReference, TRAILER_BYTES, Trailer,
-};

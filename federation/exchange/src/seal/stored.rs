@@ -141,7 +141,9 @@ mod tests {
 
     #[test]
     fn one_secret_seals_trailers_and_this_under_different_keys() {
-        use crate::seal::{TokenName, Trailer};
+        use exequatur_ledger::trailer::Trailer;
+
+        use crate::seal::TokenName;
         let (keys, id) = (keys(&[(1, 7)]), "0".repeat(32));
         let name = TokenName { issuer: "held", id: &id };
         let claim = keys.seal(name, &Trailer::default(), &BTreeMap::new()).unwrap();

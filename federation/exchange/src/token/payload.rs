@@ -10,10 +10,7 @@ use exequatur_verify::status_list::StatusClaim;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::{
-    CALLS_CLAIM, GRANT_PROFILE, HOME_CLAIM, STORED_CLAIM, TokenKind,
-    UnsignedToken,
-};
+use super::{CALLS_CLAIM, GRANT_PROFILE, HOME_CLAIM, STORED_CLAIM, TokenKind, UnsignedToken};
 use crate::seal::SEALED_CLAIM;
 
 /// A member of a payload, borrowed from the token where possible.

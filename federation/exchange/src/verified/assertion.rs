@@ -5,10 +5,11 @@
 use exequatur_core::{
     oauth::{TYP_IDENTITY_ASSERTION, TokenType},
     refusal::{self, Refusal},
-    time::Ttl,
+    time::{Ttl, UnixTime},
 };
 use exequatur_policy::{
-    region_policy::Resource,
+    client::ClientId,
+    region_policy::{RegionPolicy, Resource},
     trust::{TimeFault, check_times},
 };
 use exequatur_verify::jose::{JwsError, UnverifiedJws};
@@ -16,10 +17,9 @@ use serde_json::Value;
 
 use super::{Admitted, IssuerKeys, Party, at_home, party, signed_by};
 use crate::{
-    authenticate::{Replay, replay_key},
     binding::Bound,
     cause,
-    issue::IssueContext,
+    single_use::{Replay, replay_key},
 };
 
 /// Longest lifetime of an assertion. Clients fetch assertions for immediate use.
@@ -57,12 +57,13 @@ pub fn resources_of_assertion(assertion: &str) -> Vec<String> {
 /// The assertion is invalid or for another client, region or resource, its provider's assertions
 /// are not accepted, or the subject's home region is another.
 pub(crate) fn admit_assertion<'a>(
-    context: &IssueContext<'a>,
+    policy: &'a RegionPolicy,
+    client: &ClientId,
     resource: &Resource,
     read: Result<UnverifiedJws, JwsError>,
     keys: Option<&IssuerKeys>,
+    now: UnixTime,
 ) -> Result<(Admitted<'a>, Replay), Refusal> {
-    let policy = context.policy;
     let unacceptable = refusal::GRANT_UNACCEPTABLE;
     let jws = read.map_err(|fault| unacceptable.because(fault.to_string()))?;
     let upstream = policy.upstreams.get(jws.issuer().unwrap_or_default());
@@ -84,7 +85,7 @@ pub(crate) fn admit_assertion<'a>(
     if !names(members.get("resource"), &resource.id) {
         return Err(unacceptable.because(format!("`resource` is not `{}`", resource.id)));
     }
-    if text("client_id") != Some(context.client.client().id.as_str()) {
+    if text("client_id") != Some(client.as_str()) {
         return Err(refusal::GRANT_OF_ANOTHER_CLIENT.into());
     }
     let slack = upstream.clock_slack;
@@ -92,7 +93,7 @@ pub(crate) fn admit_assertion<'a>(
     if !members.contains_key("iat") {
         return Err(of_time(TimeFault::Missing("iat")));
     }
-    let expires = check_times(members, context.now, slack, LIFETIME_MAX).map_err(of_time)?;
+    let expires = check_times(members, now, slack, LIFETIME_MAX).map_err(of_time)?;
     let id = text("jti").filter(|id| (1..=JTI_BYTES_MAX).contains(&id.len()));
     let id = id.ok_or_else(|| {
         unacceptable.because(format!("`jti` is not a text of 1 to {JTI_BYTES_MAX} bytes"))

@@ -20,9 +20,9 @@ use serde_json::{Map, Value, json};
 
 use super::{IssuerKeys, VerifiedToken, signed_by};
 use crate::{
-    authenticate::{Replay, replay_key},
     cause,
     revocation::{PERSON_CUTOFF_LIFETIME, RevocationTarget, RevokedParty, logout_reach},
+    single_use::{Replay, replay_key},
 };
 
 /// The `typ` values of a logout token. Older providers use the generic `JWT`, or omit `typ`.

@@ -5,7 +5,17 @@ use std::sync::Arc;
 use exequatur_policy::{region_policy::RegionPolicy, trust::Upstream};
 use exequatur_verify::jose::{JwkSet, JwsError, PublicKey, UnverifiedJws, VerifiableAlgorithm};
 
-use super::VerifiedToken;
+use super::{IssuerKeys, VerifiedToken};
+
+/// A presented token with its issuer's keys.
+#[derive(Clone, Debug)]
+pub struct TokenFacts {
+    /// The token.
+    pub presented: Presented,
+    /// The keys of the issuer that the token claims; `None` if this region does not trust the
+    /// issuer.
+    pub keys: Option<IssuerKeys>,
+}
 
 /// A token as a request presents it.
 #[derive(Clone, Debug)]

@@ -11,8 +11,9 @@ use exequatur_exchange::{
         Attestation, AuthenticatedClient, ClientCredentials, authenticate, challenged_until,
     },
     binding,
-    decision::{ExchangeRequest, GrantInput},
-    grants::StoredLogin,
+    decision::GrantInput,
+    request::ExchangeRequest,
+    stored_login::StoredLogin,
 };
 use exequatur_policy::client::ClientId;
 use exequatur_verify::jose::Algorithm;

@@ -9,13 +9,15 @@ use exequatur_core::{
     time::{Moment, UnixTime},
 };
 use exequatur_exchange::{
-    audit::AuditRecord,
-    authenticate::Replay,
+    authorization::Authorization,
     binding::{Confirmation, ProvedKey},
-    decision::{Authorization, ExchangeRequest, GrantInput},
+    decision::GrantInput,
     introspection::judge_view,
+    record::authorization_record,
+    request::ExchangeRequest,
     revocation::{RevocationMode, RevocationTarget, RevocationView, RevokedParty, order},
     seal::DigestKey,
+    single_use::Replay,
     token::RegionalToken,
 };
 use exequatur_ledger::{
@@ -628,7 +630,7 @@ fn the_record_of_a_grant_names_the_client_that_has_asked_for_it() {
         let transfer = TRANSFER.replace("= \"support\" }", &format!("= \"{there}\" }}"));
         let regions = Regions::with(&transfer, US);
         let (grant, here) = (regions.ask().decide().unwrap(), ClientId::new("gateway-eu"));
-        let record = AuditRecord::of_authorization(&regions.eu.policy, &here, &grant, "r-1");
+        let record = authorization_record(&regions.eu.policy, &here, &grant, "r-1");
         let record: Value = serde_json::from_slice(&record.to_json().unwrap()).unwrap();
         assert_eq!(record["client"], "gateway-eu");
         assert_eq!(record["border"]["client"], there);

@@ -2,10 +2,10 @@
 
 use exequatur_core::{refusal, time::UnixTime};
 use exequatur_exchange::{
-    authenticate::Replay,
     binding::{Confirmation, ProvedKey},
     introspection::introspect,
     revocation::RevocationView,
+    single_use::Replay,
 };
 use exequatur_verify::jose::KeyId;
 use serde_json::{Value, json};

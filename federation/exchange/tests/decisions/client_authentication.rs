@@ -2,7 +2,10 @@
 //! 2.3, RFC 7523). The table in `requests` covers which credentials are accepted.
 
 use exequatur_core::{oauth::CLIENT_ASSERTION_JWT_BEARER, refusal, time::UnixTime};
-use exequatur_exchange::authenticate::{ClientCredentials, Replay, SECRET_CHARS, authenticate};
+use exequatur_exchange::{
+    authenticate::{ClientCredentials, SECRET_CHARS, authenticate},
+    single_use::Replay,
+};
 use exequatur_policy::{client::SecretHash, config::secret_hash_text};
 use serde_json::{Value, json};
 

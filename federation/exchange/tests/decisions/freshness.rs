@@ -6,7 +6,7 @@ use exequatur_core::{
     refusal::{self, Refusal},
     time::Moment,
 };
-use exequatur_exchange::{audit::AuditRecord, introspection::judge_view};
+use exequatur_exchange::{introspection::judge_view, record::authorization_record};
 use exequatur_policy::freshness::{AsOf, Freshness, ViewFacts};
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::{Value, json};
@@ -45,13 +45,9 @@ fn a_token_under_a_stale_view_is_short_and_says_so_as_does_its_record() {
     let stale = world.ask(&ada()).under(aged(20)).decide().unwrap();
     assert_eq!(stale.token.expires.since(world.now), 30);
     assert_eq!(stale.token.to_payload()["exq_stale"], json!(true));
-    let mark = |authorization: &exequatur_exchange::decision::Authorization| {
-        let record = AuditRecord::of_authorization(
-            &world.policy,
-            &authorization.token.client,
-            authorization,
-            "r",
-        );
+    let mark = |authorization: &exequatur_exchange::authorization::Authorization| {
+        let record =
+            authorization_record(&world.policy, &authorization.token.client, authorization, "r");
         let record: Value = serde_json::from_slice(&record.to_json().unwrap()).unwrap();
         record.get("stale").cloned()
     };

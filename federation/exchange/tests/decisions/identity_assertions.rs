@@ -2,8 +2,10 @@
 
 use exequatur_core::{fixed::Fixed, oauth::GRANT_JWT_BEARER, refusal::Refusal};
 use exequatur_exchange::{
+    authorization::Authorization,
     binding::{Confirmation, ProvedKey},
-    decision::{Authorization, ExchangeRequest, GrantInput},
+    decision::GrantInput,
+    request::ExchangeRequest,
     verified::IssuerKeys,
 };
 use exequatur_ledger::Ledger;

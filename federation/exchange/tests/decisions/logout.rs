@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::{
-    authenticate::Replay,
     revocation::{
         PendingRevocations, Revocable, RevocationMode, RevocationTarget, RevocationView,
         RevokedParty, ended_at, order,
     },
     seal::SealKeys,
+    single_use::Replay,
     verified::{IssuerKeys, LogoutFault, logged_out},
 };
 use exequatur_ledger::{LedgerPosition, Mode, Revoke, Target};

@@ -7,7 +7,7 @@ use exequatur_core::{
     oauth::{GRANT_JWT_BEARER, TOKEN_TYPE_IDENTITY_ASSERTION, TokenType},
 };
 use exequatur_exchange::{
-    decision::{Authorization, ExchangeRequest, GrantInput},
+    authorization::Authorization, decision::GrantInput, request::ExchangeRequest,
     verified::IssuerKeys,
 };
 use exequatur_ledger::Ledger;

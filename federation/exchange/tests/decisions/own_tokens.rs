@@ -1,7 +1,7 @@
 //! Tests tokens that a client gets for itself, without a user (RFC 6749 section 4.4).
 
 use exequatur_core::{oauth::GRANT_CLIENT_CREDENTIALS, refusal::Refusal};
-use exequatur_exchange::decision::{ExchangeRequest, GrantInput};
+use exequatur_exchange::{decision::GrantInput, request::ExchangeRequest};
 use serde_json::{Value, json};
 
 use super::world::{BANK, NOW, World, ada};

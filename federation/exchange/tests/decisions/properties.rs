@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use exequatur_exchange::{audit::AuditRecord, decision::Authorization};
+use exequatur_exchange::{authorization::Authorization, record::authorization_record};
 use exequatur_policy::subject::{PairwiseKey, Subject};
 use proptest::{prelude::*, sample::subsequence};
 use serde_json::{Map, Value, json};
@@ -160,7 +160,7 @@ proptest! {
                 narrows(&world, &case, &authorization);
                 let token = Value::Object(authorization.token.to_payload()).to_string();
                 prop_assert!(!token.contains(CANARY), "{token}");
-                let record = AuditRecord::of_authorization(&world.policy, &authorization.token.client, &authorization, "r");
+                let record = authorization_record(&world.policy, &authorization.token.client, &authorization, "r");
                 let record = String::from_utf8(record.to_json().unwrap()).unwrap();
                 prop_assert!(!record.contains(CANARY), "{record}");
                 let shown = format!("{authorization:?}");

@@ -1,8 +1,9 @@
 //! Tests audit records: the public part, which all operators of the region may read, and the
 //! personal part, which can be erased.
 
+use exequatur_audit::AuditRecord;
 use exequatur_core::refusal::RefusalId;
-use exequatur_exchange::audit::AuditRecord;
+use exequatur_exchange::record::{authorization_record, refusal_record};
 use serde_json::{Value, json};
 
 use super::world::{BANK, GLOBAL, World, ada, batch, with};
@@ -17,12 +18,8 @@ fn parts(record: &AuditRecord) -> (Value, Value) {
 fn a_token_is_recorded_with_its_parents_and_the_rules_behind_its_claims() {
     let world = World::new();
     let authorization = world.ask(&ada()).to(&[BANK], &[]).decide().unwrap();
-    let record = AuditRecord::of_authorization(
-        &world.policy,
-        &authorization.token.client,
-        &authorization,
-        "r-1",
-    );
+    let record =
+        authorization_record(&world.policy, &authorization.token.client, &authorization, "r-1");
     let (public, personal) = parts(&record);
     assert_eq!(public["event"], "token_authorized");
     assert_eq!(public["request_id"], "r-1");
@@ -43,12 +40,8 @@ fn a_token_is_recorded_with_its_parents_and_the_rules_behind_its_claims() {
 fn only_rules_behind_claims_of_the_token_are_named() {
     let world = World::new();
     let authorization = world.ask(&ada()).decide().unwrap();
-    let record = AuditRecord::of_authorization(
-        &world.policy,
-        &authorization.token.client,
-        &authorization,
-        "r-1",
-    );
+    let record =
+        authorization_record(&world.policy, &authorization.token.client, &authorization, "r-1");
     let (public, _) = parts(&record);
     assert_eq!((&public["claims"], &public["rules"]), (&json!(["roles"]), &json!([0])));
 }
@@ -57,12 +50,8 @@ fn only_rules_behind_claims_of_the_token_are_named() {
 fn the_record_of_a_service_says_that_it_is_no_person() {
     let world = World::new();
     let authorization = world.ask(&batch()).decide().unwrap();
-    let record = AuditRecord::of_authorization(
-        &world.policy,
-        &authorization.token.client,
-        &authorization,
-        "r-1",
-    );
+    let record =
+        authorization_record(&world.policy, &authorization.token.client, &authorization, "r-1");
     assert_eq!(parts(&record).0["service"], true);
 }
 
@@ -72,12 +61,8 @@ fn who_acted_is_recorded_in_the_part_that_names_people() {
     let bob = with(&ada(), &json!({"sub": "bob"}));
     for (actor, issuer, name) in [(bob, GLOBAL, "bob"), (batch(), GLOBAL, "batch")] {
         let authorization = world.ask(&ada()).actor(&actor).decide().unwrap();
-        let record = AuditRecord::of_authorization(
-            &world.policy,
-            &authorization.token.client,
-            &authorization,
-            "r-1",
-        );
+        let record =
+            authorization_record(&world.policy, &authorization.token.client, &authorization, "r-1");
         let (public, personal) = parts(&record);
         assert_eq!(personal["actor"], json!({"issuer": issuer, "subject": name}));
         assert_eq!(public["actor_sha256"].as_str().unwrap().len(), 43);
@@ -90,8 +75,7 @@ fn a_refusal_is_recorded_by_its_id_without_personal_data() {
     let world = World::new();
     let refusal = world.ask(&with(&ada(), &json!({"home_region": "us"}))).decide().unwrap_err();
     let client = world.client("gateway-eu");
-    let record =
-        AuditRecord::of_refusal(world.now, "r-2", &client.client().id, "token", refusal.id, None);
+    let record = refusal_record(world.now, "r-2", &client.client().id, "token", refusal.id, None);
     let (public, personal) = parts(&record);
     let expected = json!({
         "at": world.now, "request_id": "r-2", "event": "refused", "client": "gateway-eu",

@@ -9,10 +9,12 @@ use exequatur_core::{
     time::{Moment, Ttl, UnixTime},
 };
 use exequatur_exchange::{
+    authorization::Authorization,
     binding::{Confirmation, ProvedKey},
-    decision::{Authorization, ExchangeRequest, GrantInput},
-    grants::{EarlierUse, StoredLogin},
+    decision::GrantInput,
+    request::ExchangeRequest,
     revocation::{PendingRevocations, RevocationView},
+    stored_login::{EarlierUse, StoredLogin},
     verified::Presented,
 };
 use exequatur_ledger::{Mode, Revoke, StatusTarget, Target};

@@ -8,11 +8,13 @@ use exequatur_core::{
     time::UnixTime,
 };
 use exequatur_exchange::{
-    decision::{Authorization, ExchangeRequest, GrantInput},
-    grants::RegionalSubject,
-    seal::{ANCESTORS_MAX, Ancestor, ClientReference, RuleReference, TokenName, Trailer},
+    authorization::Authorization, decision::GrantInput, grants::RegionalSubject,
+    request::ExchangeRequest, seal::TokenName,
 };
-use exequatur_ledger::KeyPurpose;
+use exequatur_ledger::{
+    KeyPurpose,
+    trailer::{ANCESTORS_MAX, Ancestor, ClientReference, RuleReference, Trailer},
+};
 use exequatur_verify::{
     jose::UnverifiedJws,
     status_list::{ListId, StatusReference},
@@ -62,9 +64,11 @@ impl Regions {
         let mut ledger = ledger::World::new(3, 1);
         ledger.activate(1, ISSUER, KeyPurpose::BorderGrant);
         let client = "id        = \"support\"\n";
-        let us = US
-            .replacen(client, &format!("{client}transfers = [\"us-ap\"]\n"), 1)
-            .replacen("[\"jwt-bearer\"]", "[\"jwt-bearer\", \"token-exchange\"]", 1);
+        let us = US.replacen(client, &format!("{client}transfers = [\"us-ap\"]\n"), 1).replacen(
+            "[\"jwt-bearer\"]",
+            "[\"jwt-bearer\", \"token-exchange\"]",
+            1,
+        );
         let ap = US.replace("us-east", "ap-southeast").replace("\"US\"", "\"SG\"");
         let eu = home(&TRANSFER.replace("us-east", destination));
         let [eu, us, ap] = [(1, eu), (2, us + US_TO_AP), (3, ap)].map(|(number, file)| {

@@ -3,8 +3,7 @@
 
 use exequatur_core::oauth::GRANT_CLIENT_CREDENTIALS;
 use exequatur_exchange::{
-    decision::{ExchangeRequest, GrantInput},
-    introspection::introspect,
+    decision::GrantInput, introspection::introspect, request::ExchangeRequest,
 };
 use exequatur_verify::jose::{UnverifiedJws, from_base64url};
 use serde_json::{Value, json};

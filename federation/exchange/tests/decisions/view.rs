@@ -4,15 +4,13 @@
 use std::sync::Arc;
 
 use exequatur_core::{fixed::Fixed, time::Ttl};
-use exequatur_exchange::{
-    revocation::{
-        Login, News, PERSON_CUTOFF_LIFETIME, PendingRevocations, Revocable, RevocationStatus,
-        RevocationView, reference_key,
-    },
-    seal::{Ancestor, ClientReference, LoginTime},
+use exequatur_exchange::revocation::{
+    Login, News, PERSON_CUTOFF_LIFETIME, PendingRevocations, Revocable, RevocationStatus,
+    RevocationView,
 };
 use exequatur_ledger::{
     BlockId, Command, LedgerPosition, Mode, Outcome, Revoke, RevokeRegion, Target, login_key,
+    trailer::{Ancestor, ClientReference, LoginTime, reference_key},
 };
 use exequatur_verify::status_list::{ListId, StatusReference};
 use proptest::prelude::*;

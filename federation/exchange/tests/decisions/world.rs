@@ -12,16 +12,17 @@ use exequatur_core::{
 };
 use exequatur_exchange::{
     authenticate::{AuthenticatedClient, ClaimedKey, ClientCredentials, KeySource, authenticate},
+    authorization::{Authorization, Exchanged, Origin},
     binding::ProvedKey,
-    decision::{Authorization, ExchangeRequest, Exchanged, GrantInput, Origin, TokenFacts, decide},
-    grants::{Drawn, RegionalSubject},
-    issue::IssueContext,
+    context::{Drawn, IssueContext, Sealing},
+    decision::{GrantInput, decide},
+    grants::RegionalSubject,
+    request::ExchangeRequest,
     requested_grant::precheck,
     revocation::RevocationView,
     seal::{DigestKey, ReaderKey, SealKeys, Versions},
-    sealing::Sealing,
     token::{OpaqueToken, OpaqueUse, RegionalToken, TokenId},
-    verified::{IssuerKeys, Presented, VerifiedToken},
+    verified::{IssuerKeys, Presented, TokenFacts, VerifiedToken},
 };
 use exequatur_ledger::LedgerPosition;
 use exequatur_policy::{

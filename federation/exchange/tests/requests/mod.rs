@@ -13,7 +13,7 @@ mod subject_texts;
 mod targets;
 pub(crate) mod workloads;
 
-use exequatur_exchange::{authenticate::ClientCredentials, decision::ExchangeRequest};
+use exequatur_exchange::{authenticate::ClientCredentials, request::ExchangeRequest};
 use serde_json::{Value, json};
 
 pub(crate) use self::{clients::authentications, parties::Parties};

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use exequatur_core::oauth::{GRANT_TOKEN_EXCHANGE, TokenType};
-use exequatur_exchange::decision::ExchangeRequest;
+use exequatur_exchange::request::ExchangeRequest;
 use serde_json::{Value, json};
 
 use super::{

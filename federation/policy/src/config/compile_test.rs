@@ -1,6 +1,7 @@
 //! Tests of whole configurations: the compiled values, the messages about mistakes, and arbitrary
 //! text.
 
+use exequatur_audit::EventKind;
 use exequatur_core::time::Ttl;
 use exequatur_verify::jose::{Algorithm, VerifiableAlgorithm, sha256};
 use proptest::prelude::*;
@@ -12,7 +13,6 @@ use crate::{
     client::{
         ActsAs, CertificateName, ClientAuth, ClientId, Grant, KnownCertificate, Rate, UpstreamIds,
     },
-    event_kind::EventKind,
     freshness::OnStale,
     permissions::permits,
     region_policy::TokenForm,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use exequatur_audit::EventKind;
 use exequatur_core::{slot::SlotName, time::Ttl};
 use exequatur_verify::jose::Algorithm;
 
@@ -15,7 +16,7 @@ use super::{
     },
     table::Table,
 };
-use crate::{client::Rate, event_kind::EventKind};
+use crate::client::Rate;
 
 /// The maximum `ttl` of a status list. No token is valid for longer.
 const STATUS_LIST_TTL_SECONDS_MAX: u32 = ACCESS_TOKEN_SECONDS_MAX;

@@ -9,10 +9,11 @@ use std::{
     net::SocketAddr,
 };
 
+use exequatur_audit::EventKind;
 use exequatur_core::{region::RegionId, slot::SlotName, time::Ttl};
 use exequatur_verify::jose::Algorithm;
 
-use crate::{event_kind::EventKind, operator::Roles};
+use crate::operator::Roles;
 
 /// The settings of a region's node.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,7 +18,6 @@ mod jws;
 mod numeric_date;
 mod proof;
 mod same_uri;
-mod signed;
 #[cfg(test)]
 mod vectors_test;
 
@@ -29,7 +28,6 @@ pub use jwk_set::{IgnoredKey, JWK_SET_KEYS_MAX, Jwk, JwkSet, JwkSetError, NotVer
 pub use jws::{JwsError, SignedToken, SigningInput, TOKEN_BYTES_MAX, UnverifiedJws};
 pub use numeric_date::numeric_date;
 pub use proof::{Proof, ProofError, ProofRequest};
-pub use signed::{GenuineJws, SignedHere};
 
 use base64::{
     Engine as _,

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use exequatur_audit::EventKind;
 use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_policy::{drill::DrillPlan, event_kind::EventKind, operator::Action};
+use exequatur_policy::{drill::DrillPlan, operator::Action};
 use exequatur_store::PAGE_RECORDS_MAX;
 use serde::Deserialize;
 use tokio::time::{sleep, timeout};
@@ -104,17 +105,17 @@ fn commanded(record: &[u8]) -> Option<Commanded> {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_exchange::audit::Event;
+    use exequatur_audit::Event;
 
     use super::*;
 
     #[test]
     fn only_the_command_that_begins_a_drill_is_read() {
-        let read = |action| {
+        let read = |action: Action| {
             let operator = "unix:0".to_owned();
             let event = Event::OperatorActing {
                 operator,
-                action,
+                action: action.as_str(),
                 target: None,
                 replaced: None,
                 accepts_reduced_survival: false,

@@ -7,6 +7,7 @@ mod seen;
 
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
+use exequatur_audit::{AuditRecord, Event};
 use exequatur_cluster::consensus::{
     Consensus, ServedClient, StandInQuestion,
     control::{ControlError, RegionChange},
@@ -15,7 +16,6 @@ use exequatur_core::{
     region::{RegionId, RegionNumber},
     time::UnixTime,
 };
-use exequatur_exchange::audit::{AuditRecord, Event};
 use exequatur_issuance::{
     audit::AuditLog,
     drills::{Drills, RunningDrill},

@@ -8,8 +8,8 @@ use std::{
     },
 };
 
+use exequatur_audit::{Frontier, PublicRecord};
 use exequatur_core::{region::RegionId, time::UnixTime};
-use exequatur_exchange::audit::{Frontier, PublicRecord};
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
     Append, Appended, AuditLogState, AuditLogStore, Binding, Claim, Erasure, IssuedToken, Location,

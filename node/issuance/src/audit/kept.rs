@@ -6,8 +6,9 @@ use std::{
     time::Duration,
 };
 
+use exequatur_audit::Frontier;
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::{audit::Frontier, revocation::Revocation};
+use exequatur_exchange::revocation::Revocation;
 use exequatur_store::Append;
 
 /// The time for which a batch is kept. It covers the lag of any standby that is fit for promotion.
@@ -167,7 +168,7 @@ fn without_returns(mut items: Vec<KeptItem>) -> Vec<KeptItem> {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_exchange::audit::{Salts, seal};
+    use exequatur_audit::{Salts, seal};
     use exequatur_store::{ReplayEntry, StoredToken};
 
     use super::*;

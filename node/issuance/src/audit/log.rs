@@ -3,18 +3,18 @@
 
 use std::{ops::Deref, time::Duration};
 
+use exequatur_audit::{AuditRecord, Halt};
 use exequatur_core::refusal;
 use exequatur_exchange::{
-    audit::{AuditRecord, Halt},
-    authenticate,
-    decision::Authorization,
+    authorization::Authorization,
     revocation::Revocation,
-    seal::{RowMac, SealError},
+    seal::SealError,
+    single_use::Replay,
     token::{TokenKind, UnsignedToken},
 };
 use exequatur_platform::{clock::within, failpoint};
 use exequatur_policy::region_policy::TokenForm;
-use exequatur_store::{Append, Head, LogId, StoreError, StreamPosition};
+use exequatur_store::{Append, Head, LogId, RowMac, StoreError, StreamPosition};
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -56,7 +56,7 @@ impl AuditItem {
 
     /// Adds a value that may be used only once.
     #[must_use]
-    pub fn once(mut self, used: authenticate::Replay) -> Self {
+    pub fn once(mut self, used: Replay) -> Self {
         self.append.replays.push(ReplayEntry { key: used.key, expires_at: used.expires });
         self
     }
@@ -271,7 +271,7 @@ impl AuditLog {
     }
 
     /// Marks a single-use value as used, and waits until this is durable. It writes no record.
-    pub async fn use_up(&self, used: authenticate::Replay) -> Result<(), RecordError> {
+    pub async fn use_up(&self, used: Replay) -> Result<(), RecordError> {
         self.save(AuditItem::default().once(used)).await.map(|_| ())
     }
 

@@ -2,7 +2,7 @@
 //!
 //! [`open_log`] returns a handle that adds records, and a writer that the supervisor runs. The
 //! writer saves all queued records in one transaction. Only a durable save creates a [`Recorded`],
-//! and only a [`Recorded`] can be signed. [`exequatur_exchange::audit`] defines and seals the
+//! and only a [`Recorded`] can be signed. [`exequatur_audit`] defines and seals the
 //! records, and [`Store`](exequatur_store::Store) saves them.
 //!
 //! In a federation, a [`Sealer`] anchors the log's heads in the ledger, a [`Witness`] cosigns the

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use exequatur_audit::{Continuity, Gap, LossEvidence};
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::audit::{Continuity, Gap, LossEvidence};
 use exequatur_store::{LogId, ServerIdentity, StoredLog};
 
 /// The number of looks for which a log must lack records before that counts. A node that lives saves

@@ -4,8 +4,8 @@
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
+use exequatur_audit::{AuditRecord, Event};
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::audit::{AuditRecord, Event};
 use exequatur_platform::sync::lock;
 use exequatur_policy::client::ClientId;
 
@@ -125,10 +125,10 @@ impl RefusalCount {
         };
         let event = match self.what.clone() {
             Counted::Authentication(client, endpoint) => {
-                Event::ClientAuthenticatedCounted { client, endpoint, count, from }
+                Event::ClientAuthenticatedCounted { client: client.into(), endpoint, count, from }
             }
             Counted::Refusal(client, endpoint, reason) => {
-                refused(Some(client), Some(endpoint), reason)
+                refused(Some(client.into()), Some(endpoint), reason)
             }
             Counted::Stranger(reason) => refused(None, None, reason),
         };

@@ -8,12 +8,12 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
+use exequatur_audit::{Continuity, Frontier, Growth};
 use exequatur_cluster::{
     consensus::{Answer, Consensus, ProposeError},
     identity::{LedgerSignError, sign_for_ledger},
 };
 use exequatur_core::fixed::{Fixed, List};
-use exequatur_exchange::audit::{Continuity, Frontier, Growth};
 use exequatur_ledger::{
     AnchorCheckpoint, Command, KeyPurpose, LedgerId, LogName, Objection, Outcome, Rejection,
     TreeHead, checkpoint_body,

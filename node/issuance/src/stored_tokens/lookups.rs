@@ -81,7 +81,7 @@ impl Lookups {
 mod tests {
     use std::sync::Arc;
 
-    use exequatur_exchange::audit::Frontier;
+    use exequatur_audit::Frontier;
     use exequatur_store::{Append, StoredToken};
     use futures_util::{
         FutureExt as _,

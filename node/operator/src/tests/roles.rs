@@ -36,9 +36,9 @@ async fn call(client: &mut AdminClient, action: Action) -> Option<Cause> {
         Action::RaiseLevel => client.raise_level(id(), 2).await.map(drop),
         Action::NewOrigin => client.new_origin(id()).await.map(drop),
         Action::Attest => {
- let region = RegionId::new("us-east").unwrap();
- client.attest_in(id(), &region, &Fixed([7; 32])).await.map(drop)
-}
+            let region = RegionId::new("us-east").unwrap();
+            client.attest_in(id(), &region, &Fixed([7; 32])).await.map(drop)
+        }
         Action::BeginDrill => {
             let (drill, length) = (Drill::Evacuation, Ttl::from_seconds(60));
             client.begin_drill(id(), &DrillPlan { drill, length, stand_in: None }).await.map(drop)
@@ -71,7 +71,7 @@ async fn call(client: &mut AdminClient, action: Action) -> Option<Cause> {
     }
 }
 
-const EVERY_ACTION: [&str; 18] = [
+const EVERY_ACTION: [&str; 19] = [
     "invite 0000000000000009",
     "promote 0000000000000002 false",
     "demote 0000000000000002 true",
@@ -85,6 +85,7 @@ const EVERY_ACTION: [&str; 18] = [
     "raise_level 2",
     "new_origin",
     "set_region eu-west Evacuated Some(RegionId(\"eu-central\"))",
+    "attest_in us-east",
     "begin_drill evacuation 60",
     "end_drill",
     "acknowledge_loss 0000000000000003",

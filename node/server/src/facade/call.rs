@@ -8,14 +8,13 @@ use std::{
     time::Duration,
 };
 
+use exequatur_audit::{AuditRecord, Event};
 use exequatur_core::{
     refusal::{self, Refusal, RefusalId},
     time::UnixTime,
 };
 use exequatur_exchange::{
-    audit::{AuditRecord, Event},
-    authenticate::{AuthenticatedClient, Replay},
-    binding,
+    authenticate::AuthenticatedClient, binding, record::refusal_record, single_use::Replay,
     token::RegionalToken,
 };
 use exequatur_issuance::{
@@ -134,7 +133,7 @@ impl<'f> Call<'f> {
         let Some(replay) = client.replay().filter(|_| !is_used) else { return Ok(()) };
         let (client, endpoint) = (client.client().id.clone(), self.endpoint.name());
         let kind = Counted::Authentication(client.clone(), endpoint);
-        let event = Event::ClientAuthenticated { client, endpoint };
+        let event = Event::ClientAuthenticated { client: client.into(), endpoint };
         let record = AuditRecord::new(self.now, Some(self.request_id.clone()), event);
         self.record(&record, Some(kind), Some(replay)).await?;
         self.assertion_is_used();
@@ -164,8 +163,7 @@ impl<'f> Call<'f> {
         let is_counted = is_of_others || is_blocked || id == refusal::OVERLOADED;
         let kind = is_counted.then(|| self.counted_refusal(client, id));
         let parent = self.parent.get().map(Arc::as_ref);
-        let record =
-            AuditRecord::of_refusal(self.now, &self.request_id, name, endpoint, id, parent);
+        let record = refusal_record(self.now, &self.request_id, name, endpoint, id, parent);
         // The refusal uses the client's assertion, unless an earlier request or record has used it.
         // When a client is asked for a nonce, many libraries repeat the request with the same
         // assertion.

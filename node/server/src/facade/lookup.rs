@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use exequatur_core::refusal;
 use exequatur_exchange::{
-    grants::StoredLogin,
     seal::UnsealError,
+    stored_login::StoredLogin,
     stored_subject::StoredSubject,
     token::{OpaqueToken, OpaqueUse, RegionalToken},
 };

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use exequatur_audit::{AuditRecord, Event};
 use exequatur_cluster::consensus::{
     Answering, StandInAnswer, StandInQuestion, StandsIn, control::ControlError,
 };
@@ -14,7 +15,6 @@ use exequatur_core::{
     fixed::{Digest, Fixed},
     region::{RegionId, RegionNumber},
 };
-use exequatur_exchange::audit::{AuditRecord, Event};
 use exequatur_issuance::{drills::Drills, statement::Evidence};
 use exequatur_platform::sync::lock;
 use exequatur_policy::operator::Action;
@@ -91,7 +91,7 @@ impl Neighbours {
         let now = clock.now();
         let event = Event::OperatorActing {
             operator: format!("region:{name}"),
-            action: Action::Attest,
+            action: Action::Attest.as_str(),
             target: Some(digest.to_string()),
             replaced: None,
             accepts_reduced_survival: false,

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use exequatur_audit::Continuity;
 use exequatur_cluster::consensus::Consensus;
-use exequatur_exchange::audit::Continuity;
 use exequatur_issuance::{
     audit::{AuditLog, HeadKeeper, Sealer, SealerParts, Witness},
     keyring::Signers,

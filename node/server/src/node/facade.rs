@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, num::NonZeroU32, sync::Arc};
 
 use exequatur_cluster::consensus::Consensus;
 use exequatur_core::time::Ttl;
-use exequatur_exchange::seal::{RowKey, RowMac, SealKeys};
+use exequatur_exchange::seal::SealKeys;
 use exequatur_issuance::{
     audit::{AuditLog, PersonalKeys},
     issuance_gate::IssuanceGate,
@@ -32,10 +32,10 @@ use exequatur_policy::{
 use exequatur_providers::{Fetch, Introspector, IssuerSource, KeyAges, KeySets};
 use exequatur_revocation::{
     DrawnList, Feed, IssuedAt, Outbox, Publisher, PublisherParts, SharedView, StatusIndexes,
-    ViewAge,
+    ViewAge, decoys::DecoySeed,
 };
-use exequatur_store::{StatusList, Store};
-use exequatur_verify::status_list::{DecoySeed, ListId};
+use exequatur_store::{RowKey, RowMac, StatusList, Store};
+use exequatur_verify::status_list::ListId;
 
 use super::{Machine, StartError};
 use crate::facade::{ClientAuthorities, Documents, Facade, Served, SharedState};

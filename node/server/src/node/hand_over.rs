@@ -3,8 +3,8 @@
 
 use std::{io, sync::Arc};
 
+use exequatur_audit::{AuditRecord, Event};
 use exequatur_cluster::consensus::DataDirectory;
-use exequatur_exchange::audit::{AuditRecord, Event};
 use exequatur_issuance::{
     audit::{RecordError, WriterStopped, open_log},
     key_plan::RegionKeysError,
@@ -53,7 +53,7 @@ pub async fn record_hand_over(
 ) -> Result<(), HandOverRecordError> {
     let event = Event::OperatorActing {
         operator: format!("unix:{}", rustix::process::geteuid().as_raw()),
-        action,
+        action: action.as_str(),
         target: Some(target),
         replaced: None,
         accepts_reduced_survival: false,

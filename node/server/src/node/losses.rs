@@ -8,7 +8,6 @@ use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use exequatur_cluster::consensus::Consensus;
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::seal::RowMac;
 use exequatur_issuance::audit::{Federation, LossParts, OutboxRow};
 use exequatur_ledger::{Mode, Revoke, Target};
 use exequatur_membership::LISTS_FILE;
@@ -22,7 +21,7 @@ use exequatur_platform::{
 };
 use exequatur_policy::config::Compiled;
 use exequatur_revocation::Outbox;
-use exequatur_store::{Head, LogId, StatusList, Store, StoreError};
+use exequatur_store::{Head, LogId, RowMac, StatusList, Store, StoreError};
 use exequatur_verify::status_list::ListId;
 
 /// The number of runs whose lists are noted.

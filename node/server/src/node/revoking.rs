@@ -2,12 +2,10 @@
 
 use std::sync::Arc;
 
+use exequatur_audit::{AuditRecord, Event};
 use exequatur_cluster::consensus::{Consensus, control::ControlError};
 use exequatur_core::region::RegionId;
-use exequatur_exchange::{
-    audit::{AuditRecord, Event},
-    revocation::{OrderError, RevocationMode, RevocationTarget},
-};
+use exequatur_exchange::revocation::{OrderError, RevocationMode, RevocationTarget};
 use exequatur_issuance::{
     audit::{AuditItem, AuditLog},
     key_rotation::KeyRotator,
@@ -92,7 +90,7 @@ impl OperatorsRevoker {
             id,
             Event::OperatorActing {
                 operator: operator.clone(),
-                action: Action::Revoke,
+                action: Action::Revoke.as_str(),
                 target: target.clone(),
                 replaced: None,
                 accepts_reduced_survival: false,
@@ -116,7 +114,7 @@ impl OperatorsRevoker {
         };
         let acted = Event::OperatorActed {
             operator,
-            action: Action::Revoke,
+            action: Action::Revoke.as_str(),
             target,
             replaced: None,
             outcome,

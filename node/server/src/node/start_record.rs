@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use exequatur_exchange::audit::{AuditRecord, Event};
+use exequatur_audit::{AuditRecord, Event};
 use exequatur_issuance::{audit::RecordError, keyring::KeyRing};
 use exequatur_ledger::KeyPurpose;
 use exequatur_verify::jose::base64url;

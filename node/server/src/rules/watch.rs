@@ -2,8 +2,8 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
+use exequatur_audit::{AuditRecord, Event};
 use exequatur_core::time::Ttl;
-use exequatur_exchange::audit::{AuditRecord, Event};
 use exequatur_issuance::audit::AuditLog;
 use exequatur_membership::RulesFile;
 use exequatur_platform::{

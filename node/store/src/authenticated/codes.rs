@@ -1,9 +1,10 @@
 //! The columns that the code of each table covers. Each code covers the primary key of its row.
 
-use exequatur_exchange::seal::{RowKey, RowMac};
 use exequatur_ledger::Revoke;
 
-use crate::{IssuedToken, LogId, Note, OutboxKey, StatusList, StoredEdge, StreamPosition};
+use crate::{
+    IssuedToken, LogId, Note, OutboxKey, RowKey, RowMac, StatusList, StoredEdge, StreamPosition,
+};
 
 /// Computes the codes of rows.
 pub(super) struct Codes(pub(super) RowKey);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use exequatur_exchange::audit::Frontier;
+use exequatur_audit::Frontier;
 use exequatur_platform::sync::lock;
 use futures_util::future::BoxFuture;
 

@@ -26,8 +26,8 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use exequatur_audit::Frontier;
 use exequatur_core::{fixed::Fixed, time::UnixTime};
-use exequatur_exchange::{audit::Frontier, seal::RowKey};
 use exequatur_ledger::FinalHead;
 use exequatur_platform::{sync::lock, telemetry::health::Condition};
 use futures_util::future::BoxFuture;
@@ -38,6 +38,7 @@ use super::{
     OutboxMoment, OutboxState, Outstanding, Purged, StatusList, Store, StoreError, StoredEdge,
     StoredRecord, StoredRegistration, StoredRow, TokenData, UNREADABLE_TRAILER,
 };
+use crate::RowKey;
 
 pub use rollout_file::{ROLLOUT_FILE, RolloutFile};
 

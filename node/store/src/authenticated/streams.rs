@@ -1,8 +1,8 @@
 //! Authenticates the positions of audit streams. A false position could skip records, so the stream
 //! returns to the beginning of that log.
 
+use exequatur_audit::PublicRecord;
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::audit::PublicRecord;
 use futures_util::future::BoxFuture;
 
 use super::AuthenticatedStore;

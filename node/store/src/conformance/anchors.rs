@@ -1,7 +1,7 @@
 //! Tests of the data for anchoring an audit log, and of logs that continue others.
 
+use exequatur_audit::Frontier;
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::audit::Frontier;
 use exequatur_ledger::FinalHead;
 
 use super::fixture::{Fixture, MAC, append, at, binding, continue_log, empty_tail, item};

@@ -2,12 +2,12 @@
 
 use std::{str::FromStr, sync::Arc};
 
+use exequatur_audit::{Frontier, Salts, seal};
 use exequatur_core::{fixed::Fixed, region::RegionId, time::UnixTime};
-use exequatur_exchange::{
-    audit::{Frontier, Salts, seal},
-    seal::{RowMac, SubjectDigest, Trailer},
+use exequatur_ledger::{
+    login_key,
+    trailer::{SubjectDigest, Trailer},
 };
-use exequatur_ledger::login_key;
 use exequatur_platform::entropy::{SystemEntropy, draw};
 use sqlx::{
     AssertSqlSafe, Connection, PgConnection, SqliteConnection, postgres::PgConnectOptions,
@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 use crate::{
     Append, AppendOutcome, Binding, ClaimStage, IssuedToken, Location, LogClaim, LogId, LoginFiles,
-    OpenError, OpenMode, ReplayEntry, Store, StoreError, StoredToken, create, open,
+    OpenError, OpenMode, ReplayEntry, RowMac, Store, StoreError, StoredToken, create, open,
 };
 
 /// The environment variable with the URL of the server on which tests create databases. The URL has

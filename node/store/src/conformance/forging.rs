@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use exequatur_exchange::seal::{RowKey, Trailer};
+use exequatur_ledger::trailer::Trailer;
 use exequatur_platform::{blocking::BlockingPool, telemetry::health::Health};
 use tempfile::TempDir;
 
@@ -13,7 +13,8 @@ use super::{
 };
 use crate::{
     AuthenticatedStore, LogId, Note, NoteStore as _, OUTBOX_PAGE, ROLLOUT_NOTE, RolloutFile,
-    STATUS_LISTS_MAX, StatusList, Store, StoreError, StoredRow, StreamPosition, StreamStore as _,
+    RowKey, STATUS_LISTS_MAX, StatusList, Store, StoreError, StoredRow, StreamPosition,
+    StreamStore as _,
 };
 
 /// A node that has just started.

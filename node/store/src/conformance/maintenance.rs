@@ -4,11 +4,13 @@ use exequatur_core::{
     fixed::{Fixed, List},
     region::{RegionId, RegionNumber},
 };
-use exequatur_exchange::{
-    revocation::reference_key,
-    seal::{Ancestor, ClientReference, SessionDigest, SubjectDigest, TRAILER_BYTES, Trailer},
+use exequatur_ledger::{
+    login_key,
+    trailer::{
+        Ancestor, ClientReference, SessionDigest, SubjectDigest, TRAILER_BYTES, Trailer,
+        reference_key,
+    },
 };
-use exequatur_ledger::login_key;
 use exequatur_verify::status_list::{ListId, StatusReference};
 
 use super::fixture::{

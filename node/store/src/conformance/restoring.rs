@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use exequatur_exchange::audit::Frontier;
+use exequatur_audit::Frontier;
 
 use super::fixture::{
     Fixture, MAC, append, indexes_found, issuing, item, once, replayed, stored, storing,

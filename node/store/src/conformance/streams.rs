@@ -1,6 +1,6 @@
 //! Tests of what audit streams read, and of their positions.
 
-use exequatur_exchange::audit::PublicRecord;
+use exequatur_audit::PublicRecord;
 
 use super::fixture::{Fixture, MAC, append, at, continue_log, item};
 use crate::{LogId, StreamPosition};

@@ -1,6 +1,6 @@
 //! Tests that `audit verify` detects changes by an attacker with write access to the database.
 
-use exequatur_exchange::audit::LeafError;
+use exequatur_audit::LeafError;
 
 use super::fixture::{Fixture, append, item};
 use crate::{Erasure, Head, Location, Store, VerifyError, verify};

@@ -2,7 +2,7 @@
 
 use std::task::Poll;
 
-use exequatur_exchange::audit::Frontier;
+use exequatur_audit::Frontier;
 use tokio::task::JoinSet;
 
 use super::fixture::{Fixture, append, at, empty_tail, item, once, replayed, stored, storing};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use exequatur_audit::{Frontier, SealedRecord};
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::audit::{Frontier, SealedRecord};
 use sqlx::{AssertSqlSafe, Connection as _, Postgres, Transaction};
 
 use super::{PostgresStore, classify};

@@ -22,8 +22,8 @@ mod pool;
 mod route;
 mod session;
 
+use exequatur_audit::Frontier;
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::audit::Frontier;
 use sqlx::{Connection as _, FromRow, Postgres, SqlSafeStr, postgres::PgRow};
 
 use super::{

@@ -1,7 +1,7 @@
 //! Creates and opens a region's database on a server. The operator creates the database and its
 //! role; this module creates the tables under PostgreSQL's advisory lock.
 
-use exequatur_exchange::audit::Frontier;
+use exequatur_audit::Frontier;
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
 
 use super::{Pool, PostgresStore, classify, route::Route};

@@ -12,8 +12,8 @@ mod search;
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use exequatur_audit::Frontier;
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::audit::Frontier;
 use sqlx::{
     AssertSqlSafe, Connection, FromRow, SqlSafeStr, Sqlite, SqlitePool, error::DatabaseError,
     sqlite::SqliteRow,
@@ -240,8 +240,8 @@ fn classify(error: sqlx::Error) -> StoreError {
 
 #[cfg(test)]
 mod tests {
+    use exequatur_audit::{Salts, seal};
     use exequatur_core::region::RegionId;
-    use exequatur_exchange::audit::{Salts, seal};
 
     use super::*;
     use crate::{AppendOutcome, Binding, Store, statements::ISSUED};

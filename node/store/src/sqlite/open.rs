@@ -275,7 +275,7 @@ async fn bind(
          ON CONFLICT DO NOTHING",
     )
     .bind(binding.log.0.cast_signed())
-    .bind(exequatur_exchange::audit::Frontier::empty().to_bytes())
+    .bind(exequatur_audit::Frontier::empty().to_bytes())
     .execute(&mut *tx)
     .await
     .map_err(error)?;

@@ -1,6 +1,6 @@
 //! The rows of audit logs in the simulated database.
 
-use exequatur_exchange::audit::Frontier;
+use exequatur_audit::Frontier;
 use exequatur_store::{
     AuditLogState, AuditLogStore, ClaimStage, LogClaim, LogId, RecordId, Restoration,
     RestoreOutcome, StoreError, StoredLog,

@@ -1,7 +1,7 @@
 //! The methods of the simulated database for audit streams.
 
+use exequatur_audit::PublicRecord;
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::audit::PublicRecord;
 use exequatur_store::{LogId, PAGE_RECORDS_MAX, StoreError, StreamPosition, StreamStore};
 use futures_util::future::BoxFuture;
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use exequatur_audit::Frontier;
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::{audit::Frontier, seal::RowMac};
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
     AdmittedBatch, Append, Appended, IssuedToken, LogId, Note, OutboxKey, Purged, RecordId,
-    Restoration, RestoreOutcome, ServerIdentity, StatusList, StoreError, StoredEdge, StoredRecord,
-    StoredToken, StreamPosition, admit, admit_again, replay_entries,
+    Restoration, RestoreOutcome, RowMac, ServerIdentity, StatusList, StoreError, StoredEdge,
+    StoredRecord, StoredToken, StreamPosition, admit, admit_again, replay_entries,
 };
 
 use super::row::Row;

@@ -7,10 +7,11 @@ use exequatur_core::{
     time::UnixTime,
 };
 use exequatur_exchange::{
-    authenticate::Replay,
-    decision::{Authorization, GrantInput},
+    authorization::Authorization,
+    decision::GrantInput,
     revocation::{PendingRevocations, RevocationView},
     seal::DigestKey,
+    single_use::Replay,
     token::{OpaqueToken, OpaqueUse},
 };
 use exequatur_ledger::{BlockId, Mode, Revoke, Target};

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use exequatur_core::oauth::GRANT_CLIENT_CREDENTIALS;
 use exequatur_exchange::{
-    audit::AuditRecord,
     decision::GrantInput,
     introspection::introspect,
+    record::authorization_record,
     rehearsal::{RehearsalFacts, rehearse},
     seal::DigestKey,
 };
@@ -196,12 +196,8 @@ fn the_record_of_a_token_names_the_one_before_it_and_the_chain() {
     let token = regions.eu.call("orders-api", &first, BILLING).unwrap();
     let recorded = |client, token: &str, to| {
         let issued = regions.eu.decide(&regions.eu.ask(client, token).to(&[to], &[])).unwrap();
-        let record = AuditRecord::of_authorization(
-            &regions.eu.world.policy,
-            &issued.token.client,
-            &issued,
-            "r-1",
-        );
+        let record =
+            authorization_record(&regions.eu.world.policy, &issued.token.client, &issued, "r-1");
         let personal = record.personal_to_json().unwrap().unwrap();
         let parts = [record.to_json().unwrap(), personal];
         parts.map(|part| serde_json::from_slice::<Value>(&part).unwrap())

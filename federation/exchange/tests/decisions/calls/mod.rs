@@ -19,8 +19,10 @@ use exequatur_core::{
     time::{Moment, UnixTime},
 };
 use exequatur_exchange::{
-    decision::{Authorization, ExchangeRequest, GrantInput},
+    authorization::Authorization,
+    decision::GrantInput,
     grants::RegionalSubject,
+    request::ExchangeRequest,
     stored_subject::StoredSubject,
     token::{OpaqueToken, OpaqueUse, RegionalToken, presented_subject_id, stored_subject_id},
 };

@@ -228,7 +228,7 @@ static AUDIT_STREAM: Shape = Shape {
     ],
 };
 
-/// The names of all [`EventKind`](crate::event_kind::EventKind)s.
+/// The names of all [`EventKind`](exequatur_audit::EventKind)s.
 const EVENTS: Kind = Kind::Choice(&[
     "token_authorized",
     "signing_failed",

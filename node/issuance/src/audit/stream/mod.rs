@@ -20,8 +20,8 @@ use std::{
     time::Duration,
 };
 
+use exequatur_audit::{ExportedEvent, PublicRecord};
 use exequatur_core::{region::RegionId, time::Ttl};
-use exequatur_exchange::audit::{ExportedEvent, PublicRecord};
 use exequatur_platform::{
     blocking::{self, Blocking, BrokeOff},
     clock::Clock,

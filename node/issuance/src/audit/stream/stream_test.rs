@@ -2,11 +2,12 @@
 
 use std::{fs, path::PathBuf};
 
+use exequatur_audit::EventKind;
 use exequatur_exchange::seal::ReaderKey;
 use exequatur_platform::{
     blocking::BlockingPool, clock::testing::HandClock, entropy::SystemEntropy,
 };
-use exequatur_policy::{config::StreamTarget, event_kind::EventKind};
+use exequatur_policy::config::StreamTarget;
 use futures_util::future::join_all;
 use serde_json::Value;
 use tempfile::TempDir;

@@ -7,11 +7,11 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use exequatur_core::time::{Ttl, UnixTime};
-use exequatur_exchange::{
-    audit::{AuditRecord, Continuity, Event, Frontier, Gap, Halt, Loss, LossCause, LossEvidence},
-    revocation::{Revocation, TOKENS_CUTOFF_LIFETIME},
+use exequatur_audit::{
+    AuditRecord, Continuity, Event, Frontier, Gap, Halt, Loss, LossCause, LossEvidence,
 };
+use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_exchange::revocation::{Revocation, TOKENS_CUTOFF_LIFETIME};
 use exequatur_ledger::{StatusTarget, Target};
 use exequatur_platform::{
     clock::Clock,
@@ -19,7 +19,7 @@ use exequatur_platform::{
     failpoint,
     telemetry::health::Condition,
 };
-use exequatur_policy::{client::ClientId, config::OnLoss};
+use exequatur_policy::config::OnLoss;
 use exequatur_store::{AuditLogState, Head, LogId, OutboxRow, RecordId, StoredLog};
 use exequatur_verify::{jose::base64url, status_list::ListId};
 use serde::Deserialize;
@@ -349,7 +349,7 @@ impl AuditWriter {
         };
         let TokenRecord { token_id, client, parent_sha256 } =
             serde_json::from_slice(&record.record).map_err(|_| Trouble::Encoding)?;
-        let client = ClientId::new(&client);
+        let client = client.into();
         let event = match item.login {
             Some(_) => Event::LoginEnded { client, parent_sha256, reused: true },
             None => Event::TokenRevoked { token_id, client, reused: true },

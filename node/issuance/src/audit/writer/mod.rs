@@ -13,11 +13,9 @@ mod repair;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use exequatur_audit::{Halt, Salts, seal};
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::{
-    audit::{Halt, Salts, seal},
-    seal::{ReaderKey, SealError, Versions},
-};
+use exequatur_exchange::seal::{ReaderKey, SealError, Versions};
 use exequatur_platform::{
     clock::{Clock, every, within},
     entropy::Entropy,

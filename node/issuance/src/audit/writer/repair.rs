@@ -6,14 +6,11 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use exequatur_exchange::{
-    audit::{Continuity, Frontier, LossEvidence},
-    seal::RowMac,
-};
+use exequatur_audit::{Continuity, Frontier, LossEvidence};
 use exequatur_platform::{clock::within, failpoint};
 use exequatur_store::{
     Append, AuditLogState, ClaimStage, Head, LEAVES_PAGE, LogClaim, Restoration, RestoreOutcome,
-    ServerIdentity, StoreError, StoredEdge,
+    RowMac, ServerIdentity, StoreError, StoredEdge,
 };
 use tokio::time::{Instant, sleep};
 

@@ -4,12 +4,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use exequatur_audit::{AuditRecord, Event};
 use exequatur_core::{
     refusal::{self, Refusal},
     region::RegionId,
 };
 use exequatur_exchange::{
-    audit::{AuditRecord, Event},
     revocation::{self, RevocationMode},
     verified::{Logout, LogoutFault, Presented, RefusedLogout, logged_out, takes_logouts},
 };

@@ -4,12 +4,12 @@
 mod operator;
 mod revocable;
 
+use exequatur_audit::{AuditRecord, Event};
 use exequatur_core::refusal;
 use exequatur_exchange::{
-    audit::{AuditRecord, Event},
     authenticate::AuthenticatedClient,
-    grants::StoredLogin,
     revocation::{Revocation, RevokeDecision, revoke},
+    stored_login::StoredLogin,
 };
 use exequatur_issuance::audit::AuditItem;
 use exequatur_platform::failpoint;
@@ -43,8 +43,11 @@ pub(super) async fn answer(
     let past = call.shared.revocations.past(call.now);
     match revoke(client, token, past) {
         RevokeDecision::Revoke { revocation, token_id } => {
-            let event =
-                Event::TokenRevoked { token_id, client: client.client().id.clone(), reused: false };
+            let event = Event::TokenRevoked {
+                token_id,
+                client: client.client().id.clone().into(),
+                reused: false,
+            };
             send(call, client, revocation, item(call, client, event)?).await
         }
         RevokeDecision::Nothing => {
@@ -70,7 +73,7 @@ async fn end_login(
 
 fn ended(login: &StoredLogin, reused: bool) -> Event {
     let parent_sha256 = base64url(login.parent());
-    Event::LoginEnded { client: login.client().clone(), parent_sha256, reused }
+    Event::LoginEnded { client: login.client().clone().into(), parent_sha256, reused }
 }
 
 /// Ends the login of a refresh token that was used twice.

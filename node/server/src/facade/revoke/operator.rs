@@ -3,10 +3,10 @@
 
 use std::{sync::Arc, time::Duration};
 
+use exequatur_audit::{AuditRecord, Event};
 use exequatur_cluster::consensus::control::ControlError;
-use exequatur_exchange::{
-    audit::{AuditRecord, Event},
-    revocation::{self, OrderError, RevocationMode, RevocationTarget, RevocationView, Unrevocable},
+use exequatur_exchange::revocation::{
+    self, OrderError, RevocationMode, RevocationTarget, RevocationView, Unrevocable,
 };
 use exequatur_issuance::audit::AuditItem;
 use exequatur_ledger::Revoke;

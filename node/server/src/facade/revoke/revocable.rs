@@ -5,9 +5,9 @@ use std::{sync::Arc, time::Duration};
 
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_exchange::{
-    grants::StoredLogin,
     revocation::{Unrevocable, bare_token},
     seal::UnsealError,
+    stored_login::StoredLogin,
     token::{OpaqueToken, OpaqueUse, RegionalToken},
 };
 use exequatur_issuance::stored_tokens::{LookupSender, StoredTokenError};

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Mutex};
 
 use exequatur_exchange::{
-    decision::Exchanged,
+    authorization::Exchanged,
     verified::{Logout, Party},
 };
 use exequatur_platform::sync::lock;

@@ -17,7 +17,7 @@ use exequatur_core::{
     refusal::{self, Refusal},
     time::UnixTime,
 };
-use exequatur_exchange::authenticate::Replay;
+use exequatur_exchange::single_use::Replay;
 use exequatur_platform::sync::lock;
 
 /// The maximum number of remembered proofs: 1,000 requests per second for a minute.

@@ -47,11 +47,13 @@ use exequatur_policy::{
     subject::PairwiseKey,
 };
 use exequatur_providers::{Fetch, FetchError, IssuerSource, KeyAges, KeySets, PostForm, RemoteUrl};
-use exequatur_revocation::{DrawnList, Feed, IssuedAt, SharedView, StatusIndexes, ViewAge};
+use exequatur_revocation::{
+    DrawnList, Feed, IssuedAt, SharedView, StatusIndexes, ViewAge, decoys::DecoySeed,
+};
 use exequatur_store::Store;
 use exequatur_verify::{
     jose::{Algorithm, KeyId, PublicKey, SigningInput},
-    status_list::{DecoySeed, ListId},
+    status_list::ListId,
 };
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, request::Builder};

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use exequatur_core::{oauth::GRANT_TOKEN_EXCHANGE, refusal};
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
-    decision::{GrantInput, TokenFacts},
-    grants::{EarlierUse, RegionalSubject, StoredLogin},
+    decision::GrantInput,
+    grants::RegionalSubject,
     requested_grant::Asked,
+    stored_login::{EarlierUse, StoredLogin},
     stored_subject::StoredSubject,
     token::{OpaqueToken, OpaqueUse, RegionalToken},
-    verified::{IssuerKeys, Presented},
+    verified::{IssuerKeys, Presented, TokenFacts},
 };
 use exequatur_issuance::{audit::RecordError, stored_tokens::StoredTokenError};
 use exequatur_ledger::Ledger;

@@ -8,16 +8,18 @@ mod staged;
 #[cfg(test)]
 mod tests;
 
+use exequatur_audit::{AuditRecord, Event};
 use exequatur_core::refusal::{self, Refusal, RefusalId};
 use exequatur_exchange::{
-    audit::{AuditRecord, Event},
-    authenticate::{AuthenticatedClient, Replay},
+    authenticate::AuthenticatedClient,
+    authorization::{Authorization, Origin},
     binding::{ProofFacts, ProvedKey, prove},
-    decision::{Authorization, ExchangeRequest, Origin},
-    grants::{Continuation, Drawn},
-    issue::IssueContext,
+    context::{Drawn, IssueContext, Sealing},
+    record::authorization_record,
+    request::ExchangeRequest,
     requested_grant::{Asked, precheck},
-    sealing::Sealing,
+    single_use::Replay,
+    stored_login::Continuation,
     token::{OpaqueToken, OpaqueUse, TokenId},
 };
 use exequatur_issuance::{
@@ -314,8 +316,7 @@ fn audit_item(
         return Err(refusal::OVERLOADED.into());
     }
     let client = &client.client().id;
-    let record =
-        AuditRecord::of_authorization(&rules.policy, client, authorization, &call.request_id);
+    let record = authorization_record(&rules.policy, client, authorization, &call.request_id);
     let stored = shared.stored_tokens.seal(&authorization.token, opaque);
     let login = match &authorization.continuation {
         Some(Continuation { refresh_token, login: Some(login) }) => {

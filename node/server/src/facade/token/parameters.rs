@@ -1,7 +1,7 @@
 //! The parameters of a token request, and the JSON response.
 
 use exequatur_core::refusal;
-use exequatur_exchange::{decision::ExchangeRequest, verified::resources_of_assertion};
+use exequatur_exchange::{request::ExchangeRequest, verified::resources_of_assertion};
 use exequatur_issuance::issuer::Issued;
 use serde::Serialize;
 use serde_json::Value;

@@ -6,9 +6,11 @@ use std::time::Duration;
 use exequatur_core::refusal::Refusal;
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
-    decision::{Authorization, ExchangeRequest, GrantInput, decide},
+    authorization::Authorization,
+    context::IssueContext,
+    decision::{GrantInput, decide},
     grants::RegionalSubject,
-    issue::IssueContext,
+    request::ExchangeRequest,
     requested_grant::{Asked, precheck},
     rollout_subject::rollout_subject,
 };

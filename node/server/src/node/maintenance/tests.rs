@@ -2,12 +2,10 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use exequatur_audit::{Salts, seal};
 use exequatur_cluster::consensus::SharedLedger;
 use exequatur_core::region::RegionNumber;
-use exequatur_exchange::{
-    audit::{Salts, seal},
-    seal::{ReaderKey, Versions},
-};
+use exequatur_exchange::seal::{ReaderKey, Versions};
 use exequatur_issuance::audit::{faulty::FaultyStore, open_log};
 use exequatur_platform::clock::Clock;
 use exequatur_providers::KeyAges;

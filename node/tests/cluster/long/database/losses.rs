@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use exequatur_exchange::audit::{Frontier, Salts, seal};
+use exequatur_audit::{Frontier, Salts, seal};
 use serde_json::Value;
 
 use super::{

@@ -4,10 +4,9 @@
 //! gave is removed, because it is free text.
 
 use exequatur_core::{region::RegionId, time::UnixTime};
-use exequatur_policy::event_kind::EventKind;
 use serde_json::{Map, Value};
 
-use super::ocsf;
+use super::EventKind;
 
 /// The name of the event by which a receiver notices that a stream has stopped.
 const STREAM_ALIVE: &str = "stream_alive";
@@ -87,12 +86,6 @@ impl ExportedEvent {
         members.insert("uid".to_owned(), self.uid.clone().into());
         members.insert("region".to_owned(), self.region.clone().into());
         Value::from(members).to_string()
-    }
-
-    /// Returns the event as a line of JSON in the Open Cybersecurity Schema Framework.
-    #[must_use]
-    pub fn to_ocsf(&self) -> String {
-        ocsf::line(self)
     }
 
     pub(super) fn text(&self, name: &str) -> Option<&str> {

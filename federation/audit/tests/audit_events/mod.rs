@@ -1,14 +1,12 @@
 //! Audit events of every kind, for tests of their formats.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
+use exequatur_audit::{
+    AuditRecord, Border, Event, EventKind, ExportedEvent, Gap, Loss, LossCause, PublicRecord,
+    TokenAuthorized,
+};
 use exequatur_core::{region::RegionId, time::UnixTime};
-use exequatur_exchange::audit::{
-    AuditRecord, Border, Event, ExportedEvent, Gap, Loss, LossCause, PublicRecord, TokenAuthorized,
-};
-use exequatur_policy::{
-    client::ClientId, event_kind::EventKind, operator::Action, residency::Destination,
-};
 use exequatur_verify::jose::KeyId;
 
 /// The free text of an operator, which no other system receives.
@@ -63,7 +61,7 @@ pub(crate) fn events() -> Vec<Event> {
 }
 
 fn of_tokens() -> Vec<Event> {
-    let (client, kid) = (ClientId::new("orders-gateway"), KeyId::new("k1"));
+    let (client, kid) = (Arc::<str>::from("orders-gateway"), KeyId::new("k1"));
     let (token_id, digest) = ("t1".to_owned(), "c2hhMjU2".to_owned());
     let (endpoint, error_id) = ("introspect", "subject_token_expired");
     let (count, from) = (95, UnixTime::from_seconds(AT - 10));
@@ -104,7 +102,7 @@ pub(crate) fn authorized(claims: &[&str]) -> TokenAuthorized {
     TokenAuthorized {
         token_id: "t1".to_owned(),
         home: None,
-        client: ClientId::new("orders-gateway"),
+        client: Arc::<str>::from("orders-gateway"),
         resource: "https://api.eu.example/orders".to_owned(),
         form: None,
         scope: "orders:read".to_owned(),
@@ -119,7 +117,7 @@ pub(crate) fn authorized(claims: &[&str]) -> TokenAuthorized {
         tenant: None,
         service: false,
         border: Some(Border {
-            to: Some(Destination::Region(RegionId::new("us-east").unwrap())),
+            to: Some("us-east".to_owned()),
             from: None,
             client: None,
             rule: Some("eu-us-support".to_owned()),
@@ -138,7 +136,7 @@ fn of_operators() -> Vec<Event> {
     let (operator, node) = ("unix:0".to_owned(), Some("2316b439ae664495".to_owned()));
     let acted = |outcome| Event::OperatorActed {
         operator: operator.clone(),
-        action: Action::Promote,
+        action: "promote",
         target: node.clone(),
         replaced: None,
         outcome,
@@ -154,7 +152,7 @@ fn of_operators() -> Vec<Event> {
         },
         Event::OperatorActing {
             operator: operator.clone(),
-            action: Action::Drain,
+            action: "drain",
             target: None,
             replaced: None,
             accepts_reduced_survival: false,
@@ -164,7 +162,7 @@ fn of_operators() -> Vec<Event> {
         acted("no_quorum"),
         Event::OperatorRefused {
             operator: operator.clone(),
-            action: Action::Remove,
+            action: "remove",
             target: node.clone(),
             replaced: None,
             cause: "not_permitted",

@@ -1,26 +1,13 @@
 //! The content of audit records. The public part contains no personal data. Personal data has a
 //! separate part, which can be erased while the tree stays verifiable.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
-use exequatur_core::{refusal::RefusalId, region::RegionId, time::UnixTime};
-use exequatur_policy::{
-    client::ClientId,
-    operator::Action,
-    region_policy::{RegionPolicy, TokenForm},
-    residency::Destination,
-};
-use exequatur_verify::jose::{KeyId, base64url};
+use exequatur_core::{region::RegionId, time::UnixTime};
+use exequatur_verify::jose::KeyId;
 use serde::Serialize;
 
-use super::{
-    Loss,
-    source::{Personal, Source},
-};
-use crate::{
-    decision::{Authorization, Origin},
-    token::{RegionalToken, TokenId},
-};
+use super::Loss;
 
 /// The usual size of the public part as JSON.
 const RECORD_BYTES: usize = 768;
@@ -29,7 +16,7 @@ const RECORD_BYTES: usize = 768;
 #[derive(Debug)]
 pub struct AuditRecord {
     record: Record,
-    personal: Option<Personal>,
+    personal: Option<PersonalData>,
 }
 
 /// The public part.
@@ -65,7 +52,7 @@ pub enum Event {
     /// A request of an authenticated client was refused.
     Refused {
         /// The client.
-        client: ClientId,
+        client: Arc<str>,
         /// The endpoint: `token`, `introspect` or `revoke`.
         endpoint: &'static str,
         /// The reason.
@@ -80,7 +67,7 @@ pub enum Event {
     /// A client authenticated with a single-use assertion, and the request caused no other record.
     ClientAuthenticated {
         /// The client.
-        client: ClientId,
+        client: Arc<str>,
         /// The endpoint.
         endpoint: &'static str,
     },
@@ -88,7 +75,7 @@ pub enum Event {
     /// the others share this one.
     ClientAuthenticatedCounted {
         /// The client.
-        client: ClientId,
+        client: Arc<str>,
         /// The endpoint.
         endpoint: &'static str,
         /// The number of events without a record of their own.
@@ -102,7 +89,7 @@ pub enum Event {
     RefusedCounted {
         /// The client, if it was authenticated.
         #[serde(skip_serializing_if = "Option::is_none")]
-        client: Option<ClientId>,
+        client: Option<Arc<str>>,
         /// The endpoint, if the client was authenticated.
         #[serde(skip_serializing_if = "Option::is_none")]
         endpoint: Option<&'static str>,
@@ -118,7 +105,7 @@ pub enum Event {
         /// `jti` of the token.
         token_id: String,
         /// The client.
-        client: ClientId,
+        client: Arc<str>,
         /// True if two machines accepted its single-use value in a failover of the database, false
         /// if the client revoked the token.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -127,7 +114,7 @@ pub enum Event {
     /// A stored login has ended. The record is saved together with the resulting revocation.
     LoginEnded {
         /// The client.
-        client: ClientId,
+        client: Arc<str>,
         /// SHA-256 of the global token that started the login, in base64url. Records of its tokens
         /// contain the same value.
         parent_sha256: String,
@@ -169,7 +156,7 @@ pub enum Event {
         /// The SAN URI of a certificate, or `unix:<uid>`.
         operator: String,
         /// The action.
-        action: Action,
+        action: &'static str,
         /// The node or version that the action applies to, if any.
         #[serde(skip_serializing_if = "Option::is_none")]
         target: Option<String>,
@@ -188,7 +175,7 @@ pub enum Event {
         /// See [`Self::OperatorActing`].
         operator: String,
         /// See [`Self::OperatorActing`].
-        action: Action,
+        action: &'static str,
         /// See [`Self::OperatorActing`].
         #[serde(skip_serializing_if = "Option::is_none")]
         target: Option<String>,
@@ -203,7 +190,7 @@ pub enum Event {
         /// See [`Self::OperatorActing`].
         operator: String,
         /// The requested action.
-        action: Action,
+        action: &'static str,
         /// See [`Self::OperatorActing`].
         #[serde(skip_serializing_if = "Option::is_none")]
         target: Option<String>,
@@ -283,7 +270,7 @@ pub struct TokenAuthorized {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub home: Option<RegionId>,
     /// The client that requested the token.
-    pub client: ClientId,
+    pub client: Arc<str>,
     /// The resource that the token is for, or the issuer of the other region or server.
     pub resource: String,
     /// `opaque` or `wrapped`, if the client does not receive all claims as a JWT.
@@ -343,13 +330,13 @@ pub struct TokenAuthorized {
 pub struct Border {
     /// The destination of the subject: a region, or a server outside the federation.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub to: Option<Destination>,
+    pub to: Option<String>,
     /// The region that the subject comes from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<RegionId>,
     /// The id that the client has at the destination. Only that client can redeem the grant.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub client: Option<ClientId>,
+    pub client: Option<Arc<str>>,
     /// The `[[transfer]]` rule, if this region defines it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule: Option<String>,
@@ -359,6 +346,35 @@ pub struct Border {
     pub legal_basis: &'static str,
 }
 
+/// The part of a record that names a person.
+#[derive(Serialize)]
+pub struct PersonalData {
+    /// The provider or region that names the person.
+    pub issuer: String,
+    /// The person's id at that issuer.
+    pub subject: String,
+    /// `sub` of the token.
+    pub regional_subject: String,
+    /// The party that acted for the person.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub actor: Option<PersonalActor>,
+}
+
+/// The party of an actor token.
+#[derive(Serialize)]
+pub struct PersonalActor {
+    /// The provider that names the actor.
+    pub issuer: String,
+    /// The actor's id at that provider.
+    pub subject: String,
+}
+
+impl std::fmt::Debug for PersonalData {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("PersonalData(redacted)")
+    }
+}
+
 impl AuditRecord {
     /// Creates a record without personal data.
     #[must_use]
@@ -366,87 +382,10 @@ impl AuditRecord {
         Self { record: Record { at, request_id, event }, personal: None }
     }
 
-    /// Returns the record of a token that is about to be signed. `client` has sent the request.
+    /// Adds the part that names a person.
     #[must_use]
-    pub fn of_authorization(
-        policy: &RegionPolicy,
-        client: &ClientId,
-        authorization: &Authorization,
-        request_id: &str,
-    ) -> Self {
-        let token = &authorization.token;
-        let Source {
-            parent,
-            parent_token_id,
-            actor,
-            upstream,
-            tenant,
-            is_service,
-            rules,
-            transfer,
-            from,
-            personal,
-        } = Source::of(policy, authorization);
-        let txn = match &authorization.origin {
-            Origin::Call(called) => Some(called.txn),
-            Origin::Exchange(_) | Origin::Grant(_) | Origin::Own => token.txn,
-        };
-        // The purpose stays in the tokens of later calls, which cross no border.
-        let crosses = transfer.is_some() || from.is_some();
-        let border = token.purpose.as_ref().filter(|_| crosses).map(|purpose| {
-            let (rule, to) = transfer.unzip();
-            let legal_basis = purpose.legal_basis.as_str();
-            let client = to.as_ref().map(|_| token.client.clone());
-            Border { to, from, client, rule, purpose: purpose.name.clone(), legal_basis }
-        });
-        let event = Event::TokenAuthorized(Box::new(TokenAuthorized {
-            token_id: token.id.to_string(),
-            home: token.home.clone(),
-            client: client.clone(),
-            resource: token.audience.clone(),
-            form: (token.form != TokenForm::Jwt).then(|| token.form.as_str()),
-            scope: token.scope.clone(),
-            kid: (token.form != TokenForm::Opaque).then(|| authorization.key.clone()),
-            signing_input_sha256: base64url(&authorization.signing_input.digest()),
-            parent_sha256: parent.map(|digest| base64url(&digest)),
-            parent_token_id,
-            txn: txn.map(|txn| txn.to_string()),
-            actor_sha256: actor.map(|digest| base64url(&digest)),
-            refreshed: matches!(&authorization.origin, Origin::Exchange(from) if from.refreshed),
-            upstream,
-            tenant,
-            service: is_service,
-            border,
-            claims: token.claims.members().keys().cloned().collect(),
-            rules,
-            expires: token.expires,
-            stale: token.stale,
-            policy_sha256: base64url(&policy.digest),
-        }));
-        let record = Record { at: token.issued, request_id: Some(request_id.to_owned()), event };
-        Self { record, personal }
-    }
-
-    /// Returns the record of a refused request of an authenticated client. `parent` is the genuine
-    /// token of this region that the client wanted to exchange.
-    #[must_use]
-    pub fn of_refusal(
-        at: UnixTime,
-        request_id: &str,
-        client: &ClientId,
-        endpoint: &'static str,
-        id: RefusalId,
-        parent: Option<&RegionalToken>,
-    ) -> Self {
-        // A token that was forged with a stolen key must not write other text into the log.
-        let link = parent.and_then(|token| {
-            let txn = TokenId::parse(token.payload().get("txn")?.as_str()?)?;
-            Some((TokenId::parse(token.token_id())?.to_string(), txn.to_string()))
-        });
-        let (parent_token_id, txn) = link.unzip();
-        let (client, error_id) = (client.clone(), id.as_str());
-        let event = Event::Refused { client, endpoint, error_id, parent_token_id, txn };
-        Self::new(at, Some(request_id.to_owned()), event)
+    pub fn with_personal(self, personal: Option<PersonalData>) -> Self {
+        Self { personal, ..self }
     }
 
     /// Returns the time of the event.

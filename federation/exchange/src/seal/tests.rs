@@ -6,7 +6,13 @@ use exequatur_core::{
     fixed::{Fixed, List},
     region::RegionNumber,
 };
-use exequatur_ledger::LedgerPosition;
+use exequatur_ledger::{
+    LedgerPosition,
+    trailer::{
+        ANCESTORS_MAX, Ancestor, ClientReference, LoginTime, RuleReference, SessionDigest,
+        SubjectDigest, TRAILER_BYTES, Trailer,
+    },
+};
 use exequatur_verify::{
     jose::{base64url, from_base64url},
     status_list::{LIST_SIZE, ListId, StatusReference},

@@ -4,7 +4,7 @@
 
 use std::{fmt, ops::Range};
 
-use super::{SignedToken, UnverifiedJws, sha256};
+use exequatur_verify::jose::{SignedToken, UnverifiedJws, sha256};
 
 /// The number of remembered tokens: as many as a busy node signs in ten seconds.
 const SLOTS: usize = 1 << 16;
@@ -76,10 +76,10 @@ fn slots(digest: &[u8; 32]) -> Range<usize> {
 
 #[cfg(test)]
 mod tests {
+    use exequatur_verify::jose::{Algorithm, KeyId, SigningInput};
     use serde_json::json;
 
     use super::*;
-    use crate::jose::{Algorithm, KeyId, SigningInput};
 
     fn token(subject: u32, signature: u8) -> SignedToken {
         let kid = KeyId::new("key");

@@ -2,10 +2,9 @@
 //!
 //! Members of a record that have no attribute in the schema are in `unmapped`.
 
-use exequatur_policy::event_kind::EventKind;
 use serde_json::{Map, Value, json};
 
-use super::exported::ExportedEvent;
+use super::{EventKind, exported::ExportedEvent};
 
 /// The version of the schema.
 const VERSION: &str = "1.6.0";
@@ -62,9 +61,17 @@ const UNKNOWN: u32 = 0;
 const SUCCESS: u32 = 1;
 const FAILURE: u32 = 2;
 
+impl ExportedEvent {
+    /// Returns the event as a line of JSON in the Open Cybersecurity Schema Framework.
+    #[must_use]
+    pub fn to_ocsf(&self) -> String {
+        line(self)
+    }
+}
+
 /// Returns an event as a line of JSON. If it is too long, it lacks the members without an
 /// attribute.
-pub(super) fn line(event: &ExportedEvent) -> String {
+fn line(event: &ExportedEvent) -> String {
     let mut attributes = attributes(event);
     let line = Value::from(attributes.clone()).to_string();
     if line.len() <= LINE_BYTES_MAX {

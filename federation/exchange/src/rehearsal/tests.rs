@@ -15,10 +15,10 @@ use serde_json::{Map, Value, json};
 use super::*;
 use crate::decision::{GrantInput, decide};
 
-const FEDERATION: &str = include_str!("../../../region-configs/federation.toml");
-const REGION: &str = include_str!("../../../region-configs/eu-central.toml");
-const JWKS: &str = include_str!("../../../region-configs/clients/orders-api.jwks");
-const TOKEN: &str = include_str!("../../policy/testdata/presets/keycloak/access_person.json");
+const FEDERATION: &str = include_str!("../../../../region-configs/federation.toml");
+const REGION: &str = include_str!("../../../../region-configs/eu-central.toml");
+const JWKS: &str = include_str!("../../../../region-configs/clients/orders-api.jwks");
+const TOKEN: &str = include_str!("../../../policy/testdata/presets/keycloak/access_person.json");
 const NOW: UnixTime = UnixTime::from_seconds(1_782_000_100);
 
 struct Provider {

@@ -11,9 +11,8 @@
 use std::fmt;
 
 use aws_lc_rs::hmac;
+use exequatur_verify::status_list::LIST_SIZE;
 use roaring::RoaringBitmap;
-
-use crate::status_list::LIST_SIZE;
 
 /// The number of indexes that are reserved for decoys in each list. A list is in use for a day,
 /// which needs about 11,400 decoys (standard deviation 900).

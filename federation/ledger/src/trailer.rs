@@ -1,22 +1,26 @@
-//! The content of a trailer, and its bytes before sealing.
+//! The data of a token that revocations are matched against, and its bytes. Tokens carry it sealed,
+//! and the database stores it. `federation/docs/token-exchange.md` defines the format.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use exequatur_core::{
     fixed::{Fixed, List},
     region::RegionNumber,
     time::UnixTime,
 };
-use exequatur_ledger::{LedgerPosition, Target};
 use exequatur_verify::status_list::{LIST_SIZE, ListId, StatusReference};
 
-use super::{SessionDigest, SubjectDigest};
+use crate::{LedgerPosition, Target, login_key};
 
 /// Maximum number of ancestors of a token: a stored login, a border grant, and the tokens of four
 /// services that passed a request on. A token with more ancestors is refused before it is issued.
 pub const ANCESTORS_MAX: usize = 6;
 /// Length of every trailer in bytes. It is constant, so it reveals nothing about the content.
 pub const TRAILER_BYTES: usize = FIXED_BYTES + ANCESTORS_MAX * ANCESTOR_BYTES;
+
+/// Length of a truncated HMAC in bytes, as in the ledger's rows. Collisions among all people of a
+/// federation are practically impossible.
+pub const DIGEST_BYTES: usize = 16;
 
 /// Length of all fields before the ancestors.
 const FIXED_BYTES: usize = 64;
@@ -51,6 +55,56 @@ pub struct Trailer {
     pub ancestors: List<Ancestor, ANCESTORS_MAX>,
 }
 
+/// The digest of a person or a service of a global issuer, for one region. It is pseudonymous: it
+/// is compared, replicated when the user is revoked, and never logged.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SubjectDigest(Fixed<DIGEST_BYTES>);
+
+/// The digest of a login session at a global issuer, for one region. It is as pseudonymous as a
+/// [`SubjectDigest`].
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SessionDigest(Fixed<DIGEST_BYTES>);
+
+impl SubjectDigest {
+    /// Takes the bytes of an existing digest.
+    #[must_use]
+    pub const fn from_fixed(bytes: Fixed<DIGEST_BYTES>) -> Self {
+        Self(bytes)
+    }
+
+    /// Returns the digest in the ledger's form.
+    #[must_use]
+    pub const fn fixed(self) -> Fixed<DIGEST_BYTES> {
+        self.0
+    }
+
+    /// Returns the revocation target of this user or service at its reader.
+    #[must_use]
+    pub const fn target(self) -> Target {
+        Target::Subject(self.0)
+    }
+}
+
+impl SessionDigest {
+    /// Takes the bytes of an existing digest.
+    #[must_use]
+    pub const fn from_fixed(bytes: Fixed<DIGEST_BYTES>) -> Self {
+        Self(bytes)
+    }
+
+    /// Returns the digest in the ledger's form.
+    #[must_use]
+    pub const fn fixed(self) -> Fixed<DIGEST_BYTES> {
+        self.0
+    }
+
+    /// Returns the revocation target of this session at its reader.
+    #[must_use]
+    pub const fn target(self) -> Target {
+        Target::Session(self.0)
+    }
+}
+
 /// The time of a login by its provider's clock. A logout ends only the logins up to its own time.
 /// Every logout ends a login with the default value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,7 +118,8 @@ pub struct LoginTime {
 
 impl LoginTime {
     /// Returns whether the logout of a person or session at this time ends the login.
-    pub(crate) fn is_logged_out(self, target: &Target, at: UnixTime) -> bool {
+    #[must_use]
+    pub fn is_logged_out(self, target: &Target, at: UnixTime) -> bool {
         u64::from(self.seconds) <= at.seconds()
             || (matches!(target, Target::Session(_)) && !self.dates_session)
     }
@@ -164,6 +219,35 @@ impl Trailer {
     }
 }
 
+/// Returns the number by which a database finds the tokens that were derived from the token with
+/// this status list index. List ids are random, so two tokens practically never share a number.
+#[must_use]
+pub fn reference_key(status: StatusReference) -> u64 {
+    status.list.bits().wrapping_add(status.index.into())
+}
+
+/// Returns the numbers by which a database finds a token when its person, its session or a token
+/// from which it was derived is revoked.
+#[must_use]
+pub fn search_keys(trailer: &Trailer) -> BTreeSet<u64> {
+    let subject = trailer.subject.map(|digest| login_key(&digest.fixed()));
+    let session = trailer.session.map(|digest| login_key(&digest.fixed()));
+    let ancestors = trailer.ancestors.items().iter().map(|ancestor| reference_key(ancestor.status));
+    subject.into_iter().chain(session).chain(ancestors).collect()
+}
+
+impl fmt::Debug for SubjectDigest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SubjectDigest(redacted)")
+    }
+}
+
+impl fmt::Debug for SessionDigest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SessionDigest(redacted)")
+    }
+}
+
 impl fmt::Debug for Trailer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Trailer(redacted)")
@@ -177,7 +261,7 @@ impl fmt::Debug for Ancestor {
 }
 
 /// Returns the number of a region, or 0 for none.
-pub(super) fn number(region: Option<RegionNumber>) -> [u8; 2] {
+fn number(region: Option<RegionNumber>) -> [u8; 2] {
     region.map_or(0, RegionNumber::number).to_be_bytes()
 }
 

@@ -1,14 +1,17 @@
 //! Audit events in the formats for other systems. The node's tests with programs of others compare
 //! them with the schema of OCSF.
 
+#![expect(clippy::unwrap_used, reason = "a step of a test that fails should fail the test")]
+
+mod audit_events;
+
 use std::collections::BTreeSet;
 
+use exequatur_audit::{AuditRecord, Event, EventKind, ExportedEvent, PublicRecord};
 use exequatur_core::{region::RegionId, time::UnixTime};
-use exequatur_exchange::audit::{AuditRecord, Event, ExportedEvent, PublicRecord};
-use exequatur_policy::event_kind::EventKind;
 use serde_json::{Value, json};
 
-use super::audit_events::{AT, REASON, authorized, events, exported, kind};
+use self::audit_events::{AT, REASON, authorized, events, exported, kind};
 
 fn read(line: &str) -> Value {
     assert!(!line.contains('\n'), "{line}");

@@ -2,8 +2,10 @@
 //! 6962).
 //!
 //! Leaves are salted, so a replicated root reveals nothing. The personal part of a record can be
-//! erased while the tree stays verifiable. This module neither stores nor signs anything.
+//! erased while the tree stays verifiable. This crate neither stores nor signs anything, and
+//! reads no clock, file, socket, environment or source of randomness.
 
+mod event_kind;
 mod exported;
 mod growth;
 mod incident;
@@ -11,13 +13,13 @@ mod leaf;
 mod loss;
 mod ocsf;
 mod record;
-mod source;
 mod tree;
 
+pub use event_kind::EventKind;
 pub use exported::{ExportedEvent, PublicRecord};
 pub use growth::Growth;
 pub use incident::Incident;
 pub use leaf::{LeafError, Personal, Salts, SealedRecord, seal};
 pub use loss::{Continuity, Gap, Halt, Loss, LossCause, LossEvidence};
-pub use record::{AuditRecord, Border, Event, TokenAuthorized};
+pub use record::{AuditRecord, Border, Event, PersonalActor, PersonalData, TokenAuthorized};
 pub use tree::{Frontier, FrontierError};

@@ -1,0 +1,71 @@
+//! Texts that are no token that this region can revoke.
+
+use exequatur_core::{issuer::STAND_IN_PATH, oauth::TYP_ACCESS_TOKEN};
+use exequatur_policy::region_policy::RegionPolicy;
+use exequatur_verify::jose::UnverifiedJws;
+
+use crate::token::OpaqueOrigin;
+
+/// The reason why a text is not a token that this issuer can revoke.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the variants")]
+pub enum Unrevocable {
+    #[error("another region or a provider may have issued the token: revoke it there")]
+    Elsewhere,
+    #[error(
+        "the token has no `status`, like an assertion for a server outside the federation: it is valid \
+         until it expires, and only that server can end what it issued for it"
+    )]
+    NoStatus,
+    #[error(
+        "the token may be one of this region, but the database does not confirm it: revoke its \
+         subject or its client"
+    )]
+    Unconfirmed,
+    #[error(
+        "this region knows no such token: it has expired, was altered, or was issued elsewhere. Check \
+         that the value is the whole token"
+    )]
+    Unknown,
+}
+
+impl Unrevocable {
+    /// Returns why a text cannot be revoked by the issuer `own`, as far as its form tells. `read` is
+    /// the parsed text. Nothing is verified.
+    #[must_use]
+    pub fn by_form(
+        policy: &RegionPolicy,
+        own: OpaqueOrigin,
+        text: &str,
+        read: Option<&UnverifiedJws>,
+    ) -> Option<Self> {
+        if let Some(jws) = read {
+            let issuer = jws.issuer()?;
+            if policy.upstreams.contains_key(issuer) || is_other_region(policy, issuer) {
+                return Some(Self::Elsewhere);
+            }
+            let may_have_status =
+                jws.payload().contains_key("status") || jws.typ() == Some(TYP_ACCESS_TOKEN);
+            return (issuer == policy.issuer && !may_have_status).then_some(Self::NoStatus);
+        }
+        let is_elsewhere = match OpaqueOrigin::read(text) {
+            Some(origin) => {
+                let is_known = |region| policy.region_numbers.values().any(|it| *it == region);
+                origin != own && is_known(origin.region) && is_known(origin.home)
+            }
+            // The opaque tokens of a provider have no known form.
+            None => policy.introspected_upstream().is_some(),
+        };
+        is_elsewhere.then_some(Self::Elsewhere)
+    }
+}
+
+/// Returns whether `issuer` is another region of the federation, or a region that stands in for
+/// another. Only these regions can revoke their tokens.
+pub(crate) fn is_other_region(policy: &RegionPolicy, issuer: &str) -> bool {
+    let of = |region: &String| {
+        let rest = issuer.strip_prefix(region.as_str());
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(STAND_IN_PATH))
+    };
+    issuer != policy.issuer && policy.region_issuers.values().any(of)
+}

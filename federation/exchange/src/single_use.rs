@@ -1,0 +1,37 @@
+//! Values that are valid once: assertions, proofs, border grants and refresh tokens.
+
+use exequatur_core::{
+    refusal::{Refusal, RefusalId},
+    time::UnixTime,
+};
+use exequatur_verify::jose::sha256;
+
+/// The record that a single-use value, such as an assertion, was used. It contains only a digest of
+/// the value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Replay {
+    /// SHA-256 over the kind, issuer and id of the value.
+    pub key: [u8; 32],
+    /// The time from which the value is refused because of its age.
+    pub expires: UnixTime,
+    /// The refusal if it is used again.
+    pub refusal: RefusalId,
+}
+
+impl Replay {
+    /// Returns the refusal of a value that is used again.
+    #[must_use]
+    pub fn refused(&self) -> Refusal {
+        self.refusal.because("an earlier request has used it, and it is valid once")
+    }
+}
+
+/// Returns the replay key of a single-use value.
+pub(crate) fn replay_key(kind: &str, issuer: &str, id: &str) -> [u8; 32] {
+    let mut input = Vec::with_capacity(kind.len() + issuer.len() + id.len() + 16);
+    for part in [kind, issuer, id] {
+        input.extend_from_slice(&(part.len() as u64).to_be_bytes());
+        input.extend_from_slice(part.as_bytes());
+    }
+    sha256(&input)
+}
