@@ -7,8 +7,8 @@ use clap::Args;
 use exequatur_core::fixed::Fixed;
 use exequatur_exchange::policy_tests::PolicyTests;
 use exequatur_policy::{
+    change::{Difference, Summary},
     config::{ChangedValue, SourceFile},
-    permissions::{Difference, Permissions},
     region_policy::RegionPolicy,
     rollout::{Rollout, RulesVersion},
 };
@@ -111,7 +111,7 @@ impl Diff {
             return Err(CliError::new(Exit::Local, text));
         }
         let read = |config: &PathBuf| {
-            Ok::<_, CliError>(Permissions::of(&files(config).load()?.compiled.policy))
+            Ok::<_, CliError>(Summary::new(&files(config).load()?.compiled.policy))
         };
         show(&read(&self.old)?.difference(&read(new)?), output)
     }
@@ -121,8 +121,7 @@ impl Diff {
         let policy = files.load()?.compiled.policy;
         let running = report(&Connection::with(files, self.remote.clone()), true)?;
         let drift = drift(&running, &policy);
-        let difference =
-            running.permissions.unwrap_or_default().difference(&Permissions::of(&policy));
+        let difference = running.permissions.unwrap_or_default().difference(&Summary::new(&policy));
         // The installed rules may equal the file while a roll-out applies others.
         let is_told = drift.is_none() || !difference.is_empty();
         output.result(
@@ -168,7 +167,7 @@ pub(super) fn difference(
 ) -> Result<Difference, CliError> {
     let permissions = |federation: &SourceFile| {
         let sources = Sources { federation: federation.clone(), ..sources.clone() };
-        Ok::<_, CliError>(Permissions::of(&sources.compile()?.compiled.policy))
+        Ok::<_, CliError>(Summary::new(&sources.compile()?.compiled.policy))
     };
     Ok(permissions(before)?.difference(&permissions(after)?))
 }
@@ -183,7 +182,7 @@ pub(super) fn write_text(difference: &Difference, out: &mut dyn io::Write) -> io
     if difference.is_empty() {
         return writeln!(out, "the change neither permits nor forbids anything");
     }
-    let Difference { permits, forbids, changed } = difference;
+    let Difference { permits, forbids, changed, unreadable } = difference;
     for (title, sentences) in
         [("this change permits:", permits), ("this change no longer permits:", forbids)]
     {
@@ -202,5 +201,8 @@ pub(super) fn write_text(difference: &Difference, out: &mut dyn io::Write) -> io
         let [old, new] = [old, new].map(|value| value.as_deref().unwrap_or("not set"));
         writeln!(out, "  {key}: {old} -> {new}")?;
     }
-    Ok(())
+    if !unreadable.is_empty() {
+        writeln!(out, "not compared, because these files have no readable certificate:")?;
+    }
+    unreadable.iter().try_for_each(|file| writeln!(out, "  {file}"))
 }

@@ -5,6 +5,8 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use exequatur_core::time::Ttl;
 use exequatur_verify::jose::{JwkSet, VerifiableAlgorithm, sha256};
+use schemars::JsonSchema;
+use serde::Deserialize;
 use serde::Serialize;
 use zeroize::Zeroizing;
 
@@ -192,7 +194,8 @@ pub enum CertificateName {
 }
 
 /// The accepted audience of client assertions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum AssertionAudience {
     /// The issuer as the only value (RFC 10070 section 4).
     Issuer,
@@ -211,7 +214,8 @@ pub struct SecretHash {
 }
 
 /// A grant type that a client may use.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum Grant {
     /// `client_credentials` (RFC 6749 section 4.4).
     ClientCredentials,
@@ -249,7 +253,8 @@ impl UpstreamIds {
 }
 
 /// Controls whether tokens from an exchange name the client as actor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum ActsAs {
     /// The token has an `act` claim with the client (RFC 8693 section 4.1).
     Delegate,
@@ -258,7 +263,8 @@ pub enum ActsAs {
 }
 
 /// The key-bound global tokens that a client may exchange.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum BoundSubject {
     /// Only tokens whose key the client proves.
     Holder,

@@ -4,6 +4,7 @@
 //! randomness. Decisions receive everything they need as arguments.
 
 pub mod calls;
+pub mod change;
 pub mod claims;
 pub mod client;
 pub mod conditions;
@@ -12,7 +13,6 @@ pub mod details;
 pub mod drill;
 pub mod freshness;
 pub mod operator;
-pub mod permissions;
 pub mod region_policy;
 pub mod residency;
 pub mod rollout;

@@ -7,13 +7,16 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use schemars::JsonSchema;
+use serde::Deserialize;
 use serde::Serialize;
 
 /// The user id of root, which has full access to the node anyway.
 const ROOT: u32 = 0;
 
 /// The role of an operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum Role {
     /// May read.
     Viewer,

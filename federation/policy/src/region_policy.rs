@@ -15,6 +15,8 @@ use exequatur_core::{
     time::Ttl,
 };
 use exequatur_verify::jose::Algorithm;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use crate::{
     calls::Call,
@@ -93,7 +95,8 @@ pub struct RegionPolicy {
 pub const FOREIGN_READERS_MAX: usize = 4;
 
 /// The form of access tokens, which determines how many claims the holder can read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum TokenForm {
     /// A signed JWT (RFC 9068) with all claims, which its holder can read.
     #[default]

@@ -9,13 +9,16 @@ use std::fmt;
 use aws_lc_rs::hmac;
 use exequatur_core::fixed::Fixed;
 use exequatur_verify::jose::base64url;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 /// The secret key for pseudonyms. Anyone who has it can test guesses about a user.
 #[derive(Clone)]
 pub struct PairwiseKey(hmac::Key);
 
 /// The form of the names of users, services and clients in the tokens for a resource.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum SubjectForm {
     /// A pseudonym is base64url. The names of services and clients contain colons.
     #[default]

@@ -3,7 +3,7 @@
 
 use clap::Args;
 use exequatur_membership::{StoredPolicies, resolve};
-use exequatur_policy::{config::SourceFile, permissions::Difference};
+use exequatur_policy::{change::Difference, config::SourceFile};
 
 use super::{
     super::{CliError, Exit, Files, Output, files::Sources, review},

@@ -2,7 +2,7 @@
 
 use exequatur_ledger::membership::NodeId;
 use exequatur_operator::{CallError, Cause, ConnectError, Done, OperatorRequestId};
-use exequatur_policy::permissions::Difference;
+use exequatur_policy::change::Difference;
 use serde::Serialize;
 
 use super::super::{CliError, Exit, Output, review};

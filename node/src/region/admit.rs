@@ -12,7 +12,7 @@ use exequatur_ledger::{
     membership::{NewRegion, RegionRequest, fingerprint},
 };
 use exequatur_membership::{Admission, Configured, StoredPolicies, examine_request, resolve};
-use exequatur_policy::{config::compile_federation, permissions::Difference};
+use exequatur_policy::{change::Difference, config::compile_federation};
 use serde::Serialize;
 
 use super::super::{

@@ -30,8 +30,8 @@ fn a_changed_key_of_the_region_is_named_with_both_values() {
             "upstream[\"global\"].jwks_uri: not set -> \"https://keys.example\"",
         ),
         (at_provider("scopes = \"policy\""), "upstream[\"global\"].scopes: not set -> \"policy\""),
-        (at_provider("clock_slack = \"60s\""), "clock_slack: not set -> \"60s\""),
-        (format!("{REGION}\n[audit]\nkeep = \"1d\"\n"), "audit.keep: not set -> \"1d\""),
+        (at_provider("clock_slack = \"60s\""), "clock_slack: \"5s\" -> \"1m\""),
+        (format!("{REGION}\n[audit]\nkeep = \"1d\"\n"), "audit.keep: \"400d\" -> \"1d\""),
         (
             REGION.replace("region.db", "other.db"),
             "store.url: \"sqlite:region.db\" -> \"sqlite:other.db\"",
@@ -107,7 +107,7 @@ fn authorities_that_cannot_be_read_are_not_equal_and_other_files_get_no_fingerpr
         said.contains("has no readable certificate") && !said.contains("fingerprint"),
         "{said}"
     );
-    assert_eq!(diff(&old, &old), EQUAL);
+    assert!(diff(&old, &old).starts_with("not compared"));
 }
 
 #[test]

@@ -1,125 +1,173 @@
 //! The `action` of a claim rule.
 
-use super::{claim::scalar, diagnostic::Report, table::Table};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::{
+    claim::Scalar,
+    diagnostic::Report,
+    key::{At, Key, KeyState, List, Map, names, present},
+};
 use crate::residency::{ClaimAction, ClaimClass, Coarsening, Join};
 
-/// Parameters, and the `coarsen` value that uses each.
-const PARAMETERS: [(&str, &str); 4] = [
-    ("countries", "country"),
-    ("domains", "email-domain"),
-    ("prefixes", "postal-prefix"),
-    ("years", "age-over"),
-];
+#[derive(Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub(super) enum Action {
+    Name(ActionName),
+    Table(Box<ActionTable>),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum ActionName {
+    Keep,
+    Drop,
+    Rename,
+    Pseudonymise,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ActionTable {
+    /// Releases this value instead.
+    pub(super) constant: Key<Scalar>,
+    /// Maps values of the token to the values that are released. Values that are not listed are
+    /// dropped.
+    pub(super) map: Key<Map<String>>,
+    /// Releases an HMAC under the pairwise key. "subject" links only tokens of the same person.
+    /// "region" links all people with the same value, and is refused for the classes contact and
+    /// identity.
+    pub(super) pseudonymise: Key<Join>,
+    /// Releases a less precise value. `age-over`: whether the person is at least `years` old, from
+    /// a birth date; a birthday counts from the first of the next month. `year`: the year of a
+    /// birth date. `email-domain`: one of `domains`, from a verified /email. `country`: one of
+    /// `countries`, from an address or code. `postal-prefix`: one of `prefixes`, from an address or
+    /// code. Values that are not in the list become `other`.
+    pub(super) coarsen: Key<CoarseningKind>,
+    /// For `age-over`.
+    #[schemars(range(min = 1, max = 120))]
+    pub(super) years: Key<u32>,
+    /// For `email-domain`.
+    pub(super) domains: Key<List<String>>,
+    /// For `country`; without it every two-letter code passes.
+    pub(super) countries: Key<List<String>>,
+    /// For `postal-prefix`.
+    pub(super) prefixes: Key<List<String>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum CoarseningKind {
+    AgeOver,
+    Country,
+    EmailDomain,
+    PostalPrefix,
+    Year,
+}
 
 /// Reads the `action` of a `[[claim]]` table.
 pub(super) fn compile(
-    claim: &Table<'_>,
+    action: &At<Action>,
     class: Option<ClaimClass>,
     report: &mut Report<'_>,
 ) -> Option<ClaimAction> {
-    let raw = claim.raw("action")?;
-    if let Some(name) = raw.value.as_str() {
-        return match name {
-            "drop" => Some(ClaimAction::Drop),
-            "keep" => Some(ClaimAction::Keep),
-            "pseudonymise" => Some(ClaimAction::Pseudonymise(Join::Subject)),
-            "rename" => Some(ClaimAction::Rename),
-            _ => None,
-        };
-    }
-    let table = claim.table("action")?;
-    let [kind] =
-        table.present(&["coarsen", "constant", "map", "pseudonymise"]).try_into().unwrap_or([""]);
-    let coarsening = table.text("coarsen").map(|t| t.value);
-    for (key, owner) in PARAMETERS {
-        if table.has(key) && coarsening.as_deref() != Some(owner) {
-            let message = format!("`{key}` is only valid with coarsen = \"{owner}\"");
-            report.error(&table.location_of(key), message, None);
+    let table = match &action.value {
+        Action::Name(ActionName::Drop) => return Some(ClaimAction::Drop),
+        Action::Name(ActionName::Keep) => return Some(ClaimAction::Keep),
+        Action::Name(ActionName::Pseudonymise) => {
+            return Some(ClaimAction::Pseudonymise(Join::Subject));
+        }
+        Action::Name(ActionName::Rename) => return Some(ClaimAction::Rename),
+        Action::Table(table) => table,
+    };
+    let parameters: [(&KeyState, _, _); 4] = [
+        (&table.countries, CoarseningKind::Country, "country"),
+        (&table.domains, CoarseningKind::EmailDomain, "email-domain"),
+        (&table.prefixes, CoarseningKind::PostalPrefix, "postal-prefix"),
+        (&table.years, CoarseningKind::AgeOver, "age-over"),
+    ];
+    for (key, owner, name) in parameters {
+        if key.is_set && table.coarsen.get() != Some(&owner) {
+            let message = format!("`{}` is only valid with coarsen = \"{name}\"", key.name);
+            report.error(&key.location, message, None);
         }
     }
-    match kind {
-        "coarsen" => coarsen(&table, &coarsening?, report).map(ClaimAction::Coarsen),
-        "constant" => {
-            table.raw("constant").and_then(|r| scalar(r.value)).map(ClaimAction::Constant)
-        }
-        "map" => map(&table, report),
-        "pseudonymise" => pseudonymise(&table, class, report),
-        _ => {
-            let hint = "write exactly one of constant, map, pseudonymise, coarsen";
-            report.error(
-                &table.location,
-                "an action must do exactly one thing",
-                Some(hint.to_owned()),
-            );
-            None
-        }
+    let kinds: [&KeyState; 4] = [&table.constant, &table.map, &table.pseudonymise, &table.coarsen];
+    if present(&kinds).len() != 1 {
+        let hint = format!("write exactly one of {}", names(&kinds));
+        report.error(&action.location, "an action must do exactly one thing", Some(hint));
+        None
+    } else if table.coarsen.is_set {
+        coarsen(table, report).map(ClaimAction::Coarsen)
+    } else if table.constant.is_set {
+        Some(ClaimAction::Constant(table.constant.get()?.into()))
+    } else if table.map.is_set {
+        map(table.map.at()?, report)
+    } else {
+        pseudonymise(table, class, report)
     }
 }
 
-fn map(table: &Table<'_>, report: &mut Report<'_>) -> Option<ClaimAction> {
-    let pairs = table.pairs("map");
-    if pairs.is_empty() {
+fn map(map: &At<Map<String>>, report: &mut Report<'_>) -> Option<ClaimAction> {
+    if map.is_empty() {
         let hint = "write action = \"drop\" if that is meant".to_owned();
-        report.error(&table.location_of("map"), "an empty map drops every value", Some(hint));
+        report.error(&map.location, "an empty map drops every value", Some(hint));
         return None;
     }
-    let pair = |(from, to): (String, super::table::At<&toml::de::DeValue<'_>>)| {
-        Some((from, to.value.as_str()?.to_owned()))
-    };
-    Some(ClaimAction::Map(pairs.into_iter().filter_map(pair).collect()))
+    Some(ClaimAction::Map(map.iter().map(|(from, to)| (from.clone(), to.value.clone())).collect()))
 }
 
 fn pseudonymise(
-    table: &Table<'_>,
+    table: &ActionTable,
     class: Option<ClaimClass>,
     report: &mut Report<'_>,
 ) -> Option<ClaimAction> {
-    if table.text("pseudonymise")?.value == "subject" {
+    if table.pseudonymise.cloned()? == Join::Subject {
         return Some(ClaimAction::Pseudonymise(Join::Subject));
     }
     if matches!(class, Some(ClaimClass::Contact | ClaimClass::Identity)) {
         let message = "pseudonymise = \"region\" is not allowed for contact and identity claims: \
                        the pseudonym would identify a person like the value itself";
         let hint = "write action = \"pseudonymise\"".to_owned();
-        report.error(&table.location_of("pseudonymise"), message, Some(hint));
+        report.error(&table.pseudonymise.location, message, Some(hint));
         return None;
     }
     Some(ClaimAction::Pseudonymise(Join::Region))
 }
 
-fn coarsen(table: &Table<'_>, kind: &str, report: &mut Report<'_>) -> Option<Coarsening> {
-    match kind {
-        "age-over" => {
-            let Some(years) = table.integer("years") else {
-                if !table.has("years") {
+fn coarsen(table: &ActionTable, report: &mut Report<'_>) -> Option<Coarsening> {
+    match table.coarsen.get()? {
+        CoarseningKind::AgeOver => {
+            let Some(years) = table.years.cloned() else {
+                if !table.years.is_set {
                     let hint = "write { coarsen = \"age-over\", years = 18 }".to_owned();
-                    report.error(&table.location, "`age-over` needs `years`", Some(hint));
+                    report.error(&table.years.location, "`age-over` needs `years`", Some(hint));
                 }
                 return None;
             };
             Some(Coarsening::AgeOver { years: u16::try_from(years).ok()? })
         }
-        "country" => countries(table, report).map(|countries| Coarsening::Country { countries }),
-        "email-domain" => {
-            let domains = listed(table, "domains", report)?;
+        CoarseningKind::Country => {
+            countries(table, report).map(|countries| Coarsening::Country { countries })
+        }
+        CoarseningKind::EmailDomain => {
+            let domains = listed(&table.domains, report)?;
             let domains = domains.into_iter().map(|d| d.to_ascii_lowercase()).collect();
             Some(Coarsening::EmailDomain { domains })
         }
-        "postal-prefix" => {
-            let prefixes = listed(table, "prefixes", report)?;
+        CoarseningKind::PostalPrefix => {
+            let prefixes = listed(&table.prefixes, report)?;
             Some(Coarsening::PostalPrefix { prefixes })
         }
-        "year" => Some(Coarsening::Year),
-        _ => None,
+        CoarseningKind::Year => Some(Coarsening::Year),
     }
 }
 
-fn countries(table: &Table<'_>, report: &mut Report<'_>) -> Option<Vec<String>> {
-    if table.has("countries") {
+fn countries(table: &ActionTable, report: &mut Report<'_>) -> Option<Vec<String>> {
+    if table.countries.is_set {
         // Without a list, every country is released. An empty one looks like the opposite.
-        listed(table, "countries", report)?;
+        listed(&table.countries, report)?;
     }
-    let codes = table.texts("countries");
+    let codes = table.countries.texts();
     let is_code = |c: &str| c.len() == 2 && c.bytes().all(|b| b.is_ascii_uppercase());
     for code in codes.iter().filter(|c| !is_code(&c.value)) {
         let message = format!("`{}` is not a country code of two capital letters", code.value);
@@ -132,11 +180,11 @@ fn countries(table: &Table<'_>, report: &mut Report<'_>) -> Option<Vec<String>> 
     codes.into_iter().map(|c| is_code(&c.value).then_some(c.value)).collect()
 }
 
-fn listed(table: &Table<'_>, key: &str, report: &mut Report<'_>) -> Option<Vec<String>> {
-    let values = table.strings(key);
+fn listed(key: &Key<List<String>>, report: &mut Report<'_>) -> Option<Vec<String>> {
+    let values = key.strings();
     if values.is_empty() {
-        let message = format!("`{key}` is missing or empty: every value would be `other`");
-        report.error(&table.location_of(key), message, None);
+        let message = format!("`{}` is missing or empty: every value would be `other`", key.name);
+        report.error(&key.location, message, None);
         return None;
     }
     Some(values)

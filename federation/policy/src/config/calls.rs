@@ -4,13 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::region::RegionId;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use super::{
     diagnostic::Report,
     federation::Federation,
+    key::{At, Key, List, Map, Required, strings},
     references::known,
     region::Tables,
-    table::{At, Table, texts_of},
+    resource::ResourceTable,
+    schema::Mark,
 };
 use crate::{
     calls::{CALLS_MAX, Call, Callee},
@@ -18,20 +22,29 @@ use crate::{
     region_policy::{Resource, TokenForm},
 };
 
-/// Reads the calls of one `[[resource]]` table. The function [`check`] reports errors.
-pub(super) fn compile(table: &Table<'_>, federation: &Federation) -> Vec<Call> {
-    table.tables("calls").iter().filter_map(|call| read(call, federation)).collect()
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct CallTable {
+    /// The `id` of another resource, or the name of another region. A region also needs a
+    /// `[[transfer]]` for the client that exchanges the token.
+    #[schemars(transform = Mark::Id)]
+    pub(super) to: Required<String>,
+    /// Table from scopes of this resource to the scopes that each gives at the called service. The
+    /// next token has no other scopes. By default it has none, which only a service without scopes
+    /// accepts.
+    pub(super) scopes: Key<Map<List<String>>>,
 }
 
-fn read(table: &Table<'_>, federation: &Federation) -> Option<Call> {
-    let to = table.text("to")?.value;
+/// Reads the calls of one `[[resource]]` table. The function [`check`] reports errors.
+pub(super) fn compile(table: &At<ResourceTable>, federation: &Federation) -> Vec<Call> {
+    table.calls.items().iter().filter_map(|call| read(call, federation)).collect()
+}
+
+fn read(table: &At<CallTable>, federation: &Federation) -> Option<Call> {
+    let to = table.to.string()?;
     // The id of a resource is a URI, so it is never the name of a region.
     let region = federation.regions.keys().find(|region| region.as_str() == to);
     let to = region.map_or(Callee::Resource(to), |region| Callee::Region(region.clone()));
-    let scopes = table.pairs("scopes").into_iter().map(|(name, gives)| {
-        let gives: Vec<String> = texts_of(&gives).into_iter().map(|text| text.value).collect();
-        (name, gives)
-    });
+    let scopes = table.scopes.entries().map(|(name, gives)| (name.clone(), strings(gives)));
     Some(Call { to, scopes: scopes.collect() })
 }
 
@@ -46,29 +59,29 @@ pub(super) fn check(
     let lengths = lengths(tables);
     for (table, resource) in &tables.resources {
         known(
-            &tables.references(table, "exchange_as"),
+            &tables.references(table.exchange_as.items()),
             &clients,
             "is not a client of this region",
             report,
         );
         let mut seen = BTreeSet::new();
-        for of in table.tables("calls") {
-            let Some(call) = read(&of, federation) else { continue };
+        for of in table.calls.items() {
+            let Some(call) = read(of, federation) else { continue };
             if !seen.insert(call.to.clone()) {
-                report.error(&of.location_of("to"), "two calls have the same target", None);
+                report.error(&of.to.location, "two calls have the same target", None);
             }
-            check_call(&of, resource, &call, tables, here, federation, report);
+            check_call(of, resource, &call, tables, here, federation, report);
         }
         if lengths.get(resource.id.as_str()) == Some(&(usize::from(CALLS_MAX) + 1)) {
             let message = format!("a chain of calls that begins here is longer than {CALLS_MAX}");
             let hint = "the last service would be refused: let an earlier one call it".to_owned();
-            report.error(&table.location_of("calls"), message, Some(hint));
+            report.error(&table.calls.location, message, Some(hint));
         }
     }
 }
 
 fn check_call(
-    table: &Table<'_>,
+    table: &At<CallTable>,
     caller: &Resource,
     call: &Call,
     tables: &Tables<'_>,
@@ -76,10 +89,10 @@ fn check_call(
     federation: &Federation,
     report: &mut Report<'_>,
 ) {
-    let location = table.location_of("to");
+    let location = &table.to.location;
     let scopes: Vec<&str> = match &call.to {
         Callee::Resource(id) if *id == caller.id => {
-            report.error(&location, "a service does not call itself", None);
+            report.error(location, "a service does not call itself", None);
             return;
         }
         Callee::Resource(id) => {
@@ -91,7 +104,7 @@ fn check_call(
         }
         Callee::Region(region) if Some(region) == here => {
             let hint = "name the service by its `id`".to_owned();
-            report.error(&location, "it is this region", Some(hint));
+            report.error(location, "it is this region", Some(hint));
             return;
         }
         Callee::Region(region) => {
@@ -100,15 +113,15 @@ fn check_call(
         }
     };
     let own: Vec<&str> = caller.scopes.iter().map(String::as_str).collect();
-    for (name, gives) in table.pairs("scopes") {
-        known(&texts_of(&gives), &scopes, "is not a scope of the called service", report);
-        let name = At { value: name, location: gives.location };
+    for (name, gives) in table.scopes.entries() {
+        known(gives, &scopes, "is not a scope of the called service", report);
+        let name = gives.with(name.clone());
         known(&[name], &own, "is not a scope of this resource", report);
     }
 }
 
 fn report_unknown(
-    table: &Table<'_>,
+    table: &At<CallTable>,
     to: &str,
     tables: &Tables<'_>,
     federation: &Federation,
@@ -117,13 +130,13 @@ fn report_unknown(
     let mut regions = federation.regions.iter();
     if let Some((region, _)) = regions.find(|(_, shared)| shared.issuer == to) {
         let hint = format!("write to = \"{region}\"");
-        report.error(&table.location_of("to"), "it is the issuer of a region", Some(hint));
+        report.error(&table.to.location, "it is the issuer of a region", Some(hint));
         return;
     }
     let ids = tables.resources.iter().map(|(_, resource)| resource.id.as_str());
     let names: Vec<&str> = ids.chain(federation.region_names()).collect();
     let problem = "is neither a resource of this region nor another region";
-    known(&tables.references(table, "to"), &names, problem, report);
+    known(&tables.references(table.to.text().as_slice()), &names, problem, report);
 }
 
 fn resource<'t>(tables: &'t Tables<'_>, id: &str) -> Option<&'t Resource> {
@@ -159,11 +172,11 @@ pub(super) fn warn(tables: &Tables<'_>, report: &mut Report<'_>) {
             (true, false) => {
                 let message = "no client may exchange tokens of this resource for these calls";
                 let hint = "name the client that represents the service in `exchange_as`";
-                report.warning(&table.location_of("calls"), message, Some(hint.to_owned()));
+                report.warning(&table.calls.location, message, Some(hint.to_owned()));
             }
             (false, true) => {
                 let message = "`exchange_as` has no effect, because the resource has no `calls`";
-                report.warning(&table.location_of("exchange_as"), message, None);
+                report.warning(&table.exchange_as.location, message, None);
             }
             (true, true) | (false, false) => {}
         }
@@ -171,18 +184,23 @@ pub(super) fn warn(tables: &Tables<'_>, report: &mut Report<'_>) {
         for client in clients.filter(|client| caller.exchange_as.contains(&client.id)) {
             warn_of_client(table, caller, client, report);
         }
-        for (table, call) in table.tables("calls").iter().zip(&caller.calls) {
+        for (table, call) in table.calls.items().iter().zip(&caller.calls) {
             warn_of_call(table, caller, call, tables, report);
         }
     }
     warn_of_circle(tables, report);
 }
 
-fn warn_of_client(table: &Table<'_>, caller: &Resource, client: &Client, report: &mut Report<'_>) {
-    let location = table.location_of("exchange_as");
+fn warn_of_client(
+    table: &At<ResourceTable>,
+    caller: &Resource,
+    client: &Client,
+    report: &mut Report<'_>,
+) {
+    let location = &table.exchange_as.location;
     if !client.grants.contains(&Grant::TokenExchange) {
         let message = format!("`{}` does not have the grant \"token-exchange\"", client.id);
-        report.warning(&location, message, None);
+        report.warning(location, message, None);
     }
     if caller.require_sender_constraint && !client.has_key() {
         let message = format!(
@@ -191,7 +209,7 @@ fn warn_of_client(table: &Table<'_>, caller: &Resource, client: &Client, report:
             client.id
         );
         report.warning(
-            &location,
+            location,
             message,
             Some("use `private_key_jwt` or a certificate".to_owned()),
         );
@@ -199,20 +217,20 @@ fn warn_of_client(table: &Table<'_>, caller: &Resource, client: &Client, report:
 }
 
 fn warn_of_call(
-    table: &Table<'_>,
+    table: &At<CallTable>,
     caller: &Resource,
     call: &Call,
     tables: &Tables<'_>,
     report: &mut Report<'_>,
 ) {
-    let location = table.location_of("to");
+    let location = &table.to.location;
     let callee = match &call.to {
         Callee::Resource(id) => resource(tables, id),
         Callee::Region(region) => {
             if tables.transfers.iter().all(|(_, rule)| rule.to.region() != Some(region)) {
                 let message = format!("no transfer goes to `{region}`");
                 let hint = "add a `[[transfer]]` to that region".to_owned();
-                report.warning(&location, message, Some(hint));
+                report.warning(location, message, Some(hint));
             }
             None
         }
@@ -221,13 +239,13 @@ fn warn_of_call(
     if !callee.scopes.is_empty() && call.scopes.values().all(Vec::is_empty) {
         let message = "the call gives no scope of the called service, so it gets no token";
         let hint = "write scopes = { \"SCOPE HERE\" = [\"SCOPE THERE\"] }".to_owned();
-        report.warning(&location, message, Some(hint));
+        report.warning(location, message, Some(hint));
     }
     if callee.sector != caller.sector && callee.form != TokenForm::Opaque {
         let message = "the caller can read the name that the called service has for the person, \
                        because their `sector`s differ";
         let hint = "set token = \"opaque\" for the called service".to_owned();
-        report.warning(&location, message, Some(hint));
+        report.warning(location, message, Some(hint));
     }
 }
 
@@ -241,7 +259,7 @@ fn warn_of_circle(tables: &Tables<'_>, report: &mut Report<'_>) {
         if !seen.insert(&resource.id) {
             let message =
                 format!("calls lead back to this service; a chain ends after {CALLS_MAX} calls");
-            report.warning(&table.location_of("calls"), message, None);
+            report.warning(&table.calls.location, message, None);
             return;
         }
         let next = resource.calls.iter().find_map(|call| match &call.to {

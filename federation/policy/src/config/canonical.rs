@@ -3,8 +3,8 @@
 //! The canonical form is JSON without white space. Tables become objects with their keys sorted by
 //! bytes. Arrays of tables are sorted by the text of their elements, because their order has no
 //! meaning; other arrays keep their order. Only keys that the file contains are written, without
-//! defaults, so that a later release with more keys computes the same digest. Keys that the shape
-//! marks as operational are left out, because an address or a certificate may change without a
+//! defaults, so that a later release with more keys computes the same digest. Operational
+//! keys are left out, because an address or a certificate may change without a
 //! change of policy.
 
 use exequatur_verify::jose::sha256;
@@ -13,20 +13,26 @@ use toml::de::{DeTable, DeValue};
 
 use super::{
     check::integer,
-    shape::{Kind, Shape},
+    schema::{Field, Kind, Scope, find},
 };
 
-/// Returns the SHA-256 digest of the canonical form, without the top-level keys in `omitted`.
-pub(super) fn digest(table: &DeTable<'_>, shape: &Shape, omitted: &[&str]) -> [u8; 32] {
-    sha256(of_table(table, Some(shape), omitted).as_bytes())
+/// Returns the SHA-256 digest of the canonical form.
+pub(super) fn digest(table: &DeTable<'_>, fields: &[Field]) -> [u8; 32] {
+    sha256(table_text(table, fields, &[Scope::Operational]).as_bytes())
 }
 
-fn of_table(table: &DeTable<'_>, shape: Option<&Shape>, omitted: &[&str]) -> String {
+/// Returns the same digest without the staged keys.
+pub(super) fn fixed_digest(table: &DeTable<'_>, fields: &[Field]) -> [u8; 32] {
+    sha256(table_text(table, fields, &[Scope::Operational, Scope::Staged]).as_bytes())
+}
+
+fn table_text(table: &DeTable<'_>, fields: &[Field], omitted: &[Scope]) -> String {
     let mut members = Vec::new();
-    for (key, value) in table.iter().filter(|(key, _)| !omitted.contains(&key.get_ref().as_ref())) {
-        let field = shape.and_then(|shape| shape.field(key.get_ref()));
-        if !field.is_some_and(|field| field.operational) {
-            members.push((key.get_ref(), of_value(value.get_ref(), field.map(|f| &f.kind))));
+    for (key, value) in table.iter() {
+        let field = find(fields, key.get_ref());
+        if !field.is_some_and(|field| omitted.contains(&field.scope)) {
+            let kind = field.map(|field| &field.kind);
+            members.push((key.get_ref(), value_text(value.get_ref(), kind, omitted)));
         }
     }
     members.sort();
@@ -35,21 +41,22 @@ fn of_table(table: &DeTable<'_>, shape: Option<&Shape>, omitted: &[&str]) -> Str
     format!("{{{}}}", members.join(","))
 }
 
-fn of_value(value: &DeValue<'_>, kind: Option<&Kind>) -> String {
+fn value_text(value: &DeValue<'_>, kind: Option<&Kind>, omitted: &[Scope]) -> String {
     match value {
         DeValue::String(content) => text(content),
         DeValue::Boolean(flag) => flag.to_string(),
-        // The check has already refused numbers that do not fit, and this file contains neither
-        // decimal numbers nor dates.
+        // The check has already refused numbers that do not fit.
         DeValue::Integer(_) => integer(value).unwrap_or_default().to_string(),
         DeValue::Float(number) => text(number.as_str()),
         DeValue::Datetime(time) => text(&time.to_string()),
-        DeValue::Table(table) => of_table(table, kind.and_then(Kind::table), &[]),
+        DeValue::Table(table) => {
+            table_text(table, kind.and_then(Kind::table).unwrap_or_default(), omitted)
+        }
         DeValue::Array(items) => {
-            let item = kind.and_then(Kind::item);
+            let item = kind.map(Kind::item);
             let mut texts: Vec<String> =
-                items.iter().map(|i| of_value(i.get_ref(), item)).collect();
-            if item.is_some_and(|item| item.table().is_some()) {
+                items.iter().map(|it| value_text(it.get_ref(), item, omitted)).collect();
+            if kind.and_then(Kind::tables).is_some() {
                 texts.sort();
             }
             format!("[{}]", texts.join(","))

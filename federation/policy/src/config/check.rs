@@ -1,8 +1,12 @@
-//! Compares a parsed file with its [`Shape`] and reports every difference: unknown keys, missing
-//! keys, values of the wrong type. Code that compiles the file afterwards does not repeat these
-//! checks.
+//! Compares a parsed file with its schema and reports every difference: unknown keys, missing keys,
+//! invalid values. Then deserializes the rest, with the defaults.
+//!
+//! Serde stops at the first error, and loses spans in untagged enumerations. So it reads a JSON tree
+//! of only valid values, in which each [`Key`](super::key::Key) and each [`At`] is an array of its
+//! fields.
 
-use exequatur_core::time::Ttl;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 use toml::{
     Spanned,
     de::{DeTable, DeValue},
@@ -10,152 +14,112 @@ use toml::{
 
 use super::{
     diagnostic::{Location, Report, meant, nearest},
-    shape::{Kind, LINES_BYTES_MAX, NAME_BYTES_MAX, Need, Shape, TEXT_BYTES_MAX},
+    key::At,
+    scalar::Format,
+    schema::{Field, Kind, find},
 };
-use crate::claims::Pointer;
 
-/// Checks a table and everything in it.
-pub(super) fn check_table(
+/// Reads a file whose keys are `fields`.
+pub(super) fn read<T: DeserializeOwned>(
     table: &DeTable<'_>,
-    shape: &'static Shape,
+    fields: &[Field],
+    report: &mut Report<'_>,
+) -> Option<At<T>> {
+    let location = Location::FILE;
+    match serde_json::from_value(read_table(table, fields, &location, report)) {
+        Ok(value) => Some(At { value, location }),
+        Err(error) => {
+            report.error(&location, format!("the file cannot be read: {error}"), None);
+            None
+        }
+    }
+}
+
+fn read_table(
+    table: &DeTable<'_>,
+    fields: &[Field],
     at: &Location,
     report: &mut Report<'_>,
-) {
-    for (key, value) in table.iter() {
-        let name = key.get_ref().as_ref();
-        let location = Location { span: key.span(), path: joined(&at.path, name) };
-        match shape.field(name) {
-            Some(field) => {
-                let at_value = Location { span: value.span(), path: location.path };
-                check_value(value, &field.kind, &at_value, report);
-            }
-            None => {
-                let hint = meant(name, &shape.keys());
-                report.error(&location, format!("unknown key `{name}`"), hint);
-                // The value may be a password. The span of a table covers only its header.
-                if value.span().start > key.span().end {
-                    report.cover(value.span());
-                }
-            }
+) -> Value {
+    for (key, value) in table.iter().filter(|(key, _)| find(fields, key.get_ref()).is_none()) {
+        let name: &str = key.get_ref();
+        let known: Vec<&str> = fields.iter().map(|field| field.name.as_str()).collect();
+        let location = at.member(name, key.span());
+        report.error(&location, format!("unknown key `{name}`"), meant(name, &known));
+        // The value may be a password. The span of a table covers only its header.
+        if value.span().start > key.span().end {
+            report.cover(value.span());
         }
     }
-    for field in shape.fields.iter().filter(|f| f.need == Need::Required) {
-        if !table.contains_key(field.key) {
-            let message = format!("`{}` is missing", field.key);
-            report.error(at, message, Some(format!("{}: {}", field.key, field.meaning)));
-        }
+    let key = |field: &Field| (field.name.clone(), read_key(table, field, at, report));
+    Value::Object(fields.iter().map(key).collect())
+}
+
+fn read_key(table: &DeTable<'_>, field: &Field, at: &Location, report: &mut Report<'_>) -> Value {
+    let Field { name, kind, description, default, is_required, .. } = field;
+    if let Some(value) = table.get(name.as_str()) {
+        let at = at.member(name, value.span());
+        let found = read_value(value, kind, &at, report);
+        return key(name, true, &at, found);
     }
+    if *is_required {
+        report.error(at, format!("`{name}` is missing"), Some(format!("{name}: {description}")));
+    }
+    let default = default.as_ref().map(|default| match kind.table() {
+        Some(fields) => read_table(&DeTable::default(), fields, at, report),
+        None => default.clone(),
+    });
+    key(name, false, at, default.map(|default| located(default, at)))
 }
 
-/// Joins a key to the path of its table.
-pub(super) fn joined(path: &str, key: &str) -> String {
-    if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
+fn key(name: &str, is_set: bool, at: &Location, found: Option<Value>) -> Value {
+    let state = vec![name.into(), is_set.into(), location(at)];
+    Value::Array(vec![state.into(), found.into()])
 }
 
-fn check_value(
+fn located(value: Value, at: &Location) -> Value {
+    Value::Array(vec![value, location(at)])
+}
+
+fn location(Location { span, path }: &Location) -> Value {
+    json!([[span.start, span.end], path])
+}
+
+/// Returns a value with its location, or `None` if it has no form in its Rust type.
+fn read_value(
     value: &Spanned<DeValue<'_>>,
-    kind: &'static Kind,
+    kind: &Kind,
     at: &Location,
     report: &mut Report<'_>,
-) {
-    let Some(kind) = kind.chosen(value.get_ref()) else {
-        let message = format!("expected {}, found {}", kind.describe(), named(value.get_ref()));
-        let wants_list = matches!(kind, Kind::List(Kind::Table(_)));
-        let hint = (wants_list && matches!(value.get_ref(), DeValue::Table(_))).then(|| {
-            // The path contains table numbers, but a header does not.
-            let header: String = at.path.split(['[', ']']).step_by(2).collect();
-            format!("write `[[{header}]]` with two brackets, because there can be several")
-        });
-        report.error(at, message, hint);
-        return;
+) -> Option<Value> {
+    let value = value.get_ref();
+    let Some(kind) = kind.select(value) else {
+        report_type(value, kind, at, report);
+        return None;
     };
-    match (kind, value.get_ref()) {
-        (Kind::Table(shape), DeValue::Table(table)) => check_table(table, shape, at, report),
-        (Kind::MapOf(inner), DeValue::Table(table)) => {
-            for (key, value) in table.iter() {
-                let path = joined(&at.path, key.get_ref());
-                check_value(value, inner, &Location { span: value.span(), path }, report);
-            }
+    let read = match (kind, value) {
+        (Kind::Table(fields), DeValue::Table(table)) => read_table(table, fields, at, report),
+        (Kind::Map(kind), DeValue::Table(table)) => {
+            let entries = table.iter().filter_map(|(key, value)| {
+                let at = at.member(key.get_ref(), value.span());
+                Some((key.get_ref().to_string(), read_value(value, kind, &at, report)?))
+            });
+            Value::Object(entries.collect())
         }
-        (Kind::List(inner), DeValue::Array(items)) => {
-            for (index, item) in items.iter().enumerate() {
-                let path = format!("{}[{index}]", at.path);
-                check_value(item, inner, &Location { span: item.span(), path }, report);
-            }
+        (Kind::List(kind), DeValue::Array(items)) => {
+            let items = items.iter().enumerate().filter_map(|(index, item)| {
+                read_value(item, kind, &at.element(index, item.span()), report)
+            });
+            Value::Array(items.collect())
         }
-        (kind, value) => {
-            if let Some((message, hint)) = scalar_fault(kind, value) {
-                report.error(at, message, hint);
-            }
-        }
-    }
+        (kind, DeValue::String(text)) => read_text(text, kind, at, report)?,
+        (kind, value) => read_scalar(value, kind, at, report)?,
+    };
+    Some(located(read, at))
 }
 
-/// Returns the error and a hint for a scalar that has the right TOML type but an invalid value.
-fn scalar_fault(kind: &Kind, value: &DeValue<'_>) -> Option<(String, Option<String>)> {
-    let text = value.as_str().unwrap_or_default();
-    match kind {
-        Kind::Lines | Kind::Text | Kind::Name if text.is_empty() => {
-            Some(("the text is empty".to_owned(), None))
-        }
-        Kind::Lines if text.len() > LINES_BYTES_MAX => {
-            Some((format!("the text is longer than {LINES_BYTES_MAX} bytes"), None))
-        }
-        Kind::Text if text.len() > TEXT_BYTES_MAX || text.chars().any(char::is_control) => {
-            let message = format!(
-                "the text has a control character or is longer than {TEXT_BYTES_MAX} bytes"
-            );
-            Some((message, None))
-        }
-        Kind::Name if !is_name(text) => {
-            let message = format!(
-                "`{}` is not a valid name: use 1 to {NAME_BYTES_MAX} letters, digits, - _ .",
-                text.escape_debug()
-            );
-            Some((message, None))
-        }
-        Kind::Choice(all) if !all.contains(&text) => {
-            let hint = nearest(text, all.iter().copied());
-            let hint = hint.map(|near| format!("did you mean `{near}`?"));
-            Some((format!("`{text}` is not {}", kind.describe()), hint))
-        }
-        Kind::Duration => Ttl::parse(text).err().map(|e| (e.to_string(), None)),
-        Kind::Pointer => Pointer::new(text).err().map(|e| (e.to_string(), None)),
-        Kind::Integer(min, max) => {
-            let number = integer(value);
-            let fits = number.is_some_and(|n| (*min..=*max).contains(&n));
-            (!fits).then(|| (format!("expected {}", kind.describe()), None))
-        }
-        Kind::Date => {
-            let day = value.as_datetime().is_some_and(|d| d.date.is_some() && d.time.is_none());
-            (!day).then(|| (format!("expected {}", kind.describe()), None))
-        }
-        Kind::Text
-        | Kind::Lines
-        | Kind::Name
-        | Kind::Choice(_)
-        | Kind::Either(_)
-        | Kind::Flag
-        | Kind::List(_)
-        | Kind::MapOf(_)
-        | Kind::Table(_) => None,
-    }
-}
-
-/// Returns whether a text is a valid name for records and metrics.
-pub(crate) fn is_name(text: &str) -> bool {
-    let plain = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
-    !text.is_empty() && text.len() <= NAME_BYTES_MAX && text.bytes().all(plain)
-}
-
-/// Returns a TOML integer as a number, or `None` if it is negative or too large.
-pub(super) fn integer(value: &DeValue<'_>) -> Option<u32> {
-    let integer = value.as_integer()?;
-    u32::from_str_radix(integer.as_str(), integer.radix()).ok()
-}
-
-const fn named(value: &DeValue<'_>) -> &'static str {
-    match value {
+fn report_type(value: &DeValue<'_>, kind: &Kind, at: &Location, report: &mut Report<'_>) {
+    let found = match value {
         DeValue::String(_) => "a text",
         DeValue::Integer(_) => "a whole number",
         DeValue::Float(_) => "a decimal number",
@@ -163,5 +127,64 @@ const fn named(value: &DeValue<'_>) -> &'static str {
         DeValue::Datetime(_) => "a date or time",
         DeValue::Array(_) => "an array",
         DeValue::Table(_) => "a table",
+    };
+    let hint = (kind.tables().is_some() && value.is_table()).then(|| {
+        // The path contains table numbers, but a header does not.
+        let header: String = at.path.split(['[', ']']).step_by(2).collect();
+        format!("write `[[{header}]]` with two brackets, because there can be several")
+    });
+    if kind.format() == Some(Format::SecretHash) {
+        // The value may be the secret itself.
+        report.cover(at.span.clone());
     }
+    report.error(at, format!("expected {}, found {found}", kind.describe()), hint);
+}
+
+fn read_text(text: &str, kind: &Kind, at: &Location, report: &mut Report<'_>) -> Option<Value> {
+    if let Kind::Choice(names) = kind
+        && !names.iter().any(|name| name == text)
+    {
+        let near = nearest(text, names.iter().map(String::as_str));
+        let hint = near.map(|near| format!("did you mean `{near}`?"));
+        report.error(at, format!("`{text}` is not {}", kind.describe()), hint);
+        return None;
+    }
+    if let Kind::Text(format) = kind
+        && let Some(fault) = format.fault(text)
+    {
+        report.error(at, fault, None);
+        // An invalid name stays, so that references to it cause no further finding.
+        if text.is_empty() || matches!(format, Format::Duration | Format::Pointer) {
+            return None;
+        }
+    }
+    Some(text.into())
+}
+
+/// Reads a flag, a number or a day.
+fn read_scalar(
+    value: &DeValue<'_>,
+    kind: &Kind,
+    at: &Location,
+    report: &mut Report<'_>,
+) -> Option<Value> {
+    let (read, is_valid) = if let Kind::Integer(min, max) = kind {
+        let number = integer(value);
+        (number.map(Value::from), number.is_some_and(|number| (*min..=*max).contains(&number)))
+    } else {
+        let day = value.as_datetime().filter(|it| it.time.is_none()).and_then(|it| it.date);
+        let read = day.map(|day| Value::from(day.to_string())).or(value.as_bool().map(Value::from));
+        let is_valid = read.is_some();
+        (read, is_valid)
+    };
+    if !is_valid {
+        report.error(at, format!("expected {}", kind.describe()), None);
+    }
+    read
+}
+
+/// Returns a TOML integer as a number, or `None` if it is negative or too large.
+pub(super) fn integer(value: &DeValue<'_>) -> Option<u32> {
+    let integer = value.as_integer()?;
+    u32::from_str_radix(integer.as_str(), integer.radix()).ok()
 }

@@ -1,13 +1,15 @@
 //! `[[claim]]`: reads the claim rules and refuses rules that would release too much.
 
+use schemars::JsonSchema;
+use serde::Deserialize;
 use serde_json::Value;
-use toml::de::DeValue;
 
 use super::{
-    action,
-    check::integer,
-    diagnostic::{Report, meant},
-    table::{At, Table},
+    action::{self, Action},
+    diagnostic::{Location, Report, meant},
+    key::{At, Key, KeyState, List, Required, present},
+    scalar::Name,
+    schema::Mark,
 };
 use crate::{
     claims::Pointer,
@@ -20,38 +22,126 @@ use crate::{
 /// The maximum length of a regional claim name, in bytes.
 const NAME_BYTES_MAX: usize = 128;
 
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ClaimTable {
+    /// The upstream that the rule applies to. Required if the region has several.
+    pub(super) upstream: Key<Name>,
+    /// Location of the claim in the global token. Write either this or `first_of`.
+    #[schemars(transform = Mark::Label)]
+    pub(super) from: Key<Pointer>,
+    /// Possible locations of the claim. The first one with a value is used.
+    pub(super) first_of: Key<List<Pointer>>,
+    /// What the claim reveals about a person: identity, contact data, location, employer,
+    /// permissions, or nothing ("technical").
+    pub(super) class: Required<ClaimClass>,
+    /// What the region does with the claim. "keep": releases it unchanged under its own name.
+    /// "rename": releases it unchanged under the name in `to`. "drop": releases nothing.
+    /// "pseudonymise": releases an HMAC that links only tokens of the same person.
+    pub(super) action: Required<Action>,
+    /// Name of the released claim. By default its original name.
+    #[schemars(transform = Mark::Label)]
+    pub(super) to: Key<String>,
+    /// Condition under which the rule applies.
+    pub(super) when: Key<WhenTable>,
+    /// Whether a token is refused if the rule applies but releases nothing.
+    #[schemars(extend("default" = false))]
+    pub(super) required: Key<bool>,
+    /// The only accepted type. Objects are never accepted.
+    pub(super) r#type: Key<ValueKind>,
+    /// Maximum length of a text that is released unchanged, in bytes.
+    #[schemars(range(min = 1, max = 1024), extend("default" = 256))]
+    pub(super) bytes_max: Key<u32>,
+    /// Maximum number of elements that are released.
+    #[schemars(range(min = 1, max = 256), extend("default" = 64))]
+    pub(super) items_max: Key<u32>,
+    /// The service always gets an array, also if the provider sends a single value without one. The
+    /// action applies to each element, or to the member of each element that a pointer names.
+    /// Without `each`, the service gets an array only if the provider sends one.
+    pub(super) each: Key<Each>,
+    /// The claim must be an object. The action applies to its member names.
+    pub(super) keys: Key<bool>,
+    /// The claim must be a text or an array of texts. The action applies to each part, and the
+    /// service gets an array.
+    pub(super) split: Key<Separator>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct WhenTable {
+    /// Location of the value.
+    pub(super) at: Required<Pointer>,
+    /// Expected value.
+    pub(super) equals: Required<Scalar>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub(super) enum Each {
+    Flag(bool),
+    Member(Pointer),
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub(super) enum Scalar {
+    Text(String),
+    Flag(bool),
+    Number(u32),
+}
+
+impl From<&Scalar> for Value {
+    fn from(scalar: &Scalar) -> Self {
+        match scalar {
+            Scalar::Text(text) => text.as_str().into(),
+            Scalar::Flag(flag) => (*flag).into(),
+            Scalar::Number(number) => (*number).into(),
+        }
+    }
+}
+
+impl ClaimTable {
+    /// Returns those of the keys that select parts of the claim that the file has.
+    fn selectors(&self) -> Vec<&KeyState> {
+        present(&[&self.each, &self.keys, &self.split])
+    }
+
+    /// Returns the location of the claim's sources.
+    fn source(&self) -> &Location {
+        if self.from.is_set { &self.from.location } else { &self.first_of.location }
+    }
+}
+
 /// Reads one `[[claim]]` table. `upstreams` contains the names of the region's providers.
 pub(super) fn compile(
-    table: &Table<'_>,
+    table: &At<ClaimTable>,
     upstreams: &[&str],
     report: &mut Report<'_>,
 ) -> Option<ClaimRule> {
-    let class = table.choice("class", &ClaimClass::ALL, ClaimClass::as_str);
-    let action = action::compile(table, class.as_ref().map(|c| c.value), report);
+    let class = table.class.cloned();
+    let action = table.action.at().and_then(|action| action::compile(action, class, report));
     let from = from(table, action.as_ref(), report);
     let selector = selector(table, report);
     let upstream = upstream(table, upstreams, report);
-    let when = table.table("when").filter(|t| t.has("at")).and_then(|t| condition(&t));
+    let when = table.when.get().and_then(condition);
     let bounds = ValueBounds {
-        kind: table.choice("type", &KINDS, kind_name).map(|k| k.value),
-        bytes_max: size(table.integer("bytes_max")),
-        items_max: size(table.integer("items_max")),
+        kind: table.r#type.cloned(),
+        bytes_max: size(table.bytes_max.cloned()),
+        items_max: size(table.items_max.cloned()),
     };
     let (action, from, selector) = (action?, from?, selector?);
     check_selector(table, &action, &selector, report);
     check_linking(table, &action, &from, &selector, report);
     check_email(table, &action, &from, report);
     let to = to(table, &action, &from, report)?;
-    let required = table.flag("required");
+    let required = table.required.is_true();
     if required && action == ClaimAction::Drop {
         let message = "`required` has no meaning for a claim that is dropped";
-        report.error(&table.location_of("required"), message, None);
+        report.error(&table.required.location, message, None);
     }
     Some(ClaimRule {
         line: report.line(&table.location),
         upstream: upstream?,
         from,
-        class: class?.value,
+        class: class?,
         when,
         selector,
         bounds,
@@ -62,9 +152,9 @@ pub(super) fn compile(
 }
 
 /// Reports rules for the same provider that write the same claim.
-pub(super) fn check_targets(rules: &[(Table<'_>, ClaimRule)], report: &mut Report<'_>) {
+pub(super) fn check_targets(rules: &[(&At<ClaimTable>, ClaimRule)], report: &mut Report<'_>) {
     for (index, (table, rule)) in rules.iter().enumerate() {
-        let same = |(_, other): &&(Table<'_>, ClaimRule)| {
+        let same = |(_, other): &&(&At<ClaimTable>, ClaimRule)| {
             let both = other.upstream.is_none() || rule.upstream.is_none();
             let releases = other.action != ClaimAction::Drop && rule.action != ClaimAction::Drop;
             releases && other.to == rule.to && (both || other.upstream == rule.upstream)
@@ -72,25 +162,15 @@ pub(super) fn check_targets(rules: &[(Table<'_>, ClaimRule)], report: &mut Repor
         if let Some((_, first)) = rules.iter().take(index).find(same) {
             let message = format!("the rule in line {} already writes `{}`", first.line, rule.to);
             let hint = "write one rule for each claim, and use `first_of` for several sources";
-            report.error(&table.location_of("to"), message, Some(hint.to_owned()));
+            report.error(&table.to.location, message, Some(hint.to_owned()));
         }
     }
 }
 
 /// Returns the name of the claim that a rule with errors is meant to write.
-pub(super) fn declared_name(table: &Table<'_>) -> Option<String> {
-    let own = || Some(table.text("from")?.value.rsplit('/').next()?.to_owned());
-    table.text("to").map(|to| to.value).or_else(own)
-}
-
-const KINDS: [ValueKind; 3] = [ValueKind::Text, ValueKind::Number, ValueKind::Flag];
-
-const fn kind_name(kind: ValueKind) -> &'static str {
-    match kind {
-        ValueKind::Flag => "flag",
-        ValueKind::Number => "number",
-        ValueKind::Text => "text",
-    }
+pub(super) fn declared_name(table: &ClaimTable) -> Option<String> {
+    let own = || Some(table.from.get()?.as_str().rsplit('/').next()?.to_owned());
+    table.to.string().or_else(own)
 }
 
 fn size(number: Option<u32>) -> usize {
@@ -98,19 +178,18 @@ fn size(number: Option<u32>) -> usize {
 }
 
 fn from(
-    table: &Table<'_>,
+    table: &At<ClaimTable>,
     action: Option<&ClaimAction>,
     report: &mut Report<'_>,
 ) -> Option<Vec<Pointer>> {
     let lone_constant = matches!(action, Some(ClaimAction::Constant(_)));
-    match (table.has("from"), table.has("first_of")) {
-        (true, false) => Some(vec![table.pointer("from")?.value]),
+    match (table.from.is_set, table.first_of.is_set) {
+        (true, false) => Some(vec![table.from.cloned()?]),
         (false, true) => {
-            let locations: Vec<Pointer> =
-                table.pointers("first_of").into_iter().map(|p| p.value).collect();
+            let locations = table.first_of.values();
             if locations.is_empty() {
                 report.error(
-                    &table.location_of("first_of"),
+                    &table.first_of.location,
                     "`first_of` must name at least one location",
                     None,
                 );
@@ -119,54 +198,44 @@ fn from(
             Some(locations)
         }
         (false, false) if lone_constant => Some(Vec::new()),
-        (both, _) => {
-            let location =
-                if both { table.location_of("first_of") } else { table.location.clone() };
+        (..) => {
             let hint = "write from = \"/claim\", or first_of = [\"/one\", \"/other\"]";
             let message = "the rule needs exactly one of `from` and `first_of`";
-            report.error(&location, message, Some(hint.to_owned()));
+            report.error(&table.first_of.location, message, Some(hint.to_owned()));
             None
         }
     }
 }
 
-fn selector(table: &Table<'_>, report: &mut Report<'_>) -> Option<Selector> {
-    let present = table.present(&["each", "keys", "split"]);
-    if let [_, second, ..] = present.as_slice() {
+fn selector(table: &At<ClaimTable>, report: &mut Report<'_>) -> Option<Selector> {
+    if let [_, second, ..] = table.selectors().as_slice() {
         let message = "a rule can have only one of `each`, `keys` and `split`";
-        report.error(&table.location_of(second), message, None);
+        report.error(&second.location, message, None);
         return None;
     }
-    let is_true = |key| table.flag(key);
-    let selector = match present.first().copied() {
-        Some("each") if table.raw("each").is_some_and(|r| r.value.is_str()) => {
-            Selector::Each(Some(table.pointer("each")?.value))
-        }
-        Some("each") if is_true("each") => Selector::Each(None),
-        Some("keys") if is_true("keys") => Selector::Keys,
-        Some("split") => match table.text("split")?.value.as_str() {
-            "comma" => Selector::Split(Separator::Comma),
-            _ => Selector::Split(Separator::Space),
-        },
+    Some(match (table.each.get(), table.split.cloned()) {
+        (Some(Each::Member(member)), _) => Selector::Each(Some(member.clone())),
+        (Some(Each::Flag(true)), _) => Selector::Each(None),
+        (_, Some(separator)) => Selector::Split(separator),
+        _ if table.keys.is_true() => Selector::Keys,
         _ => Selector::Whole,
-    };
-    Some(selector)
+    })
 }
 
 /// Returns the upstream of the rule. `Some(None)` means the only upstream of the region.
 fn upstream(
-    table: &Table<'_>,
+    table: &At<ClaimTable>,
     upstreams: &[&str],
     report: &mut Report<'_>,
 ) -> Option<Option<String>> {
-    match table.text("upstream") {
+    match table.upstream.text() {
         Some(name) if upstreams.contains(&name.value.as_str()) => Some(Some(name.value)),
         Some(name) => {
             let message = format!("`{}` is not an upstream of this region", name.value);
             report.error(&name.location, message, meant(&name.value, upstreams));
             None
         }
-        None if upstreams.len() > 1 && !table.has("upstream") => {
+        None if upstreams.len() > 1 && !table.upstream.is_set => {
             let message = "the rule needs `upstream`, because the region has several";
             report.error(&table.location, message, meant("", upstreams));
             None
@@ -175,35 +244,24 @@ fn upstream(
     }
 }
 
-fn condition(table: &Table<'_>) -> Option<RuleCondition> {
-    let equals = scalar(table.raw("equals")?.value)?;
-    Some(RuleCondition { at: table.pointer("at")?.value, equals })
-}
-
-/// Returns a text, number or flag of the file as a JSON value.
-pub(super) fn scalar(value: &DeValue<'_>) -> Option<Value> {
-    match value {
-        DeValue::String(text) => Some(Value::from(text.as_ref())),
-        DeValue::Boolean(flag) => Some(Value::from(*flag)),
-        DeValue::Integer(_) => integer(value).map(Value::from),
-        DeValue::Float(_) | DeValue::Datetime(_) | DeValue::Array(_) | DeValue::Table(_) => None,
-    }
+fn condition(table: &WhenTable) -> Option<RuleCondition> {
+    Some(RuleCondition { at: table.at.cloned()?, equals: table.equals.get()?.into() })
 }
 
 /// Returns the regional name of the claim: `to`, or else the claim's own name.
 fn to(
-    table: &Table<'_>,
+    table: &At<ClaimTable>,
     action: &ClaimAction,
     from: &[Pointer],
     report: &mut Report<'_>,
 ) -> Option<String> {
     let own = from.first().map(Pointer::last_member);
-    let given = table.text("to");
+    let given = table.to.text();
     if let Some(problem) = naming_problem(action, own, given.as_ref()) {
-        report.error(&table.location_of("to"), problem.0, Some(problem.1.to_owned()));
+        report.error(&table.to.location, problem.0, Some(problem.1.to_owned()));
         return None;
     }
-    let location = given.as_ref().map_or_else(|| table.location_of("from"), |t| t.location.clone());
+    let location = if given.is_some() { &table.to.location } else { &table.from.location };
     let to = given.map_or_else(|| own.unwrap_or_default().to_owned(), |t| t.value);
     if *action == ClaimAction::Drop {
         return Some(to);
@@ -211,12 +269,12 @@ fn to(
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"_-.:/".contains(&b);
     if to.len() > NAME_BYTES_MAX || !to.bytes().all(plain) {
         let message = format!("`{to}` cannot be a claim's name: use letters, digits, _ - . : /");
-        report.error(&location, message, Some("name it with `to`".to_owned()));
+        report.error(location, message, Some("name it with `to`".to_owned()));
         return None;
     }
     if is_protocol_claim(&to) {
         let message = format!("`{to}` is a claim of the protocol, which rules cannot write");
-        report.error(&location, message, Some("choose another name in `to`".to_owned()));
+        report.error(location, message, Some("choose another name in `to`".to_owned()));
         return None;
     }
     Some(to)
@@ -243,22 +301,21 @@ fn naming_problem(
 }
 
 fn check_selector(
-    table: &Table<'_>,
+    table: &At<ClaimTable>,
     action: &ClaimAction,
     selector: &Selector,
     report: &mut Report<'_>,
 ) {
     let whole =
         matches!(action, ClaimAction::Coarsen(_) | ClaimAction::Constant(_) | ClaimAction::Drop);
-    if whole && *selector != Selector::Whole {
+    if let Some(key) = table.selectors().first().filter(|_| whole && *selector != Selector::Whole) {
         let message = format!("`{}` applies to the claim as a whole", action.as_str());
-        let key = table.present(&["each", "keys", "split"]).first().copied().unwrap_or("each");
-        report.error(&table.location_of(key), message, Some(format!("remove `{key}`")));
+        report.error(&key.location, message, Some(format!("remove `{}`", key.name)));
     }
 }
 
 fn check_linking(
-    table: &Table<'_>,
+    table: &At<ClaimTable>,
     action: &ClaimAction,
     from: &[Pointer],
     selector: &Selector,
@@ -277,18 +334,21 @@ fn check_linking(
             "`{linking}` is the same at every service, so services could link a person's data"
         );
         let hint = "drop it, or write action = \"pseudonymise\"";
-        let key = if table.has("from") { "from" } else { "first_of" };
-        report.error(&table.location_of(key), message, Some(hint.to_owned()));
+        report.error(table.source(), message, Some(hint.to_owned()));
     }
 }
 
 /// Requires `/email` as the source of `email-domain`: `email_verified` refers only to that address.
-fn check_email(table: &Table<'_>, action: &ClaimAction, from: &[Pointer], report: &mut Report<'_>) {
+fn check_email(
+    table: &At<ClaimTable>,
+    action: &ClaimAction,
+    from: &[Pointer],
+    report: &mut Report<'_>,
+) {
     let coarsens = matches!(action, ClaimAction::Coarsen(Coarsening::EmailDomain { .. }));
     if coarsens && !from.iter().all(|p| p.as_str() == "/email") {
         let message = "`email-domain` can only read `/email`, because `email_verified` refers to \
                        that address";
-        let key = if table.has("from") { "from" } else { "first_of" };
-        report.error(&table.location_of(key), message, None);
+        report.error(table.source(), message, None);
     }
 }

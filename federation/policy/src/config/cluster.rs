@@ -6,13 +6,19 @@ use std::{
 };
 
 use exequatur_core::region::RegionId;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use super::{
     diagnostic::Report,
     federation::Federation,
+    key::{At, Key, Map, Required},
+    listen::TlsTable,
     nodes,
-    settings::{Admin, AdminAddress, ClusterSettings, Listen, NodeSettings, StoreEngine, TlsFiles},
-    table::Table,
+    region::RegionFile,
+    scalar::AuthoritiesFile,
+    schema::Mark,
+    settings::{Admin, AdminAddress, ClusterSettings, Listen, NodeSettings, StoreEngine},
 };
 use crate::operator::{Role, Roles};
 
@@ -20,10 +26,41 @@ use crate::operator::{Role, Roles};
 /// group.
 const ROLES_MAX: usize = 256;
 
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ClusterTable {
+    /// Directory of the Raft log, the snapshots and the node's key, created by `exequatur init`. Do
+    /// not include it in backups: a node with an older directory is refused. The default is in the
+    /// directory of an SQLite database, or else of the region file.
+    #[schemars(extend("default" = "cluster"), transform = Mark::BesideDatabase)]
+    pub(super) directory: Key<String>,
+    /// File that shows whether the directory was wiped or restored. It must be outside that
+    /// directory, preferably on another disk. The default is next to the default directory.
+    #[schemars(extend("default" = "cluster.anchor"), transform = Mark::BesideDatabase)]
+    pub(super) anchor: Key<String>,
+    /// Host and port at which other machines and regions reach this one. The default is
+    /// `listen.peer`, or for `0.0.0.0` the address from which the machine reaches the database.
+    pub(super) address: Key<String>,
+    /// This node's certificate for other nodes, with the SAN URI
+    /// `spiffe://FEDERATION/region/REGION/node/ID`. Needed if the region has a CA of its own (`ca`
+    /// in federation.toml). Otherwise the region's identity key signs the certificate.
+    pub(super) tls: Key<TlsTable>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct AdminTable {
+    /// Certificate of the operator's service.
+    pub(super) tls: Required<TlsTable>,
+    /// PEM file of the CA that signs operators' certificates.
+    pub(super) client_ca: Required<AuthoritiesFile>,
+    /// Maps the SAN URI of an operator's certificate to a role: `viewer` may read, `operator` may
+    /// also make changes. Operators that are not listed are refused.
+    pub(super) roles: Required<Map<Role>>,
+}
+
 /// Reads `[cluster]`.
-pub(super) fn cluster(root: &Table<'_>, report: &mut Report<'_>) -> Option<ClusterSettings> {
-    let table = root.table("cluster")?;
-    let (directory, anchor) = (table.text("directory"), table.text("anchor"));
+pub(super) fn cluster(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<ClusterSettings> {
+    let table = root.cluster.at()?;
+    let (directory, anchor) = (table.directory.text(), table.anchor.text());
     if let (Some(directory), Some(anchor)) = (&directory, &anchor)
         && lies_in(&anchor.value, &directory.value)
     {
@@ -32,87 +69,78 @@ pub(super) fn cluster(root: &Table<'_>, report: &mut Report<'_>) -> Option<Clust
         let hint = "choose a file outside the directory, preferably on another disk".to_owned();
         report.error(&anchor.location, message, Some(hint));
     }
-    let address = table.text("address").and_then(|text| nodes::address(text, report));
-    let tls = if table.has("tls") { Some(tls(&table)?) } else { None };
+    let address = table.address.text().and_then(|text| nodes::address(text, report));
+    let tls = if table.tls.is_set { Some(table.tls.get()?.files()?) } else { None };
     Some(ClusterSettings { directory: directory?.value, anchor: anchor?.value, address, tls })
 }
 
 /// Puts files of the node next to an SQLite database if the region file does not place them. The
 /// node may write there, but possibly not next to the region file.
-pub(super) fn place_beside_database(root: &Table<'_>, settings: &mut NodeSettings) {
+pub(super) fn place_beside_database(root: &At<RegionFile>, settings: &mut NodeSettings) {
     let NodeSettings { store, cluster, listen, .. } = settings;
     let StoreEngine::Sqlite(database) = &store.engine else { return };
     let Some((location, _)) = database.rsplit_once('/') else { return };
-    let is_default = |table: &str, key| root.table(table).is_some_and(|table| !table.has(key));
+    let (Some(table), Some(listeners)) = (root.cluster.get(), root.listen.get()) else { return };
     let beside = |file: &str| format!("{location}/{file}");
-    if is_default("cluster", "directory") {
+    if !table.directory.is_set {
         cluster.directory = beside(&cluster.directory);
     }
-    if is_default("cluster", "anchor") {
+    if !table.anchor.is_set {
         cluster.anchor = beside(&cluster.anchor);
     }
     if let AdminAddress::Unix(socket) = &mut listen.admin
-        && is_default("listen", "admin")
+        && !listeners.admin.is_set
     {
         *socket = beside(socket);
     }
 }
 
 /// Reads `[admin]`. Returns `Some(None)` if the file has no such table.
-pub(super) fn admin(root: &Table<'_>, report: &mut Report<'_>) -> Option<Option<Admin>> {
-    if !root.has("admin") {
+pub(super) fn admin(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<Option<Admin>> {
+    if !root.admin.is_set {
         return Some(None);
     }
-    let table = root.table("admin")?;
+    let table = root.admin.at()?;
     let mut roles = BTreeMap::new();
-    for (name, role) in table.pairs("roles") {
+    for (name, role) in table.roles.entries() {
         if !name.starts_with("spiffe://") {
             let message = format!("`{name}` is not the SAN URI of an operator's certificate");
             let hint = "use a URI such as \"spiffe://example/operator/audit\"".to_owned();
             report.error(&role.location, message, Some(hint));
         }
-        let role = Role::ALL.into_iter().find(|known| role.value.as_str() == Some(known.as_str()));
-        roles.extend(role.map(|role| (name, role)));
+        roles.insert(name.clone(), role.value);
     }
-    if table.has("roles") && roles.is_empty() {
+    if table.roles.is_set && roles.is_empty() {
         let message = "`roles` is empty, so every operator would be refused";
-        report.error(&table.location_of("roles"), message, None);
+        report.error(&table.roles.location, message, None);
     }
     if roles.len() > ROLES_MAX {
         let message = format!("`roles` has more than {ROLES_MAX} names");
-        report.error(&table.location_of("roles"), message, None);
+        report.error(&table.roles.location, message, None);
     }
-    let (tls, client_ca) = (tls(&table), table.text("client_ca"));
-    Some(Some(Admin { tls: tls?, client_ca: client_ca?.value, roles: Roles::new(roles) }))
-}
-
-fn tls(table: &Table<'_>) -> Option<TlsFiles> {
-    let tls = table.table("tls")?;
-    Some(TlsFiles {
-        certificate: tls.text("certificate")?.value,
-        private_key: tls.text("private_key")?.value,
-    })
+    let (tls, client_ca) = (table.tls.get()?.files()?, table.client_ca.string()?);
+    Some(Some(Admin { tls, client_ca, roles: Roles::new(roles) }))
 }
 
 /// Checks that the tables required by the listeners exist.
-pub(super) fn check_listeners(root: &Table<'_>, listen: &Listen, report: &mut Report<'_>) {
-    let Some(table) = root.table("listen") else { return };
+pub(super) fn check_listeners(root: &At<RegionFile>, listen: &Listen, report: &mut Report<'_>) {
+    let Some(table) = root.listen.at() else { return };
     if has_certificate(root) && listen.peer.is_none() {
         let message = "`cluster.tls` needs `listen.peer`: other nodes could not reach this one";
         let hint = "write peer = \"0.0.0.0:8445\" under [listen]".to_owned();
-        report.error(&root.location_of("cluster"), message, Some(hint));
+        report.error(&root.cluster.location, message, Some(hint));
     }
-    if matches!(listen.admin, AdminAddress::Tcp(_)) && !root.has("admin") {
+    if matches!(listen.admin, AdminAddress::Tcp(_)) && !root.admin.is_set {
         let message =
             "the operator's service would listen on the network, but `[admin]` is missing";
         let hint = "add the table `[admin]`, or listen on \"unix:/path\"".to_owned();
-        report.error(&table.location_of("admin"), message, Some(hint));
+        report.error(&table.admin.location, message, Some(hint));
     }
 }
 
 /// Checks the region's file against the region's entry in `federation.toml`.
 pub(super) fn check_federation(
-    root: &Table<'_>,
+    root: &At<RegionFile>,
     here: &RegionId,
     federation: &Federation,
     report: &mut Report<'_>,
@@ -120,7 +148,7 @@ pub(super) fn check_federation(
     let Some(settings) = &federation.settings else { return };
     let Some(region) = settings.regions.get(here) else { return };
     let nodes: usize = settings.regions.values().map(|region| region.nodes.len()).sum();
-    let store = root.table("store").and_then(|store| store.text("url"));
+    let store = root.store.at().and_then(|store| store.url.text());
     if let Some(url) = store.filter(|url| url.value.starts_with("sqlite:"))
         && has_peers(root)
         && settings.is_alone(here)
@@ -136,7 +164,7 @@ pub(super) fn check_federation(
         let message = "federation.toml lists other nodes, but this one has no `listen.peer` for \
                        connections with them";
         let hint = "write peer = \"0.0.0.0:8445\" under [listen]".to_owned();
-        report.error(&root.location_of("region"), message, Some(hint));
+        report.error(&root.region.location, message, Some(hint));
     }
     // Before `exequatur init`, the region has no identity key, and possibly no CA either.
     if has_peers(root) && has_certificate(root) && region.identity.is_some() && region.ca.is_none()
@@ -146,24 +174,24 @@ pub(super) fn check_federation(
              federation.toml"
         );
         let hint = "write ca = \"FILE\" in its [[region]], or remove `cluster.tls`".to_owned();
-        report.error(&root.location_of("cluster"), message, Some(hint));
+        report.error(&root.cluster.location, message, Some(hint));
     }
     if region.number.is_none() && settings.regions.values().any(|other| other.number.is_some()) {
         let message = format!("`{here}` has no `number` in federation.toml");
         let hint = "write number = … in its [[region]]. If the region was on a single machine, the \
                     number is 1";
-        report.error(&root.location_of("region"), message, Some(hint.to_owned()));
+        report.error(&root.region.location, message, Some(hint.to_owned()));
     }
 }
 
 /// Returns whether the node connects with others. A region on a single machine does not.
-pub(super) fn has_peers(root: &Table<'_>) -> bool {
-    root.table("listen").is_some_and(|listen| listen.has("peer"))
+pub(super) fn has_peers(root: &At<RegionFile>) -> bool {
+    root.listen.at().is_some_and(|listen| listen.peer.is_set)
 }
 
 /// Returns whether the node has a certificate of its region's CA for connections with others.
-fn has_certificate(root: &Table<'_>) -> bool {
-    root.table("cluster").is_some_and(|cluster| cluster.has("tls"))
+fn has_certificate(root: &At<RegionFile>) -> bool {
+    root.cluster.at().is_some_and(|cluster| cluster.tls.is_set)
 }
 
 /// Returns whether a path is inside a directory, judged by the text alone. A relative and an

@@ -7,22 +7,22 @@ use exequatur_verify::jose::{Algorithm, VerifiableAlgorithm, sha256};
 use proptest::prelude::*;
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 
-use super::{keys::FEDERATION as FEDERATION_SHAPE, *};
+use super::*;
 use crate::{
     calls::Callee,
+    change::permits,
     client::{
         ActsAs, CertificateName, ClientAuth, ClientId, Grant, KnownCertificate, Rate, UpstreamIds,
     },
     freshness::OnStale,
-    permissions::permits,
     region_policy::TokenForm,
     residency::{ClaimAction, Coarsening, Join, Selector},
     trust::{Marker, ScopeRule, ServicesHome, UserHome},
 };
 
-const FEDERATION: &str = include_str!("../../../../region-configs/federation.toml");
-const JWKS: &str = include_str!("../../../../region-configs/clients/orders-api.jwks");
-const EXAMPLES: [&str; 3] = [
+pub(super) const FEDERATION: &str = include_str!("../../../../region-configs/federation.toml");
+pub(super) const JWKS: &str = include_str!("../../../../region-configs/clients/orders-api.jwks");
+pub(super) const EXAMPLES: [&str; 3] = [
     include_str!("../../../../region-configs/ap-southeast.toml"),
     include_str!("../../../../region-configs/eu-central.toml"),
     include_str!("../../../../region-configs/us-east.toml"),
@@ -51,7 +51,7 @@ issuer = "https://login.example.com/realms/global"
 "#;
 
 /// A self-signed certificate for `a.example`.
-const CERTIFICATE: &str = "\
+pub(super) const CERTIFICATE: &str = "\
 -----BEGIN CERTIFICATE-----\n\
 MIIBPjCB8aADAgECAhQI/sllPgDK9Orw/sK7DKqdDV14ijAFBgMrZXAwFDESMBAG\n\
 A1UEAwwJYS5leGFtcGxlMCAXDTI2MTIxODIxMTI0M1oYDzIxMjYxMTI0MjExMjQz\n\
@@ -120,6 +120,13 @@ auth = { secret_sha256 = ["a secret"] }
     let names = |name: &str| found.iter().any(|message| message.starts_with(name));
     assert!(!names("`gateway` is not") && !names("`email` is not released"), "{found:?}");
     assert!(names("`other` is not a client"), "{found:?}");
+}
+
+#[test]
+fn a_secret_in_place_of_a_list_of_hashes_is_not_shown() {
+    let client = "[[client]]\nid = \"a\"\ngrants = []\nauth = { secret_sha256 = \"hunter2\" }\n";
+    let found = compiled_with(&format!("{REGION_FILE}{UPSTREAM}{client}"), FEDERATION).unwrap_err();
+    assert!(found.len() == 1 && !rendered(&found).contains("hunter2"), "{}", rendered(&found));
 }
 
 /// A file with this key must not start a node that sends nothing.
@@ -902,38 +909,6 @@ fn a_federation_that_contradicts_itself_is_refused() {
 }
 
 #[test]
-fn every_default_is_a_value_of_its_kind() {
-    fn walk(shape: &'static Shape) {
-        for field in shape.fields {
-            assert!(field.meaning.ends_with(['.', ':']), "{}: {}", field.key, field.meaning);
-            if let shape::Need::Default(text) = field.need {
-                let fits = match &field.kind {
-                    shape::Kind::Choice(all) => all.contains(&text),
-                    shape::Kind::Duration => Ttl::parse(text).is_ok(),
-                    shape::Kind::Flag => matches!(text, "true" | "false"),
-                    shape::Kind::Integer(min, max) => {
-                        text.parse().is_ok_and(|n| (*min..=*max).contains(&n))
-                    }
-                    shape::Kind::Lines | shape::Kind::Name | shape::Kind::Text => !text.is_empty(),
-                    shape::Kind::Date
-                    | shape::Kind::Either(_)
-                    | shape::Kind::List(_)
-                    | shape::Kind::MapOf(_)
-                    | shape::Kind::Pointer
-                    | shape::Kind::Table(_) => false,
-                };
-                assert!(fits, "{} = {text}", field.key);
-            }
-            if let Some(inner) = field.kind.item().unwrap_or(&field.kind).table() {
-                walk(inner);
-            }
-        }
-    }
-    walk(&REGION);
-    walk(&FEDERATION_SHAPE);
-}
-
-#[test]
 fn every_key_can_be_explained_and_a_misspelt_one_is_suggested() {
     for doc in keys() {
         assert!(explain(&doc.path).is_ok_and(|found| found.contains(&doc)), "{}", doc.path);
@@ -1139,14 +1114,14 @@ fn stood_in_by(declared: &str, other: &str, ours: &str) -> Result<Compiled, Vec<
     compile(&source(&format!("{}\n{ours}", EXAMPLES[2])), &source(&federation), &read)
 }
 
-const STAND_IN: &str = r#"[[stand_in]]
+pub(super) const STAND_IN: &str = r#"[[stand_in]]
 region = "eu-central"
 file   = "eu/region.toml"
 files."clients/orders-api.jwks"         = "eu/clients/1"
 files."clients/orders-gateway.jwks"     = "eu/clients/2"
 files."clients/support-gateway-us.jwks" = "eu/clients/3"
 "#;
-const UNDER_US: (&str, &str) = ("[listen]", "served_under = [\"US\"]\n[listen]");
+pub(super) const UNDER_US: (&str, &str) = ("[listen]", "served_under = [\"US\"]\n[listen]");
 
 #[test]
 fn a_stand_in_uses_the_policy_of_the_other_region() {

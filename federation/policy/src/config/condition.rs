@@ -2,39 +2,56 @@
 
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
+use serde::Deserialize;
+
 use super::{
-    Files, client::file_text, diagnostic::Report, region::Tables, shape::LINES_BYTES_MAX,
-    table::Table,
+    Files,
+    client_auth::file_text,
+    diagnostic::Report,
+    key::{At, Key, Required},
+    region::{RegionFile, Tables},
+    scalar::{LINES_BYTES_MAX, Lines, Name, PolicyFile},
+    schema::Mark,
 };
 use crate::conditions::{AttributeType, Conditions, Finding, Source, Vocabulary};
 
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ConditionTable {
+    /// The name of the condition in refusals and comparisons.
+    #[schemars(transform = Mark::Id)]
+    pub(super) id: Required<Name>,
+    /// File with Cedar policies. Write either this or `policies`.
+    pub(super) file: Key<PolicyFile>,
+    /// Cedar policies. Only `forbid` is accepted. Without an annotation, a policy refuses the
+    /// request to which it applies. `@lifetime("5m")` limits the lifetime of the token instead,
+    /// `@drop("a b")` removes scopes, and `@acr("CLASS")` and `@max_age("5m")` require a login of
+    /// this class or age.
+    pub(super) policies: Key<Lines>,
+}
+
 /// Reads all `[[condition]]` tables. `tables` contains the names that the policies can use.
 pub(super) fn compile(
-    root: &Table<'_>,
+    root: &At<RegionFile>,
     tables: &Tables<'_>,
     files: &Files<'_>,
     report: &mut Report<'_>,
 ) -> Conditions {
     let mut ids = BTreeSet::new();
     let (mut locations, mut sources) = (Vec::new(), Vec::new());
-    for table in root.tables("condition") {
-        let key = match table.present(&["file", "policies"]).as_slice() {
-            [only] => *only,
-            found => {
-                let location =
-                    found.last().map_or_else(|| table.location.clone(), |k| table.location_of(k));
+    for table in root.condition.items() {
+        let text = match (table.file.is_set, table.policies.is_set) {
+            (true, false) => file_text(&table.file, files, report),
+            (false, true) => table.policies.text(),
+            (..) => {
                 let message = "a condition needs exactly one of `file` and `policies`";
-                report.error(&location, message, None);
+                report.error(&table.policies.location, message, None);
                 continue;
             }
         };
-        let text = match key {
-            "file" => file_text(&table, key, files, report),
-            _ => table.text(key),
-        };
-        let (Some(id), Some(text)) = (table.text("id"), text) else { continue };
+        let (Some(id), Some(text)) = (table.id.text(), text) else { continue };
         // The length of `policies` was checked with the other keys.
-        if key == "file" && text.value.len() > LINES_BYTES_MAX {
+        if table.file.is_set && text.value.len() > LINES_BYTES_MAX {
             let message = format!("the file is longer than {LINES_BYTES_MAX} bytes");
             report.error(&text.location, message, None);
             continue;
@@ -44,7 +61,7 @@ pub(super) fn compile(
             report.error(&id.location, message, None);
             continue;
         }
-        locations.push((text.location, table.text("file").map(|file| file.value)));
+        locations.push((text.location, table.file.string()));
         sources.push(Source { id: id.value, text: text.value });
     }
     // If another table has an error, its names are missing, and every use of them would be another

@@ -3,7 +3,7 @@
 
 use exequatur_core::database_url::{DatabaseHost, DatabaseUrl, DatabaseUrlError, VERIFY_FULL};
 
-use super::{diagnostic::Report, table::At};
+use super::{diagnostic::Report, key::At};
 
 /// Reports a URL that a node would refuse, and an `sslmode` that is too weak for a server on
 /// another machine. Returns `None` if the URL contains a password.

@@ -4,6 +4,8 @@
 
 use std::{fmt, ops::Range};
 
+use serde::Deserialize;
+
 use super::SourceFile;
 
 /// The maximum number of findings for a file. Tables are checked from top to bottom, so the first
@@ -43,7 +45,7 @@ pub enum Severity {
 }
 
 /// A location in a file.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct Location {
     pub(super) span: Range<usize>,
     pub(super) path: String,
@@ -58,6 +60,22 @@ pub(super) struct Report<'s> {
     failed: bool,
     /// Values that may be secrets. Asterisks replace them in every excerpt.
     covered: Vec<Range<usize>>,
+}
+
+impl Location {
+    /// The file as a whole.
+    pub(super) const FILE: Self = Self { span: 0..0, path: String::new() };
+
+    /// Returns a location in the table at this one.
+    pub(super) fn member(&self, key: &str, span: Range<usize>) -> Self {
+        let dot = if self.path.is_empty() { "" } else { "." };
+        Self { span, path: format!("{}{dot}{key}", self.path) }
+    }
+
+    /// Returns a location in the array at this one.
+    pub(super) fn element(&self, index: usize, span: Range<usize>) -> Self {
+        Self { span, path: format!("{}[{index}]", self.path) }
+    }
 }
 
 impl<'s> Report<'s> {
@@ -184,7 +202,7 @@ pub(super) fn nearest<'c>(
     candidates: impl IntoIterator<Item = &'c str>,
 ) -> Option<&'c str> {
     let tolerated = word.chars().count().div_ceil(3).max(1);
-    let near = candidates.into_iter().map(|c| (distance(word, c), c));
+    let near = candidates.into_iter().map(|c| (strsim::osa_distance(word, c), c));
     near.filter(|(d, _)| *d <= tolerated).min().map(|(_, c)| c)
 }
 
@@ -195,33 +213,6 @@ pub(crate) fn meant(word: &str, candidates: &[&str]) -> Option<String> {
     }
     let listed: Vec<String> = candidates.iter().map(|c| format!("`{c}`")).collect();
     (!listed.is_empty()).then(|| format!("known names: {}", listed.join(", ")))
-}
-
-/// Returns the Levenshtein distance in characters. A swap of two neighbours counts as one change.
-fn distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut before_last: Vec<usize> = Vec::new();
-    let mut last: Vec<usize> = (0..=b.len()).collect();
-    let mut previous = None;
-    for (row, ca) in a.chars().enumerate() {
-        let mut current = vec![row + 1];
-        for (column, cb) in b.iter().enumerate() {
-            let at = |line: &[usize], i: usize| line.get(i).copied().unwrap_or(usize::MAX / 2);
-            let replaced = at(&last, column) + usize::from(ca != *cb);
-            let mut best = replaced.min(at(&last, column + 1) + 1).min(at(&current, column) + 1);
-            let swapped = column.checked_sub(1).and_then(|i| b.get(i).map(|c| (i, *c)));
-            if let (Some((i, cb_before)), Some(ca_before)) = (swapped, previous)
-                && ca == cb_before
-                && ca_before == *cb
-            {
-                best = best.min(at(&before_last, i) + 1);
-            }
-            current.push(best);
-        }
-        before_last = std::mem::replace(&mut last, current);
-        previous = Some(ca);
-    }
-    last.last().copied().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -261,8 +252,5 @@ mod tests {
         assert_eq!(nearest("isseur", keys), Some("issuer"));
         assert_eq!(nearest("audiences", keys), Some("audience"));
         assert_eq!(nearest("colour", keys), None);
-        assert_eq!(distance("ab", "ba"), 1);
-        assert_eq!(distance("kitten", "sitting"), 3);
-        assert_eq!(distance("", "abc"), 3);
     }
 }

@@ -1,10 +1,10 @@
 //! Explanations of all configuration keys, for `exequatur config explain`.
 
+use serde_json::Value;
+
 use super::{
-    check::joined,
     diagnostic::nearest,
-    keys::{FEDERATION, REGION},
-    shape::{Need, Shape},
+    schema::{FEDERATION, Field, REGION, paths},
 };
 
 /// The documentation of a configuration key.
@@ -31,12 +31,30 @@ pub enum ConfigFile {
     Region,
 }
 
+impl ConfigFile {
+    pub(super) fn fields(self) -> &'static [Field] {
+        match self {
+            Self::Federation => &FEDERATION,
+            Self::Region => &REGION,
+        }
+    }
+}
+
 /// Returns every key of both files, starting with the region file.
 #[must_use]
 pub fn keys() -> Vec<KeyDoc> {
     let mut docs = Vec::new();
-    walk(&REGION, "", ConfigFile::Region, &mut docs);
-    walk(&FEDERATION, "", ConfigFile::Federation, &mut docs);
+    for file in [ConfigFile::Region, ConfigFile::Federation] {
+        for (path, field) in paths(file.fields(), "") {
+            let absent = (!field.is_required).then(|| match &field.default {
+                Some(Value::String(text)) => text.clone(),
+                Some(Value::Object(_)) | None => "not set".to_owned(),
+                Some(other) => other.to_string(),
+            });
+            let (kind, meaning) = (field.kind.describe(), field.description.as_str());
+            docs.push(KeyDoc { path, file, kind, absent, meaning });
+        }
+    }
     docs
 }
 
@@ -60,23 +78,4 @@ pub fn explain(path: &str) -> Result<Vec<KeyDoc>, Option<String>> {
         return Err(near.map(str::to_owned));
     }
     Ok(found)
-}
-
-fn walk(shape: &Shape, prefix: &str, file: ConfigFile, docs: &mut Vec<KeyDoc>) {
-    for field in shape.fields {
-        let path = joined(prefix, field.key);
-        let absent = match field.need {
-            Need::Default(text) => Some(text.to_owned()),
-            Need::Optional => Some("not set".to_owned()),
-            Need::Required => None,
-        };
-        let kind = field.kind.describe();
-        let item = field.kind.item().and_then(|item| item.table());
-        let path = if item.is_some() { path + "[]" } else { path };
-        let inner = item.or_else(|| field.kind.table());
-        docs.push(KeyDoc { path: path.clone(), file, kind, absent, meaning: field.meaning });
-        if let Some(inner) = inner {
-            walk(inner, &path, file, docs);
-        }
-    }
 }

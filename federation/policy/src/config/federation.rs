@@ -4,15 +4,109 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use exequatur_core::region::{Jurisdiction, RegionId};
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use super::{
     diagnostic::{Location, Report, meant},
     federation_settings::FederationSettings,
-    nodes,
-    table::{At, Table},
+    key::{At, Key, List, Map, Required},
+    nodes::{self, NodeTable},
+    scalar::{AuthoritiesFile, Name},
+    schema::{Mark, Scope},
     uri,
 };
-use crate::trust::{HomeRegion, ServicesHome, UserHome};
+use crate::{
+    claims::Pointer,
+    trust::{HomeRegion, ServicesHome, UserHome},
+};
+
+/// The maximum round-trip time in milliseconds. With this value, a failover takes almost two
+/// minutes.
+const RTT_MS_MAX: u32 = 5_000;
+
+#[derive(Deserialize, JsonSchema)]
+#[schemars(title = "Exequatur: what all regions of a federation share")]
+pub(super) struct FederationFile {
+    /// The federation's identity.
+    pub(super) federation: Required<FederationTable>,
+    /// A region of the federation.
+    pub(super) region: Required<List<SharedRegionTable>>,
+    /// Settings of a global identity provider that all regions share.
+    pub(super) upstream: Required<List<SharedUpstreamTable>>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct FederationTable {
+    /// The federation's name.
+    pub(super) name: Required<Name>,
+    /// Version of the policy in this file. Increase it with every change of the policy.
+    #[schemars(range(min = 1), extend("default" = 1))]
+    pub(super) version: Key<u32>,
+    /// Maximum round-trip time between nodes of two regions, in milliseconds: the 99.9th percentile
+    /// and a reserve of a tenth. Raft heartbeats and election timeouts depend on it.
+    #[schemars(range(min = 1, max = RTT_MS_MAX), extend("default" = 250))]
+    #[schemars(transform = Scope::Operational)]
+    pub(super) max_rtt_ms: Key<u32>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct SharedRegionTable {
+    /// The region's name.
+    #[schemars(transform = Mark::Id)]
+    pub(super) name: Required<String>,
+    /// The region's jurisdiction.
+    pub(super) jurisdiction: Required<String>,
+    /// `iss` of every token that the region issues.
+    pub(super) issuer: Required<String>,
+    /// The region's number in the ledger. Never reuse it for another region. If no region has a
+    /// number, the region of each region file has a ledger of its own, and the number 1 in it.
+    #[schemars(range(min = 1, max = 65_535))]
+    pub(super) number: Key<u32>,
+    /// The public key that verifies the region's ledger proposals, as `exequatur init` prints it. A
+    /// region uses its own key if the file has none; other regions need it.
+    pub(super) identity: Key<String>,
+    /// PEM file of the CA that signs the certificates of this region's nodes, relative to the
+    /// directory of federation.toml. Without it, the region's identity key signs them.
+    #[schemars(transform = Scope::Operational)]
+    pub(super) ca: Key<AuthoritiesFile>,
+    /// Regions that may serve this region's users while it is evacuated. None by default.
+    pub(super) stand_ins: Key<List<String>>,
+    /// Whether the region cosigns audit checkpoints of other regions.
+    #[schemars(extend("default" = true))]
+    pub(super) witness: Key<bool>,
+    /// Whether a node of this region is preferred as Raft leader.
+    #[schemars(extend("default" = false), transform = Scope::Operational)]
+    pub(super) prefer_leader: Key<bool>,
+    /// A node of the region, as `exequatur init` prints it.
+    #[schemars(transform = Scope::Operational)]
+    pub(super) node: Key<List<NodeTable>>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct SharedUpstreamTable {
+    /// Its name in the regions' files.
+    #[schemars(transform = Mark::Id)]
+    pub(super) name: Required<Name>,
+    /// `aud` values of tokens for this federation. A token must contain one of them.
+    pub(super) audience: Required<List<String>>,
+    /// How the home region of the provider's users is determined.
+    pub(super) home_region: Required<HomeTable>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct HomeTable {
+    /// Home region of all users of this provider. Write either this or `from`.
+    pub(super) fixed: Key<String>,
+    /// The claim that determines the home region. A token without it is refused.
+    pub(super) from: Key<Pointer>,
+    /// Maps values of that claim to regions. A token with a value that is not listed is refused.
+    pub(super) map: Key<Map<String>>,
+    /// Home region of services: "here" (the region that receives the request), a region's name, or
+    /// "refuse".
+    #[schemars(extend("default" = "refuse"))]
+    pub(super) services: Key<String>,
+}
 
 /// The settings that all regions share.
 #[derive(Clone, Debug, Default)]
@@ -53,46 +147,50 @@ impl Federation {
     }
 }
 
-/// Reads `federation.toml`.
-pub(super) fn compile(table: &Table<'_>, report: &mut Report<'_>) -> Federation {
+/// Reads `federation.toml`. `digest` is the digest of the policy.
+pub(super) fn compile(
+    table: &At<FederationFile>,
+    digest: [u8; 32],
+    report: &mut Report<'_>,
+) -> Federation {
     let mut federation = Federation::default();
-    if let Some(name) = table.table("federation").and_then(|t| t.text("name")) {
+    if let Some(name) = table.federation.at().and_then(|t| t.name.text()) {
         federation.name = name.value;
     }
     regions(table, &mut federation, report);
     upstreams(table, &mut federation, report);
-    federation.settings = nodes::compile(table, &federation, table.digest(), report);
+    federation.settings = nodes::compile(table, &federation, digest, report);
     federation
 }
 
-fn regions(table: &Table<'_>, federation: &mut Federation, report: &mut Report<'_>) {
-    for region in table.tables("region") {
-        if let Some((id, shared)) = shared_region(&region, report) {
+fn regions(table: &At<FederationFile>, federation: &mut Federation, report: &mut Report<'_>) {
+    for region in table.region.items() {
+        if let Some((id, shared)) = shared_region(region, report) {
             let issuer_taken = federation.regions.values().any(|r| r.issuer == shared.issuer);
             if issuer_taken {
                 let message = format!("two regions have the issuer `{}`", shared.issuer);
-                report.error(&region.location_of("issuer"), message, None);
+                report.error(&region.issuer.location, message, None);
             }
             if federation.regions.insert(id.clone(), shared).is_some() {
-                let location = region.location_of("name");
-                report.error(&location, format!("two regions are named `{id}`"), None);
+                let location = &region.name.location;
+                report.error(location, format!("two regions are named `{id}`"), None);
             }
-        } else if let Some(name) = region.text("name") {
+        } else if let Some(name) = region.name.text() {
             federation.invalid.insert(name.value);
         }
     }
 }
 
-fn upstreams(table: &Table<'_>, federation: &mut Federation, report: &mut Report<'_>) {
-    for upstream in table.tables("upstream") {
-        let home = upstream.table("home_region").and_then(|t| home(&t, federation, report));
-        let audience = upstream.strings("audience");
-        if upstream.has("audience") && audience.is_empty() {
+fn upstreams(table: &At<FederationFile>, federation: &mut Federation, report: &mut Report<'_>) {
+    for upstream in table.upstream.items() {
+        let home = upstream.home_region.at().and_then(|t| home(t, federation, report));
+        let audience = upstream.audience.strings();
+        if upstream.audience.is_set && audience.is_empty() {
             let message =
                 "`audience` is empty, so the federation would refuse every token of this provider";
-            report.error(&upstream.location_of("audience"), message, None);
+            report.error(&upstream.audience.location, message, None);
         }
-        let Some(name) = upstream.text("name") else { continue };
+        let Some(name) = upstream.name.text() else { continue };
         let Some(home) = home else {
             federation.invalid.insert(name.value);
             continue;
@@ -105,16 +203,19 @@ fn upstreams(table: &Table<'_>, federation: &mut Federation, report: &mut Report
     }
 }
 
-fn shared_region(table: &Table<'_>, report: &mut Report<'_>) -> Option<(RegionId, SharedRegion)> {
-    let id = region_id(table.text("name"), report);
-    let jurisdiction = jurisdiction(table.text("jurisdiction"), report);
-    let issuer = region_issuer(table.text("issuer"), report);
+fn shared_region(
+    table: &At<SharedRegionTable>,
+    report: &mut Report<'_>,
+) -> Option<(RegionId, SharedRegion)> {
+    let id = region_id(table.name.text(), report);
+    let jurisdiction = jurisdiction(table.jurisdiction.text(), report);
+    let issuer = region_issuer(table.issuer.text(), report);
     Some((id?, SharedRegion { jurisdiction: jurisdiction?, issuer: issuer? }))
 }
 
 /// Returns the name of a `[[region]]`, or `None` if it is invalid. That error was already reported.
-pub(super) fn region_of(table: &Table<'_>) -> Option<RegionId> {
-    RegionId::new(&table.text("name")?.value).ok()
+pub(super) fn region_of(table: &At<SharedRegionTable>) -> Option<RegionId> {
+    RegionId::new(&table.name.text()?.value).ok()
 }
 
 /// Reads a region's name, and reports an invalid one.
@@ -157,14 +258,16 @@ fn parsed<T, E: std::fmt::Display>(
     }
 }
 
-fn home(table: &Table<'_>, federation: &Federation, report: &mut Report<'_>) -> Option<HomeRegion> {
+fn home(
+    table: &At<HomeTable>,
+    federation: &Federation,
+    report: &mut Report<'_>,
+) -> Option<HomeRegion> {
     let services = services(table, federation, report);
-    let people = match (table.text("fixed"), table.pointer("from")) {
+    let people = match (table.fixed.text(), table.from.cloned()) {
         (Some(fixed), None) => UserHome::Fixed(federation.region(&fixed, report)?),
-        (None, Some(from)) => {
-            UserHome::Claim { from: from.value, map: home_map(table, federation, report) }
-        }
-        _ if table.has("from") && !table.has("fixed") => return None,
+        (None, Some(from)) => UserHome::Claim { from, map: home_map(table, federation, report) },
+        _ if table.from.is_set && !table.fixed.is_set => return None,
         _ => {
             let hint = "write { from = \"/claim\", map = { value = \"region\" } }, or { fixed = \
                         \"region\" } if all users have the same home region";
@@ -173,39 +276,37 @@ fn home(table: &Table<'_>, federation: &Federation, report: &mut Report<'_>) -> 
             return None;
         }
     };
-    if table.has("fixed") && table.has("map") {
+    if table.fixed.is_set && table.map.is_set {
         let message = "`map` is only valid with `from`, not with `fixed`";
-        report.error(&table.location_of("map"), message, None);
+        report.error(&table.map.location, message, None);
     }
     Some(HomeRegion { people, services: services? })
 }
 
 fn home_map(
-    table: &Table<'_>,
+    table: &At<HomeTable>,
     federation: &Federation,
     report: &mut Report<'_>,
 ) -> BTreeMap<String, RegionId> {
     let mut map = BTreeMap::new();
-    for (value, region) in table.pairs("map") {
-        let Some(name) = region.value.as_str() else { continue };
-        let text = At { value: name.to_owned(), location: region.location };
-        if let Some(region) = federation.region(&text, report) {
-            map.insert(value, region);
+    for (value, region) in table.map.entries() {
+        if let Some(region) = federation.region(region, report) {
+            map.insert(value.clone(), region);
         }
     }
-    if map.is_empty() && table.pairs("map").is_empty() {
+    if table.map.entries().next().is_none() {
         let message = "`map` is missing or empty, so no user would have a home region";
-        report.error(&table.location_of("map"), message, None);
+        report.error(&table.map.location, message, None);
     }
     map
 }
 
 fn services(
-    table: &Table<'_>,
+    table: &At<HomeTable>,
     federation: &Federation,
     report: &mut Report<'_>,
 ) -> Option<ServicesHome> {
-    let text = table.text("services")?;
+    let text = table.services.text()?;
     match text.value.as_str() {
         "here" => Some(ServicesHome::Here),
         "refuse" => Some(ServicesHome::Refuse),

@@ -5,12 +5,16 @@ use std::time::Duration;
 
 use exequatur_core::time::Ttl;
 use exequatur_ledger::membership::RaftTiming;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use super::{
     diagnostic::{Location, Report},
     federation::Federation,
-    resource::token_ttl,
-    table::{At, Table},
+    key::{At, Key},
+    region::RegionFile,
+    resource::{ResourceTable, token_ttl},
+    scalar::Period,
 };
 use crate::{
     freshness::{Bounds, OnStale},
@@ -23,18 +27,42 @@ const LOCAL_SECONDS_MAX: u32 = 86_400;
 const UNREADABLE: Bounds =
     Bounds { max_staleness: Ttl::from_seconds(1), on_stale: OnStale::Refuse };
 
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct RevocationTable {
+    /// Age at which the revocation view is stale. The region then refuses cross-border requests.
+    #[schemars(extend("default" = "10s"))]
+    pub(super) max_staleness: Key<Period>,
+    /// Whether requests for this region's own users are served ("local") or refused while the view
+    /// is stale.
+    #[schemars(extend("default" = "local"))]
+    pub(super) on_stale: Key<StaleMode>,
+    /// Maximum lifetime of tokens issued while the view is stale; at most 1h.
+    #[schemars(extend("default" = "60s"))]
+    pub(super) stale_ttl: Key<Period>,
+    /// Age of the view at which "local" ends and the region refuses every request; at most 24h.
+    #[schemars(extend("default" = "1h"))]
+    pub(super) local_max: Key<Period>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum StaleMode {
+    Local,
+    Refuse,
+}
+
 /// Reads `[revocation]`.
-pub(super) fn region(root: &Table<'_>, report: &mut Report<'_>) -> Option<Bounds> {
-    let table = root.table("revocation")?;
-    let max_staleness = staleness(&table.duration("max_staleness")?, report);
-    let local_max = table.duration("local_max")?;
+pub(super) fn region(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<Bounds> {
+    let table = root.revocation.at()?;
+    let max_staleness = staleness(&table.max_staleness.duration()?, report);
+    let local_max = table.local_max.duration()?;
     if local_max.value.seconds() > LOCAL_SECONDS_MAX {
         report.error(&local_max.location, "`local_max` must be at most 24h", None);
     }
-    let stale_ttl = token_ttl(&table.duration("stale_ttl")?, report);
-    let on_stale = match table.text("on_stale")?.value.as_str() {
-        "refuse" => OnStale::Refuse,
-        _ => {
+    let stale_ttl = token_ttl(&table.stale_ttl.duration()?, report);
+    let on_stale = match table.on_stale.get()? {
+        StaleMode::Refuse => OnStale::Refuse,
+        StaleMode::Local => {
             check_begins(&local_max, max_staleness, report);
             OnStale::Local { stale_ttl: stale_ttl?, local_max: local_max.value }
         }
@@ -45,12 +73,12 @@ pub(super) fn region(root: &Table<'_>, report: &mut Report<'_>) -> Option<Bounds
 /// Reads the settings of a `[[resource]]`. The defaults are the region's settings, and a resource
 /// can only be stricter.
 pub(super) fn resource(
-    table: &Table<'_>,
+    table: &At<ResourceTable>,
     region: Option<&Bounds>,
     report: &mut Report<'_>,
 ) -> Bounds {
     let Some(region) = region else { return UNREADABLE };
-    let max_staleness = match table.duration("max_staleness") {
+    let max_staleness = match table.max_staleness.duration() {
         None => region.max_staleness,
         Some(own) => {
             check_no_longer(&own, "max_staleness", region.max_staleness, report);
@@ -62,18 +90,18 @@ pub(super) fn resource(
 }
 
 fn on_stale(
-    table: &Table<'_>,
+    table: &At<ResourceTable>,
     region: OnStale,
     max_staleness: Ttl,
     report: &mut Report<'_>,
 ) -> OnStale {
-    let own = table.text("on_stale");
-    let local_max = table.duration("local_max");
-    let refuses = own.as_ref().is_some_and(|own| own.value == "refuse");
+    let own = table.on_stale.at();
+    let local_max = table.local_max.duration();
+    let refuses = table.on_stale.get() == Some(&StaleMode::Refuse);
     let (stale_ttl, of_region) = match region {
         OnStale::Local { stale_ttl, local_max } if !refuses => (stale_ttl, local_max),
         OnStale::Local { .. } | OnStale::Refuse => {
-            if let Some(own) = own.filter(|own| own.value != "refuse") {
+            if let Some(own) = own.filter(|_| !refuses) {
                 let message = "the region refuses requests while the revocation view is stale, \
                                and a resource cannot be less strict";
                 let hint = "remove it here, or write on_stale = \"local\" under [revocation]";
@@ -127,21 +155,21 @@ fn check_begins(local_max: &At<Ttl>, max_staleness: Ttl, report: &mut Report<'_>
 
 /// Refuses a `max_staleness` that every Raft failover would exceed.
 pub(super) fn check_failover(
-    root: &Table<'_>,
-    resources: &[(Table<'_>, Resource)],
+    root: &At<RegionFile>,
+    resources: &[(&At<ResourceTable>, Resource)],
     federation: &Federation,
     report: &mut Report<'_>,
 ) {
     let Some(settings) = &federation.settings else { return };
     let timing = settings.timing();
-    if let Some(table) = root.table("revocation")
-        && let Some(max_staleness) = table.duration("max_staleness")
+    if let Some(table) = root.revocation.at()
+        && let Some(max_staleness) = table.max_staleness.duration()
     {
-        check_outlasts(max_staleness.value, &table.location_of("max_staleness"), &timing, report);
+        check_outlasts(max_staleness.value, &table.max_staleness.location, &timing, report);
     }
-    for (table, resource) in resources.iter().filter(|(table, _)| table.has("max_staleness")) {
-        let location = table.location_of("max_staleness");
-        check_outlasts(resource.freshness.max_staleness, &location, &timing, report);
+    for (table, resource) in resources.iter().filter(|(table, _)| table.max_staleness.is_set) {
+        let location = &table.max_staleness.location;
+        check_outlasts(resource.freshness.max_staleness, location, &timing, report);
     }
 }
 

@@ -2,40 +2,91 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use schemars::JsonSchema;
+use serde::Deserialize;
+
 use super::{
     diagnostic::Report,
-    settings::{AdminAddress, Listen, Transport},
-    table::{At, Table},
+    key::{At, Key, Required},
+    region::RegionFile,
+    scalar::{MachineFile, SecretFile},
+    schema::Mark,
+    settings::{AdminAddress, Listen, TlsFiles, Transport},
 };
 
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ListenTable {
+    /// Address and port of the public OAuth endpoints.
+    #[schemars(extend("default" = "127.0.0.1:8443"))]
+    pub(super) public: Key<String>,
+    /// Address and port for clients that authenticate with a certificate (RFC 8705).
+    pub(super) mtls: Key<String>,
+    /// Address and port for other nodes, such as `0.0.0.0:8445`. A region on a single machine needs
+    /// none.
+    pub(super) peer: Key<String>,
+    /// Where the operator's service listens: `unix:PATH` or address and port. The default is in the
+    /// directory of an SQLite database, or else of the region file.
+    #[schemars(extend("default" = "unix:admin.sock"), transform = Mark::BesideDatabase)]
+    pub(super) admin: Key<String>,
+    /// Address and port of `/livez`, `/readyz`, `/metrics` and `/jwks`, over plain HTTP.
+    #[schemars(extend("default" = "127.0.0.1:9090"))]
+    pub(super) operations: Key<String>,
+    /// Whether `operations` may be an address that other machines can reach, for the probes of
+    /// Kubernetes and for a metrics collector. It answers every client: restrict access to it by a
+    /// firewall or network policy.
+    #[schemars(extend("default" = false))]
+    pub(super) operations_public: Key<bool>,
+    /// Certificate of the public endpoints. Needed unless `plain_http` is set.
+    pub(super) tls: Key<TlsTable>,
+    /// Serve the public endpoints without TLS, only on loopback: behind a proxy on the same
+    /// machine, or for development.
+    #[schemars(extend("default" = false))]
+    pub(super) plain_http: Key<bool>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct TlsTable {
+    /// PEM file of the certificate chain, leaf first.
+    pub(super) certificate: Required<MachineFile>,
+    /// PEM file of its private key.
+    pub(super) private_key: Required<SecretFile>,
+}
+
+impl TlsTable {
+    pub(super) fn files(&self) -> Option<TlsFiles> {
+        let (certificate, private_key) = (self.certificate.string()?, self.private_key.string()?);
+        Some(TlsFiles { certificate, private_key })
+    }
+}
+
 /// Reads `[listen]`.
-pub(super) fn listen(root: &Table<'_>, report: &mut Report<'_>) -> Option<Listen> {
-    let table = root.table("listen")?;
-    let mut read = |key| table.text(key).and_then(|text| address(&text, report));
-    let (public, mtls, peer) = (read("public"), read("mtls"), read("peer"));
-    let operations = read("operations");
-    let admin = table.text("admin").and_then(|t| match t.value.strip_prefix("unix:") {
+pub(super) fn listen(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<Listen> {
+    let table = root.listen.at()?;
+    let mut read = |key: &Key<String>| address(key.at()?, report);
+    let (public, mtls, peer) = (read(&table.public), read(&table.mtls), read(&table.peer));
+    let operations = read(&table.operations);
+    let admin = table.admin.text().and_then(|t| match t.value.strip_prefix("unix:") {
         Some(path) => Some(AdminAddress::Unix(path.to_owned())),
         None => address(&t, report).map(AdminAddress::Tcp),
     });
     if mtls.is_some_and(|mtls| mtls.port() == 0) {
         let message = "`mtls` needs a fixed port, because the metadata publishes it";
-        report.error(&table.location_of("mtls"), message, None);
+        report.error(&table.mtls.location, message, None);
     }
     let of_admin = match &admin {
         Some(AdminAddress::Tcp(address)) => Some(*address),
         Some(AdminAddress::Unix(_)) | None => None,
     };
     let addresses = [
-        ("public", public),
-        ("mtls", mtls),
-        ("peer", peer),
-        ("admin", of_admin),
-        ("operations", operations),
+        (&table.public, public),
+        (&table.mtls, mtls),
+        (&table.peer, peer),
+        (&table.admin, of_admin),
+        (&table.operations, operations),
     ];
-    check_distinct(&table, &addresses, report);
-    check_operations(&table, operations, report);
-    let transport = transport(&table, public, report);
+    check_distinct(&addresses, report);
+    check_operations(table, operations, report);
+    let transport = transport(table, public, report);
     Some(Listen {
         public: public?,
         transport: transport?,
@@ -57,20 +108,19 @@ fn address(text: &At<String>, report: &mut Report<'_>) -> Option<SocketAddr> {
 }
 
 /// Checks that no two listeners need the same port of an address.
-fn check_distinct(
-    table: &Table<'_>,
-    addresses: &[(&str, Option<SocketAddr>)],
-    report: &mut Report<'_>,
-) {
-    let mut taken: Vec<(&str, SocketAddr)> = Vec::new();
+fn check_distinct(addresses: &[(&Key<String>, Option<SocketAddr>)], report: &mut Report<'_>) {
+    let mut taken: Vec<(&String, SocketAddr)> = Vec::new();
     for (key, address) in addresses.iter().filter_map(|(key, address)| Some((*key, (*address)?))) {
         if let Some((other, _)) = taken.iter().find(|(_, other)| collide(address, *other)) {
-            let message =
-                format!("`{key}` and `{other}` cannot both listen on port {}", address.port());
+            let message = format!(
+                "`{}` and `{other}` cannot both listen on port {}",
+                key.name,
+                address.port()
+            );
             let hint = "give each listener a port of its own".to_owned();
-            report.error(&table.location_of(key), message, Some(hint));
+            report.error(&key.location, message, Some(hint));
         }
-        taken.push((key, address));
+        taken.push((&key.name, address));
     }
 }
 
@@ -88,47 +138,48 @@ fn is_local(address: SocketAddr) -> bool {
 }
 
 /// Checks that only an explicit key opens the listener with health and metrics to other machines.
-fn check_operations(table: &Table<'_>, operations: Option<SocketAddr>, report: &mut Report<'_>) {
-    if operations.is_none_or(is_local) || table.flag("operations_public") {
+fn check_operations(
+    table: &At<ListenTable>,
+    operations: Option<SocketAddr>,
+    report: &mut Report<'_>,
+) {
+    if operations.is_none_or(is_local) || table.operations_public.is_true() {
         return;
     }
     let message = "other machines can reach `operations`, which answers every client without TLS";
     let hint = "write operations = \"127.0.0.1:9090\". If a firewall admits only probes and the \
                 metrics collector, as for a pod in Kubernetes, set operations_public = true";
-    report.error(&table.location_of("operations"), message, Some(hint.to_owned()));
+    report.error(&table.operations.location, message, Some(hint.to_owned()));
 }
 
 fn transport(
-    table: &Table<'_>,
+    table: &At<ListenTable>,
     public: Option<SocketAddr>,
     report: &mut Report<'_>,
 ) -> Option<Transport> {
-    let plain = table.flag("plain_http");
-    if plain && table.has("tls") {
+    let plain = table.plain_http.is_true();
+    if plain && table.tls.is_set {
         let message = "`plain_http` and `tls` exclude each other";
-        report.error(&table.location_of("plain_http"), message, None);
+        report.error(&table.plain_http.location, message, None);
         return None;
     }
     if plain {
         if public.is_some_and(|address| !is_local(address)) {
             let message = "`plain_http` is allowed on loopback only";
             let hint = "write public = \"127.0.0.1:8443\", or give a certificate in `tls`";
-            report.error(&table.location_of("plain_http"), message, Some(hint.to_owned()));
+            report.error(&table.plain_http.location, message, Some(hint.to_owned()));
         }
         return Some(Transport::PlainHttp);
     }
-    if !table.has("tls") {
+    if !table.tls.is_set {
         let message = "the public endpoints have no certificate";
         let hint = "write tls = { certificate = \"…\", private_key = \"…\" } under [listen], or \
                     plain_http = true on loopback, behind a proxy or for development";
         report.error(&table.location, message, Some(hint.to_owned()));
         return None;
     }
-    let tls = table.table("tls")?;
-    Some(Transport::Tls {
-        certificate: tls.text("certificate")?.value,
-        private_key: tls.text("private_key")?.value,
-    })
+    let TlsFiles { certificate, private_key } = table.tls.get()?.files()?;
+    Some(Transport::Tls { certificate, private_key })
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use toml::de::{DeTable, DeValue};
 
 use super::{
     SourceFile,
-    check::joined,
     diagnostic::{Diagnostic, Location, Report, Severity},
 };
 
@@ -30,8 +29,7 @@ pub fn locate(source: &SourceFile, findings: Vec<ValueFinding<'_>>) -> Vec<Diagn
     let (parsed, _) = DeTable::parse_recoverable(&source.text);
     let mut report = Report::new(source);
     for finding in findings {
-        let at = in_table(parsed.get_ref(), "", &finding)
-            .unwrap_or_else(|| Location { span: 0..0, path: String::new() });
+        let at = in_table(parsed.get_ref(), &Location::FILE, &finding).unwrap_or(Location::FILE);
         match finding.severity {
             Severity::Error => report.error(&at, finding.message, finding.hint),
             Severity::Warning => report.warning(&at, finding.message, finding.hint),
@@ -40,22 +38,22 @@ pub fn locate(source: &SourceFile, findings: Vec<ValueFinding<'_>>) -> Vec<Diagn
     report.into_diagnostics()
 }
 
-fn in_table(table: &DeTable<'_>, path: &str, finding: &ValueFinding<'_>) -> Option<Location> {
+fn in_table(table: &DeTable<'_>, at: &Location, finding: &ValueFinding<'_>) -> Option<Location> {
     table.iter().find_map(|(key, value)| {
-        let path = joined(path, key.get_ref());
+        let at = at.member(key.get_ref(), value.span());
         let text = value.get_ref().as_str();
         if key.get_ref() == finding.key && text == Some(finding.value) {
-            return Some(Location { span: value.span(), path });
+            return Some(at);
         }
-        in_value(value.get_ref(), &path, finding)
+        in_value(value.get_ref(), &at, finding)
     })
 }
 
-fn in_value(value: &DeValue<'_>, path: &str, finding: &ValueFinding<'_>) -> Option<Location> {
+fn in_value(value: &DeValue<'_>, at: &Location, finding: &ValueFinding<'_>) -> Option<Location> {
     match value {
-        DeValue::Table(table) => in_table(table, path, finding),
+        DeValue::Table(table) => in_table(table, at, finding),
         DeValue::Array(items) => items.iter().enumerate().find_map(|(index, item)| {
-            in_value(item.get_ref(), &format!("{path}[{index}]"), finding)
+            in_value(item.get_ref(), &at.element(index, item.span()), finding)
         }),
         DeValue::String(_)
         | DeValue::Integer(_)

@@ -1,10 +1,11 @@
 //! Compiles the TOML configuration into a [`RegionPolicy`] and the node's settings, and reports all
 //! errors of a file at once.
 //!
-//! A file is parsed with the location of every value, compared with its `shape` (unknown keys,
-//! missing keys, types), compiled table by table, and then checked across tables. The JSON Schema
-//! and `config explain` use the same shape. This module opens no files: the caller passes the
-//! texts, and a closure that reads the files named in the configuration.
+//! Each table is one struct, next to the code that compiles it. The JSON Schema derives from these
+//! structs. A file is parsed with the location of every value, compared with the schema (unknown
+//! keys, missing keys, types), deserialized, compiled table by table, and then checked across
+//! tables. This module opens no files: the caller passes the texts, and a closure that reads the
+//! files named in the configuration.
 
 mod action;
 mod calls;
@@ -12,6 +13,7 @@ mod canonical;
 mod check;
 mod claim;
 mod client;
+mod client_auth;
 mod cluster;
 mod condition;
 mod database;
@@ -20,9 +22,10 @@ mod explain;
 mod federation;
 mod federation_settings;
 mod freshness;
-mod keys;
+mod key;
 mod listen;
 mod locate;
+mod named_file;
 mod new_region;
 mod node;
 mod nodes;
@@ -32,13 +35,12 @@ mod quasi;
 mod references;
 mod region;
 mod resource;
+mod scalar;
 mod schema;
 mod secret;
 mod settings;
-mod shape;
 mod shared_rules;
 mod stand_in;
-mod table;
 mod transfer;
 mod upstream;
 mod upstream_ids;
@@ -50,24 +52,27 @@ mod workload;
 use std::{cell::RefCell, sync::Arc};
 
 use exequatur_verify::jose::sha256;
+use serde::de::DeserializeOwned;
 use toml::de::DeTable;
 
 use self::{
     diagnostic::{Location, Report},
-    federation::Federation,
-    keys::{FEDERATION, REGION},
-    shape::Shape,
-    table::Table,
+    federation::{Federation, FederationFile},
+    key::At,
+    region::RegionFile,
+    scalar::PolicyFile,
+    schema::{FEDERATION, REGION},
 };
 use crate::region_policy::RegionPolicy;
 
-pub(crate) use self::{check::is_name, diagnostic::meant};
+pub(crate) use self::{diagnostic::meant, scalar::is_name};
 pub use diagnostic::{Diagnostic, Severity};
 pub use explain::{ConfigFile, KeyDoc, explain, keys};
 pub use federation_settings::{
     FederationNode, FederationRegion, FederationSettings, RegionsTableError,
 };
 pub use locate::{ValueFinding, locate};
+pub use named_file::{FileContent, NamedFile};
 pub use new_region::{NewRegionError, OwnRegion, assigns_users, with_identity, with_region};
 pub use preset::preset_for_issuer;
 pub use schema::{federation_schema, region_schema};
@@ -82,9 +87,6 @@ pub use values::{ChangedValue, ConfigValues};
 
 /// The maximum size of a configuration file in bytes. A region with a thousand clients needs less.
 const FILE_BYTES_MAX: usize = 1024 * 1024;
-
-/// The tables of a region's file whose new version can apply to a part of the subjects first.
-const STAGED: [&str; 5] = ["claim", "condition", "import", "resource", "transfer"];
 
 /// A configuration file that was read.
 #[derive(Clone, Debug)]
@@ -107,6 +109,8 @@ pub struct Compiled {
     /// The policies of the regions that this region can stand in for, [as this region applies
     /// them](RegionPolicy::served_by).
     pub stand_ins: Vec<RegionPolicy>,
+    /// The files that the node reads by itself.
+    pub files: Vec<NamedFile>,
     /// The warnings.
     pub warnings: Vec<Diagnostic>,
 }
@@ -142,18 +146,18 @@ fn compile_with(
     stand_ins: bool,
 ) -> Result<Compiled, Vec<Diagnostic>> {
     let mut federation_report = Report::new(federation);
-    let shared = document(federation, &FEDERATION, &mut federation_report, |table, report| {
-        federation::compile(&table, report)
-    });
+    let shared = shared(federation, &mut federation_report);
     let files = Files { read, seen: RefCell::default(), values: RefCell::default() };
     let mut report = Report::new(region);
     // If `federation.toml` is unreadable, every reference to it would cause another finding.
-    let compiled = document(region, &REGION, &mut report, |table, report| {
-        let shared = shared.as_ref()?;
+    let parsed = document::<RegionFile>(region, ConfigFile::Region, &mut report);
+    let compiled = parsed.zip(shared.as_ref()).and_then(|((raw, table), shared)| {
+        let report = &mut report;
         let (mut policy, mut settings) = region::compile(&table, shared, &files, report)?;
-        policy.own_digest = own_digest(&table, &files);
-        policy.rules_digest = sha256(&[table.digest(), *policy.conditions.digest()].concat());
-        policy.fixed_digest = table.digest_without(&STAGED);
+        let digest = canonical::digest(&raw, &REGION);
+        policy.own_digest = own_digest(digest, &files);
+        policy.rules_digest = sha256(&[digest, *policy.conditions.digest()].concat());
+        policy.fixed_digest = canonical::fixed_digest(&raw, &REGION);
         let mut stand_ins = if stand_ins {
             stand_in::warn_of_secrets(&table, &policy, report);
             stand_in::compile(&table, &policy, &mut settings, shared, federation, &files, report)
@@ -169,33 +173,45 @@ fn compile_with(
     findings.extend(report.into_diagnostics());
     let shared = shared.and_then(|shared| shared.settings);
     let (Some((mut policy, settings, stand_ins)), Some(mut shared), false) =
-        (compiled.flatten(), shared, failed)
+        (compiled, shared, failed)
     else {
         return Err(findings);
     };
     shared.number_only(&policy.region);
     policy.digest = digest(region, federation, &files.seen.into_inner());
     let mut values = files.values.into_inner();
-    values.add_document("", &region.text);
-    values.add_document("federation.toml: ", &federation.text);
+    let mut files = values.add_document("", &region.text, ConfigFile::Region);
+    files.extend(stand_in::authorities(&settings));
+    let others = values.add_document("federation.toml: ", &federation.text, ConfigFile::Federation);
+    // The authorities of regions are for connections with other nodes.
+    files.extend(others.into_iter().filter(|_| settings.listen.peer.is_some()));
     policy.values = Arc::new(values);
-    Ok(Compiled { policy, settings, federation: shared, stand_ins, warnings: findings })
+    Ok(Compiled { policy, settings, federation: shared, stand_ins, files, warnings: findings })
 }
 
-/// Parses and checks a file, and compiles it even if the check found errors.
-fn document<T>(
-    source: &SourceFile,
-    shape: &'static Shape,
+/// Compiles `federation.toml`, as far as its errors allow.
+fn shared(source: &SourceFile, report: &mut Report<'_>) -> Option<Federation> {
+    let (raw, table) = document::<FederationFile>(source, ConfigFile::Federation, report)?;
+    Some(federation::compile(&table, canonical::digest(&raw, &FEDERATION), report))
+}
+
+/// Parses, checks and deserializes a file. Returns it even if the check found errors.
+fn document<'s, T: DeserializeOwned>(
+    source: &'s SourceFile,
+    file: ConfigFile,
     report: &mut Report<'_>,
-    compile: impl FnOnce(Table<'_>, &mut Report<'_>) -> T,
-) -> Option<T> {
-    let start = Location { span: 0..0, path: String::new() };
+) -> Option<(DeTable<'s>, At<T>)> {
     if source.text.len() > FILE_BYTES_MAX {
-        report.error(&start, format!("the file is larger than {FILE_BYTES_MAX} bytes"), None);
+        report.error(
+            &Location::FILE,
+            format!("the file is larger than {FILE_BYTES_MAX} bytes"),
+            None,
+        );
         return None;
     }
     let (parsed, errors) = DeTable::parse_recoverable(&source.text);
-    if !errors.is_empty() && whole_file::has_two_regions(&source.text, shape, report) {
+    let is_region = file == ConfigFile::Region;
+    if !errors.is_empty() && is_region && whole_file::has_two_regions(&source.text, report) {
         return None;
     }
     for error in &errors {
@@ -205,22 +221,23 @@ fn document<T>(
     if !errors.is_empty() {
         return None;
     }
-    if whole_file::is_other_kind(parsed.get_ref(), shape, report) {
+    if whole_file::is_other_kind(parsed.get_ref(), file, report) {
         return None;
     }
     whole_file::warn_of_placeholders(&source.text, report);
-    check::check_table(parsed.get_ref(), shape, &start, report);
-    Some(compile(Table::root(parsed.get_ref(), shape), report))
+    let table = check::read(parsed.get_ref(), file.fields(), report)?;
+    Some((parsed.into_inner(), table))
 }
 
 impl Files<'_> {
-    fn read(&self, path: &str) -> Result<Vec<u8>, String> {
+    fn read(&self, file: &PolicyFile) -> Result<Vec<u8>, String> {
+        let path = file.as_ref();
         let bytes = (self.read)(path)?;
         // The digest includes the path, because exchanging the files of two clients changes the
         // policy.
         let named = [path.as_bytes(), &[0], &sha256(&bytes)].concat();
         self.seen.borrow_mut().push(sha256(&named));
-        self.values.borrow_mut().add_file("file", path, Ok(&bytes));
+        self.values.borrow_mut().add_file("file", path, Some(&bytes));
         Ok(bytes)
     }
 }
@@ -232,10 +249,10 @@ fn digest(region: &SourceFile, federation: &SourceFile, files: &[[u8; 32]]) -> [
 }
 
 /// Returns a digest that depends neither on the order of the files nor on the format of the table.
-fn own_digest(table: &Table<'_>, files: &Files<'_>) -> [u8; 32] {
+fn own_digest(table: [u8; 32], files: &Files<'_>) -> [u8; 32] {
     let mut seen = files.seen.borrow().clone();
     seen.sort_unstable();
-    let parts: Vec<u8> = [table.digest()].iter().chain(&seen).flatten().copied().collect();
+    let parts: Vec<u8> = [table].iter().chain(&seen).flatten().copied().collect();
     sha256(&parts)
 }
 
@@ -245,9 +262,7 @@ fn own_digest(table: &Table<'_>, files: &Files<'_>) -> [u8; 32] {
 /// The file has an error. The result contains all findings.
 pub fn compile_federation(source: &SourceFile) -> Result<FederationSettings, Vec<Diagnostic>> {
     let mut report = Report::new(source);
-    let shared: Option<Federation> = document(source, &FEDERATION, &mut report, |table, report| {
-        federation::compile(&table, report)
-    });
+    let shared = shared(source, &mut report);
     match shared.and_then(|shared| shared.settings).filter(|_| !report.has_errors()) {
         Some(settings) => Ok(settings),
         None => Err(report.into_diagnostics()),

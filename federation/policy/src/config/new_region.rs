@@ -5,12 +5,14 @@ use std::ops::Range;
 
 use exequatur_core::region::{RegionId, RegionNumber};
 use exequatur_ledger::{IdentityKey, membership::NewRegion};
-use toml::{
-    Spanned, Value,
-    de::{DeTable, DeValue},
-};
+use toml::Value;
 
-use super::{Diagnostic, FederationSettings, Severity, SourceFile, compile_federation};
+use super::{
+    ConfigFile, Diagnostic, FederationSettings, Severity, SourceFile, compile_federation,
+    diagnostic::Report,
+    document,
+    federation::{FederationFile, HomeTable},
+};
 
 /// The region whose node changes the file. The file may lack its number and its identity key.
 #[derive(Clone, Copy, Debug)]
@@ -62,8 +64,7 @@ pub fn with_region(
     region: &NewRegion,
 ) -> Result<SourceFile, NewRegionError> {
     let settings = compiled(file)?;
-    let (parsed, _) = DeTable::parse_recoverable(&file.text);
-    let root = parsed.get_ref();
+    let root = &tables(file)?;
     check(&settings, root, own, region)?;
     let (text, here) = (file.text.as_str(), own.name.as_str());
     let written = settings.regions.get(own.name);
@@ -107,8 +108,7 @@ pub fn with_identity(
     if let Some((other, _)) = others.find(|(_, other)| other.identity == Some(*identity)) {
         return Err(NewRegionError::Identity(other.clone()));
     }
-    let (parsed, _) = DeTable::parse_recoverable(&file.text);
-    let root = parsed.get_ref();
+    let root = &tables(file)?;
     let edits = vec![
         line_in(&file.text, root, region, &identity_line(identity))?,
         next_version(&file.text, root, settings.policy.version)?,
@@ -121,14 +121,10 @@ pub fn with_identity(
 /// Returns whether a provider assigns users to a region.
 #[must_use]
 pub fn assigns_users(file: &SourceFile, region: &str) -> bool {
-    let (parsed, _) = DeTable::parse_recoverable(&file.text);
-    let is_region = |value: &Spanned<DeValue<'_>>| value.get_ref().as_str() == Some(region);
-    tables(parsed.get_ref(), "upstream").into_iter().any(|upstream| {
-        let home = upstream.get("home_region").and_then(|home| home.get_ref().as_table());
-        let map = home.and_then(|home| home.get("map")).and_then(|map| map.get_ref().as_table());
-        home.and_then(|home| home.get("fixed")).is_some_and(is_region)
-            || map.is_some_and(|map| map.values().any(is_region))
-    })
+    let is_assigned = |home: &HomeTable| {
+        home.fixed.as_str() == Some(region) || home.map.entries().any(|(_, to)| to.value == region)
+    };
+    tables(file).is_ok_and(|root| home_tables(&root).any(is_assigned))
 }
 
 fn compiled(file: &SourceFile) -> Result<FederationSettings, NewRegionError> {
@@ -142,7 +138,7 @@ fn compiled(file: &SourceFile) -> Result<FederationSettings, NewRegionError> {
 /// Checks that no other region has the name, the number or the issuer.
 fn check(
     settings: &FederationSettings,
-    root: &DeTable<'_>,
+    root: &FederationFile,
     own: OwnRegion<'_>,
     region: &NewRegion,
 ) -> Result<(), NewRegionError> {
@@ -154,29 +150,31 @@ fn check(
     if let Some(known) = taken.or_else(|| (own.number == *number).then_some(own.name)) {
         return Err(NewRegionError::Number { number: *number, region: known.clone() });
     }
-    let mut others = tables(root, "region").into_iter();
-    match others.find(|other| text_of(other, "issuer") == Some(issuer.as_str())) {
+    let mut others = root.region.items().iter();
+    match others.find(|other| other.issuer.as_str() == Some(issuer.as_str())) {
         Some(other) => Err(NewRegionError::Issuer {
             issuer: issuer.clone(),
-            region: text_of(other, "name").unwrap_or_default().to_owned(),
+            region: other.name.as_str().unwrap_or_default().to_owned(),
         }),
         None => Ok(()),
     }
 }
 
 /// Gives the region its users at each provider whose tokens name the home region in a claim.
-fn homes(text: &str, root: &DeTable<'_>, region: &NewRegion) -> Result<Vec<Edit>, NewRegionError> {
+fn homes(
+    text: &str,
+    root: &FederationFile,
+    region: &NewRegion,
+) -> Result<Vec<Edit>, NewRegionError> {
     let mut edits = Vec::new();
     let (value, name) = (&region.users, &region.name);
-    for upstream in tables(root, "upstream") {
-        let home = upstream.get("home_region").and_then(|home| home.get_ref().as_table());
-        let Some(map) = home.and_then(|home| home.get("map")) else { continue };
-        let known = map.get_ref().as_table().and_then(|map| map.get(value.as_str()));
-        if let Some(other) = known.and_then(|known| known.get_ref().as_str()) {
-            let (value, region) = (value.clone(), other.to_owned());
+    for map in home_tables(root).filter_map(|home| home.map.at()) {
+        if let Some(other) = map.get(value) {
+            let (value, region) = (value.clone(), other.value.clone());
             return Err(NewRegionError::Users { value, region });
         }
-        let (start, entry) = (map.span().start, format!("{} = {}", quoted(value), quoted(name)));
+        let (start, entry) =
+            (map.location.span.start, format!("{} = {}", quoted(value), quoted(name)));
         match text.as_bytes().get(start) {
             Some(b'{') => {
                 let at = start + 1;
@@ -193,27 +191,27 @@ fn homes(text: &str, root: &DeTable<'_>, region: &NewRegion) -> Result<Vec<Edit>
 /// Inserts a line into the table of a region.
 fn line_in(
     text: &str,
-    root: &DeTable<'_>,
+    root: &FederationFile,
     region: &str,
     line: &str,
 ) -> Result<Edit, NewRegionError> {
-    let mut regions = tables(root, "region").into_iter();
-    let found = regions.find(|table| text_of(table, "name") == Some(region));
-    let issuer = found.and_then(|table| table.get("issuer")).map(Spanned::span);
+    let mut regions = root.region.items().iter();
+    let found = regions.find(|table| table.name.as_str() == Some(region));
+    let issuer = found.map(|table| &table.issuer.location.span);
     let missing = || NewRegionError::Invalid(format!("it has no region `{region}`"));
     Ok(line_below(text, issuer.ok_or_else(missing)?.end, line))
 }
 
 /// Writes the next version of the policy.
-fn next_version(text: &str, root: &DeTable<'_>, version: u64) -> Result<Edit, NewRegionError> {
+fn next_version(text: &str, root: &FederationFile, version: u64) -> Result<Edit, NewRegionError> {
     let next = version.saturating_add(1);
-    let table = root.get("federation").and_then(|table| table.get_ref().as_table());
-    let span = |key: &str| table.and_then(|table| table.get(key)).map(Spanned::span);
-    match (span("version"), span("name")) {
-        (Some(range), _) => Ok(Edit { range, text: next.to_string() }),
-        (None, Some(name)) => Ok(line_below(text, name.end, &format!("version = {next}"))),
-        (None, None) => Err(NewRegionError::Invalid("it has no table `federation`".to_owned())),
-    }
+    let missing = || NewRegionError::Invalid("it has no table `federation`".to_owned());
+    let table = root.federation.get().ok_or_else(missing)?;
+    Ok(if table.version.is_set {
+        Edit { range: table.version.location.span.clone(), text: next.to_string() }
+    } else {
+        line_below(text, table.name.location.span.end, &format!("version = {next}"))
+    })
 }
 
 /// Inserts a line below the line with this byte.
@@ -235,16 +233,15 @@ fn applied(text: &str, mut edits: Vec<Edit>) -> String {
     changed
 }
 
-/// Returns the tables of an array.
-fn tables<'t>(root: &'t DeTable<'t>, key: &str) -> Vec<&'t DeTable<'t>> {
-    let Some(all) = root.get(key).and_then(|value| value.get_ref().as_array()) else {
-        return Vec::new();
-    };
-    all.iter().filter_map(|item| item.get_ref().as_table()).collect()
+/// Returns the tables of the file with their locations.
+fn tables(file: &SourceFile) -> Result<FederationFile, NewRegionError> {
+    let read = document(file, ConfigFile::Federation, &mut Report::new(file));
+    let (_, root) = read.ok_or_else(|| NewRegionError::Invalid("it is not valid".to_owned()))?;
+    Ok(root.value)
 }
 
-fn text_of<'t>(table: &'t DeTable<'t>, key: &str) -> Option<&'t str> {
-    table.get(key).and_then(|value| value.get_ref().as_str())
+fn home_tables(root: &FederationFile) -> impl Iterator<Item = &HomeTable> {
+    root.upstream.items().iter().filter_map(|upstream| upstream.home_region.get())
 }
 
 fn identity_line(identity: &IdentityKey) -> String {

@@ -5,19 +5,26 @@ use std::collections::BTreeSet;
 use exequatur_audit::EventKind;
 use exequatur_core::{slot::SlotName, time::Ttl};
 use exequatur_verify::jose::Algorithm;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use super::{
     database,
     diagnostic::Report,
-    keys::ACCESS_TOKEN_SECONDS_MAX,
+    key::{At, Key, KeyState, List, Required},
+    region::RegionFile,
+    scalar::{GeneratedSecretFile, MachineFile, Name, OneOf, Period, SecretFile},
+    schema::{Mark, Scope},
     settings::{
         Audit, AuditStream, EndpointLimits, KeyProvider, Keys, OnLoss, StatusLists, StoreEngine,
         StoreSettings, StreamFormat, StreamTarget,
     },
-    table::Table,
 };
 use crate::client::Rate;
 
+/// The maximum lifetime of an access token in seconds. Services that verify tokens offline accept a
+/// revoked token until it expires.
+pub(super) const ACCESS_TOKEN_SECONDS_MAX: u32 = 3_600;
 /// The maximum `ttl` of a status list. No token is valid for longer.
 const STATUS_LIST_TTL_SECONDS_MAX: u32 = ACCESS_TOKEN_SECONDS_MAX;
 const PUBLISH_SECONDS_MAX: u32 = 60;
@@ -30,40 +37,203 @@ const ROTATE_EVERY_SECONDS_MAX: u32 = 365 * 86_400;
 const OVERLAP_SECONDS_MIN: u32 = ACCESS_TOKEN_SECONDS_MAX + 600;
 const OVERLAP_SECONDS_MAX: u32 = 30 * 86_400;
 
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct KeysTable {
+    /// Where signing keys are stored. `software` is for development. The node never falls back from
+    /// one provider to the other.
+    pub(super) provider: Required<ProviderKind>,
+    /// Needed with `provider = "software"`.
+    pub(super) software: Key<SoftwareTable>,
+    /// Needed with `provider = "pkcs11"`.
+    pub(super) pkcs11: Key<Pkcs11Table>,
+    /// The key that signs access tokens.
+    #[schemars(extend("default" = {}))]
+    pub(super) access_token: Key<AccessTokenTable>,
+    /// Whether `/jwks` contains a certificate (`x5c`) of each key, for software that takes keys
+    /// only from certificates, such as Ceph. The certificates are unsigned (RFC 9925).
+    #[schemars(extend("default" = false))]
+    pub(super) certificates: Key<bool>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum ProviderKind {
+    Pkcs11,
+    Software,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct SoftwareTable {
+    /// The encrypted key file, created by `exequatur init`.
+    pub(super) file: Required<GeneratedSecretFile>,
+    /// File with the passphrase of the key file.
+    pub(super) passphrase_file: Required<GeneratedSecretFile>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct Pkcs11Table {
+    /// The PKCS#11 library of the HSM.
+    pub(super) module: Required<MachineFile>,
+    /// The slot: the label of its token, or a PKCS#11 URI (RFC 7512) such as
+    /// `pkcs11:token=eu-central;serial=0a1b`, with `token`, `serial`, `manufacturer`, `model` or
+    /// `slot-id`.
+    pub(super) slot: Required<String>,
+    /// File with the PIN of the slot's user.
+    pub(super) pin_file: Required<SecretFile>,
+    /// Number of sessions that sign in parallel, each on its own thread.
+    #[schemars(range(min = 1, max = 64), extend("default" = 4))]
+    pub(super) sessions: Key<u32>,
+    /// Whether each session copies the keys inside the HSM and signs with its own copies. This is
+    /// faster on some devices, by a third on SoftHSM2. A copy is removed a minute after its key, or
+    /// when the node stops.
+    #[schemars(extend("default" = false))]
+    pub(super) session_copies: Key<bool>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct AccessTokenTable {
+    /// Signature algorithm of access tokens.
+    #[schemars(extend("default" = "ES256"))]
+    pub(super) algorithm: Key<OneOf<Algorithm>>,
+    /// What signs access tokens. "delegated" is for a slow HSM: a key in the node's memory signs.
+    /// It is replaced every 4h, and the HSM's identity key certifies it in the ledger.
+    #[schemars(extend("default" = "key-store"))]
+    pub(super) signing: Key<Signer>,
+    /// How long a key signs before it is replaced. Applies to keys of every purpose.
+    #[schemars(extend("default" = "30d"))]
+    pub(super) rotate_every: Key<Period>,
+    /// How long a replaced key stays published: at least the longest token lifetime.
+    #[schemars(extend("default" = "2h"))]
+    pub(super) overlap: Key<Period>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Signer {
+    Delegated,
+    KeyStore,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct StoreTable {
+    /// `sqlite:/path/to/file` for one node, or `postgres://user@host/database` for one node or for
+    /// several with `listen.peer`. With `host1:5432,host2:5432`, a node uses the server that can
+    /// write. The URL must not contain a password. A server on another machine must prove its name
+    /// with a certificate, unless the URL contains a weaker `sslmode`.
+    /// `sslrootcert=/path/to/ca.pem` names a private CA.
+    pub(super) url: Required<String>,
+    /// File with the name of the database's user, instead of a user in `url`. The node reads it
+    /// again together with `password_file`, so the user can change while the node runs.
+    pub(super) user_file: Key<SecretFile>,
+    /// File with the password of the database's user. The node reads it again when it connects, so
+    /// the password can change while the node runs.
+    pub(super) password_file: Key<SecretFile>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct AuditTable {
+    /// How long personal data in audit records is kept. The audit log stays verifiable after its
+    /// removal.
+    #[schemars(extend("default" = "400d"))]
+    pub(super) keep: Key<Period>,
+    /// What a node does when the database has lost audit records that no node can save again. It
+    /// records the loss, ends the affected tokens and all stored logins, and issues ("continue").
+    /// Or it issues nothing until `exequatur audit new-origin` does that.
+    #[schemars(extend("default" = "continue"))]
+    pub(super) on_loss: Key<OnLoss>,
+    /// Copies the events of the audit log, without personal data, to a file or to standard output,
+    /// for a log collector or SIEM.
+    pub(super) stream: Key<List<StreamTable>>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct StreamTable {
+    /// Name of the stream in logs and metrics.
+    #[schemars(transform = Mark::Id)]
+    pub(super) name: Required<Name>,
+    /// `file:/path/to/events.jsonl`, or `stdout` for the standard output of the node. A new file is
+    /// created when the old one is renamed.
+    pub(super) to: Required<String>,
+    /// One JSON object per line: an event of the Open Cybersecurity Schema Framework (`ocsf`), or
+    /// the record as `exequatur audit show` prints it (`json`).
+    #[schemars(extend("default" = "ocsf"))]
+    pub(super) format: Key<StreamFormat>,
+    /// The events to copy. Without it, all events are copied.
+    pub(super) events: Key<List<OneOf<EventKind>>>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct StatusListTable {
+    /// How long a service may use a status list before it fetches the list again; at most 1h. A
+    /// copy older than five times this value must not be used.
+    #[schemars(extend("default" = "60s"))]
+    pub(super) ttl: Key<Period>,
+    /// Interval at which changed status lists are published; at most 60s, and no longer than `ttl`.
+    #[schemars(extend("default" = "10s"))]
+    pub(super) publish_every: Key<Period>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct LimitsTable {
+    /// Lifetime of access tokens for resources without `ttl`; at most 1h.
+    #[schemars(extend("default" = "300s"))]
+    pub(super) access_token_ttl: Key<Period>,
+    /// Maximum number of concurrent connections to the public endpoints.
+    #[schemars(range(min = 1, max = 100_000), extend("default" = 4096))]
+    #[schemars(transform = Scope::Operational)]
+    pub(super) connections: Key<u32>,
+    /// Maximum number of concurrent requests. Further requests get status 503.
+    #[schemars(range(min = 1, max = 100_000), extend("default" = 1024))]
+    #[schemars(transform = Scope::Operational)]
+    pub(super) requests_in_flight: Key<u32>,
+    /// Request rate of clients without `rate` in their own table.
+    #[schemars(extend("default" = {}))]
+    pub(super) rate: Key<RateTable>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct RateTable {
+    /// Average number of requests per second.
+    #[schemars(range(min = 1, max = 1_000_000), extend("default" = 1000))]
+    pub(super) per_second: Key<u32>,
+    /// Maximum number of requests in a burst.
+    #[schemars(range(min = 1, max = 1_000_000), extend("default" = 2000))]
+    pub(super) burst: Key<u32>,
+}
+
 /// Reads `[keys]`.
-pub(super) fn keys(root: &Table<'_>, report: &mut Report<'_>) -> Option<Keys> {
-    let table = root.table("keys")?;
-    let provider = key_provider(&table, report);
-    let access_token = table.table("access_token")?;
-    let algorithm = access_token.choice("algorithm", &Algorithm::ALL, Algorithm::as_str)?;
-    let rotate_every = access_token.duration("rotate_every")?;
+pub(super) fn keys(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<Keys> {
+    let table = root.keys.at()?;
+    let provider = key_provider(table, report);
+    let access_token = table.access_token.at()?;
+    let algorithm = access_token.algorithm.get()?.0;
+    let rotate_every = access_token.rotate_every.duration()?;
     if !(ROTATE_EVERY_SECONDS_MIN..=ROTATE_EVERY_SECONDS_MAX)
         .contains(&rotate_every.value.seconds())
     {
         report.error(&rotate_every.location, "`rotate_every` must be 1h to 365d", None);
     }
-    let overlap = access_token.duration("overlap")?;
+    let overlap = access_token.overlap.duration()?;
     if !(OVERLAP_SECONDS_MIN..=OVERLAP_SECONDS_MAX).contains(&overlap.value.seconds()) {
         let message = "`overlap` must be 70m to 30d, because tokens can be valid for 1h";
         report.error(&overlap.location, message, None);
     }
     Some(Keys {
         provider: provider?,
-        algorithm: algorithm.value,
+        algorithm,
         of_resources: BTreeSet::new(),
-        delegated: access_token.text("signing").is_some_and(|s| s.value == "delegated"),
-        certificates: table.flag("certificates"),
+        delegated: access_token.signing.get() == Some(&Signer::Delegated),
+        certificates: table.certificates.is_true(),
         rotate_every: rotate_every.value,
         overlap: overlap.value,
     })
 }
 
 /// Reads `[store]`.
-pub(super) fn store(root: &Table<'_>, report: &mut Report<'_>) -> Option<StoreSettings> {
-    let table = root.table("store")?;
-    let url = table.text("url")?;
-    let [user_file, password_file] =
-        ["user_file", "password_file"].map(|key| table.text(key).map(|file| file.value));
+pub(super) fn store(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<StoreSettings> {
+    let table = root.store.at()?;
+    let url = table.url.text()?;
+    let (user_file, password_file) = (table.user_file.string(), table.password_file.string());
     let engine = match url.value.split_once(':') {
         Some(("sqlite", path)) if !path.is_empty() => {
             // `sqlite:///x` and `sqlite:/x` both name the file `/x`.
@@ -84,28 +254,27 @@ pub(super) fn store(root: &Table<'_>, report: &mut Report<'_>) -> Option<StoreSe
 }
 
 /// Reads `[audit]`.
-pub(super) fn audit(root: &Table<'_>, report: &mut Report<'_>) -> Option<Audit> {
-    let table = root.table("audit")?;
+pub(super) fn audit(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<Audit> {
+    let table = root.audit.at()?;
     let (mut names, mut targets, mut streams) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
-    for table in table.tables("stream") {
-        let stream = audit_stream(&table, report)?;
+    for table in table.stream.items() {
+        let stream = audit_stream(table, report)?;
         if !names.insert(stream.name.clone()) {
             let message = format!("two streams have the name `{}`", stream.name);
-            report.error(&table.location_of("name"), message, None);
+            report.error(&table.name.location, message, None);
         }
         if !targets.insert(stream.to.clone()) {
             let message = "another stream already writes there";
-            report.error(&table.location_of("to"), message, None);
+            report.error(&table.to.location, message, None);
         }
         streams.push(stream);
     }
-    let on_loss =
-        if table.text("on_loss")?.value == "halt" { OnLoss::Halt } else { OnLoss::Continue };
-    Some(Audit { keep: table.duration("keep")?.value, on_loss, streams })
+    let on_loss = table.on_loss.cloned()?;
+    Some(Audit { keep: table.keep.duration()?.value, on_loss, streams })
 }
 
-fn audit_stream(table: &Table<'_>, report: &mut Report<'_>) -> Option<AuditStream> {
-    let to = table.text("to")?;
+fn audit_stream(table: &At<StreamTable>, report: &mut Report<'_>) -> Option<AuditStream> {
+    let to = table.to.text()?;
     let target = match (to.value.strip_prefix("file:"), to.value.as_str()) {
         // As in `store.url`, `file:///x` and `file:/x` both name the file `/x`.
         (Some(path), _) if !path.is_empty() => {
@@ -120,23 +289,23 @@ fn audit_stream(table: &Table<'_>, report: &mut Report<'_>) -> Option<AuditStrea
             return None;
         }
     };
-    let events = table.strings("events").iter().filter_map(|name| EventKind::find(name)).collect();
+    let events = table.events.choices().into_iter().collect();
     Some(AuditStream {
-        name: table.text("name")?.value,
+        name: table.name.string()?,
         to: target,
-        format: table.choice("format", &StreamFormat::ALL, StreamFormat::as_str)?.value,
-        events: table.has("events").then_some(events),
+        format: table.format.cloned()?,
+        events: table.events.is_set.then_some(events),
     })
 }
 
 /// Reads `[status_list]`.
-pub(super) fn status_list(root: &Table<'_>, report: &mut Report<'_>) -> Option<StatusLists> {
-    let table = root.table("status_list")?;
-    let ttl = table.duration("ttl")?;
+pub(super) fn status_list(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<StatusLists> {
+    let table = root.status_list.at()?;
+    let ttl = table.ttl.duration()?;
     if !(1..=STATUS_LIST_TTL_SECONDS_MAX).contains(&ttl.value.seconds()) {
         report.error(&ttl.location, "`ttl` must be 1s to 1h", None);
     }
-    let publish_every = table.duration("publish_every")?;
+    let publish_every = table.publish_every.duration()?;
     if !(1..=PUBLISH_SECONDS_MAX).contains(&publish_every.value.seconds()) {
         report.error(&publish_every.location, "`publish_every` must be 1s to 60s", None);
     } else if publish_every.value > ttl.value {
@@ -147,57 +316,63 @@ pub(super) fn status_list(root: &Table<'_>, report: &mut Report<'_>) -> Option<S
 }
 
 /// Reads `[limits]`: quotas and the lifetime of access tokens.
-pub(super) fn limits(root: &Table<'_>, report: &mut Report<'_>) -> Option<(EndpointLimits, Ttl)> {
-    let table = root.table("limits")?;
-    let ttl = super::resource::token_ttl(&table.duration("access_token_ttl")?, report)?;
+pub(super) fn limits(
+    root: &At<RegionFile>,
+    report: &mut Report<'_>,
+) -> Option<(EndpointLimits, Ttl)> {
+    let table = root.limits.at()?;
+    let ttl = super::resource::token_ttl(&table.access_token_ttl.duration()?, report)?;
     let limits = EndpointLimits {
-        connections: table.integer("connections")?,
-        requests_in_flight: table.integer("requests_in_flight")?,
+        connections: table.connections.cloned()?,
+        requests_in_flight: table.requests_in_flight.cloned()?,
     };
     Some((limits, ttl))
 }
 
-/// Returns the `rate` of a table, with defaults for missing values.
-pub(super) fn rate(table: &Table<'_>) -> Rate {
-    let part = |key| table.table("rate").and_then(|r| r.integer(key)).unwrap_or(1);
-    Rate { per_second: part("per_second"), burst: part("burst") }
+/// Reads the key `rate` of a table.
+pub(super) fn rate(key: &Key<RateTable>) -> Option<Rate> {
+    let table = key.get()?;
+    Some(Rate { per_second: table.per_second.cloned()?, burst: table.burst.cloned()? })
 }
 
-fn key_provider(table: &Table<'_>, report: &mut Report<'_>) -> Option<KeyProvider> {
-    let provider = table.text("provider")?;
-    let other = match provider.value.as_str() {
-        "pkcs11" => "software",
-        "software" => "pkcs11",
-        _ => return None,
+fn key_provider(table: &KeysTable, report: &mut Report<'_>) -> Option<KeyProvider> {
+    let provider = table.provider.at()?;
+    let (own, other): (&KeyState, &KeyState) = match provider.value {
+        ProviderKind::Pkcs11 => (&table.pkcs11, &table.software),
+        ProviderKind::Software => (&table.software, &table.pkcs11),
     };
-    if table.has(other) {
-        let message = format!("`{other}` is set, but the provider is `{}`", provider.value);
+    if other.is_set {
+        let message = format!("`{}` is set, but the provider is `{}`", other.name, own.name);
         let hint = "remove the table that is not used: the node never falls back to it".to_owned();
-        report.error(&table.location_of(other), message, Some(hint));
+        report.error(&other.location, message, Some(hint));
     }
-    if !table.has(&provider.value) {
+    if !own.is_set {
         let message =
-            format!("the table `{}` is missing, which configures the key provider", provider.value);
+            format!("the table `{}` is missing, which configures the key provider", own.name);
         report.error(&provider.location, message, None);
-        return None;
     }
-    let own = table.table(&provider.value)?;
-    let text = |key| own.text(key).map(|t| t.value);
-    if provider.value == "pkcs11" {
-        return Some(KeyProvider::Pkcs11 {
-            module: text("module")?,
-            slot: slot(&own, report)?,
-            pin_file: text("pin_file")?,
-            sessions: own.integer("sessions")?,
-            session_copies: own.flag("session_copies"),
-        });
+    match provider.value {
+        ProviderKind::Pkcs11 => {
+            let own = table.pkcs11.at()?;
+            Some(KeyProvider::Pkcs11 {
+                module: own.module.string()?,
+                slot: slot(own, report)?,
+                pin_file: own.pin_file.string()?,
+                sessions: own.sessions.cloned()?,
+                session_copies: own.session_copies.is_true(),
+            })
+        }
+        ProviderKind::Software => {
+            let SoftwareTable { file, passphrase_file } = table.software.get()?;
+            let (file, passphrase_file) = (file.string()?, passphrase_file.string()?);
+            Some(KeyProvider::Software { file, passphrase_file })
+        }
     }
-    Some(KeyProvider::Software { file: text("file")?, passphrase_file: text("passphrase_file")? })
 }
 
 /// Reads the name of an HSM's slot.
-fn slot(table: &Table<'_>, report: &mut Report<'_>) -> Option<SlotName> {
-    let text = table.text("slot")?;
+fn slot(table: &At<Pkcs11Table>, report: &mut Report<'_>) -> Option<SlotName> {
+    let text = table.slot.text()?;
     let name = SlotName::new(&text.value);
     if let Err(error) = &name {
         // The URI may contain a PIN.

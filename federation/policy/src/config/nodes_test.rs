@@ -284,6 +284,6 @@ fn the_digest_is_that_of_the_documented_text() {
         r#""upstream":[{"audience":["z","y"],"home_region":{"fixed":"a"},"name":"g"}]}"#,
     );
     let (table, _) = toml::de::DeTable::parse_recoverable(text);
-    let found = super::super::canonical::digest(table.get_ref(), &super::super::FEDERATION, &[]);
+    let found = super::super::canonical::digest(table.get_ref(), &super::super::FEDERATION);
     assert_eq!(Fixed(found), Fixed(exequatur_verify::jose::sha256(canonical.as_bytes())));
 }

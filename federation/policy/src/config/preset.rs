@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 
 use exequatur_core::time::Ttl;
 use exequatur_verify::jose::VerifiableAlgorithm;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use crate::{
     claims::Pointer,
@@ -24,6 +26,21 @@ const LIFETIME_MAX: Ttl = Ttl::from_seconds(24 * 3_600);
 /// valid for up to 28 hours, and `iat` is five minutes before the time of issue.
 const ENTRA_LIFETIME_MAX: Ttl = Ttl::from_seconds(29 * 3_600);
 
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Product {
+    Auth0,
+    Cognito,
+    Entra,
+    GithubActions,
+    GitlabCi,
+    Google,
+    Keycloak,
+    Kubernetes,
+    Okta,
+    Spiffe,
+}
+
 /// Values that a preset sets.
 #[derive(Clone, Debug)]
 pub(super) struct Preset {
@@ -35,17 +52,16 @@ pub(super) struct Preset {
     pub(super) scopes: ScopeRule,
 }
 
-/// Returns the preset with this name. For `None` and unknown names, returns the preset for the
-/// standards without a provider's deviations.
-pub(super) fn preset(name: Option<&str>) -> Preset {
-    match name {
-        Some("auth0") => rs256(auth0()),
-        Some("cognito") => rs256(cognito()),
-        Some("entra") => Preset { lifetime_max: ENTRA_LIFETIME_MAX, ..rs256(entra()) },
-        Some("github-actions") => workloads::github_actions(),
-        Some("gitlab-ci") => workloads::gitlab_ci(),
-        Some("google") => rs256(google()),
-        Some("keycloak") => Preset {
+/// Returns the preset of a product, or the one for the standards without a provider's deviations.
+pub(super) fn preset(product: Option<Product>) -> Preset {
+    match product {
+        Some(Product::Auth0) => rs256(auth0()),
+        Some(Product::Cognito) => rs256(cognito()),
+        Some(Product::Entra) => Preset { lifetime_max: ENTRA_LIFETIME_MAX, ..rs256(entra()) },
+        Some(Product::GithubActions) => workloads::github_actions(),
+        Some(Product::GitlabCi) => workloads::gitlab_ci(),
+        Some(Product::Google) => rs256(google()),
+        Some(Product::Keycloak) => Preset {
             algorithms: vec![
                 VerifiableAlgorithm::Rs256,
                 VerifiableAlgorithm::Es256,
@@ -54,10 +70,10 @@ pub(super) fn preset(name: Option<&str>) -> Preset {
             ],
             ..rs256(keycloak())
         },
-        Some("kubernetes") => workloads::kubernetes(),
-        Some("okta") => rs256(okta()),
-        Some("spiffe") => workloads::spiffe(),
-        _ => Preset {
+        Some(Product::Kubernetes) => workloads::kubernetes(),
+        Some(Product::Okta) => rs256(okta()),
+        Some(Product::Spiffe) => workloads::spiffe(),
+        None => Preset {
             algorithms: vec![VerifiableAlgorithm::Rs256, VerifiableAlgorithm::Es256],
             ..rs256(standard())
         },

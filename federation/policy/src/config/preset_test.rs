@@ -6,7 +6,24 @@ mod examples;
 use serde_json::{Map, Value};
 
 use super::*;
-use crate::config::keys::PRESETS;
+
+/// The names of the presets, in the order of the documentation.
+const PRESETS: [&str; 10] = [
+    "auth0",
+    "cognito",
+    "entra",
+    "github-actions",
+    "gitlab-ci",
+    "google",
+    "keycloak",
+    "kubernetes",
+    "okta",
+    "spiffe",
+];
+
+fn preset(name: Option<&str>) -> Preset {
+    super::preset(name.map(|name| serde_json::from_value(name.into()).unwrap()))
+}
 
 /// Returns every example: preset, case and document.
 fn fixtures() -> Vec<(&'static str, &'static str, Value)> {

@@ -1,86 +1,137 @@
 //! `[[upstream]] profile`: locations of data in a provider's tokens, where they differ from the
 //! preset.
 
-use super::{diagnostic::Report, table::Table};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::{
+    diagnostic::Report,
+    key::{At, Key, KeyState, List, Required, names, present},
+    schema::Mark,
+};
 use crate::{
     claims::Pointer,
     trust::{Marker, Profile},
 };
 
-/// Returns the preset's profile with the changes in the `[[upstream]]` table.
-pub(super) fn compile(table: &Table<'_>, base: Profile, report: &mut Report<'_>) -> Profile {
-    let Some(own) = table.table("profile") else { return base };
-    for key in ["subject", "audience"] {
-        if own.has(key) && own.pointers(key).is_empty() {
-            let message = format!("`{key}` must name at least one location");
-            report.error(&own.location_of(key), message, None);
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ProfileTable {
+    /// `typ` headers of access tokens, without `application/`.
+    pub(super) access_typ: Key<List<String>>,
+    /// Whether access tokens may have no `typ`.
+    pub(super) access_typ_absent: Key<bool>,
+    /// `typ` headers of ID tokens; absent is always accepted.
+    pub(super) id_typ: Key<List<String>>,
+    /// Conditions that identify an access token. All must hold.
+    pub(super) access_markers: Key<List<MarkerTable>>,
+    /// Conditions that identify an ID token. All must hold.
+    pub(super) id_markers: Key<List<MarkerTable>>,
+    /// Location of the audience in an access token.
+    pub(super) audience: Key<List<Pointer>>,
+    /// Location of the client that the token was issued to.
+    pub(super) client: Key<List<Pointer>>,
+    /// Location of the subject.
+    pub(super) subject: Key<List<Pointer>>,
+    /// Location of the session.
+    pub(super) session: Key<List<Pointer>>,
+    /// Location of the scope: a text or an array.
+    pub(super) scope: Key<List<Pointer>>,
+    /// Location of the authentication context class.
+    pub(super) acr: Key<List<Pointer>>,
+    /// Conditions that identify a service's token. One is enough.
+    pub(super) service: Key<List<MarkerTable>>,
+    /// Conditions that identify a person's token, such as `auth_time` or `sid`. One is enough. A
+    /// token that also meets one of `service` is refused.
+    pub(super) person: Key<List<MarkerTable>>,
+    /// The claim that must equal the tenant.
+    pub(super) tenant: Key<Pointer>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct MarkerTable {
+    /// Location to check. Write exactly one of the other keys with it.
+    #[schemars(transform = Mark::Label)]
+    pub(super) at: Required<Pointer>,
+    /// true: a value is present. false: none is.
+    pub(super) present: Key<bool>,
+    /// The value is this text.
+    pub(super) equals: Key<String>,
+    /// The value is one of these texts.
+    pub(super) one_of: Key<List<String>>,
+    /// The value starts with this text.
+    pub(super) starts_with: Key<String>,
+    /// The value ends with this text.
+    pub(super) ends_with: Key<String>,
+    /// The value equals the value at this location.
+    pub(super) same_as: Key<Pointer>,
+}
+
+/// Returns the preset's profile with the changes in the file.
+pub(super) fn compile(own: &ProfileTable, base: Profile, report: &mut Report<'_>) -> Profile {
+    for key in [&own.subject, &own.audience] {
+        if key.is_set && key.items().is_empty() {
+            let message = format!("`{}` must name at least one location", key.name);
+            report.error(&key.location, message, None);
         }
     }
-    let typ = |key, base: Vec<String>| {
-        if !own.has(key) {
-            return base;
-        }
-        let short = |t: String| {
-            let lower = t.to_ascii_lowercase();
-            lower.strip_prefix("application/").map_or_else(|| lower.clone(), str::to_owned)
-        };
-        own.strings(key).into_iter().map(short).collect()
+    let short = |typ: &At<String>| {
+        let lower = typ.to_ascii_lowercase();
+        lower.strip_prefix("application/").map_or_else(|| lower.clone(), str::to_owned)
     };
-    let pointers = |key, base: Vec<Pointer>| {
-        if !own.has(key) {
-            return base;
-        }
-        own.pointers(key).into_iter().map(|p| p.value).collect()
+    let typ = |key: &Key<List<String>>, base| {
+        if key.is_set { key.items().iter().map(short).collect() } else { base }
     };
-    let mut markers = |key, base: Vec<Marker>| {
-        if !own.has(key) {
-            return base;
-        }
-        own.tables(key).iter().filter_map(|t| marker(t, report)).collect()
-    };
-    let absent = base.access_typ_absent;
+    let pointers = |key: &Key<List<Pointer>>, base| if key.is_set { key.values() } else { base };
+    let mut markers =
+        |key: &Key<List<MarkerTable>>, base| if key.is_set { markers(key, report) } else { base };
     Profile {
-        access_typ: typ("access_typ", base.access_typ),
-        access_typ_absent: if own.has("access_typ_absent") {
-            own.flag("access_typ_absent")
-        } else {
-            absent
-        },
-        id_typ: typ("id_typ", base.id_typ),
-        access_markers: markers("access_markers", base.access_markers),
-        id_markers: markers("id_markers", base.id_markers),
-        audience: pointers("audience", base.audience),
-        client: pointers("client", base.client),
-        subject: pointers("subject", base.subject),
-        session: pointers("session", base.session),
-        scope: pointers("scope", base.scope),
-        acr: pointers("acr", base.acr),
-        service: markers("service", base.service),
+        access_typ: typ(&own.access_typ, base.access_typ),
+        access_typ_absent: own.access_typ_absent.cloned().unwrap_or(base.access_typ_absent),
+        id_typ: typ(&own.id_typ, base.id_typ),
+        access_markers: markers(&own.access_markers, base.access_markers),
+        id_markers: markers(&own.id_markers, base.id_markers),
+        audience: pointers(&own.audience, base.audience),
+        client: pointers(&own.client, base.client),
+        subject: pointers(&own.subject, base.subject),
+        session: pointers(&own.session, base.session),
+        scope: pointers(&own.scope, base.scope),
+        acr: pointers(&own.acr, base.acr),
+        service: markers(&own.service, base.service),
         // The file's marks of a service replace all of the preset's.
-        possibly_service: if own.has("service") { Vec::new() } else { base.possibly_service },
-        person: markers("person", base.person),
-        tenant: own.pointer("tenant").map(|p| p.value).or(base.tenant),
+        possibly_service: if own.service.is_set { Vec::new() } else { base.possibly_service },
+        person: markers(&own.person, base.person),
+        tenant: own.tenant.cloned().or(base.tenant),
     }
 }
 
-/// Reads a condition on a payload.
-pub(super) fn marker(table: &Table<'_>, report: &mut Report<'_>) -> Option<Marker> {
-    let facts = ["present", "equals", "one_of", "starts_with", "ends_with", "same_as"];
-    let [fact] = table.present(&facts).try_into().unwrap_or([""]);
-    let at = table.pointer("at")?.value;
-    let text = |key| table.text(key).map(|t| t.value);
-    match fact {
-        "present" if table.flag("present") => Some(Marker::Present(at)),
-        "present" => Some(Marker::Absent(at)),
-        "equals" => Some(Marker::Equals(at, text("equals")?)),
-        "one_of" => Some(Marker::OneOf(at, table.strings("one_of"))),
-        "starts_with" => Some(Marker::StartsWith(at, text("starts_with")?)),
-        "ends_with" => Some(Marker::EndsWith(at, text("ends_with")?)),
-        "same_as" => Some(Marker::Same(at, table.pointer("same_as")?.value)),
-        _ => {
-            let hint = format!("write `at` and one of {}", facts.join(", "));
-            report.error(&table.location, "a marker needs exactly one condition", Some(hint));
-            None
-        }
+/// Reads conditions on a payload.
+pub(super) fn markers(key: &Key<List<MarkerTable>>, report: &mut Report<'_>) -> Vec<Marker> {
+    key.items().iter().filter_map(|table| marker(table, report)).collect()
+}
+
+fn marker(table: &At<MarkerTable>, report: &mut Report<'_>) -> Option<Marker> {
+    let MarkerTable { at, present: is_present, equals, one_of, starts_with, ends_with, same_as } =
+        &table.value;
+    let at = at.cloned()?;
+    let facts: [&KeyState; 6] = [is_present, equals, one_of, starts_with, ends_with, same_as];
+    if present(&facts).len() != 1 {
+        let hint = format!("write `at` and one of {}", names(&facts));
+        report.error(&table.location, "a marker needs exactly one condition", Some(hint));
+        return None;
     }
+    Some(if is_present.is_true() {
+        Marker::Present(at)
+    } else if is_present.is_set {
+        Marker::Absent(at)
+    } else if equals.is_set {
+        Marker::Equals(at, equals.cloned()?)
+    } else if one_of.is_set {
+        Marker::OneOf(at, one_of.strings())
+    } else if starts_with.is_set {
+        Marker::StartsWith(at, starts_with.cloned()?)
+    } else if ends_with.is_set {
+        Marker::EndsWith(at, ends_with.cloned()?)
+    } else {
+        Marker::Same(at, same_as.cloned()?)
+    })
 }

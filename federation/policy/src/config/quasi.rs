@@ -39,9 +39,9 @@ const FACTS: [(&str, &str); 22] = [
 /// Warns about each resource and transfer that gets several kinds of information about the users of
 /// one provider.
 pub(super) fn check(tables: &Tables<'_>, report: &mut Report<'_>) {
-    let resources = tables.resources.iter().map(|(t, r)| (t, &r.claims));
-    let transfers = tables.transfers.iter().map(|(t, r)| (t, &r.claims));
-    for (table, claims) in resources.chain(transfers) {
+    let resources = tables.resources.iter().map(|(t, r)| (&t.claims.location, &r.claims));
+    let transfers = tables.transfers.iter().map(|(t, r)| (&t.claims.location, &r.claims));
+    for (location, claims) in resources.chain(transfers) {
         let mut by_upstream: BTreeMap<Option<&str>, BTreeMap<&str, &str>> = BTreeMap::new();
         for (_, rule) in tables.rules.iter().filter(|(_, r)| claims.contains(&r.to)) {
             if let Some(fact) = fact(rule) {
@@ -55,7 +55,7 @@ pub(super) fn check(tables: &Tables<'_>, report: &mut Report<'_>) {
         let message =
             format!("together, these claims may identify a person: {}", listed.join(", "));
         let hint = "remove one, or coarsen it further".to_owned();
-        report.warning(&table.location_of("claims"), message, Some(hint));
+        report.warning(location, message, Some(hint));
     }
 }
 

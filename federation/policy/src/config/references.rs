@@ -9,8 +9,10 @@ use super::{
     calls,
     diagnostic::{Location, Report, meant},
     federation::Federation,
+    key::{At, Key},
     region::Tables,
-    table::{At, Table},
+    resource::ResourceTable,
+    scalar::Name,
 };
 use crate::{
     client::{ClientId, Grant},
@@ -31,9 +33,11 @@ pub(super) fn check(
     for (table, _) in &tables.resources {
         check_readers(table, here, federation, report);
     }
-    let clients = tables.clients.iter().map(|(t, c)| (t, c.id.as_str(), c.id.number()));
+    let clients =
+        tables.clients.iter().map(|(t, c)| (&t.id.location, c.id.as_str(), c.id.number()));
     check_numbers(clients, "revoked", report);
-    let transfers = tables.transfers.iter().map(|(t, r)| (t, r.id.as_str(), r.number()));
+    let transfers =
+        tables.transfers.iter().map(|(t, r)| (&t.id.location, r.id.as_str(), r.number()));
     check_numbers(transfers, "suspended", report);
     check_clients(tables, report);
     check_transfers(tables, report);
@@ -67,19 +71,19 @@ fn check_names(tables: &Tables<'_>, federation: &Federation, report: &mut Report
             }
         };
     for (table, resource) in &tables.resources {
-        take(&resource.id, "a resource", &table.location_of("id"), report);
+        take(&resource.id, "a resource", &table.id.location, report);
         if let Some(audience) = &resource.audience {
-            take(audience, "the short name of a resource", &table.location_of("audience"), report);
+            take(audience, "the short name of a resource", &table.audience.location, report);
         }
     }
     for (table, client) in &tables.clients {
-        take(client.id.as_str(), "a client", &table.location_of("id"), report);
+        take(client.id.as_str(), "a client", &table.id.location, report);
     }
     let mut ids = BTreeSet::new();
     for (table, transfer) in &tables.transfers {
         if !ids.insert(transfer.id.as_str()) {
             let message = format!("two transfers have the id `{}`", transfer.id);
-            report.error(&table.location_of("id"), message, None);
+            report.error(&table.id.location, message, None);
         }
     }
 }
@@ -88,34 +92,34 @@ fn check_resources(tables: &Tables<'_>, report: &mut Report<'_>) {
     let clients: Vec<&str> = tables.clients.iter().map(|(_, c)| c.id.as_str()).collect();
     for (table, _) in &tables.resources {
         known(
-            &tables.references(table, "claims"),
+            &tables.references(table.claims.items()),
             &tables.claims(),
             "is not released by any claim rule",
             report,
         );
         known(
-            &tables.references(table, "introspect_as"),
+            &tables.references(table.introspect_as.items()),
             &clients,
             "is not a client of this region",
             report,
         );
-        check_tenant(table, tables, report);
-        known_acr(table.text("acr"), tables, report);
+        check_tenant(&table.tenant, tables, report);
+        known_acr(table.acr.text(), tables, report);
     }
 }
 
 /// Checks `introspect_in`. Every token contains sealed data for each of these regions.
 fn check_readers(
-    table: &Table<'_>,
+    table: &At<ResourceTable>,
     here: Option<&RegionId>,
     federation: &Federation,
     report: &mut Report<'_>,
 ) {
-    let readers = table.texts("introspect_in");
+    let readers = table.introspect_in.texts();
     if readers.len() > FOREIGN_READERS_MAX {
         let message = format!("`introspect_in` can list at most {FOREIGN_READERS_MAX} regions");
         let hint = "each region adds 200 bytes to every token".to_owned();
-        report.error(&table.location_of("introspect_in"), message, Some(hint));
+        report.error(&table.introspect_in.location, message, Some(hint));
     }
     let mut seen = BTreeSet::new();
     for text in readers {
@@ -144,17 +148,17 @@ fn check_readers(
 /// Reports ids with the same number. Clients are revoked, and transfers suspended, by numbers that
 /// are derived from their ids, so both entries would be affected. With a thousand ids, this happens
 /// in one of 8,600 files.
-fn check_numbers<'t, 's: 't>(
-    numbered: impl Iterator<Item = (&'t Table<'s>, &'t str, u32)>,
+fn check_numbers<'t>(
+    numbered: impl Iterator<Item = (&'t Location, &'t str, u32)>,
     end: &str,
     report: &mut Report<'_>,
 ) {
     let mut taken: BTreeMap<u32, &str> = BTreeMap::new();
-    for (table, id, number) in numbered {
+    for (location, id, number) in numbered {
         if let Some(other) = taken.insert(number, id).filter(|other| *other != id) {
             let message = format!("`{id}` would be {end} together with `{other}`");
             let hint = "their ids have the same short hash: change one of them".to_owned();
-            report.error(&table.location_of("id"), message, Some(hint));
+            report.error(location, message, Some(hint));
         }
     }
 }
@@ -165,20 +169,20 @@ fn check_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
     for (table, client) in &tables.clients {
         let own = tables.resources.iter().filter(|(_, r)| client.resources.contains(&r.id));
         let scopes: Vec<&str> = own.flat_map(|(_, r)| &r.scopes).map(String::as_str).collect();
-        known(&table.texts("scopes"), &scopes, "is not a scope of any of its resources", report);
+        known(table.scopes.items(), &scopes, "is not a scope of any of its resources", report);
         known(
-            &tables.references(table, "resources"),
+            &tables.references(table.resources.items()),
             &resources,
             "is not a resource of this region",
             report,
         );
         known(
-            &tables.references(table, "transfers"),
+            &tables.references(table.transfers.items()),
             &transfers,
             "is not a transfer of this region",
             report,
         );
-        check_tenant(table, tables, report);
+        check_tenant(&table.tenant, tables, report);
     }
 }
 
@@ -186,14 +190,14 @@ fn check_transfers(tables: &Tables<'_>, report: &mut Report<'_>) {
     let clients: Vec<&str> = tables.clients.iter().map(|(_, c)| c.id.as_str()).collect();
     for (table, transfer) in &tables.transfers {
         known(
-            &tables.references(table, "claims"),
+            &tables.references(table.claims.items()),
             &tables.targets(),
             "is not released by any claim rule",
             report,
         );
-        for (id, value) in table.pairs("clients") {
-            let text = At { value: id.clone(), location: value.location };
-            if !tables.unread.contains(&id) {
+        for (id, value) in table.clients.entries() {
+            let text = value.with(id.clone());
+            if !tables.unread.contains(id) {
                 let text = std::slice::from_ref(&text);
                 known(text, &clients, "is not a client of this region", report);
             }
@@ -204,7 +208,7 @@ fn check_transfers(tables: &Tables<'_>, report: &mut Report<'_>) {
                 report.warning(&text.location, message, Some(hint));
             }
         }
-        let limits = table.table("limits").and_then(|l| l.text("acr"));
+        let limits = table.limits.at().and_then(|l| l.acr.text());
         known_acr(limits, tables, report);
     }
 }
@@ -224,7 +228,7 @@ fn check_ways(tables: &Tables<'_>, report: &mut Report<'_>) {
                     rule.to
                 );
                 let hint = "write one transfer for each client, destination and purpose".to_owned();
-                report.error(&table.location_of("purposes"), message, Some(hint));
+                report.error(&table.purposes.location, message, Some(hint));
             }
         }
     }
@@ -236,7 +240,7 @@ fn check_imports(tables: &Tables<'_>, report: &mut Report<'_>) {
     let scopes: Vec<&str> = of_services.map(String::as_str).collect();
     for (table, rule) in &tables.imports {
         known(
-            &table.texts("scopes"),
+            &table.scopes.texts(),
             &scopes,
             "is not a scope of any resource in this region",
             report,
@@ -244,13 +248,13 @@ fn check_imports(tables: &Tables<'_>, report: &mut Report<'_>) {
         if !regions.insert(&rule.from) {
             let message = format!("two imports are for the region `{}`", rule.from);
             let hint = "merge them into one table".to_owned();
-            report.error(&table.location_of("from"), message, Some(hint));
+            report.error(&table.from.location, message, Some(hint));
         }
     }
 }
 
-fn check_tenant(table: &Table<'_>, tables: &Tables<'_>, report: &mut Report<'_>) {
-    let Some(tenant) = table.text("tenant") else { return };
+fn check_tenant(tenant: &Key<Name>, tables: &Tables<'_>, report: &mut Report<'_>) {
+    let Some(tenant) = tenant.text() else { return };
     let upstreams = tables.upstreams.iter().flat_map(|(_, u)| &u.upstreams);
     let tenants: Vec<&str> = upstreams.filter_map(|u| u.tenant.as_deref()).collect();
     known(&[tenant], &tenants, "is not a tenant of any upstream", report);
@@ -275,11 +279,11 @@ pub(super) fn known(texts: &[At<String>], all: &[&str], problem: &str, report: &
 /// them.
 pub(super) fn warn_of_what_needs_others(tables: &Tables<'_>, report: &mut Report<'_>) {
     let transfers = tables.transfers.iter().filter(|(_, rule)| rule.to.region().is_some());
-    let transfers = transfers.map(|(table, _)| table);
-    for table in transfers.chain(tables.imports.iter().map(|(table, _)| table)) {
+    let transfers = transfers.map(|(table, _)| &table.location);
+    for location in transfers.chain(tables.imports.iter().map(|(table, _)| &table.location)) {
         let message = "this rule has no effect: without `listen.peer`, the region has no connection \
                        with others";
-        report.warning(&table.location, message, None);
+        report.warning(location, message, None);
     }
 }
 
@@ -303,27 +307,27 @@ fn warn_of_idle_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
         let asks = |r: &Resource| r.introspect_as.contains(&client.id);
         let targets = !client.resources.is_empty() || !client.transfers.is_empty();
         let represents = tables.resources.iter().any(|(_, r)| r.exchange_as.contains(&client.id));
-        let location = table.location_of("id");
+        let location = &table.id.location;
         if client.grants.is_empty() && targets {
             let message = "the client has resources or transfers but no grant, so it gets no token";
             report.warning(
-                &location,
+                location,
                 message,
                 Some("write grants = [\"token-exchange\"]".to_owned()),
             );
         } else if client.grants.is_empty() && !tables.resources.iter().any(|(_, r)| asks(r)) {
             let message = "the client has no grant, and no resource names it in `introspect_as`";
-            report.warning(&location, message, None);
+            report.warning(location, message, None);
         } else if client.grants.contains(&Grant::JwtBearer)
             && tables.imports.is_empty()
             && !tables.takes_identity_assertions()
         {
             let message = "the client may redeem border grants, but the region accepts none";
             let hint = "add an `[[import]]` for the region that issues them".to_owned();
-            report.warning(&location, message, Some(hint));
+            report.warning(location, message, Some(hint));
         } else if client.grants.contains(&Grant::TokenExchange) && !targets && !represents {
             let message = "the client may exchange tokens, but for no resource and no transfer";
-            report.warning(&location, message, None);
+            report.warning(location, message, None);
         } else if client.grants.contains(&Grant::ClientCredentials)
             && client.scopes.is_empty()
             && tables
@@ -333,7 +337,7 @@ fn warn_of_idle_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
         {
             let message = "the client may use \"client-credentials\", but has no scope";
             let hint = "list the scopes that it may request in `scopes`".to_owned();
-            report.warning(&location, message, Some(hint));
+            report.warning(location, message, Some(hint));
         }
     }
 }

@@ -8,16 +8,28 @@ use exequatur_core::{
     region::{Jurisdiction, RegionId, RegionNumber},
     time::Ttl,
 };
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use super::{
-    Files, calls, claim, client, cluster, condition,
+    Files, calls,
+    claim::{self, ClaimTable},
+    client::{self, ClientTable},
+    cluster::{self, AdminTable, ClusterTable},
+    condition::{self, ConditionTable},
     diagnostic::Report,
     federation::{Federation, jurisdiction, region_id, region_issuer},
-    freshness, listen, node, quasi, references, resource,
+    freshness::{self, RevocationTable},
+    key::{At, Key, KeyState, List, Required},
+    listen::{self, ListenTable},
+    node::{self, AuditTable, KeysTable, LimitsTable, StatusListTable, StoreTable},
+    quasi, references,
+    resource::{self, ResourceTable},
+    schema::{Mark, Scope},
     settings::NodeSettings,
-    table::{At, Table},
-    transfer,
-    upstream::{self, CompiledUpstream},
+    stand_in::StandInTable,
+    transfer::{self, ImportTable, TransferTable},
+    upstream::{self, CompiledUpstream, UpstreamTable},
     upstream_ids, workload,
 };
 use crate::{
@@ -28,14 +40,92 @@ use crate::{
     url::RemoteUrl,
 };
 
+#[derive(Deserialize, JsonSchema)]
+#[schemars(title = "Exequatur: one region")]
+pub(super) struct RegionFile {
+    /// The region's identity.
+    pub(super) region: Required<RegionTable>,
+    /// Listening addresses of the node.
+    #[schemars(extend("default" = {}), transform = Scope::Operational)]
+    pub(super) listen: Key<ListenTable>,
+    /// The region's signing keys.
+    #[schemars(transform = Scope::Operational)]
+    pub(super) keys: Required<KeysTable>,
+    /// The region's database.
+    #[schemars(transform = Scope::Operational)]
+    pub(super) store: Required<StoreTable>,
+    /// This node's part in the ledger, which contains revocations and public keys.
+    #[schemars(extend("default" = {}), transform = Scope::Operational)]
+    pub(super) cluster: Key<ClusterTable>,
+    /// Access to the operator's service over TCP. Required if `listen.admin` is an address and
+    /// port.
+    #[schemars(transform = Scope::Operational)]
+    pub(super) admin: Key<AdminTable>,
+    /// The audit log.
+    #[schemars(extend("default" = {}), transform = Scope::Operational)]
+    pub(super) audit: Key<AuditTable>,
+    /// How fresh the revocation view must be.
+    #[schemars(extend("default" = {}))]
+    pub(super) revocation: Key<RevocationTable>,
+    /// Status lists, which show services the revoked tokens without a request for each token.
+    #[schemars(extend("default" = {}), transform = Scope::Operational)]
+    pub(super) status_list: Key<StatusListTable>,
+    /// Lifetimes and quotas.
+    #[schemars(extend("default" = {}))]
+    pub(super) limits: Key<LimitsTable>,
+    /// A global identity provider whose tokens this region exchanges. federation.toml defines its
+    /// audience and the home region of its users.
+    #[schemars(transform = Mark::InInvite)]
+    pub(super) upstream: Key<List<UpstreamTable>>,
+    /// A rule that lets one claim of a global token through. A claim without a rule is dropped.
+    #[schemars(transform = Scope::Staged, transform = Mark::InInvite)]
+    pub(super) claim: Key<List<ClaimTable>>,
+    /// Policies that restrict tokens by the situation of a request: who requests what, when, from
+    /// where, and after which login. They never permit what the other rules forbid.
+    #[schemars(transform = Scope::Staged)]
+    pub(super) condition: Key<List<ConditionTable>>,
+    /// A rule that allows users' claims to be sent to one destination outside this region. Without
+    /// a rule, nothing is sent.
+    #[schemars(transform = Scope::Staged)]
+    pub(super) transfer: Key<List<TransferTable>>,
+    /// What this region accepts in border grants of another region. Without a rule, it refuses
+    /// them.
+    #[schemars(transform = Scope::Staged)]
+    pub(super) import: Key<List<ImportTable>>,
+    /// A service that accepts this region's tokens.
+    #[schemars(transform = Scope::Staged)]
+    pub(super) resource: Key<List<ResourceTable>>,
+    /// A program that requests or introspects tokens. After it is removed, its tokens end in every
+    /// region when all nodes of this one have started with the new file.
+    pub(super) client: Key<List<ClientTable>>,
+    /// Another region whose users, clients and services this region serves while the other is out
+    /// of service.
+    #[schemars(transform = Scope::Operational)]
+    pub(super) stand_in: Key<List<StandInTable>>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct RegionTable {
+    /// The region's name, as in federation.toml.
+    pub(super) name: Required<String>,
+    /// The region's jurisdiction, as in federation.toml.
+    pub(super) jurisdiction: Required<String>,
+    /// `iss` of every token issued here, exactly: an https URL without query, fragment or trailing
+    /// slash.
+    pub(super) issuer: Required<String>,
+    /// Other jurisdictions whose regions may serve this region's users while it is out of service.
+    /// None by default.
+    pub(super) served_under: Key<List<String>>,
+}
+
 /// The compiled tables of the file. Each value keeps its table, which locates findings.
 pub(super) struct Tables<'d> {
-    pub(super) upstreams: Vec<(Table<'d>, CompiledUpstream)>,
-    pub(super) rules: Vec<(Table<'d>, ClaimRule)>,
-    pub(super) transfers: Vec<(Table<'d>, TransferRule)>,
-    pub(super) imports: Vec<(Table<'d>, ImportRule)>,
-    pub(super) resources: Vec<(Table<'d>, Resource)>,
-    pub(super) clients: Vec<(Table<'d>, Client)>,
+    pub(super) upstreams: Vec<(&'d At<UpstreamTable>, CompiledUpstream)>,
+    pub(super) rules: Vec<(&'d At<ClaimTable>, ClaimRule)>,
+    pub(super) transfers: Vec<(&'d At<TransferTable>, TransferRule)>,
+    pub(super) imports: Vec<(&'d At<ImportTable>, ImportRule)>,
+    pub(super) resources: Vec<(&'d At<ResourceTable>, Resource)>,
+    pub(super) clients: Vec<(&'d At<ClientTable>, Client)>,
     /// The ids and claims of tables with errors. References to them cause no further finding.
     pub(super) unread: Vec<String>,
 }
@@ -48,14 +138,22 @@ struct Identity {
     served_under: Vec<Jurisdiction>,
 }
 
+impl RegionFile {
+    /// Returns the names of the providers. Those with errors count too, so that a mistake causes
+    /// only one finding.
+    pub(super) fn upstream_names(&self) -> Vec<&str> {
+        self.upstream.items().iter().filter_map(|table| table.name.as_str()).collect()
+    }
+}
+
 impl Tables<'_> {
     pub(super) fn takes_identity_assertions(&self) -> bool {
-        self.upstreams.iter().any(|(table, _)| table.flag("identity_assertions"))
+        self.upstreams.iter().any(|(table, _)| table.identity_assertions.is_true())
     }
 
-    /// Returns the names under a key of a table, without those of tables with errors.
-    pub(super) fn references(&self, table: &Table<'_>, key: &str) -> Vec<At<String>> {
-        let mut names = table.texts(key);
+    /// Returns names without those of tables with errors.
+    pub(super) fn references(&self, names: &[At<String>]) -> Vec<At<String>> {
+        let mut names = names.to_vec();
         names.retain(|name| !self.unread.contains(&name.value));
         names
     }
@@ -77,7 +175,7 @@ impl Tables<'_> {
 /// Reads the region's file. Returns `None` if errors were reported. The caller sets the policy's
 /// digest.
 pub(super) fn compile(
-    root: &Table<'_>,
+    root: &At<RegionFile>,
     federation: &Federation,
     files: &Files<'_>,
     report: &mut Report<'_>,
@@ -109,7 +207,7 @@ pub(super) fn compile(
         if !cluster::has_peers(root) {
             references::warn_of_what_needs_others(&tables, report);
         }
-        if !root.has("upstream") {
+        if !root.upstream.is_set {
             let message = "the region has no `[[upstream]]`, so no token can be exchanged";
             report.warning(&root.location, message, None);
         }
@@ -139,123 +237,114 @@ fn warn_of_lasting_logins(tables: &Tables<'_>, report: &mut Report<'_>) {
             );
             let hint = "configure back-channel logout at the provider, and set `logout_audience` \
                         of the `[[upstream]]`";
-            report.warning(&table.location_of("refresh_for"), message, Some(hint.to_owned()));
+            report.warning(&table.refresh_for.location, message, Some(hint.to_owned()));
         }
     }
 }
 
 /// Checks that clients with a certificate can connect to a listener that requests it over TLS.
-fn check_certificates(root: &Table<'_>, tables: &Tables<'_>, report: &mut Report<'_>) {
-    let Some(listen) = root.table("listen") else { return };
-    if listen.has("mtls") && listen.flag("plain_http") {
+fn check_certificates(root: &At<RegionFile>, tables: &Tables<'_>, report: &mut Report<'_>) {
+    let Some(listen) = root.listen.at() else { return };
+    if listen.mtls.is_set && listen.plain_http.is_true() {
         let message = "clients cannot authenticate with certificates over plain HTTP";
         let hint = "give the node a certificate of its own in `tls`".to_owned();
-        report.error(&listen.location_of("mtls"), message, Some(hint));
+        report.error(&listen.mtls.location, message, Some(hint));
     }
     let brings = |client: &Client| matches!(client.auth, ClientAuth::Certificate(_));
     for (table, _) in tables.clients.iter().filter(|(_, client)| brings(client)) {
-        if !listen.has("mtls") {
+        if !listen.mtls.is_set {
             let message = "no listener accepts this client's certificate";
             let hint = "set `mtls` under [listen] to an address and port";
-            report.error(&table.location_of("auth"), message, Some(hint.to_owned()));
+            report.error(&table.auth.location, message, Some(hint.to_owned()));
         }
     }
 }
 
 fn tables<'d>(
-    root: &Table<'d>,
+    root: &'d At<RegionFile>,
     here: Option<&RegionId>,
     freshness: Option<&Bounds>,
     federation: &Federation,
     files: &Files<'_>,
     report: &mut Report<'_>,
 ) -> Tables<'d> {
-    let upstreams = compiled(root, "upstream", |t| upstream::compile(t, federation, report));
-    // Rules may name an upstream with errors, so that a mistake causes only one finding.
-    let names = root.tables("upstream").into_iter().filter_map(|t| Some(t.text("name")?.value));
-    let names: Vec<String> = names.collect();
-    let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let default_rate = root.table("limits").map(|t| node::rate(&t));
+    let upstreams = compiled(root.upstream.items(), |t| upstream::compile(t, federation, report));
+    let names = root.upstream_names();
+    let default_rate = root.limits.get().and_then(|limits| node::rate(&limits.rate));
     let default_rate = default_rate.unwrap_or(crate::client::Rate { per_second: 1, burst: 1 });
     let mut tables = Tables {
         upstreams,
-        rules: compiled(root, "claim", |t| claim::compile(t, &names, report)),
-        transfers: compiled(root, "transfer", |t| transfer::compile(t, here, federation, report)),
-        imports: compiled(root, "import", |t| {
+        rules: compiled(root.claim.items(), |t| claim::compile(t, &names, report)),
+        transfers: compiled(root.transfer.items(), |t| {
+            transfer::compile(t, here, federation, report)
+        }),
+        imports: compiled(root.import.items(), |t| {
             transfer::compile_import(t, here, federation, report)
         }),
-        resources: compiled(root, "resource", |t| {
+        resources: compiled(root.resource.items(), |t| {
             resource::compile(t, freshness, federation, report)
         }),
-        clients: compiled(root, "client", |t| {
+        clients: compiled(root.client.items(), |t| {
             upstream_ids::check(t, &names, report);
             client::compile(t, default_rate, files, report)
         }),
         unread: Vec::new(),
     };
-    let id = |table: &Table<'_>| Some(table.text("id")?.value);
     tables.unread = [
-        unread(root, "claim", &tables.rules, claim::declared_name),
-        unread(root, "transfer", &tables.transfers, id),
-        unread(root, "resource", &tables.resources, id),
-        unread(root, "client", &tables.clients, id),
+        unread(root.claim.items(), &tables.rules, claim::declared_name),
+        unread(root.transfer.items(), &tables.transfers, |table| table.id.string()),
+        unread(root.resource.items(), &tables.resources, |table| table.id.string()),
+        unread(root.client.items(), &tables.clients, |table| table.id.string()),
     ]
     .concat();
     tables
 }
 
-/// Returns the names of the tables with this key that were not compiled.
-fn unread<T>(
-    root: &Table<'_>,
-    key: &str,
-    compiled: &[(Table<'_>, T)],
-    name: fn(&Table<'_>) -> Option<String>,
+/// Returns the names of the tables that were not compiled.
+fn unread<T, C>(
+    all: &[At<T>],
+    compiled: &[(&At<T>, C)],
+    name: fn(&T) -> Option<String>,
 ) -> Vec<String> {
-    let is_unread =
-        |table: &&Table<'_>| compiled.iter().all(|(read, _)| read.location != table.location);
-    root.tables(key).iter().filter(is_unread).filter_map(name).collect()
+    let is_unread = |table: &&At<T>| compiled.iter().all(|(read, _)| !std::ptr::eq(*read, *table));
+    all.iter().filter(is_unread).filter_map(|table| name(table)).collect()
 }
 
-fn compiled<'d, T>(
-    root: &Table<'d>,
-    key: &str,
-    mut compile: impl FnMut(&Table<'d>) -> Option<T>,
-) -> Vec<(Table<'d>, T)> {
-    let pair = |table: Table<'d>| compile(&table).map(|value| (table, value));
-    root.tables(key).into_iter().filter_map(pair).collect()
+fn compiled<T, C>(all: &[At<T>], mut compile: impl FnMut(&At<T>) -> Option<C>) -> Vec<(&At<T>, C)> {
+    all.iter().filter_map(|table| Some((table, compile(table)?))).collect()
 }
 
 fn identity(
-    root: &Table<'_>,
+    root: &At<RegionFile>,
     federation: &Federation,
     report: &mut Report<'_>,
 ) -> Option<Identity> {
-    let table = root.table("region")?;
-    let region = region_id(table.text("name"), report);
-    let jurisdiction = jurisdiction(table.text("jurisdiction"), report);
-    let issuer = region_issuer(table.text("issuer"), report);
-    let served_under = table.texts("served_under").into_iter();
+    let table = root.region.at()?;
+    let region = region_id(table.name.text(), report);
+    let jurisdiction = jurisdiction(table.jurisdiction.text(), report);
+    let issuer = region_issuer(table.issuer.text(), report);
+    let served_under = table.served_under.texts().into_iter();
     let served_under =
         served_under.filter_map(|text| self::jurisdiction(Some(text), report)).collect();
     let (region, jurisdiction, issuer) = (region?, jurisdiction?, issuer?);
     let identity = Identity { region, jurisdiction, issuer, served_under };
-    let name = table.text("name")?;
+    let name = table.name.text()?;
     let _known: RegionId = federation.region(&name, report)?;
     let shared = federation.regions.get(&identity.region)?;
-    let differs = |key: &str, here: &str, there: &str, report: &mut Report<'_>| {
+    let differs = |key: &KeyState, here: &str, there: &str, report: &mut Report<'_>| {
         if here != there {
             let message = format!("`{here}` differs from `{there}` in federation.toml");
             let hint = "write the same value in both files".to_owned();
-            report.error(&table.location_of(key), message, Some(hint));
+            report.error(&key.location, message, Some(hint));
         }
     };
-    differs("issuer", &identity.issuer, &shared.issuer, report);
+    differs(&table.issuer, &identity.issuer, &shared.issuer, report);
     let (here, there) = (identity.jurisdiction.as_str(), shared.jurisdiction.as_str());
-    differs("jurisdiction", here, there, report);
+    differs(&table.jurisdiction, here, there, report);
     Some(identity)
 }
 
-fn settings(root: &Table<'_>, report: &mut Report<'_>) -> Option<(NodeSettings, Ttl)> {
+fn settings(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<(NodeSettings, Ttl)> {
     let listen = listen::listen(root, report);
     let keys = node::keys(root, report);
     let store = node::store(root, report);

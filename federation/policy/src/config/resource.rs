@@ -2,16 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_core::{oauth::TYPS_ACCESS_TOKEN, region::RegionId, time::Ttl};
+use exequatur_core::{
+    oauth::{TYP_ACCESS_TOKEN, TYP_JWT},
+    region::RegionId,
+    time::Ttl,
+};
 use exequatur_verify::jose::Algorithm;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use super::{
-    calls,
+    calls::{self, CallTable},
     diagnostic::Report,
     federation::Federation,
-    freshness,
-    keys::ACCESS_TOKEN_SECONDS_MAX,
-    table::{At, Table, pairs_of, texts_of},
+    freshness::{self, StaleMode},
+    key::{At, Key, List, Map, Required, strings},
+    node::ACCESS_TOKEN_SECONDS_MAX,
+    scalar::{Name, Period},
+    schema::Mark,
     uri,
 };
 use crate::{
@@ -22,78 +30,163 @@ use crate::{
     subject::SubjectForm,
 };
 
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ResourceTable {
+    /// `resource` of a request and `aud` of its tokens: a URI.
+    #[schemars(transform = Mark::Id)]
+    pub(super) id: Required<String>,
+    /// A short name for the request parameter `audience`.
+    pub(super) audience: Key<String>,
+    /// What anyone who holds one of its tokens can read. "jwt": all claims. "wrapped": all claims
+    /// except personal ones. "opaque": nothing. Introspection returns the rest, in this region
+    /// only.
+    #[schemars(extend("default" = "jwt"))]
+    pub(super) token: Key<TokenForm>,
+    /// `typ` in the header of its tokens. "JWT" is for services that refuse the type of RFC 9068,
+    /// such as those that use libjwt.
+    #[schemars(extend("default" = "at+jwt"))]
+    pub(super) typ: Key<Typ>,
+    /// Signature algorithm of its tokens, for a service that cannot verify
+    /// `keys.access_token.algorithm`. The region needs a key for it: run `exequatur init` again.
+    pub(super) algorithm: Key<RsaAlgorithm>,
+    /// Scopes that the service supports. None by default.
+    pub(super) scopes: Key<List<String>>,
+    /// Authorization details that the service supports (RFC 9396): each type with its allowed
+    /// members and their allowed values. The global token must contain the requested details,
+    /// unless `scopes` of its upstream is "policy". None by default.
+    pub(super) authorization_details: Key<Map<Map<List<String>>>>,
+    /// Claims that its tokens contain, by their names in this region. None by default.
+    pub(super) claims: Key<List<String>>,
+    /// Clients that may introspect its tokens.
+    pub(super) introspect_as: Key<List<String>>,
+    /// Clients that represent the service. They may exchange its tokens for tokens of the services
+    /// in `calls`. None by default.
+    pub(super) exchange_as: Key<List<String>>,
+    /// A service that this one may call for the user of a token that it has received. A chain can
+    /// have four calls after the first service. None by default.
+    pub(super) calls: Key<List<CallTable>>,
+    /// Other regions that may introspect its tokens; at most 4. They return only members of the
+    /// protocol, never claims. None by default.
+    pub(super) introspect_in: Key<List<String>>,
+    /// Services of the same sector get the same `sub` for a person. Services of different sectors
+    /// get different ones.
+    #[schemars(extend("default" = "default"))]
+    pub(super) sector: Key<Name>,
+    /// Form of `sub`. "lowercase": without capital letters and colons, for services that make
+    /// account names of it. A person's pseudonym is then written in hexadecimal digits, and the
+    /// client `job` is `client-job`. A change gives every user another `sub`.
+    #[schemars(extend("default" = "base64url"))]
+    pub(super) subject: Key<SubjectForm>,
+    /// The only tenant whose users can get tokens for it.
+    pub(super) tenant: Key<Name>,
+    /// Lifetime of its tokens; at most 1h.
+    pub(super) ttl: Key<Period>,
+    /// Weakest accepted authentication context class.
+    pub(super) acr: Key<String>,
+    /// Maximum age of the user's login.
+    pub(super) auth_age_max: Key<Period>,
+    /// Whether its tokens must be bound to a key.
+    #[schemars(extend("default" = false))]
+    pub(super) require_sender_constraint: Key<bool>,
+    /// Age at which the revocation view is stale for its tokens. By default
+    /// revocation.max_staleness; never longer.
+    pub(super) max_staleness: Key<Period>,
+    /// "refuse": no token is issued while the view is stale. By default revocation.on_stale. A
+    /// resource can only be stricter.
+    pub(super) on_stale: Key<StaleMode>,
+    /// Age of the view at which the region's own users cannot get its tokens either. By default
+    /// revocation.local_max; never longer.
+    pub(super) local_max: Key<Period>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+pub(super) enum Typ {
+    #[serde(rename = "at+jwt")]
+    AccessToken,
+    #[serde(rename = "JWT")]
+    Jwt,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "UPPERCASE")]
+pub(super) enum RsaAlgorithm {
+    Ps256,
+    Rs256,
+}
+
 /// Reads one `[[resource]]` table. If the region's freshness bounds are invalid, the resource's
 /// bounds are not checked against them.
 pub(super) fn compile(
-    table: &Table<'_>,
+    table: &At<ResourceTable>,
     region: Option<&Bounds>,
     federation: &Federation,
     report: &mut Report<'_>,
 ) -> Option<Resource> {
-    let id = table.text("id");
+    let id = table.id.text();
     if let Some(id) = id.as_ref().filter(|id| !uri::is_resource_uri(&id.value)) {
         let message = format!("`{}` is not an absolute URI without fragment", id.value);
         let hint = "write, for example, https://api.example/orders (RFC 8707), and a short name \
                     in `audience`";
         report.error(&id.location, message, Some(hint.to_owned()));
     }
-    for scope in table.texts("scopes").iter().filter(|s| !is_scope_token(&s.value)) {
+    for scope in table.scopes.texts().iter().filter(|s| !is_scope_token(&s.value)) {
         let message =
             format!("`{}` is not a valid scope: space, \" and \\ are not allowed", scope.value);
         report.error(&scope.location, message, None);
     }
-    let ttl = table.duration("ttl").and_then(|ttl| token_ttl(&ttl, report));
-    let introspect_as = table.strings("introspect_as");
+    let ttl = table.ttl.duration().and_then(|ttl| token_ttl(&ttl, report));
+    let introspect_as = table.introspect_as.strings();
     // The module `references` checks that these regions exist.
-    let introspect_in = table.strings("introspect_in");
-    let algorithm = table.text("algorithm").map(|name| name.value);
+    let introspect_in = table.introspect_in.strings();
     let form = form(table, introspect_as.is_empty(), introspect_in.is_empty(), report);
     Some(Resource {
         id: id?.value,
-        audience: table.text("audience").map(|a| a.value),
+        audience: table.audience.string(),
         form,
-        typ: table.choice("typ", &TYPS_ACCESS_TOKEN, |typ| typ)?.value,
-        algorithm: algorithm
-            .and_then(|name| Algorithm::ALL.into_iter().find(|a| a.as_str() == name)),
-        scopes: table.strings("scopes"),
+        typ: match table.typ.get()? {
+            Typ::AccessToken => TYP_ACCESS_TOKEN,
+            Typ::Jwt => TYP_JWT,
+        },
+        algorithm: table.algorithm.get().map(|algorithm| match algorithm {
+            RsaAlgorithm::Ps256 => Algorithm::Ps256,
+            RsaAlgorithm::Rs256 => Algorithm::Rs256,
+        }),
+        scopes: table.scopes.strings(),
         details: details(table, report),
-        claims: table.strings("claims"),
+        claims: table.claims.strings(),
         introspect_as: introspect_as.iter().map(|id| ClientId::new(id)).collect(),
-        exchange_as: table.strings("exchange_as").iter().map(|id| ClientId::new(id)).collect(),
+        exchange_as: table.exchange_as.strings().iter().map(|id| ClientId::new(id)).collect(),
         calls: calls::compile(table, federation),
         introspect_in: introspect_in.iter().filter_map(|id| RegionId::new(id).ok()).collect(),
-        sector: table.text("sector")?.value,
-        subject: table.choice("subject", &SubjectForm::ALL, SubjectForm::as_str)?.value,
-        tenant: table.text("tenant").map(|t| t.value),
+        sector: table.sector.string()?,
+        subject: table.subject.cloned()?,
+        tenant: table.tenant.string(),
         ttl,
-        acr: table.text("acr").map(|a| a.value),
-        auth_age_max: table.duration("auth_age_max").map(|d| d.value),
-        require_sender_constraint: table.flag("require_sender_constraint"),
+        acr: table.acr.string(),
+        auth_age_max: table.auth_age_max.duration().map(|d| d.value),
+        require_sender_constraint: table.require_sender_constraint.is_true(),
         freshness: freshness::resource(table, region, report),
     })
 }
 
 /// Reads the authorization details that a resource supports.
-fn details(table: &Table<'_>, report: &mut Report<'_>) -> DetailTypes {
+fn details(table: &At<ResourceTable>, report: &mut Report<'_>) -> DetailTypes {
     let mut types = BTreeMap::new();
-    for (kind, of) in table.pairs("authorization_details") {
-        if !is_free(&kind) {
+    for (kind, of) in table.authorization_details.entries() {
+        if !is_free(kind) {
             let message = format!("`{kind}` is reserved for the regions");
             report.error(&of.location, message, Some("choose another name".to_owned()));
         }
         let mut members = BTreeMap::new();
-        for (name, values) in pairs_of(&of) {
-            let location = values.location.clone();
-            let values: BTreeSet<String> =
-                texts_of(&values).into_iter().map(|text| text.value).collect();
+        for (name, values) in &of.value {
             if name == "type" || values.is_empty() {
                 let message = format!("`{name}` of the type `{kind}` is not valid");
                 let hint = "list the allowed values, as in actions = [\"read\"]";
-                report.error(&location, message, Some(hint.to_owned()));
+                report.error(&values.location, message, Some(hint.to_owned()));
             }
-            members.insert(name, values);
+            members.insert(name.clone(), strings(values).into_iter().collect());
         }
-        types.insert(kind, members);
+        types.insert(kind.clone(), members);
     }
     DetailTypes::new(types)
 }
@@ -115,17 +208,12 @@ pub(super) fn algorithms<'a>(
 /// Reads the form of a service's tokens. If they do not contain all claims, a client must be able
 /// to introspect them.
 fn form(
-    table: &Table<'_>,
+    table: &At<ResourceTable>,
     no_readers: bool,
     no_readers_abroad: bool,
     report: &mut Report<'_>,
 ) -> TokenForm {
-    let chosen = table.text("token");
-    let form = match chosen.as_ref().map(|chosen| chosen.value.as_str()) {
-        Some("opaque") => TokenForm::Opaque,
-        Some("wrapped") => TokenForm::Wrapped,
-        _ => TokenForm::Jwt,
-    };
+    let (chosen, form) = (table.token.at(), table.token.cloned().unwrap_or_default());
     let Some(chosen) = chosen.filter(|_| form != TokenForm::Jwt) else { return form };
     if no_readers {
         let message =

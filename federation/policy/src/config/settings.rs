@@ -12,6 +12,8 @@ use std::{
 use exequatur_audit::EventKind;
 use exequatur_core::{region::RegionId, slot::SlotName, time::Ttl};
 use exequatur_verify::jose::Algorithm;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use crate::operator::Roles;
 
@@ -192,7 +194,8 @@ pub struct Audit {
 }
 
 /// What a node does about audit records that it cannot save again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum OnLoss {
     /// It records the loss, and issues tokens.
     Continue,
@@ -223,26 +226,13 @@ pub enum StreamTarget {
 }
 
 /// The format of an audit stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum StreamFormat {
     /// The records as they are.
     Json,
     /// Events of the Open Cybersecurity Schema Framework.
     Ocsf,
-}
-
-impl StreamFormat {
-    /// All formats.
-    pub const ALL: [Self; 2] = [Self::Json, Self::Ocsf];
-
-    /// Returns the name in configuration files.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Json => "json",
-            Self::Ocsf => "ocsf",
-        }
-    }
 }
 
 /// Publication of status lists.

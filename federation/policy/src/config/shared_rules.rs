@@ -8,17 +8,18 @@ use toml::{
     de::{DeTable, DeValue},
 };
 
-/// The tables that a new region needs.
-const SHARED: [&str; 2] = ["upstream", "claim"];
-/// The keys of `[[upstream]]` that belong to one region: its accounts at the provider and its
-/// files.
-const OWN_KEYS: [&str; 4] = ["ca_file", "forward_logouts", "introspection", "logout_audience"];
+use super::{
+    scalar::Format,
+    schema::{Field, Mark, REGION, find, paths},
+};
 
 /// The places in the text of a region file.
 struct Locations<'t> {
     text: &'t str,
     /// The start of each table header. The value is true for a shared table.
     headers: BTreeMap<usize, bool>,
+    /// The names of the keys that belong to one region: its accounts at the provider and its files.
+    own_keys: Vec<&'static str>,
     /// The keys with their values that belong to one region.
     own: Vec<Range<usize>>,
 }
@@ -28,10 +29,17 @@ struct Locations<'t> {
 #[must_use]
 pub fn shared_rules(text: &str) -> String {
     let (parsed, _) = DeTable::parse_recoverable(text);
-    let mut locations = Locations { text, headers: BTreeMap::new(), own: Vec::new() };
+    let is_shared = |field: &Field| field.marks.contains(&Mark::InInvite);
+    let is_own = |field: &&Field| {
+        field.marks.contains(&Mark::NotInInvite)
+            || matches!(field.kind.format(), Some(Format::File(_) | Format::PolicyFile))
+    };
+    let tables = REGION.iter().filter(|field| is_shared(field));
+    let keys = tables.flat_map(|field| paths(field.kind.tables().unwrap_or_default(), ""));
+    let own_keys = keys.map(|(_, key)| key).filter(is_own).map(|key| key.name.as_str()).collect();
+    let mut locations = Locations { text, headers: BTreeMap::new(), own_keys, own: Vec::new() };
     for (key, value) in parsed.get_ref().iter() {
-        let name: &str = key.get_ref();
-        locations.note(value, SHARED.contains(&name));
+        locations.note(value, find(&REGION, key.get_ref()).is_some_and(is_shared));
     }
     let Locations { headers, own, .. } = locations;
     let starts: Vec<(usize, bool)> =
@@ -64,7 +72,7 @@ impl Locations<'_> {
                 }
                 for (key, value) in table.iter() {
                     let name: &str = key.get_ref();
-                    let is_own = OWN_KEYS.contains(&name);
+                    let is_own = self.own_keys.contains(&name);
                     if is_own {
                         self.own.push(key.span().start..value.span().end);
                     }

@@ -11,23 +11,56 @@ use std::{
 
 use exequatur_core::region::RegionId;
 use exequatur_verify::jose::Algorithm;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use super::{
-    Compiled, Files, SourceFile, cluster, compile_with,
+    Compiled, ConfigFile, FileContent, Files, NamedFile, SourceFile, cluster, compile_with,
     diagnostic::{Report, Severity},
     federation::{Federation, region_id},
+    key::{At, Key, List, Map, Required},
+    region::RegionFile,
+    scalar::{PolicyFile, SecretFile},
+    schema::Mark,
     settings::{NodeSettings, UpstreamFetch, UpstreamIntrospection},
-    table::{At, Table},
 };
 use crate::{
     client::{Client, ClientAuth, ClientId},
     region_policy::RegionPolicy,
 };
 
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct StandInTable {
+    /// The other region, whose `stand_ins` in federation.toml name this one.
+    #[schemars(transform = Mark::Id)]
+    pub(super) region: Required<String>,
+    /// An unchanged copy of that region's file. The node opens no path that the copy names.
+    pub(super) file: Required<PolicyFile>,
+    /// Table from each path that the copy names for clients, conditions and `ca_file` to the file
+    /// that this region reads in its place. None by default.
+    pub(super) files: Key<Map<PolicyFile>>,
+    /// This region's own credentials at the provider that has `introspection` in the copy.
+    pub(super) introspection: Key<CredentialsTable>,
+    /// Resources of the copy that this region, or another one that it stands in for, has too. The
+    /// copy then decides who gets tokens for them that this region's key signs. By default such a
+    /// resource is an error.
+    pub(super) shared_resources: Key<List<String>>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct CredentialsTable {
+    /// The only URL that gets the secret. The copy must name the same.
+    pub(super) endpoint: Required<String>,
+    /// This region's client id at the provider.
+    pub(super) client_id: Required<String>,
+    /// File with the client's secret, for its owner alone.
+    pub(super) secret_file: Required<SecretFile>,
+}
+
 /// Reads the policies of these regions as this region applies them, and adds their providers to
 /// the settings.
 pub(super) fn compile(
-    root: &Table<'_>,
+    root: &At<RegionFile>,
     here: &RegionPolicy,
     settings: &mut NodeSettings,
     federation: &Federation,
@@ -35,22 +68,22 @@ pub(super) fn compile(
     files: &Files<'_>,
     report: &mut Report<'_>,
 ) -> Vec<RegionPolicy> {
-    let mut homes: Vec<(Table<'_>, RegionPolicy)> = Vec::new();
-    for table in root.tables("stand_in") {
-        let region = region_id(table.text("region"), report);
-        let (Some(region), Some(file)) = (region, table.text("file")) else { continue };
+    let mut homes: Vec<(&At<StandInTable>, RegionPolicy)> = Vec::new();
+    for table in root.stand_in.items() {
+        let region = region_id(table.region.text(), report);
+        let (Some(region), Some(file)) = (region, table.file.text()) else { continue };
         let Some(Compiled { policy, settings: theirs, .. }) =
-            their_policy(&table, &file, source, files, report)
+            their_policy(table, &file, source, files, report)
         else {
             continue;
         };
-        let location = table.location_of("region");
+        let location = &table.region.location;
         if let Some((message, hint)) = objection(&region, &policy, here, federation) {
-            report.error(&location, message, Some(hint));
+            report.error(location, message, Some(hint));
         } else if homes.iter().any(|(_, known)| known.region == region) {
-            report.error(&location, format!("`{region}` is listed twice"), None);
+            report.error(location, format!("`{region}` is listed twice"), None);
         } else {
-            let upstreams = localise(theirs.upstreams, &table, report);
+            let upstreams = localise(theirs.upstreams, table, report);
             settings.stand_in_upstreams.insert(region.clone(), upstreams);
             let bring = |client: &Client| matches!(client.auth, ClientAuth::Certificate(_));
             if here.certificate_base.is_none() && policy.clients.values().any(bring) {
@@ -59,7 +92,7 @@ pub(super) fn compile(
                     certificates"
                 );
                 let hint = "set `mtls` under [listen] to an address and port".to_owned();
-                report.warning(&location, message, Some(hint));
+                report.warning(location, message, Some(hint));
             }
             let mut policy = policy.served_by(here);
             // Services of the other region may only support its signature algorithm.
@@ -71,7 +104,7 @@ pub(super) fn compile(
         }
     }
     check_resources(&homes, here, report);
-    if let Some(table) = root.tables("stand_in").first().filter(|_| !cluster::has_peers(root)) {
+    if let Some(table) = root.stand_in.items().first().filter(|_| !cluster::has_peers(root)) {
         let message =
             "`[[stand_in]]` needs `listen.peer`: the regions decide when a stand-in takes over";
         report.error(&table.location, message, None);
@@ -79,18 +112,35 @@ pub(super) fn compile(
     homes.into_iter().map(|(_, policy)| policy).collect()
 }
 
+/// Returns the files of this region that replace `ca_file` of the copies.
+pub(super) fn authorities(settings: &NodeSettings) -> Vec<NamedFile> {
+    let upstreams = settings.stand_in_upstreams.values().flat_map(BTreeMap::values);
+    let paths: BTreeSet<&String> = upstreams.filter_map(|fetch| fetch.ca_file.as_ref()).collect();
+    let file = |path: &String| NamedFile {
+        named_in: ConfigFile::Region,
+        key: "ca_file",
+        path: path.clone(),
+        content: FileContent::Authorities,
+    };
+    paths.into_iter().map(file).collect()
+}
+
 /// Warns of clients with secrets in a region that has stand-ins.
-pub(super) fn warn_of_secrets(root: &Table<'_>, policy: &RegionPolicy, report: &mut Report<'_>) {
+pub(super) fn warn_of_secrets(
+    root: &At<RegionFile>,
+    policy: &RegionPolicy,
+    report: &mut Report<'_>,
+) {
     if policy.stand_in_issuers.is_empty() {
         return;
     }
-    for table in root.tables("client") {
-        let client = table.text("id").and_then(|id| policy.clients.get(&ClientId::new(&id.value)));
+    for table in root.client.items() {
+        let client = table.id.text().and_then(|id| policy.clients.get(&ClientId::new(&id.value)));
         if let Some(Client { id, auth: ClientAuth::Secret { .. }, .. }) = client {
             let message =
                 format!("`{id}` sends its secret to a stand-in, which can then use it here");
             let hint = "use `private_key_jwt`: an assertion is valid at one issuer only".to_owned();
-            report.warning(&table.location_of("id"), message, Some(hint));
+            report.warning(&table.id.location, message, Some(hint));
         }
     }
 }
@@ -98,12 +148,12 @@ pub(super) fn warn_of_secrets(root: &Table<'_>, policy: &RegionPolicy, report: &
 /// Refuses resources that belong to several regions, unless this region's file permits it. The
 /// same key signs the tokens for all of them.
 fn check_resources(
-    homes: &[(Table<'_>, RegionPolicy)],
+    homes: &[(&At<StandInTable>, RegionPolicy)],
     here: &RegionPolicy,
     report: &mut Report<'_>,
 ) {
     for (table, home) in homes {
-        let shared = table.strings("shared_resources");
+        let shared = table.shared_resources.strings();
         for id in home.resources.keys().filter(|id| !shared.contains(id)) {
             let mut all = std::iter::once(here).chain(homes.iter().map(|(_, other)| other));
             let has_it = |other: &&RegionPolicy| {
@@ -116,7 +166,7 @@ fn check_resources(
                 "give it another id in one region. If `{home}` may decide who gets tokens for it \
                  here, add it to `shared_resources`"
             );
-            report.error(&table.location_of("file"), message, Some(hint));
+            report.error(&table.file.location, message, Some(hint));
         }
     }
 }
@@ -153,7 +203,7 @@ fn objection(
 }
 
 fn their_policy(
-    table: &Table<'_>,
+    table: &At<StandInTable>,
     file: &At<String>,
     federation: &SourceFile,
     files: &Files<'_>,
@@ -177,12 +227,13 @@ fn their_policy(
             return Err("it is not in `files`".to_owned());
         };
         let bytes = (files.read)(&path).map_err(|error| format!("`{path}`: {error}"))?;
-        files.values.borrow_mut().add_file("file", &path, Ok(&bytes));
+        files.values.borrow_mut().add_file("file", &path, Some(&bytes));
         Ok(bytes)
     };
     let findings = match compile_with(&region, federation, &read, false) {
         Ok(compiled) => {
-            files.values.borrow_mut().add_document(&format!("{file:?}: "), &region.text);
+            let prefix = format!("{file:?}: ");
+            files.values.borrow_mut().add_document(&prefix, &region.text, ConfigFile::Region);
             return Some(compiled);
         }
         Err(findings) => findings,
@@ -202,21 +253,20 @@ fn their_policy(
 }
 
 /// Returns the file of this region that replaces a path of the copy.
-fn local_path(table: &Table<'_>, name: &str) -> Option<String> {
-    let files = table.raw("files")?.value.as_table()?;
-    files.get(name)?.get_ref().as_str().map(str::to_owned)
+fn local_path(table: &At<StandInTable>, name: &str) -> Option<String> {
+    Some(table.files.get()?.get(name)?.text().value)
 }
 
-fn report_unlisted(table: &Table<'_>, name: &str, report: &mut Report<'_>) {
+fn report_unlisted(table: &At<StandInTable>, name: &str, report: &mut Report<'_>) {
     let message = format!("the copy names the file {name:?}, which is not in `files`");
     let hint = format!("get the file from that region, and add `files.{name:?} = \"PATH\"`");
-    report.error(&table.location_of("file"), message, Some(hint));
+    report.error(&table.file.location, message, Some(hint));
 }
 
 /// Returns the providers of a copy with this region's files and credentials.
 fn localise(
     mut upstreams: BTreeMap<String, UpstreamFetch>,
-    table: &Table<'_>,
+    table: &At<StandInTable>,
     report: &mut Report<'_>,
 ) -> BTreeMap<String, UpstreamFetch> {
     let mut unlisted = BTreeSet::new();
@@ -236,13 +286,13 @@ fn localise(
 
 /// Returns this region's credentials for the introspection endpoint of a copy.
 fn credentials(
-    table: &Table<'_>,
+    table: &At<StandInTable>,
     theirs: &UpstreamIntrospection,
     report: &mut Report<'_>,
 ) -> Option<UpstreamIntrospection> {
     let UpstreamIntrospection { endpoint, post, .. } = theirs;
-    let own = table.table("introspection")?;
-    if own.text("endpoint").is_none_or(|own| own.value != *endpoint) {
+    let own = table.introspection.get();
+    if own.and_then(|own| own.endpoint.get()) != Some(endpoint) {
         let message = format!(
             "the copy introspects tokens at `{endpoint}`, for which this table has no credentials"
         );
@@ -250,13 +300,15 @@ fn credentials(
             "if that is the region's provider, register this region there, and write \
              `introspection = {{ endpoint = {endpoint:?}, client_id = \"…\", secret_file = \"…\" }}`"
         );
-        report.error(&own.location_of("endpoint"), message, Some(hint));
+        let at = own.map_or(&table.location, |own| &own.endpoint.location);
+        report.error(at, message, Some(hint));
         return None;
     }
+    let own = own?;
     Some(UpstreamIntrospection {
         endpoint: endpoint.clone(),
-        client_id: own.text("client_id")?.value,
-        secret_file: own.text("secret_file")?.value,
+        client_id: own.client_id.string()?,
+        secret_file: own.secret_file.string()?,
         post: *post,
     })
 }

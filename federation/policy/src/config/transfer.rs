@@ -2,11 +2,15 @@
 //! that it accepts from them.
 
 use exequatur_core::region::RegionId;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use super::{
     diagnostic::Report,
     federation::Federation,
-    table::{At, Table},
+    key::{At, Key, List, Map, Required},
+    scalar::{Day, Name, Period},
+    schema::Mark,
     uri,
 };
 use crate::{
@@ -20,38 +24,98 @@ use crate::{
 /// The maximum lifetime in seconds of a token that another region issues after a transfer.
 const TTL_SECONDS_MAX: u32 = 3_600;
 
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct TransferTable {
+    /// The rule's name in clients, audit records and suspensions.
+    #[schemars(transform = Mark::Id)]
+    pub(super) id: Required<Name>,
+    /// The destination: a region, or the issuer of an authorization server outside the federation
+    /// that accepts identity assertions (ID-JAG).
+    pub(super) to: Required<String>,
+    /// Clients that may use the rule. Maps the client's id in this region to the client's id at the
+    /// destination.
+    pub(super) clients: Required<Map<String>>,
+    /// Purposes that a client may request.
+    pub(super) purposes: Required<List<Name>>,
+    /// The legal basis of the transfer.
+    pub(super) legal_basis: Required<LegalBasisTable>,
+    /// Claims that are sent, by their names in this region. None by default.
+    pub(super) claims: Key<List<String>>,
+    /// Scopes that are sent, by their names at the destination. Without any, users get no token
+    /// there for services that have scopes.
+    pub(super) scopes: Key<List<String>>,
+    /// Limits of the transfer.
+    pub(super) limits: Required<TransferLimitsTable>,
+    /// The role that is responsible for the rule. Never a person's name.
+    pub(super) owner: Required<Name>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct LegalBasisTable {
+    /// The legal basis. It may be sent to other regions.
+    pub(super) code: Required<LegalBasisCode>,
+    /// Free text for this region's register. It is never sent to other regions.
+    pub(super) note: Key<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct TransferLimitsTable {
+    /// Weakest accepted authentication context class.
+    pub(super) acr: Key<String>,
+    /// Lifetime of the token that the destination issues, counted from the grant. For identity
+    /// assertions, the lifetime of the assertion.
+    #[schemars(extend("default" = "300s"))]
+    pub(super) ttl: Key<Period>,
+    /// Last day on which the rule is valid (UTC).
+    pub(super) expires: Required<Day>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ImportTable {
+    /// The region that issues the border grants.
+    #[schemars(transform = Mark::Id)]
+    pub(super) from: Required<String>,
+    /// Purposes that are accepted.
+    pub(super) purposes: Required<List<Name>>,
+    /// Claims that are accepted. Their names are the same in both regions. None by default.
+    pub(super) claims: Key<List<String>>,
+    /// Scopes that are accepted: of border grants, and of that region's tokens that are
+    /// introspected here. None by default. Without any, users get no token for services that have
+    /// scopes.
+    pub(super) scopes: Key<List<String>>,
+}
+
 /// Reads one `[[transfer]]` table of the region `here`.
 pub(super) fn compile(
-    table: &Table<'_>,
+    table: &At<TransferTable>,
     here: Option<&RegionId>,
     federation: &Federation,
     report: &mut Report<'_>,
 ) -> Option<TransferRule> {
-    let to = table.text("to").and_then(|to| destination(&to, federation, report));
+    let to = table.to.text().and_then(|to| destination(&to, federation, report));
     if here.is_some() && to.as_ref().and_then(Destination::region) == here {
-        report.error(&table.location_of("to"), "a transfer must go to another region", None);
+        report.error(&table.to.location, "a transfer must go to another region", None);
     }
-    let purposes = table.strings("purposes");
-    if table.has("purposes") && purposes.is_empty() {
-        report.error(&table.location_of("purposes"), "a transfer needs at least one purpose", None);
+    let purposes = table.purposes.strings();
+    if table.purposes.is_set && purposes.is_empty() {
+        report.error(&table.purposes.location, "a transfer needs at least one purpose", None);
     }
-    let clients = table.pairs("clients").into_iter().filter_map(|(ours, theirs)| {
-        Some((ClientId::new(&ours), ClientId::new(theirs.value.as_str()?)))
-    });
-    let clients = clients.collect();
+    let clients = table.clients.entries();
+    let clients =
+        clients.map(|(ours, theirs)| (ClientId::new(ours), ClientId::new(theirs))).collect();
     let legal_basis = legal_basis(table, here, to.as_ref(), federation, report);
     let limits = limits(table, report);
     Some(TransferRule {
-        id: table.text("id")?.value,
+        id: table.id.string()?,
         line: report.line(&table.location),
         to: to?,
         clients,
         purposes,
         legal_basis: legal_basis?,
-        claims: table.strings("claims"),
-        scopes: table.strings("scopes"),
+        claims: table.claims.strings(),
+        scopes: table.scopes.strings(),
         limits: limits?,
-        owner: table.text("owner")?.value,
+        owner: table.owner.string()?,
     })
 }
 
@@ -77,51 +141,43 @@ fn destination(
 
 /// Reads one `[[import]]` table of the region `here`.
 pub(super) fn compile_import(
-    table: &Table<'_>,
+    table: &At<ImportTable>,
     here: Option<&RegionId>,
     federation: &Federation,
     report: &mut Report<'_>,
 ) -> Option<ImportRule> {
-    let from = table.text("from").and_then(|from| federation.region(&from, report));
+    let from = table.from.text().and_then(|from| federation.region(&from, report));
     if from.is_some() && from.as_ref() == here {
         let hint = "name the region that issues the border grants".to_owned();
-        report.error(
-            &table.location_of("from"),
-            "an import must be for another region",
-            Some(hint),
-        );
+        report.error(&table.from.location, "an import must be for another region", Some(hint));
     }
-    let purposes = table.strings("purposes");
-    if table.has("purposes") && purposes.is_empty() {
+    let purposes = table.purposes.strings();
+    if table.purposes.is_set && purposes.is_empty() {
         let hint = "add a purpose, or remove the table".to_owned();
-        report.error(
-            &table.location_of("purposes"),
-            "an import needs at least one purpose",
-            Some(hint),
-        );
+        report.error(&table.purposes.location, "an import needs at least one purpose", Some(hint));
     }
-    for claim in table.texts("claims").iter().filter(|claim| is_protocol_claim(&claim.value)) {
+    for claim in table.claims.texts().iter().filter(|claim| is_protocol_claim(&claim.value)) {
         let message =
             format!("`{}` is a claim of the protocol and cannot be imported", claim.value);
         report.error(&claim.location, message, Some("remove it from `claims`".to_owned()));
     }
     Some(ImportRule {
         purposes: purposes.into_iter().collect(),
-        claims: table.strings("claims").into_iter().collect(),
-        scopes: table.strings("scopes").into_iter().collect(),
+        claims: table.claims.strings().into_iter().collect(),
+        scopes: table.scopes.strings().into_iter().collect(),
         from: from?,
     })
 }
 
 fn legal_basis(
-    table: &Table<'_>,
+    table: &At<TransferTable>,
     here: Option<&RegionId>,
     to: Option<&Destination>,
     federation: &Federation,
     report: &mut Report<'_>,
 ) -> Option<LegalBasis> {
-    let basis = table.table("legal_basis")?;
-    let code = basis.choice("code", &LegalBasisCode::ALL, LegalBasisCode::as_str)?;
+    let basis = table.legal_basis.at()?;
+    let code = basis.code.at()?;
     let jurisdiction = |region: Option<&RegionId>| {
         region.and_then(|r| federation.regions.get(r)).map(|r| r.jurisdiction.clone())
     };
@@ -134,18 +190,18 @@ fn legal_basis(
         let message = "the two regions are in different jurisdictions";
         report.error(&code.location, message, None);
     }
-    Some(LegalBasis { code: code.value, note: basis.text("note").map(|n| n.value) })
+    Some(LegalBasis { code: code.value, note: basis.note.string() })
 }
 
-fn limits(table: &Table<'_>, report: &mut Report<'_>) -> Option<TransferLimits> {
-    let limits = table.table("limits")?;
-    let ttl = limits.duration("ttl")?;
+fn limits(table: &At<TransferTable>, report: &mut Report<'_>) -> Option<TransferLimits> {
+    let limits = table.limits.at()?;
+    let ttl = limits.ttl.duration()?;
     if !(1..=TTL_SECONDS_MAX).contains(&ttl.value.seconds()) {
         report.error(&ttl.location, format!("the lifetime must be 1s to {TTL_SECONDS_MAX}s"), None);
     }
     Some(TransferLimits {
-        acr: limits.text("acr").map(|a| a.value),
+        acr: limits.acr.string(),
         ttl: ttl.value,
-        expires: limits.end_of_day("expires")?,
+        expires: limits.expires.get()?.end(),
     })
 }

@@ -4,34 +4,128 @@ use std::collections::BTreeMap;
 
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_verify::jose::VerifiableAlgorithm;
-use toml::de::DeValue;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use super::{
-    diagnostic::{Location, Report, meant},
+    diagnostic::{Report, meant},
     federation::Federation,
-    preset::preset,
-    profile,
+    key::{At, Key, List, Map, Required, present, strings},
+    preset::{Product, preset},
+    profile::{self, MarkerTable, ProfileTable},
+    scalar::{AuthoritiesFile, Name, OneOf, Period, SecretFile},
+    schema::{Mark, Scope},
     settings::{UpstreamFetch, UpstreamIntrospection},
-    table::{At, Table, texts_of},
     uri, workload,
 };
 use crate::trust::{ScopeRule, Upstream};
 
 /// The placeholder for the tenant in an issuer template.
 const TENANT: &str = "{tenant}";
-/// The keys that apply only to signed tokens.
-const SIGNED: [&str; 7] = [
-    "preset",
-    "tenants",
-    "jwks_uri",
-    "algorithms",
-    "logout_audience",
-    "forward_logouts",
-    "identity_assertions",
-];
 /// The maximum `clock_slack` in seconds. A larger value would extend the cut-off time of each
 /// revocation.
 const CLOCK_SLACK_SECONDS_MAX: u32 = 60;
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct UpstreamTable {
+    /// Its name in rules, records and federation.toml.
+    #[schemars(transform = Mark::Id)]
+    pub(super) name: Required<Name>,
+    /// The provider's product. It sets the defaults of `algorithms` and `profile`. Without a
+    /// preset, tokens must be RFC 9068 access tokens or OpenID Connect ID tokens. The presets are
+    /// by documentation: they were not tried with the real providers.
+    pub(super) preset: Key<Product>,
+    /// The exact `iss` of its tokens: an https URL, or http on loopback for development. With
+    /// `tenants`, `{tenant}` stands for the tenant.
+    pub(super) issuer: Required<String>,
+    /// Accepted tenants. Each one replaces `{tenant}` in `issuer`.
+    pub(super) tenants: Key<List<Name>>,
+    /// Accepted signature algorithms. By default the preset's, else RS256 and ES256.
+    pub(super) algorithms: Key<List<OneOf<VerifiableAlgorithm>>>,
+    /// Its authentication context classes.
+    pub(super) acr: Key<AcrTable>,
+    /// "token" (the default): the global token must contain each scope by its name in this region.
+    /// "policy": the token's scopes are ignored, and a client that may use a resource gets all of
+    /// its scopes. A table: maps scopes of the token to scopes of this region. With a preset for
+    /// workloads, whose tokens have no scopes, the default is "policy".
+    pub(super) scopes: Key<Scopes>,
+    /// Conditions on the claims of its tokens. All must hold, otherwise the token is refused.
+    /// Required with the presets "github-actions" and "gitlab-ci", to name the owner of the jobs.
+    pub(super) required_claims: Key<List<MarkerTable>>,
+    /// `aud` values of the logout tokens that the region accepts at `/logout`: its client ids at
+    /// the provider (OpenID Connect Back-Channel Logout). By default it accepts none.
+    #[schemars(transform = Mark::NotInInvite)]
+    pub(super) logout_audience: Key<List<String>>,
+    /// Regions that logout tokens are forwarded to, each with the URL of its `/logout`. For a
+    /// provider that notifies only one URL. The tokens identify users. None by default.
+    #[schemars(transform = Mark::NotInInvite)]
+    pub(super) forward_logouts: Key<Map<String>>,
+    /// URL of the provider's keys. By default the one in its discovery document.
+    pub(super) jwks_uri: Key<String>,
+    /// PEM file of the CAs that verify the provider's TLS certificate. By default the system's.
+    #[schemars(transform = Scope::Operational)]
+    pub(super) ca_file: Key<AuthoritiesFile>,
+    /// Whether the region accepts the provider's identity assertions (ID-JAG) as grants. The client
+    /// needs the grant "jwt-bearer", and the assertion must be issued for that client.
+    #[schemars(extend("default" = false))]
+    pub(super) identity_assertions: Key<bool>,
+    /// Checks each token at the provider's introspection endpoint (RFC 7662) instead of by
+    /// signature. For opaque tokens. Only one upstream may have it.
+    #[schemars(transform = Mark::NotInInvite)]
+    pub(super) introspection: Key<IntrospectionTable>,
+    /// How far its clock may be ahead; at most 60s.
+    #[schemars(extend("default" = "5s"))]
+    pub(super) clock_slack: Key<Period>,
+    /// Longest lifetime (`exp` minus `iat`) of a token that is accepted. By default 29h with the
+    /// preset "entra", whose tokens live up to 28h, else 24h.
+    pub(super) lifetime_max: Key<Period>,
+    /// Locations of data in the provider's tokens, where they differ from the preset.
+    #[schemars(extend("default" = {}))]
+    pub(super) profile: Key<ProfileTable>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub(super) enum Scopes {
+    Source(ScopeSource),
+    Map(Map<List<String>>),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum ScopeSource {
+    Token,
+    Policy,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct IntrospectionTable {
+    /// Its introspection endpoint.
+    pub(super) endpoint: Required<String>,
+    /// The region's client id at the provider.
+    pub(super) client_id: Required<String>,
+    /// File with the client's secret, for its owner alone.
+    #[schemars(transform = Scope::Operational)]
+    pub(super) secret_file: Required<SecretFile>,
+    /// Whether the region sends id and secret in the body (`client_secret_post`) instead of the
+    /// `Authorization` header. For providers that do not decode the header, and so refuse secrets
+    /// with characters such as `+` and `/`.
+    #[schemars(extend("default" = false))]
+    pub(super) post: Key<bool>,
+    /// Whether a token is accepted if the response names no audience. Only for a provider that
+    /// serves this federation alone: otherwise its tokens for other services are accepted too.
+    #[schemars(extend("default" = false))]
+    pub(super) audience_optional: Key<bool>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct AcrTable {
+    /// Known `acr` values, weakest first. A value that is not listed is weaker than all.
+    pub(super) order: Required<List<String>>,
+    /// For tokens without `acr`: maps a method of `amr` to an authentication context class, as in {
+    /// otp = "…" }. If there are several, the strongest applies.
+    pub(super) from_amr: Key<Map<String>>,
+}
 
 /// The result of one `[[upstream]]` table: an exact issuer for each tenant, or a single issuer.
 pub(super) struct CompiledUpstream {
@@ -41,12 +135,12 @@ pub(super) struct CompiledUpstream {
 
 /// Reads one `[[upstream]]` table.
 pub(super) fn compile(
-    table: &Table<'_>,
+    table: &At<UpstreamTable>,
     federation: &Federation,
     report: &mut Report<'_>,
 ) -> Option<CompiledUpstream> {
     let template = template(table, federation, report);
-    let jwks_uri = table.text("jwks_uri");
+    let jwks_uri = table.jwks_uri.text();
     let issuers = issuers(table, report);
     let introspection = introspection(table, report);
     let template = template?;
@@ -54,14 +148,14 @@ pub(super) fn compile(
     for (tenant, issuer) in issuers {
         let loopback_http = uri::url(&issuer, report)?.is_plain();
         let filled = |text: &str| text.replace(TENANT, tenant.as_deref().unwrap_or_default());
-        let jwks_uri = jwks_uri.clone().map(|uri| uri.map(|text| filled(&text)));
+        let jwks_uri = jwks_uri.as_ref().map(|uri| uri.with(filled(uri)));
         if let Some(uri) = &jwks_uri {
             uri::url(uri, report);
         }
         let fetch = UpstreamFetch {
             name: template.name.clone(),
             jwks_uri: jwks_uri.map(|uri| uri.value),
-            ca_file: table.text("ca_file").map(|t| t.value),
+            ca_file: table.ca_file.string(),
             loopback_http,
             introspection: introspection.clone(),
         };
@@ -72,40 +166,51 @@ pub(super) fn compile(
 }
 
 /// Reads the provider's introspection endpoint, if configured.
-fn introspection(table: &Table<'_>, report: &mut Report<'_>) -> Option<UpstreamIntrospection> {
-    let asked = introspection_table(table)?;
-    for other in table.present(&SIGNED) {
-        let message = format!("`{other}` cannot be used with `introspection`");
-        report.error(&table.location_of(other), message, Some("remove one of them".to_owned()));
+fn introspection(
+    table: &At<UpstreamTable>,
+    report: &mut Report<'_>,
+) -> Option<UpstreamIntrospection> {
+    let asked = table.introspection.get()?;
+    // These keys apply only to signed tokens.
+    for other in present(&[
+        &table.preset,
+        &table.tenants,
+        &table.jwks_uri,
+        &table.algorithms,
+        &table.logout_audience,
+        &table.forward_logouts,
+        &table.identity_assertions,
+    ]) {
+        let message = format!("`{}` cannot be used with `introspection`", other.name);
+        report.error(&other.location, message, Some("remove one of them".to_owned()));
     }
-    let endpoint = asked.text("endpoint")?;
+    let endpoint = asked.endpoint.text()?;
     uri::url(&endpoint, report);
     Some(UpstreamIntrospection {
         endpoint: endpoint.value,
-        client_id: asked.text("client_id")?.value,
-        secret_file: asked.text("secret_file")?.value,
-        post: asked.flag("post"),
+        client_id: asked.client_id.string()?,
+        secret_file: asked.secret_file.string()?,
+        post: asked.post.is_true(),
     })
-}
-
-fn introspection_table<'d>(table: &Table<'d>) -> Option<Table<'d>> {
-    table.has("introspection").then(|| table.table("introspection")).flatten()
 }
 
 /// Reads the settings that all tenants share.
 fn template(
-    table: &Table<'_>,
+    table: &At<UpstreamTable>,
     federation: &Federation,
     report: &mut Report<'_>,
 ) -> Option<Upstream> {
-    let mut preset = preset(table.text("preset").as_ref().map(|t| t.value.as_str()));
-    let introspection = introspection_table(table);
+    let mut preset = preset(table.preset.cloned());
+    let introspection = table.introspection.get();
     if introspection.is_some() {
         // Introspection responses are about access tokens, and only `active` is required.
         preset.profile.access_markers.clear();
     }
-    let profile = profile::compile(table, preset.profile, report);
-    let clock_slack = table.duration("clock_slack");
+    let profile = match table.profile.get() {
+        Some(own) => profile::compile(own, preset.profile, report),
+        None => preset.profile,
+    };
+    let clock_slack = table.clock_slack.duration();
     if let Some(slack) =
         clock_slack.as_ref().filter(|s| s.value.seconds() > CLOCK_SLACK_SECONDS_MAX)
     {
@@ -113,8 +218,8 @@ fn template(
         let hint = "correct the provider's clock, or the one of this node".to_owned();
         report.error(&slack.location, message, Some(hint));
     }
-    let listed = algorithms(table);
-    let name = table.text("name")?;
+    let listed = table.algorithms.choices();
+    let name = table.name.text()?;
     let Some(shared) = federation.upstreams.get(&name.value) else {
         if federation.invalid.contains(&name.value) {
             return None;
@@ -136,72 +241,65 @@ fn template(
         profile,
         required_claims: workload::required_claims(table, preset.required_claims, report),
         audience: shared.audience.clone(),
-        logout_audience: table.strings("logout_audience"),
+        logout_audience: table.logout_audience.strings(),
         forward_logouts: forward_logouts(table, federation, report),
         home: shared.home.clone(),
         scopes: scopes(table, preset.scopes),
-        acr_order: table.table("acr").map(|t| t.strings("order")).unwrap_or_default(),
-        acr_of_methods: table.table("acr").map(|t| of_methods(&t, report)).unwrap_or_default(),
+        acr_order: table.acr.at().map(|t| t.order.strings()).unwrap_or_default(),
+        acr_of_methods: table.acr.at().map(|t| of_methods(t, report)).unwrap_or_default(),
         clock_slack: clock_slack.map_or(Ttl::from_seconds(0), |s| s.value),
-        lifetime_max: table.duration("lifetime_max").map_or(preset.lifetime_max, |t| t.value),
-        identity_assertions: table.flag("identity_assertions"),
+        lifetime_max: table.lifetime_max.duration().map_or(preset.lifetime_max, |t| t.value),
+        identity_assertions: table.identity_assertions.is_true(),
         introspected: introspection.is_some(),
-        audience_optional: introspection.is_some_and(|table| table.flag("audience_optional")),
+        audience_optional: introspection.is_some_and(|table| table.audience_optional.is_true()),
     })
 }
 
 /// Reads the authentication context classes of `amr` methods. Each class must be in `order`,
 /// otherwise it cannot be compared.
-fn of_methods(acr: &Table<'_>, report: &mut Report<'_>) -> BTreeMap<String, String> {
-    let order = acr.strings("order");
+fn of_methods(acr: &At<AcrTable>, report: &mut Report<'_>) -> BTreeMap<String, String> {
+    let order = acr.order.strings();
     let known: Vec<&str> = order.iter().map(String::as_str).collect();
     let mut classes = BTreeMap::new();
-    for (method, class) in acr.pairs("from_amr") {
-        let Some(text) = class.value.as_str() else { continue };
+    for (method, class) in acr.from_amr.entries() {
+        let text = class.as_str();
         if !known.contains(&text) {
             let message = format!("`{text}` is not in `order`");
             report.error(&class.location, message, meant(text, &known));
         }
-        classes.insert(method, text.to_owned());
+        classes.insert(method.clone(), text.to_owned());
     }
     classes
 }
 
 fn forward_logouts(
-    table: &Table<'_>,
+    table: &At<UpstreamTable>,
     federation: &Federation,
     report: &mut Report<'_>,
 ) -> BTreeMap<RegionId, String> {
-    if table.has("forward_logouts") && !table.has("logout_audience") {
+    if table.forward_logouts.is_set && !table.logout_audience.is_set {
         let message = "`forward_logouts` needs `logout_audience`";
         let hint = "write `logout_audience`".to_owned();
-        report.error(&table.location_of("forward_logouts"), message, Some(hint));
+        report.error(&table.forward_logouts.location, message, Some(hint));
     }
     let mut addresses = BTreeMap::new();
-    for (name, address) in table.pairs("forward_logouts") {
-        let Some(text) = address.value.as_str() else { continue };
-        let named = At { value: name, location: address.location.clone() };
-        let address = At { value: text.to_owned(), location: address.location };
+    for (name, address) in table.forward_logouts.entries() {
+        let named = address.with(name.clone());
         let region = federation.region(&named, report);
-        if let (Some(region), Some(_)) = (region, uri::url(&address, report)) {
-            addresses.insert(region, address.value);
+        if let (Some(region), Some(_)) = (region, uri::url(address, report)) {
+            addresses.insert(region, address.value.clone());
         }
     }
     addresses
 }
 
-pub(super) fn algorithms(table: &Table<'_>) -> Vec<VerifiableAlgorithm> {
-    table
-        .strings("algorithms")
-        .iter()
-        .filter_map(|name| VerifiableAlgorithm::from_name(name))
-        .collect()
-}
-
 /// Returns the exact issuers, each with its tenant.
-fn issuers(table: &Table<'_>, report: &mut Report<'_>) -> Vec<(Option<String>, At<String>)> {
-    let Some(issuer) = table.text("issuer") else { return Vec::new() };
-    let tenants = table.texts("tenants");
+fn issuers(
+    table: &At<UpstreamTable>,
+    report: &mut Report<'_>,
+) -> Vec<(Option<String>, At<String>)> {
+    let Some(issuer) = table.issuer.text() else { return Vec::new() };
+    let tenants = table.tenants.texts();
     let is_template = issuer.value.contains(TENANT);
     if is_template == tenants.is_empty() {
         let message = "`tenants` and `{tenant}` in `issuer` must be used together";
@@ -220,41 +318,37 @@ fn issuers(table: &Table<'_>, report: &mut Report<'_>) -> Vec<(Option<String>, A
     tenants.into_iter().map(exact).collect()
 }
 
-fn scopes(table: &Table<'_>, of_preset: ScopeRule) -> ScopeRule {
-    match table.raw("scopes").map(|raw| raw.value) {
+fn scopes(table: &At<UpstreamTable>, of_preset: ScopeRule) -> ScopeRule {
+    match table.scopes.get() {
         None => of_preset,
-        Some(DeValue::String(text)) if text == "policy" => ScopeRule::ByPolicy,
-        Some(DeValue::Table(_)) => {
-            let pair = |(name, value): (String, At<&DeValue<'_>>)| {
-                (name, texts_of(&value).into_iter().map(|t| t.value).collect())
-            };
-            ScopeRule::FromToken(table.pairs("scopes").into_iter().map(pair).collect())
+        Some(Scopes::Source(ScopeSource::Policy)) => ScopeRule::ByPolicy,
+        Some(Scopes::Source(ScopeSource::Token)) => ScopeRule::FromToken(BTreeMap::new()),
+        Some(Scopes::Map(map)) => {
+            ScopeRule::FromToken(map.iter().map(|(name, to)| (name.clone(), strings(to))).collect())
         }
-        _ => ScopeRule::FromToken(BTreeMap::new()),
     }
 }
 
 /// Reports duplicate names and issuers of upstreams, and issuers that belong to a region.
 pub(super) fn check_collisions(
-    compiled: &[(Table<'_>, CompiledUpstream)],
+    compiled: &[(&At<UpstreamTable>, CompiledUpstream)],
     federation: &Federation,
     report: &mut Report<'_>,
 ) {
     let mut names: BTreeMap<&str, ()> = BTreeMap::new();
     let mut issuers: BTreeMap<&str, ()> = BTreeMap::new();
-    let mut asked = compiled.iter().filter(|(table, _)| table.has("introspection"));
+    let mut asked = compiled.iter().filter(|(table, _)| table.introspection.is_set);
     if let (Some(_), Some((second, _))) = (asked.next(), asked.next()) {
         let message =
             "only one upstream can have `introspection`: an opaque token does not name its issuer";
-        report.error(&second.location_of("introspection"), message, None);
+        report.error(&second.introspection.location, message, None);
     }
     for (table, compiled) in compiled {
-        let location = |key| -> Location { table.location_of(key) };
         if let Some(first) = compiled.upstreams.first()
             && names.insert(&first.name, ()).is_some()
         {
             report.error(
-                &location("name"),
+                &table.name.location,
                 format!("two upstreams are named `{}`", first.name),
                 None,
             );
@@ -263,11 +357,11 @@ pub(super) fn check_collisions(
             let issuer = upstream.issuer.as_str();
             if issuers.insert(issuer, ()).is_some() {
                 let message = format!("two upstreams have the issuer `{issuer}`");
-                report.error(&location("issuer"), message, None);
+                report.error(&table.issuer.location, message, None);
             }
             if federation.regions.values().any(|r| r.issuer == issuer) {
                 let message = format!("`{issuer}` is the issuer of a region, not a global one");
-                report.error(&location("issuer"), message, None);
+                report.error(&table.issuer.location, message, None);
             }
         }
     }

@@ -1,35 +1,39 @@
 //! `upstream_ids` of a `[[client]]`: the client's ids at the global providers.
 
-use std::collections::BTreeMap;
-
-use toml::de::DeValue;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use super::{
+    client::ClientTable,
     diagnostic::{Report, meant},
+    key::{At, List, Map, strings},
     region::Tables,
-    table::{At, Table, pairs_of, texts_of},
 };
 use crate::client::{Client, Grant, UpstreamIds};
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub(super) enum IdLists {
+    Shared(List<String>),
+    ByProvider(Map<List<String>>),
+}
+
 /// Reads the ids of a client. By default, the client has its own id at every provider.
-pub(super) fn compile(table: &Table<'_>, id: &str, report: &mut Report<'_>) -> UpstreamIds {
-    let Some(raw) = table.raw("upstream_ids") else {
-        return UpstreamIds::Listed(vec![id.to_owned()]);
-    };
-    if raw.value.as_table().is_none() {
-        return listed(&raw, id, "the federation", report);
+pub(super) fn compile(table: &At<ClientTable>, id: &str, report: &mut Report<'_>) -> UpstreamIds {
+    match table.upstream_ids.get() {
+        None => UpstreamIds::Listed(vec![id.to_owned()]),
+        Some(IdLists::Shared(ids)) => listed(ids, id, "the federation", report),
+        Some(IdLists::ByProvider(lists)) => {
+            let lists = lists.iter().map(|(upstream, ids)| {
+                (upstream.clone(), listed(ids, id, &format!("`{upstream}`"), report))
+            });
+            UpstreamIds::ByProvider(lists.collect())
+        }
     }
-    let mut by_provider = BTreeMap::new();
-    for (upstream, raw) in pairs_of(&raw) {
-        let ids = listed(&raw, id, &format!("`{upstream}`"), report);
-        by_provider.insert(upstream, ids);
-    }
-    UpstreamIds::ByProvider(by_provider)
 }
 
 /// Reads a list of ids. `issuer` describes the tokens that it is for.
-fn listed(raw: &At<&DeValue<'_>>, id: &str, issuer: &str, report: &mut Report<'_>) -> UpstreamIds {
-    let ids = texts_of(raw);
+fn listed(ids: &[At<String>], id: &str, issuer: &str, report: &mut Report<'_>) -> UpstreamIds {
     if let Some(any) = ids.iter().find(|t| t.value == "*") {
         let message = format!(
             "`{id}` may exchange every token of {issuer}, including those of other clients"
@@ -38,15 +42,16 @@ fn listed(raw: &At<&DeValue<'_>>, id: &str, issuer: &str, report: &mut Report<'_
         report.warning(&any.location, message, Some(hint));
         return UpstreamIds::Any;
     }
-    UpstreamIds::Listed(ids.into_iter().map(|t| t.value).collect())
+    UpstreamIds::Listed(strings(ids))
 }
 
 /// Reports names that are not in `upstreams`, the names of the region's providers.
-pub(super) fn check(table: &Table<'_>, upstreams: &[&str], report: &mut Report<'_>) {
-    for (name, ids) in table.pairs("upstream_ids") {
+pub(super) fn check(table: &At<ClientTable>, upstreams: &[&str], report: &mut Report<'_>) {
+    let Some(IdLists::ByProvider(lists)) = table.upstream_ids.get() else { return };
+    for (name, ids) in lists {
         if !upstreams.contains(&name.as_str()) {
             let message = format!("`{name}` is not an upstream of this region");
-            report.error(&ids.location, message, meant(&name, upstreams));
+            report.error(&ids.location, message, meant(name, upstreams));
         }
     }
 }
@@ -54,7 +59,7 @@ pub(super) fn check(table: &Table<'_>, upstreams: &[&str], report: &mut Report<'
 /// Warns about ids that are valid for several providers. Each provider assigns ids by itself, so
 /// another provider may have given the same id to another client.
 pub(super) fn warn_of_ambiguous(tables: &Tables<'_>, report: &mut Report<'_>) {
-    let names = tables.upstreams.iter().filter_map(|(table, _)| table.text("name"));
+    let names = tables.upstreams.iter().filter_map(|(table, _)| table.name.text());
     let names: Vec<String> = names.map(|name| name.value).collect();
     let [first, _, ..] = names.as_slice() else { return };
     // A client without targets of its own exchanges only tokens of this region.
@@ -70,6 +75,6 @@ pub(super) fn warn_of_ambiguous(tables: &Tables<'_>, report: &mut Report<'_>) {
         let ids: Vec<String> = ids.iter().map(|id| format!("\"{id}\"")).collect();
         let ids = ids.join(", ");
         let hint = format!("list the ids by provider: upstream_ids = {{ {first} = [{ids}] }}");
-        report.warning(&table.location_of("upstream_ids"), message, Some(hint));
+        report.warning(&table.upstream_ids.location, message, Some(hint));
     }
 }

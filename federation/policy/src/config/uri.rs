@@ -1,6 +1,6 @@
 //! Reads URLs and URIs in a configuration. They are stored byte for byte.
 
-use super::{diagnostic::Report, table::At};
+use super::{diagnostic::Report, key::At};
 use crate::url::{RemoteUrl, UrlError};
 
 /// Reads a URL without query (RFC 8414 section 2), and reports an unacceptable one.

@@ -1,19 +1,23 @@
-//! The values of a configuration by key, for comparisons. Nothing here knows what a key means, so no
-//! key can be missed. Comments, notation and the order of named tables are not values.
+//! The values of a configuration by key, for comparisons. The schema drives the walk, so no key can
+//! be missed. Defaults are values. Comments, notation and the order of tables with an id are not.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_core::fixed::Fixed;
+use exequatur_core::{fixed::Fixed, time::Ttl};
 use exequatur_verify::jose::sha256;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use toml::de::{DeTable, DeValue};
 
-use super::secret::parse_secret_hash;
+use super::{
+    ConfigFile, NamedFile,
+    check::integer,
+    scalar::Format,
+    schema::{Field, Kind, Mark},
+};
 
-/// The keys that name a table in an array. The order of such tables has no meaning.
-const NAMES: [&str; 2] = ["id", "name"];
-/// The keys that tell other tables of an array apart, so that a new table does not renumber them.
-const LABELS: [&str; 4] = ["to", "from", "region", "at"];
+/// The value of a file whose content is unknown.
+const UNREADABLE: &str = "no readable certificate";
 
 /// The values of a configuration, by the path of their key, such as `client["gateway"].grants`.
 /// Paths and values are printable on one line. Hashes of secrets and the contents of files are
@@ -26,16 +30,15 @@ pub struct ConfigValues(BTreeMap<String, String>);
 pub struct ChangedValue {
     /// The path of the key.
     pub key: String,
-    /// The old value, or `None` if the key was not set.
+    /// The old value, or `None` if the key had neither a value nor a default.
     pub old: Option<String>,
-    /// The new value, or `None` if the key is not set.
+    /// The new value, or `None` if the key has neither a value nor a default.
     pub new: Option<String>,
 }
 
 impl ConfigValues {
     /// Returns the keys whose values differ, in the order of their paths.
-    #[must_use]
-    pub fn compare(&self, new: &Self) -> Vec<ChangedValue> {
+    pub(crate) fn compare(&self, new: &Self) -> Vec<ChangedValue> {
         let keys: BTreeSet<&String> = self.0.keys().chain(new.0.keys()).collect();
         let change = |key: &String| {
             let (old, new) = (self.0.get(key), new.0.get(key));
@@ -48,53 +51,125 @@ impl ConfigValues {
         keys.into_iter().filter_map(change).collect()
     }
 
-    /// Adds a file that the configuration names by `path` in `key`: its content, or the reason why that is
-    /// unknown. The file must contain no secret, because a fingerprint confirms a guess.
-    pub fn add_file(&mut self, key: &str, path: &str, content: Result<&[u8], &str>) {
-        let value = content.map_or_else(|why| why.escape_debug().to_string(), fingerprint);
+    /// Returns the files that both configurations name, and whose content neither knows.
+    pub(crate) fn unreadable(&self, new: &Self) -> Vec<String> {
+        let is_unreadable = |(key, value): &(&String, &String)| {
+            *value == UNREADABLE && new.0.get(*key) == Some(value)
+        };
+        self.0.iter().filter(is_unreadable).map(|(key, _)| key.clone()).collect()
+    }
+
+    /// Adds the content of a file that the configuration names by `path` in `key`. The file must
+    /// contain no secret, because a fingerprint confirms a guess.
+    pub(super) fn add_file(&mut self, key: &str, path: &str, content: Option<&[u8]>) {
+        let value = content.map_or_else(|| UNREADABLE.to_owned(), fingerprint);
         self.0.insert(format!("content of {key} {path:?}"), value);
     }
 
-    /// Adds the keys of a TOML document. Each path begins with `prefix`.
-    pub(super) fn add_document(&mut self, prefix: &str, text: &str) {
-        self.add_table(prefix, DeTable::parse_recoverable(text).0.get_ref());
+    /// Adds the keys of a file that has passed the check. Each path begins with `prefix`. Returns
+    /// the files that it names for the node.
+    pub(super) fn add_document(
+        &mut self,
+        prefix: &str,
+        text: &str,
+        file: ConfigFile,
+    ) -> Vec<NamedFile> {
+        let mut walk = Walk { values: &mut self.0, file, files: Vec::new() };
+        walk.table(prefix, DeTable::parse_recoverable(text).0.get_ref(), file.fields());
+        walk.files
     }
+}
 
-    fn add_table(&mut self, prefix: &str, table: &DeTable<'_>) {
-        for (key, value) in table {
-            self.add_value(format!("{prefix}{}", key_text(key.get_ref())), value.get_ref());
+struct Walk<'v> {
+    values: &'v mut BTreeMap<String, String>,
+    file: ConfigFile,
+    files: Vec<NamedFile>,
+}
+
+impl Walk<'_> {
+    fn table(&mut self, prefix: &str, table: &DeTable<'_>, fields: &'static [Field]) {
+        for field in fields {
+            let path = format!("{prefix}{}", field.name);
+            match (table.get(field.name.as_str()), &field.default, field.kind.table()) {
+                (Some(value), ..) => self.value(path, value.get_ref(), &field.kind, field),
+                (None, Some(_), Some(fields)) => {
+                    self.table(&format!("{path}."), &DeTable::default(), fields);
+                }
+                (None, Some(default), None) => {
+                    self.values.insert(path, default_text(default, field));
+                }
+                (None, None, _) => {}
+            }
         }
     }
 
-    fn add_value(&mut self, path: String, value: &DeValue<'_>) {
-        if let Some(table) = value.as_table().filter(|table| !table.is_empty()) {
-            return self.add_table(&format!("{path}."), table);
+    fn value(
+        &mut self,
+        path: String,
+        value: &DeValue<'_>,
+        kind: &'static Kind,
+        field: &'static Field,
+    ) {
+        let kind = kind.select(value).unwrap_or(kind);
+        if let (Some(Format::File(content)), Some(path)) = (kind.format(), value.as_str()) {
+            let (named_in, path) = (self.file, path.to_owned());
+            let file = NamedFile { named_in, key: &field.name, path, content };
+            if !self.files.contains(&file) {
+                self.files.push(file);
+            }
         }
-        let items = value.as_array().filter(|items| !items.is_empty());
-        let tables: Option<Vec<&DeTable<'_>>> =
-            items.and_then(|items| items.iter().map(|item| item.get_ref().as_table()).collect());
-        let Some(tables) = tables else {
-            self.0.insert(path, value_text(value));
-            return;
-        };
+        let before = self.values.len();
+        match (kind, value) {
+            (Kind::Table(fields), DeValue::Table(table)) => {
+                self.table(&format!("{path}."), table, fields);
+            }
+            (Kind::Map(kind), DeValue::Table(table)) => {
+                for (key, value) in table {
+                    let path = format!("{path}.{}", key_text(key.get_ref()));
+                    self.value(path, value.get_ref(), kind, field);
+                }
+            }
+            (Kind::List(item), DeValue::Array(items)) => {
+                let tables = items.iter().filter_map(|item| item.get_ref().as_table());
+                self.tables(&path, tables, item.table().unwrap_or_default());
+            }
+            _ => {}
+        }
+        // An empty table or array can mean something else than none.
+        let has_defaults = value.is_table() && field.default.is_some();
+        if self.values.len() == before && !has_defaults {
+            self.values.insert(path, value_text(value, kind.format()));
+        }
+    }
+
+    /// Adds the tables of an array. Each is named by its id, its label or its position.
+    fn tables<'t>(
+        &mut self,
+        path: &str,
+        tables: impl Iterator<Item = &'t DeTable<'t>>,
+        fields: &'static [Field],
+    ) {
         let mut counts = BTreeMap::<String, usize>::new();
         let mut order = Vec::new();
         for table in tables {
-            let first = |keys: &[&str]| keys.iter().find_map(|key| table.get(*key));
-            let name = first(&NAMES);
-            let label = name.or_else(|| first(&LABELS)).map(|label| value_text(label.get_ref()));
-            let label = label.unwrap_or_default();
+            let marked = |mark| {
+                let mut keys = fields.iter().filter(|field| field.marks.contains(&mark));
+                keys.find_map(|field| table.get(field.name.as_str()))
+            };
+            let id = marked(Mark::Id);
+            let label = id.or_else(|| marked(Mark::Label));
+            let label = label.map(|label| value_text(label.get_ref(), None)).unwrap_or_default();
             let count = counts.entry(label.clone()).or_default();
             *count += 1;
             let label = match *count {
                 1 if !label.is_empty() => label,
                 count => format!("{label}#{count}"),
             };
-            self.add_table(&format!("{path}[{label}]."), table);
-            order.extend(name.is_none().then_some(label));
+            self.table(&format!("{path}[{label}]."), table, fields);
+            order.extend(id.is_none().then_some(label));
         }
         if !order.is_empty() {
-            self.0.insert(format!("{path} (order)"), order.join(", "));
+            self.values.insert(format!("{path} (order)"), order.join(", "));
         }
     }
 }
@@ -104,26 +179,38 @@ fn key_text(key: &str) -> String {
     if !key.is_empty() && key.chars().all(is_bare) { key.to_owned() } else { format!("{key:?}") }
 }
 
-fn value_text(value: &DeValue<'_>) -> String {
+fn default_text(default: &Value, field: &Field) -> String {
+    let Some(text) = default.as_str() else { return default.to_string() };
+    let text = string_text(text, field.kind.format());
+    if field.marks.contains(&Mark::BesideDatabase) { text + " (default location)" } else { text }
+}
+
+fn value_text(value: &DeValue<'_>, format: Option<Format>) -> String {
     match value {
-        DeValue::String(text) if parse_secret_hash(text).is_ok() => fingerprint(text.as_bytes()),
-        DeValue::String(text) => format!("{text:?}"),
-        DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
-            .map_or_else(|_| number.to_string(), |number| number.to_string()),
+        DeValue::String(text) => string_text(text, format),
+        DeValue::Integer(_) => integer(value).unwrap_or_default().to_string(),
         DeValue::Float(number) => number.to_string(),
         DeValue::Boolean(flag) => flag.to_string(),
         DeValue::Datetime(time) => time.to_string(),
         DeValue::Array(items) => {
-            let items: Vec<String> = items.iter().map(|item| value_text(item.get_ref())).collect();
-            format!("[{}]", items.join(", "))
+            let items = items.iter().map(|item| value_text(item.get_ref(), format));
+            format!("[{}]", items.collect::<Vec<_>>().join(", "))
         }
-        DeValue::Table(table) => {
-            let members = table.iter().map(|(key, value)| {
-                format!("{} = {}", key_text(key.get_ref()), value_text(value.get_ref()))
-            });
-            format!("{{{}}}", members.collect::<Vec<_>>().join(", "))
-        }
+        // The keys of other tables have paths of their own.
+        DeValue::Table(_) => "{}".to_owned(),
     }
+}
+
+fn string_text(text: &str, format: Option<Format>) -> String {
+    if format == Some(Format::SecretHash) {
+        return fingerprint(text.as_bytes());
+    }
+    let duration = Ttl::parse(text).ok().filter(|_| format == Some(Format::Duration));
+    let Some(seconds) = duration.map(Ttl::seconds) else { return format!("{text:?}") };
+    let mut units = [(86_400, 'd'), (3_600, 'h'), (60, 'm')].into_iter();
+    let exact = units.find(|(size, _)| seconds > 0 && seconds % size == 0);
+    let (size, unit) = exact.unwrap_or((1, 's'));
+    format!("\"{}{unit}\"", seconds / size)
 }
 
 fn fingerprint(bytes: &[u8]) -> String {
@@ -131,96 +218,5 @@ fn fingerprint(bytes: &[u8]) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{
-        super::{
-            keys::{FEDERATION, REGION},
-            shape::{Kind, Shape},
-        },
-        *,
-    };
-
-    fn changes(old: &str, new: &str) -> Vec<ChangedValue> {
-        let [old, new] = [old, new].map(|text| {
-            assert!(DeTable::parse(text).is_ok(), "{text}");
-            let mut values = ConfigValues::default();
-            values.add_document("", text);
-            values
-        });
-        old.compare(&new)
-    }
-
-    /// Returns two different values of a kind for each key below it, with the name of that key.
-    fn pairs(key: &'static str, kind: &Kind) -> Vec<(&'static str, [String; 2])> {
-        let plain = |values: [&str; 2]| vec![(key, values.map(str::to_owned))];
-        let within = |kind, wrap: fn(String) -> String| {
-            pairs(key, kind).into_iter().map(|(key, values)| (key, values.map(wrap))).collect()
-        };
-        match kind {
-            Kind::Choice(_)
-            | Kind::Duration
-            | Kind::Lines
-            | Kind::Name
-            | Kind::Pointer
-            | Kind::Text => plain(["\"one\"", "\"two\""]),
-            Kind::Date => plain(["2027-01-01", "2027-01-02"]),
-            Kind::Flag => plain(["true", "false"]),
-            Kind::Integer(..) => plain(["1", "2"]),
-            Kind::Either(kinds) => kinds.iter().flat_map(|kind| pairs(key, kind)).collect(),
-            Kind::List(item) => within(item, |value| format!("[{value}]")),
-            Kind::MapOf(item) => within(item, |value| format!("{{ x = {value} }}")),
-            Kind::Table(shape) => lines(shape)
-                .into_iter()
-                .map(|(key, lines)| (key, lines.map(|line| format!("{{ {line} }}"))))
-                .collect(),
-        }
-    }
-
-    fn lines(shape: &Shape) -> Vec<(&'static str, [String; 2])> {
-        let fields = shape.fields.iter().flat_map(|field| {
-            let line = |value| format!("{} = {value}", field.key);
-            pairs(field.key, &field.kind).into_iter().map(move |(key, two)| (key, two.map(line)))
-        });
-        fields.collect()
-    }
-
-    #[test]
-    fn each_key_of_both_files_is_named_if_it_is_changed_added_or_removed() {
-        let all = [lines(&REGION), lines(&FEDERATION)].concat();
-        assert!(all.len() > 150, "{}", all.len());
-        for (key, [one, two]) in all {
-            for (old, new) in [(one.as_str(), two.as_str()), ("", &one), (&one, "")] {
-                let found = changes(old, new);
-                let named = || found.iter().filter(|change| change.key.contains(key));
-                let has_old = named().any(|change| change.old.is_some());
-                let has_new = named().any(|change| change.new.is_some());
-                assert_eq!((has_old, has_new), (!old.is_empty(), !new.is_empty()), "{old} {new}");
-            }
-            assert_eq!(changes(&one, &one), []);
-        }
-    }
-
-    #[test]
-    fn notation_and_the_order_of_named_tables_are_no_change() {
-        let old = "a = { b = 16 }\n[[c]]\nid = \"x\"\n[[c]]\nid = \"y\"\n";
-        let new = "c = [{ id = 'y' }, { id = 'x' }] # moved\n[a]\nb = 0x10\n";
-        assert_eq!(changes(old, new), []);
-    }
-
-    #[test]
-    fn similar_documents_differ() {
-        for (old, new) in [
-            ("c = [{ to = 'x' }, { to = 'y' }]", "c = [{ to = 'y' }, { to = 'x' }]"),
-            ("c = [{ to = 'x', n = 1 }, { to = 'x' }]", "c = [{ to = 'x' }, { to = 'x', n = 1 }]"),
-            ("c = [{ id = 'x' }]", "c = [{ id = 'x' }, { id = 'x' }]"),
-            ("a.b = 1", "'a.b' = 1"),
-            ("a = ['x', 'y']", "a = ['x\", \"y']"),
-            ("a = 1", "a = '1'"),
-            ("", "a = {}"),
-            ("", "a = []"),
-            ("", "a = [{}]"),
-        ] {
-            assert_ne!(changes(old, new), [], "{old} {new}");
-        }
-    }
-}
+#[path = "values_test.rs"]
+mod tests;

@@ -6,24 +6,31 @@ use std::ops::Range;
 use toml::de::DeTable;
 
 use super::{
+    ConfigFile,
     diagnostic::{Location, Report},
-    shape::Shape,
+    schema::find,
 };
 
-/// The table that only `federation.toml` has.
-const OF_FEDERATION: &str = "federation";
-/// Required tables of a region's file, which `federation.toml` does not have.
-const OF_REGION: [&str; 2] = ["keys", "store"];
 /// The comment at a value that must be replaced.
 const PLACEHOLDER: &str = "CHANGE";
 
 /// Reports a file of the other kind. Returns whether it is one: every other finding about it would
 /// be misleading.
-pub(super) fn is_other_kind(parsed: &DeTable<'_>, shape: &Shape, report: &mut Report<'_>) -> bool {
-    let expects_region = shape.field(OF_FEDERATION).is_none();
-    let is_federation = parsed.contains_key(OF_FEDERATION);
-    let is_region = !is_federation && OF_REGION.iter().all(|name| parsed.contains_key(*name));
-    let at = Location { span: 0..0, path: String::new() };
+pub(super) fn is_other_kind(
+    parsed: &DeTable<'_>,
+    file: ConfigFile,
+    report: &mut Report<'_>,
+) -> bool {
+    // Whether the file has the required tables of one kind that the other kind does not know.
+    let has_tables = |kind: ConfigFile, other: ConfigFile| {
+        let required = kind.fields().iter().filter(|field| field.is_required);
+        let mut own = required.filter(|field| find(other.fields(), &field.name).is_none());
+        own.all(|field| parsed.contains_key(field.name.as_str()))
+    };
+    let expects_region = file == ConfigFile::Region;
+    let is_federation = has_tables(ConfigFile::Federation, ConfigFile::Region);
+    let is_region = !is_federation && has_tables(ConfigFile::Region, ConfigFile::Federation);
+    let at = Location::FILE;
     if expects_region && is_federation {
         let hint = "name the region's file with --config, and this one with --federation";
         report.error(&at, "this is a federation file, not a region's file", Some(hint.to_owned()));
@@ -38,10 +45,7 @@ pub(super) fn is_other_kind(parsed: &DeTable<'_>, shape: &Shape, report: &mut Re
 
 /// Reports the second region in a file that cannot be parsed because of it. Returns whether there
 /// is one.
-pub(super) fn has_two_regions(text: &str, shape: &Shape, report: &mut Report<'_>) -> bool {
-    if shape.field(OF_FEDERATION).is_some() {
-        return false;
-    }
+pub(super) fn has_two_regions(text: &str, report: &mut Report<'_>) -> bool {
     let mut headers = lines(text).filter(|(_, line)| code(line).trim() == "[region]");
     let Some((start, line)) = headers.nth(1) else { return false };
     let at = location(start, code(line));

@@ -1,11 +1,13 @@
 //! `required_claims`, and clients that authenticate with a token of an `[[upstream]]`.
 
 use super::{
+    client_auth::AuthTable,
     diagnostic::{Report, meant},
+    key::At,
     preset::owner_claims,
-    profile::marker,
-    region::Tables,
-    table::Table,
+    profile::markers,
+    region::{RegionFile, Tables},
+    upstream::UpstreamTable,
 };
 use crate::{
     claims::Pointer,
@@ -16,11 +18,11 @@ use crate::{
 /// Returns the conditions on the claims of an `[[upstream]]`: those of the file, and those of the
 /// preset for other members.
 pub(super) fn required_claims(
-    table: &Table<'_>,
+    table: &At<UpstreamTable>,
     of_preset: Vec<Marker>,
     report: &mut Report<'_>,
 ) -> Vec<Marker> {
-    let mut conditions = conditions(table, report);
+    let mut conditions = markers(&table.required_claims, report);
     check_owner(table, &conditions, report);
     let is_new = |marker: &Marker| !conditions.iter().any(|own| own.member() == marker.member());
     let others: Vec<Marker> = of_preset.into_iter().filter(is_new).collect();
@@ -28,16 +30,11 @@ pub(super) fn required_claims(
     conditions
 }
 
-fn conditions(table: &Table<'_>, report: &mut Report<'_>) -> Vec<Marker> {
-    table.tables("required_claims").iter().filter_map(|t| marker(t, report)).collect()
-}
-
 /// Requires a condition on the owner of the jobs. Without it, everyone who can run a job on the
 /// platform gets an acceptable token, because a job chooses the audience of its token.
-fn check_owner(table: &Table<'_>, conditions: &[Marker], report: &mut Report<'_>) {
-    let Some(issuer) = table.text("issuer") else { return };
-    let preset = table.text("preset").map(|preset| preset.value);
-    let claims = owner_claims(preset.as_deref(), &issuer.value);
+fn check_owner(table: &At<UpstreamTable>, conditions: &[Marker], report: &mut Report<'_>) {
+    let Some(issuer) = table.issuer.text() else { return };
+    let claims = owner_claims(table.preset.cloned(), &issuer.value);
     let [first, others @ ..] = claims else { return };
     let names_owner = |marker: &Marker| {
         let at = marker.member().map_or("", Pointer::as_str);
@@ -57,18 +54,18 @@ fn check_owner(table: &Table<'_>, conditions: &[Marker], report: &mut Report<'_>
         "write required_claims = [{{ at = \"{first}\", equals = \"…\" }}], or use `{}`",
         others.join("` or `")
     );
-    report.error(&table.location_of("required_claims"), message, Some(hint));
+    report.error(&table.required_claims.location, message, Some(hint));
 }
 
 /// Reads the authentication with a token of an `[[upstream]]`.
 pub(super) fn compile(
-    table: &Table<'_>,
+    table: &At<AuthTable>,
     audience: AssertionAudience,
     report: &mut Report<'_>,
 ) -> Option<ClientAuth> {
-    let upstream = table.text("upstream")?.value;
-    let required_claims = conditions(table, report);
-    let Some(subject) = table.text("subject") else {
+    let upstream = table.upstream.string()?;
+    let required_claims = markers(&table.required_claims, report);
+    let Some(subject) = table.subject.text() else {
         let message = "`upstream` needs `subject`: without it, every service of the provider would \
                        authenticate this client";
         let hint = "write subject = \"…\" with the exact `sub` of the client's tokens".to_owned();
@@ -81,24 +78,21 @@ pub(super) fn compile(
 
 /// Checks that the upstreams of clients exist and can authenticate services, and that a token
 /// authenticates at most one client.
-pub(super) fn check(root: &Table<'_>, tables: &Tables<'_>, report: &mut Report<'_>) {
-    // Upstreams with errors count too, so that a mistake causes only one finding.
-    let names = root.tables("upstream").into_iter().filter_map(|t| Some(t.text("name")?.value));
-    let names: Vec<String> = names.collect();
-    let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let issuer = root.table("region").and_then(|region| region.text("issuer"));
+pub(super) fn check(root: &At<RegionFile>, tables: &Tables<'_>, report: &mut Report<'_>) {
+    let names = root.upstream_names();
+    let issuer = root.region.at().and_then(|region| region.issuer.text());
     let mut known: Vec<(&Client, &Workload)> = Vec::new();
     for (table, client) in &tables.clients {
         let Some(workload) = client.workload() else { continue };
-        let location = table.location_of("auth");
+        let location = &table.auth.location;
         let mut upstreams = tables.upstreams.iter().filter_map(|(_, u)| u.upstreams.first());
         let upstream = upstreams.find(|upstream| upstream.name == workload.upstream);
         if !names.contains(&workload.upstream.as_str()) {
             let message = format!("`{}` is not an upstream of this region", workload.upstream);
-            report.error(&location, message, meant(&workload.upstream, &names));
+            report.error(location, message, meant(&workload.upstream, &names));
         } else if let Some(objection) = upstream.and_then(objection) {
             let message = format!("tokens of `{}` cannot authenticate clients", workload.upstream);
-            report.error(&location, message, Some(objection.to_owned()));
+            report.error(location, message, Some(objection.to_owned()));
         }
         let audience = upstream.map(|upstream| upstream.audience.as_slice()).unwrap_or_default();
         if issuer.as_ref().is_some_and(|issuer| audience.contains(&issuer.value)) {
@@ -108,14 +102,14 @@ pub(super) fn check(root: &Table<'_>, tables: &Tables<'_>, report: &mut Report<'
             );
             let hint = "`audience` of the upstream in federation.toml contains this region's \
                         issuer: use another value there";
-            report.warning(&location, message, Some(hint.to_owned()));
+            report.warning(location, message, Some(hint.to_owned()));
         }
         if let Some((other, _)) = known.iter().find(|(_, other)| share_tokens(workload, other)) {
             let message =
                 format!("the same tokens would authenticate `{}` and `{}`", other.id, client.id);
             let hint = "give the clients different subjects, or different values of the same member \
                         in `required_claims`";
-            report.error(&location, message, Some(hint.to_owned()));
+            report.error(location, message, Some(hint.to_owned()));
         }
         known.push((client, workload));
     }

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::claims::Pointer;
@@ -36,7 +38,8 @@ pub struct ClaimRule {
 }
 
 /// The class of a claim. The list is closed, so that registers of transfers can rely on it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum ClaimClass {
     /// Data to contact a person: email address, telephone number, postal address.
     Contact,
@@ -76,7 +79,8 @@ pub enum Selector {
 }
 
 /// The separator between the parts of a text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum Separator {
     /// A comma. White space around a part is ignored.
     Comma,
@@ -96,7 +100,8 @@ pub struct ValueBounds {
 }
 
 /// The type of a value, or of each element of an array.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum ValueKind {
     /// `true` or `false`.
     Flag,
@@ -126,7 +131,8 @@ pub enum ClaimAction {
 }
 
 /// The users for whom equal values get equal pseudonyms.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum Join {
     /// All users of the region with the same issuer and tenant.
     Region,

@@ -8,6 +8,8 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 use jiff::{Timestamp, tz::TimeZone};
+use schemars::JsonSchema;
+use serde::Deserialize;
 use serde::Serialize;
 
 use crate::client::{ClientId, number_of};
@@ -58,7 +60,8 @@ pub struct LegalBasis {
 }
 
 /// The closed list of legal bases for a transfer (GDPR Articles 45 to 49 and similar laws).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum LegalBasisCode {
     /// An adequacy decision for the destination.
     AdequacyDecision,

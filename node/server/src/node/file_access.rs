@@ -7,7 +7,7 @@ use exequatur_membership::{Configured, resolve};
 use exequatur_platform::private_file::{ForeignFiles, Needs};
 use exequatur_policy::config::{KeyProvider, StoreEngine};
 
-use super::named_files::named_files;
+use super::named_files;
 
 /// The ends of the names of files that a process creates next to the node's data.
 const BESIDE: [&str; 3] = [".lock", "-shm", "-wal"];
@@ -19,9 +19,9 @@ const BESIDE: [&str; 3] = [".lock", "-shm", "-wal"];
 pub fn check_file_access(configured: &Configured) -> Result<(), ForeignFiles> {
     let settings = &configured.compiled.settings;
     let path = |file: &String| resolve(&configured.directory, file);
-    let named = named_files(configured).into_iter().filter(|file| file.is_secret());
+    let named = configured.compiled.files.iter().filter(|file| file.is_secret());
     let mut files: Vec<(PathBuf, Needs)> =
-        named.map(|file| (file.resolve(configured), Needs::Read)).collect();
+        named.map(|file| (named_files::path(file, configured), Needs::Read)).collect();
     let mut replaced = vec![path(&settings.cluster.anchor)];
     if let StoreEngine::Sqlite(file) = &settings.store.engine {
         replaced.push(path(file));

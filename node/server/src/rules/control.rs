@@ -7,7 +7,7 @@ use exequatur_core::fixed::Fixed;
 use exequatur_exchange::comparison::Comparison;
 use exequatur_platform::clock::{Clock, within};
 use exequatur_policy::{
-    permissions::Permissions,
+    change::Summary,
     rollout::{BUCKETS, Rollout, RulesVersion, StopLimits},
 };
 use exequatur_store::{Store, StoreError};
@@ -46,7 +46,7 @@ pub struct RulesReport {
     /// The differences between both versions for the requests to this node.
     pub comparison: Comparison,
     /// What the installed version permits, if the request asks for it.
-    pub permissions: Option<Permissions>,
+    pub permissions: Option<Summary>,
 }
 
 /// Changes and reports the roll-out.
@@ -60,7 +60,7 @@ pub(crate) struct RulesControl {
 }
 
 impl RulesControl {
-    /// Returns the report. Permissions are long, and only a comparison with a file needs them.
+    /// Returns the report. A summary is long, and only a comparison with a file needs it.
     pub(crate) fn report(&self, with_permissions: bool) -> RulesReport {
         let (versions, view) = (&self.versions, self.versions.view.load());
         RulesReport {
@@ -72,7 +72,7 @@ impl RulesControl {
             agreed: view.agreed,
             nodes: view.nodes.clone(),
             comparison: versions.measurement().tally.comparison(),
-            permissions: with_permissions.then(|| Permissions::of(&versions.installed.policy)),
+            permissions: with_permissions.then(|| Summary::new(&versions.installed.policy)),
         }
     }
 

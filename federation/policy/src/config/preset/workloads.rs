@@ -3,7 +3,7 @@
 
 use exequatur_verify::jose::VerifiableAlgorithm;
 
-use super::{Preset, all_present, at, rs256, texts};
+use super::{Preset, Product, all_present, at, rs256, texts};
 use crate::{
     claims::Pointer,
     trust::{Marker, Profile, ScopeRule},
@@ -86,14 +86,16 @@ fn workload(markers: Vec<Marker>) -> Preset {
 /// where other owners can get tokens with the same `iss` and `aud`. Names are not among them,
 /// because a name can get another owner.
 pub(in crate::config) fn owner_claims(
-    preset: Option<&str>,
+    preset: Option<Product>,
     issuer: &str,
 ) -> &'static [&'static str] {
     match (preset, issuer) {
-        (Some("github-actions"), _) | (_, "https://token.actions.githubusercontent.com") => {
+        (Some(Product::GithubActions), _) | (_, "https://token.actions.githubusercontent.com") => {
             &["/repository_owner_id", "/repository_id", "/enterprise_id"]
         }
-        (Some("gitlab-ci"), _) | (_, "https://gitlab.com") => &["/project_id", "/namespace_id"],
+        (Some(Product::GitlabCi), _) | (_, "https://gitlab.com") => {
+            &["/project_id", "/namespace_id"]
+        }
         _ => &[],
     }
 }

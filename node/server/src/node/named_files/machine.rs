@@ -11,7 +11,7 @@ use exequatur_platform::{error_chain::with_causes, seams::Seams, telemetry::metr
 use exequatur_policy::config::{AdminAddress, ConfigFile, KeyProvider, StoreEngine};
 use exequatur_store::{Binding, LogId, OpenError, OpenMode, open};
 
-use super::{FileFault, FileFaultKind, named_files};
+use super::{FileFault, FileFaultKind};
 use crate::node::{Host, StartError, facade::Prepared};
 
 /// Finds the faults of this machine. Call this only on the machine of the node. `files` are the
@@ -61,9 +61,9 @@ fn load_keys(configured: &Configured, seams: Seams) -> Result<(), StartError> {
 
 /// Returns the key and the value in the region file at which an error of [`load_keys`] is shown.
 fn setting_of<'c>(configured: &'c Configured, error: &StartError) -> (&'static str, &'c str) {
-    let secret = named_files(configured).into_iter().find(|file| file.key == "secret_file");
+    let secret = configured.compiled.files.iter().find(|file| file.key == "secret_file");
     match (secret, &configured.compiled.settings.keys.provider) {
-        (Some(file), _) if matches!(error, StartError::Introspector(_)) => (file.key, file.path),
+        (Some(file), _) if matches!(error, StartError::Introspector(_)) => (file.key, &file.path),
         (_, KeyProvider::Pkcs11 { .. }) => ("provider", "pkcs11"),
         (_, KeyProvider::Software { .. }) => ("provider", "software"),
     }

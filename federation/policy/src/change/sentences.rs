@@ -4,104 +4,20 @@
 use std::collections::BTreeSet;
 
 use exequatur_verify::jose::{base64url, sha256};
-use serde::{Deserialize, Serialize};
 
+use super::{About, Permit};
 use crate::{
     calls::{CALLS_MAX, Callee},
-    client::{ActsAs, BoundSubject, Client, Grant, UpstreamIds},
-    config::{ChangedValue, ConfigValues},
-    region_policy::{RegionPolicy, Resource},
+    client::{ActsAs, BoundSubject, Client, ClientAuth, ClientKeys, Grant, UpstreamIds},
+    freshness::{Bounds, OnStale},
+    region_policy::{RegionPolicy, Resource, TokenForm},
     residency::{ClaimAction, ClaimRule, Coarsening, TransferRule},
-    trust::Marker,
+    trust::{Marker, ScopeRule, Upstream, UserHome},
 };
-
-/// A permission, described in a sentence.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Permit {
-    /// The subject of the sentence.
-    pub about: About,
-    /// The sentence.
-    pub text: String,
-}
-
-/// The subject of a sentence, the most critical one first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum About {
-    /// Personal data that leaves the region.
-    Border,
-    /// Users and data that the region accepts from another region.
-    Import,
-    /// Claims that a service gets.
-    Claim,
-    /// Requests that a client may make.
-    Client,
-    /// Providers whose tokens are accepted.
-    Provider,
-    /// Other rules for a service.
-    Service,
-    /// Requests that a condition restricts.
-    Condition,
-}
-
-/// The effect of replacing one policy by another.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Difference {
-    /// The newly permitted requests and data.
-    pub permits: Vec<Permit>,
-    /// The requests and data that are no longer permitted.
-    pub forbids: Vec<Permit>,
-    /// All keys with another value. Sentences describe only some of them.
-    pub changed: Vec<ChangedValue>,
-}
-
-impl Difference {
-    /// Returns whether the configurations are equal.
-    #[must_use]
-    pub const fn is_empty(&self) -> bool {
-        self.permits.is_empty() && self.forbids.is_empty() && self.changed.is_empty()
-    }
-}
-
-/// The permissions of a policy, and the requests that its conditions restrict.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Permissions {
-    /// See [`permits`].
-    pub permits: BTreeSet<Permit>,
-    /// See [`restrictions`].
-    pub restrictions: BTreeSet<Permit>,
-    /// The values of the configuration.
-    pub values: ConfigValues,
-}
-
-impl Permissions {
-    /// Returns the permissions of a policy.
-    #[must_use]
-    pub fn of(policy: &RegionPolicy) -> Self {
-        let values = ConfigValues::clone(&policy.values);
-        Self { permits: permits(policy), restrictions: restrictions(policy), values }
-    }
-
-    /// Returns the effect of replacing these permissions by others. A condition that is removed
-    /// permits something, and one that is added forbids it.
-    #[must_use]
-    pub fn difference(&self, new: &Self) -> Difference {
-        let permits = new.permits.difference(&self.permits);
-        let permits = permits.chain(self.restrictions.difference(&new.restrictions));
-        let forbids = self.permits.difference(&new.permits);
-        let forbids = forbids.chain(new.restrictions.difference(&self.restrictions));
-        Difference {
-            permits: permits.cloned().collect(),
-            forbids: forbids.cloned().collect(),
-            changed: self.values.compare(&new.values),
-        }
-    }
-}
 
 /// Returns the requests that conditions restrict. A sentence contains a digest of the policy's
 /// text, so that every change of the text is a difference.
-#[must_use]
-pub fn restrictions(policy: &RegionPolicy) -> BTreeSet<Permit> {
+pub(super) fn restrictions(policy: &RegionPolicy) -> BTreeSet<Permit> {
     let conditions = policy.conditions.policies().iter().map(|condition| {
         let digest = base64url(&sha256(condition.text.as_bytes()));
         let digest: String = digest.chars().take(8).collect();
@@ -116,11 +32,14 @@ pub fn restrictions(policy: &RegionPolicy) -> BTreeSet<Permit> {
 
 /// Returns what a policy permits. This does not include request rates, clients' keys and the format
 /// of providers' tokens.
-#[must_use]
-pub fn permits(policy: &RegionPolicy) -> BTreeSet<Permit> {
+pub(crate) fn permits(policy: &RegionPolicy) -> BTreeSet<Permit> {
     let mut sentences = Vec::new();
     for (region, jurisdiction) in &policy.region_jurisdictions {
         let text = format!("{region} ({jurisdiction}) is a region of the federation");
+        sentences.push((About::Border, text));
+    }
+    for jurisdiction in &policy.served_under {
+        let text = format!("regions under the jurisdiction {jurisdiction} may be stand-ins");
         sentences.push((About::Border, text));
     }
     for issuer in &policy.stand_in_issuers {
@@ -142,20 +61,53 @@ pub fn permits(policy: &RegionPolicy) -> BTreeSet<Permit> {
     }
     for resource in policy.resources.values() {
         service(policy, resource, &mut sentences);
+        exposure(resource, &mut sentences);
         calls(policy, resource, &mut sentences);
     }
     clients(policy, &mut sentences);
     for upstream in policy.upstreams.values() {
-        for audience in &upstream.audience {
-            let text = format!("tokens of {} for {audience} are accepted", upstream.issuer);
-            sentences.push((About::Provider, text + &conditions(&upstream.required_claims)));
-        }
-        for region in upstream.forward_logouts.keys() {
-            let text = format!("logouts at {} are forwarded to {region}", upstream.issuer);
-            sentences.push((About::Border, text));
-        }
+        provider(upstream, &mut sentences);
     }
     sentences.into_iter().map(|(about, text)| Permit { about, text }).collect()
+}
+
+fn provider(upstream: &Upstream, sentences: &mut Vec<(About, String)>) {
+    let issuer = &upstream.issuer;
+    for region in upstream.forward_logouts.keys() {
+        sentences.push((About::Border, format!("logouts at {issuer} are forwarded to {region}")));
+    }
+    let mut say = |text: String| sentences.push((About::Provider, text));
+    for audience in &upstream.audience {
+        let text = format!("tokens of {issuer} for {audience} are accepted");
+        say(text + &conditions(&upstream.required_claims));
+    }
+    if upstream.audience_optional {
+        say(format!("tokens of {issuer} without an audience are accepted"));
+    }
+    if upstream.identity_assertions {
+        say(format!("identity assertions of {issuer} are accepted"));
+    }
+    for algorithm in &upstream.algorithms {
+        say(format!("tokens of {issuer} may be signed with {}", algorithm.as_str()));
+    }
+    say(format!("tokens of {issuer} may be valid for {} s", upstream.lifetime_max.seconds()));
+    match &upstream.scopes {
+        ScopeRule::ByPolicy => say(format!("tokens of {issuer} give every scope of a resource")),
+        ScopeRule::FromToken(map) => {
+            for (theirs, ours) in map {
+                ours.iter().for_each(|our| say(format!("`{theirs}` of {issuer} gives `{our}`")));
+            }
+        }
+    }
+    match &upstream.home.people {
+        UserHome::Fixed(region) => say(format!("{region} serves all users of {issuer}")),
+        UserHome::Claim { from, map } => {
+            for (value, region) in map {
+                let from = from.as_str();
+                say(format!("{region} serves the users of {issuer} whose `{from}` is {value:?}"));
+            }
+        }
+    }
 }
 
 fn border(policy: &RegionPolicy, rule: &TransferRule, sentences: &mut Vec<(About, String)>) {
@@ -203,6 +155,9 @@ fn service(policy: &RegionPolicy, resource: &Resource, sentences: &mut Vec<(Abou
     let mut say = |text: String| sentences.push((About::Service, text));
     let ttl = resource.ttl.unwrap_or(policy.access_token_ttl).seconds();
     say(format!("a token for {id} is valid for {ttl} s"));
+    for scope in &resource.scopes {
+        say(format!("a token for {id} may have the scope `{scope}`"));
+    }
     for (kind, members) in resource.details.iter() {
         let members = members.iter().map(|(name, values)| {
             format!("{name} {}", values.iter().cloned().collect::<Vec<_>>().join(", "))
@@ -227,6 +182,30 @@ fn service(policy: &RegionPolicy, resource: &Resource, sentences: &mut Vec<(Abou
     }
     if !resource.require_sender_constraint {
         say(format!("a token for {id} need not be bound to a key"));
+    }
+}
+
+/// Adds who can read and link the tokens of a service, and how late revocations may apply to them.
+fn exposure(resource: &Resource, sentences: &mut Vec<(About, String)>) {
+    let Resource { id, form, sector, freshness: Bounds { max_staleness, on_stale }, .. } = resource;
+    let mut say = |text: String| sentences.push((About::Claim, text));
+    let readable: &[&str] = match form {
+        TokenForm::Jwt => &["personal claims", "claims that are not personal"],
+        TokenForm::Wrapped => &["claims that are not personal"],
+        TokenForm::Opaque => &[],
+    };
+    for claims in readable {
+        say(format!("everyone who holds a token for {id} can read its {claims}"));
+    }
+    say(format!("{id} can link its users with other services of the sector `{sector}`"));
+    let mut say = |text: String| sentences.push((About::Service, text));
+    let age = max_staleness.seconds();
+    say(format!("tokens for {id} are issued with a revocation view that is {age} s old"));
+    if let OnStale::Local { local_max, .. } = on_stale {
+        let age = local_max.seconds();
+        say(format!(
+            "tokens for {id} are issued while the revocation view is stale, up to {age} s"
+        ));
     }
 }
 
@@ -296,12 +275,34 @@ fn clients(policy: &RegionPolicy, sentences: &mut Vec<(About, String)>) {
         }
         client.scopes.iter().for_each(|s| say(format!("`{id}` gets the scope `{s}` for itself")));
         client.transfers.iter().for_each(|rule| say(format!("`{id}` uses the transfer {rule}")));
-        if let Some(workload) = client.workload() {
+        if let Some(period) = client.refresh_for {
+            say(format!("`{id}` refreshes tokens for {} s", period.seconds()));
+        }
+        say(authentication(client));
+        subjects(client, say);
+    }
+}
+
+/// Describes who can authenticate as a client.
+fn authentication(Client { id, auth, .. }: &Client) -> String {
+    let keys = |keys: &ClientKeys| match keys {
+        ClientKeys::Listed(_) => "the keys in its file".to_owned(),
+        ClientKeys::Published(url) => format!("the keys at {url}"),
+    };
+    match auth {
+        ClientAuth::Attested { attester, .. } => {
+            format!("instances that {} attest authenticate as `{id}`", keys(attester))
+        }
+        ClientAuth::Certificate(_) => format!("`{id}` authenticates with a certificate"),
+        ClientAuth::PrivateKeyJwt { keys: own, .. } => {
+            format!("`{id}` authenticates with {}", keys(own))
+        }
+        ClientAuth::Secret { .. } => format!("`{id}` authenticates with a secret"),
+        ClientAuth::Workload(workload) => {
             let (subject, upstream) = (&workload.subject, &workload.upstream);
             let text = format!("`{subject}` of {upstream} authenticates as `{id}`");
-            say(text + &conditions(&workload.required_claims));
+            text + &conditions(&workload.required_claims)
         }
-        subjects(client, say);
     }
 }
 
@@ -384,137 +385,4 @@ fn described(action: &ClaimAction) -> String {
         | ClaimAction::Rename => return action.as_str().to_owned(),
     };
     format!("{}: {with}", action.as_str())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::{SourceFile, compile};
-
-    const FEDERATION: &str = include_str!("../../../region-configs/federation.toml");
-    const REGION: &str = include_str!("../../../region-configs/eu-central.toml");
-    const JWKS: &str = include_str!("../../../region-configs/clients/orders-api.jwks");
-
-    fn permits_of(region: &str) -> BTreeSet<Permit> {
-        let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
-        let read = |_: &str| Ok(JWKS.as_bytes().to_vec());
-        permits(&compile(&source(region), &source(FEDERATION), &read).unwrap().policy)
-    }
-
-    #[test]
-    fn a_claim_for_another_region_is_listed_with_its_source_purpose_and_rule() {
-        let line = "claims      = [\"roles\"]";
-        let wider = REGION.replacen(line, "claims      = [\"roles\", \"age_over_18\"]", 1);
-        assert_ne!(wider, REGION);
-        let (before, after) = (permits_of(REGION), permits_of(&wider));
-        let added: Vec<&str> = after.difference(&before).map(|p| p.text.as_str()).collect();
-        assert_eq!(
-            added,
-            ["`/birthdate` (coarsen to age-over: 18) is sent to us-east for support \
-                (eu-us-support) as `age_over_18`"]
-        );
-        assert_eq!(before.difference(&after).count(), 0);
-    }
-
-    #[test]
-    fn a_changed_rule_changes_the_permissions() {
-        let changes = [
-            ("EU-EDIT = \"editor\"", "EU-EDIT = \"owner\""),
-            ("years = 18", "years = 16"),
-            ("domains = [\"example.com\"]", "domains = [\"example.org\"]"),
-            ("ttl = \"120s\"", "ttl = \"180s\""),
-            ("limits      = { acr = \"urn:example:mfa\", ", "limits      = { "),
-            ("upstream_ids = [\"gateway\"]", "upstream_ids = [\"mail\"]"),
-        ];
-        for (from, to) in changes {
-            let changed = REGION.replacen(from, to, 1);
-            assert_ne!(changed, REGION, "{from}");
-            let (before, after) = (permits_of(REGION), permits_of(&changed));
-            assert_ne!(after.difference(&before).count(), 0, "{from}: permits");
-            assert_ne!(before.difference(&after).count(), 0, "{from}: forbids");
-        }
-    }
-
-    #[test]
-    fn conditions_on_a_token_are_part_of_what_it_permits() {
-        let issuer = "issuer = \"https://login.example.com/realms/global\"";
-        let owner = "required_claims = [{ at = \"/org\", one_of = [\"a\", \"b\"] }]";
-        let batch = "[[client]]\nid = \"batch\"\ngrants = []\nauth = { upstream = \"global\", \
-                     subject = \"batch\", required_claims = [{ at = \"/azp\", equals = \"batch\" }] }";
-        let narrower = REGION.replacen(issuer, &format!("{issuer}\n{owner}"), 1);
-        assert_ne!(narrower, REGION);
-        let (before, after) = (permits_of(REGION), permits_of(&format!("{narrower}\n{batch}\n")));
-        let added: Vec<&str> = after.difference(&before).map(|p| p.text.as_str()).collect();
-        for sentence in [
-            "tokens of https://login.example.com/realms/global for https://exequatur.example are \
-             accepted, if `/org` is `a` or `b`",
-            "`batch` of global authenticates as `batch`, if `/azp` is `batch`",
-        ] {
-            assert!(added.contains(&sentence), "{sentence}\n{added:#?}");
-        }
-    }
-
-    /// Each scope that a chain of calls can reach has a sentence, also if other services are in
-    /// between.
-    #[test]
-    fn a_new_call_permits_everything_that_it_leads_to() {
-        let services = r#"
-[[resource]]
-id     = "https://api.eu.example/billing"
-scopes = ["invoices:create"]
-[[resource.calls]]
-to     = "https://api.eu.example/ledger"
-scopes = { "invoices:create" = ["entries:add"] }
-[[resource]]
-id     = "https://api.eu.example/ledger"
-scopes = ["entries:add"]
-"#;
-        let line = "introspect_as = [\"orders-api\"]\n";
-        let call = r#"introspect_as = ["orders-api"]
-exchange_as = ["orders-api"]
-calls = [
-    { to = "https://api.eu.example/billing", scopes = { "orders:write" = ["invoices:create"] } },
-]
-"#;
-        let before = format!("{REGION}{services}");
-        let after = before.replacen(line, call, 1);
-        assert_ne!(after, before);
-        let (before, after) = (permits_of(&before), permits_of(&after));
-        let added: Vec<&str> = after.difference(&before).map(|p| p.text.as_str()).collect();
-        let orders = "https://api.eu.example/orders";
-        let first = format!("a token for {orders} with the scope `orders:write` leads to one for");
-        let expected = [
-            format!("`orders-api` exchanges tokens for {orders}"),
-            format!("{first} https://api.eu.example/billing with the scope `invoices:create`"),
-            format!("{first} https://api.eu.example/ledger with the scope `entries:add`"),
-        ];
-        assert_eq!(added, expected);
-        assert_eq!(before.difference(&after).count(), 0);
-    }
-
-    #[test]
-    fn a_condition_forbids_what_its_removal_permits() {
-        let condition = "[[condition]]\nid = \"x\"\n\
-                         policies = \"forbid (principal, action, resource);\"";
-        let policy = |region: &str| {
-            let source =
-                |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
-            let read = |_: &str| Ok(JWKS.as_bytes().to_vec());
-            Permissions::of(&compile(&source(region), &source(FEDERATION), &read).unwrap().policy)
-        };
-        let (free, bound) = (policy(REGION), policy(&format!("{REGION}\n{condition}\n")));
-        let Difference { permits, forbids, .. } = free.difference(&bound);
-        assert_eq!(permits, []);
-        assert_eq!(forbids.len(), 1);
-        assert!(forbids[0].text.starts_with("requests to which `x/1` applies"), "{forbids:?}");
-        let back = bound.difference(&free);
-        assert_eq!((back.permits, back.forbids), (forbids, permits));
-    }
-
-    #[test]
-    fn lines_that_move_change_nothing() {
-        let moved = format!("\n# moved\n\n{REGION}");
-        assert_eq!(permits_of(&moved), permits_of(REGION));
-        assert!(permits_of(REGION).len() > 10);
-    }
 }

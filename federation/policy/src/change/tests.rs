@@ -1,0 +1,157 @@
+use super::*;
+use crate::config::{SourceFile, compile};
+
+const FEDERATION: &str = include_str!("../../../../region-configs/federation.toml");
+const REGION: &str = include_str!("../../../../region-configs/eu-central.toml");
+const JWKS: &str = include_str!("../../../../region-configs/clients/orders-api.jwks");
+
+fn permits_of(region: &str) -> BTreeSet<Permit> {
+    let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
+    let read = |_: &str| Ok(JWKS.as_bytes().to_vec());
+    permits(&compile(&source(region), &source(FEDERATION), &read).unwrap().policy)
+}
+
+#[test]
+fn a_claim_for_another_region_is_listed_with_its_source_purpose_and_rule() {
+    let line = "claims      = [\"roles\"]";
+    let wider = REGION.replacen(line, "claims      = [\"roles\", \"age_over_18\"]", 1);
+    assert_ne!(wider, REGION);
+    let (before, after) = (permits_of(REGION), permits_of(&wider));
+    let added: Vec<&str> = after.difference(&before).map(|p| p.text.as_str()).collect();
+    assert_eq!(
+        added,
+        ["`/birthdate` (coarsen to age-over: 18) is sent to us-east for support \
+            (eu-us-support) as `age_over_18`"]
+    );
+    assert_eq!(before.difference(&after).count(), 0);
+}
+
+#[test]
+fn a_changed_rule_changes_the_permissions() {
+    let changes = [
+        ("EU-EDIT = \"editor\"", "EU-EDIT = \"owner\""),
+        ("years = 18", "years = 16"),
+        ("domains = [\"example.com\"]", "domains = [\"example.org\"]"),
+        ("ttl = \"120s\"", "ttl = \"180s\""),
+        ("limits      = { acr = \"urn:example:mfa\", ", "limits      = { "),
+        ("upstream_ids = [\"gateway\"]", "upstream_ids = [\"mail\"]"),
+    ];
+    for (from, to) in changes {
+        let changed = REGION.replacen(from, to, 1);
+        assert_ne!(changed, REGION, "{from}");
+        let (before, after) = (permits_of(REGION), permits_of(&changed));
+        assert_ne!(after.difference(&before).count(), 0, "{from}: permits");
+        assert_ne!(before.difference(&after).count(), 0, "{from}: forbids");
+    }
+}
+
+#[test]
+fn conditions_on_a_token_are_part_of_what_it_permits() {
+    let issuer = "issuer = \"https://login.example.com/realms/global\"";
+    let owner = "required_claims = [{ at = \"/org\", one_of = [\"a\", \"b\"] }]";
+    let batch = "[[client]]\nid = \"batch\"\ngrants = []\nauth = { upstream = \"global\", \
+                 subject = \"batch\", required_claims = [{ at = \"/azp\", equals = \"batch\" }] }";
+    let narrower = REGION.replacen(issuer, &format!("{issuer}\n{owner}"), 1);
+    assert_ne!(narrower, REGION);
+    let (before, after) = (permits_of(REGION), permits_of(&format!("{narrower}\n{batch}\n")));
+    let added: Vec<&str> = after.difference(&before).map(|p| p.text.as_str()).collect();
+    for sentence in [
+        "tokens of https://login.example.com/realms/global for https://exequatur.example are \
+         accepted, if `/org` is `a` or `b`",
+        "`batch` of global authenticates as `batch`, if `/azp` is `batch`",
+    ] {
+        assert!(added.contains(&sentence), "{sentence}\n{added:#?}");
+    }
+}
+
+/// Each scope that a chain of calls can reach has a sentence, also if other services are in
+/// between.
+#[test]
+fn a_new_call_permits_everything_that_it_leads_to() {
+    let services = r#"
+[[resource]]
+id     = "https://api.eu.example/billing"
+scopes = ["invoices:create"]
+[[resource.calls]]
+to     = "https://api.eu.example/ledger"
+scopes = { "invoices:create" = ["entries:add"] }
+[[resource]]
+id     = "https://api.eu.example/ledger"
+scopes = ["entries:add"]
+"#;
+    let line = "introspect_as = [\"orders-api\"]\n";
+    let call = r#"introspect_as = ["orders-api"]
+exchange_as = ["orders-api"]
+calls = [
+    { to = "https://api.eu.example/billing", scopes = { "orders:write" = ["invoices:create"] } },
+]
+"#;
+    let before = format!("{REGION}{services}");
+    let after = before.replacen(line, call, 1);
+    assert_ne!(after, before);
+    let (before, after) = (permits_of(&before), permits_of(&after));
+    let added: Vec<&str> = after.difference(&before).map(|p| p.text.as_str()).collect();
+    let orders = "https://api.eu.example/orders";
+    let first = format!("a token for {orders} with the scope `orders:write` leads to one for");
+    let expected = [
+        format!("`orders-api` exchanges tokens for {orders}"),
+        format!("{first} https://api.eu.example/billing with the scope `invoices:create`"),
+        format!("{first} https://api.eu.example/ledger with the scope `entries:add`"),
+    ];
+    assert_eq!(added, expected);
+    assert_eq!(before.difference(&after).count(), 0);
+}
+
+#[test]
+fn a_condition_forbids_what_its_removal_permits() {
+    let condition = "[[condition]]\nid = \"x\"\n\
+                     policies = \"forbid (principal, action, resource);\"";
+    let policy = |region: &str| {
+        let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
+        let read = |_: &str| Ok(JWKS.as_bytes().to_vec());
+        Summary::new(&compile(&source(region), &source(FEDERATION), &read).unwrap().policy)
+    };
+    let (free, bound) = (policy(REGION), policy(&format!("{REGION}\n{condition}\n")));
+    let Difference { permits, forbids, .. } = free.difference(&bound);
+    assert_eq!(permits, []);
+    assert_eq!(forbids.len(), 1);
+    assert!(forbids[0].text.starts_with("requests to which `x/1` applies"), "{forbids:?}");
+    let back = bound.difference(&free);
+    assert_eq!((back.permits, back.forbids), (forbids, permits));
+}
+
+#[test]
+fn lines_that_move_change_nothing() {
+    let moved = format!("\n# moved\n\n{REGION}");
+    assert_eq!(permits_of(&moved), permits_of(REGION));
+    assert!(permits_of(REGION).len() > 10);
+}
+
+#[test]
+fn keys_that_widen_access_have_a_sentence() {
+    let summary = |region: &str| {
+        let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
+        let read = |_: &str| Ok(JWKS.as_bytes().to_vec());
+        Summary::new(&compile(&source(region), &source(FEDERATION), &read).unwrap().policy)
+    };
+    let (service, provider) = ("introspect_as = [\"orders-api\"]", "preset = \"keycloak\"");
+    let client = "upstream_ids = [\"gateway\"]";
+    for (table, narrow, wide, sentence) in [
+        (service, "token = 'opaque'", "", "can read its personal claims"),
+        (service, "token = 'opaque'", "token = 'wrapped'", "claims that are not personal"),
+        (service, "sector = 'other'", "", "with other services of the sector `default`"),
+        (service, "on_stale = 'refuse'", "", "while the revocation view is stale"),
+        (client, "", "refresh_for = '8h'", "`orders-gateway` refreshes tokens for 28800 s"),
+        (provider, "", "scopes = 'policy'", "give every scope"),
+        (provider, "", "identity_assertions = true", "identity assertions of"),
+        (provider, "", "algorithms = ['ES512']", "may be signed with ES512"),
+        ("jurisdiction = \"EU\"", "", "served_under = ['US']", "under the jurisdiction US"),
+    ] {
+        assert!(REGION.contains(table), "{table}");
+        let [old, new] = [narrow, wide]
+            .map(|line| summary(&REGION.replacen(table, &format!("{table}\n{line}\n"), 1)));
+        let Difference { permits, changed, .. } = old.difference(&new);
+        assert!(permits.iter().any(|it| it.text.contains(sentence)), "{sentence}: {permits:#?}");
+        assert_eq!(changed.len(), 1, "{changed:?}");
+    }
+}

@@ -1,0 +1,195 @@
+//! A comparison names every key and every named file.
+
+use super::*;
+use crate::{
+    change::Summary,
+    config::{
+        Compiled, FileContent, SourceFile, compile, keys,
+        schema::{FEDERATION, REGION, paths},
+        tests::{CERTIFICATE, EXAMPLES, FEDERATION as FEDERATION_FILE, JWKS, STAND_IN, UNDER_US},
+    },
+};
+
+const HASH: &str = "sha256:AAAAAAAAAAAAAAAAAAAAAA:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
+
+fn changes(file: ConfigFile, old: &str, new: &str) -> Vec<ChangedValue> {
+    let [old, new] = [old, new].map(|text| {
+        assert!(DeTable::parse(text).is_ok(), "{text}");
+        let mut values = ConfigValues::default();
+        values.add_document("", text, file);
+        values
+    });
+    old.compare(&new)
+}
+
+/// Returns two different values of a kind for each key below it, with the path of that key.
+fn pairs(path: &str, kind: &Kind) -> Vec<(String, [String; 2])> {
+    let plain = |values: [&str; 2]| vec![(path.to_owned(), values.map(str::to_owned))];
+    let wrapped = |all: Vec<(String, [String; 2])>, wrap: fn(String) -> String| {
+        all.into_iter().map(|(path, values)| (path, values.map(wrap))).collect()
+    };
+    match kind {
+        Kind::Choice(names) => plain([&format!("{:?}", names[0]), &format!("{:?}", names[1])]),
+        Kind::Text(Format::Date) => plain(["2027-01-01", "2027-01-02"]),
+        Kind::Text(Format::Duration) => plain(["'7s'", "'7m'"]),
+        Kind::Text(_) => plain(["'/one'", "'/two'"]),
+        Kind::Flag => plain(["true", "false"]),
+        Kind::Integer(..) => plain(["2", "3"]),
+        Kind::Either(kinds) => kinds.iter().flat_map(|kind| pairs(path, kind)).collect(),
+        Kind::List(item) => wrapped(pairs(path, item), |value| format!("[{value}]")),
+        Kind::Map(item) => wrapped(pairs(path, item), |value| format!("{{ x = {value} }}")),
+        Kind::Table(fields) => {
+            wrapped(lines(&format!("{path}."), fields), |line| format!("{{ {line} }}"))
+        }
+    }
+}
+
+fn lines(prefix: &str, fields: &[Field]) -> Vec<(String, [String; 2])> {
+    let lines = fields.iter().flat_map(|field| {
+        let line = |value| format!("{} = {value}", field.name);
+        let pairs = pairs(&format!("{prefix}{}", field.name), &field.kind);
+        pairs.into_iter().map(move |(path, two)| (path, two.map(line)))
+    });
+    lines.collect()
+}
+
+/// Removes the ids of tables from a path.
+fn plain(path: &str) -> String {
+    path.split(['[', ']']).step_by(2).collect()
+}
+
+#[test]
+fn each_key_of_the_schema_is_named_if_it_is_changed_added_or_removed() {
+    let mut covered = BTreeSet::new();
+    for file in [ConfigFile::Region, ConfigFile::Federation] {
+        for (path, [one, two]) in lines("", file.fields()) {
+            let names = |old: &str, new: &str| {
+                let mut found = changes(file, old, new).into_iter();
+                found.any(|change| plain(&change.key).trim_end_matches(".x") == path)
+            };
+            assert!(names(&one, &two), "{one} -> {two}");
+            // One of the values may be the default.
+            assert!(names("", &one) || names("", &two), "{one}");
+            assert!(names(&one, "") || names(&two, ""), "{one}");
+            assert_eq!(changes(file, &one, &one), []);
+            covered.insert(path);
+        }
+    }
+    for path in keys().iter().map(|doc| plain(&doc.path)) {
+        let is_table = covered.iter().any(|known| known.starts_with(&format!("{path}.")));
+        assert!(is_table || covered.contains(&path), "{path}");
+    }
+}
+
+#[test]
+fn notation_defaults_and_the_order_of_tables_with_ids_are_no_change() {
+    for (old, new) in [
+        ("limits = { connections = 16 }", "[limits]\nconnections = 0x10 # a comment"),
+        ("client = [{ id = 'x' }, { id = 'y' }]", "[[client]]\nid = 'y'\n[[client]]\nid = 'x'"),
+        ("resource = [{ id = 'x' }]", "resource = [{ id = 'x', token = 'jwt' }]"),
+        ("upstream = [{ name = 'x' }]", "upstream = [{ name = 'x', profile = {} }]"),
+        ("", "limits.access_token_ttl = '5m'"),
+        ("", "[audit]"),
+    ] {
+        assert_eq!(changes(ConfigFile::Region, old, new), [], "{old} {new}");
+    }
+}
+
+#[test]
+fn similar_documents_differ() {
+    for (old, new) in [
+        ("claim = [{ to = 'x' }, { to = 'y' }]", "claim = [{ to = 'y' }, { to = 'x' }]"),
+        (
+            "claim = [{ to = 'x', keys = true }, { to = 'x' }]",
+            "claim = [{ to = 'x' }, { to = 'x', keys = true }]",
+        ),
+        ("client = [{ id = 'x' }]", "client = [{ id = 'x' }, { id = 'x' }]"),
+        ("client = [{ id = 'x' }]", "client = [{ id = 'x', rate = {} }]"),
+        ("region.served_under = ['x', 'y']", "region.served_under = ['x\", \"y']"),
+        ("claim = [{ when.equals = 1 }]", "claim = [{ when.equals = '1' }]"),
+        ("upstream = [{}]", "upstream = [{ scopes = {} }]"),
+        ("upstream = [{}]", "upstream = [{ profile.service = [] }]"),
+        ("audit.stream = [{}]", "audit.stream = [{ events = [] }]"),
+        ("", "cluster.directory = 'cluster'"),
+    ] {
+        assert_ne!(changes(ConfigFile::Region, old, new), [], "{old} {new}");
+    }
+}
+
+/// Compiles a region that stands in for another and names a file in every key that can name one.
+/// The file `changed` has another content, or none.
+fn with_all_files(changed: &str, is_readable: bool) -> Compiled {
+    let client = |auth: &str, rest: &str| {
+        format!("[[client]]\nid = '{auth}'\ngrants = []\nauth = {{ {auth} = '{auth}'{rest} }}\n")
+    };
+    let tables = [
+        client("attester", ""),
+        client("private_key_jwt", ""),
+        client("secret_hash_file", ""),
+        client("certificate", ""),
+        client("certificate_authority", ", dns_name = 'a.example'"),
+        "[[condition]]\nid = 'x'\nfile = 'cedar'\n".to_owned(),
+        "[admin]\ntls = { certificate = 'c', private_key = 'k' }\nclient_ca = 'client_ca'\n\
+         roles = { 'spiffe://a' = 'viewer' }\n"
+            .to_owned(),
+        STAND_IN.to_owned(),
+    ];
+    let region = format!("{}\n{}", EXAMPLES[2], tables.concat())
+        .replacen("[listen]", "[listen]\nmtls = '0.0.0.0:9443'", 1)
+        .replacen("\n[[upstream]]", "\n[[upstream]]\nca_file = 'ca_file'", 1);
+    let line = "issuer       = \"https://eu-central.id.example\"   #";
+    let federation =
+        FEDERATION_FILE.replace(line, &format!("stand_ins = ['us-east']\nca = 'ca'\n{line}"));
+    let read = |path: &str| {
+        let text = match path {
+            "eu/region.toml" => EXAMPLES[1].replace(UNDER_US.0, UNDER_US.1),
+            "cedar" => "forbid (principal, action, resource);".to_owned(),
+            "secret_hash_file" => HASH.to_owned(),
+            _ if path.contains("certificate") || path.contains("ca") && !path.contains('/') => {
+                CERTIFICATE.to_owned()
+            }
+            _ => JWKS.to_owned(),
+        };
+        let text = if path == changed { text.replace("= 18", "= 21") + "\n" } else { text };
+        text.into_bytes()
+    };
+    let source = |text| SourceFile { name: "x.toml".to_owned(), text };
+    let mut compiled =
+        compile(&source(region), &source(federation), &|path| Ok(read(path))).unwrap();
+    compiled.fingerprint_authorities(|file| {
+        (is_readable || file.path != changed).then(|| read(&file.path))
+    });
+    compiled
+}
+
+#[test]
+fn each_file_of_the_schema_is_named_if_its_content_changes() {
+    let summary = |changed| Summary::new(&with_all_files(changed, true).policy);
+    let old = summary("");
+    assert!(old.difference(&summary("")).is_empty());
+    for (path, field) in paths(&REGION, "").into_iter().chain(paths(&FEDERATION, "")) {
+        let compared = [Format::PolicyFile, Format::File(FileContent::Authorities)];
+        if !field.kind.format().is_some_and(|format| compared.contains(&format)) {
+            continue;
+        }
+        let file = match path.as_str() {
+            "condition[].file" => "cedar",
+            "stand_in[].file" => "eu/region.toml",
+            "stand_in[].files" => "eu/clients/1",
+            _ => &field.name,
+        };
+        let changed = old.difference(&summary(file)).changed;
+        assert!(!changed.is_empty(), "{path}");
+        assert!(changed.iter().all(|it| it.key.contains(&format!("{file:?}"))), "{changed:?}");
+    }
+}
+
+#[test]
+fn an_unreadable_file_is_never_unchanged() {
+    let [readable, unreadable] =
+        [true, false].map(|it| Summary::new(&with_all_files("ca_file", it).policy));
+    assert_eq!(readable.difference(&unreadable).changed.len(), 1);
+    let difference = unreadable.difference(&unreadable);
+    assert!(!difference.is_empty() && difference.changed.is_empty());
+    assert_eq!(difference.unreadable, ["content of ca_file \"ca_file\""]);
+}
