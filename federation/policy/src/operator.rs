@@ -104,9 +104,6 @@ pub enum NoRole {
 }
 
 impl Role {
-    /// All roles.
-    pub const ALL: [Self; 2] = [Self::Viewer, Self::Operator];
-
     /// Returns the name in configuration files.
     #[must_use]
     pub const fn as_str(self) -> &'static str {

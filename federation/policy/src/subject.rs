@@ -29,9 +29,6 @@ pub enum SubjectForm {
 }
 
 impl SubjectForm {
-    /// Every form.
-    pub const ALL: [Self; 2] = [Self::Base64url, Self::Lowercase];
-
     /// Returns the name in configuration files.
     #[must_use]
     pub const fn as_str(self) -> &'static str {

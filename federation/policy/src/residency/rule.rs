@@ -178,16 +178,6 @@ impl ClaimRule {
 }
 
 impl ClaimClass {
-    /// All classes, in the order of the documentation.
-    pub const ALL: [Self; 6] = [
-        Self::Identity,
-        Self::Contact,
-        Self::Location,
-        Self::Organisation,
-        Self::Entitlement,
-        Self::Technical,
-    ];
-
     /// Returns the name in configuration files and registers.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
