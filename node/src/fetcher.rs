@@ -2,16 +2,15 @@
 
 use std::path::Path;
 
-use exequatur_providers::{Fetch, FetchLimits, HttpFetcher, TrustRoots};
+use exequatur_providers::{FetchLimits, HttpFetcher, TrustRoots};
 
 use super::CliError;
 
 /// Creates the client. It trusts the authorities of the system, and those in `ca_file`.
-pub(super) fn fetcher(ca_file: Option<&Path>) -> Result<impl Fetch + use<>, CliError> {
+pub(super) fn fetcher(ca_file: Option<&Path>) -> Result<HttpFetcher, CliError> {
     let mut roots = TrustRoots::system();
     if let Some(file) = ca_file {
         roots = roots.with_ca_file(file)?;
     }
-    let connector = roots.connector(FetchLimits::STANDARD)?;
-    Ok(HttpFetcher::new(connector, FetchLimits::STANDARD))
+    Ok(HttpFetcher::new(&roots, FetchLimits::STANDARD)?)
 }

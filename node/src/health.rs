@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use clap::Args;
+use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -66,7 +67,7 @@ fn show(
     requires_all: bool,
     output: &mut Output<'_>,
 ) -> Result<(), CliError> {
-    let state: State = serde_json::from_str(&response.body).map_err(|error| {
+    let state: State = serde_json::from_slice(&response.body).map_err(|error| {
         let text = format_args!(
             "the program at `{address}` (`listen.operations`) is not a node: it answered `{}`: \
              {error}",
@@ -86,14 +87,14 @@ fn show(
         }
         Ok(())
     })?;
-    if response.is_ok() && requires_all && state.conditions.iter().any(|it| !it.ready) {
+    if response.status == StatusCode::OK && requires_all && state.conditions.iter().any(|it| !it.ready) {
         let text = format_args!(
             "the node at `{address}` cannot issue tokens. It stays in rotation, because no other \
              node of its region is known to serve more"
         );
         return Err(CliError::new(Exit::Degraded, text));
     }
-    if response.is_ok() {
+    if response.status == StatusCode::OK {
         return Ok(());
     }
     let fault = state.reason.map_or("ready".to_owned(), |reason| format!("live: {reason}"));
@@ -111,7 +112,7 @@ mod tests {
         for reason in ["this region is out of service", "no leader", "the copy is out of date"] {
             let body =
                 format!(r#"{{"conditions":[{{"name":"a","ready":true,"reason":"{reason}"}}]}}"#);
-            let response = Response::parse(&format!("HTTP/1.1 200 OK\r\n\r\n{body}"));
+            let response = Response { status: StatusCode::OK, body: body.into() };
             let mut out = Vec::new();
             show(address, &response, true, &mut Output::new(Format::Text, &mut out)).unwrap();
             assert_eq!(String::from_utf8(out).unwrap(), format!("warn  a: {reason}\n"));
@@ -121,7 +122,7 @@ mod tests {
     #[test]
     fn a_node_that_is_not_ready_is_a_failure_with_its_reason() {
         let body = r#"{"ready":false,"conditions":[{"name":"audit_log","ready":false,"reason":"disk full"},{"name":"key_store","ready":true}]}"#;
-        let response = Response::parse(&format!("HTTP/1.1 503 Service Unavailable\r\n\r\n{body}"));
+        let response = Response { status: StatusCode::SERVICE_UNAVAILABLE, body: body.into() };
         let address = SocketAddr::from(([127, 0, 0, 1], 9090));
         for (format, expected) in [
             (Format::Text, "FAIL  audit_log: disk full\nok    key_store\n".to_owned()),

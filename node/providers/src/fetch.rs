@@ -1,8 +1,7 @@
-//! A bounded HTTP request: the trait for all requests to a global issuer, and its implementation
-//! over HTTP/1.1 (RFC 9112). The implementation is generic over the connector, so that a simulated
-//! network can replace the real one.
+//! The HTTP client of a node and its commands, and the trait by which a simulated network replaces
+//! it. Each request has a deadline, and each response a maximum size.
 
-use std::{error::Error as StdError, io, pin::pin, time::Duration};
+use std::{error::Error as StdError, io, iter::successors, net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
 use exequatur_platform::{
@@ -12,19 +11,12 @@ use exequatur_platform::{
 use exequatur_policy::url::shown;
 use exequatur_verify::jose::parse_object;
 use futures_util::future::BoxFuture;
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, header};
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
-use hyper::{
-    body::{Body as _, Incoming},
-    client::conn::http1,
-};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
+use reqwest::{Client, RequestBuilder, Response, redirect, retry};
 use rustls::CertificateError;
-use tower::{Service, ServiceExt as _};
 
-use super::RemoteUrl;
+use super::{RemoteUrl, RootsError, TrustRoots};
 
-/// The maximum size of the read buffer, which also limits the response head.
-const HEAD_BYTES_MAX: usize = 32 * 1024;
 /// The maximum size of an error response that is read.
 const ERROR_BYTES_MAX: usize = 8 * 1024;
 const USER_AGENT: &str = concat!("exequatur/", env!("CARGO_PKG_VERSION"));
@@ -83,6 +75,9 @@ pub enum FetchError {
     BodyTooLarge { limit: usize },
     #[error("no connection: {reason}")]
     Connect { reason: String },
+    /// No program listens at the address.
+    #[error("no connection: connection refused")]
+    ConnectionRefused,
     #[error("the response has the unrequested content encoding `{got}`")]
     ContentEncoding { got: String },
     #[error("no complete response within {} ms", limit.as_millis())]
@@ -106,149 +101,165 @@ pub enum FetchError {
 }
 
 /// Fetches over HTTP/1.1, with a new connection for each request. Requests are minutes apart, so a
-/// pool would contain only closed connections, and would need a background task.
+/// pool would contain only closed connections. It follows no redirect, repeats no request, and uses
+/// no proxy.
 #[derive(Clone, Debug)]
-pub struct HttpFetcher<C> {
-    connector: C,
+pub struct HttpFetcher {
+    client: Client,
     limits: FetchLimits,
 }
 
-impl<C> HttpFetcher<C> {
-    /// Creates a fetcher. The `connector` connects to the host of a URL, with TLS if the scheme is
-    /// `https`.
-    pub const fn new(connector: C, limits: FetchLimits) -> Self {
-        Self { connector, limits }
+impl HttpFetcher {
+    /// Creates a fetcher that verifies servers with `roots`. [`RemoteUrl`] has already checked if
+    /// plain HTTP is acceptable.
+    ///
+    /// # Errors
+    /// Returns [`RootsError::Tls`] if the TLS library rejects the settings.
+    pub fn new(roots: &TrustRoots, limits: FetchLimits) -> Result<Self, RootsError> {
+        let headers = [
+            (header::ACCEPT, "application/json"),
+            (header::ACCEPT_ENCODING, "identity"),
+            (header::CONNECTION, "close"),
+            (header::USER_AGENT, USER_AGENT),
+        ];
+        let headers = headers.map(|(name, value)| (name, HeaderValue::from_static(value)));
+        let client = Client::builder()
+            .tls_backend_preconfigured(roots.client_config()?)
+            .default_headers(HeaderMap::from_iter(headers))
+            .http1_only()
+            .no_proxy()
+            .redirect(redirect::Policy::none())
+            .retry(retry::never())
+            .pool_max_idle_per_host(0)
+            .timeout(limits.deadline)
+            // The connector divides this time among the addresses of a host name, so that an
+            // unreachable address leaves time for the next one.
+            .connect_timeout(limits.deadline)
+            .build()
+            .map_err(|error| RootsError::Tls(with_causes(&error)))?;
+        Ok(Self { client, limits })
+    }
+
+    /// Sends a GET request in plain HTTP to a listener of this machine. Returns the status and the
+    /// body, whatever they are.
+    pub async fn get_local(
+        &self,
+        address: SocketAddr,
+        path: &str,
+    ) -> Result<(StatusCode, Bytes), FetchError> {
+        let response = self.send(self.client.get(format!("http://{address}{path}"))).await?;
+        Ok((response.status(), self.read(response, self.limits.body_bytes_max).await?))
+    }
+
+    async fn send(&self, mut request: RequestBuilder) -> Result<Response, FetchError> {
+        if let Some(trace) = TraceParent::current().and_then(|trace| trace.header()) {
+            request = request.header(TRACEPARENT, trace);
+        }
+        request.send().await.map_err(|error| self.classify(error))
+    }
+
+    /// Reads a body of at most `limit` bytes. A longer one that is announced is not read.
+    async fn read(&self, mut response: Response, limit: usize) -> Result<Bytes, FetchError> {
+        if usize::try_from(response.content_length().unwrap_or(0)).map_or(true, |n| n > limit) {
+            return Err(FetchError::BodyTooLarge { limit });
+        }
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(|error| self.classify(error))? {
+            if chunk.len() > limit - body.len() {
+                return Err(FetchError::BodyTooLarge { limit });
+            }
+            body.extend_from_slice(&chunk);
+        }
+        Ok(body.into())
+    }
+
+    async fn read_document(&self, response: Response) -> Result<Bytes, FetchError> {
+        let encoding = text(response.headers(), header::CONTENT_ENCODING);
+        if !(encoding.is_empty() || encoding.eq_ignore_ascii_case("identity")) {
+            return Err(FetchError::ContentEncoding { got: shown(encoding) });
+        }
+        let media = shown(text(response.headers(), header::CONTENT_TYPE));
+        let body = self.read(response, self.limits.body_bytes_max).await?;
+        // Object stores serve JSON files under other types, so only the content counts.
+        match other_content(&body) {
+            None => Ok(body),
+            Some(found) => Err(FetchError::NotJson { found, media }),
+        }
+    }
+
+    /// Returns true if an error response is about the client's credentials (RFC 6749 section 5.2).
+    /// Some servers use status 403 for it.
+    async fn refuses_credentials(&self, response: Response) -> Result<bool, FetchError> {
+        match response.status() {
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Ok(true),
+            StatusCode::BAD_REQUEST => {
+                let body = match self.read(response, ERROR_BYTES_MAX).await {
+                    // Status 400 alone would mean that the token is not active.
+                    Err(late @ FetchError::Deadline { .. }) => return Err(late),
+                    body => body.ok(),
+                };
+                let members = body.and_then(|body| parse_object(&body).ok());
+                let error = members.as_ref().and_then(|members| members.get("error")?.as_str());
+                Ok(matches!(error, Some("invalid_client" | "unauthorized_client")))
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// Converts an error of the library. The result has no URL, whose query may contain a secret.
+    fn classify(&self, error: reqwest::Error) -> FetchError {
+        let error = error.without_url();
+        if error.is_timeout() {
+            return FetchError::Deadline { limit: self.limits.deadline };
+        }
+        if !error.is_connect() {
+            let cause = causes(&error).find(|cause| !cause.is::<reqwest::Error>());
+            let reason = shown(&with_causes(cause.unwrap_or(&error)));
+            return FetchError::Interrupted { reason };
+        }
+        if causes(&error).any(is_unknown_authority) {
+            return FetchError::UnknownAuthority;
+        }
+        let mut system_errors = causes(&error).filter_map(|e| e.downcast_ref::<io::Error>());
+        if system_errors.any(|e| e.kind() == io::ErrorKind::ConnectionRefused) {
+            return FetchError::ConnectionRefused;
+        }
+        // The first two say only "error sending request" and "client error (Connect)".
+        FetchError::Connect { reason: shown(&with_causes(causes(&error).nth(2).unwrap_or(&error))) }
     }
 }
 
-impl<C> Fetch for HttpFetcher<C>
-where
-    C: Service<Uri> + Clone + Send + Sync,
-    C::Response: hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
-    C::Error: Into<Box<dyn StdError + Send + Sync>>,
-    C::Future: Send,
-{
+impl Fetch for HttpFetcher {
     fn fetch<'a>(
         &'a self,
         url: &'a RemoteUrl,
         form: Option<PostForm>,
     ) -> BoxFuture<'a, Result<Bytes, FetchError>> {
-        let limit = self.limits.deadline;
         Box::pin(async move {
-            tokio::time::timeout(limit, self.exchange(url, form))
-                .await
-                .unwrap_or(Err(FetchError::Deadline { limit }))
-        })
-    }
-}
-
-impl<C> HttpFetcher<C>
-where
-    C: Service<Uri> + Clone + Send + Sync,
-    C::Response: hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
-    C::Error: Into<Box<dyn StdError + Send + Sync>>,
-    C::Future: Send,
-{
-    async fn exchange(&self, url: &RemoteUrl, form: Option<PostForm>) -> Result<Bytes, FetchError> {
-        let stream = self
-            .connector
-            .clone()
-            .oneshot(url.uri().clone())
-            .await
-            .map_err(|e| unconnected(&*e.into()))?;
-        let (mut sender, connection) = http1::Builder::new()
-            .max_buf_size(HEAD_BYTES_MAX)
-            .handshake(stream)
-            .await
-            .map_err(|e| interrupted(&e))?;
-        let is_answered = form.as_ref().is_none_or(|form| form.is_question);
-        let is_authenticated = is_answered && form.is_some();
-        let request = request(url, form)?;
-        let mut answer = pin!(async {
-            let response = sender.send_request(request).await.map_err(|e| interrupted(&e))?;
+            let is_answered = form.as_ref().is_none_or(|form| form.is_question);
+            let is_authenticated = is_answered && form.is_some();
+            let request = match form {
+                None => self.client.get(url.as_str()),
+                Some(PostForm { authorization, body, .. }) => self
+                    .client
+                    .post(url.as_str())
+                    .headers(authorization.map(|v| (header::AUTHORIZATION, v)).into_iter().collect())
+                    .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
+                    .body(body),
+            };
+            let response = self.send(request).await?;
             if let Err(error) = check_status(response.status(), response.headers()) {
                 let status = response.status().as_u16();
-                return match is_authenticated && refuses_credentials(response).await {
+                return match is_authenticated && self.refuses_credentials(response).await? {
                     true => Err(FetchError::BadCredentials { status }),
                     false => Err(error),
                 };
             }
             match is_answered {
-                true => body(response, self.limits.body_bytes_max).await,
+                true => self.read_document(response).await,
                 false => Ok(Bytes::new()),
             }
-        });
-        tokio::select! {
-            result = &mut answer => result,
-            // The connection future ends when the last byte has been read; the response future may
-            // still have to process it.
-            _ = connection => answer.await,
-        }
-    }
-}
-
-fn request(url: &RemoteUrl, form: Option<PostForm>) -> Result<Request<Full<Bytes>>, FetchError> {
-    let target = url.uri().path_and_query().map_or("/", http::uri::PathAndQuery::as_str);
-    let (mut request, body) = match form {
-        None => (Request::get(target), Bytes::new()),
-        Some(PostForm { authorization, body, .. }) => {
-            let mut request = Request::post(target)
-                .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-            if let Some(authorization) = authorization {
-                request = request.header(header::AUTHORIZATION, authorization);
-            }
-            (request, body)
-        }
-    };
-    let trace = TraceParent::current().and_then(|trace| trace.header());
-    if let Some(trace) = trace {
-        request = request.header(TRACEPARENT, trace);
-    }
-    request
-        .header(header::HOST, url.authority())
-        .header(header::ACCEPT, "application/json")
-        .header(header::ACCEPT_ENCODING, "identity")
-        .header(header::CONNECTION, "close")
-        .header(header::USER_AGENT, USER_AGENT)
-        .body(Full::new(body))
-        .map_err(|e| FetchError::Interrupted { reason: shown(&e.to_string()) })
-}
-
-/// Returns true if an error response is about the client's credentials (RFC 6749 section 5.2).
-/// Some servers use status 403 for it.
-async fn refuses_credentials(response: Response<Incoming>) -> bool {
-    match response.status() {
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => true,
-        StatusCode::BAD_REQUEST => {
-            let body = Limited::new(response.into_body(), ERROR_BYTES_MAX).collect().await;
-            let members = body.ok().and_then(|body| parse_object(&body.to_bytes()).ok());
-            let error = members.as_ref().and_then(|members| members.get("error")?.as_str());
-            matches!(error, Some("invalid_client" | "unauthorized_client"))
-        }
-        _ => false,
-    }
-}
-
-async fn body(response: Response<Incoming>, limit: usize) -> Result<Bytes, FetchError> {
-    let headers = response.headers();
-    let encoding = text(headers, header::CONTENT_ENCODING);
-    if !(encoding.is_empty() || encoding.eq_ignore_ascii_case("identity")) {
-        return Err(FetchError::ContentEncoding { got: shown(encoding) });
-    }
-    let media = shown(text(headers, header::CONTENT_TYPE));
-    // Check an announced length before reading the body.
-    if usize::try_from(response.body().size_hint().lower()).map_or(true, |n| n > limit) {
-        return Err(FetchError::BodyTooLarge { limit });
-    }
-    let body = match Limited::new(response.into_body(), limit).collect().await {
-        Ok(collected) => collected.to_bytes(),
-        Err(e) if e.is::<LengthLimitError>() => return Err(FetchError::BodyTooLarge { limit }),
-        Err(e) => return Err(FetchError::Interrupted { reason: chain(&*e) }),
-    };
-    // Object stores serve JSON files under other types, so only the content counts.
-    match other_content(&body) {
-        None => Ok(body),
-        Some(found) => Err(FetchError::NotJson { found, media }),
+        })
     }
 }
 
@@ -303,29 +314,22 @@ fn check_status(status: StatusCode, headers: &HeaderMap) -> Result<(), FetchErro
     Ok(())
 }
 
-fn interrupted(error: &hyper::Error) -> FetchError {
-    FetchError::Interrupted { reason: chain(error) }
+/// Returns the error and its causes. `io::Error::source` omits the error that it wraps.
+fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn StdError + 'static)> {
+    successors(Some(error as &(dyn StdError + 'static)), |&error| {
+        match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+            Some(wrapped) => Some(wrapped),
+            None => error.source(),
+        }
+    })
 }
 
-/// Returns the error of a connector.
-fn unconnected(error: &(dyn StdError + 'static)) -> FetchError {
+fn is_unknown_authority(error: &(dyn StdError + 'static)) -> bool {
     // An authority that got a new key has the name of a trusted one, but its signature is invalid.
-    let unknown = [CertificateError::UnknownIssuer, CertificateError::BadSignature];
-    if unknown.map(rustls::Error::InvalidCertificate).iter().any(|e| tls_error(error) == Some(e)) {
-        return FetchError::UnknownAuthority;
-    }
-    FetchError::Connect { reason: chain(error) }
-}
-
-/// Returns the error of the TLS handshake, which connectors wrap several times.
-fn tls_error<'e>(mut error: &'e (dyn StdError + 'static)) -> Option<&'e rustls::Error> {
-    while let Some(inner) = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
-        error = inner;
-    }
-    error.downcast_ref()
-}
-
-/// Returns the error with its causes. A connector's error alone says only "client error (Connect)".
-fn chain(error: &(dyn StdError + 'static)) -> String {
-    shown(&with_causes(error))
+    matches!(
+        error.downcast_ref(),
+        Some(rustls::Error::InvalidCertificate(
+            CertificateError::UnknownIssuer | CertificateError::BadSignature
+        ))
+    )
 }

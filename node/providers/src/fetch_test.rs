@@ -28,7 +28,7 @@ async fn fetch_trusting(
     url: &RemoteUrl,
     limits: FetchLimits,
 ) -> Result<String, FetchError> {
-    let fetcher = HttpFetcher::new(roots.connector(limits).unwrap(), limits);
+    let fetcher = HttpFetcher::new(roots, limits).unwrap();
     fetcher.fetch(url, None).await.map(|body| String::from_utf8(body.to_vec()).unwrap())
 }
 
@@ -122,7 +122,7 @@ async fn a_server_that_refuses_the_credentials_of_a_question_is_told_from_one_th
     ] {
         let server = Server::start().await;
         server.answer("/doc", Answer::Whole(status, Vec::new(), body.to_owned()));
-        let fetcher = HttpFetcher::new(TrustRoots::none().connector(PATIENT).unwrap(), PATIENT);
+        let fetcher = HttpFetcher::new(&TrustRoots::none(), PATIENT).unwrap();
         for is_question in [true, false] {
             let form = PostForm { authorization: None, body: "token=x".into(), is_question };
             let found = fetcher.fetch(&server.url("/doc"), Some(form)).await;
@@ -188,6 +188,26 @@ async fn a_gigabyte_that_is_announced_is_not_read() {
 }
 
 #[tokio::test]
+async fn an_oversized_response_head_is_refused() {
+    let headers = vec![("x-padding", "x".repeat(1024 * 1024))];
+    let found = fetched(Answer::Whole(200, headers, "{}".to_owned())).await;
+    assert!(matches!(found, Err(FetchError::Interrupted { .. })), "{found:?}");
+}
+
+#[tokio::test]
+async fn a_local_request_returns_any_status_with_a_bounded_body() {
+    let server = Server::start().await;
+    server.answer("/readyz", Answer::Whole(503, Vec::new(), "no JSON".to_owned()));
+    server.answer("/endless", Answer::Endless);
+    let fetcher = HttpFetcher::new(&TrustRoots::none(), PATIENT).unwrap();
+    let address = ([127, 0, 0, 1], server.port()).into();
+    let (status, body) = fetcher.get_local(address, "/readyz").await.unwrap();
+    assert_eq!((status.as_u16(), body.as_ref()), (503, b"no JSON".as_slice()));
+    let limit = PATIENT.body_bytes_max;
+    assert_eq!(fetcher.get_local(address, "/endless").await, Err(FetchError::BodyTooLarge { limit }));
+}
+
+#[tokio::test]
 async fn a_compressed_body_is_refused() {
     let headers = vec![
         ("content-type", "application/json".to_owned()),
@@ -221,7 +241,7 @@ async fn an_issuer_that_is_down_is_no_connection() {
     let port = silent.local_addr().unwrap().port();
     let url = RemoteUrl::configured(&format!("http://127.0.0.1:{port}/doc")).unwrap();
     let error = fetch(&url, PATIENT).await.unwrap_err();
-    assert!(matches!(error, FetchError::Connect { .. }), "{error:?}");
+    assert_eq!(error, FetchError::ConnectionRefused);
     assert!(error.to_string().contains("refused"), "{error}");
 }
 
@@ -237,8 +257,9 @@ async fn what_is_not_http_or_breaks_off_is_refused() {
     ];
     for bytes in answers {
         let server = Server::start_raw(bytes).await;
-        let found = fetch(&server.url("/doc"), PATIENT).await;
+        let found = fetch(&server.url("/doc?key=secret"), PATIENT).await;
         assert!(matches!(found, Err(FetchError::Interrupted { .. })), "{bytes:?}: {found:?}");
+        assert!(!format!("{found:?}").contains("secret"), "{found:?}");
     }
 }
 

@@ -23,8 +23,6 @@ use futures_util::{
     FutureExt as _,
     future::{BoxFuture, join_all},
 };
-use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::connect::HttpConnector;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -119,7 +117,7 @@ async fn a_fetch_belongs_to_the_trace_of_the_request_that_began_it() {
     server.answer("/jwks", Answer::json(jwks(&["a"])));
     let (issuer, jwks_uri) = (server.url("").to_string(), server.url("/jwks"));
     let limits = FetchLimits { deadline: Duration::from_secs(30), ..FetchLimits::STANDARD };
-    let fetch = HttpFetcher::new(TrustRoots::none().connector(limits).unwrap(), limits);
+    let fetch = HttpFetcher::new(&TrustRoots::none(), limits).unwrap();
     let source = IssuerSource::new(&issuer, Some(jwks_uri.as_str()), Arc::new(fetch)).unwrap();
     let clock = Arc::new(HandClock::default());
     let keys = KeySets::new([source], KeyAges::STANDARD, clock).unwrap();
@@ -593,14 +591,14 @@ async fn whatever_an_issuer_does_cached_keys_last_a_day_and_then_nothing_is_acce
 /// Fetches over HTTP, first with one set of limits, later with another. A test that needs an
 /// expired deadline must not hit it by accident before.
 struct Changing {
-    fetchers: [HttpFetcher<HttpsConnector<HttpConnector>>; 2],
+    fetchers: [HttpFetcher; 2],
     changed: AtomicBool,
 }
 
 impl Changing {
     fn new(first: FetchLimits, later: FetchLimits) -> Self {
         let fetcher =
-            |limits| HttpFetcher::new(TrustRoots::none().connector(limits).unwrap(), limits);
+            |limits| HttpFetcher::new(&TrustRoots::none(), limits).unwrap();
         Self { fetchers: [fetcher(first), fetcher(later)], changed: AtomicBool::new(false) }
     }
 

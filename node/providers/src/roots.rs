@@ -1,18 +1,13 @@
 //! The CA certificates that authenticate a global issuer's host: those of the operating system and,
-//! if an upstream has a `ca_file`, those in that file. This module creates connectors and fetches
-//! nothing.
+//! if an upstream has a `ca_file`, those in that file.
 
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
 };
 
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::connect::HttpConnector;
 use rustls::{ClientConfig, RootCertStore, crypto::aws_lc_rs};
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
-
-use super::FetchLimits;
 
 /// Certificate authorities that a TLS server's certificate may chain to.
 #[derive(Clone, Debug)]
@@ -87,27 +82,13 @@ impl TrustRoots {
         Ok(Self { store })
     }
 
-    /// Creates a TCP connector that verifies servers with these CA certificates.
-    /// [`super::RemoteUrl`] has already checked if plain HTTP is acceptable.
-    ///
-    /// # Errors
-    /// Returns [`RootsError::Tls`] if the TLS library rejects its default settings.
-    pub fn connector(
-        &self,
-        limits: FetchLimits,
-    ) -> Result<HttpsConnector<HttpConnector>, RootsError> {
-        let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+    /// Returns the TLS settings of a client that verifies servers with these CA certificates.
+    pub(super) fn client_config(&self) -> Result<ClientConfig, RootsError> {
+        Ok(ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(|e| RootsError::Tls(e.to_string()))?
             .with_root_certificates(self.store.clone())
-            .with_no_client_auth();
-        let mut http = HttpConnector::new();
-        http.enforce_http(false);
-        // The connector divides this time among the addresses of a host name, so that an
-        // unreachable address leaves time for the next one.
-        http.set_connect_timeout(Some(limits.deadline));
-        let builder = HttpsConnectorBuilder::new().with_tls_config(config);
-        Ok(builder.https_or_http().enable_http1().wrap_connector(http))
+            .with_no_client_auth())
     }
 }
 

@@ -2,8 +2,9 @@
 //! PKCS#11 libraries read a slot only when a process loads them. The node then does not see a key
 //! that another process has made.
 
-use std::{io, net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, time::Duration};
 
+use exequatur_providers::FetchError;
 use exequatur_verify::jose::JwkSet;
 use serde::Serialize;
 use serde_json::Value;
@@ -75,11 +76,11 @@ pub(super) fn observe(address: SocketAddr, change: KeyChange<'_>) -> Result<Effe
 /// there.
 pub(super) fn published(address: SocketAddr) -> Result<Option<JwkSet>, CliError> {
     let why = match runtime()?.block_on(operations::get(address, KEYS)) {
-        Ok(response) => match JwkSet::parse(response.body.as_bytes()) {
+        Ok(response) => match JwkSet::parse(&response.body) {
             Ok(set) => return Ok(Some(set)),
             Err(error) => error.to_string(),
         },
-        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return Ok(None),
+        Err(FetchError::ConnectionRefused) => return Ok(None),
         Err(error) => error.to_string(),
     };
     let text = format_args!("the node at `{address}` did not return its JWK set: {why}");
@@ -125,14 +126,14 @@ fn judge(change: KeyChange<'_>, answer: Answer) -> Effect {
 async fn ask(address: SocketAddr) -> Answer {
     match operations::get(address, KEYS).await {
         Ok(response) => read(&response),
-        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Answer::Refused,
+        Err(FetchError::ConnectionRefused) => Answer::Refused,
         Err(error) => Answer::Unusable(error.to_string()),
     }
 }
 
 /// Returns the key ids in an HTTP response with a JWK set.
 fn read(response: &Response) -> Answer {
-    let set = serde_json::from_str::<Value>(&response.body).ok();
+    let set = serde_json::from_slice::<Value>(&response.body).ok();
     let keys = set.as_ref().and_then(|set| set.get("keys")?.as_array());
     let Some(keys) = keys else {
         return Answer::Unusable(format!("it answered `{}` without a JWK set", response.status));
@@ -143,12 +144,14 @@ fn read(response: &Response) -> Answer {
 
 #[cfg(test)]
 mod tests {
+    use http::StatusCode;
+
     use super::*;
 
     fn after(change: KeyChange<'_>, published: &[&str]) -> Effect {
         let keys = published.iter().map(|kid| format!(r#"{{"kid":"{kid}"}}"#)).collect::<Vec<_>>();
-        let answer = format!("HTTP/1.1 200 OK\r\n\r\n{{\"keys\":[{}]}}", keys.join(","));
-        judge(change, read(&Response::parse(&answer)))
+        let body = format!(r#"{{"keys":[{}]}}"#, keys.join(",")).into();
+        judge(change, read(&Response { status: StatusCode::OK, body }))
     }
 
     #[test]
@@ -163,10 +166,10 @@ mod tests {
     fn only_a_refused_connection_says_that_no_node_runs() {
         let made = KeyChange::Made("new");
         assert_eq!(judge(made, Answer::Refused), Effect::NotRunning);
-        let other = judge(made, read(&Response::parse("HTTP/1.1 404 Not Found\r\n\r\n")));
+        let other = judge(made, read(&Response { status: StatusCode::NOT_FOUND, body: Vec::new() }));
         let address = SocketAddr::from(([127, 0, 0, 1], 9090));
         let error = other.require(address).unwrap_err().to_string();
-        assert!(error.contains("`HTTP/1.1 404 Not Found` without a JWK set"), "{error}");
+        assert!(error.contains("`404 Not Found` without a JWK set"), "{error}");
         assert!(Effect::NotRunning.require(address).is_ok());
     }
 }

@@ -160,10 +160,7 @@ impl Machine for Host {
 
     fn fetcher(&self, ca_file: Option<&Path>) -> Result<Arc<dyn Fetch>, RootsError> {
         let system = self.roots.get_or_init(TrustRoots::system);
-        let connector = match ca_file {
-            None => system.connector(FetchLimits::STANDARD)?,
-            Some(file) => system.with_ca_file(file)?.connector(FetchLimits::STANDARD)?,
-        };
-        Ok(Arc::new(HttpFetcher::new(connector, FetchLimits::STANDARD)))
+        let own = ca_file.map(|file| system.with_ca_file(file)).transpose()?;
+        Ok(Arc::new(HttpFetcher::new(own.as_ref().unwrap_or(system), FetchLimits::STANDARD)?))
     }
 }

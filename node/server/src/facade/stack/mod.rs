@@ -22,8 +22,8 @@ use tower::{
     load_shed::{LoadShedLayer, error::Overloaded},
     service_fn,
     timeout::{TimeoutLayer, error::Elapsed},
+    util::MapResponseLayer,
 };
-use tower_http::set_header::SetResponseHeaderLayer;
 
 use super::message::request_id::RequestId;
 
@@ -253,8 +253,10 @@ fn reads<B>(request: &Request<B>) -> bool {
 pub fn readable_from_any_origin<S: Clone + Send + Sync + 'static>(
     documents: Router<S>,
 ) -> Router<S> {
-    let any = HeaderValue::from_static("*");
-    let name = header::ACCESS_CONTROL_ALLOW_ORIGIN;
     // `layer` would also apply to the fallback that the merged router inherits.
-    documents.route_layer(SetResponseHeaderLayer::overriding(name, any))
+    documents.route_layer(MapResponseLayer::new(|mut response: Response<Body>| {
+        let any = HeaderValue::from_static("*");
+        response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, any);
+        response
+    }))
 }
