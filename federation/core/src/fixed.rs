@@ -40,24 +40,9 @@ impl<const N: usize> Fixed<N> {
     /// Reads `N` bytes as lower-case hexadecimal, two digits per byte.
     #[must_use]
     pub fn from_hex(text: &str) -> Option<Self> {
-        let digits = text.as_bytes();
-        if digits.len() != 2 * N {
-            return None;
-        }
         let mut bytes = [0; N];
-        for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-            let &[high, low] = pair else { return None };
-            *byte = digit(high)? << 4 | digit(low)?;
-        }
-        Some(Self(bytes))
-    }
-}
-
-const fn digit(text: u8) -> Option<u8> {
-    match text {
-        b'0'..=b'9' => Some(text - b'0'),
-        b'a'..=b'f' => Some(text - b'a' + 10),
-        _ => None,
+        hex::decode_to_slice(text, &mut bytes).ok()?;
+        (!text.bytes().any(|digit| digit.is_ascii_uppercase())).then_some(Self(bytes))
     }
 }
 

@@ -178,7 +178,6 @@ pub(super) fn newest<T>(
 }
 
 fn log_id(text: &str) -> Result<LogId, String> {
-    let digits = text.len() == 16 && text.bytes().all(|b| b.is_ascii_hexdigit());
-    let number = if digits { u64::from_str_radix(text, 16).ok() } else { None };
-    number.map(LogId).ok_or_else(|| "a log id has 16 hexadecimal digits".to_owned())
+    let bytes = hex::FromHex::from_hex(text).map_err(|_| "a log id has 16 hexadecimal digits")?;
+    Ok(LogId(u64::from_be_bytes(bytes)))
 }

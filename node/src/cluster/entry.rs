@@ -80,7 +80,7 @@ fn shown(entry: &LogEntry, frame: &[u8]) -> Shown {
         holds,
         membership,
         commands,
-        frame: frame.iter().map(|byte| format!("{byte:02x}")).collect(),
+        frame: hex::encode(frame),
     }
 }
 

@@ -169,7 +169,7 @@ impl Lab {
             format!("-----BEGIN PRIVATE KEY-----\n{text}{padding}\n-----END PRIVATE KEY-----\n");
         let path = self.path("imported.pem");
         fs::write(&path, pem).unwrap();
-        let id: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
+        let id = hex::encode(id);
         let path = path.to_str().unwrap();
         let names = ["--import", path, "--token", SLOT, "--label", label, "--id", &id, "--force"];
         self.util(&names);

@@ -39,10 +39,7 @@ fn a_person_has_the_same_pseudonym_in_lower_case() {
     let sub = |world: &World, resource: &str| {
         world.ask(&ada()).to(&[resource], &[]).payload()["sub"].as_str().unwrap().to_owned()
     };
-    let digits = |sub: &str| {
-        let bytes = from_base64url(sub).unwrap();
-        bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()
-    };
+    let digits = |sub: &str| hex::encode(from_base64url(sub).unwrap());
     assert_eq!(sub(&lowercase, ORDERS), digits(&sub(&plain, ORDERS)));
     assert_eq!(sub(&lowercase, BANK), sub(&plain, BANK));
     let bob = with(&ada(), &json!({"sub": "bob"}));

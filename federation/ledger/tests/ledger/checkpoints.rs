@@ -282,7 +282,7 @@ fn a_final_head_is_a_signed_note_with_every_cosignature() {
     let encoded = lines[1].strip_prefix(&format!("— {signer} ")).unwrap();
     let encoded = encoded.replace('+', "-").replace('/', "_");
     let signature = from_base64url(encoded.trim_end_matches('=')).unwrap();
-    let id: String = signature[..4].iter().map(|byte| format!("{byte:02x}")).collect();
+    let id = hex::encode(&signature[..4]);
     assert!(rest.starts_with(&format!("{id}+")), "{verifier}");
     assert_eq!(signature[4..12], NOW.to_be_bytes());
     assert_eq!(signature[12..], cosignature(2, log, tree.head()).signature.0);

@@ -500,15 +500,13 @@ fn committed(name: &str) -> String {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let digits = hex::encode(bytes);
     let lines = digits.as_bytes().chunks(LINE);
     lines.map(|line| format!("{}\n", std::str::from_utf8(line).unwrap())).collect()
 }
 
 fn unhex(text: &str) -> Vec<u8> {
-    let digits: Vec<u8> = text.bytes().filter(|byte| *byte != b'\n').collect();
-    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
-    digits.chunks(2).map(byte).collect()
+    hex::decode(text.replace('\n', "")).unwrap()
 }
 
 #[test]

@@ -58,9 +58,7 @@ impl ListId {
     /// Reads 16 lower-case hexadecimal digits.
     #[must_use]
     pub fn from_hex(text: &str) -> Option<Self> {
-        let canonical =
-            text.len() == 16 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-        canonical.then(|| u64::from_str_radix(text, 16).ok()).flatten().map(Self)
+        Fixed::from_hex(text).map(|bytes| Self(u64::from_be_bytes(bytes.0)))
     }
 }
 

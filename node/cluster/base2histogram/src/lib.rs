@@ -1,9 +1,9 @@
 //! Replaces the crate `base2histogram`, on which openraft depends.
 //!
 //! openraft counts the sizes of its batches in histograms, which only its feature `runtime-stats`
-//! shows. This workspace does not enable that feature. Version 0.2.3 of the crate computes tables
-//! of 25 MiB for its first histogram, more than the rest of an idle node needs. Here, histograms
-//! discard their samples. The other items only let openraft compile.
+//! shows. This workspace does not enable that feature. Versions 0.2.3 and 0.2.4 of the crate compute
+//! tables of 25 MiB for their first histogram, more than the rest of an idle node needs. Here,
+//! histograms discard their samples. The other items only let openraft compile.
 
 use std::{fmt, marker::PhantomData};
 

@@ -25,9 +25,7 @@ fn region(number: u16) -> RegionNumber {
 }
 
 fn hex(text: &str) -> Vec<u8> {
-    let digits: Vec<u8> = text.bytes().filter(|b| !b.is_ascii_whitespace()).collect();
-    let byte = |pair: &[u8]| Fixed::<1>::from_hex(std::str::from_utf8(pair).unwrap()).unwrap().0[0];
-    digits.chunks(2).map(byte).collect()
+    hex::decode(text.split_whitespace().collect::<String>()).unwrap()
 }
 
 fn settings(name: &str, identities: [Option<IdentityKey>; 2]) -> FederationSettings {

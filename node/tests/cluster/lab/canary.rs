@@ -56,7 +56,7 @@ impl Canary {
     fn add(&mut self, marker: &str, text: &str) {
         let bytes = text.as_bytes();
         let each = |write: fn(u8) -> String| bytes.iter().map(|b| write(*b)).collect::<String>();
-        self.fold(marker, "hex", hex(bytes).as_bytes());
+        self.fold(marker, "hex", hex::encode(bytes).as_bytes());
         self.fold(marker, "percent", each(|b| format!("%{b:02x}")).as_bytes());
         self.fold(marker, "JSON escapes", each(|b| format!("\\u00{b:02x}")).as_bytes());
         self.fold(marker, "UTF-16", &bytes.iter().flat_map(|b| [*b, 0]).collect::<Vec<u8>>());
@@ -72,7 +72,7 @@ impl Canary {
         let digests = digests.map(|algorithm| digest(algorithm, bytes).as_ref().to_vec());
         for hash in digests.into_iter().chain([md5(text)]) {
             self.keep(marker, "hash", &hash);
-            self.fold(marker, "hash in hex", hex(&hash).as_bytes());
+            self.fold(marker, "hash in hex", hex::encode(&hash).as_bytes());
             let whole = hash.len() * 8 / 6;
             self.keep(marker, "hash in base64", &STANDARD.encode(&hash).as_bytes()[..whole]);
             let url = URL_SAFE_NO_PAD.encode(&hash);
@@ -168,18 +168,12 @@ fn unpacked(bytes: &[u8]) -> Vec<Vec<u8>> {
     found
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
-}
-
 /// The cryptographic library rightly has none.
 fn md5(text: &str) -> Vec<u8> {
     let script = format!("printf %s '{text}' | md5sum");
     let output = Command::new("sh").args(["-c", &script]).output().unwrap();
     let line = String::from_utf8(output.stdout).unwrap();
-    let digits = line.split(' ').next().unwrap().as_bytes();
-    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
-    digits.chunks(2).map(byte).collect()
+    hex::decode(line.split(' ').next().unwrap()).unwrap()
 }
 
 #[test]
@@ -192,14 +186,14 @@ fn a_marker_is_found_in_every_form() {
     let escaped: String = MARKER.chars().map(|c| format!("\\u{:04X}", u32::from(c))).collect();
     let forms: [(&str, Vec<u8>); 12] = [
         ("plain", MARKER.to_uppercase().into_bytes()),
-        ("hex", hex(bytes).to_uppercase().into_bytes()),
+        ("hex", hex::encode_upper(bytes).into_bytes()),
         ("percent", MARKER.bytes().map(|b| format!("%{b:02X}")).collect::<String>().into_bytes()),
         ("JSON escapes", escaped.into_bytes()),
         ("UTF-16", MARKER.encode_utf16().flat_map(u16::to_le_bytes).collect()),
         ("base64", STANDARD.encode([b"a", bytes, b"b"].concat()).into_bytes()),
         ("base64url", URL_SAFE_NO_PAD.encode([b"ab", bytes, b"cde"].concat()).into_bytes()),
         ("hash", digest(&SHA256, bytes).as_ref().to_vec()),
-        ("hash in hex", hex(digest(&SHA512, MARKER.to_lowercase().as_bytes()).as_ref()).into()),
+        ("hash in hex", hex::encode(digest(&SHA512, MARKER.to_lowercase().as_bytes()).as_ref()).into()),
         ("hash in base64", STANDARD.encode(md5(MARKER)).into_bytes()),
         ("hash in base64url", URL_SAFE_NO_PAD.encode(digest(&SHA256, bytes)).into_bytes()),
         ("plain", packed.finish().unwrap()),

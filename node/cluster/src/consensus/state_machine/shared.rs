@@ -136,10 +136,7 @@ impl SharedLedger {
         let golden = include_str!(
             "../../../../../federation/ledger/testdata/golden/level-1/proposal-Genesis.hex"
         );
-        let digits: Vec<u8> = golden.bytes().filter(u8::is_ascii_hexdigit).collect();
-        let byte =
-            |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
-        let founding: Vec<u8> = digits.chunks(2).map(byte).collect();
+        let founding = hex::decode(golden.replace('\n', "")).unwrap();
         let mut ledger = Ledger::new(Fixed(sha256(&founding)));
         ledger.apply(0, &Batch::open(&founding).unwrap());
         let nodes: Vec<_> = ledger.members().map(|(node, row)| (node, row.region)).collect();

@@ -6,6 +6,7 @@
 
 use exequatur_core::refusal::{self, Refusal, RefusalId};
 use exequatur_platform::net::is_media_type;
+use hex::FromHex;
 use http::{
     HeaderMap,
     header::{CONTENT_ENCODING, CONTENT_TYPE},
@@ -132,20 +133,11 @@ fn unescaped(text: &[u8]) -> Option<Vec<u8>> {
     while let Some(byte) = rest.next() {
         bytes.push(match byte {
             b'+' => b' ',
-            b'%' => hex_digit(*rest.next()?)? << 4 | hex_digit(*rest.next()?)?,
+            b'%' => u8::from_be_bytes(FromHex::from_hex([*rest.next()?, *rest.next()?]).ok()?),
             other => *other,
         });
     }
     Some(bytes)
-}
-
-const fn hex_digit(digit: u8) -> Option<u8> {
-    match digit {
-        b'0'..=b'9' => Some(digit - b'0'),
-        b'a'..=b'f' => Some(digit - b'a' + 10),
-        b'A'..=b'F' => Some(digit - b'A' + 10),
-        _ => None,
-    }
 }
 
 #[cfg(test)]
