@@ -157,21 +157,17 @@ pub fn new_secret(entropy: &dyn Entropy) -> Result<Zeroizing<String>, EntropyErr
 
 #[cfg(test)]
 mod tests {
-    use exequatur_policy::config::{SourceFile, compile};
+    use exequatur_testkit::region::RegionFiles;
 
     use super::*;
 
-    const FEDERATION: &str = include_str!("../../region-configs/federation.toml");
-    const REGION: &str = include_str!("../../region-configs/us-east.toml");
-    const JWKS: &str = include_str!("../../region-configs/clients/catalogue-api.jwks");
-
     #[test]
     fn the_file_for_clients_has_regions_stand_ins_and_homes_and_nothing_else() {
-        let source = |text: String| SourceFile { name: "x.toml".to_owned(), text };
+        let mut files = RegionFiles::example("us-east");
         let issuer = "issuer       = \"https://eu-central.id.example\"";
-        let declared = FEDERATION.replace(issuer, &format!("stand_ins = [\"us-east\"]\n{issuer}"));
-        let read = |_: &str| Ok(JWKS.as_bytes().to_vec());
-        let compiled = compile(&source(REGION.to_owned()), &source(declared), &read).unwrap();
+        files.federation =
+            files.federation.replace(issuer, &format!("stand_ins = [\"us-east\"]\n{issuer}"));
+        let compiled = files.compile();
         let region = |name: &str, stand_ins: &[&str]| {
             let issuer = format!("https://{name}.id.example");
             json!({ "issuer": issuer, "stand_ins": stand_ins })
@@ -194,10 +190,10 @@ mod tests {
 
     #[test]
     fn the_file_for_clients_has_the_home_region_of_services() {
-        let source = |text: String| SourceFile { name: "x.toml".to_owned(), text };
-        let declared = FEDERATION.replace("services = \"refuse\"", "services = \"eu-central\"");
-        let read = |_: &str| Ok(JWKS.as_bytes().to_vec());
-        let compiled = compile(&source(REGION.to_owned()), &source(declared), &read).unwrap();
+        let mut files = RegionFiles::example("us-east");
+        files.federation =
+            files.federation.replace("services = \"refuse\"", "services = \"eu-central\"");
+        let compiled = files.compile();
         let staff = "https://login.microsoftonline.com/3f2b1c0d-9a8e-4d7c-b6f5-0e1d2c3b4a59/v2.0";
         let services = &federation(&compiled)["home_regions"][staff]["services"];
         assert_eq!(services["fixed"], "eu-central");

@@ -87,7 +87,10 @@ fn show(
         }
         Ok(())
     })?;
-    if response.status == StatusCode::OK && requires_all && state.conditions.iter().any(|it| !it.ready) {
+    if response.status == StatusCode::OK
+        && requires_all
+        && state.conditions.iter().any(|it| !it.ready)
+    {
         let text = format_args!(
             "the node at `{address}` cannot issue tokens. It stays in rotation, because no other \
              node of its region is known to serve more"

@@ -222,19 +222,14 @@ fn differences(expected: &Map<String, Value>, found: &Map<String, Value>) -> Vec
 
 #[cfg(test)]
 mod tests {
-    use exequatur_policy::config::{SourceFile, compile};
+    use exequatur_fixtures::region::RegionFiles;
 
     use super::*;
 
-    const FEDERATION: &str = include_str!("../../../region-configs/federation.toml");
-    const REGION: &str = include_str!("../../../region-configs/eu-central.toml");
-    const JWKS: &str = include_str!("../../../region-configs/clients/orders-api.jwks");
     const CASES: &str = include_str!("../../../region-configs/tests/eu-central.toml");
 
     fn policy() -> RegionPolicy {
-        let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
-        let read = |_: &str| Ok(JWKS.as_bytes().to_vec());
-        compile(&source(REGION), &source(FEDERATION), &read).unwrap().policy
+        RegionFiles::example("eu-central").policy()
     }
 
     fn judged(cases: &str) -> Vec<Vec<String>> {
@@ -276,10 +271,7 @@ mod tests {
                           forbid (principal, action, resource)\n\
                           when { context.time.weekday == 7 };\n\
                           '''\n";
-        let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
-        let region = format!("{REGION}\n{conditions}");
-        let read = |_: &str| Ok(JWKS.as_bytes().to_vec());
-        let policy = compile(&source(&region), &source(FEDERATION), &read).unwrap().policy;
+        let policy = RegionFiles::example("eu-central").append(conditions).policy();
         let (head, _) = CASES.split_once("[[case]]").unwrap();
         let judge = |case: &str| {
             let text = format!("{head}[[case]]\nname = \"x\"\nclient = \"orders-gateway\"\n{case}");

@@ -41,9 +41,6 @@ mod decisions {
     mod records;
     mod refresh;
     mod refusals;
-    #[expect(dead_code, reason = "the lab of the node needs more of it")]
-    #[path = "../requests/mod.rs"]
-    mod requests;
     mod revocation;
     mod revocation_check;
     mod sealed;

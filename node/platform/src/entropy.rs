@@ -39,3 +39,14 @@ impl Entropy for SystemEntropy {
         self.0.fill(bytes).map_err(|_| EntropyError)
     }
 }
+
+/// A source of randomness for tests, which always fails.
+#[cfg(feature = "testing")]
+pub struct NoEntropy;
+
+#[cfg(feature = "testing")]
+impl Entropy for NoEntropy {
+    fn fill(&self, _: &mut [u8]) -> Result<(), EntropyError> {
+        Err(EntropyError)
+    }
+}

@@ -13,3 +13,5 @@ pub mod rate;
 pub mod seams;
 pub mod sync;
 pub mod telemetry;
+#[cfg(feature = "testing")]
+pub mod test_certificates;

@@ -243,7 +243,9 @@ impl Fetch for HttpFetcher {
                 Some(PostForm { authorization, body, .. }) => self
                     .client
                     .post(url.as_str())
-                    .headers(authorization.map(|v| (header::AUTHORIZATION, v)).into_iter().collect())
+                    .headers(
+                        authorization.map(|v| (header::AUTHORIZATION, v)).into_iter().collect(),
+                    )
                     .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
                     .body(body),
             };

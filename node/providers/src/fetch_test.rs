@@ -204,7 +204,10 @@ async fn a_local_request_returns_any_status_with_a_bounded_body() {
     let (status, body) = fetcher.get_local(address, "/readyz").await.unwrap();
     assert_eq!((status.as_u16(), body.as_ref()), (503, b"no JSON".as_slice()));
     let limit = PATIENT.body_bytes_max;
-    assert_eq!(fetcher.get_local(address, "/endless").await, Err(FetchError::BodyTooLarge { limit }));
+    assert_eq!(
+        fetcher.get_local(address, "/endless").await,
+        Err(FetchError::BodyTooLarge { limit })
+    );
 }
 
 #[tokio::test]

@@ -4,11 +4,9 @@
 use std::{sync::Arc, time::Duration};
 
 use exequatur_exchange::verified::VerifiedToken;
+use exequatur_fixtures::region::RegionFiles;
 use exequatur_platform::clock::testing::HandClock;
-use exequatur_policy::{
-    config::{SourceFile, compile},
-    region_policy::RegionPolicy,
-};
+use exequatur_policy::region_policy::RegionPolicy;
 use futures_util::FutureExt as _;
 use serde_json::json;
 use tempfile::NamedTempFile;
@@ -18,32 +16,9 @@ use super::{FetchError, Introspector, Unanswered, testing::Pages};
 const ISSUER: &str = "https://legacy.example";
 const ENDPOINT: &str = "https://legacy.example/introspect";
 const SECRET: &str = "s3+cret/=";
-const FEDERATION: &str = r#"
-[federation]
-name = "test"
-[[region]]
-name         = "eu-central"
-jurisdiction = "EU"
-issuer       = "https://eu-central.id.example"
+const UPSTREAM: &str = r#"
 [[upstream]]
-name        = "legacy"
-audience    = ["exequatur"]
-home_region = { fixed = "eu-central" }
-"#;
-const REGION: &str = r#"
-[region]
-name         = "eu-central"
-jurisdiction = "EU"
-issuer       = "https://eu-central.id.example"
-[listen]
-plain_http = true
-[keys]
-provider = "software"
-software = { file = "keys", passphrase_file = "passphrase" }
-[store]
-url = "sqlite:region.db"
-[[upstream]]
-name          = "legacy"
+name          = "global"
 issuer        = "https://legacy.example"
 introspection = { endpoint = "https://legacy.example/introspect", client_id = "eu central", secret_file = "-", post = POST }
 "#;
@@ -58,10 +33,8 @@ struct Bench {
 
 impl Bench {
     fn new(pages: Arc<Pages>, post: bool) -> Self {
-        let source = |text: String| SourceFile { name: "x.toml".to_owned(), text };
-        let region = source(REGION.replace("POST", &post.to_string()));
-        let no_file = |_: &str| Err("no file is named".to_owned());
-        let compiled = compile(&region, &source(FEDERATION.to_owned()), &no_file).unwrap();
+        let files = RegionFiles::minimal().append(UPSTREAM).replace("POST", &post.to_string());
+        let compiled = files.compile();
         let settings = compiled.settings.upstreams[ISSUER].introspection.clone().unwrap();
         // Only its owner can read a temporary file.
         let secret = NamedTempFile::new().unwrap();

@@ -597,8 +597,7 @@ struct Changing {
 
 impl Changing {
     fn new(first: FetchLimits, later: FetchLimits) -> Self {
-        let fetcher =
-            |limits| HttpFetcher::new(&TrustRoots::none(), limits).unwrap();
+        let fetcher = |limits| HttpFetcher::new(&TrustRoots::none(), limits).unwrap();
         Self { fetchers: [fetcher(first), fetcher(later)], changed: AtomicBool::new(false) }
     }
 

@@ -7,14 +7,10 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use aws_lc_rs::{
-    rand::SystemRandom,
-    signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _},
-};
 use axum::body::Body;
 use bytes::Bytes;
+use exequatur_fixtures::keys::Key;
 use exequatur_platform::telemetry::trace::{TRACEPARENT, TraceParent};
-use exequatur_verify::jose::{Algorithm, PublicKey};
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use hyper_util::rt::TokioIo;
@@ -37,14 +33,7 @@ pub(super) fn trace() -> (Option<TraceParent>, &'static str) {
 
 /// Returns a new P-256 signing key as a JWK with this `kid`.
 pub(super) fn jwk(kid: &str) -> Value {
-    let random = SystemRandom::new();
-    let document = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &random).unwrap();
-    let pair =
-        EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, document.as_ref()).unwrap();
-    let public = PublicKey::p256_from_point(pair.public_key().as_ref()).unwrap();
-    let mut jwk = public.to_jwk(Algorithm::Es256);
-    jwk["kid"] = json!(kid);
-    jwk
+    Key::ec().published(kid, "ES256")
 }
 
 /// Returns a JWK set of new keys.

@@ -206,7 +206,7 @@ impl UsedList {
 mod tests {
     use std::collections::BTreeSet;
 
-    use exequatur_platform::entropy::SystemEntropy;
+    use exequatur_platform::entropy::{NoEntropy, SystemEntropy};
 
     use super::*;
 
@@ -291,13 +291,7 @@ mod tests {
 
     #[test]
     fn without_randomness_there_is_no_index() {
-        struct Dry;
-        impl Entropy for Dry {
-            fn fill(&self, _: &mut [u8]) -> Result<(), EntropyError> {
-                Err(EntropyError)
-            }
-        }
-        let indexes = StatusIndexes::new(&drawn(1, 0), Arc::new(Dry));
+        let indexes = StatusIndexes::new(&drawn(1, 0), Arc::new(NoEntropy));
         assert_eq!(indexes.draw(), Err(IndexError::Entropy(EntropyError)));
     }
 }

@@ -166,7 +166,8 @@ mod tests {
     fn only_a_refused_connection_says_that_no_node_runs() {
         let made = KeyChange::Made("new");
         assert_eq!(judge(made, Answer::Refused), Effect::NotRunning);
-        let other = judge(made, read(&Response { status: StatusCode::NOT_FOUND, body: Vec::new() }));
+        let other =
+            judge(made, read(&Response { status: StatusCode::NOT_FOUND, body: Vec::new() }));
         let address = SocketAddr::from(([127, 0, 0, 1], 9090));
         let error = other.require(address).unwrap_err().to_string();
         assert!(error.contains("`404 Not Found` without a JWK set"), "{error}");

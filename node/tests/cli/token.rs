@@ -1,9 +1,10 @@
 //! `token inspect`, `token verify`.
 
+use exequatur_testkit::keys::Key;
 use serde_json::{Value, json};
 
 use crate::exequatur;
-use crate::harness::tokens::{Signer, global};
+use crate::harness::tokens::global;
 use crate::region::Region;
 
 const ISSUER: &str = "https://eu.id.example";
@@ -18,7 +19,7 @@ fn regional() -> Value {
 #[test]
 fn a_token_is_shown_with_the_word_that_nothing_is_proved() {
     let region = Region::new();
-    let token = region.file("token.txt", &Signer::new().sign("JWT", &global()));
+    let token = region.file("token.txt", &Key::ec().sign_jwt(&json!({"typ": "JWT"}), &global()));
     let text = exequatur(["token", "inspect", &token]).done();
     assert!(
         text.starts_with("verified   no: do not trust the values below\nalgorithm  ES256\n"),
@@ -31,12 +32,15 @@ fn a_token_is_shown_with_the_word_that_nothing_is_proved() {
 #[test]
 fn a_regional_token_is_verified_and_a_wrong_one_refused() {
     let region = Region::new();
-    let signer = Signer::new();
-    let token = region.file("token.txt", &signer.sign("at+jwt", &regional()));
-    let plain = region.file("plain.txt", &signer.sign("JWT", &regional()));
-    let grant = region.file("grant.txt", &signer.sign("authorization-grant+jwt", &regional()));
+    let signer = Key::ec();
+    let token = region.file("token.txt", &signer.sign_jwt(&json!({"typ": "at+jwt"}), &regional()));
+    let plain = region.file("plain.txt", &signer.sign_jwt(&json!({"typ": "JWT"}), &regional()));
+    let grant = region.file(
+        "grant.txt",
+        &signer.sign_jwt(&json!({"typ": "authorization-grant+jwt"}), &regional()),
+    );
     let keys = region.file("keys.jwks", &signer.jwks());
-    let others = region.file("others.jwks", &Signer::new().jwks());
+    let others = region.file("others.jwks", &Key::ec().jwks());
     let verify = |token: &str, keys: &str, audience: &str| {
         let arguments = ["token", "verify", token, "--jwks", keys, "--issuer", ISSUER];
         exequatur(arguments.into_iter().chain(["--audience", audience]))

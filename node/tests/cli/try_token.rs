@@ -1,13 +1,14 @@
 //! `try`: what the policy would do to a real token.
 
+use exequatur_testkit::keys::Key;
 use serde_json::{Value, json};
 
-use crate::harness::tokens::{NOW, Signer, global, global_with};
+use crate::harness::tokens::{NOW, global, global_with};
 use crate::region::{REGION, Region, SECOND_CLIENT};
 use crate::{exequatur, exequatur_reading};
 
 fn rehearsed(region: &Region, claims: &Value, more: &[&str]) -> crate::Answer {
-    let token = region.file("token.txt", &Signer::new().sign("JWT", claims));
+    let token = region.file("token.txt", &Key::ec().sign_jwt(&json!({"typ": "JWT"}), claims));
     let arguments = ["try", &token, "--at", NOW];
     region.run(&arguments.into_iter().chain(more.iter().copied()).collect::<Vec<_>>())
 }
@@ -69,10 +70,10 @@ fn a_program_reads_the_same_as_json() {
 #[test]
 fn with_keys_the_signature_is_checked() {
     let region = Region::new();
-    let signer = Signer::new();
-    let token = region.file("token.txt", &signer.sign("JWT", &global()));
+    let signer = Key::ec();
+    let token = region.file("token.txt", &signer.sign_jwt(&json!({"typ": "JWT"}), &global()));
     let right = region.file("right.jwks", &signer.jwks());
-    let wrong = region.file("wrong.jwks", &Signer::new().jwks());
+    let wrong = region.file("wrong.jwks", &Key::ec().jwks());
     let checked = region.run(&["try", &token, "--at", NOW, "--jwks", &right]).done();
     assert!(checked.starts_with("signature  verified with the given keys\n"), "{checked}");
     let expired =
@@ -229,7 +230,7 @@ fn of_several_clients_one_must_be_named() {
 #[test]
 fn a_token_comes_from_a_file_or_standard_input_and_never_as_an_argument() {
     let region = Region::new();
-    let token = Signer::new().sign("JWT", &global());
+    let token = Key::ec().sign_jwt(&json!({"typ": "JWT"}), &global());
     let config = region.config();
     let read = exequatur_reading(&token, ["try", "-", "--at", NOW, "--config", &config]).done();
     assert!(read.contains("email_domain"), "{read}");
@@ -251,7 +252,7 @@ fn what_is_no_token_or_no_key_set_is_said_to_be_none() {
         "error: the exchange would be refused: `subject_token_malformed`\n"
     );
     assert!(answer.out.contains("cause  not three parts separated by dots\n"), "{}", answer.out);
-    let token = region.file("token.txt", &Signer::new().sign("JWT", &global()));
+    let token = region.file("token.txt", &Key::ec().sign_jwt(&json!({"typ": "JWT"}), &global()));
     let keys = region.run(&["try", &token, "--jwks", &noise]);
     let message = region.without_directory(keys.failed(1));
     assert!(message.starts_with("error: `DIR/noise.txt` is not a usable JWK set: "), "{message}");
@@ -266,7 +267,7 @@ fn what_crosses_a_border_and_what_arrives_there_are_shown() {
     let region = Region::new();
     let mut claims = global_with("azp", json!("support-gateway-us"));
     (claims["home_region"], claims["acr"]) = (json!("eu"), json!("urn:example:mfa"));
-    let token = region.file("token.txt", &Signer::new().sign("JWT", &claims));
+    let token = region.file("token.txt", &Key::ec().sign_jwt(&json!({"typ": "JWT"}), &claims));
     let file = |name: &str| format!("{}/../region-configs/{name}.toml", env!("CARGO_MANIFEST_DIR"));
     let (here, there) = (file("eu-central"), file("us-east"));
     let try_to = |more: &[&str]| {

@@ -13,6 +13,3 @@ mod faults;
 mod harness;
 #[path = "../key_stores/mod.rs"]
 mod key_stores;
-#[expect(dead_code, unused_imports, reason = "the tests of the endpoints need more of it")]
-#[path = "../../server/tests/endpoints/lab/mod.rs"]
-mod lab;

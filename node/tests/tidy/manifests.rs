@@ -34,7 +34,7 @@ const FEDERATION_MAY_USE: [&str; 22] = [
     "x509-parser",
     "zeroize",
 ];
-const FEDERATION_TESTS_MAY_USE: [&str; 1] = ["proptest"];
+const FEDERATION_TESTS_MAY_USE: [&str; 2] = ["exequatur-fixtures", "proptest"];
 
 fn federation_manifests() -> impl Iterator<Item = SourceFile> {
     FEDERATION.into_iter().map(|name| file(&format!("federation/{name}/Cargo.toml")))

@@ -9,14 +9,13 @@ const CATALOGUE: &str = "federation/core/src/refusal.rs";
 
 /// Files whose tests send requests to a node. The node's tests also send those in `requests`.
 const SENDING: [&str; 4] = [
-    "federation/exchange/tests/requests/",
+    "federation/fixtures/src/requests/",
     "node/server/src/facade/",
     "node/server/tests/",
     "node/tests/",
 ];
 /// Files among them that list refusals and receive none.
-const LISTING: [&str; 3] =
-    ["node/server/tests/endpoints/lab/catalogue.rs", "node/tests/cli/catalogue.rs", THIS];
+const LISTING: [&str; 2] = ["node/tests/cli/catalogue.rs", THIS];
 const THIS: &str = "node/tests/tidy/refusals.rs";
 
 /// Refusals without such a test. `policy_changing`: a node that learns of another policy restarts

@@ -32,6 +32,8 @@ impl SourceFile {
     /// Whether the whole file is tests, by where it lies or how it is called.
     pub(crate) fn is_test(&self) -> bool {
         self.path.contains("/tests/")
+            || self.path.starts_with("federation/fixtures/")
+            || self.path.starts_with("node/testkit/")
             || self.path.ends_with("/tests.rs")
             || self.path.ends_with("_test.rs")
     }

@@ -1,11 +1,8 @@
 //! Tests of DPoP proofs: the published example, and invalid proofs (RFC 9449 section 4.3).
 
-use aws_lc_rs::{
-    rand::SystemRandom,
-    signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _},
-};
 use exequatur_core::refusal::RefusalId;
-use exequatur_verify::jose::{Algorithm, PublicKey};
+use exequatur_fixtures::{jwt::with, keys::Key};
+use exequatur_verify::jose::Algorithm;
 
 use super::*;
 
@@ -22,47 +19,11 @@ fn facts(nonces: &Versions<DigestKey>) -> ProofFacts<'_> {
     ProofFacts { method: "POST", uri: TOKEN, now: NOW, nonces }
 }
 
-struct Client {
-    pair: EcdsaKeyPair,
-}
-
-impl Client {
-    fn new() -> Self {
-        Self { pair: EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap() }
-    }
-
-    fn public(&self) -> PublicKey {
-        PublicKey::p256_from_point(self.pair.public_key().as_ref()).unwrap()
-    }
-
-    fn proof(&self, header: &Value, claims: &Value) -> String {
-        let mut whole = json!({
-            "typ": "dpop+jwt", "alg": "ES256", "jwk": self.public().to_jwk(Algorithm::Es256),
-        });
-        changed(&mut whole, header);
-        let part = |value: &Value| base64url(value.to_string().as_bytes());
-        let input = format!("{}.{}", part(&whole), part(claims));
-        let signature = self.pair.sign(&SystemRandom::new(), input.as_bytes()).unwrap();
-        format!("{input}.{}", base64url(signature.as_ref()))
-    }
-}
-
-fn changed(value: &mut Value, changes: &Value) {
-    let members = value.as_object_mut().unwrap();
-    for (name, value) in changes.as_object().unwrap() {
-        members.remove(name);
-        if !value.is_null() {
-            members.insert(name.clone(), value.clone());
-        }
-    }
-}
-
 fn claims(changes: &Value) -> Value {
-    let mut claims = json!({
+    let claims = json!({
         "jti": "1", "htm": "POST", "htu": TOKEN, "iat": NOW, "nonce": nonce(&keys(1), NOW),
     });
-    changed(&mut claims, changes);
-    claims
+    with(&claims, changes)
 }
 
 /// Checks proofs, and returns only the id of a refusal.
@@ -71,7 +32,7 @@ fn checked(proofs: &[&str], facts: &ProofFacts<'_>) -> Result<Option<ProvedKey>,
 }
 
 fn proved(header: &Value, changes: &Value) -> Result<Option<ProvedKey>, RefusalId> {
-    checked(&[&Client::new().proof(header, &claims(changes))], &facts(&keys(1)))
+    checked(&[&Key::ec().sign_proof(header, &claims(changes))], &facts(&keys(1)))
 }
 
 #[test]
@@ -90,9 +51,9 @@ fn the_published_proof_is_read_and_lacks_a_nonce_of_ours() {
 
 #[test]
 fn a_proof_binds_to_its_key_and_is_used_once() {
-    let client = Client::new();
+    let client = Key::ec();
     let proof = |jti: &str| {
-        let proof = client.proof(&json!({}), &claims(&json!({"jti": jti})));
+        let proof = client.sign_proof(&json!({}), &claims(&json!({"jti": jti})));
         prove(&[&proof], &facts(&keys(1))).unwrap().unwrap()
     };
     let (one, again, two) = (proof("1"), proof("1"), proof("2"));
@@ -148,9 +109,8 @@ fn what_is_no_proof_for_this_request_is_refused() {
     ] {
         assert_eq!(proved(&json!({}), &change), Err(refusal::PROOF_INVALID), "{change}");
     }
-    let jwk = Client::new().public().to_jwk(Algorithm::Es256);
-    let mut private = jwk.clone();
-    changed(&mut private, &json!({"d": "AQ"}));
+    let jwk = Key::ec().public().to_jwk(Algorithm::Es256);
+    let private = with(&jwk, &json!({"d": "AQ"}));
     for header in [
         json!({"typ": null}),
         json!({"typ": "JWT"}),
@@ -166,7 +126,7 @@ fn what_is_no_proof_for_this_request_is_refused() {
     ] {
         assert_eq!(proved(&header, &json!({})), Err(refusal::PROOF_INVALID), "{header}");
     }
-    let proof = Client::new().proof(&json!({}), &claims(&json!({})));
+    let proof = Key::ec().sign_proof(&json!({}), &claims(&json!({})));
     let nonces = keys(1);
     assert_eq!(checked(&[&proof, &proof], &facts(&nonces)), Err(refusal::PROOF_INVALID));
     assert_eq!(checked(&["no proof"], &facts(&nonces)), Err(refusal::PROOF_INVALID));
@@ -183,7 +143,7 @@ fn a_refused_proof_has_the_member_that_does_not_fit_as_its_cause() {
         (json!({}), json!({"iat": 1}), "`iat` differs from this node's clock by more than 300 s"),
         (json!({}), json!({"jti": ""}), "`jti` is not a text of 1 to 512 bytes"),
     ] {
-        let proof = Client::new().proof(&header, &claims(&changes));
+        let proof = Key::ec().sign_proof(&header, &claims(&changes));
         let refused = prove(&[&proof], &facts(&keys(1))).unwrap_err();
         let found = refused.cause.unwrap().to_string();
         assert!(found.starts_with(cause), "{found}");
@@ -192,7 +152,7 @@ fn a_refused_proof_has_the_member_that_does_not_fit_as_its_cause() {
 
 #[test]
 fn a_proof_for_a_service_names_the_request_and_the_token_and_needs_no_nonce() {
-    let (client, token, now) = (Client::new(), [7; 32], NOW.seconds());
+    let (client, token, now) = (Key::ec(), [7; 32], NOW.seconds());
     let request = ProofRequest {
         method: "GET",
         url: "https://shop.example/orders?x=1",
@@ -200,12 +160,11 @@ fn a_proof_for_a_service_names_the_request_and_the_token_and_needs_no_nonce() {
         now: NOW,
     };
     let sent = |changes: &Value| {
-        let mut claims = json!({
+        let claims = json!({
             "jti": "1", "htm": "GET", "htu": "https://shop.example/orders", "iat": now,
             "ath": base64url(&token),
         });
-        changed(&mut claims, changes);
-        prove_to_service(&[&client.proof(&json!({}), &claims)], &request)
+        prove_to_service(&[&client.sign_proof(&json!({}), &with(&claims, changes))], &request)
     };
     for (changes, expires) in [(json!({}), now + 60), (json!({"iat": now - 60}), now)] {
         let proved = sent(&changes).unwrap().unwrap();

@@ -1,55 +1,26 @@
 //! Tests that a rehearsal has the same result as a decision.
 
-use aws_lc_rs::{
-    rand::SystemRandom,
-    signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _},
-};
 use exequatur_core::{oauth::GRANT_TOKEN_EXCHANGE, time::Moment};
-use exequatur_policy::{
-    client::ClientId,
-    config::{SourceFile, compile},
-};
-use exequatur_verify::jose::{PublicKey, SigningInput};
+use exequatur_fixtures::{keys::Key, region::RegionFiles};
+use exequatur_policy::client::ClientId;
 use serde_json::{Map, Value, json};
 
 use super::*;
 use crate::decision::{GrantInput, decide};
 
-const FEDERATION: &str = include_str!("../../../../region-configs/federation.toml");
-const REGION: &str = include_str!("../../../../region-configs/eu-central.toml");
-const JWKS: &str = include_str!("../../../../region-configs/clients/orders-api.jwks");
 const TOKEN: &str = include_str!("../../../policy/testdata/presets/keycloak/access_person.json");
 const NOW: UnixTime = UnixTime::from_seconds(1_782_000_100);
 
-struct Provider {
-    key: EcdsaKeyPair,
+fn key_set(provider: &Key) -> Arc<JwkSet> {
+    Arc::new(JwkSet::from_keys([(provider.algorithm(), provider.public())]))
 }
 
-impl Provider {
-    fn new() -> Self {
-        Self { key: EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap() }
-    }
-
-    fn public(&self) -> PublicKey {
-        PublicKey::p256_from_point(self.key.public_key().as_ref()).unwrap()
-    }
-
-    fn keys(&self) -> Arc<JwkSet> {
-        Arc::new(JwkSet::from_keys([(Algorithm::Es256, self.public())]))
-    }
-
-    fn token(&self, claims: &Map<String, Value>) -> UnverifiedJws {
-        let kid = self.public().thumbprint();
-        let input = SigningInput::new(Algorithm::Es256, "JWT", &kid, claims).unwrap();
-        let signature = self.key.sign(&SystemRandom::new(), input.as_bytes()).unwrap();
-        UnverifiedJws::parse(input.with_signature(signature.as_ref()).as_str()).unwrap()
-    }
+fn sign(provider: &Key, claims: &Map<String, Value>) -> UnverifiedJws {
+    UnverifiedJws::parse(&provider.sign_jwt(&json!({"typ": "JWT"}), &json!(claims))).unwrap()
 }
 
 fn policy() -> RegionPolicy {
-    let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
-    let read = |_: &str| Ok(JWKS.as_bytes().to_vec());
-    let mut policy = compile(&source(REGION), &source(FEDERATION), &read).unwrap().policy;
+    let mut policy = RegionFiles::example("eu-central").policy();
     // The example requires an authentication context that the fixture's token does not have.
     policy.resources.values_mut().for_each(|resource| resource.acr = None);
     policy
@@ -128,7 +99,7 @@ fn payload(token: &UnsignedToken) -> Map<String, Value> {
 
 #[test]
 fn says_what_a_decision_says_with_and_without_keys() {
-    let (policy, provider) = (policy(), Provider::new());
+    let (policy, provider) = (policy(), Key::ec());
     let cases = [
         ("x", json!(1)),
         ("exp", json!(1_782_000_001)),
@@ -144,10 +115,10 @@ fn says_what_a_decision_says_with_and_without_keys() {
     ];
     let mut refusals = 0;
     for (name, value) in cases {
-        let token = || provider.token(&claims_with(name, value.clone()));
-        let decided = decided(&policy, token(), provider.keys()).map(|token| payload(&token));
+        let token = || sign(&provider, &claims_with(name, value.clone()));
+        let decided = decided(&policy, token(), key_set(&provider)).map(|token| payload(&token));
         refusals += usize::from(decided.is_err());
-        for keys in [None, Some(provider.keys())] {
+        for keys in [None, Some(key_set(&provider))] {
             let rehearsed = rehearsed(&policy, token(), keys).outcome.map(|token| payload(&token));
             assert_eq!(rehearsed, decided, "{name} {value}");
         }
@@ -157,26 +128,26 @@ fn says_what_a_decision_says_with_and_without_keys() {
 
 #[test]
 fn a_signature_that_no_key_vouches_for_passes_only_a_rehearsal_without_keys() {
-    let (policy, stranger, provider) = (policy(), Provider::new(), Provider::new());
-    let token = || stranger.token(&claims_with("x", json!(1)));
+    let (policy, stranger, provider) = (policy(), Key::ec(), Key::ec());
+    let token = || sign(&stranger, &claims_with("x", json!(1)));
     assert!(rehearsed(&policy, token(), None).outcome.is_ok());
     let untrusted = refusal::SUBJECT_TOKEN_UNTRUSTED;
-    let with_keys = rehearsed(&policy, token(), Some(provider.keys()));
+    let with_keys = rehearsed(&policy, token(), Some(key_set(&provider)));
     assert_eq!(with_keys.outcome.unwrap_err().id, untrusted);
     assert!(with_keys.admitted.is_none(), "its claims are not explained either");
-    assert_eq!(decided(&policy, token(), provider.keys()).unwrap_err().id, untrusted);
+    assert_eq!(decided(&policy, token(), key_set(&provider)).unwrap_err().id, untrusted);
 }
 
 #[test]
 fn explains_the_rules_where_the_request_cannot_succeed() {
-    let (policy, provider) = (policy(), Provider::new());
-    let token = || provider.token(&claims_with("azp", json!("other")));
+    let (policy, provider) = (policy(), Key::ec());
+    let token = || sign(&provider, &claims_with("azp", json!("other")));
     let rehearsal = rehearsed(&policy, token(), None);
     assert_eq!(rehearsal.outcome.unwrap_err().id, refusal::REQUESTER_NOT_ALLOWED);
     let admitted = rehearsal.admitted.unwrap();
     assert!(!admitted.is_service);
     assert_eq!(admitted.explanation.fault, None);
     assert!(admitted.explanation.projection.claims.members().contains_key("roles"));
-    let elsewhere = provider.token(&claims_with("home_region", json!("us")));
+    let elsewhere = sign(&provider, &claims_with("home_region", json!("us")));
     assert!(rehearsed(&policy, elsewhere, None).admitted.is_none(), "it is not unpacked here");
 }

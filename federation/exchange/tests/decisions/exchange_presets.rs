@@ -4,14 +4,12 @@
 mod examples;
 
 use exequatur_core::oauth::TokenType;
+use exequatur_fixtures::{jwt::Jwt, keys::Key};
 use exequatur_verify::jose::JwkSet;
 use serde_json::{Value, json};
 
 use self::examples::EXAMPLES;
-use super::{
-    requests::{jwt::Jwt, keys::Key},
-    world::{ORDERS, World, with},
-};
+use super::world::{ORDERS, World, with};
 
 /// Returns the first text of a member that is a text or an array of texts.
 fn first_text(value: &Value) -> Option<&str> {

@@ -1,18 +1,14 @@
 //! Decides on every request of the table that the node's tests share.
 
-use exequatur_core::time::UnixTime;
-use exequatur_exchange::revocation::RevocationView;
-use exequatur_policy::config::{SourceFile, compile};
+use exequatur_fixtures::{
+    MARKER, Parties,
+    region::RegionFiles,
+    requests::{authentications, exchanges},
+};
 use exequatur_verify::jose::JwkSet;
 use serde_json::json;
 
-use super::{
-    requests::{
-        MARKER, Parties, authentications, exchanges,
-        region::{FEDERATION, REGION, completed},
-    },
-    world::{NOW, POSITION, World, ada, with},
-};
+use super::world::{NOW, World, ada, with};
 
 /// The beginnings of the ids of refused tokens and credentials.
 const OF_TOKENS: [&str; 4] =
@@ -26,25 +22,11 @@ fn parties() -> Parties {
 
 /// Returns the region of the table, with the keys of the parties.
 fn world(parties: &Parties) -> World {
-    let source = |text: String| SourceFile { name: "x.toml".to_owned(), text };
-    let region = source(completed(REGION, &parties.provider("")));
-    let files = parties.keys.of_clients();
-    let read = |path: &str| {
-        let file = files.iter().find(|(name, _)| *name == path);
-        file.map(|(_, text)| text.clone().into_bytes()).ok_or_else(|| path.to_owned())
-    };
-    let compiled = compile(&region, &source(FEDERATION.to_owned()), &read);
     let keys = parties.keys.of_issuers().into_iter().map(|(path, keys)| {
         let set = JwkSet::parse(json!({ "keys": keys }).to_string().as_bytes());
         (parties.provider(path), set.unwrap())
     });
-    World {
-        policy: compiled.unwrap_or_else(|found| panic!("{found:#?}")).policy,
-        keys: keys.collect(),
-        now: UnixTime::from_seconds(NOW),
-        revocations: RevocationView::default(),
-        position: POSITION,
-    }
+    World { keys: keys.collect(), ..World::compile(&RegionFiles::lab(parties)) }
 }
 
 #[test]

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use exequatur_core::{
     oauth::{CLIENT_ASSERTION_JWT_BEARER, GRANT_TOKEN_EXCHANGE, TokenType},
     refusal::Refusal,
@@ -24,24 +23,28 @@ use exequatur_exchange::{
     token::{OpaqueToken, OpaqueUse, RegionalToken, TokenId},
     verified::{IssuerKeys, Presented, TokenFacts, VerifiedToken},
 };
+use exequatur_fixtures::{keys::Key, region::RegionFiles, requests::Request};
 use exequatur_ledger::LedgerPosition;
 use exequatur_policy::{
-    client::{ClientAuth, ClientId, SecretHash},
+    client::{ClientAuth, ClientId},
     conditions::CallerAddress,
-    config::{SourceFile, compile, secret_hash_text},
     freshness::ViewFacts,
     region_policy::RegionPolicy,
     subject::PairwiseKey,
 };
 use exequatur_verify::{
-    jose::{Algorithm, JwkSet, PublicKey, UnverifiedJws, base64url, sha256},
+    jose::{Algorithm, JwkSet, UnverifiedJws},
     status_list::{ListId, StatusReference},
 };
 use serde_json::{Value, json};
 
-use super::{attested_clients, requests::Request};
+use super::attested_clients;
 
-pub(crate) use super::requests::jwt::with;
+pub(crate) use exequatur_fixtures::{
+    jwt::with,
+    keys::{jwks, public_key, signed_by},
+    region::SECRET,
+};
 
 /// A hundred seconds after the fixture tokens were issued.
 pub(crate) const NOW: u64 = 1_782_000_100;
@@ -53,8 +56,6 @@ pub(crate) const ORDERS: &str = "https://api.eu.example/orders";
 pub(crate) const BANK: &str = "https://api.eu.example/bank";
 /// The position of the ledger.
 pub(crate) const POSITION: LedgerPosition = LedgerPosition { epoch: 2, index: 77 };
-/// 43 letters and digits, in the form that the command line generates.
-pub(crate) const SECRET: &str = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQ";
 
 pub(crate) const FEDERATION: &str = include_str!("federation.toml");
 pub(crate) const REGION: &str = include_str!("region.toml");
@@ -77,22 +78,21 @@ impl World {
 
     /// Returns the region with one part of its file replaced.
     pub(crate) fn edited(from: &str, to: &str) -> Self {
-        assert_eq!(REGION.matches(from).count(), 1, "{from}");
-        Self::of(&REGION.replace(from, to), FEDERATION)
+        Self::compile(&RegionFiles::new(REGION, FEDERATION).replace(from, to))
     }
 
     /// Returns the region with tables added to its file.
     pub(crate) fn with(tables: &str) -> Self {
-        Self::of(&format!("{REGION}\n{tables}"), FEDERATION)
+        Self::compile(&RegionFiles::new(REGION, FEDERATION).append(tables))
     }
 
     pub(crate) fn of(region: &str, federation: &str) -> Self {
-        let hash = |salt| secret_hash_text(&SecretHash::of([salt; 16], SECRET));
-        let region = region.replace("SECRET_HASH", &hash(1));
-        let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
-        let read = |path: &str| Ok(jwks_text(&[path]).into_bytes());
-        let compiled = compile(&source(&region), &source(federation), &read);
-        let policy = compiled.unwrap_or_else(|found| panic!("{found:#?}")).policy;
+        Self::compile(&RegionFiles::new(region, federation))
+    }
+
+    /// Returns the region of these files. Each provider publishes the key that has its name.
+    pub(crate) fn compile(files: &RegionFiles) -> Self {
+        let policy = files.policy();
         let keys =
             policy.upstreams.keys().map(|issuer| (issuer.clone(), jwks(&[issuer]))).collect();
         let (now, revocations) = (UnixTime::from_seconds(NOW), RevocationView::default());
@@ -322,8 +322,8 @@ pub(crate) fn exchanged(authorization: &Authorization) -> &Exchanged {
 /// Returns the text of a token as its region signs it.
 pub(crate) fn signed_as_issued(authorization: &Authorization) -> String {
     let input = &authorization.signing_input;
-    let signature = pair(&authorization.token.issuer).sign(input.as_bytes());
-    input.with_signature(signature.as_ref()).as_str().to_owned()
+    let signature = Key::named(&authorization.token.issuer).sign("EdDSA", input.as_bytes());
+    input.with_signature(&signature).as_str().to_owned()
 }
 
 /// Returns the keys with which the region seals and opens trailers, including those that it shares
@@ -375,34 +375,6 @@ pub(crate) fn signed(claims: &Value) -> String {
     signed_by(claims["iss"].as_str().unwrap_or(GLOBAL), &json!({"typ": typ}), claims)
 }
 
-/// Returns a token that the key of `owner` signed. `header` is completed with `alg` and `kid`.
-pub(crate) fn signed_by(owner: &str, header: &Value, claims: &Value) -> String {
-    let kid = public_key(owner).thumbprint();
-    let header = with(&json!({"alg": "EdDSA", "kid": kid}), header);
-    let input = [&header, claims].map(|part| base64url(part.to_string().as_bytes())).join(".");
-    format!("{input}.{}", base64url(pair(owner).sign(input.as_bytes()).as_ref()))
-}
-
 pub(crate) fn read(token: &str) -> Presented {
     Presented::Read(UnverifiedJws::parse(token))
-}
-
-pub(crate) fn public_key(owner: &str) -> PublicKey {
-    let bytes = pair(owner).public_key().as_ref().try_into().unwrap();
-    PublicKey::ed25519(bytes).unwrap()
-}
-
-/// Returns the set with the keys of these owners.
-pub(crate) fn jwks(owners: &[&str]) -> JwkSet {
-    JwkSet::parse(jwks_text(owners).as_bytes()).unwrap()
-}
-
-fn jwks_text(owners: &[&str]) -> String {
-    let keys: Vec<Value> =
-        owners.iter().map(|owner| public_key(owner).to_jwk(Algorithm::EdDsa)).collect();
-    json!({ "keys": keys }).to_string()
-}
-
-fn pair(owner: &str) -> Ed25519KeyPair {
-    Ed25519KeyPair::from_seed_unchecked(&sha256(owner.as_bytes())).unwrap()
 }

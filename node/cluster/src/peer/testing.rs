@@ -1,10 +1,6 @@
 //! A federation on loopback for tests: CAs, certificates, and nodes with keys and test doubles of
 //! their peer state.
 
-#[expect(dead_code, reason = "tests of the program need more of it")]
-#[path = "../../../tests/harness/certificate.rs"]
-pub(crate) mod certificate;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -33,12 +29,12 @@ use exequatur_platform::{
     entropy::SystemEntropy,
     net::{certificate::PairFiles, serve::Drained},
     telemetry::metrics::{ConnectionMeters, Metrics},
+    test_certificates::{Authority, Pair},
 };
 use exequatur_verify::jose::Algorithm;
 use tempfile::TempDir;
 use tokio::{net::TcpListener, sync::oneshot, task::JoinSet};
 
-use self::certificate::{Authority, Pair};
 use super::{
     CertificateSource, CredentialFiles, CredentialWatch, CurrentCredentials, Dialer, Directory,
     Greeter, LocalPeerState, NodeAuthority, NodeEntry, NodeKeyError, NodeSigner, Observations,

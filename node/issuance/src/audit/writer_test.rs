@@ -10,7 +10,7 @@ use std::{
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_exchange::seal::ReaderKey;
 use exequatur_ledger::{Mode, Revoke, Target};
-use exequatur_platform::entropy::{Entropy, EntropyError, SystemEntropy};
+use exequatur_platform::entropy::{NoEntropy, SystemEntropy};
 use exequatur_store::{Append, Lease, OutboxKey, Store, StoreError, verify};
 use futures_util::future::join_all;
 
@@ -298,12 +298,6 @@ async fn a_disk_that_lost_data_ends_the_writer() {
 
 #[tokio::test]
 async fn without_randomness_nothing_is_recorded() {
-    struct NoEntropy;
-    impl Entropy for NoEntropy {
-        fn fill(&self, _: &mut [u8]) -> Result<(), EntropyError> {
-            Err(EntropyError)
-        }
-    }
     let store = FaultyStore::new().await;
     let (log, writer) =
         open_log(Arc::clone(&store) as Arc<dyn Store>, Arc::new(NoEntropy), keys()).await.unwrap();

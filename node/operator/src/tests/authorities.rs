@@ -3,7 +3,10 @@
 use std::{fs, sync::Arc};
 
 use exequatur_core::time::UnixTime;
-use exequatur_platform::telemetry::metrics::Metrics;
+use exequatur_platform::{
+    telemetry::metrics::Metrics,
+    test_certificates::{Authority, Pair},
+};
 use rcgen::ExtendedKeyUsagePurpose;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 use tokio::{
@@ -16,11 +19,7 @@ use super::{
         AdminClient, CallError, Cause, ConnectError, OperatorCredentials, OperatorEndpoint,
         clients::{ClientsError, ClientsWatch},
     },
-    lab::{
-        Lab, NODE, OPERATOR,
-        certificate::{Authority, Pair},
-        expired,
-    },
+    lab::{Lab, NODE, OPERATOR, expired},
 };
 
 /// Returns whether a client with this certificate can make a call. With TLS 1.3, the client learns

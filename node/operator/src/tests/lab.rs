@@ -1,9 +1,5 @@
 //! A running operator service with its audit log, and CAs that it trusts or does not trust.
 
-#[expect(dead_code, reason = "tests of the program need more of it")]
-#[path = "../../../tests/harness/certificate.rs"]
-pub(super) mod certificate;
-
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
@@ -18,6 +14,7 @@ use exequatur_platform::{
     entropy::SystemEntropy,
     net::{certificate::PairFiles, serve::Drained},
     telemetry::metrics::Metrics,
+    test_certificates::{Authority, Pair},
 };
 use exequatur_policy::operator::{Role, Roles};
 use exequatur_store::Store;
@@ -26,7 +23,6 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::{sync::oneshot, task::JoinSet};
 
-use self::certificate::{Authority, Pair};
 use super::{
     super::{
         AdminClient, AdminEndpoint, AdminListener, AdminParts, AdminService, ConnectError,

@@ -193,7 +193,10 @@ fn a_marker_is_found_in_every_form() {
         ("base64", STANDARD.encode([b"a", bytes, b"b"].concat()).into_bytes()),
         ("base64url", URL_SAFE_NO_PAD.encode([b"ab", bytes, b"cde"].concat()).into_bytes()),
         ("hash", digest(&SHA256, bytes).as_ref().to_vec()),
-        ("hash in hex", hex::encode(digest(&SHA512, MARKER.to_lowercase().as_bytes()).as_ref()).into()),
+        (
+            "hash in hex",
+            hex::encode(digest(&SHA512, MARKER.to_lowercase().as_bytes()).as_ref()).into(),
+        ),
         ("hash in base64", STANDARD.encode(md5(MARKER)).into_bytes()),
         ("hash in base64url", URL_SAFE_NO_PAD.encode(digest(&SHA256, bytes)).into_bytes()),
         ("plain", packed.finish().unwrap()),

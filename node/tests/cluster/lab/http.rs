@@ -19,18 +19,6 @@ pub(crate) use crate::harness::{
     http::Answer,
 };
 
-impl Answer {
-    /// Since when the node knew everything that was revoked.
-    pub(crate) fn as_of(&self) -> Option<u64> {
-        self.header("exequatur-as-of").parse().ok()
-    }
-
-    /// Whether the node refuses because it may not know everything that was revoked.
-    pub(crate) fn is_stale(&self) -> bool {
-        self.status == 503 && self.error_id() == "view_stale"
-    }
-}
-
 /// The wall clock in whole seconds.
 #[expect(clippy::disallowed_methods, reason = "the other side of a header that is compared")]
 pub(crate) fn wall_seconds() -> u64 {

@@ -3,17 +3,18 @@
 
 use std::{fs, process::Command};
 
+use exequatur_testkit::{
+    Lab,
+    http::HttpRequest,
+    jwt::payload_of,
+    lab::LISTS,
+    region::{ISSUER, Variation},
+};
 use exequatur_verify::status_list::{ARRAY_BYTES_MAX, StatusArray, StatusReference};
 use serde_json::{Value, json};
 
 use super::{
     exchange, lost_machine::revoke, outcome, process, program, readiness, wait_for, wait_until,
-};
-use crate::lab::{
-    LISTS, Lab,
-    http::HttpRequest,
-    jwt::payload_of,
-    region::{ISSUER, Variation},
 };
 
 const BLOCK: [&str; 5] = ["subject", "--mode", "block", "--for", "30d"];

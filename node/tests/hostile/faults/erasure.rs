@@ -1,7 +1,8 @@
 //! The audit log does not keep personal data permanently.
 
+use exequatur_testkit::{Lab, audit::Log};
+
 use super::{readiness, wait_until};
-use crate::lab::{Lab, audit::Log};
 
 /// `audit.keep`, unless the region's file says otherwise.
 const KEEP: u64 = 400 * 86_400;

@@ -13,10 +13,10 @@ use exequatur_keystore::{
     KeyStore as _, Purpose,
     software::{SoftwareConfig, SoftwareKeyStore},
 };
+use exequatur_testkit::{Lab, node::RunningNode, region::Variation};
 use exequatur_verify::jose::Algorithm;
 
 use super::{arguments, program::exequatur};
-use crate::lab::{Lab, node::RunningNode, region::Variation};
 
 #[test]
 fn a_broken_key_store_stops_the_start_and_nothing_is_made_in_its_place() {

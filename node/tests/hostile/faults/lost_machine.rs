@@ -3,14 +3,16 @@
 
 use std::{fs, path::Path};
 
-use super::{exchange, outcome, program::ask, wait_until};
-use crate::lab::{
-    Lab, MARKER, TOKEN,
+use exequatur_testkit::{
+    Lab, MARKER,
     http::Answer,
+    lab::TOKEN,
     node::RunningNode,
     region::{ORDERS, SECRET, Variation},
     request::OAuthRequest,
 };
+
+use super::{exchange, outcome, program::ask, wait_until};
 
 /// What the machine alone has of the ledger.
 const LEDGER: [&str; 2] = ["cluster", "cluster.anchor"];

@@ -1,6 +1,6 @@
 //! What operators watch: the series of `/metrics` move with what the node does.
 
-use crate::lab::{Lab, http::HttpRequest};
+use exequatur_testkit::{Lab, http::HttpRequest};
 
 #[test]
 fn one_exchange_is_counted_where_it_was_worked_on() {

@@ -15,18 +15,14 @@ mod storage_full;
 mod store_stopped;
 mod upstream;
 
-use crate::{
-    harness::{
-        process,
-        region::arguments,
-        wait::{wait_for, wait_until},
-    },
-    lab::{
-        Lab,
-        http::{Answer, HttpRequest},
-        request::OAuthRequest,
-    },
+use exequatur_testkit::{
+    Lab,
+    http::{Answer, HttpRequest},
+    request::OAuthRequest,
+    wait::{wait_for, wait_until},
 };
+
+use crate::harness::{process, region::arguments};
 
 /// Status and error id of an answer.
 fn outcome(answer: &Answer) -> (u16, &str) {

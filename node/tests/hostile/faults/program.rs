@@ -4,12 +4,10 @@
 use std::process::Command;
 
 use exequatur_platform::net::loopback::free_port;
+use exequatur_testkit::{Lab, clock::LabClock, region::Variation};
 
 use super::process::{Process, run_to_end};
-use crate::{
-    harness::region::{arguments, serve},
-    lab::{Lab, clock::LabClock, region::Variation},
-};
+use crate::harness::region::{arguments, serve};
 
 /// A lab for a program that listens at addresses which are free now.
 pub(super) fn lab(variation: Variation) -> Lab {

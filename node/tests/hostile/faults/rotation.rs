@@ -3,13 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use super::{program::ask, wait_for, wait_until};
-use crate::lab::{
+use exequatur_testkit::{
     Lab,
     http::HttpRequest,
     jwt::{header_of, payload_of},
     region::{MAIL, Variation},
 };
+
+use super::{program::ask, wait_for, wait_until};
 
 /// `keys.access_token.rotate_every` and `overlap`, unless the region's file says otherwise.
 const ROTATE_EVERY: u64 = 30 * 86_400;

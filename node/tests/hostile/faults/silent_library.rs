@@ -4,6 +4,11 @@
 
 use std::{env, fs, path::PathBuf, process::Command};
 
+use exequatur_testkit::{
+    Lab,
+    http::{Answer, HttpRequest},
+    region::Variation,
+};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{
@@ -12,14 +17,7 @@ use super::{
     program::{self, exequatur},
     wait_until,
 };
-use crate::{
-    harness::softhsm::{MODULE, PIN, SLOT, SoftHsm},
-    lab::{
-        Lab,
-        http::{Answer, HttpRequest},
-        region::Variation,
-    },
-};
+use crate::harness::softhsm::{MODULE, PIN, SLOT, SoftHsm};
 
 const NO_RESTART: &str = "a restart does not help";
 

@@ -3,6 +3,7 @@
 
 use std::{env, fs, process::Command};
 
+use exequatur_testkit::{Lab, audit::Log, http::HttpRequest, region::Variation};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{
@@ -11,10 +12,7 @@ use super::{
     program::{self, exequatur},
     wait_until,
 };
-use crate::{
-    harness::softhsm::{MODULE, SLOT, SoftHsm},
-    lab::{Lab, audit::Log, http::HttpRequest, region::Variation},
-};
+use crate::harness::softhsm::{MODULE, SLOT, SoftHsm};
 
 const SIGNED: &str = "application/token-introspection+jwt";
 

@@ -9,13 +9,11 @@ use std::{
 };
 
 use exequatur_store::Location;
+use exequatur_testkit::{Lab, audit::Log, region::Variation};
 use serde_json::json;
 
 use super::{arguments, exchange, outcome, process::Process, program, wait_until};
-use crate::{
-    harness::site::fill,
-    lab::{Lab, audit::Log, region::Variation},
-};
+use crate::harness::site::fill;
 
 /// Size of the file system: enough for `init` and some hundred records.
 const SIZE: &str = "2m";

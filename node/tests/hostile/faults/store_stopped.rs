@@ -1,10 +1,9 @@
 //! A PostgreSQL server that goes away under the running node and comes back.
 
+use exequatur_testkit::{Lab, MARKER, clock::LabClock, region::Variation};
+
 use super::{exchange, outcome, readiness, wait_until};
-use crate::{
-    harness::postgres::Unsteady,
-    lab::{Lab, MARKER, clock::LabClock, region::Variation},
-};
+use crate::harness::postgres::Unsteady;
 
 #[test]
 fn without_its_server_nothing_is_issued_and_with_it_all_is_well_again() {

@@ -1,8 +1,9 @@
 //! Global issuers that are down or rotate their keys. What else they can do wrong, the tests of the
 //! key cache have.
 
+use exequatur_testkit::{Lab, MARKER, http::Answer, keys::Key, region::Variation};
+
 use super::{exchange, outcome, readiness, wait_until};
-use crate::lab::{Lab, MARKER, http::Answer, keys::Key, region::Variation};
 
 /// Seconds after which a request may make the node ask again: the pause between fetches that
 /// requests cause, or the longest pause after failures.

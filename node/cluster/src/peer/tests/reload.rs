@@ -2,12 +2,13 @@
 
 use std::{fs, sync::Arc};
 
+use exequatur_platform::test_certificates::Authority;
 use rcgen::date_time_ymd;
 
 use super::wire::{Calls, Stranger, two};
 use crate::peer::{
     CredentialError, CredentialWatch,
-    testing::{World, certificate::Authority, clock, node_id},
+    testing::{World, clock, node_id},
 };
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! Tests which clients and servers the TLS handshake accepts.
 
+use exequatur_platform::test_certificates::Authority;
 use rcgen::{ExtendedKeyUsagePurpose, SanType, date_time_ymd};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -10,7 +11,7 @@ use super::wire::{Calls, Stranger, two, whoami};
 use crate::peer::{
     DialError,
     limits::PeerLimits,
-    testing::{World, certificate::Authority, node_id, until},
+    testing::{World, node_id, until},
 };
 
 #[tokio::test]

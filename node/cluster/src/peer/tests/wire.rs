@@ -5,7 +5,7 @@ use std::{convert::Infallible, sync::Arc};
 use bytes::Bytes;
 use exequatur_core::fixed::Fixed;
 use exequatur_ledger::membership::{Certified, End, Hello, HelloRefused, PEER_PROTOCOL};
-use exequatur_platform::net::tls::provider;
+use exequatur_platform::{net::tls::provider, test_certificates::Pair};
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Empty, Full};
 use hyper::{body::Incoming, client::conn::http2::SendRequest};
@@ -27,7 +27,7 @@ use tokio_rustls::client::TlsStream;
 use crate::peer::{
     LocalPeerState as _, PeerHandler,
     limits::PeerLimits,
-    testing::{Serving, TestNode, World, certificate::Pair},
+    testing::{Serving, TestNode, World},
     transport::PeerIo,
 };
 

@@ -1,15 +1,14 @@
 //! Clients whose instances are vouched for, over HTTP (draft-ietf-oauth-attestation-based-client-auth): what
 //! is wrong with what they send, the unit tests of `authenticate` try one by one.
 
-use serde_json::{Value, json};
-
-use crate::lab::{
+use exequatur_testkit::{
     Lab,
     http::{Answer, HttpRequest},
     jwt::{Jwt, payload_of},
     keys::Key,
     region::ISSUER,
 };
+use serde_json::{Value, json};
 
 const ATTESTATION: &str = "OAuth-Client-Attestation";
 const PROOF: &str = "OAuth-Client-Attestation-PoP";

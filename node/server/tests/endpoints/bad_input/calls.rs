@@ -1,9 +1,7 @@
 //! Tokens that services exchange for the next service: one request for each refusal that only they
 //! get. The tests of the decision have every case.
 
-use serde_json::json;
-
-use crate::lab::{
+use exequatur_testkit::{
     Lab,
     case::{granted, refused},
     http::Answer,
@@ -12,6 +10,7 @@ use crate::lab::{
     region::{INVOICES, ISSUER, MAIL, SECRET, STOCK, Variation},
     request::OAuthRequest,
 };
+use serde_json::json;
 
 /// Returns the token for a request that proves a key.
 fn bound(lab: &Lab, request: &OAuthRequest, key: &Key) -> String {

@@ -2,17 +2,17 @@
 
 use std::sync::Barrier;
 
-use serde_json::json;
-
-use crate::lab::{
-    INTROSPECT, Lab, MARKER, REVOKE, TOKEN,
+use exequatur_testkit::{
+    Lab, MARKER,
     case::{Case, Expected, case, granted, refused, stranger},
     http::basic,
     jwt::{Jwt, assertion},
     keys::Key,
+    lab::{INTROSPECT, REVOKE, TOKEN},
     region::{ISSUER, OTHER_ISSUER, SECRET, Variation},
     request::OAuthRequest,
 };
+use serde_json::json;
 
 const MISSING: &str = "client_authentication_missing";
 const FAILED: &str = "client_authentication_failed";

@@ -3,22 +3,20 @@
 
 use std::{net::TcpStream, sync::Arc};
 
+use exequatur_testkit::{
+    Lab,
+    certificate::{self, Authority, Pair},
+    http::{Answer, HttpRequest},
+    jwt::payload_of,
+    lab::VERIFY,
+    region::Variation,
+    request::OAuthRequest,
+};
 use exequatur_verify::jose::{base64url, sha256};
 use rcgen::{CertificateParams, KeyPair};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject as _};
 use serde_json::{Value, json};
-
-use crate::{
-    harness::certificate::{self, Authority, Pair},
-    lab::{
-        Lab, VERIFY,
-        http::{Answer, HttpRequest},
-        jwt::payload_of,
-        region::Variation,
-        request::OAuthRequest,
-    },
-};
 
 fn self_signed() -> Pair {
     let key = KeyPair::generate().unwrap();

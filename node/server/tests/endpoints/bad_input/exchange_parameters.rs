@@ -2,8 +2,7 @@
 //! requests a client may send.
 
 use exequatur_core::oauth::TokenType;
-
-use crate::lab::{
+use exequatur_testkit::{
     Lab, MARKER,
     case::{Case, granted, refused},
     region::SECRET,

@@ -2,15 +2,16 @@
 //! says, and cause few fetches.
 
 use exequatur_core::oauth::GRANT_JWT_BEARER;
-use serde_json::json;
-
-use super::logouts;
-use crate::lab::{
-    Lab, TOKEN,
+use exequatur_testkit::{
+    Lab,
     jwt::Jwt,
+    lab::TOKEN,
     region::{ISSUER, SECRET, Variation},
     request::OAuthRequest,
 };
+use serde_json::json;
+
+use super::logouts;
 
 const JWKS: &str = "/global/jwks";
 const WAITS: &str = "issuer_keys_unavailable";

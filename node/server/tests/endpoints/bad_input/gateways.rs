@@ -1,9 +1,10 @@
 //! Questions of gateways about requests of others (RFC 6750, RFC 9110 section 11.7). A fault of the
 //! gateway must never look like one of the client.
 
-use crate::lab::{
-    Lab, MARKER, VERIFY,
+use exequatur_testkit::{
+    Lab, MARKER,
     http::{Answer, HttpRequest, basic},
+    lab::VERIFY,
     region::{ORDERS, SECRET},
     request::OAuthRequest,
 };

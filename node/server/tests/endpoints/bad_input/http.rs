@@ -1,15 +1,15 @@
 //! What HTTP itself can carry wrongly: media types, codings, query, methods, addresses, hosts and
 //! headers (RFC 9110, RFC 6749 section 3.2). The tests of the serve loop's own limits are next to it.
 
-use serde_json::json;
-
-use crate::lab::{
-    INTROSPECT, Lab, MARKER, REVOKE, TOKEN,
+use exequatur_testkit::{
+    Lab, MARKER,
     case::{Case, granted, refused, stranger},
     http::{FORM, HttpRequest},
+    lab::{INTROSPECT, REVOKE, TOKEN},
     region::{ISSUER, OTHER_HOST, SECRET},
     request::OAuthRequest,
 };
+use serde_json::json;
 
 const TYPE: &str = "content_type_unsupported";
 const MALFORMED: &str = "request_malformed";

@@ -2,14 +2,14 @@
 //! that depends on the client. The tests of the decision have every case.
 
 use exequatur_core::oauth::GRANT_JWT_BEARER;
-use serde_json::{Value, json};
-
-use crate::lab::{
-    Lab, MARKER, TOKEN,
+use exequatur_testkit::{
+    Lab, MARKER,
     case::{granted, refused},
+    lab::TOKEN,
     region::{ISSUER, ORDERS, SECRET, Variation},
     request::OAuthRequest,
 };
+use serde_json::{Value, json};
 
 /// A request of the client `bearer` with an assertion that is for it, except for some changes.
 fn redeem(lab: &Lab, changes: &Value) -> OAuthRequest {

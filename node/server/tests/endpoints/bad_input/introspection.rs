@@ -1,16 +1,16 @@
 //! Introspection (RFC 7662, RFC 9701). The answer is `{"active":false}` without any other member if the
 //! client may not read the token, or if it is not a valid token of this region.
 
-use exequatur_verify::jose::base64url;
-use serde_json::json;
-
-use crate::lab::{
-    INTROSPECT, Lab, MARKER,
+use exequatur_testkit::{
+    Lab, MARKER,
     case::{Case, Expected, case, inactive, refused, stranger},
     jwt::{Jwt, header_of, parts, payload_of, with},
+    lab::INTROSPECT,
     region::{ISSUER, ORDERS, SECRET},
     request::OAuthRequest,
 };
+use exequatur_verify::jose::base64url;
+use serde_json::json;
 
 const SIGNED: &str = "application/token-introspection+jwt";
 

@@ -1,15 +1,14 @@
 //! Logout tokens (OpenID Connect Back-Channel Logout 1.0). One that the provider has signed for this
 //! region ends the logins before its `iat`, and no others.
 
-use serde_json::{Value, json};
-
-use crate::lab::{
+use exequatur_testkit::{
     Lab,
     http::HttpRequest,
     jwt::Jwt,
     region::{AUDIENCE, Variation},
     request::OAuthRequest,
 };
+use serde_json::{Value, json};
 
 const EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 const HOUR: u64 = 3_600;

@@ -3,17 +3,14 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
-use serde_json::{Value, json};
-
-use crate::{
-    harness::wait::wait_until,
-    lab::{
-        Lab, MARKER,
-        http::{Answer, HttpRequest, basic},
-        node,
-        region::{AUDIENCE, Variation},
-    },
+use exequatur_testkit::{
+    Lab, MARKER,
+    http::{Answer, HttpRequest, basic},
+    node,
+    region::{AUDIENCE, Variation},
+    wait::wait_until,
 };
+use serde_json::{Value, json};
 
 const PATH: &str = "/partner/introspect";
 const SECRET: &str = "s3cret & more";

@@ -1,14 +1,13 @@
 //! An identity assertion for a server outside the federation, over HTTP: what is in it, the tests of the
 //! decision say.
 
-use serde_json::json;
-
-use crate::lab::{
+use exequatur_testkit::{
     Lab,
     http::HttpRequest,
     jwt::{header_of, payload_of},
     region::ISSUER,
 };
+use serde_json::json;
 
 const ASSERTION: &str = "urn:ietf:params:oauth:token-type:id-jag";
 

@@ -2,12 +2,10 @@
 
 use std::{collections::HashSet, mem::discriminant};
 
-use crate::{
-    harness::requests::{Case, authentications, exchanges},
-    lab::{
-        Lab, MARKER,
-        case::{Expected, case},
-    },
+use exequatur_testkit::{
+    Lab, MARKER,
+    case::{Expected, case},
+    requests::{Case, authentications, exchanges},
 };
 
 /// The table, with what a node must answer and record.

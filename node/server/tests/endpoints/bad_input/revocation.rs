@@ -1,14 +1,13 @@
 //! Requests to revoke (RFC 7009): a client ends its own tokens only, learns nothing of others, and
 //! 200 is said only when there is nothing left to end.
 
-use serde_json::{Value, json};
-
-use crate::lab::{
+use exequatur_testkit::{
     Lab, MARKER,
     case::{Case, Expected, case, refused},
     jwt::{Jwt, header_of, parts, payload_of},
     region::{SECRET, Variation},
 };
+use serde_json::{Value, json};
 
 #[test]
 fn only_a_living_token_of_the_caller_is_revoked() {

@@ -2,23 +2,19 @@
 //! that do not behave.
 
 use exequatur_revocation::FEEDS_A_CLIENT_MAX;
+use exequatur_testkit::{
+    Lab, MARKER,
+    case::{Case, refused, stranger},
+    feed::Follower,
+    http::{Answer, HttpRequest},
+    jwt::payload_of,
+    lab::{FEED, LISTS},
+    region::{ISSUER, SECRET, Variation},
+    request::OAuthRequest,
+    wait::{wait_for, wait_until},
+};
 use exequatur_verify::status_list::{ARRAY_BYTES_MAX, LIST_SIZE, StatusArray};
 use serde_json::Value;
-
-use crate::{
-    harness::{
-        feed::Follower,
-        wait::{wait_for, wait_until},
-    },
-    lab::{
-        FEED, LISTS, Lab, MARKER,
-        case::{Case, refused, stranger},
-        http::{Answer, HttpRequest},
-        jwt::payload_of,
-        region::{ISSUER, SECRET, Variation},
-        request::OAuthRequest,
-    },
-};
 
 const UNKNOWN: &str = "status_list_unknown";
 

@@ -2,15 +2,14 @@
 //! receive them). The tests check which claims are left out, which services receive them by introspection,
 //! and that nothing else changes.
 
-use exequatur_verify::jose::from_base64url;
-use serde_json::{Value, json};
-
-use crate::lab::{
+use exequatur_testkit::{
     Lab,
     http::Answer,
     jwt::payload_of,
     region::{MAIL, PAYROLL, SECRET, Variation},
 };
+use exequatur_verify::jose::from_base64url;
+use serde_json::{Value, json};
 
 /// A claim that the region lets through to both services.
 const DEPARTMENT: &str = "Low Temperature Physics";

@@ -1,14 +1,13 @@
 //! Tokens that do not name their key. A region tries a few keys only, so that no token costs it many
 //! verifications.
 
-use serde_json::json;
-
-use crate::lab::{
+use exequatur_testkit::{
     Lab,
     case::{granted, refused},
     keys::Key,
     region::Variation,
 };
+use serde_json::json;
 
 #[test]
 fn a_token_without_a_kid_needs_a_provider_with_few_keys() {

@@ -1,12 +1,11 @@
 //! What a client reads in the answer to a token request: no more than it needs.
 
-use serde_json::json;
-
-use crate::lab::{
+use exequatur_testkit::{
     Lab, MARKER,
     jwt::payload_of,
     region::{ORDERS, OTHER_ISSUER, TREASURY},
 };
+use serde_json::json;
 
 #[test]
 fn what_is_granted_is_never_more_than_was_carried_and_never_lives_longer() {

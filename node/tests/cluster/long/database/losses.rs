@@ -193,9 +193,7 @@ fn a_cut_does_not_make_a_changed_record_pass_as_a_loss() {
         let forged = seal(b"{}".to_vec(), None, &Salts { record: [0; 32], personal: [0; 32] });
         let mut edge = Frontier::empty();
         (0..records.parse().unwrap()).for_each(|_: u64| edge.push(forged.leaf));
-        let bytes = |bytes: &[u8]| {
-            format!("'\\x{}'", hex::encode(bytes))
-        };
+        let bytes = |bytes: &[u8]| format!("'\\x{}'", hex::encode(bytes));
         let (zeros, leaf, edge) = (bytes(&[0; 32]), bytes(&forged.leaf), bytes(&edge.to_bytes()));
         let rewrite = format!(
             "DELETE FROM audit_record WHERE seq >= {records}; UPDATE audit_record SET record = '{{}}', \

@@ -7,14 +7,14 @@ use std::{
 
 use super::{http::HttpRequest, wait::PATIENCE};
 
-pub(crate) struct Follower {
+pub struct Follower {
     stream: TcpStream,
     text: String,
 }
 
 impl Follower {
     /// Opens a feed and waits for its head.
-    pub(crate) fn open(address: impl ToSocketAddrs, request: &HttpRequest) -> Self {
+    pub fn open(address: impl ToSocketAddrs, request: &HttpRequest) -> Self {
         let mut stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         stream.write_all(&[request.head().as_bytes(), &request.body].concat()).unwrap();
@@ -25,7 +25,7 @@ impl Follower {
     }
 
     /// Reads until something is found in everything that came so far.
-    pub(crate) fn find<T>(&mut self, find: impl Fn(&str) -> Option<T>) -> T {
+    pub fn find<T>(&mut self, find: impl Fn(&str) -> Option<T>) -> T {
         loop {
             if let Some(found) = find(&self.text) {
                 return found;
@@ -35,25 +35,25 @@ impl Follower {
     }
 
     /// Reads until some text has come; gives everything that came so far.
-    pub(crate) fn until(&mut self, pattern: &str) -> &str {
+    pub fn until(&mut self, pattern: &str) -> &str {
         self.find(|text| text.contains(pattern).then_some(()));
         &self.text
     }
 
     /// Reads to the end of the feed.
-    pub(crate) fn end(mut self) -> String {
+    pub fn end(mut self) -> String {
         while self.read() > 0 {}
         self.text
     }
 
     /// Id of the last event that came.
-    pub(crate) fn last_id(&self) -> String {
+    pub fn last_id(&self) -> String {
         let mut ids = self.text.lines().filter_map(|line| line.strip_prefix("id: "));
         ids.next_back().unwrap().to_owned()
     }
 
     /// Hangs up.
-    pub(crate) fn close(self) {
+    pub fn close(self) {
         self.stream.shutdown(Shutdown::Both).unwrap();
     }
 

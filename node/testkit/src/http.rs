@@ -12,52 +12,52 @@ use serde_json::Value;
 use super::wait::PATIENCE;
 
 /// The media type of a form.
-pub(crate) const FORM: &str = "application/x-www-form-urlencoded";
+pub const FORM: &str = "application/x-www-form-urlencoded";
 
 /// A request, byte for byte.
 #[derive(Clone)]
-pub(crate) struct HttpRequest {
-    pub(crate) method: String,
-    pub(crate) target: String,
-    pub(crate) headers: Vec<(String, String)>,
-    pub(crate) body: Vec<u8>,
+pub struct HttpRequest {
+    pub method: String,
+    pub target: String,
+    pub headers: Vec<(String, String)>,
+    pub body: Vec<u8>,
 }
 
 /// An answer.
 #[derive(Clone)]
-pub(crate) struct Answer {
-    pub(crate) status: u16,
-    pub(crate) headers: Vec<(String, String)>,
-    pub(crate) body: String,
+pub struct Answer {
+    pub status: u16,
+    pub headers: Vec<(String, String)>,
+    pub body: String,
     /// The body, if it is JSON.
-    pub(crate) json: Value,
+    pub json: Value,
 }
 
 impl HttpRequest {
-    pub(crate) fn new(method: &str, target: &str) -> Self {
+    pub fn new(method: &str, target: &str) -> Self {
         let (headers, body) = (Vec::new(), Vec::new());
         Self { method: method.to_owned(), target: target.to_owned(), headers, body }
     }
 
-    pub(crate) fn header(mut self, name: &str, value: &str) -> Self {
+    pub fn header(mut self, name: &str, value: &str) -> Self {
         self.headers.push((name.to_owned(), value.to_owned()));
         self
     }
 
     /// Sends it on a connection of its own. `Host`, `Connection` and `Content-Length` are added
     /// unless the test wrote them.
-    pub(crate) fn send(&self, address: impl ToSocketAddrs) -> Answer {
+    pub fn send(&self, address: impl ToSocketAddrs) -> Answer {
         self.try_send(address).unwrap()
     }
 
-    pub(crate) fn try_send(&self, address: impl ToSocketAddrs) -> std::io::Result<Answer> {
+    pub fn try_send(&self, address: impl ToSocketAddrs) -> std::io::Result<Answer> {
         let stream = TcpStream::connect(address)?;
         stream.set_read_timeout(Some(PATIENCE))?;
         self.over(stream)
     }
 
     /// Sends it over a connection, which it ends.
-    pub(crate) fn over(&self, mut stream: impl Read + Write) -> std::io::Result<Answer> {
+    pub fn over(&self, mut stream: impl Read + Write) -> std::io::Result<Answer> {
         stream.write_all(self.head().as_bytes())?;
         // A node that has seen enough may answer and hang up before it was sent everything.
         let unsent = stream.write_all(&self.body).err();
@@ -70,7 +70,7 @@ impl HttpRequest {
     }
 
     /// Everything before the body.
-    pub(crate) fn head(&self) -> String {
+    pub fn head(&self) -> String {
         let has = |name: &str| self.headers.iter().any(|(n, _)| n.eq_ignore_ascii_case(name));
         let mut head = format!("{} {} HTTP/1.1\r\n", self.method, self.target);
         for (name, value) in &self.headers {
@@ -94,7 +94,7 @@ impl fmt::Debug for Answer {
 
 impl Answer {
     /// Reads the bytes of an HTTP/1.1 response.
-    pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
+    pub fn read(bytes: &[u8]) -> Option<Self> {
         let end = bytes.windows(4).position(|w| w == b"\r\n\r\n")?;
         let head = String::from_utf8_lossy(&bytes[..end]).into_owned();
         let mut lines = head.split("\r\n");
@@ -106,28 +106,38 @@ impl Answer {
         Some(Self::new(status, headers, String::from_utf8_lossy(&bytes[end + 4..]).into_owned()))
     }
 
-    pub(crate) fn new(status: u16, headers: Vec<(String, String)>, body: String) -> Self {
+    pub fn new(status: u16, headers: Vec<(String, String)>, body: String) -> Self {
         let json = serde_json::from_str(&body).unwrap_or_default();
         Self { status, headers, body, json }
     }
 
     /// The value of a header; an empty text if it is not there.
-    pub(crate) fn header(&self, name: &str) -> &str {
+    pub fn header(&self, name: &str) -> &str {
         self.headers.iter().find(|(n, _)| n == name).map_or("", |(_, value)| value)
     }
 
     /// A text member of the body; an empty text if it is not there.
-    pub(crate) fn member(&self, name: &str) -> &str {
+    pub fn member(&self, name: &str) -> &str {
         self.json[name].as_str().unwrap_or_default()
     }
 
     /// The stable reason of an error.
-    pub(crate) fn error_id(&self) -> &str {
+    pub fn error_id(&self) -> &str {
         self.member("error_id")
     }
 
+    /// Since when the node knew everything that was revoked.
+    pub fn as_of(&self) -> Option<u64> {
+        self.header("exequatur-as-of").parse().ok()
+    }
+
+    /// Whether the node refuses because it may not know everything that was revoked.
+    pub fn is_stale(&self) -> bool {
+        self.status == 503 && self.error_id() == "view_stale"
+    }
+
     /// Everything that was sent but the media type, for searching.
-    pub(crate) fn everything(&self) -> String {
+    pub fn everything(&self) -> String {
         let headers = self.headers.iter().filter(|(name, _)| name != "content-type");
         let headers = headers.map(|(name, value)| format!("{name}: {value}\n"));
         headers.collect::<String>() + &self.body
@@ -135,6 +145,6 @@ impl Answer {
 }
 
 /// The value of an Authorization header; ids and secrets of tests need no escapes.
-pub(crate) fn basic(id: &str, secret: &str) -> String {
+pub fn basic(id: &str, secret: &str) -> String {
     format!("Basic {}", STANDARD.encode(format!("{id}:{secret}")))
 }

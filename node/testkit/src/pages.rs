@@ -23,14 +23,14 @@ struct Shelf {
 }
 
 /// The server; its thread ends with the test's process.
-pub(crate) struct Pages {
-    pub(crate) address: SocketAddr,
+pub struct Pages {
+    pub address: SocketAddr,
     shelf: Arc<Mutex<Shelf>>,
 }
 
 impl Pages {
     /// Serves on a free port of loopback.
-    pub(crate) fn start() -> Self {
+    pub fn start() -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = listener.local_addr().unwrap();
         let shelf = Arc::new(Mutex::new(Shelf::default()));
@@ -47,23 +47,23 @@ impl Pages {
         Self { address, shelf }
     }
 
-    pub(crate) fn url(&self, path: &str) -> String {
+    pub fn url(&self, path: &str) -> String {
         format!("http://{}{path}", self.address)
     }
 
-    pub(crate) fn put(&self, path: &str, page: &Value) {
+    pub fn put(&self, path: &str, page: &Value) {
         let mut shelf = self.shelf.lock().unwrap();
         shelf.closed.remove(path);
         shelf.pages.insert(path.to_owned(), page.to_string());
     }
 
     /// Accepts no credentials at a path, until a page is put there.
-    pub(crate) fn close(&self, path: &str) {
+    pub fn close(&self, path: &str) {
         self.shelf.lock().unwrap().closed.insert(path.to_owned());
     }
 
     /// Publishes an issuer below `path`, with a set of these keys.
-    pub(crate) fn publish(&self, path: &str, keys: &[Value]) {
+    pub fn publish(&self, path: &str, keys: &[Value]) {
         let issuer = self.url(path);
         let metadata = json!({"issuer": issuer, "jwks_uri": format!("{issuer}/jwks")});
         self.put(&format!("{path}/.well-known/openid-configuration"), &metadata);
@@ -71,22 +71,22 @@ impl Pages {
     }
 
     /// From now on, connections are closed without a word, or served again.
-    pub(crate) fn set_down(&self, down: bool) {
+    pub fn set_down(&self, down: bool) {
         self.shelf.lock().unwrap().down = down;
     }
 
     /// The last request that had a body: its head and that.
-    pub(crate) fn posted(&self) -> (String, String) {
+    pub fn posted(&self) -> (String, String) {
         self.shelf.lock().unwrap().posted.clone().unwrap()
     }
 
     /// How often a path was asked for.
-    pub(crate) fn asked(&self, path: &str) -> usize {
+    pub fn asked(&self, path: &str) -> usize {
         self.shelf.lock().unwrap().asked.get(path).copied().unwrap_or_default()
     }
 
     /// How many requests came at all.
-    pub(crate) fn visits(&self) -> usize {
+    pub fn visits(&self) -> usize {
         self.shelf.lock().unwrap().asked.values().sum()
     }
 }

@@ -1,28 +1,32 @@
 //! Certificate authorities and what they sign, made for each test.
 
+#![expect(missing_docs, reason = "the names say it")]
+#![expect(clippy::unwrap_used, reason = "a failed setup step should fail the test")]
+
 use std::path::{Path, PathBuf};
 
-use exequatur_platform::private_file::Replacement;
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, SanType,
 };
 
+use crate::private_file::Replacement;
+
 /// An authority for hosts, nodes or clients.
-pub(crate) struct Authority {
+pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     /// Its own certificate.
-    pub(crate) pem: String,
+    pub pem: String,
 }
 
 /// A certificate and its private key.
-pub(crate) struct Pair {
-    pub(crate) certificate: Certificate,
-    pub(crate) key: KeyPair,
+pub struct Pair {
+    pub certificate: Certificate,
+    pub key: KeyPair,
 }
 
 impl Authority {
-    pub(crate) fn new(name: &str) -> Self {
+    pub fn new(name: &str) -> Self {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.distinguished_name.push(DnType::CommonName, format!("authority of {name}"));
@@ -33,16 +37,12 @@ impl Authority {
     }
 
     /// Certifies a host, which only serves, or the holder of a URI, who also calls others.
-    pub(crate) fn sign(&self, name: &str) -> Pair {
+    pub fn sign(&self, name: &str) -> Pair {
         self.sign_after(name, |_| ())
     }
 
     /// Certifies the same after a change.
-    pub(crate) fn sign_after(
-        &self,
-        name: &str,
-        change: impl FnOnce(&mut CertificateParams),
-    ) -> Pair {
+    pub fn sign_after(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Pair {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.distinguished_name.push(DnType::CommonName, "certificate of one test");
@@ -64,7 +64,7 @@ impl Authority {
 impl Pair {
     /// Writes `NAME.key` and `NAME.pem`. The pair is replaced file by file, as an operator would:
     /// a node that looks in between keeps what it had.
-    pub(crate) fn write(&self, directory: &Path, name: &str) {
+    pub fn write(&self, directory: &Path, name: &str) {
         let key = Replacement::begin(&directory.join(format!("{name}.key"))).unwrap();
         key.commit(self.key.serialize_pem().as_bytes()).unwrap();
         write_whole(&directory.join(format!("{name}.pem")), &self.certificate.pem());
@@ -72,7 +72,7 @@ impl Pair {
 }
 
 /// Writes a file so that a reader sees the old or the new one, never a part.
-pub(crate) fn write_whole(path: &Path, text: &str) {
+pub fn write_whole(path: &Path, text: &str) {
     let new = path.with_extension("new");
     std::fs::write(&new, text).unwrap();
     std::fs::rename(&new, path).unwrap();
@@ -80,7 +80,7 @@ pub(crate) fn write_whole(path: &Path, text: &str) {
 
 /// Writes `tls.pem` and `tls.key` for `localhost`, and the authority's `ca.pem`, whose path it
 /// returns.
-pub(crate) fn write(directory: &Path) -> PathBuf {
+pub fn write(directory: &Path) -> PathBuf {
     let authority = Authority::new("one test");
     authority.sign("localhost").write(directory, "tls");
     let ca_file = directory.join("ca.pem");

@@ -1,13 +1,5 @@
-//! A region in a bottle: a real node with its database and keys, global issuers that it trusts, a
-//! trap for requests that it must never make, and the private keys of all parties.
-
-pub(crate) mod audit;
-pub(crate) mod case;
-mod catalogue;
-pub(crate) mod clock;
-pub(crate) mod node;
-pub(crate) mod region;
-pub(crate) mod request;
+//! A real node with its database and keys, global issuers that it trusts, a trap for requests that
+//! it must never make, and the private keys of all parties.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,35 +12,32 @@ use std::{
 use exequatur_platform::seams::Seams;
 use tempfile::TempDir;
 
-use self::{
+use crate::{
+    MARKER, Parties,
     audit::Log,
     case::{Case, Expected},
     clock::LabClock,
-    node::RunningNode,
-    region::{SECRET, Variation},
+    http::Answer,
+    node::{self, RunningNode},
+    pages::Pages,
+    region::{self, SECRET, Variation},
     request::OAuthRequest,
-};
-use crate::harness::{http::Answer, pages::Pages, requests::Parties};
-
-pub(crate) use crate::harness::{
-    http,
-    requests::{MARKER, jwt, keys},
 };
 
 /// Paths of the endpoints.
-pub(crate) const TOKEN: &str = "/eu/token";
-pub(crate) const INTROSPECT: &str = "/eu/introspect";
-pub(crate) const REVOKE: &str = "/eu/revoke";
-pub(crate) const VERIFY: &str = "/eu/verify";
-pub(crate) const LISTS: &str = "/eu/statuslists";
-pub(crate) const FEED: &str = "/eu/revocations";
+pub const TOKEN: &str = "/eu/token";
+pub const INTROSPECT: &str = "/eu/introspect";
+pub const REVOKE: &str = "/eu/revoke";
+pub const VERIFY: &str = "/eu/verify";
+pub const LISTS: &str = "/eu/statuslists";
+pub const FEED: &str = "/eu/revocations";
 
 /// The lab. It makes whatever the parties make.
-pub(crate) struct Lab {
+pub struct Lab {
     directory: TempDir,
-    pub(crate) clock: Arc<LabClock>,
-    pub(crate) pages: Pages,
-    pub(crate) trap: Pages,
+    pub clock: Arc<LabClock>,
+    pub pages: Pages,
+    pub trap: Pages,
     parties: Parties,
     variation: Variation,
     node: Option<RunningNode>,
@@ -64,7 +53,7 @@ impl Deref for Lab {
 
 impl Lab {
     /// A lab whose node runs.
-    pub(crate) fn start() -> Self {
+    pub fn start() -> Self {
         let mut lab = Self::prepare(Variation::default());
         lab.initialise();
         lab.run();
@@ -72,12 +61,12 @@ impl Lab {
     }
 
     /// A lab whose files are written, for a node in this process.
-    pub(crate) fn prepare(variation: Variation) -> Self {
+    pub fn prepare(variation: Variation) -> Self {
         Self::prepare_at(LabClock::frozen(), variation)
     }
 
     /// A lab whose files are written.
-    pub(crate) fn prepare_at(clock: LabClock, variation: Variation) -> Self {
+    pub fn prepare_at(clock: LabClock, variation: Variation) -> Self {
         let (clock, pages, trap) = (Arc::new(clock), Pages::start(), Pages::start());
         let time = Arc::clone(&clock);
         let parties = Parties::new(pages.url(""), trap.url("/keys"), move || time.seconds());
@@ -91,17 +80,17 @@ impl Lab {
     }
 
     /// Makes keys and database.
-    pub(crate) fn initialise(&self) {
+    pub fn initialise(&self) {
         node::initialise(self.directory(), &self.seams());
     }
 
     /// Starts the node.
-    pub(crate) fn run(&mut self) {
+    pub fn run(&mut self) {
         self.node = Some(RunningNode::start(self.directory(), &self.seams()).unwrap());
     }
 
     /// Stops the node, changes the configuration, and starts it again.
-    pub(crate) fn restart(&mut self, variation: Variation) {
+    pub fn restart(&mut self, variation: Variation) {
         self.node.take().unwrap().stop();
         self.variation = variation;
         self.write_files();
@@ -109,21 +98,21 @@ impl Lab {
     }
 
     /// Stops the node and reads its log.
-    pub(crate) fn stop(&mut self) -> Log {
+    pub fn stop(&mut self) -> Log {
         self.node.take().unwrap().stop();
         Log::of(self.directory())
     }
 
-    pub(crate) fn directory(&self) -> &Path {
+    pub fn directory(&self) -> &Path {
         self.directory.path()
     }
 
-    pub(crate) fn seams(&self) -> Seams {
-        node::seams(Arc::<LabClock>::clone(&self.clock))
+    pub fn seams(&self) -> Seams {
+        Seams::with_clock(Arc::<LabClock>::clone(&self.clock))
     }
 
     /// The public listener: of the node in this process, or as it was configured.
-    pub(crate) fn public(&self) -> SocketAddr {
+    pub fn public(&self) -> SocketAddr {
         match (&self.node, self.variation.listen) {
             (Some(node), _) => node.public,
             (None, configured) => configured.unwrap()[0],
@@ -131,51 +120,51 @@ impl Lab {
     }
 
     /// The listener for clients with certificates.
-    pub(crate) fn certified(&self) -> SocketAddr {
+    pub fn certified(&self) -> SocketAddr {
         self.node.as_ref().and_then(|node| node.certified).unwrap()
     }
 
     /// The listener for health, likewise.
-    pub(crate) fn operations(&self) -> SocketAddr {
+    pub fn operations(&self) -> SocketAddr {
         match (&self.node, self.variation.listen) {
             (Some(node), _) => node.operations,
             (None, configured) => configured.unwrap()[1],
         }
     }
 
-    pub(crate) fn send(&self, request: &OAuthRequest) -> Answer {
+    pub fn send(&self, request: &OAuthRequest) -> Answer {
         request.http().send(self.public())
     }
 
     /// Exchanges a token as the client `gateway`, for the resource `orders`.
-    pub(crate) fn exchange(&self, subject_token: &str) -> OAuthRequest {
+    pub fn exchange(&self, subject_token: &str) -> OAuthRequest {
         (&self.parties.exchange(subject_token)).into()
     }
 
     /// Asks about a token as the client that its resource names.
-    pub(crate) fn introspect(&self, token: &str) -> OAuthRequest {
+    pub fn introspect(&self, token: &str) -> OAuthRequest {
         OAuthRequest::new(INTROSPECT).basic("watcher", SECRET).set("token", token)
     }
 
     /// Whether the node says that a token is active, to that client.
-    pub(crate) fn is_active(&self, token: &str) -> bool {
+    pub fn is_active(&self, token: &str) -> bool {
         let answer = self.send(&self.introspect(token));
         assert_eq!(answer.status, 200, "{}", answer.body);
         answer.json["active"] == true
     }
 
     /// Revokes a token as the client that gets the lab's tokens.
-    pub(crate) fn revoke(&self, token: &str) -> OAuthRequest {
+    pub fn revoke(&self, token: &str) -> OAuthRequest {
         OAuthRequest::new(REVOKE).basic("gateway", SECRET).set("token", token)
     }
 
     /// A regional token.
-    pub(crate) fn issued(&self) -> String {
+    pub fn issued(&self) -> String {
         self.issued_by(&self.exchange(&self.subject_token()))
     }
 
     /// The token that a request gets.
-    pub(crate) fn issued_by(&self, request: &OAuthRequest) -> String {
+    pub fn issued_by(&self, request: &OAuthRequest) -> String {
         let answer = self.send(request);
         let token = answer.member("access_token");
         assert!(!token.is_empty(), "{answer:?}");
@@ -184,7 +173,7 @@ impl Lab {
 
     /// Sends every request of a table, stops the node, and reports all that is wrong with answers
     /// and records. `others` counts records of requests that the table does not hold.
-    pub(crate) fn judge(mut self, cases: &[Case], others: usize) {
+    pub fn judge(mut self, cases: &[Case], others: usize) {
         let answers: Vec<Answer> = cases.iter().map(|case| self.send(case.request())).collect();
         let log = self.stop();
         let mut failures: Vec<String> = Vec::new();
@@ -215,6 +204,6 @@ impl Lab {
     }
 
     fn write_files(&self) {
-        region::write(self.directory(), &self.parties, &self.variation);
+        region::write(self.directory(), &self.variation.files(&self.parties));
     }
 }

@@ -6,25 +6,25 @@ use std::{
 };
 
 /// Whatever is waited for comes within a second or two; a loaded machine may need far longer.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(60);
 /// Between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// Waits until something holds.
 #[track_caller]
-pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     wait_for(what, || holds().then_some(()));
 }
 
 /// Waits until something is there.
 #[track_caller]
-pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     retry(what, || look().ok_or("nothing"))
 }
 
 /// Waits until something succeeds. A test that has to give up says what there was instead.
 #[track_caller]
-pub(crate) fn retry<T, E: Debug>(what: &str, mut attempt: impl FnMut() -> Result<T, E>) -> T {
+pub fn retry<T, E: Debug>(what: &str, mut attempt: impl FnMut() -> Result<T, E>) -> T {
     let until = Instant::now() + PATIENCE;
     loop {
         match attempt() {
@@ -36,6 +36,6 @@ pub(crate) fn retry<T, E: Debug>(what: &str, mut attempt: impl FnMut() -> Result
 }
 
 /// A moment between two looks.
-pub(crate) fn pause() {
+pub fn pause() {
     std::thread::park_timeout(LOOK_EVERY);
 }

@@ -4,15 +4,15 @@ use exequatur_core::oauth::CLIENT_ASSERTION_JWT_BEARER;
 use exequatur_exchange::authenticate::ClientCredentials;
 
 use super::{
-    TOKEN,
     http::{FORM, HttpRequest, basic},
+    lab::TOKEN,
     region::SECRET,
+    requests::Request,
 };
-use crate::harness::requests::Request;
 
 /// A request to an OAuth endpoint.
 #[derive(Clone)]
-pub(crate) struct OAuthRequest {
+pub struct OAuthRequest {
     http: HttpRequest,
     parameters: Vec<(String, String)>,
     /// Sent instead of the parameters.
@@ -21,74 +21,74 @@ pub(crate) struct OAuthRequest {
 }
 
 impl OAuthRequest {
-    pub(crate) fn new(path: &str) -> Self {
+    pub fn new(path: &str) -> Self {
         let http = HttpRequest::new("POST", path);
         Self { http, parameters: Vec::new(), raw: None, content_type: Some(FORM.to_owned()) }
     }
 
     /// Replaces every value of a parameter by one.
-    pub(crate) fn set(self, name: &str, value: &str) -> Self {
+    pub fn set(self, name: &str, value: &str) -> Self {
         self.remove(name).add(name, value)
     }
 
     /// Adds a parameter, although it may be there already.
-    pub(crate) fn add(mut self, name: &str, value: &str) -> Self {
+    pub fn add(mut self, name: &str, value: &str) -> Self {
         self.parameters.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    pub(crate) fn remove(mut self, name: &str) -> Self {
+    pub fn remove(mut self, name: &str) -> Self {
         self.parameters.retain(|(n, _)| n != name);
         self
     }
 
-    pub(crate) fn header(mut self, name: &str, value: &str) -> Self {
+    pub fn header(mut self, name: &str, value: &str) -> Self {
         self.http.headers.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    pub(crate) fn method(mut self, method: &str) -> Self {
+    pub fn method(mut self, method: &str) -> Self {
         method.clone_into(&mut self.http.method);
         self
     }
 
-    pub(crate) fn target(mut self, target: &str) -> Self {
+    pub fn target(mut self, target: &str) -> Self {
         target.clone_into(&mut self.http.target);
         self
     }
 
     /// Sends these bytes in place of the parameters.
-    pub(crate) fn raw(mut self, body: impl Into<Vec<u8>>) -> Self {
+    pub fn raw(mut self, body: impl Into<Vec<u8>>) -> Self {
         self.raw = Some(body.into());
         self
     }
 
     /// Sends these bytes after the parameters.
-    pub(crate) fn and_raw(self, more: &[u8]) -> Self {
+    pub fn and_raw(self, more: &[u8]) -> Self {
         let mut body = self.body();
         body.extend_from_slice(more);
         self.raw(body)
     }
 
-    pub(crate) fn content_type(mut self, value: Option<&str>) -> Self {
+    pub fn content_type(mut self, value: Option<&str>) -> Self {
         self.content_type = value.map(str::to_owned);
         self
     }
 
     /// Authenticates by HTTP Basic (RFC 6749 section 2.3.1); ids and secrets of the lab need no
     /// escapes.
-    pub(crate) fn basic(self, id: &str, secret: &str) -> Self {
+    pub fn basic(self, id: &str, secret: &str) -> Self {
         self.authorization(&basic(id, secret))
     }
 
     /// Sends this Authorization header and no other.
-    pub(crate) fn authorization(mut self, value: &str) -> Self {
+    pub fn authorization(mut self, value: &str) -> Self {
         self.http.headers.retain(|(name, _)| name != "Authorization");
         self.header("Authorization", value)
     }
 
     /// Takes every credential out.
-    pub(crate) fn anonymous(mut self) -> Self {
+    pub fn anonymous(mut self) -> Self {
         self.http.headers.retain(|(name, _)| name != "Authorization");
         let credentials =
             ["client_id", "client_secret", "client_assertion", "client_assertion_type"];
@@ -97,14 +97,14 @@ impl OAuthRequest {
     }
 
     /// Authenticates by an assertion and nothing else.
-    pub(crate) fn assertion(self, assertion: &str) -> Self {
+    pub fn assertion(self, assertion: &str) -> Self {
         self.anonymous()
             .set("client_assertion_type", CLIENT_ASSERTION_JWT_BEARER)
             .set("client_assertion", assertion)
     }
 
     /// The request as it goes out.
-    pub(crate) fn http(&self) -> HttpRequest {
+    pub fn http(&self) -> HttpRequest {
         let mut http = self.http.clone();
         http.body = self.body();
         match &self.content_type {
@@ -114,7 +114,7 @@ impl OAuthRequest {
     }
 
     /// Every text that a careless answer could repeat.
-    pub(crate) fn inputs(&self) -> Vec<String> {
+    pub fn inputs(&self) -> Vec<String> {
         let values = self.parameters.iter().flat_map(|(name, value)| [name, value]);
         let headers = self.http.headers.iter().map(|(_, value)| value);
         let raw = self.raw.iter().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
@@ -173,7 +173,7 @@ impl From<&Request> for OAuthRequest {
 }
 
 /// Percent-encodes every byte but letters, digits and what base64url, dots and URNs need.
-pub(crate) fn escape(text: &str) -> String {
+pub fn escape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
         match byte {

@@ -24,7 +24,7 @@ const TOKEN_START: &str = "eyJ";
 const MEDIA_TYPES: [&str; 3] = ["", "application/json", SIGNED];
 
 /// A named request and what must come of it.
-pub(crate) struct Case {
+pub struct Case {
     name: String,
     request: OAuthRequest,
     expected: Expected,
@@ -32,7 +32,7 @@ pub(crate) struct Case {
 
 /// What must come of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Expected {
+pub enum Expected {
     /// 200 and nothing else; the event of the one record, if there is one.
     Empty(Option<&'static str>),
     /// A token, and its record.
@@ -47,29 +47,29 @@ pub(crate) enum Expected {
     Stranger(&'static str),
 }
 
-pub(crate) fn case(name: impl Into<String>, request: OAuthRequest, expected: Expected) -> Case {
+pub fn case(name: impl Into<String>, request: OAuthRequest, expected: Expected) -> Case {
     Case { name: name.into(), request, expected }
 }
 
-pub(crate) fn refused(name: impl Into<String>, request: OAuthRequest, id: &'static str) -> Case {
+pub fn refused(name: impl Into<String>, request: OAuthRequest, id: &'static str) -> Case {
     case(name, request, Expected::Refused(id))
 }
 
-pub(crate) fn stranger(name: impl Into<String>, request: OAuthRequest, id: &'static str) -> Case {
+pub fn stranger(name: impl Into<String>, request: OAuthRequest, id: &'static str) -> Case {
     case(name, request, Expected::Stranger(id))
 }
 
-pub(crate) fn granted(name: impl Into<String>, request: OAuthRequest) -> Case {
+pub fn granted(name: impl Into<String>, request: OAuthRequest) -> Case {
     case(name, request, Expected::Granted)
 }
 
-pub(crate) fn inactive(name: impl Into<String>, request: OAuthRequest) -> Case {
+pub fn inactive(name: impl Into<String>, request: OAuthRequest) -> Case {
     case(name, request, Expected::Inactive(None))
 }
 
 impl Expected {
     /// Event and error id of the one record that names the request, if there is one.
-    pub(crate) fn record(self) -> Option<(&'static str, &'static str)> {
+    pub fn record(self) -> Option<(&'static str, &'static str)> {
         match self {
             Self::Refused(id) => Some(("refused", id)),
             Self::Granted => Some(("token_authorized", "")),
@@ -80,21 +80,21 @@ impl Expected {
 }
 
 impl Case {
-    pub(crate) fn request(&self) -> &OAuthRequest {
+    pub fn request(&self) -> &OAuthRequest {
         &self.request
     }
 
-    pub(crate) const fn expected(&self) -> Expected {
+    pub const fn expected(&self) -> Expected {
         self.expected
     }
 
     /// A failure of this case, in words.
-    pub(crate) fn failure(&self, fault: &str) -> String {
+    pub fn failure(&self, fault: &str) -> String {
         format!("{}: {fault}", self.name)
     }
 
     /// What is wrong with the answer.
-    pub(crate) fn judge(&self, answer: &Answer) -> Vec<String> {
+    pub fn judge(&self, answer: &Answer) -> Vec<String> {
         let mut faults = match self.expected {
             Expected::Refused(id) | Expected::Stranger(id) => judge_error(answer, id),
             Expected::Granted => judge_token(answer),
@@ -118,7 +118,7 @@ impl Case {
     }
 
     /// What is wrong with the records of the request.
-    pub(crate) fn judge_records(&self, request_id: &str, log: &Log) -> Option<String> {
+    pub fn judge_records(&self, request_id: &str, log: &Log) -> Option<String> {
         let records = log.of_request(request_id);
         let member =
             |record: &Value, name: &str| record[name].as_str().unwrap_or_default().to_owned();

@@ -1,44 +1,34 @@
 //! A real node in this process: started like the program starts it, on a thread with a runtime of
 //! its own, over plain HTTP on loopback.
 
-use std::{
-    net::SocketAddr,
-    path::Path,
-    sync::{Arc, mpsc},
-    thread::JoinHandle,
-};
+use std::{net::SocketAddr, path::Path, sync::mpsc, thread::JoinHandle};
 
 use exequatur_membership::{Configured, initialise_node, location};
-use exequatur_platform::{clock::Clock, seams::Seams};
+use exequatur_platform::seams::Seams;
 use exequatur_policy::config::{SourceFile, compile};
 use exequatur_server::node::{NewPairwise, Node, StartError, initialise_key_store};
 use exequatur_store::Location;
 use tokio::{runtime::Runtime, sync::oneshot};
 
-use crate::harness::{http::HttpRequest, wait::wait_until};
+use crate::{http::HttpRequest, wait::wait_until};
 
 /// A running node. It stops on request, or when it is dropped.
-pub(crate) struct RunningNode {
-    pub(crate) public: SocketAddr,
-    pub(crate) operations: SocketAddr,
+pub struct RunningNode {
+    pub public: SocketAddr,
+    pub operations: SocketAddr,
     /// For clients with certificates.
-    pub(crate) certified: Option<SocketAddr>,
+    pub certified: Option<SocketAddr>,
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// What a node gets from outside in a lab.
-pub(crate) fn seams(clock: Arc<dyn Clock>) -> Seams {
-    Seams::with_clock(clock)
-}
-
 /// A runtime for what a test itself awaits.
-pub(crate) fn runtime() -> Runtime {
+pub fn runtime() -> Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
 }
 
 /// Reads the configuration of a directory.
-pub(crate) fn configuration(directory: &Path) -> Configured {
+pub fn configuration(directory: &Path) -> Configured {
     let source = |name: &str| {
         let text = std::fs::read_to_string(directory.join(name)).unwrap();
         SourceFile { name: name.to_owned(), text }
@@ -57,12 +47,12 @@ pub(crate) fn configuration(directory: &Path) -> Configured {
 }
 
 /// Where the configuration says that the database is.
-pub(crate) fn database(directory: &Path) -> Location {
+pub fn database(directory: &Path) -> Location {
     location(&configuration(directory).compiled.settings, directory)
 }
 
 /// Makes keys, database and ledger, as `exequatur init` does.
-pub(crate) fn initialise(directory: &Path, seams: &Seams) {
+pub fn initialise(directory: &Path, seams: &Seams) {
     let configured = configuration(directory);
     let new = NewPairwise::WithNewDatabase { database_exists: false };
     initialise_key_store(&configured, new, seams).unwrap();
@@ -72,7 +62,7 @@ pub(crate) fn initialise(directory: &Path, seams: &Seams) {
 impl RunningNode {
     /// Starts a node and returns when it may issue tokens. At the first start, the ledger gets the
     /// region's keys.
-    pub(crate) fn start(directory: &Path, seams: &Seams) -> Result<Self, StartError> {
+    pub fn start(directory: &Path, seams: &Seams) -> Result<Self, StartError> {
         let configured = configuration(directory);
         let seams = seams.clone();
         let (report, started) = mpsc::channel();
@@ -107,7 +97,7 @@ impl RunningNode {
     }
 
     /// Stops the node in order; it writes its last records.
-    pub(crate) fn stop(mut self) {
+    pub fn stop(mut self) {
         self.end();
     }
 

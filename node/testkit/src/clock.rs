@@ -13,7 +13,7 @@ use exequatur_platform::clock::{Clock, SystemClock};
 const START: u64 = 1_800_000_000;
 
 /// A start, and seconds since it.
-pub(crate) struct LabClock {
+pub struct LabClock {
     start: u64,
     passed: AtomicU64,
     /// Adds its own time, if the clock runs.
@@ -22,25 +22,25 @@ pub(crate) struct LabClock {
 
 impl LabClock {
     /// A clock for a node that reads it.
-    pub(crate) fn frozen() -> Self {
+    pub fn frozen() -> Self {
         Self { start: START, passed: AtomicU64::new(0), running: None }
     }
 
     /// A clock that begins at the machine's time, for a node in a process of its own.
-    pub(crate) fn of_the_machine() -> Self {
+    pub fn of_the_machine() -> Self {
         Self { start: SystemClock::start().now().seconds(), ..Self::frozen() }
     }
 
     /// The machine's clock, for a node that compares it with that of a database server.
-    pub(crate) fn running() -> Self {
+    pub fn running() -> Self {
         Self { running: Some(SystemClock::start()), ..Self::of_the_machine() }
     }
 
-    pub(crate) fn seconds(&self) -> u64 {
+    pub fn seconds(&self) -> u64 {
         self.start + self.monotonic().as_secs()
     }
 
-    pub(crate) fn advance(&self, seconds: u64) {
+    pub fn advance(&self, seconds: u64) {
         self.passed.fetch_add(seconds, Ordering::SeqCst);
     }
 }

@@ -9,21 +9,21 @@ use serde_json::Value;
 use super::node::{configuration, database, runtime};
 
 /// Every record, in order.
-pub(crate) struct Log {
+pub struct Log {
     records: Vec<Value>,
     /// How many have a part that names people.
-    pub(crate) personal: usize,
+    pub personal: usize,
 }
 
 impl Log {
     /// Reads the log of a directory's node.
-    pub(crate) fn of(directory: &Path) -> Self {
+    pub fn of(directory: &Path) -> Self {
         Self::read(directory, &database(directory))
     }
 
     /// Reads the log of a directory's node from a database, and verifies that its records are those
     /// of its tree.
-    pub(crate) fn read(directory: &Path, location: &Location) -> Self {
+    pub fn read(directory: &Path, location: &Location) -> Self {
         let configured = configuration(directory);
         let node = node_id(&configured).unwrap();
         let binding = log_binding(&configured.compiled.policy.region, node);
@@ -47,27 +47,27 @@ impl Log {
     }
 
     /// Records that name a request.
-    pub(crate) fn of_request(&self, request_id: &str) -> Vec<&Value> {
+    pub fn of_request(&self, request_id: &str) -> Vec<&Value> {
         self.records.iter().filter(|record| record["request_id"] == request_id).collect()
     }
 
     /// Records of an event.
-    pub(crate) fn of_event(&self, event: &str) -> Vec<&Value> {
+    pub fn of_event(&self, event: &str) -> Vec<&Value> {
         self.records.iter().filter(|record| record["event"] == event).collect()
     }
 
     /// How many strangers were refused for a reason.
-    pub(crate) fn counted(&self, error_id: &str) -> u64 {
+    pub fn counted(&self, error_id: &str) -> u64 {
         self.sum(|row| row["client"].is_null() && row["error_id"] == error_id)
     }
 
     /// How many strangers were refused.
-    pub(crate) fn counted_in_all(&self) -> u64 {
+    pub fn counted_in_all(&self) -> u64 {
         self.sum(|row| row["client"].is_null())
     }
 
     /// How many requests the records stand for: those that they name, and those of clients that are counted.
-    pub(crate) fn requests(&self) -> u64 {
+    pub fn requests(&self) -> u64 {
         let named = self.records.iter().filter(|record| record["request_id"].is_string());
         u64::try_from(named.count()).unwrap() + self.sum(|row| !row["client"].is_null())
     }
@@ -79,7 +79,7 @@ impl Log {
     }
 
     /// Everything that is readable in the log, for searching.
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         self.records.iter().map(Value::to_string).collect()
     }
 }
