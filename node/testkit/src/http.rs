@@ -126,6 +126,11 @@ impl Answer {
         self.member("error_id")
     }
 
+    /// The status, and the stable reason of an error.
+    pub fn error(&self) -> (u16, String) {
+        (self.status, self.error_id().to_owned())
+    }
+
     /// Since when the node knew everything that was revoked.
     pub fn as_of(&self) -> Option<u64> {
         self.header("exequatur-as-of").parse().ok()

@@ -261,22 +261,14 @@ pub(super) fn interrupted(
 #[cfg(test)]
 mod tests {
     use exequatur_core::region::RegionId;
+    use exequatur_fixtures::region::RegionFiles;
     use exequatur_issuance::audit::RECORD_BYTES_MAX;
-    use exequatur_policy::{
-        calls::{Call, Callee},
-        config::{SourceFile, compile},
-    };
+    use exequatur_policy::calls::{Call, Callee};
 
     use super::*;
 
-    const FEDERATION: &str = include_str!("../../../../region-configs/federation.toml");
-    const REGION: &str = include_str!("../../../../region-configs/us-east.toml");
-    const JWKS: &str = include_str!("../../../../region-configs/clients/catalogue-api.jwks");
-
     fn policy() -> RegionPolicy {
-        let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
-        let read = |_: &str| Ok(JWKS.as_bytes().to_vec());
-        compile(&source(REGION), &source(FEDERATION), &read).unwrap().policy
+        RegionFiles::example("us-east").policy()
     }
 
     #[test]

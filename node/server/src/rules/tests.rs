@@ -14,6 +14,10 @@ use exequatur_platform::{
 };
 use exequatur_policy::rollout::{BUCKETS, StopLimits};
 use exequatur_store::{LogId, Note, NoteStore as _, Store};
+use exequatur_testkit::{
+    keys::Key,
+    region::{RegionFiles, write},
+};
 use tempfile::TempDir;
 use tokio::{sync::Notify, task::JoinSet};
 
@@ -26,7 +30,6 @@ use super::{
 
 const FEDERATION: &str = include_str!("../../../../region-configs/federation.toml");
 const REGION: &str = include_str!("../../../../region-configs/eu-central.toml");
-const JWKS: &str = include_str!("../../../../region-configs/clients/orders-api.jwks");
 const LIMITS: StopLimits = StopLimits { refusals: 100, errors: 10, delay_us: 1_000 };
 /// The deadline of a condition that should hold soon.
 const SOON: Duration = Duration::from_secs(60);
@@ -97,13 +100,8 @@ impl RuleVersions {
 impl Region {
     async fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        fs::create_dir(directory.path().join("clients")).unwrap();
-        for client in ["orders-api", "orders-gateway", "support-gateway-us"] {
-            fs::write(directory.path().join(format!("clients/{client}.jwks")), JWKS).unwrap();
-        }
-        let region = Self { directory, store: FaultyStore::new().await, clock: Arc::default() };
-        region.write("region.toml", REGION);
-        region
+        write(directory.path(), &RegionFiles::example("eu-central"));
+        Self { directory, store: FaultyStore::new().await, clock: Arc::default() }
     }
 
     /// Returns a region with a next version of its rules.
@@ -609,7 +607,7 @@ async fn new_keys_of_a_client_end_no_roll_out() {
     let node = region.start().await;
     let (_, next) = node.versions();
     node.roll_out(&next, 500).await.unwrap();
-    region.write("clients/orders-api.jwks", &format!("{JWKS}\n"));
+    region.write("clients/orders-api.jwks", &Key::named("another").jwks());
     region.clock.pass(Duration::from_secs(3));
     node.control.changed.notify_one();
     until("the changed file", || node.readiness().1.contains("a client's file")).await;

@@ -1,7 +1,6 @@
 //! Tests of the answers to gateways: tokens that are exchanged for them, the audit log, and proofs of
 //! possession.
 
-use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use axum::extract::Request;
 use exequatur_cluster::consensus::SharedLedger;
 use exequatur_core::{
@@ -16,18 +15,19 @@ use exequatur_platform::{
     telemetry::{logs::testing::LogLines, metrics::Endpoint},
 };
 use exequatur_policy::client::ClientId;
+use exequatur_testkit::{http::Answer, jwt::payload_of, keys::Key};
 use exequatur_verify::{
-    jose::{Algorithm, PublicKey, base64url, sha256},
+    jose::{base64url, sha256},
     status_list::StatusReference,
 };
 use futures_util::future::join3;
 use http::request::Builder;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::facade::{
     call::fresh_nonce,
     pipeline::serve,
-    tests::lab::{Lab, ORDERS, PAYROLL, REGION, Said, by_gateway, payload, policy, policy_of},
+    tests::lab::{Lab, ORDERS, PAYROLL, by_gateway, files, policy, read},
 };
 
 /// Returns a question of the client `gateway` about a request with this `Authorization`.
@@ -38,12 +38,12 @@ fn question(query: &str, authorization: &str) -> Builder {
         .header("authorization", authorization)
 }
 
-async fn ask(lab: &Lab, question: Builder) -> Said {
+async fn ask(lab: &Lab, question: Builder) -> Answer {
     let request = question.body(axum::body::Body::empty()).unwrap();
-    Said::of(serve(&lab.facade, Endpoint::Verify, request).await).await
+    read(serve(&lab.facade, Endpoint::Verify, request).await).await
 }
 
-async fn swap(lab: &Lab, resource: &str, global_token: &str) -> Said {
+async fn swap(lab: &Lab, resource: &str, global_token: &str) -> Answer {
     let query = format!("resource={resource}&swap=true");
     ask(lab, question(&query, &format!("Bearer {global_token}"))).await
 }
@@ -61,7 +61,7 @@ async fn an_exchanged_token_is_used_again_until_it_is_revoked_or_ends() {
     lab.confirm();
     let global_token = lab.provider_token("1");
     let first = swapped(&lab, ORDERS, &global_token).await;
-    assert_eq!(payload(&first)["aud"], ORDERS);
+    assert_eq!(payload_of(&first)["aud"], ORDERS);
     lab.pass(269);
     lab.confirm();
     assert_eq!(swapped(&lab, ORDERS, &global_token).await, first);
@@ -71,7 +71,7 @@ async fn an_exchanged_token_is_used_again_until_it_is_revoked_or_ends() {
     assert_ne!(second, first, "it would end in 30 s");
 
     let issuer = &lab.facade.policy.issuer;
-    let status = StatusReference::from_claim(&payload(&second)["status"], issuer).unwrap();
+    let status = StatusReference::from_claim(&payload_of(&second)["status"], issuer).unwrap();
     let expires = lab.clock.now().plus(lab.facade.policy.access_token_ttl);
     lab.facade.shared.revocations.mark([Revocation { status, expires }]);
     assert_ne!(swapped(&lab, ORDERS, &global_token).await, second, "it was revoked");
@@ -105,7 +105,7 @@ async fn a_condition_decides_about_each_request_with_the_same_token() {
         let lab = Lab::start().await;
         lab.confirm();
         let condition = format!("[[condition]]\nid = \"c\"\npolicies = '''{policy}'''\n");
-        lab.facade.rules.show_complete(policy_of(&format!("{REGION}{condition}")));
+        lab.facade.rules.show_complete(files().append(&condition).policy());
         let global_token = lab.provider_token("1");
         let send = async |address: [u8; 4]| {
             let origin = RemoteOrigin::Network((address, 443).into());
@@ -190,7 +190,7 @@ async fn only_the_log_says_why_a_token_is_not_active() {
     lab.confirm();
     let revoked = lab.token(ORDERS).await;
     let issuer = &lab.facade.policy.issuer;
-    let status = StatusReference::from_claim(&payload(&revoked)["status"], issuer).unwrap();
+    let status = StatusReference::from_claim(&payload_of(&revoked)["status"], issuer).unwrap();
     let expires = lab.clock.now().plus(lab.facade.policy.access_token_ttl);
     lab.facade.shared.revocations.mark([Revocation { status, expires }]);
     let (signed, _) = revoked.rsplit_once('.').unwrap();
@@ -205,28 +205,18 @@ async fn only_the_log_says_why_a_token_is_not_active() {
         ("x".to_owned(), "neither a JWT nor an opaque access token"),
     ] {
         let is_logged = || lines.take_with_fields().concat().contains(cause);
-        assert_eq!(lab.introspect(&token).await.json(), json!({"active": false}));
+        assert_eq!(lab.introspect(&token).await.json, json!({"active": false}));
         assert!(is_logged(), "/introspect: {cause}");
         let question = question(&format!("resource={ORDERS}"), &format!("Bearer {token}"));
         let answer = ask(&lab, question).await;
         assert_eq!(answer.error(), (401, "access_token_invalid".to_owned()));
-        assert!(!answer.json().to_string().contains(cause), "the caller learns: {cause}");
+        assert!(!answer.json.to_string().contains(cause), "the caller learns: {cause}");
         assert!(is_logged(), "/verify: {cause}");
     }
 }
 
-/// Signs a proof of possession.
-fn proof(key: &Ed25519KeyPair, claims: &Value) -> String {
-    let public = PublicKey::ed25519(key.public_key().as_ref().try_into().unwrap()).unwrap();
-    let jwk = public.to_jwk(Algorithm::EdDsa);
-    let header = json!({"typ": "dpop+jwt", "alg": "EdDSA", "jwk": jwk});
-    let part = |value: &Value| base64url(value.to_string().as_bytes());
-    let input = format!("{}.{}", part(&header), part(claims));
-    format!("{input}.{}", base64url(key.sign(input.as_bytes()).as_ref()))
-}
-
 /// Returns a token for orders that is bound to a key.
-async fn bound_token(lab: &Lab, key: &Ed25519KeyPair) -> String {
+async fn bound_token(lab: &Lab, key: &Key) -> String {
     let now = lab.clock.now().seconds();
     let claims = json!({
         "jti": "0", "htm": "POST", "htu": lab.facade.policy.token_endpoint(), "iat": now,
@@ -239,8 +229,8 @@ async fn bound_token(lab: &Lab, key: &Ed25519KeyPair) -> String {
         ("subject_token_type", TokenType::AccessToken.urn()),
         ("resource", ORDERS),
     ];
-    let request = by_gateway().header("dpop", proof(key, &claims));
-    let issued = lab.send(Endpoint::Token, &form, request).await.json();
+    let request = by_gateway().header("dpop", key.sign_proof(&json!({}), &claims));
+    let issued = lab.send(Endpoint::Token, &form, request).await.json;
     issued["access_token"].as_str().unwrap().to_owned()
 }
 
@@ -248,7 +238,7 @@ async fn bound_token(lab: &Lab, key: &Ed25519KeyPair) -> String {
 async fn a_bound_token_needs_a_proof_for_the_request_that_the_gateway_received() {
     let lab = Lab::start().await;
     lab.confirm();
-    let key = Ed25519KeyPair::from_seed_unchecked(&[5; 32]).unwrap();
+    let key = Key::named("holder");
     let now = lab.clock.now().seconds();
     let token = bound_token(&lab, &key).await;
 
@@ -259,7 +249,7 @@ async fn a_bound_token_needs_a_proof_for_the_request_that_the_gateway_received()
             "ath": base64url(&sha256(token.as_bytes())),
         });
         let question = question(&query, &format!("{scheme} {token}"))
-            .header("dpop", proof(&key, &claims))
+            .header("dpop", key.sign_proof(&json!({}), &claims))
             .header("x-forwarded-method", "PUT")
             .header("x-forwarded-proto", "https")
             .header("x-forwarded-uri", "/orders/7?x=1");
@@ -288,7 +278,7 @@ async fn a_bound_token_needs_a_proof_for_the_request_that_the_gateway_received()
 async fn no_forwarded_header_chooses_another_part_of_the_url() {
     let lab = Lab::start().await;
     lab.confirm();
-    let key = Ed25519KeyPair::from_seed_unchecked(&[5; 32]).unwrap();
+    let key = Key::named("holder");
     let token = bound_token(&lab, &key).await;
     let mut jti = 0;
     let mut send = async |scheme: &str, host: &str, paths: &[&str]| {
@@ -298,7 +288,7 @@ async fn no_forwarded_header_chooses_another_part_of_the_url() {
             "iat": lab.clock.now(), "ath": base64url(&sha256(token.as_bytes())),
         });
         let question = question(&format!("resource={ORDERS}"), &format!("DPoP {token}"))
-            .header("dpop", proof(&key, &claims))
+            .header("dpop", key.sign_proof(&json!({}), &claims))
             .header("x-forwarded-method", "GET")
             .header("x-forwarded-proto", scheme)
             .header("x-forwarded-host", host);
@@ -346,7 +336,7 @@ async fn a_blank_requirement_is_a_mistake_of_the_gateway() {
 async fn a_node_that_knows_that_its_clock_is_wrong_does_not_blame_the_caller_of_a_service() {
     let mut lab = Lab::start().await;
     lab.confirm();
-    let key = Ed25519KeyPair::from_seed_unchecked(&[5; 32]).unwrap();
+    let key = Key::named("holder");
     let token = bound_token(&lab, &key).await;
     let issued = lab.clock.now().seconds();
     let send = async |lab: &Lab, method: &str| {
@@ -355,7 +345,7 @@ async fn a_node_that_knows_that_its_clock_is_wrong_does_not_blame_the_caller_of_
             "ath": base64url(&sha256(token.as_bytes())),
         });
         let question = question(&format!("resource={ORDERS}"), &format!("DPoP {token}"))
-            .header("dpop", proof(&key, &claims))
+            .header("dpop", key.sign_proof(&json!({}), &claims))
             .header("x-forwarded-method", "GET")
             .header("x-forwarded-proto", "https")
             .header("x-forwarded-host", "shop.example")

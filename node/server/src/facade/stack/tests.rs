@@ -3,7 +3,7 @@
 use axum::response::IntoResponse as _;
 use axum::routing::{get, post};
 use exequatur_platform::{
-    entropy::{EntropyError, SystemEntropy},
+    entropy::{NoEntropy, SystemEntropy},
     net::body::read_body,
     net::limits::Limits,
     net::serve::Server,
@@ -17,14 +17,6 @@ use tokio::sync::Semaphore;
 use tower::ServiceExt as _;
 
 use super::*;
-
-struct NoEntropy;
-
-impl Entropy for NoEntropy {
-    fn fill(&self, _bytes: &mut [u8]) -> Result<(), EntropyError> {
-        Err(EntropyError)
-    }
-}
 
 fn render(unserved: Unserved, id: Option<&RequestId>) -> Response<Body> {
     let status = match unserved {

@@ -251,16 +251,10 @@ impl Facade {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_policy::{
-        client::ClientKeys,
-        config::{SourceFile, compile},
-    };
+    use exequatur_policy::client::ClientKeys;
+    use exequatur_testkit::region::RegionFiles;
 
     use super::*;
-
-    const FEDERATION: &str = include_str!("../../../../../region-configs/federation.toml");
-    const REGION: &str = include_str!("../../../../../region-configs/us-east.toml");
-    const JWKS: &str = include_str!("../../../../../region-configs/clients/catalogue-api.jwks");
 
     #[test]
     fn a_client_counts_from_its_first_token_and_its_first_failure() {
@@ -283,9 +277,7 @@ mod tests {
 
     #[test]
     fn each_missing_key_is_named_with_the_clients_that_it_affects() {
-        let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
-        let read = |_: &str| Ok(JWKS.as_bytes().to_vec());
-        let mut policy = compile(&source(REGION), &source(FEDERATION), &read).unwrap().policy;
+        let mut policy = RegionFiles::example("us-east").policy();
         let address = "https://catalogue.example.com/jwks";
         for client in policy.clients.values_mut() {
             if let ClientAuth::PrivateKeyJwt { keys, .. } = &mut client.auth {

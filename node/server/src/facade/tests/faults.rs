@@ -11,7 +11,7 @@ use exequatur_issuance::{audit::faulty::FaultyStore, stored_tokens::StoredTokens
 use exequatur_ledger::{Mode, Revoke, Target};
 use exequatur_platform::{
     clock::Clock as _,
-    entropy::{Entropy, EntropyError, SystemEntropy},
+    entropy::{NoEntropy, SystemEntropy},
     net::BodyError,
     telemetry::{logs::testing::LogLines, metrics::Endpoint},
 };
@@ -23,21 +23,12 @@ use http_body_util::StreamBody;
 use tokio::sync::watch;
 use tower::ServiceExt as _;
 
-use super::lab::{Lab, ORDERS, PAYROLL, RELAY, Said, seal_keys};
+use super::lab::{Lab, ORDERS, PAYROLL, RELAY, read, seal_keys};
 use crate::facade::{
     pipeline::serve,
     router::{router, unserved},
     stack::{StackLimits, StackParts, stack},
 };
-
-/// A source of randomness that always fails.
-struct NoEntropy;
-
-impl Entropy for NoEntropy {
-    fn fill(&self, _: &mut [u8]) -> Result<(), EntropyError> {
-        Err(EntropyError)
-    }
-}
 
 #[tokio::test]
 async fn without_randomness_nothing_is_issued() {
@@ -132,7 +123,7 @@ async fn a_body_that_does_not_come_in_time_is_refused_as_such() {
     let late = BodyError::TooSlow { read_time: Duration::from_secs(10) };
     let body = StreamBody::new(stream::iter([Err::<Frame<Bytes>, _>(late)]));
     let request = Request::post("/").body(Body::new(body)).unwrap();
-    let said = Said::of(serve(&lab.facade, Endpoint::Token, request).await).await;
+    let said = read(serve(&lab.facade, Endpoint::Token, request).await).await;
     assert_eq!(said.error(), (408, "body_too_slow".to_owned()));
 }
 
@@ -167,5 +158,5 @@ async fn a_request_above_the_limit_gets_retry_after() {
     let request = Request::post("/token").body(Body::empty()).unwrap();
     let answer = stack(router(facade), parts).oneshot(request).await.unwrap();
     assert!(answer.headers().contains_key("retry-after"), "{answer:?}");
-    assert_eq!(Said::of(answer).await.error(), (503, "overloaded".to_owned()));
+    assert_eq!(read(answer).await.error(), (503, "overloaded".to_owned()));
 }

@@ -6,9 +6,10 @@ use std::time::Duration;
 use exequatur_cluster::consensus::SharedLedger;
 use exequatur_core::time::Ttl;
 use exequatur_platform::clock::{Clock as _, testing::HandClock};
+use exequatur_testkit::jwt::payload_of;
 use serde_json::{Value, json};
 
-use super::lab::{BANK, Lab, ORDERS, payload};
+use super::lab::{BANK, Lab, ORDERS};
 
 #[tokio::test]
 async fn a_node_that_was_never_confirmed_neither_issues_nor_introspects_tokens() {
@@ -16,8 +17,8 @@ async fn a_node_that_was_never_confirmed_neither_issues_nor_introspects_tokens()
     let stale = (503, "view_stale".to_owned());
     let said = lab.exchange(ORDERS).await;
     assert_eq!(said.error(), stale);
-    assert_eq!(said.json()["error"], "temporarily_unavailable");
-    assert!(said.headers.contains_key("retry-after"));
+    assert_eq!(said.json["error"], "temporarily_unavailable");
+    assert!(!said.header("retry-after").is_empty());
     assert_eq!(lab.introspect("no token at all").await.error(), stale);
     let refused = lab.records("refused").await;
     assert_eq!(refused.len(), 2);
@@ -32,13 +33,13 @@ async fn with_a_stale_view_tokens_are_short_and_marked_until_local_mode_ends() {
     let lab = Lab::start().await;
     lab.confirm();
     lab.pass(9);
-    let fresh = lab.exchange(ORDERS).await.json();
+    let fresh = lab.exchange(ORDERS).await.json;
     assert_eq!(fresh["expires_in"], 300);
-    assert_eq!(payload(fresh["access_token"].as_str().unwrap()).get("exq_stale"), None);
+    assert_eq!(payload_of(fresh["access_token"].as_str().unwrap()).get("exq_stale"), None);
     lab.pass(1);
-    let local = lab.exchange(ORDERS).await.json();
+    let local = lab.exchange(ORDERS).await.json;
     assert_eq!(local["expires_in"], 30);
-    assert_eq!(payload(local["access_token"].as_str().unwrap())["exq_stale"], true);
+    assert_eq!(payload_of(local["access_token"].as_str().unwrap())["exq_stale"], true);
     let marks: Vec<bool> = lab
         .records("token_authorized")
         .await
@@ -52,7 +53,7 @@ async fn with_a_stale_view_tokens_are_short_and_marked_until_local_mode_ends() {
     lab.pass(1);
     assert_eq!(lab.exchange(ORDERS).await.error(), (503, "view_stale".to_owned()));
     lab.confirm();
-    assert_eq!(lab.exchange(ORDERS).await.json()["expires_in"], 300);
+    assert_eq!(lab.exchange(ORDERS).await.json["expires_in"], 300);
 }
 
 #[tokio::test]
@@ -64,15 +65,14 @@ async fn answers_about_tokens_say_as_of_when() {
     let bank = lab.token(BANK).await;
     lab.pass(3);
     let said = lab.introspect(&token).await;
-    assert_eq!((said.json()["active"].clone(), said.as_of()), (json!(true), Some(confirmed_at)));
+    assert_eq!((said.json["active"].clone(), said.as_of()), (json!(true), Some(confirmed_at)));
     let signed = lab.introspect_signed(&token).await;
-    let text = String::from_utf8(signed.body.to_vec()).unwrap();
-    assert_eq!(payload(&text)["as_of"], confirmed_at);
-    assert_eq!(payload(&text)["iat"], confirmed_at + 3);
+    assert_eq!(payload_of(&signed.body)["as_of"], confirmed_at);
+    assert_eq!(payload_of(&signed.body)["iat"], confirmed_at + 3);
     assert_eq!(signed.as_of(), Some(confirmed_at));
     lab.pass(7);
     let local = lab.introspect(&token).await;
-    assert_eq!((local.json()["active"].clone(), local.as_of()), (json!(true), Some(confirmed_at)));
+    assert_eq!((local.json["active"].clone(), local.as_of()), (json!(true), Some(confirmed_at)));
     assert_eq!(lab.introspect(&bank).await.error(), (503, "view_stale".to_owned()));
 }
 
@@ -91,7 +91,7 @@ async fn what_waited_too_long_for_its_signature_does_not_leave() {
     assert_eq!(withheld[0]["error_id"], "view_stale");
     // The next response was decided with a stale view, and its token has a short lifetime for that
     // reason.
-    assert_eq!(lab.exchange(ORDERS).await.json()["expires_in"], 30);
+    assert_eq!(lab.exchange(ORDERS).await.json["expires_in"], 30);
 
     lab.confirm();
     let said = lab.introspect_signed(&bank).await;
@@ -110,7 +110,7 @@ async fn a_wall_clock_that_is_set_makes_the_view_stale_until_the_next_probe() {
         set(&lab.clock, Duration::from_secs(5));
         assert_eq!(lab.introspect(&token).await.error(), (503, "view_stale".to_owned()));
         lab.confirm();
-        assert_eq!(lab.introspect(&token).await.json()["active"], true);
+        assert_eq!(lab.introspect(&token).await.json["active"], true);
     }
 }
 
@@ -124,7 +124,7 @@ async fn a_node_that_knows_that_its_clock_is_wrong_does_not_blame_a_client() {
     assert_eq!(said.error(), (503, "clock_apart".to_owned()));
     lab.clock.set_forward(Duration::from_secs(600));
     lab.confirm();
-    assert_eq!(lab.introspect_by_assertion(right).await.json()["active"], false);
+    assert_eq!(lab.introspect_by_assertion(right).await.json["active"], false);
     let said = lab.introspect_by_assertion(wrong).await;
     assert_eq!(said.error(), (401, "client_assertion_time".to_owned()), "now it is the client");
 }

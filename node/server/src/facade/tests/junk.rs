@@ -15,8 +15,9 @@ use exequatur_platform::{
 };
 use exequatur_policy::client::ClientId;
 use exequatur_revocation::StatusIndexes;
+use exequatur_testkit::{http::Answer, jwt::payload_of};
 
-use super::lab::{Lab, ORDERS, Said, by_gateway, list, payload};
+use super::lab::{Lab, ORDERS, by_gateway, list};
 use crate::facade::message::request_id::RequestId;
 
 /// The trace of a client's request.
@@ -31,7 +32,7 @@ fn exchange_of(subject_token: &str) -> [(&str, &str); 4] {
     ]
 }
 
-async fn exchange_junk(lab: &Lab) -> Said {
+async fn exchange_junk(lab: &Lab) -> Answer {
     lab.post(Endpoint::Token, &exchange_of("x"), "*/*").await
 }
 
@@ -48,7 +49,7 @@ async fn the_log_has_the_cause_of_a_refusal_under_the_request_id_of_the_response
         let id = RequestId::draw(&SystemEntropy::default()).unwrap();
         let trace = format!("00-{TRACE}-00f067aa0ba902b7-01");
         let request = by_gateway().extension(id).header("traceparent", trace);
-        let answer = lab.send(Endpoint::Token, &exchange_of(subject_token), request).await.json();
+        let answer = lab.send(Endpoint::Token, &exchange_of(subject_token), request).await.json;
         assert_eq!(answer["request_id"], id.to_string());
         assert!(!answer.to_string().contains(cause), "the cause is for the operator: {answer}");
         let logged = lines.take_with_fields().concat();
@@ -65,7 +66,7 @@ async fn the_response_names_the_parameter_that_has_no_value() {
     let answer = lab.post(Endpoint::Token, &exchange_of(""), "*/*").await;
     assert_eq!(answer.error(), (400, "parameter_missing".to_owned()));
     let description = "A required parameter is missing: `subject_token`.";
-    assert_eq!(answer.json()["error_description"], description);
+    assert_eq!(answer.json["error_description"], description);
 }
 
 #[tokio::test]
@@ -106,7 +107,7 @@ async fn refused_requests_use_up_no_status_list_index() {
         for _ in 0..refused {
             exchange_junk(&lab).await;
         }
-        indexes.push(payload(&lab.token(ORDERS).await)["status"]["status_list"]["idx"].clone());
+        indexes.push(payload_of(&lab.token(ORDERS).await)["status"]["status_list"]["idx"].clone());
     }
     assert!(indexes[0].is_u64() && indexes[0] == indexes[1], "{indexes:?}");
 }

@@ -11,12 +11,7 @@ use std::{
     time::Duration,
 };
 
-use aws_lc_rs::{
-    rand::SystemRandom,
-    signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _},
-};
 use axum::{body::Body, extract::Request, response::Response};
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use exequatur_cluster::consensus::SharedLedger;
 use exequatur_core::{
@@ -40,25 +35,26 @@ use exequatur_platform::{
     rate::{ClientRate, ClientRateLimiter},
     telemetry::metrics::{Endpoint, Metrics},
 };
-use exequatur_policy::{
-    client::SecretHash,
-    config::{SourceFile, compile, secret_hash_text},
-    region_policy::RegionPolicy,
-    subject::PairwiseKey,
-};
+use exequatur_policy::{region_policy::RegionPolicy, subject::PairwiseKey};
 use exequatur_providers::{Fetch, FetchError, IssuerSource, KeyAges, KeySets, PostForm, RemoteUrl};
 use exequatur_revocation::{
     DrawnList, Feed, IssuedAt, SharedView, StatusIndexes, ViewAge, decoys::DecoySeed,
 };
 use exequatur_store::Store;
+use exequatur_testkit::{
+    http::{Answer, FORM, basic},
+    jwt::{self, with},
+    keys::Key,
+    region::{RegionFiles, SECRET},
+};
 use exequatur_verify::{
-    jose::{Algorithm, KeyId, PublicKey, SigningInput},
+    jose::{Algorithm, KeyId, PublicKey},
     status_list::ListId,
 };
 use futures_util::future::BoxFuture;
-use http::{HeaderMap, request::Builder};
+use http::request::Builder;
 use http_body_util::BodyExt as _;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use tokio::{sync::oneshot, task::JoinSet};
 
 use crate::facade::{
@@ -67,7 +63,6 @@ use crate::facade::{
     state::{Facade, Served, SharedState, documents::Documents},
 };
 
-pub(crate) const FEDERATION: &str = include_str!("../../../../../region-configs/federation.toml");
 const GLOBAL: &str = "https://login.example.com/realms/global";
 pub(crate) const ORDERS: &str = "https://api.eu.example/orders";
 pub(crate) const BANK: &str = "https://api.eu.example/bank";
@@ -75,19 +70,7 @@ pub(crate) const BANK: &str = "https://api.eu.example/bank";
 pub(crate) const PAYROLL: &str = "https://api.eu.example/payroll";
 /// A resource whose tokens are opaque, and which calls another one.
 pub(crate) const RELAY: &str = "https://api.eu.example/relay";
-const SECRET: &str = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQ";
-pub(crate) const REGION: &str = r#"
-[region]
-name         = "eu-central"
-jurisdiction = "EU"
-issuer       = "https://eu-central.id.example"
-[listen]
-plain_http = true
-[keys]
-provider = "software"
-software = { file = "keys", passphrase_file = "passphrase" }
-[store]
-url = "sqlite:region.db"
+const TABLES: &str = r#"
 [revocation]
 max_staleness = "10s"
 stale_ttl     = "30s"
@@ -127,7 +110,7 @@ grants = []
 
 /// A key that takes as much time for a signature as a test requests.
 struct SlowSigner {
-    key: EcdsaKeyPair,
+    key: Key,
     public: PublicKey,
     id: KeyId,
     clock: Arc<HandClock>,
@@ -139,16 +122,12 @@ struct SlowSigner {
 
 impl SlowSigner {
     fn new(clock: &Arc<HandClock>) -> Arc<Self> {
-        let key = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap();
-        let public = PublicKey::p256_from_point(key.public_key().as_ref()).unwrap();
+        let key = Key::ec();
+        let public = key.public();
         let (id, clock) = (public.thumbprint(), Arc::clone(clock));
         let (takes_seconds, is_overloaded) = (AtomicU64::default(), AtomicBool::default());
         let failing = Mutex::default();
         Arc::new(Self { key, public, id, clock, takes_seconds, is_overloaded, failing })
-    }
-
-    fn signature(&self, message: &[u8]) -> Vec<u8> {
-        self.key.sign(&SystemRandom::new(), message).unwrap().as_ref().to_vec()
     }
 }
 
@@ -177,7 +156,7 @@ impl Signer for SlowSigner {
                 end.await.unwrap();
                 return Err(SignError::Unavailable(Outage::DeviceFailed));
             }
-            Ok(self.signature(message))
+            Ok(self.key.sign("ES256", message))
         })
     }
 
@@ -203,69 +182,24 @@ pub(crate) struct Lab {
     pub(crate) facade: Facade,
     pub(crate) clock: Arc<HandClock>,
     signer: Arc<SlowSigner>,
-    provider: Arc<SlowSigner>,
+    provider: Key,
     pub(crate) store: Arc<FaultyStore>,
     _writing: JoinSet<()>,
 }
 
-pub(crate) struct Said {
-    pub(crate) status: u16,
-    pub(crate) headers: HeaderMap,
-    pub(crate) body: Bytes,
+pub(crate) async fn read(response: Response) -> Answer {
+    let (head, body) = response.into_parts();
+    let headers = head.headers.iter().map(|(n, v)| (n.to_string(), v.to_str().unwrap().to_owned()));
+    let body = body.collect().await.unwrap().to_bytes().to_vec();
+    Answer::new(head.status.as_u16(), headers.collect(), String::from_utf8(body).unwrap())
 }
 
-impl Said {
-    pub(crate) async fn of(response: Response) -> Self {
-        let (parts, body) = response.into_parts();
-        let body = body.collect().await.unwrap().to_bytes();
-        Self { status: parts.status.as_u16(), headers: parts.headers, body }
-    }
-
-    pub(crate) fn json(&self) -> Value {
-        serde_json::from_slice(&self.body).unwrap()
-    }
-
-    pub(crate) fn error(&self) -> (u16, String) {
-        (self.status, self.json()["error_id"].as_str().unwrap_or_default().to_owned())
-    }
-
-    /// Returns a header, or an empty text.
-    pub(crate) fn header(&self, name: &str) -> &str {
-        self.headers.get(name).map_or("", |value| value.to_str().unwrap())
-    }
-
-    pub(crate) fn as_of(&self) -> Option<u64> {
-        self.header("exequatur-as-of").parse().ok()
-    }
+pub(crate) fn files() -> RegionFiles {
+    RegionFiles::minimal().append(TABLES).add_file("signer.jwks", &Key::named("signer").jwks())
 }
 
 pub(crate) fn policy() -> RegionPolicy {
-    policy_of(REGION)
-}
-
-/// Completes a region file in which the secret's hash is missing.
-pub(crate) fn completed(region: &str) -> String {
-    region.replace("SECRET_HASH", &secret_hash_text(&SecretHash::of([1; 16], SECRET)))
-}
-
-/// Returns the file with the keys of the client `signer`.
-pub(crate) fn signer_jwks() -> String {
-    json!({"keys": [client_key().1.to_jwk(Algorithm::EdDsa)]}).to_string()
-}
-
-/// Returns the policy of a region file in which the secret's hash is missing.
-pub(crate) fn policy_of(region: &str) -> RegionPolicy {
-    let source = |text: String| SourceFile { name: "x.toml".to_owned(), text };
-    let region = source(completed(region));
-    let read = |_: &str| Ok(signer_jwks().into_bytes());
-    compile(&region, &source(FEDERATION.to_owned()), &read).unwrap().policy
-}
-
-/// Returns the key of the client `signer`.
-fn client_key() -> (Ed25519KeyPair, PublicKey) {
-    let key = Ed25519KeyPair::from_seed_unchecked(&[9; 32]).unwrap();
-    let public = PublicKey::ed25519(key.public_key().as_ref().try_into().unwrap());
-    (key, public.unwrap())
+    files().policy()
 }
 
 pub(crate) fn list() -> DrawnList {
@@ -298,7 +232,7 @@ impl Lab {
         let time: Arc<dyn Clock> = Arc::<HandClock>::clone(&clock);
         let entropy = Arc::new(SystemEntropy::default());
         let (metrics, policy) = (Arc::new(Metrics::new()), Arc::new(policy()));
-        let (signer, provider) = (SlowSigner::new(&clock), SlowSigner::new(&clock));
+        let (signer, provider) = (SlowSigner::new(&clock), Key::ec());
         let held = [KeyPurpose::AccessToken, KeyPurpose::Response].map(|purpose| {
             let made_at = UnixTime::default();
             (purpose, HeldKey { signer: Arc::<SlowSigner>::clone(&signer), made_at })
@@ -306,8 +240,7 @@ impl Lab {
         let (held, overlap) = (held.into_iter().collect(), Ttl::from_seconds(3_600));
         let (ledger, region) = (SharedLedger::empty(), RegionNumber::FIRST);
         let signers = Signers::new(held, ledger.clone(), region, overlap, Arc::clone(&time));
-        let jwks = json!({"keys": [provider.public.to_jwk(Algorithm::Es256)]});
-        let fetch = Arc::new(Jwks(jwks.to_string()));
+        let fetch = Arc::new(Jwks(provider.jwks()));
         let keys = IssuerSource::new(GLOBAL, Some("https://login.example.com/keys"), fetch);
         let keys = KeySets::new([keys.unwrap()], KeyAges::STANDARD, Arc::clone(&time));
         let store = FaultyStore::new().await;
@@ -391,7 +324,7 @@ impl Lab {
         endpoint: Endpoint,
         form: &[(&str, &str)],
         accept: &str,
-    ) -> Said {
+    ) -> Answer {
         self.send(endpoint, form, by_gateway().header("accept", accept)).await
     }
 
@@ -400,8 +333,8 @@ impl Lab {
         endpoint: Endpoint,
         form: &[(&str, &str)],
         request: Builder,
-    ) -> Said {
-        Said::of(serve(&self.facade, endpoint, with_form(request, form)).await).await
+    ) -> Answer {
+        read(serve(&self.facade, endpoint, with_form(request, form)).await).await
     }
 
     /// Returns a token that the provider has just issued.
@@ -412,25 +345,21 @@ impl Lab {
     /// Returns such a token with some claims replaced.
     pub(crate) fn provider_token_with(&self, id: &str, changes: &Value) -> String {
         let now = self.clock.now().seconds();
-        let mut claims: Map<String, Value> = serde_json::from_value(json!({
+        let claims = json!({
             "iss": GLOBAL, "aud": "https://exequatur.example", "sub": "ada", "typ": "Bearer",
             "azp": "gateway", "home_region": "eu", "iat": now, "auth_time": now, "exp": now + 3_600,
             "jti": format!("onrtac:{id}"), "scope": "openid profile", "preferred_username": "ada",
-        }))
-        .unwrap();
-        claims.extend(changes.as_object().unwrap().clone());
-        let input = SigningInput::new(Algorithm::Es256, "JWT", &self.provider.id, &claims).unwrap();
-        let signed = input.with_signature(&self.provider.signature(input.as_bytes()));
-        signed.as_str().to_owned()
+        });
+        self.provider.sign_jwt(&json!({"typ": "JWT"}), &with(&claims, changes))
     }
 
     /// Exchanges a token that the provider has just issued.
-    pub(crate) async fn exchange(&self, resource: &str) -> Said {
+    pub(crate) async fn exchange(&self, resource: &str) -> Answer {
         let signed = self.provider_token(&self.clock.now().seconds().to_string());
         self.exchange_token(&signed, resource).await
     }
 
-    pub(crate) async fn exchange_token(&self, subject_token: &str, resource: &str) -> Said {
+    pub(crate) async fn exchange_token(&self, subject_token: &str, resource: &str) -> Answer {
         let form = [
             ("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange"),
             ("subject_token", subject_token),
@@ -444,29 +373,23 @@ impl Lab {
     pub(crate) async fn token(&self, resource: &str) -> String {
         let said = self.exchange(resource).await;
         assert_eq!(said.status, 200, "{:?}", said.body);
-        said.json()["access_token"].as_str().unwrap().to_owned()
+        said.json["access_token"].as_str().unwrap().to_owned()
     }
 
-    pub(crate) async fn introspect(&self, token: &str) -> Said {
+    pub(crate) async fn introspect(&self, token: &str) -> Answer {
         self.post(Endpoint::Introspect, &[("token", token)], "application/json").await
     }
 
-    pub(crate) async fn introspect_signed(&self, token: &str) -> Said {
+    pub(crate) async fn introspect_signed(&self, token: &str) -> Answer {
         let accept = "application/token-introspection+jwt";
         self.post(Endpoint::Introspect, &[("token", token)], accept).await
     }
 
     /// Introspects a token as the client `signer`, with an assertion that was made at this time.
-    pub(crate) async fn introspect_by_assertion(&self, made: UnixTime) -> Said {
+    pub(crate) async fn introspect_by_assertion(&self, made: UnixTime) -> Answer {
         let made = made.seconds();
-        let claims = json!({
-            "iss": "signer", "sub": "signer", "aud": self.facade.policy.issuer,
-            "jti": made.to_string(), "iat": made, "exp": made + 60,
-        });
-        let (key, public) = client_key();
-        let input = SigningInput::new(Algorithm::EdDsa, "JWT", &public.thumbprint(), &claims);
-        let input = input.unwrap();
-        let assertion = input.with_signature(key.sign(input.as_bytes()).as_ref());
+        let claims = jwt::assertion("signer", &self.facade.policy.issuer, made, &made.to_string());
+        let assertion = Key::named("signer").sign_jwt(&json!({"typ": "JWT"}), &claims.payload);
         let form = [
             ("client_assertion_type", "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"),
             ("client_assertion", assertion.as_str()),
@@ -494,24 +417,17 @@ impl Lab {
 
 /// Returns a request of the client `gateway` without a body.
 pub(crate) fn by_gateway() -> Builder {
-    let basic = STANDARD.encode(format!("gateway:{SECRET}"));
-    Request::post("/").header("authorization", format!("Basic {basic}"))
+    Request::post("/").header("authorization", basic("gateway", SECRET))
 }
 
 fn with_form(request: Builder, form: &[(&str, &str)]) -> Request {
     let mut body = form_urlencoded::Serializer::new(String::new());
     let body = body.extend_pairs(form).finish();
-    let request = request.header("content-type", "application/x-www-form-urlencoded");
+    let request = request.header("content-type", FORM);
     request.body(Body::from(body)).unwrap()
 }
 
 /// Returns a request of the client `gateway` with a form.
 pub(crate) fn request(form: &[(&str, &str)]) -> Request {
     with_form(by_gateway(), form)
-}
-
-pub(crate) fn payload(jws: &str) -> Value {
-    let part = jws.split('.').nth(1).unwrap();
-    let bytes = base64::engine::general_purpose::URL_SAFE_NO_PAD.decode(part).unwrap();
-    serde_json::from_slice(&bytes).unwrap()
 }

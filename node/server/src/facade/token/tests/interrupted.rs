@@ -26,7 +26,7 @@ use exequatur_verify::jose::base64url;
 use serde_json::json;
 
 use crate::{
-    facade::tests::lab::{Lab, ORDERS, REGION, RELAY, policy_of},
+    facade::tests::lab::{Lab, ORDERS, RELAY, files},
     rules::RuleVersions,
 };
 
@@ -64,7 +64,7 @@ refresh_for  = "1h"
 transfers    = ["visits", "travel"]"#;
     let resource = r#"introspect_as = ["gateway", "signer"]"#;
     let readable = format!("{resource}\nintrospect_in = [\"us-east\"]");
-    policy_of(&format!("{}{BORDERS}", REGION.replace(client, more).replace(resource, &readable)))
+    files().replace(client, more).replace(resource, &readable).append(BORDERS).policy()
 }
 
 /// Returns the endpoints for a policy while this region is in a drill, and a token that a service

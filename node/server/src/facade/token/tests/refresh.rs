@@ -7,10 +7,11 @@ use exequatur_issuance::{audit::faulty::FaultyStore, stored_tokens::StoredTokens
 use exequatur_platform::{entropy::SystemEntropy, telemetry::metrics::Endpoint};
 use exequatur_policy::client::ClientId;
 use exequatur_store::Store as _;
+use exequatur_testkit::http::Answer;
 use futures_util::future::join;
 
 use crate::{
-    facade::tests::lab::{Lab, ORDERS, Said, policy, seal_keys},
+    facade::tests::lab::{Lab, ORDERS, policy, seal_keys},
     rules::RuleVersions,
 };
 
@@ -25,14 +26,14 @@ async fn logged_in() -> (Lab, String) {
     (lab, token)
 }
 
-async fn refresh(lab: &Lab, token: &str) -> Said {
+async fn refresh(lab: &Lab, token: &str) -> Answer {
     let form =
         [("grant_type", GRANT_REFRESH_TOKEN), ("refresh_token", token), ("resource", ORDERS)];
     lab.post(Endpoint::Token, &form, "*/*").await
 }
 
-fn refresh_token(said: &Said) -> String {
-    let answer = said.json();
+fn refresh_token(said: &Answer) -> String {
+    let answer = &said.json;
     answer["refresh_token"].as_str().unwrap_or_else(|| panic!("{answer}")).to_owned()
 }
 
@@ -66,10 +67,10 @@ async fn after_a_revert_a_login_has_the_scopes_that_the_new_rules_lacked() {
     lab.facade.rules = Arc::new(RuleVersions::new(Arc::clone(&lab.facade.policy)));
     lab.facade.rules.show_complete(next.clone());
     let first = lab.exchange(ORDERS).await;
-    assert_eq!(first.json()["scope"], "openid");
+    assert_eq!(first.json["scope"], "openid");
     lab.facade.rules.show_share(next, 0);
     let later = refresh(&lab, &refresh_token(&first)).await;
-    assert_eq!(later.json()["scope"], "openid profile");
+    assert_eq!(later.json["scope"], "openid profile");
 }
 
 #[tokio::test]

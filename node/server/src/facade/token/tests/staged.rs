@@ -13,9 +13,7 @@ use serde_json::json;
 use tokio::{sync::Notify, task::JoinSet};
 
 use crate::{
-    facade::tests::lab::{
-        FEDERATION, Lab, ORDERS, REGION, RELAY, completed, policy, policy_of, signer_jwks,
-    },
+    facade::tests::lab::{Lab, ORDERS, RELAY, files, policy},
     rules::{RuleVersions, RulesControl, RulesReport, RulesWatch, WatchParts},
 };
 
@@ -120,7 +118,7 @@ fn watch(lab: &Lab, file: RulesFile, tasks: &mut JoinSet<()>) -> RulesControl {
     let watch = RulesWatch::new(WatchParts {
         versions: lab.facade.rules(),
         file,
-        federation: FEDERATION.to_owned(),
+        federation: files().federation,
         store: Arc::clone(&store),
         audit: shared.audit.clone(),
         clock: Arc::clone(&clock),
@@ -158,12 +156,13 @@ async fn several_refused_subjects_withdraw_the_new_version_and_one_does_not() {
         lab.confirm();
         let directory = tempfile::tempdir().unwrap();
         let file = RulesFile { path: directory.path().join("region.toml"), reports_drift: false };
-        let next = format!(
-            "{REGION}[[condition]]\nid = \"c\"\npolicies = '''\n\
+        let condition = format!(
+            "[[condition]]\nid = \"c\"\npolicies = '''\n\
              forbid (principal, action, resource) when {{ {condition} }};\n'''\n"
         );
-        fs::write(file.next(), completed(&next)).unwrap();
-        fs::write(directory.path().join("signer.jwks"), signer_jwks()).unwrap();
+        let next = files().append(&condition).texts();
+        fs::write(file.next(), &next["region.toml"]).unwrap();
+        fs::write(directory.path().join("signer.jwks"), &next["signer.jwks"]).unwrap();
         let mut tasks = JoinSet::new();
         let control = watch(&lab, file, &mut tasks);
         let version = reported(&control, |report| report.next).await;
@@ -187,12 +186,13 @@ async fn several_refused_subjects_withdraw_the_new_version_and_one_does_not() {
 async fn unreadable_claims_are_counted() {
     let lab = Lab::start().await;
     lab.confirm();
-    lab.facade.rules.show_complete(policy_of(&format!(
-        "{REGION}[[claim]]\nfrom = \"/roles\"\nclass = \"entitlement\"\naction = \"keep\"\n\
+    let tables = format!(
+        "[[claim]]\nfrom = \"/roles\"\nclass = \"entitlement\"\naction = \"keep\"\n\
          [[condition]]\nid = \"c\"\npolicies = '''\n\
          forbid (principal is Person, action, resource == Resource::\"{BANK}\")\n\
          when {{ principal has roles && principal.roles.contains(\"suspended\") }};\n'''\n"
-    )));
+    );
+    lab.facade.rules.show_complete(files().append(&tables).policy());
     let token = lab.provider_token_with("1", &json!({"roles": [["suspended"]]}));
     for (resource, status) in [(ORDERS, 200), (ORDERS, 200), (BANK, 400)] {
         assert_eq!(lab.exchange_token(&token, resource).await.status, status);
