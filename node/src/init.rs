@@ -14,7 +14,7 @@ use exequatur_membership::{Beginning, Configured, MadeIdentity, has_database, re
 use exequatur_platform::seams::Seams;
 use exequatur_policy::config::KeyProvider;
 use exequatur_server::node::{
-    CeremonyRecord, NewPairwise, check_file_access, initialise_key_store,
+    CeremonyRecord, Host, NewPairwise, check_file_access, initialise_key_store,
 };
 use exequatur_verify::jose::Algorithm;
 use serde::Serialize;
@@ -129,14 +129,14 @@ impl Init {
         let _lock = lock(&self.files.config)?;
         let configured = self.files.load()?;
         let seams = system_seams();
-        let runtime = runtime()?;
+        let (host, runtime) = (Host::new(seams.clone()), runtime()?);
         check_file_access(&configured)?;
         let others_lost = self.others_lost || self.renames_every_subject;
-        let mut beginning = runtime.block_on(Beginning::new(&configured, others_lost))?;
+        let mut beginning = runtime.block_on(Beginning::new(&configured, &host, others_lost))?;
         if let Some(invite) = invite(&configured)? {
             beginning = beginning.invited(invite);
         }
-        let database_exists = runtime.block_on(has_database(&configured))?;
+        let database_exists = runtime.block_on(has_database(&configured, &host))?;
         let new_pairwise = if self.renames_every_subject {
             NewPairwise::RenamesEverySubject
         } else {
@@ -147,7 +147,9 @@ impl Init {
             beginning.refuse_copied_keys(&configured)?;
         }
         let ceremony = self.ceremony(&configured, &keys, &seams)?;
-        let made = runtime.block_on(beginning.initialise_node(&configured, &seams))?;
+        let store = key_store(&configured)?;
+        let made =
+            runtime.block_on(beginning.initialise_node(&configured, &host, store.as_ref()))?;
         let request =
             made.request.map(|(request, policy)| self.ask(&configured, &request, &policy));
         let made = Made {

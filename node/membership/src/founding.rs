@@ -34,8 +34,8 @@ use exequatur_platform::{
 };
 use exequatur_policy::config::{Compiled, FederationNode, FederationSettings};
 use exequatur_store::{
-    Binding, Entrance, Hold, Location, LogId, Occupants, OpenError, OpenMode, Sharing, Store,
-    StoreError, StoredRegistration, check_free, create, enter, hold, open, registered,
+    Binding, Entrance, Hold, Location, LogId, Occupants, OpenError, Sharing, Store, StoreError,
+    StoredRegistration,
 };
 
 use crate::{
@@ -45,6 +45,7 @@ use crate::{
         with_own_identity,
     },
     key_store::open_key_store,
+    machine::MemberMachine,
     new_region::{NewRegionFault, ask_to_join, with_invitation},
     registry::{RegisterError, Registry},
     stored_policies::StoredPolicies,
@@ -58,6 +59,8 @@ const INVITATION_TTL: Ttl = Ttl::from_seconds(86_400);
 /// The beginning of a node. While it exists, no other machine begins in the same region.
 pub struct Beginning {
     entrance: Option<Entrance>,
+    /// True if other machines can use the region's database.
+    is_shared: bool,
     others_lost: bool,
     invite: Option<RegionInvite>,
 }
@@ -144,10 +147,12 @@ pub enum InitialiseError {
 /// ledger. The keys must exist.
 pub async fn initialise_node(
     configured: &Configured,
-    seams: &Seams,
+    machine: &impl MemberMachine,
 ) -> Result<MadeNode, InitialiseError> {
-    let beginning = Beginning::new(configured, false).await?;
-    Box::pin(beginning.initialise_node(configured, seams)).await
+    let beginning = Beginning::new(configured, machine, false).await?;
+    let keys = open_key_store(configured, machine.seams())
+        .map_err(|error| IdentityError::KeyStore(Box::new(error)))?;
+    Box::pin(beginning.initialise_node(configured, machine, keys.as_ref())).await
 }
 
 impl Beginning {
@@ -157,9 +162,15 @@ impl Beginning {
     ///
     /// # Errors
     /// The region's database does not respond, or another machine does not finish.
-    pub async fn new(configured: &Configured, others_lost: bool) -> Result<Self, OpenError> {
+    pub async fn new(
+        configured: &Configured,
+        machine: &impl MemberMachine,
+        others_lost: bool,
+    ) -> Result<Self, OpenError> {
         let place = location(&configured.compiled.settings, &configured.directory);
-        Ok(Self { entrance: enter(&place).await?, others_lost, invite: None })
+        let entrance = machine.enter_database(&place).await?;
+        let is_shared = matches!(place, Location::Postgres { .. });
+        Ok(Self { entrance, is_shared, others_lost, invite: None })
     }
 
     /// Lets the region join the federation that has invited it, unless the region has joined
@@ -176,7 +187,7 @@ impl Beginning {
     /// The keys belong to another machine.
     pub fn refuse_copied_keys(&self, configured: &Configured) -> Result<(), InitialiseError> {
         let membership = Membership::of(configured)?;
-        let may_begin = self.entrance.is_some() || self.others_lost || !membership.forms_ledger();
+        let may_begin = self.is_shared || self.others_lost || !membership.forms_ledger();
         if may_begin || membership.has_files()? { Ok(()) } else { Err(InitialiseError::NotShared) }
     }
 
@@ -184,13 +195,13 @@ impl Beginning {
     pub async fn initialise_node(
         mut self,
         configured: &Configured,
-        seams: &Seams,
+        machine: &impl MemberMachine,
+        keys: &dyn KeyStore,
     ) -> Result<MadeNode, InitialiseError> {
-        let keys = open_key_store(configured, seams)
-            .map_err(|error| IdentityError::KeyStore(Box::new(error)))?;
-        let (keys, entropy) = (keys.as_ref(), seams.entropy.as_ref());
+        let seams = machine.seams();
+        let entropy = seams.entropy.as_ref();
         let configured = with_own_identity(configured.clone(), keys)?;
-        let known = self.known(&configured).await?;
+        let known = self.known(&configured, machine).await?;
         let now = seams.clock.now();
         let invite = self.invite_to_follow(&configured, keys, &known, now)?;
         let (configured, invitation) = match invite {
@@ -207,16 +218,12 @@ impl Beginning {
         let before =
             if membership.forms_ledger() { membership.set_aside(keys, ledger)? } else { None };
         let mut identity = initialise_identity(&membership, keys, entropy).await?;
-        let database_existed = has_database(&configured).await?;
+        let database_existed = has_database(&configured, machine).await?;
         // Create the node before its log, because the log's id is the node's id.
         let binding =
             log_binding(&configured.compiled.policy.region, identity.ticket.description.node);
         let place = location(&configured.compiled.settings, &configured.directory);
-        let log = match create(&place, &binding).await {
-            Ok(()) => true,
-            Err(OpenError::Exists { .. }) => false,
-            Err(error) => return Err(error.into()),
-        };
+        let log = machine.create_log(&place, &binding).await?;
         let (joins, founds) = (matches!(step, Step::Join(_)), matches!(step, Step::Found));
         // The request of an invited region registers the node.
         let registers = invitation.is_none() && matches!(step, Step::Register);
@@ -224,7 +231,7 @@ impl Beginning {
         match step {
             Step::Found => {
                 let epoch = if database_existed {
-                    next_epoch(&place, &binding, membership.number).await?
+                    next_epoch(machine, &place, &binding, membership.number).await?
                 } else {
                     0
                 };
@@ -235,13 +242,13 @@ impl Beginning {
         }
         let request = match invitation {
             Some(invitation) => {
-                let asked = ask_to_join(&membership, &configured, keys, seams, invitation);
+                let asked = ask_to_join(&membership, &configured, keys, machine, invitation);
                 Some((Box::pin(asked).await?, configured.federation_text.clone()))
             }
             None => None,
         };
         if founds || registers {
-            register(&membership, &configured, keys, seams, &place).await?;
+            register(&membership, &configured, keys, machine, &place).await?;
         }
         if let Some(entrance) = self.entrance {
             entrance.release().await;
@@ -251,23 +258,22 @@ impl Beginning {
 
     /// Reads the nodes in the region's database. Another machine cannot use an SQLite database, so
     /// such a database has only those of other regions.
-    async fn known(&mut self, configured: &Configured) -> Result<Known, InitialiseError> {
+    async fn known(
+        &mut self,
+        configured: &Configured,
+        machine: &impl MemberMachine,
+    ) -> Result<Known, InitialiseError> {
         let Compiled { policy, settings, federation, .. } = &configured.compiled;
         if federation.lists_nodes() {
             return Ok(Known::default());
         }
         let place = location(settings, &configured.directory);
-        let Occupants { registrations, in_use } = match &mut self.entrance {
-            Some(entrance) => entrance.occupants(&policy.region).await?.unwrap_or_default(),
-            None => {
-                let registrations = registered(&place, &policy.region).await?;
-                Occupants { registrations, in_use: false }
-            }
-        };
+        let Occupants { registrations, in_use } =
+            machine.occupants(&place, &policy.region, self.entrance.as_mut()).await?;
         let nodes = registrations.iter().map(|document| Registration::open(document));
         let mut nodes: Vec<Registration> = nodes.collect::<Result<_, _>>()?;
         let own = federation.regions.get(&policy.region).and_then(|region| region.number);
-        nodes.retain(|known| self.entrance.is_some() || Some(known.node.region()) != own);
+        nodes.retain(|known| self.is_shared || Some(known.node.region()) != own);
         Ok(Known { nodes, in_use })
     }
 
@@ -308,7 +314,7 @@ impl Beginning {
         let Known { mut nodes, in_use } = known;
         if membership.is_pinned(keys, invitation.and_then(ledger_of))? {
             // A previous `init` may have been interrupted.
-            let is_registered = self.entrance.is_none() || in_use || !nodes.is_empty();
+            let is_registered = !self.is_shared || in_use || !nodes.is_empty();
             return Ok(if is_registered { Step::Nothing } else { Step::Register });
         }
         nodes.extend(invitation.into_iter().flat_map(|invitation| invitation.nodes.clone()));
@@ -356,15 +362,15 @@ async fn register(
     membership: &Membership<'_>,
     configured: &Configured,
     keys: &dyn KeyStore,
-    seams: &Seams,
+    machine: &impl MemberMachine,
     place: &Location,
 ) -> Result<(), InitialiseError> {
     let identity = open_identity_with(membership, keys)?;
     let Some(pin) = identity.pin else { return Ok(()) };
-    let registry = Registry::new(configured, &identity, &pin, &seams.clock);
+    let registry = Registry::new(configured, &identity, &pin, &machine.seams().clock);
     let node = identity.node.ticket.description.node;
     let binding = log_binding(&configured.compiled.policy.region, node);
-    let store = open(place, &binding, OpenMode::Write).await?;
+    let store = machine.open_database(place, &binding).await?;
     let registered = registry.register(store.as_ref(), "").await;
     store.close().await;
     registered?;
@@ -372,7 +378,7 @@ async fn register(
 }
 
 /// Founds a ledger with this node as its only member. The node's identity must exist.
-pub async fn found_alone(
+async fn found_alone(
     configured: &Configured,
     keys: &dyn KeyStore,
     seams: &Seams,
@@ -412,12 +418,13 @@ fn with_node(
 
 /// Calls [`begin_epoch`] while no other node uses the region's database.
 async fn next_epoch(
+    machine: &impl MemberMachine,
     place: &Location,
     binding: &Binding,
     region: RegionNumber,
 ) -> Result<u32, InitialiseError> {
-    let held = take(place).await?;
-    let store = open(place, binding, OpenMode::Write).await?;
+    let held = take(machine, place).await?;
+    let store = machine.open_database(place, binding).await?;
     let epoch = begin_epoch(store.as_ref(), binding.log, region).await;
     store.close().await;
     if let Some(held) = held {
@@ -428,7 +435,7 @@ async fn next_epoch(
 
 /// Returns the epoch of a ledger that follows an earlier one of the region, and has the region's
 /// revocations sent again. `own` is the log of the node that founds the ledger.
-pub async fn begin_epoch(
+async fn begin_epoch(
     store: &dyn Store,
     own: LogId,
     region: RegionNumber,
@@ -451,9 +458,12 @@ fn epoch_after(latest: u32) -> u32 {
 }
 
 /// Takes the lock on the region's database, unless another node has it.
-async fn take(place: &Location) -> Result<Option<Hold>, InitialiseError> {
+async fn take(
+    machine: &impl MemberMachine,
+    place: &Location,
+) -> Result<Option<Hold>, InitialiseError> {
     loop {
-        match within(RELEASED_WITHIN, hold(place, Sharing::Alone)).await {
+        match within(RELEASED_WITHIN, machine.hold_database(place, Sharing::Alone)).await {
             // The other node has just ended.
             Ok(Err(OpenError::Released { .. })) => {}
             Ok(taken) => return Ok(taken?),
@@ -466,18 +476,10 @@ async fn take(place: &Location) -> Result<Option<Hold>, InitialiseError> {
 ///
 /// # Errors
 /// Another process uses the SQLite file, or the database cannot be used.
-pub async fn has_database(configured: &Configured) -> Result<bool, OpenError> {
+pub async fn has_database(
+    configured: &Configured,
+    machine: &impl MemberMachine,
+) -> Result<bool, OpenError> {
     let place = location(&configured.compiled.settings, &configured.directory);
-    check_free(&place)?;
-    let any = Binding::of_node(configured.compiled.policy.region.clone(), LogId(0));
-    match open(&place, &any, OpenMode::Read).await {
-        Ok(store) => {
-            store.close().await;
-            Ok(true)
-        }
-        Err(OpenError::NoLog { .. }) => Ok(true),
-        Err(OpenError::Missing { .. }) => Ok(false),
-        Err(error) if error.is_older_schema() => Ok(true),
-        Err(error) => Err(error),
-    }
+    machine.has_database(&place, &configured.compiled.policy.region).await
 }

@@ -10,10 +10,11 @@ use exequatur_cluster::{
         transport::{PeerAcceptor, PeerConnector},
     },
 };
+use exequatur_core::region::RegionId;
 use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_keystore::KeyStore;
 use exequatur_platform::{net::listener::Listener, seams::Seams, telemetry::metrics::Metrics};
-use exequatur_store::{Binding, Location, OpenError, Store};
+use exequatur_store::{Binding, Entrance, Hold, Location, Occupants, OpenError, Sharing, Store};
 use tokio::runtime::Runtime;
 
 use crate::{cluster_error::ClusterError, configured::Configured};
@@ -40,6 +41,51 @@ pub trait MemberMachine: Send + Sync + 'static {
 
     /// Opens the key store that the settings name.
     fn open_keys(&self, configured: &Configured) -> Result<Arc<dyn KeyStore>, RegionKeysError>;
+
+    /// Takes the lock that one machine has while it begins to use the region's database, if the
+    /// database has one.
+    fn enter_database(
+        &self,
+        location: &Location,
+    ) -> impl Future<Output = Result<Option<Entrance>, OpenError>>;
+
+    /// Returns the nodes in the region's database. Only with the lock `entrance` does the result
+    /// show whether one of them uses the database now.
+    fn occupants(
+        &self,
+        location: &Location,
+        region: &RegionId,
+        entrance: Option<&mut Entrance>,
+    ) -> impl Future<Output = Result<Occupants, OpenError>>;
+
+    /// Returns true if the region's database exists, with any logs and of any version.
+    ///
+    /// # Errors
+    /// Another process uses the SQLite file, or the database cannot be used.
+    fn has_database(
+        &self,
+        location: &Location,
+        region: &RegionId,
+    ) -> impl Future<Output = Result<bool, OpenError>>;
+
+    /// Creates a node's log in the region's database, and the database if it does not exist.
+    /// Returns false if the log exists.
+    fn create_log(
+        &self,
+        location: &Location,
+        binding: &Binding,
+    ) -> impl Future<Output = Result<bool, OpenError>>;
+
+    /// Takes the lock on the region's database, if it has one. Waits while another node has it.
+    ///
+    /// # Errors
+    /// The database does not exist or does not answer, or the node had to wait and must be
+    /// restarted.
+    fn hold_database(
+        &self,
+        location: &Location,
+        sharing: Sharing,
+    ) -> impl Future<Output = Result<Option<Hold>, OpenError>>;
 
     /// Opens the region's database for writing by this node.
     fn open_database(

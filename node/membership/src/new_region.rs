@@ -15,16 +15,17 @@ use exequatur_ledger::{
         RegionRequest, RegionRequestError, Registration,
     },
 };
-use exequatur_platform::{private_file::PrivateFileError, seams::Seams};
+use exequatur_platform::private_file::PrivateFileError;
 use exequatur_policy::config::{
     NewRegionError, OwnRegion, SourceFile, compile_federation, shared_rules, with_identity,
     with_region,
 };
-use exequatur_store::{OpenError, OpenMode, StoreError, StoredRegistration, open};
+use exequatur_store::{OpenError, StoreError, StoredRegistration};
 
 use crate::{
     configured::{Configured, location, log_binding},
     identity::{IdentityError, Membership, OpenIdentity, open_identity_with, with_own_identity},
+    machine::MemberMachine,
     registry::{RegisterError, Registry, reachable_at, registrations},
     stored_policies::{NextPolicyError, StoredPolicies, compiled_with, federation_file},
 };
@@ -137,7 +138,11 @@ struct Own {
 }
 
 impl Own {
-    async fn open(configured: &Configured, keys: &dyn KeyStore) -> Result<Self, NewRegionFault> {
+    async fn open(
+        configured: &Configured,
+        keys: &dyn KeyStore,
+        machine: &impl MemberMachine,
+    ) -> Result<Self, NewRegionFault> {
         let configured = with_own_identity(configured.clone(), keys)?;
         if configured.compiled.federation.lists_nodes() {
             return Err(NewRegionFault::ListsNodes);
@@ -146,7 +151,7 @@ impl Own {
         let (open, number) = (open_identity_with(&membership, keys)?, membership.number);
         let kept = StoredPolicies::new(open.directory.path().to_owned()).in_force()?;
         let in_force = kept.unwrap_or_else(|| federation_file(&configured.federation_text));
-        let nodes = registrations(&configured).await?;
+        let nodes = registrations(&configured, machine).await?;
         Ok(Self { configured, open, number, in_force, nodes })
     }
 
@@ -172,10 +177,10 @@ impl Own {
 pub async fn invite_region(
     configured: &Configured,
     keys: &dyn KeyStore,
-    seams: &Seams,
+    machine: &impl MemberMachine,
     region: InvitedRegion,
 ) -> Result<RegionInvite, NewRegionFault> {
-    let own = Own::open(configured, keys).await?;
+    let own = Own::open(configured, keys, machine).await?;
     let pin = own.open.pin.ok_or(NewRegionFault::NotPinned)?;
     let InvitedRegion { name, number, jurisdiction, issuer, users } = region;
     let number = number.or_else(|| own.next_number()).ok_or(NewRegionFault::NoNumber)?;
@@ -188,7 +193,7 @@ pub async fn invite_region(
     }
     let identities = own.configured.compiled.federation.identities();
     let signer = own.open.region.as_ref();
-    let expires_at = seams.clock.now().plus(INVITE_TTL);
+    let expires_at = machine.seams().clock.now().plus(INVITE_TTL);
     let invitation = RegionInvitation {
         approval: sign_for_ledger(signer, &region.approval_bytes(pin.ledger, expires_at)).await?,
         region,
@@ -211,10 +216,10 @@ pub async fn invite_region(
 pub async fn examine_request(
     configured: &Configured,
     keys: &dyn KeyStore,
+    machine: &impl MemberMachine,
     request: RegionRequest,
-    now: UnixTime,
 ) -> Result<Admission, NewRegionFault> {
-    let own = Own::open(configured, keys).await?;
+    let own = Own::open(configured, keys, machine).await?;
     let pin = own.open.pin.ok_or(NewRegionFault::NotPinned)?;
     let checked = request.check(&HostFederation {
         federation: federation_digest(&own.configured.compiled.federation.name),
@@ -222,7 +227,7 @@ pub async fn examine_request(
         genesis: pin.genesis,
         identities: &own.configured.compiled.federation.identities(),
         nodes: &own.nodes,
-        now,
+        now: machine.seams().clock.now(),
     });
     let applicant = request.applicant;
     let admitted = admitted_by(&own.in_force, &applicant);
@@ -295,7 +300,7 @@ pub(crate) async fn ask_to_join(
     membership: &Membership<'_>,
     configured: &Configured,
     keys: &dyn KeyStore,
-    seams: &Seams,
+    machine: &impl MemberMachine,
     invitation: RegionInvitation,
 ) -> Result<RegionRequest, NewRegionFault> {
     let identity = open_identity_with(membership, keys)?;
@@ -305,11 +310,11 @@ pub(crate) async fn ask_to_join(
     policies.keep(&configured.federation_text, None)?;
     let peer = configured.compiled.settings.listen.peer.ok_or(NewRegionFault::NoPeerPort)?;
     let address = reachable_at(configured, peer).await.ok_or(NewRegionFault::NoAddress)?;
-    let registry = Registry::new(configured, &identity, &pin, &seams.clock);
+    let registry = Registry::new(configured, &identity, &pin, &machine.seams().clock);
     let place = location(&configured.compiled.settings, &configured.directory);
     let node = identity.node.ticket.description.node;
     let binding = log_binding(&configured.compiled.policy.region, node);
-    let store = open(&place, &binding, OpenMode::Write).await?;
+    let store = machine.open_database(&place, &binding).await?;
     let registered = async {
         for known in &invitation.nodes {
             let (node, document) = (known.node.id().bits(), known.seal());

@@ -32,15 +32,14 @@ use exequatur_platform::{
 };
 use exequatur_policy::config::{Compiled, FederationNode};
 use exequatur_revocation::ViewAge;
-use exequatur_store::{
-    OpenError, Store, StoreError, StoredRegistration, local_address, registered,
-};
+use exequatur_store::{OpenError, Store, StoreError, StoredRegistration, local_address};
 use tokio::sync::watch;
 
 use crate::{
     configured::{Configured, location},
     identity::{OpenIdentity, with_own_identity},
     known_regions::KnownRegions,
+    machine::MemberMachine,
 };
 
 /// The interval at which the registrations are read.
@@ -416,10 +415,13 @@ pub(crate) async fn reachable_at(configured: &Configured, peer: SocketAddr) -> O
 
 /// Returns the registrations in the region's database that the identity keys of their regions have
 /// signed. The region's identity key must be in the settings. The node may be running.
-pub async fn registrations(configured: &Configured) -> Result<Vec<Registration>, OpenError> {
+pub async fn registrations(
+    configured: &Configured,
+    machine: &impl MemberMachine,
+) -> Result<Vec<Registration>, OpenError> {
     let Compiled { policy, settings, federation, .. } = &configured.compiled;
     let place = location(settings, &configured.directory);
-    let documents = registered(&place, &policy.region).await?;
+    let documents = machine.occupants(&place, &policy.region, None).await?.registrations;
     Ok(KnownRegions::of(federation).verified(documents.iter().map(Vec::as_slice)))
 }
 
@@ -428,12 +430,13 @@ pub async fn registrations(configured: &Configured) -> Result<Vec<Registration>,
 pub async fn with_registered_nodes(
     configured: Configured,
     keys: &dyn KeyStore,
+    machine: &impl MemberMachine,
 ) -> Result<Configured, RegisteredNodesError> {
     let mut configured = with_own_identity(configured, keys)?;
     if configured.compiled.federation.lists_nodes() {
         return Ok(configured);
     }
-    let known = registrations(&configured).await?;
+    let known = registrations(&configured, machine).await?;
     let regions = &mut configured.compiled.federation.regions;
     for Registration { node, .. } in known {
         let mut regions = regions.values_mut();

@@ -58,6 +58,9 @@ pub const ABSENCE_IS_SHORT: &str = "absence-is-short";
 /// When set to `return`, a key in memory signs at once, even if other regions do not know it yet.
 pub const DELEGATED_AT_ONCE: &str = "delegated-at-once";
 
+/// When set to `return`, the program reports the version 0.0.1.
+pub const EARLIER_BUILD: &str = "earlier-build";
+
 /// When set to `return`, each leader claims that all regions have reported a time 50 minutes ahead
 /// of their clocks. The ledger keeps revocations for an hour after their end, so it forgets none
 /// that still matters.
@@ -163,8 +166,14 @@ mod tests {
         let mut found = BTreeMap::new();
         find(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), &mut found);
         let listed = STEPS.iter().copied().chain(MUTANTS.iter().map(|(name, _)| *name));
-        let settings =
-            [ABSENCE_IS_SHORT, DELEGATED_AT_ONCE, LEADER_LIES, SNAPSHOTS_OFTEN, USED_LONG_AGO];
+        let settings = [
+            ABSENCE_IS_SHORT,
+            DELEGATED_AT_ONCE,
+            EARLIER_BUILD,
+            LEADER_LIES,
+            SNAPSHOTS_OFTEN,
+            USED_LONG_AGO,
+        ];
         let mut listed: Vec<&str> = listed.chain(settings).collect();
         listed.extend([DATABASE_SESSION, DATABASE_STATEMENT]);
         listed.sort_unstable();

@@ -127,17 +127,21 @@ impl Recover {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let (configured, seams, runtime) = (self.files.load()?, system_seams(), runtime()?);
         let keys = open_key_store(&configured, &seams)?;
+        let host = Host::new(seams);
         let lists_nodes = configured.compiled.federation.lists_nodes();
         // The other nodes may still run, so their addresses are needed.
-        let configured = runtime.block_on(with_registered_nodes(configured, keys.as_ref()))?;
-        let host = Host::new(seams);
+        let configured =
+            runtime.block_on(with_registered_nodes(configured, keys.as_ref(), &host))?;
         let survivor = Survivor::open(&host, &configured)?;
         let federation = &configured.compiled.federation;
         // `federation.toml` may list voters that replaced others after this node's last contact
         // with them.
         let listed: Vec<NodeId> = federation.voters().into_keys().collect();
-        let registered =
-            if lists_nodes { BTreeMap::new() } else { runtime.block_on(machines(&configured))? };
+        let registered = if lists_nodes {
+            BTreeMap::new()
+        } else {
+            runtime.block_on(machines(&configured, &host))?
+        };
         let others = survivor.facts(&listed, &registered, &BTreeSet::new()).others();
         let answering = reached(others.into_keys(), federation);
         // A machine that replaces a lost one often has its address.
@@ -181,12 +185,15 @@ impl Recover {
 
 /// Returns the registered machines of a region without others, with their keys: any of them may have
 /// got a vote. Of several regions, only some machines vote, and the ledger has the voters.
-async fn machines(configured: &Configured) -> Result<BTreeMap<NodeId, IdentityKey>, CliError> {
+async fn machines(
+    configured: &Configured,
+    host: &Host,
+) -> Result<BTreeMap<NodeId, IdentityKey>, CliError> {
     let regions = configured.compiled.federation.regions.values();
     if regions.filter(|region| region.identity.is_some()).count() > 1 {
         return Ok(BTreeMap::new());
     }
-    let known = registrations(configured).await?.into_iter();
+    let known = registrations(configured, host).await?.into_iter();
     Ok(known.map(|known| (known.node.id(), known.node.ticket.description.key)).collect())
 }
 

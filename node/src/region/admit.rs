@@ -13,6 +13,7 @@ use exequatur_ledger::{
 };
 use exequatur_membership::{Admission, Configured, StoredPolicies, examine_request, resolve};
 use exequatur_policy::{change::Difference, config::compile_federation};
+use exequatur_server::node::Host;
 use serde::Serialize;
 
 use super::super::{
@@ -83,8 +84,8 @@ impl Admit {
         let configured = sources.clone().follow()?;
         let keys = key_store(&configured)?;
         let request = self.read()?;
-        let now = system_seams().clock.now();
-        let examined = examine_request(&configured, keys.as_ref(), request, now);
+        let host = Host::new(system_seams());
+        let examined = examine_request(&configured, keys.as_ref(), &host, request);
         let examined = runtime()?.block_on(examined)?;
         let Admission { applicant, before, after, policy, is_in_force } = examined;
         let fingerprint = fingerprint(&applicant.identity);

@@ -7,6 +7,7 @@ use exequatur_core::region::{Jurisdiction, RegionId, RegionNumber};
 use exequatur_ledger::membership::fingerprint;
 use exequatur_membership::{InvitedRegion, invite_region};
 use exequatur_policy::config::{SourceFile, assigns_users};
+use exequatur_server::node::Host;
 use serde_json::json;
 
 use super::super::{
@@ -53,7 +54,7 @@ impl Invite {
         let to = self.to.clone().unwrap_or_else(|| PathBuf::from(format!("{name}.invite")));
         refuse_existing(&to).map_err(with_to)?;
         let configured = self.files.read()?.follow()?;
-        let (keys, seams) = (key_store(&configured)?, system_seams());
+        let (keys, host) = (key_store(&configured)?, Host::new(system_seams()));
         let region = InvitedRegion {
             users: self.users.clone().unwrap_or_else(|| name.clone()),
             name: name.clone(),
@@ -61,7 +62,7 @@ impl Invite {
             jurisdiction: self.jurisdiction.to_string(),
             issuer: self.issuer.clone(),
         };
-        let invite = invite_region(&configured, keys.as_ref(), &seams, region);
+        let invite = invite_region(&configured, keys.as_ref(), &host, region);
         let invite = runtime()?.block_on(invite)?;
         write(&to, &invite.seal()).map_err(with_to)?;
         let invitation = invite.invitation;

@@ -6,7 +6,7 @@ use std::{net::SocketAddr, path::Path, sync::mpsc, thread::JoinHandle};
 use exequatur_membership::{Configured, initialise_node, location};
 use exequatur_platform::seams::Seams;
 use exequatur_policy::config::{SourceFile, compile};
-use exequatur_server::node::{NewPairwise, Node, StartError, initialise_key_store};
+use exequatur_server::node::{Host, NewPairwise, Node, StartError, initialise_key_store};
 use exequatur_store::Location;
 use tokio::{runtime::Runtime, sync::oneshot};
 
@@ -56,7 +56,7 @@ pub fn initialise(directory: &Path, seams: &Seams) {
     let configured = configuration(directory);
     let new = NewPairwise::WithNewDatabase { database_exists: false };
     initialise_key_store(&configured, new, seams).unwrap();
-    runtime().block_on(initialise_node(&configured, seams)).unwrap();
+    runtime().block_on(initialise_node(&configured, &Host::new(seams.clone()))).unwrap();
 }
 
 impl RunningNode {

@@ -13,6 +13,7 @@ use exequatur_ledger::{
     membership::{Build, NodeDescription, NodeId, NodeTicket},
     with_low_s,
 };
+use exequatur_platform::failpoint;
 use exequatur_policy::config::FederationSettings;
 use exequatur_verify::jose::sha256;
 
@@ -83,6 +84,7 @@ pub fn federation_digest(name: &str) -> Digest {
 /// Returns the version of this program.
 #[must_use]
 pub fn build() -> Build {
+    failpoint!("earlier-build", Build { major: 0, minor: 0, patch: 1 });
     let part = |text: &str| text.parse().unwrap_or(u16::MAX);
     Build {
         major: part(env!("CARGO_PKG_VERSION_MAJOR")),

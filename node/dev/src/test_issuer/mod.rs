@@ -20,7 +20,9 @@ use exequatur_core::time::UnixTime;
 use exequatur_membership::{Configured, InitialiseError, initialise_node};
 use exequatur_platform::{net::loopback::free_port, seams::Seams};
 use exequatur_policy::config::Compiled;
-use exequatur_server::node::{NewPairwise, Node, NodeFault, StartError, initialise_key_store};
+use exequatur_server::node::{
+    Host, NewPairwise, Node, NodeFault, StartError, initialise_key_store,
+};
 use exequatur_verify::jose::Algorithm;
 use rustix::process::getppid;
 use serde::Serialize;
@@ -177,7 +179,7 @@ async fn run(
 async fn start(seed: u64, configured: Configured, seams: &Seams) -> Result<Node, TestIssuerError> {
     let new = NewPairwise::WithNewDatabase { database_exists: false };
     Scope::new(seed, "keys").run(|| initialise_key_store(&configured, new, seams))?;
-    initialise_node(&configured, seams).await.map_err(Box::new)?;
+    initialise_node(&configured, &Host::new(seams.clone())).await.map_err(Box::new)?;
     let starting = Node::start(configured, seams.clone());
     let node = Scope::new(seed, "node").run_async(starting).await?;
     node.make_tokens_repeat();

@@ -246,7 +246,8 @@ pub async fn follow_epoch<M: MemberMachine>(
     let notice = match (&given, decided) {
         (Some(ballot), _) => {
             let own = outside(&membership, &pin, &found);
-            let known = Box::pin(with_registered_nodes(configured.clone(), keys.as_ref())).await;
+            let known =
+                Box::pin(with_registered_nodes(configured.clone(), keys.as_ref(), machine)).await;
             let configured = &known?;
             let federation = &configured.compiled.federation;
             let files = credential_files(configured, federation, found.node, &signer);

@@ -13,6 +13,7 @@ use exequatur_cluster::{
     consensus::{DataDirectory, DiskExecutor, DiskThread},
     peer::{CredentialFiles, CredentialWatch, Directory, TlsAcceptor, TlsConnector},
 };
+use exequatur_core::region::RegionId;
 use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_keystore::KeyStore;
 use exequatur_membership::{ClusterError, Configured, MemberMachine, PeerLinks};
@@ -26,7 +27,9 @@ use exequatur_platform::{
     telemetry::metrics::Metrics,
 };
 use exequatur_providers::{Fetch, FetchLimits, HttpFetcher, RootsError, TrustRoots};
-use exequatur_store::{Binding, Hold, Location, OpenError, OpenMode, Sharing, Store};
+use exequatur_store::{
+    Binding, Entrance, Hold, Location, LogId, Occupants, OpenError, OpenMode, Sharing, Store,
+};
 use tokio::{
     net::TcpListener,
     runtime::{Builder, Runtime},
@@ -48,17 +51,6 @@ pub trait Machine: MemberMachine {
         endpoint: AdminEndpoint,
         metrics: &Arc<Metrics>,
     ) -> impl Future<Output = Result<Option<AdminListener>, AdminListenError>>;
-
-    /// Takes the lock on the region's database, if it has one. Waits while another node has it.
-    ///
-    /// # Errors
-    /// The database does not exist or does not answer, or the node had to wait and must be
-    /// restarted.
-    fn hold_database(
-        &self,
-        location: &Location,
-        sharing: Sharing,
-    ) -> impl Future<Output = Result<Option<Hold>, OpenError>>;
 
     /// Returns the client that fetches the keys of a global issuer. `ca_file` names CA certificates
     /// to trust in addition to the system's.
@@ -98,6 +90,58 @@ impl MemberMachine for Host {
 
     fn open_keys(&self, configured: &Configured) -> Result<Arc<dyn KeyStore>, RegionKeysError> {
         open_running_key_store(configured, &self.seams)
+    }
+
+    async fn enter_database(&self, location: &Location) -> Result<Option<Entrance>, OpenError> {
+        exequatur_store::enter(location).await
+    }
+
+    async fn occupants(
+        &self,
+        location: &Location,
+        region: &RegionId,
+        entrance: Option<&mut Entrance>,
+    ) -> Result<Occupants, OpenError> {
+        if let Some(entrance) = entrance {
+            return Ok(entrance.occupants(region).await?.unwrap_or_default());
+        }
+        let registrations = exequatur_store::registered(location, region).await?;
+        Ok(Occupants { registrations, in_use: false })
+    }
+
+    async fn has_database(
+        &self,
+        location: &Location,
+        region: &RegionId,
+    ) -> Result<bool, OpenError> {
+        exequatur_store::check_free(location)?;
+        let any = Binding::of_node(region.clone(), LogId(0));
+        match exequatur_store::open(location, &any, OpenMode::Read).await {
+            Ok(store) => {
+                store.close().await;
+                Ok(true)
+            }
+            Err(OpenError::NoLog { .. }) => Ok(true),
+            Err(OpenError::Missing { .. }) => Ok(false),
+            Err(error) if error.is_older_schema() => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn create_log(&self, location: &Location, binding: &Binding) -> Result<bool, OpenError> {
+        match exequatur_store::create(location, binding).await {
+            Ok(()) => Ok(true),
+            Err(OpenError::Exists { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn hold_database(
+        &self,
+        location: &Location,
+        sharing: Sharing,
+    ) -> Result<Option<Hold>, OpenError> {
+        exequatur_store::hold(location, sharing).await
     }
 
     async fn open_database(
@@ -148,14 +192,6 @@ impl Machine for Host {
         let Seams { clock, entropy, .. } = &self.seams;
         let bound = AdminListener::bind(endpoint, Arc::clone(clock), entropy.as_ref(), metrics);
         bound.await.map(Some)
-    }
-
-    async fn hold_database(
-        &self,
-        location: &Location,
-        sharing: Sharing,
-    ) -> Result<Option<Hold>, OpenError> {
-        exequatur_store::hold(location, sharing).await
     }
 
     fn fetcher(&self, ca_file: Option<&Path>) -> Result<Arc<dyn Fetch>, RootsError> {

@@ -37,7 +37,8 @@ use exequatur_issuance::{
 };
 use exequatur_ledger::KeyPurpose;
 use exequatur_membership::{
-    ClusterFault, ClusterPart, Configured, Restart, follow_epoch, location, with_own_identity,
+    ClusterFault, ClusterPart, Configured, PolicyActivation, Restart, follow_epoch, location,
+    with_own_identity,
 };
 use exequatur_operator::Revoker;
 use exequatur_platform::{clock::within, seams::Seams, telemetry::metrics::Metrics};
@@ -287,6 +288,12 @@ impl<M: Machine> Node<M> {
     #[must_use]
     pub fn consensus(&self) -> Arc<Consensus> {
         Arc::clone(&self.cluster.consensus)
+    }
+
+    /// Returns the part that lets the region accept another policy.
+    #[must_use]
+    pub fn policy_activation(&self) -> Arc<PolicyActivation> {
+        Arc::clone(&self.cluster.policies)
     }
 
     /// Returns the drills of this node. The simulator begins them.
