@@ -66,6 +66,8 @@ kinds! {
         "hung-hsms", "1", 20, "/faults/HSM hangs";
     three_machines_serve_one_region:
         "one-region", "1", 20, "/operations/issued";
+    a_region_joins_while_another_is_cut_off:
+        "new-region", "1", 20, "/operations/region joined";
     records_that_a_failover_has_lost_are_saved_again:
         "database-failovers", "1", 20, "/operations/record saved again";
     a_region_continues_after_its_database_was_down:
@@ -103,6 +105,8 @@ mod long {
             "one-region", "1..10", 60, "/operations/issued";
         two_regions_keep_every_invariant:
             "two-regions", "1..10", 60, "/operations/issued";
+        a_new_region_signs_only_with_keys_that_all_know:
+            "new-region", "1..10", 30, "/operations/region joined";
         a_machine_that_was_replaced_confirms_no_view_and_ends:
             "machine-replaced", "1..5", 60, "/operations/epoch founded";
         witnesses_confirm_audit_logs_after_a_leader_has_lied:

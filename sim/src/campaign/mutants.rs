@@ -122,6 +122,7 @@ fn kind_for(mutant: &str) -> Kind {
         "build-not-announced" => Kind::OneRegion,
         "epoch-not-counted" | "place-not-checked" | "probe-without-place" => Kind::MachineReplaced,
         "heads-not-cosigned" | "past-by-common-time" => Kind::LyingLeader,
+        "issuance-not-checked" => Kind::NewRegion,
         "stand-in-unasked" => Kind::Drills,
         "vote-needs-slot" => Kind::HungHsms,
         _ => Kind::Faults,
@@ -161,7 +162,7 @@ mod tests {
     #[test]
     fn a_kind_of_its_own_belongs_to_an_existing_mutant() {
         let own = MUTANTS.iter().filter(|(name, _)| kind_for(name) != Kind::Faults);
-        assert_eq!(own.count(), 18);
+        assert_eq!(own.count(), 19);
     }
 
     #[test]

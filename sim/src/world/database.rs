@@ -11,7 +11,7 @@ mod tables;
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc, Mutex, MutexGuard, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -22,9 +22,9 @@ use exequatur_core::time::UnixTime;
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
     Append, Appended, Claim, Erasure, ISSUED_PAGE, IssuedToken, LEAVES_PAGE, LogId, OUTBOX_PAGE,
-    OutboxChanges, OutboxKey, OutboxMoment, OutboxState, Outstanding, PAGE_RECORDS_MAX, Purged,
-    ServerIdentity, StatusList, Store, StoreError, StoredEdge, StoredRecord, StoredRegistration,
-    StoredRow, TokenData,
+    Occupants, OutboxChanges, OutboxKey, OutboxMoment, OutboxState, Outstanding, PAGE_RECORDS_MAX,
+    Purged, ServerIdentity, StatusList, Store, StoreError, StoredEdge, StoredRecord,
+    StoredRegistration, StoredRow, TokenData,
 };
 use futures_util::future::BoxFuture;
 
@@ -47,6 +47,13 @@ pub(crate) struct Database {
     down: AtomicBool,
     hangs: AtomicBool,
     replication: Replication,
+    sessions: Mutex<Vec<Weak<Session>>>,
+}
+
+/// A connection as the server sees it.
+#[derive(Debug)]
+struct Session {
+    is_cut_off: Arc<AtomicBool>,
 }
 
 impl Database {
@@ -80,9 +87,26 @@ impl Database {
         self.hangs.store(true, Ordering::Relaxed);
     }
 
-    /// Creates a log, unless it exists.
-    pub(crate) fn create(&self, log: LogId) {
-        self.tables().logs.entry(log).or_default();
+    /// Returns whether a node has created the tables.
+    pub(crate) fn exists(&self) -> bool {
+        !self.tables().logs.is_empty()
+    }
+
+    /// Creates a log. Returns `false` if it exists.
+    pub(crate) fn create(&self, log: LogId) -> bool {
+        let logs = &mut self.tables().logs;
+        !logs.contains_key(&log) && logs.insert(log, Log::default()).is_none()
+    }
+
+    /// Returns the registrations, and whether a node reaches the server now.
+    pub(crate) fn occupants(&self) -> Occupants {
+        let mut registrations: Vec<Vec<u8>> =
+            self.tables().registrations.values().cloned().collect();
+        registrations.retain(|document| !document.is_empty());
+        let sessions = lock(&self.sessions);
+        let mut open = sessions.iter().filter_map(Weak::upgrade);
+        let in_use = open.any(|session| !session.is_cut_off.load(Ordering::Relaxed));
+        Occupants { registrations, in_use }
     }
 
     /// Opens a log, or the newest one that continues it, and fences off the previous writer. The
@@ -97,7 +121,9 @@ impl Database {
         stored.epoch = now.max(stored.epoch + 1);
         let writer = Mutex::new(Writer { log, epoch: stored.epoch, server });
         drop(tables);
-        Connection { database: Arc::clone(self), writer, is_cut_off: Arc::clone(is_cut_off) }
+        let session = Arc::new(Session { is_cut_off: Arc::clone(is_cut_off) });
+        lock(&self.sessions).push(Arc::downgrade(&session));
+        Connection { database: Arc::clone(self), writer, session }
     }
 
     /// Returns the records of every log, in order.
@@ -110,7 +136,7 @@ impl Database {
 pub(crate) struct Connection {
     database: Arc<Database>,
     writer: Mutex<Writer>,
-    is_cut_off: Arc<AtomicBool>,
+    session: Arc<Session>,
 }
 
 impl Connection {
@@ -128,7 +154,8 @@ impl Connection {
             if self.database.hangs.load(Ordering::Relaxed) {
                 std::future::pending::<()>().await;
             }
-            if self.database.down.load(Ordering::Relaxed) || self.is_cut_off.load(Ordering::Relaxed)
+            if self.database.down.load(Ordering::Relaxed)
+                || self.session.is_cut_off.load(Ordering::Relaxed)
             {
                 return Err(StoreError::Unavailable { code: "no answer".to_owned() });
             }

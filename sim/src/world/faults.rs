@@ -10,7 +10,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 pub(crate) use self::failovers::failovers;
 
 /// Start of the first fault. By then, the regions have connected to each other.
-const CALM: Duration = Duration::from_secs(8);
+pub(crate) const CALM: Duration = Duration::from_secs(8);
 /// Minimum and maximum duration of most faults, in milliseconds. One fault in five takes
 /// `LASTS_LONG_MS`, which is longer than any view stays fresh.
 const LASTS_MS: (u64, u64) = (500, 10_000);
@@ -377,6 +377,20 @@ pub(crate) fn database_cut(seed: u64, until: Duration) -> Vec<Planned> {
     let from = draws.random_range(8_000..9_000);
     let lasts = draws.random_range(LASTS_LONG_MS.0..LASTS_LONG_MS.1);
     table.add(Fault::DatabaseCut { region: 0 }, from, lasts);
+    table.sorted()
+}
+
+/// Returns the faults of a world whose third region starts at [`CALM`]. The second region is cut off
+/// before it can learn the new keys, and its view is fresh for some more seconds. In every second
+/// world, a machine loses power while the region joins.
+pub(crate) fn new_region(seed: u64, machines: usize, until: Duration) -> Vec<Planned> {
+    let mut draws = SmallRng::seed_from_u64(seed);
+    let mut table = Timetable::new(until);
+    table.add(Fault::Isolated { region: 1 }, draws.random_range(8_200..9_000), 12_000);
+    if draws.random() {
+        let crash = Fault::Crash { region: draws.random_range(0..machines) };
+        table.add(crash, draws.random_range(8_000..13_000), 1_000);
+    }
     table.sorted()
 }
 

@@ -107,8 +107,10 @@ impl Gateway {
                     logins.insert(person, login);
                 }
                 _ if known == 0 => {}
-                30..60 => {
-                    self.ask(draws.random_range(0..known)).await;
+                dice @ 30..60 => {
+                    // The keys of a region that has just joined are the least likely to be known.
+                    let newest = self.newest_of_new_region().filter(|_| dice < 45);
+                    self.ask(newest.unwrap_or_else(|| draws.random_range(0..known))).await;
                 }
                 dice @ 60..85 => {
                     // Errors are most likely with revoked tokens, above all with the latest.
@@ -136,6 +138,12 @@ impl Gateway {
             }
         }
         Ok(())
+    }
+
+    /// Returns the last token of the last region that joins in the world.
+    fn newest_of_new_region(&self) -> Option<TokenIndex> {
+        let (region, _) = self.shared.joins_at.last_key_value()?;
+        self.shared.tokens.of_region(*region).pop()
     }
 
     /// Introspects the revoked tokens until the region has refused each of them, or until

@@ -7,6 +7,7 @@ use std::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 use aws_lc_rs::{
@@ -29,6 +30,9 @@ use super::{lock, time};
 /// and length, and the name of the curve.
 const PREFIX: [u8; 7] = [0x30, 0x31, 0x02, 0x01, 0x01, 0x04, 0x20];
 const CURVE: [u8; 12] = [0xa0, 0x0a, 0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
+
+/// The age of the keys at the start of a world. They are older than the federation.
+const KEY_AGE: Duration = Duration::from_secs(600);
 
 /// The key store of one region.
 pub(crate) struct Keys {
@@ -63,7 +67,7 @@ impl Default for Device {
     /// Returns a device with the keys that `init` creates if no service requests a particular
     /// algorithm, including spare keys.
     fn default() -> Self {
-        let at = UnixTime::from_seconds(time::EPOCH.as_secs());
+        let at = UnixTime::from_seconds((time::EPOCH - KEY_AGE).as_secs());
         let purposes = Purpose::ALL.into_iter().filter(|of| {
             !Purpose::OF_SERVICES.contains(of) && *of != Purpose::AccessTokenDelegated
         });

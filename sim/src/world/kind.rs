@@ -11,6 +11,9 @@ use super::{
     survivors,
 };
 
+/// The time at which a region starts that joins in the world, in milliseconds.
+const JOINS_MS: (u64, u64) = (2_000, 9_000);
+
 /// A kind of world. Each seed is another world of its kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Kind {
@@ -27,6 +30,8 @@ pub(crate) enum Kind {
     OneRegion,
     /// Two regions, of which the first one decides, under random faults.
     TwoRegions,
+    /// A third region joins while the second one is cut off, and machines may lose power.
+    NewRegion,
     /// One to three regions whose databases lose their last commits and turn read-only, also while
     /// nodes crash. Clients present single-use values again.
     DatabaseFailovers,
@@ -98,30 +103,41 @@ impl Kind {
                     _ => 7,
                 };
                 // The other regions join later.
-                let founders = if regions > 3 && draws.random() { regions - 2 } else { regions };
-                Layout::new(regions, founders)
+                let joined = if regions > 3 && draws.random() { regions - 2 } else { regions };
+                Layout::new(regions, joined)
             }
             Self::Drills => Layout { stand_ins: true, ..Layout::new(3, 3) },
             Self::OneMachine => Layout::new(1, 1),
             Self::OneRegion => Layout { machines: 3, updated: true, ..Layout::new(1, 1) },
             Self::TwoRegions => {
                 let machines = if draws.random() { 3 } else { 1 };
-                Layout { machines, updated: true, ..Layout::new(2, 1) }
+                // In one world of two, the second region joins later.
+                let joined = draws.random_range(1..=2);
+                Layout { machines, updated: true, ..Layout::new(2, joined) }
             }
+            Self::NewRegion => Layout::new(3, 2),
             Self::DatabaseFailovers => {
                 let layout = match draws.random_range(0..6_u32) {
                     0 => Layout::new(1, 1),
                     1 => Layout { machines: 3, ..Layout::new(1, 1) },
                     2 => Layout::new(3, 3),
-                    _ => Layout { machines: 3, ..Layout::new(2, 1) },
+                    _ => Layout { machines: 3, ..Layout::new(2, 2) },
                 };
                 Layout { standbys: true, ..layout }
             }
-            Self::MachineReplaced => Layout { machines: 2, registers: true, ..Layout::new(1, 1) },
+            Self::MachineReplaced => Layout { machines: 2, spares: true, ..Layout::new(1, 1) },
             Self::HungHsms => Layout { hsms: true, ..Layout::new(3, 3) },
             Self::LyingLeader | Self::DeposedLeader => Layout::new(3, 3),
             Self::MajorityLost => Layout::new(survivors::REGIONS, survivors::REGIONS),
         }
+    }
+
+    /// Draws the time at which a region starts that joins in the world.
+    pub(super) fn joins_at(self, draws: &mut SmallRng) -> Duration {
+        if self == Self::NewRegion {
+            return faults::CALM;
+        }
+        Duration::from_millis(draws.random_range(JOINS_MS.0..JOINS_MS.1))
     }
 
     /// Returns the faults of a world, ordered by their start.
@@ -130,7 +146,7 @@ impl Kind {
         match self {
             // A key is used only after every region has acknowledged it. A region that joins while
             // another is lost would wait for the lost one.
-            Self::Faults => faults::plan(seed, machines, until, layout.founders == layout.regions),
+            Self::Faults => faults::plan(seed, machines, until, layout.joined == layout.regions),
             Self::Logouts | Self::Drills => faults::plan(seed, machines, until, false),
             Self::OneMachine | Self::OneRegion | Self::TwoRegions => {
                 let mut planned = faults::plan(seed, machines, until, false);
@@ -139,6 +155,7 @@ impl Kind {
                 planned.retain(|planned| machines > 1 || !planned.fault.is_of_links());
                 planned
             }
+            Self::NewRegion => faults::new_region(seed, machines, until),
             Self::DatabaseFailovers => faults::failovers(seed, machines, until),
             Self::MachineReplaced => faults::database_cut(seed, until),
             Self::LyingLeader => faults::lies(machines, until),

@@ -12,6 +12,7 @@ use exequatur_cluster::{
     consensus::DiskExecutor,
     peer::{CredentialFiles, Directory},
 };
+use exequatur_core::region::RegionId;
 use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_keystore::KeyStore;
 use exequatur_ledger::membership::Certified;
@@ -20,7 +21,7 @@ use exequatur_operator::{AdminEndpoint, AdminListenError, AdminListener};
 use exequatur_platform::{clock::Clock, seams::Seams, telemetry::metrics::Metrics};
 use exequatur_providers::{Fetch, RootsError};
 use exequatur_server::node::Machine;
-use exequatur_store::{Binding, Hold, Location, OpenError, Sharing, Store};
+use exequatur_store::{Binding, Entrance, Hold, Location, Occupants, OpenError, Sharing, Store};
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use tokio::runtime::Runtime;
 
@@ -87,6 +88,31 @@ impl MemberMachine for Simulated {
         Ok(Arc::<super::keys::Keys>::clone(&self.region.keys))
     }
 
+    async fn enter_database(&self, _: &Location) -> Result<Option<Entrance>, OpenError> {
+        Ok(None)
+    }
+
+    async fn occupants(
+        &self,
+        _: &Location,
+        _: &RegionId,
+        _: Option<&mut Entrance>,
+    ) -> Result<Occupants, OpenError> {
+        Ok(self.region.database.occupants())
+    }
+
+    async fn has_database(&self, _: &Location, _: &RegionId) -> Result<bool, OpenError> {
+        Ok(self.region.database.exists())
+    }
+
+    async fn create_log(&self, _: &Location, binding: &Binding) -> Result<bool, OpenError> {
+        Ok(self.region.database.create(binding.log))
+    }
+
+    async fn hold_database(&self, _: &Location, _: Sharing) -> Result<Option<Hold>, OpenError> {
+        Ok(None)
+    }
+
     async fn open_database(
         &self,
         _: &Location,
@@ -141,10 +167,6 @@ impl Machine for Simulated {
         _: &Arc<Metrics>,
     ) -> Result<Option<AdminListener>, AdminListenError> {
         // The operators of a world call the node directly.
-        Ok(None)
-    }
-
-    async fn hold_database(&self, _: &Location, _: Sharing) -> Result<Option<Hold>, OpenError> {
         Ok(None)
     }
 

@@ -8,6 +8,7 @@ mod database;
 mod disk;
 mod failovers;
 mod faults;
+mod formation;
 mod gateway;
 mod history;
 mod invariants;
@@ -45,7 +46,6 @@ use std::{
 };
 
 use exequatur_cluster::consensus::Consensus;
-use exequatur_ledger::membership::Invite;
 use exequatur_policy::freshness::AsOf;
 use exequatur_server::node::Node;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
@@ -54,12 +54,14 @@ use turmoil::Sim;
 use self::{
     failovers::Failovers,
     faults::{Order, Planned},
+    formation::form,
     gateway::Gateway,
     invariants::{final_heads::FINAL_WITHIN, one_federation},
     kind::Traits,
     machine::Simulated,
     network::Wire,
     provider::Provider,
+    region::{OnStale, Region},
     replacement::Replacement,
     setup::{directory, put_nodes, simulation},
     steps::Steps,
@@ -74,7 +76,6 @@ use crate::{bench::request::SecretClient, lock};
 pub(crate) use self::{
     invariants::{ALL as INVARIANTS, Invariant},
     kind::Kind,
-    region::{OnStale, Region, form},
     scale::{Load, Measured, measure},
     sites::SITES,
     trace::Violation,
@@ -173,8 +174,8 @@ struct Shared {
     balanced: AtomicUsize,
     traits: Traits,
     steps: Arc<Steps>,
-    /// The invitations of regions that join later, by region.
-    invites: Mutex<BTreeMap<usize, Invite>>,
+    /// The time at which each region starts that has not joined before the world begins.
+    joins_at: BTreeMap<usize, Duration>,
     /// The load in a world without clients.
     load: Option<scale::Loading>,
     /// The pending operator commands, by region.
@@ -229,7 +230,7 @@ impl Shared {
             balanced: AtomicUsize::new(0),
             traits: Traits::default(),
             steps: Arc::default(),
-            invites: Mutex::default(),
+            joins_at: BTreeMap::new(),
             load,
             orders: Mutex::default(),
             lost,
@@ -288,26 +289,23 @@ impl Shared {
 
 /// Runs a world.
 pub(crate) fn run(plan: &Plan) -> Result<Outcome, WorldError> {
-    if let Some(mutant) = &plan.mutant {
-        steps::break_all(mutant)?;
-    }
     if plan.kind == Kind::MajorityLost {
         return survivors::run(plan);
     }
     let mut draws = SmallRng::seed_from_u64(plan.seed);
     let layout = plan.kind.layout(&mut draws);
-    if draws.random() {
-        steps::snapshots_often()?;
-    }
+    let snapshots_often: bool = draws.random();
     // With `local`, a node may continue to accept tokens that another node of its region has
     // revoked.
     let on_stale =
         if draws.random() && layout.machines == 1 { OnStale::Local } else { OnStale::Refuse };
     let client = SecretClient::generate("gateway").map_err(WorldError::prepared)?;
     let directory = directory()?;
-    let preparing = tokio::runtime::Builder::new_current_thread().build()?;
-    let forming = form(directory.path(), plan.seed, layout, &client, on_stale);
-    let regions = preparing.block_on(forming)?;
+    let regions = form(directory.path(), plan.seed, layout, &client, on_stale)?;
+    steps::break_all(plan.mutant.as_deref())?;
+    if snapshots_often {
+        steps::snapshots_often()?;
+    }
     let until = Duration::from_secs(plan.seconds);
     let planned = plan.kind.faults(draws.random(), layout, until);
     let kept = planned.into_iter().enumerate().filter(|(place, _)| !plan.without.contains(place));
@@ -315,7 +313,9 @@ pub(crate) fn run(plan: &Plan) -> Result<Outcome, WorldError> {
     let shared = Shared::new(client, &regions, None, faults::lost(&faults))?;
     let (traits, failovers) = (plan.kind.traits(), Failovers::new(&regions, &faults));
     let tokens = Tokens::new(traits.fails_over);
-    let shared = Arc::new(Shared { tokens, failovers, traits, ..shared });
+    let late = layout.joined..layout.regions;
+    let joins_at = late.map(|region| (region, plan.kind.joins_at(&mut draws))).collect();
+    let shared = Arc::new(Shared { tokens, failovers, traits, joins_at, ..shared });
     let mut world = World {
         simulation: simulation(plan.seed),
         faults,

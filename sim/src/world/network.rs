@@ -111,7 +111,7 @@ impl PeerConnector for Asserting {
     type Io = Overheard;
 
     async fn connect(&self, node: NodeId) -> Result<Secured<Overheard>, PeerConnectError> {
-        let entry = self.directory.nodes.get(&node).ok_or(PeerConnectError::Unknown { node })?;
+        let entry = self.directory.entry(node).ok_or(PeerConnectError::Unknown { node })?;
         let region = self.directory.regions.get(&entry.region);
         let region = *region.ok_or(PeerConnectError::Unknown { node })?;
         let failed = |source| PeerConnectError::Io { node, address: entry.address.clone(), source };

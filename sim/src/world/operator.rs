@@ -1,18 +1,16 @@
 //! The operator of a region, who revokes users and their sessions, transfers leadership, requests
-//! snapshots, changes the voters, and takes the region out of service, also during faults.
+//! snapshots, and takes the region out of service, also during faults.
 
-use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use exequatur_cluster::consensus::{Consensus, StandInQuestion, VoterChange};
+use exequatur_cluster::consensus::{Consensus, StandInQuestion};
 use exequatur_core::{
     region::{RegionId, RegionNumber},
     time::Ttl,
 };
 use exequatur_exchange::revocation::{RevocationMode, RevocationTarget, RevokedParty};
 use exequatur_issuance::drills::Drills;
-use exequatur_ledger::{
-    Command, KeyPurpose, KeyRow, KeyState, RegionState, SetRegionState, membership::NodeId,
-};
+use exequatur_ledger::{Command, KeyPurpose, KeyRow, KeyState, RegionState, SetRegionState};
 use exequatur_operator::{OperatorRequestId, RequestedRevocation, Revoker};
 use exequatur_platform::entropy::Entropy;
 use exequatur_policy::{
@@ -40,8 +38,6 @@ use super::{
 const PAUSE_MS: (u64, u64) = (2_000, 9_000);
 /// Interval at which the operator looks for orders.
 const HEARS_WITHIN: Duration = Duration::from_millis(250);
-/// Minimum number of voters. With fewer voters, the loss of one region could stop the federation.
-const VOTERS_MIN: usize = 3;
 /// Number of log entries that a leader without followers writes.
 const ENTRIES: u64 = 8;
 /// Time after which the next of these entries is written, without an answer for the last one.
@@ -61,8 +57,7 @@ pub(crate) struct Operating {
     pub(crate) revoker: Arc<dyn Revoker>,
     pub(crate) drills: Arc<Drills>,
     pub(crate) seed: u64,
-    /// The time from which on the operator only makes all nodes voters and returns regions to
-    /// service.
+    /// The time from which on the operator only returns regions to service.
     pub(crate) until: Duration,
 }
 
@@ -101,21 +96,16 @@ impl Operating {
             if self.shared.traits.is_quiet {
                 continue;
             }
-            self.invite().await;
             let act = if elapsed() < self.until { draws.random_range(0..100_u32) } else { 100 };
             match act {
-                0..30 => self.revoke(&mut draws, &operator, &entropy).await?,
-                30..45 => self.note("hand-over", &self.consensus.hand_over(None).await),
-                45..84 if self.shared.traits.has_stand_ins => self.drill(&mut draws).await,
-                45..60 => self.note("snapshot", &self.consensus.snapshot().await),
-                60..78 => self.demote(&mut draws).await,
-                78..84 => self.evacuate().await,
-                84..89 => self.end_key(&operator, &entropy).await?,
-                89..93 => self.drill(&mut draws).await,
-                _ => {
-                    self.promote().await;
-                    self.bring_back().await;
-                }
+                0..36 => self.revoke(&mut draws, &operator, &entropy).await?,
+                36..55 => self.note("hand-over", &self.consensus.hand_over(None).await),
+                55..90 if self.shared.traits.has_stand_ins => self.drill(&mut draws).await,
+                55..74 => self.note("snapshot", &self.consensus.snapshot().await),
+                74..81 => self.evacuate().await,
+                81..86 => self.drill(&mut draws).await,
+                86..92 => self.end_key(&operator, &entropy).await?,
+                _ => self.bring_back().await,
             }
         }
     }
@@ -257,39 +247,6 @@ impl Operating {
         Ok(())
     }
 
-    /// Invites the regions that have not joined the federation yet.
-    pub(super) async fn invite(&self) {
-        for (place, region) in self.regions.iter().enumerate() {
-            let Some(ticket) = region.joins_with.get() else { continue };
-            if lock(&self.shared.invites).contains_key(&place) {
-                continue;
-            }
-            let invite = self.consensus.invite(*ticket).await;
-            self.note("invitation", &invite);
-            if let Ok(invite) = invite {
-                lock(&self.shared.invites).insert(place, invite);
-            }
-        }
-    }
-
-    fn voters(&self) -> BTreeSet<NodeId> {
-        let membership = self.consensus.view().membership.clone();
-        let voters = membership.configurations.items().iter().flat_map(|set| set.items().to_vec());
-        voters.collect()
-    }
-
-    /// Demotes two voters, if enough of them remain.
-    async fn demote(&self, draws: &mut SmallRng) {
-        let voters: Vec<NodeId> = self.voters().into_iter().collect();
-        if voters.len() < VOTERS_MIN + 2 {
-            return;
-        }
-        let first = draws.random_range(0..voters.len());
-        let demote = voters.iter().cycle().skip(first).take(2).copied().collect();
-        let change = VoterChange { demote, ..VoterChange::default() };
-        self.note("demotion", &self.consensus.change_voters(change).await);
-    }
-
     /// Returns the number of this region, if it may leave service. Operators agree that one region
     /// stays in service and is never lost. Without it, only `cluster recover` could bring the
     /// others back.
@@ -360,17 +317,5 @@ impl Operating {
             let done = self.consensus.propose(Command::SetRegionState(back)).await;
             self.note("return", &done);
         }
-    }
-
-    /// Makes all nodes voters.
-    async fn promote(&self) {
-        let (voters, view) = (self.voters(), self.consensus.view());
-        let nodes = view.membership.nodes.items().iter().map(|(node, _)| *node);
-        let promote: BTreeSet<NodeId> = nodes.filter(|node| !voters.contains(node)).collect();
-        if promote.is_empty() {
-            return;
-        }
-        let change = VoterChange { promote, ..VoterChange::default() };
-        self.note("promotion", &self.consensus.change_voters(change).await);
     }
 }

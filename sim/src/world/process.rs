@@ -4,10 +4,10 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_cluster::consensus::Consensus;
 use exequatur_server::node::Node;
-use futures_util::future::try_join;
+use futures_util::future::{OptionFuture, try_join};
 
 use super::{
-    LISTED, LOOK_EVERY, RECOVERY, RESTART, Shared, WorldError,
+    LISTED, LOOK_EVERY, RECOVERY, Shared, WorldError,
     disk::Aside,
     failovers::SAVED_AGAIN_WITHIN,
     gateway::Gateway,
@@ -15,7 +15,7 @@ use super::{
     lock,
     machine::Simulated,
     operator::Operating,
-    region::{self, Region},
+    region::Region,
     replacement, time,
 };
 
@@ -30,21 +30,18 @@ pub(super) async fn node(
     let Some(region) = regions.get(place).map(Arc::clone) else { return Ok(()) };
     let name = region.host;
     shared.steps.here_is(place);
-    if region.joins_with.get().is_some() {
-        let invite = loop {
-            let invite = lock(&shared.invites).get(&place).cloned();
-            match invite {
-                Some(invite) => break invite,
-                None => tokio::time::sleep(RESTART).await,
-            }
-        };
-        region::accept(&region, &invite)?;
+    if let Some(wait) = shared.joins_at.get(&place).and_then(|at| at.checked_sub(time::elapsed())) {
+        tokio::time::sleep(wait).await;
     }
     if let Some(survivors) = &shared.survivors {
         Box::pin(survivors.recover(&region, &shared, seed)).await?;
     }
     if shared.traits.replaces {
         Box::pin(replacement::take_over(&regions, &shared, place, seed)).await?;
+    }
+    if region.update_files()? {
+        shared.trace.note(format_args!("{name} has joined, and gets its clients"));
+        shared.trace.count("region joined");
     }
     let ended = match region.configured() {
         Err(error) => error.to_string(),
@@ -74,9 +71,18 @@ pub(super) async fn node(
                         shared.trace.violated(&old_disk::IS, time::elapsed(), seen);
                     }
                     shared.serves(place, &node);
-                    let (regions, shared) = (regions.clone(), Arc::clone(&shared));
-                    let operating = Operating::new(&node, place, regions, shared, seed, until);
-                    Box::pin(serve(node, operating)).await?
+                    // A region that has not joined yet has no users, and needs no operator.
+                    let operating = region.has_last_files().then(|| {
+                        Operating::new(
+                            &node,
+                            place,
+                            regions.clone(),
+                            Arc::clone(&shared),
+                            seed,
+                            until,
+                        )
+                    });
+                    Box::pin(serve(node, &shared, place, operating)).await?
                 }
             }
         }
@@ -89,19 +95,21 @@ pub(super) async fn node(
 }
 
 /// Serves clients, with an operator, until the process ends by itself. Returns the reason.
-async fn serve(node: Node<Simulated>, operating: Operating) -> Result<String, WorldError> {
-    let (shared, consensus) = (Arc::clone(&operating.shared), Arc::clone(&operating.consensus));
-    let place = operating.place;
+async fn serve(
+    node: Node<Simulated>,
+    shared: &Shared,
+    place: usize,
+    operating: Option<Operating>,
+) -> Result<String, WorldError> {
+    let consensus = node.consensus();
+    let operator = OptionFuture::from(operating.map(Operating::run));
     tokio::select! {
         ended = Box::pin(node.serve_on(std::future::pending())) => Ok(match ended {
             Ok(()) => "it was told to stop".to_owned(),
             Err(fault) => fault.to_string(),
         }),
-        error = operating.run() => match error {
-            Ok(never) => match never {},
-            Err(error) => Err(error),
-        },
-        never = observe(&shared, place, &consensus) => match never {},
+        Some(Err(error)) = operator => Err(error),
+        never = observe(shared, place, &consensus) => match never {},
     }
 }
 

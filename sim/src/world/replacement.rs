@@ -1,5 +1,5 @@
 //! Worlds in which the only voter of a region does not reach the database. An operator declares it
-//! lost, and continues the region on the second machine, as with `init --others-lost`. The first
+//! lost, and continues the region on the second machine, with `init --others-lost`. The first
 //! node still runs, and reaches the database again later.
 
 use std::{
@@ -9,14 +9,14 @@ use std::{
 };
 
 use exequatur_cluster::consensus::Consensus;
-use exequatur_membership::{begin_epoch, node_id};
-use exequatur_store::LogId;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 use super::{
     LOOK_EVERY, Shared, WorldError,
+    formation::initialise,
     invariants::{later_epoch, recovery, replaced, revoked_everywhere::STALENESS_MAX},
     lock,
+    machine::Simulated,
     region::Region,
     time::elapsed,
 };
@@ -58,12 +58,11 @@ pub(super) async fn take_over(
     }
     let mut draws = SmallRng::seed_from_u64(seed);
     tokio::time::sleep(Duration::from_millis(draws.random_range(DECIDES_MS.0..DECIDES_MS.1))).await;
-    let log = LogId(node_id(&next.configured()?).map_err(WorldError::prepared)?.bits());
-    let store = next.database.open(log, &next.is_cut_off);
-    let epoch = begin_epoch(&store, log, next.number).await.map_err(WorldError::prepared)?;
+    next.write_last_files()?;
+    let machine = Simulated::new(next, &shared.provider, &shared.wire, draws.random());
+    initialise(next, &machine, None, true).await?;
     lock(&shared.replacement).at = Some(elapsed());
-    next.found(draws.random(), epoch).await?;
-    shared.trace.note(format_args!("{} operator: ledger founded in epoch {epoch}", next.host));
+    shared.trace.note(format_args!("{} operator: ledger founded again", next.host));
     shared.trace.count("epoch founded");
     Ok(())
 }

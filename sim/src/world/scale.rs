@@ -12,29 +12,28 @@ use exequatur_cluster::consensus::{Answer, Consensus};
 use exequatur_core::{fixed::Fixed, region::RegionNumber, time::UnixTime};
 use exequatur_ledger::{
     BatchBuilder, Ledger, Mode, Outcome, Revoke, StatusTarget, Target, logout_lifetime,
+    membership::voters::voting,
 };
 use exequatur_verify::status_list::ListId;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use tokio::task::JoinSet;
 
 use super::{
-    Shared, WorldError, lock,
+    Shared, WorldError, form, lock,
     operator::Operating,
     put_nodes,
-    region::{Layout, OnStale, form},
+    region::{Layout, OnStale},
     simulation,
     time::{EPOCH, elapsed},
 };
 use crate::bench::{program::resident_kib, report::milliseconds_at, request::SecretClient};
 
-/// Maximum number of voters. More voters make no federation safer, and every commit slower.
-const VOTERS_MAX: usize = 7;
-/// The time by which all regions have joined, and their keys are published.
-const READY: Duration = Duration::from_secs(40);
+/// The time by which all regions have started, and have elected a leader.
+const READY: Duration = Duration::from_secs(15);
 /// Duration of the measurement of idle traffic.
 const IDLE: Duration = Duration::from_secs(10);
 /// The time at which all regions begin to revoke: after `READY` and `IDLE`.
-pub(super) const BUSY_FROM: Duration = Duration::from_secs(50);
+pub(super) const BUSY_FROM: Duration = Duration::from_secs(25);
 /// Interval between two calls of a region.
 const EVERY: Duration = Duration::from_millis(50);
 /// Time after the last call, in which all regions must have applied its revocations:
@@ -105,13 +104,7 @@ impl Loading {
 
     /// Revokes tokens in one region at the given rate and for the given time.
     pub(super) async fn run(&self, operating: &Operating) -> Result<Infallible, WorldError> {
-        while elapsed() < READY {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            if operating.region == 0 {
-                operating.invite().await;
-            }
-        }
-        tokio::time::sleep_until(tokio::time::Instant::now() + READY + IDLE - elapsed()).await;
+        tokio::time::sleep(BUSY_FROM.saturating_sub(elapsed())).await;
         let (place, owner) = (operating.region as u64, operating.consensus.own().region);
         let revocation = if self.load.logouts { logout } else { revoke };
         let begun = elapsed();
@@ -187,13 +180,10 @@ fn logout(owner: RegionNumber, place: u64, number: u64) -> Revoke {
 
 /// Runs a world and returns its measurements.
 pub(crate) fn measure(load: Load) -> Result<Measured, WorldError> {
-    let voters = load.regions.min(VOTERS_MAX);
     let client = SecretClient::generate("gateway").map_err(WorldError::prepared)?;
     let directory = super::directory()?;
-    let preparing = tokio::runtime::Builder::new_current_thread().build()?;
-    let layout = Layout::new(load.regions, voters);
-    let forming = form(directory.path(), 1, layout, &client, OnStale::Refuse);
-    let regions = preparing.block_on(forming)?;
+    let layout = Layout::new(load.regions, load.regions);
+    let regions = form(directory.path(), 1, layout, &client, OnStale::Refuse)?;
     let shared = Shared::new(client, &regions, Some(Loading::new(load)), Vec::new())?;
     let shared = Arc::new(shared);
     let mut simulation = simulation(1);
@@ -229,7 +219,7 @@ pub(crate) fn measure(load: Load) -> Result<Measured, WorldError> {
     let longest = seen.after.iter().max().copied().unwrap_or_default();
     Ok(Measured {
         regions: load.regions,
-        voters,
+        voters: nodes.values().next().map_or(0, |node| voting(&node.view().membership).len()),
         per_second: took.len() as f64 / busy.as_secs_f64(),
         refused: *lock(&loading.refused),
         commit_ms: percentiles(took.clone()),

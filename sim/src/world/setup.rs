@@ -20,10 +20,14 @@ pub(super) fn directory() -> io::Result<TempDir> {
 }
 
 pub(super) fn simulation(seed: u64) -> Sim<'static> {
+    simulation_with_tick(seed, TICK)
+}
+
+pub(super) fn simulation_with_tick(seed: u64, tick: Duration) -> Sim<'static> {
     let mut builder = Builder::new();
     builder
         .rng_seed(seed)
-        .tick_duration(TICK)
+        .tick_duration(tick)
         .simulation_duration(Duration::MAX)
         .min_message_latency(NEAR)
         .max_message_latency(NEAR)

@@ -14,6 +14,13 @@ pub(crate) struct Site {
     place: (f64, f64),
 }
 
+impl Site {
+    /// Returns `iss` of the region's tokens.
+    pub(crate) fn issuer(&self) -> String {
+        format!("https://{}.id.example", self.name)
+    }
+}
+
 macro_rules! site {
     ($name:literal, $jurisdiction:literal, $place:expr) => {
         Site {

@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use exequatur_platform::failpoints::{LEADER_LIES, MUTANTS, SNAPSHOTS_OFTEN};
+use exequatur_platform::failpoints::{EARLIER_BUILD, LEADER_LIES, MUTANTS, SNAPSHOTS_OFTEN};
 use tokio::runtime::{Handle, Id};
 
 use super::{WorldError, lock, region::Region};
@@ -75,8 +75,10 @@ impl Steps {
     }
 }
 
-/// Injects one defect into every node.
-pub(crate) fn break_all(mutant: &str) -> Result<(), WorldError> {
+/// Injects a defect into every node. The federation is formed without it, so that an invariant
+/// detects it.
+pub(crate) fn break_all(mutant: Option<&str>) -> Result<(), WorldError> {
+    let Some(mutant) = mutant else { return Ok(()) };
     if MUTANTS.iter().all(|(name, _)| *name != mutant) {
         return Err(WorldError::Prepared(format!(
             "unknown mutant `{mutant}`: see `exequatur-sim mutants --list`"
@@ -87,10 +89,19 @@ pub(crate) fn break_all(mutant: &str) -> Result<(), WorldError> {
 
 /// Makes every leader claim wrong times, or right ones again.
 pub(crate) fn set_lying(lies: bool) -> Result<(), WorldError> {
-    if lies {
-        return fail::cfg(LEADER_LIES, INSTEAD).map_err(WorldError::Prepared);
+    switch(LEADER_LIES, lies)
+}
+
+/// Makes every node report an earlier version, or its own again.
+pub(crate) fn set_earlier_build(is_earlier: bool) -> Result<(), WorldError> {
+    switch(EARLIER_BUILD, is_earlier)
+}
+
+fn switch(point: &str, is_on: bool) -> Result<(), WorldError> {
+    if is_on {
+        return fail::cfg(point, INSTEAD).map_err(WorldError::Prepared);
     }
-    fail::remove(LEADER_LIES);
+    fail::remove(point);
     Ok(())
 }
 

@@ -13,10 +13,10 @@ use tokio::io::AsyncWriteExt as _;
 use turmoil::net::TcpStream;
 
 use super::{
-    LOOK_EVERY, Shared, directory, lock,
+    LOOK_EVERY, Shared, directory, form, lock,
     machine::Simulated,
     process,
-    region::{Layout, OnStale, PUBLIC_PORT, Region, form},
+    region::{Layout, OnStale, PUBLIC_PORT, Region},
     simulation,
     time::elapsed,
 };
@@ -33,9 +33,8 @@ const INCOMPLETE: &[u8] =
 fn a_leader_stops_in_time_while_voters_database_and_a_client_hang() {
     let client = SecretClient::generate("gateway").unwrap();
     let directory = directory().unwrap();
-    let preparing = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let forming = form(directory.path(), SEED, Layout::new(3, 3), &client, OnStale::Refuse);
-    let regions = preparing.block_on(forming).unwrap();
+    let regions =
+        form(directory.path(), SEED, Layout::new(3, 3), &client, OnStale::Refuse).unwrap();
     let shared = Arc::new(Shared::new(client, &regions, None, Vec::new()).unwrap());
     let mut world = simulation(SEED);
     for (place, region) in regions.iter().enumerate().skip(1) {

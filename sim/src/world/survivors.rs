@@ -18,13 +18,14 @@ use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use super::{
     Outcome, Plan, Shared, World, WorldError,
     faults::{Fault, Planned},
+    form,
     invariants::one_federation,
     lock,
     machine::Simulated,
     put_nodes,
-    region::{Layout, OnStale, Region, form},
+    region::{Layout, OnStale, Region},
     scale::{BUSY_FROM, Load, Loading},
-    simulation,
+    simulation, steps,
     time::elapsed,
     watch::Watch,
 };
@@ -36,7 +37,7 @@ pub(super) const REGIONS: usize = 5;
 /// entries, because the regions are lost while they revoke.
 const LOAD: Load = Load { regions: REGIONS, per_second: 100, seconds: 10, logouts: false };
 /// The duration of a world. The last machine has its power back 40 s earlier.
-const END: Duration = Duration::from_secs(140);
+const END: Duration = Duration::from_secs(115);
 /// Pause of an operator between two commands, in milliseconds.
 const PAUSE_MS: (u64, u64) = (500, 3_000);
 
@@ -59,10 +60,9 @@ pub(super) fn run(plan: &Plan) -> Result<Outcome, WorldError> {
     let mut draws = SmallRng::seed_from_u64(plan.seed);
     let client = SecretClient::generate("gateway").map_err(WorldError::prepared)?;
     let directory = super::directory()?;
-    let preparing = tokio::runtime::Builder::new_current_thread().build()?;
     let layout = Layout::new(REGIONS, REGIONS);
-    let forming = form(directory.path(), plan.seed, layout, &client, OnStale::Refuse);
-    let regions = preparing.block_on(forming)?;
+    let regions = form(directory.path(), plan.seed, layout, &client, OnStale::Refuse)?;
+    steps::break_all(plan.mutant.as_deref())?;
 
     let first = draws.random_range(0..REGIONS);
     let places = [first, (first + draws.random_range(1..REGIONS)) % REGIONS];
@@ -188,13 +188,12 @@ impl Survivors {
             lock(&self.founded).insert(survivor.ledger().genesis());
             return Ok(true);
         }
-        let listed: Vec<NodeId> = configured.compiled.federation.voters().into_keys().collect();
         let running = shared.running().nodes.clone();
         let own = survivor.node();
         let reached: BTreeSet<NodeId> =
             running.values().map(|node| node.own().node).chain([own]).collect();
         let registered = BTreeMap::new();
-        let facts = survivor.facts(&listed, &registered, &reached);
+        let facts = survivor.facts(&[], &registered, &reached);
         let other = {
             let mut ends = lock(&self.ends);
             ends.insert(own, facts.end());

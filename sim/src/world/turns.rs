@@ -255,11 +255,8 @@ impl World {
         if self.shared.running().nodes.remove(&region).is_some() {
             self.shared.failovers.note_crash(region, self.simulation.elapsed());
         }
-        // The writes of the ending process are lost.
-        self.of(region, |r| r.disks().iter().for_each(|disk| disk.cut_power_after(0)));
-        self.simulation.crash(name);
         if let Some(region) = self.regions.get(region) {
-            region.disks().iter().for_each(|disk| disk.crash(&mut self.draws));
+            region.lose_power(&mut self.draws, || self.simulation.crash(name));
         }
     }
 
