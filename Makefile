@@ -65,13 +65,13 @@ sim-mutants: ## injects known defects into nodes, and checks that a world detect
 	cargo build -p exequatur-sim
 	target/debug/exequatur-sim mutants $(ARGS)
 
-drill: ## loses a part of a real federation, NAME=leader-loss; the report is in target/drills
+drill: ## loses a part of a real federation, NAME=leader-loss; the report is in target/drills (needs root)
 	$(if $(filter failover,$(NAME)),.ci/install.sh python javascript)
 	$(if $(filter database-failover,$(NAME)),.ci/install.sh postgresql)
 	cargo build --release -p exequatur -p exequatur-sim
 	target/release/exequatur-sim drill $(or $(NAME),leader-loss) $(ARGS)
 
-drills: ## every drill, one after the other; the reports are in target/drills
+drills: ## every drill, one after the other; the reports are in target/drills (needs root)
 	.ci/install.sh python javascript postgresql
 	cargo build --release -p exequatur -p exequatur-sim
 	target/release/exequatur-sim drill all $(ARGS)
@@ -84,6 +84,6 @@ sim-scale: ## what more regions cost, from 3 to 30: a table and charts in target
 $(BENCHMARKS): bench-%:
 	.ci/bench.sh $* "$(BASE)" $(ARGS)
 
-bench-exchange: ## exchanges a second, compared with the bare cryptography
-bench-federation: ## three regions on loopback: revocations over HTTP, and when others refuse
+bench-exchange: ## one node: exchanges, introspections, start, memory; BASE=COMMIT, here and below, compares with that commit
+bench-federation: ## three regions: revocations a second, when others refuse, and the loss of the leader
 bench-keys: ## keys in SoftHSM2 and other modules: what the pool of sessions costs, and a key that ends under load

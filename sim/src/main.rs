@@ -11,16 +11,17 @@
 mod bench;
 mod campaign;
 mod drill;
+mod lab;
+mod load;
 mod services;
 mod world;
 
-use std::{fmt::Display, net::SocketAddr, path::PathBuf, process::ExitCode};
+use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use exequatur_platform::sync::lock;
 use serde::Serialize;
 
-use bench::exchange::Plan;
 use world::{INVARIANTS, Invariant};
 
 /// Simulates regions under faults, runs drills on real processes, and measures performance.
@@ -53,42 +54,7 @@ enum Command {
     Drill(drill::Drill),
     /// Measure the performance of regions.
     #[command(subcommand)]
-    Bench(Bench),
-}
-
-#[derive(Subcommand)]
-enum Bench {
-    /// Measure token exchanges per second, compared with a server that does only the cryptography
-    /// (the floor).
-    Exchange(ExchangeArguments),
-    /// Measure revocations over HTTP in three regions, and the time until other regions refuse the
-    /// token.
-    Federation(bench::regions::Plan),
-    /// Measure signing with SoftHSM2 and other PKCS#11 libraries, and count requests that fail
-    /// while a key is revoked.
-    Keys(bench::keys::Plan),
-    /// Run the floor as a server. `exchange` starts it.
-    #[command(hide = true)]
-    Floor(FloorArguments),
-}
-
-#[derive(clap::Args)]
-struct ExchangeArguments {
-    #[command(flatten)]
-    plan: Plan,
-    /// Set by the program itself when it has moved to its core.
-    #[arg(long, hide = true)]
-    pinned: bool,
-}
-
-#[derive(clap::Args)]
-struct FloorArguments {
-    /// Address and port to listen at.
-    #[arg(long)]
-    listen: SocketAddr,
-    /// File with the keys and names that `exchange` wrote.
-    #[arg(long)]
-    settings: PathBuf,
+    Bench(bench::Bench),
 }
 
 fn main() -> ExitCode {
@@ -106,12 +72,7 @@ fn main() -> ExitCode {
             }
             Ok(())
         }
-        Command::Bench(Bench::Exchange(arguments)) => exchange(&arguments),
-        Command::Bench(Bench::Federation(arguments)) => report(bench::regions::run(arguments)),
-        Command::Bench(Bench::Keys(arguments)) => report(bench::keys::run(&arguments)),
-        Command::Bench(Bench::Floor(arguments)) => {
-            bench::floor::run(arguments.listen, &arguments.settings).map_err(|e| e.to_string())
-        }
+        Command::Bench(benchmark) => benchmark.run(),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -120,17 +81,6 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
-}
-
-fn exchange(arguments: &ExchangeArguments) -> Result<(), String> {
-    bench::pin::to_load_core(arguments.pinned).map_err(|e| e.to_string())?;
-    let report = bench::exchange::run(&arguments.plan).map_err(|e| e.to_string())?;
-    eprint!("{}", report.table());
-    say(&report)
-}
-
-fn report(done: Result<impl Serialize, impl Display>) -> Result<(), String> {
-    say(&done.map_err(|error| error.to_string())?)
 }
 
 /// Prints a result as one line of JSON.

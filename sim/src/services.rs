@@ -1,13 +1,14 @@
-//! The part of a region's file that benchmarks and worlds share: the global provider, the claims
+//! The part of a region's file that benchmarks, drills and worlds share: the global provider, the claims
 //! that are kept of its tokens, the service and its client.
 
 use exequatur_policy::config::secret_hash_text;
 
-use crate::bench::{
-    issuer::{AUTHORIZED_PARTY, SCOPE},
-    request::SecretClient,
-};
+use crate::load::request::SecretClient;
 
+/// The client that the provider's tokens were issued to.
+pub(crate) const AUTHORIZED_PARTY: &str = "gateway";
+/// The scope of the provider's tokens that the regions' resource knows.
+pub(crate) const SCOPE: &str = "orders:read";
 /// The resource that tokens are issued for. Every region knows it.
 pub(crate) const RESOURCE: &str = "https://api.eu.example/orders";
 /// The client at the provider that the provider's logout tokens are for.
@@ -75,20 +76,9 @@ pub(crate) fn services(
     readers: &[&str],
     borders: Option<Borders<'_>>,
 ) -> String {
-    let (id, secret) = (client.id(), secret_hash_text(client.hash()));
-    // `refresh_for` and logouts require a federation, and a region with borders is in one.
-    let (grants, logins, logouts) = match borders {
-        Some(_) => (
-            r#", "jwt-bearer""#,
-            "refresh_for  = \"1h\"\n",
-            format!("logout_audience = [\"{LOGOUT_AUDIENCE}\"]\n"),
-        ),
-        None => ("", "", String::new()),
-    };
-    let calls = |next| borders.map(|borders| borders.calls(id, next)).unwrap_or_default();
-    let [of_orders, of_billing] = [calls(BILLING), calls(RESOURCE)];
-    let borders = borders.map(|borders| borders.to_toml(id)).unwrap_or_default();
-    let readers = readers.iter().map(|name| format!("\"{name}\"")).collect::<Vec<_>>().join(", ");
+    // Logouts require a federation, and a region with borders is in one.
+    let logouts = borders.map(|_| format!("logout_audience = [\"{LOGOUT_AUDIENCE}\"]\n"));
+    let logouts = logouts.unwrap_or_default();
     format!(
         r#"
 [[upstream]]
@@ -96,7 +86,28 @@ name         = "global"
 preset       = "keycloak"
 issuer       = "{upstream}"
 lifetime_max = "1h"
-{logouts}
+{logouts}"#
+    ) + &service_tables(client, readers, borders)
+}
+
+/// Returns the tables of [`services`] that follow the provider's.
+pub(crate) fn service_tables(
+    client: &SecretClient,
+    readers: &[&str],
+    borders: Option<Borders<'_>>,
+) -> String {
+    let (id, secret) = (client.id(), secret_hash_text(client.hash()));
+    // `refresh_for` requires a federation too.
+    let (grants, logins) = match borders {
+        Some(_) => (r#", "jwt-bearer""#, "refresh_for  = \"1h\"\n"),
+        None => ("", ""),
+    };
+    let calls = |next| borders.map(|borders| borders.calls(id, next)).unwrap_or_default();
+    let [of_orders, of_billing] = [calls(BILLING), calls(RESOURCE)];
+    let borders = borders.map(|borders| borders.to_toml(id)).unwrap_or_default();
+    let readers = readers.iter().map(|name| format!("\"{name}\"")).collect::<Vec<_>>().join(", ");
+    format!(
+        r#"
 [[claim]]
 from   = "/email"
 class  = "contact"

@@ -1,5 +1,5 @@
 //! Runs the node as a library, controlled over standard streams. The program does everything that
-//! `exequatur run` does, and has a line protocol with which a test or a benchmark makes this node
+//! `exequatur run` does, and has a line protocol with which a test makes this node
 //! propose commands.
 //!
 //! The product has no such interface, because a program that can propose any command can revoke any
@@ -32,10 +32,6 @@ use tokio::{
     task::JoinSet,
 };
 use tracing_subscriber::filter::LevelFilter;
-
-/// The same allocator as in the product, because this program measures the product's speed.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The maximum number of requests that wait to be read, and of responses that wait to be written.
 const LINES_MAX: usize = 1_024;

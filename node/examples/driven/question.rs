@@ -3,8 +3,6 @@
 //! - `revoke LIST FIRST COUNT`: revokes successive tokens of a list of the node's own region (16
 //!   hexadecimal digits). Returns `decided INDEX` or `failed REASON`.
 //! - `sessions FIRST COUNT`: revokes this number of login sessions, to make a ledger large.
-//! - `scatter LISTS COUNT`: revokes `COUNT` tokens in each of `LISTS` lists, at indexes that are
-//!   spread like random ones.
 //! - `digest`: returns `INDEX DIGEST` of the applied ledger.
 //! - `revoked REGION LIST INDEX`: returns `yes` if the ledger contains the revocation of this
 //!   token, otherwise `no`.
@@ -49,10 +47,6 @@ pub(crate) async fn answer(consensus: &Arc<Consensus>, question: &str) -> String
         },
         ["sessions", first, count] => match (first.parse(), count.parse::<u64>()) {
             (Ok(first), Ok(count)) => Ok(sessions(consensus, first, count).await),
-            _ => Err(()),
-        },
-        ["scatter", lists, each] => match (lists.parse::<u64>(), each.parse::<u32>()) {
-            (Ok(lists), Ok(each)) if each <= LIST_SIZE => Ok(scatter(consensus, lists, each).await),
             _ => Err(()),
         },
         ["digest"] => {
@@ -112,25 +106,6 @@ async fn sessions(consensus: &Consensus, first: u64, count: u64) -> String {
             break;
         }
         next = call;
-    }
-    said
-}
-
-async fn scatter(consensus: &Consensus, lists: u64, each: u32) -> String {
-    let mut said = String::new();
-    for number in 0..lists {
-        let list = ListId::new(0x5ca7_0000_0000_0000 + number);
-        // With an odd factor, the result covers all indexes of a list, because the size of a list
-        // is a power of two.
-        let place = |n: u32| n.wrapping_mul(0x9e37_79b1) % LIST_SIZE;
-        let targets = (0..each).map(|n| StatusTarget { list, index: place(n) });
-        let targets: Vec<Target> = targets.map(Target::Status).collect();
-        for call in targets.chunks(PROPOSALS_PER_CALL_MAX / 2) {
-            said = revoke(consensus, call.to_vec()).await;
-            if !said.starts_with("decided") {
-                return said;
-            }
-        }
     }
     said
 }

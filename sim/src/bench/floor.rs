@@ -1,12 +1,12 @@
 //! The floor: an exchange reduced to its cryptography. A minimal handler answers the same requests
-//! with the same kind of response: form parsing, a hash or an assertion for the client, one ES256
+//! with the same kind of response: form parsing, a hash for the client, one ES256
 //! verification, claims, one ES256 signature. It has no audit log, no store, no residency rules, no
 //! revocation, no limits and no cache.
 //!
 //! The floor reads requests as fast as the protocol allows, not as strictly as a region must. It
 //! exists only for comparison, and must not be used for anything else.
 
-use std::{io, net::SocketAddr, path::Path, sync::Arc};
+use std::{net::SocketAddr, path::PathBuf, sync::Arc};
 
 use aws_lc_rs::{
     constant_time::verify_slices_are_equal,
@@ -26,85 +26,60 @@ use exequatur_core::{
     oauth::TYP_ACCESS_TOKEN,
     time::{Ttl, UnixTime},
 };
-use exequatur_platform::clock::{Clock, SystemClock};
+use exequatur_dev::kit::{
+    AUDIENCE, Process,
+    key::{Es256Key, KeyError},
+};
+use exequatur_platform::{
+    clock::{Clock, SystemClock},
+    net::loopback::free_port,
+};
 use exequatur_policy::client::SecretHash;
 use exequatur_verify::jose::{Algorithm, JwkSet, base64url, from_base64url};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use super::{
-    issuer::AUDIENCE,
-    key::{Es256Key, KeyError},
-    region::Parties,
+use super::{Run, TARGET, machine::NODE_CORE, pace::Server};
+use crate::lab::{
+    self, LabError, Parties,
+    network::{Network, Place},
 };
 
 const ACCESS_TOKEN_LIFETIME: Ttl = Ttl::from_seconds(300);
 
-/// The settings of the floor: names, and the keys of the issuer and the client. The floor creates
-/// its own signing key.
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// Address and port to listen at.
+    #[arg(long)]
+    listen: SocketAddr,
+    /// File with the keys and names that `exchange` wrote.
+    #[arg(long)]
+    settings: PathBuf,
+}
+
+/// The floor as a process on the node's core.
+pub(super) struct Floor {
+    place: Place,
+    process: Process,
+}
+
+/// The settings of the floor: names, the keys of the provider, and the client's secret. The floor
+/// creates its own signing key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Settings {
-    /// The `iss` of the floor, which is also the audience of client assertions.
-    issuer: String,
+struct Settings {
     /// The `iss` of subject tokens.
     upstream_issuer: String,
-    /// The `aud` of subject tokens.
-    upstream_audience: String,
     /// The keys that verify subject tokens.
     upstream_keys: Value,
-    /// The client with a secret: its id, and the salt and hash of the secret in base64url.
+    /// The client's id, and the salt and hash of its secret in base64url.
     secret_client: (String, String, String),
-    key_client: String,
-    key_client_keys: Value,
-}
-
-impl Settings {
-    /// Returns the settings of a floor with the given `iss`.
-    pub(crate) fn new(issuer: &str, parties: &Parties) -> Self {
-        let Parties { issuer: upstream, by_secret, by_key, .. } = parties;
-        let SecretHash { salt, hash } = by_secret.hash();
-        Self {
-            issuer: issuer.to_owned(),
-            upstream_issuer: upstream.issuer().to_owned(),
-            upstream_audience: AUDIENCE.to_owned(),
-            upstream_keys: upstream.jwk_set(),
-            secret_client: (by_secret.id().to_owned(), base64url(salt), base64url(hash)),
-            key_client: by_key.id().to_owned(),
-            key_client_keys: by_key.key().to_jwk_set(),
-        }
-    }
-}
-
-/// The reason why the floor does not run.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum FloorError {
-    #[error(transparent)]
-    Key(#[from] KeyError),
-    #[error("the floor cannot serve requests: {0}")]
-    Serve(#[from] io::Error),
-    #[error("cannot read the floor's settings: {0}")]
-    Settings(String),
-}
-
-/// Serves requests until the process ends.
-pub(crate) fn run(listen: SocketAddr, settings: &Path) -> Result<(), FloorError> {
-    let settings = std::fs::read(settings)?;
-    let settings =
-        serde_json::from_slice(&settings).map_err(|e| FloorError::Settings(e.to_string()))?;
-    let floor = Floor::new(settings)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
-        let listener = tokio::net::TcpListener::bind(listen).await?;
-        Ok(axum::serve(listener, router(floor)).await?)
-    })
 }
 
 /// The handler's state.
-struct Floor {
+struct Exchanger {
     settings: Settings,
     upstream_keys: JwkSet,
     secret: SecretHash,
-    key_client_keys: JwkSet,
     signing_key: Es256Key,
     pairwise: hmac::Key,
     random: SystemRandom,
@@ -112,22 +87,58 @@ struct Floor {
 }
 
 impl Floor {
-    fn new(settings: Settings) -> Result<Self, FloorError> {
-        let keys = |set: &Value| {
-            JwkSet::parse(set.to_string().as_bytes())
-                .map_err(|e| FloorError::Settings(e.to_string()))
-        };
+    /// Starts a floor that accepts the same requests as the regions of a run.
+    pub(super) async fn start(run: &Run) -> Result<Self, LabError> {
+        let [settings, log] = ["floor.json", "floor.log"].map(|it| run.directory.path().join(it));
+        std::fs::write(&settings, serde_json::to_vec(&Settings::new(&run.parties))?)?;
+        let (this, place) = (std::env::current_exe()?, Place::from(free_port()?));
+        let mut command = lab::confined_command(&Network::default(), Some(NODE_CORE), &this);
+        command.args(["bench", "floor", "--listen", &place.address.to_string()]);
+        let mut process = Process::start(command.arg("--settings").arg(settings), &log)?;
+        lab::wait_until_ready(&mut process, &place).await?;
+        Ok(Self { place, process })
+    }
+
+    pub(super) fn server(&self) -> Server<'_> {
+        Server { place: self.place.clone(), process: &self.process }
+    }
+}
+
+impl Settings {
+    fn new(Parties { provider, client }: &Parties) -> Self {
+        let SecretHash { salt, hash } = client.hash();
+        Self {
+            upstream_issuer: provider.issuer().to_owned(),
+            upstream_keys: provider.jwk_set(),
+            secret_client: (client.id().to_owned(), base64url(salt), base64url(hash)),
+        }
+    }
+}
+
+impl Arguments {
+    /// Serves requests until the process ends.
+    pub(super) fn serve(&self) -> Result<(), LabError> {
+        let floor = Exchanger::new(serde_json::from_slice(&std::fs::read(&self.settings)?)?)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(async {
+            let listener = tokio::net::TcpListener::bind(self.listen).await?;
+            Ok(axum::serve(listener, router(floor)).await?)
+        })
+    }
+}
+
+impl Exchanger {
+    fn new(settings: Settings) -> Result<Self, LabError> {
         let bytes = |text: &str| from_base64url(text).unwrap_or_default();
         let (_, salt, hash) = &settings.secret_client;
         let (Ok(salt), Ok(hash)) = (bytes(salt).try_into(), bytes(hash).try_into()) else {
-            return Err(FloorError::Settings("salt or hash of the secret".to_owned()));
+            return Err("the floor's settings have no valid hash of a secret".into());
         };
         let random = SystemRandom::new();
         let mut pairwise = [0; 32];
         random.fill(&mut pairwise).map_err(|_| KeyError)?;
         Ok(Self {
-            upstream_keys: keys(&settings.upstream_keys)?,
-            key_client_keys: keys(&settings.key_client_keys)?,
+            upstream_keys: JwkSet::parse(settings.upstream_keys.to_string().as_bytes())?,
             secret: SecretHash { salt, hash },
             settings,
             signing_key: Es256Key::generate()?,
@@ -137,16 +148,16 @@ impl Floor {
         })
     }
 
-    fn exchange(&self, headers: &HeaderMap, body: &[u8]) -> Result<String, Refused> {
+    fn exchange(&self, headers: &HeaderMap, body: &[u8]) -> Result<String, Refusal> {
         let form = Form::parse(body);
         let now = self.clock.now();
-        let client = self.authenticate(headers, &form, now)?;
+        let client = self.authenticate(headers).ok_or(Refusal)?;
         let subject: Subject = verified(&self.upstream_keys, &form.subject_token)?;
         let admitted = subject.iss == self.settings.upstream_issuer
-            && subject.aud.contains(&self.settings.upstream_audience)
+            && subject.aud.iter().any(|audience| audience == AUDIENCE)
             && subject.exp > now;
         if !admitted {
-            return Err(Refused);
+            return Err(Refusal);
         }
         let token = self.token(&form, client, &subject, now)?;
         let answer = Answer {
@@ -156,29 +167,10 @@ impl Floor {
             expires_in: ACCESS_TOKEN_LIFETIME,
             scope: &form.scope,
         };
-        serde_json::to_string(&answer).map_err(|_| Refused)
+        serde_json::to_string(&answer).map_err(|_| Refusal)
     }
 
-    fn authenticate(
-        &self,
-        headers: &HeaderMap,
-        form: &Form,
-        now: UnixTime,
-    ) -> Result<&str, Refused> {
-        if form.client_assertion.is_empty() {
-            return self.by_secret(headers).ok_or(Refused);
-        }
-        let assertion: Assertion = verified(&self.key_client_keys, &form.client_assertion)?;
-        let client = self.settings.key_client.as_str();
-        let accepted = assertion.iss == client
-            && assertion.sub == client
-            && assertion.aud == self.settings.issuer
-            && assertion.exp > now
-            && !assertion.jti.is_empty();
-        accepted.then_some(client).ok_or(Refused)
-    }
-
-    fn by_secret(&self, headers: &HeaderMap) -> Option<&str> {
+    fn authenticate(&self, headers: &HeaderMap) -> Option<&str> {
         let value = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
         let decoded = STANDARD.decode(value.strip_prefix("Basic ")?).ok()?;
         let (id, secret) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
@@ -194,13 +186,13 @@ impl Floor {
         client: &str,
         subject: &Subject,
         now: UnixTime,
-    ) -> Result<String, Refused> {
+    ) -> Result<String, Refusal> {
         let mut id = [0; 16];
-        self.random.fill(&mut id).map_err(|_| Refused)?;
+        self.random.fill(&mut id).map_err(|_| Refusal)?;
         let email_domain = subject.email.split_once('@').map(|(_, domain)| domain);
         let pseudonym = hmac::sign(&self.pairwise, subject.sub.as_bytes());
         let claims = Claims {
-            iss: &self.settings.issuer,
+            iss: TARGET.issuer,
             sub: base64url(pseudonym.as_ref()),
             aud: &form.resource,
             client_id: client,
@@ -211,18 +203,17 @@ impl Floor {
             roles: &subject.realm_access.roles,
             email_domain,
         };
-        self.signing_key.sign(TYP_ACCESS_TOKEN, &claims).map_err(|_| Refused)
+        self.signing_key.sign(TYP_ACCESS_TOKEN, &claims).map_err(|_| Refusal)
     }
 }
 
 /// Any error. Details are not needed, because the benchmark sends valid requests.
 #[derive(Debug)]
-struct Refused;
+struct Refusal;
 
 /// The parameters that the floor reads.
 #[derive(Default)]
 struct Form {
-    client_assertion: String,
     resource: String,
     scope: String,
     subject_token: String,
@@ -234,7 +225,6 @@ impl Form {
         let mut form = Self::default();
         for (name, value) in form_urlencoded::parse(body) {
             let field = match &*name {
-                "client_assertion" => &mut form.client_assertion,
                 "resource" => &mut form.resource,
                 "scope" => &mut form.scope,
                 "subject_token" => &mut form.subject_token,
@@ -291,17 +281,8 @@ struct RealmAccess {
     roles: Vec<String>,
 }
 
-#[derive(Deserialize)]
-struct Assertion {
-    iss: String,
-    sub: String,
-    aud: String,
-    exp: UnixTime,
-    jti: String,
-}
-
 /// Returns the payload of a token whose ES256 signature verifies under a key of the set.
-fn verified<T: DeserializeOwned>(keys: &JwkSet, token: &str) -> Result<T, Refused> {
+fn verified<T: DeserializeOwned>(keys: &JwkSet, token: &str) -> Result<T, Refusal> {
     let parts = || {
         let (signed, signature) = token.rsplit_once('.')?;
         let (header, payload) = signed.split_once('.')?;
@@ -312,24 +293,24 @@ fn verified<T: DeserializeOwned>(keys: &JwkSet, token: &str) -> Result<T, Refuse
             && key.verify(Algorithm::Es256, signed.as_bytes(), &signature);
         holds.then(|| from_base64url(payload)).flatten()
     };
-    parts().and_then(|payload| serde_json::from_slice(&payload).ok()).ok_or(Refused)
+    parts().and_then(|payload| serde_json::from_slice(&payload).ok()).ok_or(Refusal)
 }
 
-fn router(floor: Floor) -> Router {
+fn router(floor: Exchanger) -> Router {
     Router::new()
         .route("/token", post(token))
         .route("/readyz", get(|| async { "ready" }))
         .with_state(Arc::new(floor))
 }
 
-async fn token(State(floor): State<Arc<Floor>>, headers: HeaderMap, body: Bytes) -> Response {
+async fn token(State(floor): State<Arc<Exchanger>>, headers: HeaderMap, body: Bytes) -> Response {
     match floor.exchange(&headers, &body) {
         Ok(answer) => {
             let headers =
                 [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
             (headers, answer).into_response()
         }
-        Err(Refused) => (StatusCode::BAD_REQUEST, r#"{"error":"invalid_request"}"#).into_response(),
+        Err(Refusal) => (StatusCode::BAD_REQUEST, r#"{"error":"invalid_request"}"#).into_response(),
     }
 }
 
@@ -338,38 +319,25 @@ mod tests {
     use exequatur_verify::jose::UnverifiedJws;
     use tokio::net::TcpListener;
 
-    use super::{
-        super::{
-            load::{self, LoadError},
-            request::Target,
-        },
-        *,
-    };
+    use super::*;
+    use crate::load::{self, LoadError};
 
-    const TARGET: Target<'_> = Target {
-        host: "localhost",
-        issuer: "http://localhost:1",
-        resource: "https://api.example/orders",
-    };
+    const HOME: &str = "eu-central";
 
-    fn floor(parties: &Parties) -> Floor {
-        Floor::new(Settings::new(TARGET.issuer, parties)).unwrap()
+    fn floor(parties: &Parties) -> Exchanger {
+        Exchanger::new(Settings::new(parties)).unwrap()
     }
 
     /// Sends one request to a floor over a socket.
-    async fn ask(floor: Floor, request: &[u8]) -> Result<Value, LoadError> {
+    async fn ask(floor: Exchanger, request: &[u8]) -> Result<Value, LoadError> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
+        let place = Place::from(listener.local_addr().unwrap());
         tokio::select! {
             _ = axum::serve(listener, router(floor)) => panic!("the floor ended"),
-            body = load::ask(address, request) => {
+            body = load::ask(&place, request) => {
                 body.map(|body| serde_json::from_slice(&body).unwrap())
             }
         }
-    }
-
-    fn now() -> UnixTime {
-        SystemClock::start().now()
     }
 
     /// Returns the payload of the token in a response, verified under the floor's key.
@@ -382,45 +350,31 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_exchange_by_secret_gives_a_token_that_verifies() {
-        let parties = Parties::generate().unwrap();
+    async fn an_exchange_gives_a_token_that_verifies() {
+        let parties = Parties::new("bench").unwrap();
         let floor = floor(&parties);
         let keys = floor.signing_key.to_jwk_set();
-        let token = parties.issuer.mint(now()).unwrap();
-        let answer = ask(floor, &parties.by_secret.exchange(&TARGET, &token)).await.unwrap();
+        let token = parties.provider.mint(HOME).unwrap();
+        let answer = ask(floor, &parties.client.exchange(&TARGET, &token)).await.unwrap();
         let payload = payload(&answer, &keys);
         assert_eq!(payload["iss"], TARGET.issuer);
         assert_eq!(payload["aud"], TARGET.resource);
-        assert_eq!(payload["client_id"], "bench-secret");
+        assert_eq!(payload["client_id"], "bench");
         assert_eq!(payload["email_domain"], "example.com");
     }
 
     #[tokio::test]
-    async fn an_exchange_by_assertion_gives_a_token_that_verifies() {
-        let parties = Parties::generate().unwrap();
-        let floor = floor(&parties);
-        let keys = floor.signing_key.to_jwk_set();
-        let token = parties.issuer.mint(now()).unwrap();
-        let request = parties.by_key.exchange(&TARGET, &token, now()).unwrap();
-        let answer = ask(floor, &request).await.unwrap();
-        assert_eq!(payload(&answer, &keys)["client_id"], "bench-key");
-    }
-
-    #[tokio::test]
-    async fn what_does_not_verify_gets_no_token() {
-        let parties = Parties::generate().unwrap();
-        let stranger = Parties::generate().unwrap();
-        let token = parties.issuer.mint(now()).unwrap();
-        let expired = parties.issuer.mint(UnixTime::from_seconds(1)).unwrap();
-        let foreign = stranger.issuer.mint(now()).unwrap();
-        let late = parties.by_key.exchange(&TARGET, &token, UnixTime::from_seconds(1)).unwrap();
+    async fn invalid_requests_get_no_token() {
+        let parties = Parties::new("bench").unwrap();
+        let stranger = Parties::new("bench").unwrap();
+        let token = parties.provider.mint(HOME).unwrap();
+        let expired = parties.provider.mint_for(0, HOME, UnixTime::from_seconds(1)).unwrap();
+        let foreign = stranger.provider.mint(HOME).unwrap();
         for (case, request) in [
-            ("expired token", parties.by_secret.exchange(&TARGET, &expired)),
-            ("token of another issuer", parties.by_secret.exchange(&TARGET, &foreign)),
-            ("no token", parties.by_secret.exchange(&TARGET, "")),
-            ("wrong secret", stranger.by_secret.exchange(&TARGET, &token)),
-            ("wrong key", stranger.by_key.exchange(&TARGET, &token, now()).unwrap()),
-            ("expired assertion", late),
+            ("expired token", parties.client.exchange(&TARGET, &expired)),
+            ("token of another issuer", parties.client.exchange(&TARGET, &foreign)),
+            ("no token", parties.client.exchange(&TARGET, "")),
+            ("wrong secret", stranger.client.exchange(&TARGET, &token)),
         ] {
             let error = ask(floor(&parties), &request).await.unwrap_err();
             assert!(matches!(error, LoadError::Status { status: 400, .. }), "{case}: {error}");

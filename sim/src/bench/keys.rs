@@ -1,170 +1,200 @@
-//! One run of `bench keys`: three regions on loopback, each with its keys in a SoftHSM2 slot. It
-//! measures the cost of the session pool, the rate of exchanges, and the effect on clients when a
-//! key is revoked. Further regions have their keys in other PKCS#11 modules, and in a slow device.
+//! `bench keys`: regions whose keys are in PKCS#11 modules. It measures the rate of exchanges, the
+//! cost of the session pool, and the effect on clients when a key is revoked.
 
-use std::{collections::BTreeMap, io, process::Command, time::Duration};
-
-use exequatur_platform::clock::{Clock as _, SystemClock};
-use serde::Serialize;
-use serde_json::Value;
-
-use crate::services::RESOURCE;
-
-use super::{
-    SECONDS_MAX,
-    driven::{Binaries, Driven},
-    error::RunError,
-    federation::{Federation, FederationError, Parties},
-    issuer::GlobalIssuer,
-    load::{self, Load, Measured, Requests},
-    program, region,
-    report::{median, number, rounded},
-    request::{SecretClient, Target},
-    slots::{self, EXAMINE, Module},
+use std::{
+    path::PathBuf,
+    str::FromStr,
+    time::{Duration, Instant},
 };
 
-/// Number of pairs of windows. Odd, so that the median is one of them.
-const TIMES: usize = 5;
-const CONNECTIONS: usize = 32;
-const WARM_UP: Duration = Duration::from_secs(1);
+use exequatur_dev::kit::{Node, SOFTHSM2_CONF, Slot, find_program};
+use exequatur_verify::jose::UnverifiedJws;
+use serde::Deserialize;
+
+use super::{
+    CONNECTIONS, Options, Run, TOKEN, access_token,
+    machine::{LoadCore, NODE_CORE},
+    pace::{Server, Traffic, rates},
+    report::column,
+};
+use crate::{
+    lab::{Keys, Lab, LabError, SLOT_LABEL, Setup},
+    load::{self, Load, Requests},
+};
+
+/// The factor by which the windows around a revocation are longer, so that one contains it.
+const STRETCH: u32 = 25;
 /// Time after the revocation of a key, in which the regions agree and status lists are signed
 /// again.
 const CALM: Duration = Duration::from_secs(5);
+/// Number of sessions with which the pool and a simple loop are compared: a node's default.
+const SESSIONS: u64 = 4;
+/// The environment variable that names the control file of `sim/faulty-hsm`.
+const CONTROL: &str = "FAULTY_HSM_CONTROL";
+/// A device that makes 60 signatures per second, one at a time, like many TPMs.
+const SLOW: &str = "C_Sign busy_ms=16\n";
+const DOCTOR: [&str; 2] = ["hsm", "doctor"];
 
-/// The parameters of a run.
-#[derive(Clone, Debug, clap::Args)]
-pub(crate) struct Plan {
-    /// Length of one window, in seconds.
-    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=SECONDS_MAX))]
-    seconds: u16,
-    /// Keep the files under target/bench.
-    #[arg(long)]
-    keep_dir: bool,
-    /// Also measure signing with this PKCS#11 library, as `NAME_per_s`. Its slot must be labelled
-    /// `bench`. Can be repeated.
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    pub(super) options: Options,
+    /// Also measure signing with this PKCS#11 library, as `NAME_per_s`. Its slot must be empty and
+    /// labelled `bench`. Can be repeated.
     #[arg(long = "module", value_name = "NAME=LIBRARY,PIN_FILE")]
     modules: Vec<Module>,
 }
 
-/// The results of a run, in the order of the JSON members.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct Report {
-    /// Signatures per second of the pool, divided by those of a simple loop with as many sessions.
-    pool_to_bare: f64,
-    /// Exchanges per second of one node on one core.
-    exchange_per_s: u64,
-    /// Requests that failed while a key was replaced and revoked.
-    rotation_failed_requests: u64,
-    /// Exchanges per second while a key is replaced and revoked, divided by those without it.
-    rotation_throughput_ratio: f64,
-    /// Seconds that `exequatur hsm doctor` takes with a device that makes 60 signatures per second.
-    doctor_s: f64,
-    /// The speeds of the other modules: `NAME_per_s`, `NAME_to_bare` and `NAME_best_per_s`.
-    #[serde(flatten)]
-    modules: BTreeMap<String, f64>,
+/// A PKCS#11 library whose speed is measured.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Module {
+    name: String,
+    library: PathBuf,
+    pin_file: PathBuf,
 }
 
-/// Runs the plan. Progress goes to standard error.
-pub(crate) fn run(plan: &Plan) -> Result<Report, RunError> {
-    let exchange_per_s = exchanges(plan)?;
-    let binaries = Binaries::find()?;
-    let directory = binaries.directory(plan.keep_dir)?;
-    let issuer = GlobalIssuer::start()?;
-    let client = SecretClient::generate("bench")?;
-    let upstream = issuer.issuer();
-    let parties = Parties { upstream, client: &client, regions: 3, hsm: true, stand_in: false };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let federation = Federation::form(directory.path(), &binaries.exequatur, parties)?;
-    let softhsm = slots::rates("softhsm", || federation.command(0, &EXAMINE))?;
-    let parties = region::Parties::generate()?;
-    let doctor_s = slots::seconds_when_slow(&binaries, directory.path(), &parties)?;
-    let mut modules = BTreeMap::new();
-    for module in &plan.modules {
-        modules.extend(module.measure(&binaries, directory.path(), &parties)?);
-    }
-    let rotation = runtime.block_on(async {
-        let mut nodes = Driven::start_all(&binaries, &federation)?;
-        for (number, node) in nodes.iter_mut().enumerate() {
-            node.program.ready(federation.operations(number)).await?;
+/// The result of `exequatur hsm doctor`.
+#[derive(Deserialize)]
+struct Examination {
+    speeds: Vec<Speed>,
+}
+
+/// Signatures per second with some settings.
+#[derive(Clone, Copy, Deserialize)]
+struct Speed {
+    sessions: u64,
+    session_copies: bool,
+    /// Those of a simple loop.
+    bare_per_s: f64,
+    /// Those of a node's session pool.
+    pool_per_s: f64,
+}
+
+impl Arguments {
+    pub(super) async fn measure(&self, run: &mut Run) -> Result<(), LabError> {
+        measure_exchanges(run).await?;
+        measure_slot(run, "softhsm", Keys::SoftHsm).await?;
+        for Module { name, library, pin_file } in &self.modules {
+            let slot = Slot {
+                module: library.clone(),
+                label: SLOT_LABEL,
+                pin_file: pin_file.clone(),
+                configuration: std::env::var_os(SOFTHSM2_CONF).unwrap_or_default().into(),
+            };
+            measure_slot(run, name, Keys::Slot(slot)).await?;
         }
-        Box::pin(rotation(plan, &federation, &issuer, &client)).await
-    })?;
-    let (failed, ratio) = rotation;
-    Ok(Report {
-        pool_to_bare: softhsm.pool_to_bare,
-        exchange_per_s,
-        rotation_failed_requests: failed,
-        rotation_throughput_ratio: ratio,
-        doctor_s,
-        modules,
-    })
-}
-
-/// Measures the row `softhsm` of `bench exchange` in a separate process, which moves to its core.
-fn exchanges(plan: &Plan) -> Result<u64, RunError> {
-    const ROW: &str = "exequatur-sim bench exchange";
-    let mut command = Command::new(std::env::current_exe()?);
-    command.args(["bench", "exchange", "--only", "softhsm", "--seconds"]);
-    let said = program::output_of(ROW, command.arg(plan.seconds.to_string()))?;
-    let row: Value = serde_json::from_str(&said).unwrap_or_default();
-    let rate = row.get("softhsm_per_s").and_then(Value::as_u64);
-    Ok(rate.ok_or(FederationError::Said { command: ROW, said })?)
-}
-
-/// Measures windows with and without the revocation of a key in turn. Returns the number of failed
-/// requests, and the ratio of the rates.
-async fn rotation(
-    plan: &Plan,
-    federation: &Federation,
-    issuer: &GlobalIssuer,
-    client: &SecretClient,
-) -> Result<(u64, f64), RunError> {
-    let subject = issuer.mint(SystemClock::start().now())?;
-    let address = federation.public(0);
-    let host = address.to_string();
-    let target = Target { host: &host, issuer: "", resource: RESOURCE };
-    let request = client.exchange(&target, &subject);
-    let load = Load {
-        address,
-        connections: CONNECTIONS,
-        requests: Requests::Cycle([request.clone()].into()),
-        expected: "\"access_token\":\"",
-        warm_up: WARM_UP,
-        window: Duration::from_secs(plan.seconds.into()),
-        counts_refusals: true,
-    };
-    let (mut failed, mut ratios) = (0, Vec::new());
-    for _ in 0..TIMES {
-        let quiet = load::run(&load).await?;
-        let kid = signing_key(&load::ask(address, &request).await?)?;
-        let mut revoke = federation.command(0, &["keys", "revoke"]);
-        revoke.args(["--", &kid]);
-        let ended = tokio::task::spawn_blocking(move || {
-            program::run_to_end("exequatur keys revoke", &mut revoke)
-        });
-        let (replaced, ended) = tokio::join!(load::run(&load), ended);
-        ended.map_err(io::Error::other)??;
-        let Measured { per_second, refused, .. } = replaced?;
-        eprintln!("{}/s; {per_second}/s while a key ends, {refused} refused", quiet.per_second);
-        failed += quiet.refused + refused;
-        ratios.push(number(per_second) / number(quiet.per_second.max(1)));
-        tokio::time::sleep(CALM).await;
+        measure_slow_device(run).await?;
+        measure_rotation(run).await
     }
-    Ok((failed, rounded(median(ratios))))
 }
 
-/// Returns the `kid` of the token in a response.
-fn signing_key(answer: &[u8]) -> Result<String, FederationError> {
-    let kid = || {
-        let answer: Value = serde_json::from_slice(answer).ok()?;
-        let token = answer.get("access_token")?.as_str()?;
-        let header = exequatur_verify::jose::from_base64url(token.split('.').next()?)?;
-        let header: Value = serde_json::from_slice(&header).ok()?;
-        Some(header.get("kid")?.as_str()?.to_owned())
+/// Measures exchanges of new subject tokens on one core.
+async fn measure_exchanges(run: &mut Run) -> Result<(), LabError> {
+    let _core = LoadCore::enter()?;
+    let setup = Setup { keys: Keys::SoftHsm, core: Some(NODE_CORE), ..Setup::default() };
+    let labs = run.start(&setup).await?;
+    let traffic = Traffic { row: "exchange_per_s", connections: CONNECTIONS, expected: TOKEN };
+    let prepare = async |count| Ok(vec![run.exchanges(count)?; labs.len()]);
+    let windows = run.pace.windows(traffic, &Server::in_each(&labs, 0)?, prepare).await?;
+    run.report.add(traffic.row, &rates(&windows));
+    Ok(())
+}
+
+/// Creates one region, because a slot holds the keys of one. Returns it with its node for each
+/// program.
+fn share_region(run: &Run, keys: Keys) -> Result<(Lab, Vec<Node>), LabError> {
+    // A program opens the files of an earlier one, so the base creates them.
+    let oldest = run.programs.last().ok_or("there is no program")?;
+    let setup = Setup { keys, keep_files: run.keep_files, ..Setup::default() };
+    let lab = Lab::form(oldest, &setup, &run.parties)?;
+    let node = |program: &PathBuf| Node { program: program.clone(), ..lab.node(0).clone() };
+    let nodes = run.programs.iter().map(node).collect();
+    Ok((lab, nodes))
+}
+
+/// Measures the speed of a slot, as `exequatur hsm doctor` reports it.
+async fn measure_slot(run: &mut Run, name: &str, keys: Keys) -> Result<(), LabError> {
+    eprintln!("{name}: exequatur hsm doctor");
+    let (_lab, mut nodes) = share_region(run, keys)?;
+    let examine = async |node: &mut Node| {
+        let Examination { speeds } = serde_json::from_value(node.json(&DOCTOR)?)?;
+        let usual = speeds.iter().find(|it| it.sessions == SESSIONS && !it.session_copies);
+        let usual = *usual.ok_or("`exequatur hsm doctor` did not measure the default settings")?;
+        Ok((usual, speeds.iter().map(|speed| speed.pool_per_s).fold(0.0, f64::max)))
     };
-    // The error does not contain the response, because it may contain a token.
-    let said = "no token with a `kid`".to_owned();
-    kid().ok_or(FederationError::Said { command: "/token", said })
+    let rounds = run.pace.alternate(&mut nodes, examine).await?;
+    let to_bare = column(&rounds, |(usual, _)| usual.pool_per_s / usual.bare_per_s);
+    run.report.add(&format!("{name}_per_s"), &column(&rounds, |(usual, _)| usual.pool_per_s));
+    run.report.add(&format!("{name}_to_bare"), &to_bare);
+    run.report.add(&format!("{name}_best_per_s"), &column(&rounds, |(_, best)| *best));
+    Ok(())
+}
+
+/// Measures how long `exequatur hsm doctor` takes with a [slow](SLOW) device.
+async fn measure_slow_device(run: &mut Run) -> Result<(), LabError> {
+    let module = find_program("libexequatur_faulty_hsm.so")?;
+    let slot = Slot { module, ..Slot::create(run.directory.path(), SLOT_LABEL)? };
+    let (_lab, mut nodes) = share_region(run, Keys::Slot(slot))?;
+    let control = run.directory.path().join("faults");
+    std::fs::write(&control, SLOW)?;
+    for node in &mut nodes {
+        node.environment.push((CONTROL.into(), control.clone().into()));
+    }
+    let examine = async |node: &mut Node| {
+        let started = Instant::now();
+        node.run(&DOCTOR)?;
+        Ok(started.elapsed().as_secs_f64())
+    };
+    let times = run.pace.alternate(&mut nodes, examine).await?;
+    run.report.add("doctor_s", &times);
+    Ok(())
+}
+
+/// Measures windows with and without the revocation of the signing key, in three regions.
+async fn measure_rotation(run: &mut Run) -> Result<(), LabError> {
+    let mut labs =
+        run.start(&Setup { regions: 3, keys: Keys::SoftHsm, ..Setup::default() }).await?;
+    let (pace, request) = (run.pace.stretch(STRETCH), run.exchange()?);
+    let traffic = Traffic { row: "rotation", connections: CONNECTIONS / 2, expected: TOKEN };
+    let rotate = async |lab: &mut Lab| {
+        let requests = Requests::Cycle([request.clone()].into());
+        let load = Load { counts_refusals: true, ..pace.load(traffic, lab.public(0), requests) };
+        let quiet = load::run(&load).await?;
+        let token = access_token(&load::ask(&load.place, &request).await?)?;
+        let kid = UnverifiedJws::parse(&token)?.kid().ok_or("a token has no `kid`")?.to_owned();
+        let (node, warm_up) = (lab.node(0).clone(), load.warm_up);
+        let revoking = async move {
+            tokio::time::sleep(warm_up).await;
+            tokio::task::spawn_blocking(move || node.run(&["keys", "revoke", "--", &kid])).await
+        };
+        let (during, revoked) = tokio::join!(load::run(&load), revoking);
+        revoked??;
+        let during = during?;
+        eprintln!("{}/s; {}/s while a key is revoked", quiet.per_second, during.per_second);
+        tokio::time::sleep(CALM).await;
+        Ok((quiet.refused + during.refused, during.per_second as f64 / quiet.per_second as f64))
+    };
+    let rounds = pace.alternate(&mut labs, rotate).await?;
+    let failed = column(&rounds, |(failed, _)| *failed as f64);
+    let failed: Vec<_> = failed.iter().map(|rounds| vec![rounds.iter().sum()]).collect();
+    run.report.add("rotation_failed_requests", &failed);
+    run.report.add("rotation_throughput_ratio", &column(&rounds, |(_, ratio)| *ratio));
+    Ok(())
+}
+
+impl FromStr for Module {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parts = text.split_once('=');
+        let parts = parts.and_then(|(name, files)| Some((name, files.rsplit_once(',')?)));
+        let (name, (library, pin_file)) = parts.ok_or("write NAME=LIBRARY,PIN_FILE")?;
+        // The name becomes a part of the result's members.
+        if name.is_empty() || !name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit()) {
+            return Err("a name consists of a-z and 0-9");
+        }
+        Ok(Self { name: name.to_owned(), library: library.into(), pin_file: pin_file.into() })
+    }
 }
 
 #[cfg(test)]
@@ -172,18 +202,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_json_has_exactly_the_agreed_members_in_their_order() {
-        let report = Report {
-            pool_to_bare: 0.97,
-            exchange_per_s: 5_000,
-            rotation_failed_requests: 0,
-            rotation_throughput_ratio: 0.99,
-            doctor_s: 8.5,
-            modules: [("kryoptic_per_s".to_owned(), 1_500.0)].into(),
+    fn a_module_is_named_with_its_library_and_its_pin() {
+        let module: Module = "p11kit=/usr/lib/a=b,c.so,/run/pin".parse().unwrap();
+        let expected = Module {
+            name: "p11kit".to_owned(),
+            library: "/usr/lib/a=b,c.so".into(),
+            pin_file: "/run/pin".into(),
         };
-        let expected = "{\"pool_to_bare\":0.97,\"exchange_per_s\":5000,\
-                        \"rotation_failed_requests\":0,\"rotation_throughput_ratio\":0.99,\
-                        \"doctor_s\":8.5,\"kryoptic_per_s\":1500.0}";
-        assert_eq!(serde_json::to_string(&report).unwrap(), expected);
+        assert_eq!(module, expected);
+        for bad in ["", "/usr/lib/a.so,/run/pin", "a=/usr/lib/a.so", "=a,b", "A=a,b", "a_b=a,b"] {
+            assert!(bad.parse::<Module>().is_err(), "{bad}");
+        }
     }
 }

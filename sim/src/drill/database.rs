@@ -18,12 +18,11 @@ use tokio::{
 
 use super::{
     Pace,
-    lab::LabError,
     scripts::CALM,
     stage::{GIVEN_UP_AFTER, SERVED_MIN, Stage, TRY_EVERY},
     workload::{Operation, Outcome},
 };
-use crate::lock;
+use crate::{lab::LabError, lock};
 
 /// The time by which the standby is behind.
 const LAG: Duration = Duration::from_secs(5);
@@ -206,7 +205,7 @@ impl Stage<'_> {
     /// Returns the time from `since` until every machine has issued a token, or `None` if one does
     /// not.
     async fn until_all_issue(&self, since: Duration) -> Option<Duration> {
-        let machines = 0..self.lab.federation.len();
+        let machines = 0..self.lab.len();
         join_all(machines.clone().map(|machine| self.until_acknowledged(machine))).await;
         let seen = self.clients.seen();
         let first = |machine| {
@@ -224,10 +223,10 @@ impl Stage<'_> {
         &self,
         work: impl FnOnce(&mut Servers) -> io::Result<T> + Send + 'static,
     ) -> Result<T, LabError> {
-        let servers = self.lab.servers.clone();
-        let servers = servers.ok_or_else(|| LabError::of("the region has no PostgreSQL server"))?;
+        let servers = self.servers.clone();
+        let servers = servers.ok_or("the region has no PostgreSQL server")?;
         let done = spawn_blocking(move || work(&mut lock(&servers))).await;
-        done.map_err(LabError::of)?.map_err(LabError::of)
+        Ok(done??)
     }
 
     /// Compares the tokens that clients got with the audit logs, by the commands of an auditor.
@@ -245,7 +244,7 @@ impl Stage<'_> {
         let named = |name: &'static str| events.iter().filter(move |record| record.event == name);
         let recorded: BTreeSet<_> = named("token_authorized").flat_map(|it| &it.token_id).collect();
         let lost = issued.iter().filter(|id| !recorded.contains(id)).count();
-        let machines = self.lab.federation.len();
+        let machines = self.lab.len();
         let verify = |machine: &usize| {
             let verified = self.ask::<Verification>(*machine, &["audit", "verify", "--anchored"]);
             verified.inspect_err(|error| eprintln!("{error}")).is_ok_and(|log| log.anchored > 0)
@@ -264,8 +263,7 @@ impl Stage<'_> {
 
     /// Runs a command on a machine, and reads its result.
     fn ask<T: DeserializeOwned>(&self, machine: usize, words: &[&str]) -> Result<T, LabError> {
-        let words = [words, &["--output", "json"]].concat();
-        let said = block_in_place(|| self.lab.command(machine, &words, None))?;
-        serde_json::from_str(&said).map_err(LabError::of)
+        let result = block_in_place(|| self.lab.node(machine).json(words))?;
+        Ok(serde_json::from_value(result)?)
     }
 }

@@ -1,35 +1,29 @@
 //! Applications with the client libraries for Python and TypeScript. They run in the network of the
 //! region that has a stand-in, ask for tokens continuously, and find the stand-in by themselves.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{path::Path, time::Duration};
 
-use exequatur_platform::clock::{Clock as _, SystemClock};
+use exequatur_dev::kit::Process;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{
-    lab::{Lab, LabError},
-    stage::{GIVEN_UP_AFTER, TRY_EVERY},
-};
+use super::stage::{GIVEN_UP_AFTER, TRY_EVERY};
 use crate::{
-    bench::{
-        federation::STAND_IN,
-        program::{Program, REPOSITORY},
-    },
+    lab::{Lab, LabError, STAND_IN},
     services::RESOURCE,
 };
 
+/// The top folder of the repository, where `.ci/install.sh` installs the packages.
+const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+/// The file of the applications in the directory of their region.
+const PLAN_FILE: &str = "visit.json";
 /// The region of the applications and their user.
 const HOME: usize = STAND_IN.0;
 
 /// The applications. They end when this value is dropped.
 pub(super) struct Libraries {
-    python: Program,
-    typescript: Program,
+    python: Process,
+    typescript: Process,
     home: String,
     stand_in: String,
 }
@@ -37,17 +31,17 @@ pub(super) struct Libraries {
 impl Libraries {
     /// Starts the applications, and waits until their own region serves them.
     pub(super) async fn start(lab: &Lab) -> Result<Self, LabError> {
-        let (home, other) = (lab.federation.name(HOME), lab.federation.name(STAND_IN.1));
-        let there = (lab.network(STAND_IN.1), lab.federation.public(STAND_IN.1));
-        let there = lab.wan.lead_across(STAND_IN, &lab.network(HOME), there);
-        let nodes = [(home, lab.federation.public(HOME)), (other, there.map_err(LabError::of)?)];
+        let (home, other) = (lab.name(HOME), lab.name(STAND_IN.1));
+        let here = lab.public(HOME);
+        let there = lab.wan()?.lead_across(STAND_IN, &here.network, lab.public(STAND_IN.1))?;
+        let nodes = [(home, here.address), (other, there)];
         let nodes = nodes.map(|(name, at)| (format!("{name}.id.example"), format!("http://{at}")));
-        let federation = lab.command(HOME, &["client", "federation"], None)?;
-        let federation: Value = serde_json::from_str(&federation).map_err(LabError::of)?;
+        let federation = lab.node(HOME).run(&["client", "federation"])?;
+        let federation: Value = serde_json::from_str(&federation)?;
         let plan = json!({
             "federation": federation,
-            "client": lab.client.id(),
-            "secret": lab.client.secret(),
+            "client": lab.parties.client.id(),
+            "secret": lab.parties.client.secret(),
             "services": {},
             "resources": [RESOURCE],
             "nodes": nodes.into_iter().collect::<Value>(),
@@ -55,11 +49,11 @@ impl Libraries {
         });
         write_plan(lab, plan)?;
         let start = |name: &'static str, interpreter: &Path, arguments: &[&str]| {
-            let mut command = lab.inside(HOME, interpreter);
-            command.args(arguments).arg(plan_file(lab)).current_dir(REPOSITORY);
+            let mut command = lab.command_on(HOME, interpreter);
+            command.args(arguments).arg(lab.node(HOME).path(PLAN_FILE)).current_dir(REPOSITORY);
             command.env("no_proxy", "*");
-            let log = lab.federation.directory(HOME).join(name).with_extension("log");
-            Program::start(name, &mut command, &log).map_err(LabError::of)
+            let log = lab.node(HOME).path(name).with_extension("log");
+            Process::start(&mut command, &log)
         };
         let python = Path::new(REPOSITORY).join(".venv/bin/python");
         let crypto = "./node/tests/third-party/js/webcrypto.mjs";
@@ -73,18 +67,17 @@ impl Libraries {
         if started.are_at_home().await {
             return Ok(started);
         }
-        Err(LabError(format!(
+        Err(LabError::from(format!(
             "a client library gets no token: run `.ci/install.sh python javascript`\n\
              Python: {}\nTypeScript: {}",
-            started.python.said(),
-            started.typescript.said()
+            started.python.log_end(),
+            started.typescript.log_end()
         )))
     }
 
     /// Gives the user a new global token, because a drill can last longer than one is valid.
     pub(super) fn log_in_again(lab: &Lab) -> Result<(), LabError> {
-        let plan = fs::read(plan_file(lab)).map_err(LabError::of)?;
-        write_plan(lab, serde_json::from_slice(&plan).map_err(LabError::of)?)
+        write_plan(lab, serde_json::from_str(&lab.node(HOME).read(PLAN_FILE)?)?)
     }
 
     /// Waits until the stand-in serves Python and TypeScript. Returns the time of each since
@@ -108,8 +101,8 @@ impl Libraries {
 }
 
 /// Waits until a program's last line is `line`, and returns the time since `from`.
-async fn until_said(program: &Program, line: &str, from: Instant) -> Option<Duration> {
-    while program.said().lines().next_back() != Some(line) {
+async fn until_said(program: &Process, line: &str, from: Instant) -> Option<Duration> {
+    while program.log_end().lines().next_back() != Some(line) {
         if from.elapsed() > GIVEN_UP_AFTER {
             return None;
         }
@@ -118,19 +111,11 @@ async fn until_said(program: &Program, line: &str, from: Instant) -> Option<Dura
     Some(from.elapsed())
 }
 
-fn plan_file(lab: &Lab) -> PathBuf {
-    lab.federation.directory(HOME).join("visit.json")
-}
-
 /// Writes the file of the applications, with a new global token.
 fn write_plan(lab: &Lab, mut plan: Value) -> Result<(), LabError> {
-    let token = lab.issuer.mint_in(lab.federation.name(HOME), SystemClock::start().now());
-    let token = token.map_err(LabError::of)?;
+    let token = lab.parties.provider.mint(lab.name(HOME))?;
     if let Some(members) = plan.as_object_mut() {
         members.insert("people".to_owned(), json!({ "user": token }));
     }
-    // Replace the file atomically, because the applications read it continuously.
-    let file = plan_file(lab);
-    let aside = file.with_extension("aside");
-    fs::write(&aside, plan.to_string()).and_then(|()| fs::rename(aside, file)).map_err(LabError::of)
+    Ok(lab.node(HOME).write(PLAN_FILE, &plan.to_string())?)
 }

@@ -1,8 +1,8 @@
 //! Drills: a part of a real federation fails while clients send requests. A report says whether the
 //! guarantees held.
 
+mod clock;
 mod database;
-mod lab;
 mod libraries;
 mod name;
 mod records;
@@ -11,23 +11,34 @@ mod scripts;
 mod stage;
 mod workload;
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    path::PathBuf,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use clap::{Subcommand, ValueEnum as _};
+use exequatur_dev::kit::find_program;
 use exequatur_drill::{History, Verdict};
+use exequatur_platform::error_chain::with_causes;
 use tokio::{signal::ctrl_c, time::Instant};
 
 pub(crate) use self::name::Name;
 use self::{
-    lab::{Lab, LabError},
+    database::Servers,
     name::Pace,
     report::{Observed, Setting, charts, report},
     stage::{Stage, cleared},
     workload::Clients,
 };
+use crate::lab::{Keys, Lab, LabError, Links, Parties, Setup, wan::Quality};
 
 /// Minimum duration of a fault. Shorter faults end before they are detected.
 const LASTS_MIN: u64 = 10;
+/// Between regions, one packet in this number is lost. `BYTES_PER_SECOND` is the bandwidth: 100
+/// Mbit/s.
+const LOST_ONE_IN: u32 = 500;
+const BYTES_PER_SECOND: u32 = 12_500_000;
 
 /// Arguments of `drill`.
 #[derive(Debug, clap::Args)]
@@ -140,17 +151,23 @@ enum Failed {
     BrokenOff(PathBuf),
     #[error("{}: see {}", .0.word(), .1.display())]
     Verdict(Verdict, PathBuf),
-    #[error(transparent)]
-    Lab(#[from] LabError),
+    #[error("{}", with_causes(&**.0))]
+    Lab(LabError),
+}
+
+impl From<LabError> for Failed {
+    fn from(error: LabError) -> Self {
+        Self::Lab(error)
+    }
 }
 
 impl Plan<'_> {
     fn run(&self) -> Result<(), Failed> {
         // Create the folder first, so that an unwritable path fails before the drill starts.
         std::fs::create_dir_all(&self.folder)
-            .map_err(|error| LabError(format!("`{}`: {error}", self.folder.display())))?;
+            .map_err(|error| LabError::from(format!("`{}`: {error}", self.folder.display())))?;
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-        let runtime = runtime.map_err(LabError::of)?;
+        let runtime = runtime.map_err(LabError::from)?;
         match runtime.block_on(self.hold())? {
             Verdict::Pass => Ok(()),
             verdict @ (Verdict::Fail | Verdict::Invalid) => {
@@ -159,31 +176,45 @@ impl Plan<'_> {
         }
     }
 
-    async fn form(&self) -> Result<Lab, LabError> {
+    /// Starts the regions, and the database servers if the drill has one region.
+    async fn form(&self) -> Result<(Lab, Option<Servers>), LabError> {
         let (name, regions) = (self.name.text(), self.name.regions());
+        let parties = Parties::new("drill")?;
         if regions == 1 {
             eprintln!("{name}: setting up and starting PostgreSQL and a region of three machines");
-            return Lab::form_region().await;
+            let servers = Servers::start()?;
+            let setup = Setup { database: Some(servers.url()), grows: true, ..Setup::default() };
+            let mut lab = Lab::form(&find_program("exequatur")?, &setup, &parties)?;
+            lab.start_all().await?;
+            lab.add_machines().await?;
+            return Ok((lab, Some(servers)));
         }
         eprintln!("{name}: setting up and starting {regions} regions");
-        Lab::form(regions, self.how.from.as_deref(), self.how.seed).await
+        let program = self.how.from.clone().map_or_else(|| find_program("exequatur"), Ok)?;
+        let (lost_one_in, bytes_per_second) = (LOST_ONE_IN, BYTES_PER_SECOND);
+        let links =
+            Links::Wan(Some(Quality { lost_one_in, bytes_per_second, seed: self.how.seed }));
+        let setup =
+            Setup { regions, keys: Keys::SoftHsm, links, stand_in: true, ..Setup::default() };
+        let mut lab = Lab::form(&program, &setup, &parties)?;
+        lab.start_all().await?;
+        Ok((lab, None))
     }
 
     async fn hold(&self) -> Result<Verdict, Failed> {
         // An interruption drops the future, which ends all processes that it has started.
-        let mut lab = tokio::select! {
+        let (mut lab, servers) = tokio::select! {
             biased;
             _ = ctrl_c() => return Err(Failed::NotBegun),
             formed = self.form() => formed?,
         };
-        let regions =
-            (0..lab.federation.len()).map(|region| lab.federation.label(region)).collect();
-        let shared = lab.shared.clone();
+        let regions = (0..lab.len()).map(|region| lab.label(region)).collect();
         let began = Instant::now();
         let clients = Clients::new(&lab, began);
         let observed = Observed::default();
         let mut stage = Stage {
             lab: &mut lab,
+            servers: servers.map(|servers| Arc::new(Mutex::new(servers))),
             clients: clients.clone(),
             began,
             pace: self.how.pace(),
@@ -192,7 +223,7 @@ impl Plan<'_> {
         let (interrupted, failure) = tokio::select! {
             biased;
             _ = ctrl_c() => (true, Some("the drill was interrupted".to_owned())),
-            played = stage.play(self.name) => (false, played.err().map(|error| error.to_string())),
+            played = stage.play(self.name) => (false, played.err().map(|error| with_causes(&*error))),
             () = clients.clone().run() => (false, None),
             () = clients.show() => (false, None),
         };
@@ -200,12 +231,12 @@ impl Plan<'_> {
         let mut observed = std::mem::take(&mut stage.observed);
         observed.broken_off = failure;
         let seen = clients.seen();
-        let setting = Setting { regions, shared, seed: self.how.seed, took: began.elapsed() };
+        let setting = Setting { regions, seed: self.how.seed, took: began.elapsed() };
         let report = report(self.name, observed, &seen, setting);
         // Print the report first, because writing the files may fail.
         print!("{}", report.markdown());
         report.write(&self.folder, &charts(&report, &seen)).map_err(|error| {
-            LabError(format!("the report in `{}`: {error}", self.folder.display()))
+            LabError::from(format!("the report in `{}`: {error}", self.folder.display()))
         })?;
         drop(seen);
         if interrupted {

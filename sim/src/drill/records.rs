@@ -10,11 +10,10 @@ use exequatur_drill::{Control, Criterion, files};
 use tokio::time::sleep;
 
 use super::{
-    lab::{LabError, copy},
     scripts::{CALM, CATCHES_UP},
     stage::Stage,
 };
-use crate::bench::issuer::beginning_of_subjects;
+use crate::lab::{LabError, provider::subject_prefix};
 
 /// Maximum time until a node refuses its directory.
 const REFUSES_WITHIN: Duration = Duration::from_secs(15);
@@ -54,27 +53,43 @@ fn replace(file: &Path, old: &[u8], new: &[u8]) -> io::Result<bool> {
     fs::write(file, bytes).map(|()| true)
 }
 
+/// Copies a folder and its contents.
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    fs::set_permissions(to, fs::metadata(from)?.permissions())?;
+    for item in fs::read_dir(from)? {
+        let item = item?;
+        let target = to.join(item.file_name());
+        if item.file_type()?.is_dir() {
+            copy(&item.path(), &target)?;
+        } else {
+            fs::copy(item.path(), target)?;
+        }
+    }
+    Ok(())
+}
+
 impl Stage<'_> {
     pub(super) async fn backup_restore(&mut self) -> Result<(), LabError> {
-        let node = self.lab.federation.len() - 1;
-        let own = self.lab.cluster_directory(node);
+        let node = self.lab.len() - 1;
+        let own = self.lab.node(node).path("cluster");
         let (old, newest) = (own.with_extension("old"), own.with_extension("newest"));
         // Stop the node first: a copy of a running node's directory is no backup.
         self.lab.kill(node);
-        copy(&own, &old).map_err(LabError::of)?;
+        copy(&own, &old)?;
         self.lab.start(node)?;
         self.lab.ready(node).await?;
         sleep(CALM).await;
         self.begins(format!("{} starts from an old copy of its directory", self.name(node)));
         self.lab.kill(node);
         let from = self.now();
-        fs::rename(&own, &newest).and_then(|()| fs::rename(&old, &own)).map_err(LabError::of)?;
+        fs::rename(&own, &newest).and_then(|()| fs::rename(&old, &own))?;
         self.lab.start(node)?;
-        let said = self.lab.ended(node, REFUSES_WITHIN).await;
+        let said = self.lab.wait_for_exit(node, REFUSES_WITHIN).await;
         let refused = said.is_some_and(|said| said.contains("rolled back"));
         self.observed.criteria.push(Criterion::holds("old_directory_refused", refused));
         self.observed.controls.push(self.is_gone(node, from));
-        fs::remove_dir_all(&own).and_then(|()| fs::rename(&newest, &own)).map_err(LabError::of)?;
+        fs::remove_dir_all(&own).and_then(|()| fs::rename(&newest, &own))?;
         self.lab.start(node)?;
         self.lab.ready(node).await?;
         let back = self.until_acknowledged(node).await;
@@ -85,15 +100,15 @@ impl Stage<'_> {
     }
 
     pub(super) async fn audit_tamper(&mut self) -> Result<(), LabError> {
-        let node = self.lab.federation.len() - 1;
-        let database = self.lab.federation.directory(node).join("region.db");
+        let node = self.lab.len() - 1;
+        let database = self.lab.node(node).path("region.db");
         let (old, newest) = (database.with_extension("old"), database.with_extension("newest"));
         self.lab.stop(node).await?;
         // By default the node would record the loss and continue.
         let file = database.with_file_name("region.toml");
-        let text = fs::read_to_string(&file).map_err(LabError::of)?;
-        fs::write(file, text + "\n[audit]\non_loss = \"halt\"\n").map_err(LabError::of)?;
-        fs::copy(&database, &old).map_err(LabError::of)?;
+        let text = fs::read_to_string(&file)?;
+        fs::write(file, text + "\n[audit]\non_loss = \"halt\"\n")?;
+        fs::copy(&database, &old)?;
         self.lab.start(node)?;
         self.lab.ready(node).await?;
         self.until_acknowledged(node).await;
@@ -101,16 +116,14 @@ impl Stage<'_> {
 
         self.begins(format!("{} loses its latest audit records", self.name(node)));
         self.lab.stop(node).await?;
-        fs::rename(&database, &newest)
-            .and_then(|()| fs::rename(&old, &database))
-            .map_err(LabError::of)?;
+        fs::rename(&database, &newest).and_then(|()| fs::rename(&old, &database))?;
         self.lab.start(node)?;
         self.until_judged(node).await;
         let from = self.now();
         sleep(self.pace.loss(15, 120)).await;
         let until = self.now();
         self.lab.stop(node).await?;
-        fs::rename(&newest, &database).map_err(LabError::of)?;
+        fs::rename(&newest, &database)?;
         self.lab.start(node)?;
         self.lab.ready(node).await?;
         let back = self.until_acknowledged(node).await;
@@ -119,16 +132,16 @@ impl Stage<'_> {
 
         self.begins(format!("a character in an audit record of {} is changed", self.name(node)));
         let verify = ["audit", "verify"];
-        let before = tokio::task::block_in_place(|| self.lab.command(node, &verify, None));
+        let before = tokio::task::block_in_place(|| self.lab.node(node).run(&verify));
         self.lab.stop(node).await?;
-        let changed = replace(&database, RECORDED, CHANGED).map_err(LabError::of)?;
+        let changed = replace(&database, RECORDED, CHANGED)?;
         self.lab.start(node)?;
         self.lab.ready(node).await?;
         let started = Instant::now();
-        let found = tokio::task::block_in_place(|| self.lab.command(node, &verify, None));
+        let found = tokio::task::block_in_place(|| self.lab.node(node).run(&verify));
         let took = started.elapsed();
         self.ends();
-        let named = found.is_err_and(|error| error.0.contains("was changed"));
+        let named = found.is_err_and(|error| error.to_string().contains("was changed"));
         self.observed.criteria.extend([
             Criterion::holds("changed_record_named", named),
             Criterion::at_most("found_s", took, FOUND_WITHIN),
@@ -141,10 +154,10 @@ impl Stage<'_> {
     }
 
     pub(super) async fn residency(&mut self) -> Result<(), LabError> {
-        let lost = self.lab.federation.len() - 1;
+        let lost = self.lab.len() - 1;
         let home = self.name(lost);
         self.begins(format!("{home} is disconnected, and its users try the other regions"));
-        self.lab.isolate(lost, true);
+        self.lab.wan()?.isolate(lost, true);
         let from = self.now();
         let length = self.pace.loss(20, 600);
         let (mut tried, mut turned_away) = (0_u32, 0_u32);
@@ -156,15 +169,15 @@ impl Stage<'_> {
             sleep(ASTRAY_EVERY).await;
         }
         self.observed.controls.push(self.is_cut(lost, from));
-        self.lab.isolate(lost, false);
+        self.lab.wan()?.isolate(lost, false);
         self.ends();
         let back = self.until_acknowledged(lost).await;
         self.observed.recovery.push(back);
 
-        let people = beginning_of_subjects(home);
+        let people = subject_prefix(home);
         let knows = |region| {
-            let folder = self.lab.federation.directory(region);
-            tokio::task::block_in_place(|| holds(folder, people.as_bytes())).map_err(LabError::of)
+            let folder = &self.lab.node(region).directory;
+            tokio::task::block_in_place(|| holds(folder, people.as_bytes()))
         };
         let mut elsewhere = 0_u32;
         for region in 0..lost {

@@ -60,8 +60,6 @@ pub(super) struct Observed {
 #[derive(Debug)]
 pub(super) struct Setting {
     pub(super) regions: Vec<&'static str>,
-    /// The reason why regions shared the machine's network, if they did.
-    pub(super) shared: Option<String>,
     pub(super) seed: u64,
     pub(super) took: Duration,
 }
@@ -97,7 +95,7 @@ fn availability(regions: &[&'static str], seen: &Seen, took: Duration) -> Vec<Av
 
 /// Makes the report of a drill.
 pub(super) fn report(name: Name, observed: Observed, seen: &Seen, setting: Setting) -> Report {
-    let Setting { regions, shared, seed, took } = setting;
+    let Setting { regions, seed, took } = setting;
     let operations = seen.operations.len();
     let unknown = seen.operations.iter().filter(|o| o.outcome == Outcome::Unknown).count();
     let unknown_share = rounded(unknown as f64 / operations.max(1) as f64);
@@ -137,11 +135,7 @@ pub(super) fn report(name: Name, observed: Observed, seen: &Seen, setting: Setti
         visible_ms: Some(Percentiles::of(&seen.visible)),
         objective: Objective::MONTHLY,
         timeline: observed.events.iter().map(line).collect(),
-        limits: match shared {
-            _ if name.regions() == 1 => LIMITS_OF_REGION.to_owned(),
-            None => LIMITS.to_owned(),
-            Some(why) => format!("{LIMITS} Regions share the machine's network: {why}."),
-        },
+        limits: if name.regions() == 1 { LIMITS_OF_REGION } else { LIMITS }.to_owned(),
         live: None,
     }
 }

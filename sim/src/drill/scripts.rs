@@ -1,22 +1,21 @@
 //! The scripts of the drills: the faults, and the criteria that must hold.
 
-use std::{fs, sync::Arc, time::Duration};
+use std::{fs, net::TcpStream, time::Duration};
 
+use exequatur_dev::kit::find_program;
 use exequatur_drill::{Class, Control, Criterion, files};
 use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep},
 };
 
-use crate::bench::federation::{MAX_RTT_MS, STAND_IN};
-
 use super::{
-    Name, Pace,
-    lab::{Lab, LabError},
+    Name, Pace, clock,
     libraries::Libraries,
     stage::{GIVEN_UP_AFTER, SERVED_AGAIN_WITHIN, SERVED_MIN, Stage},
     workload::{Operation, STALE_AFTER},
 };
+use crate::lab::{Lab, LabError, MAX_RTT_MS, STAND_IN, time_election};
 
 /// Duration of normal operation before a fault.
 pub(super) const CALM: Duration = Duration::from_secs(6);
@@ -79,11 +78,11 @@ impl Stage<'_> {
             self.begins(format!("{} leads and loses its power", self.name(leader)));
             let from = self.now();
             self.lab.kill(leader);
-            let federation = Arc::clone(&self.lab.federation);
-            let elected_after = spawn_blocking(move || federation.elected_after(leader));
-            let other = (leader + 1) % self.lab.federation.len();
+            let (nodes, id) = (self.lab.nodes(), self.lab.id(leader).to_owned());
+            let elected_after = spawn_blocking(move || time_election(&nodes, leader, &id));
+            let other = (leader + 1) % self.lab.len();
             let (elected_after, back) = tokio::join!(elected_after, self.until_acknowledged(other));
-            let [noticed, elected] = elected_after.map_err(LabError::of)?.map_err(LabError::of)?;
+            let [noticed, elected] = elected_after??;
             self.observed.noticed.push(noticed);
             self.observed.elected.push(elected);
             // Another client may have been served earlier.
@@ -104,14 +103,14 @@ impl Stage<'_> {
 
     async fn region_loss(&mut self) -> Result<(), LabError> {
         // Not the first region, because the other regions introspect its tokens.
-        let lost = self.lab.federation.len() - 1;
+        let lost = self.lab.len() - 1;
         self.begins(format!("{} is cut off", self.name(lost)));
-        self.lab.isolate(lost, true);
+        self.lab.wan()?.isolate(lost, true);
         let (from, length) = (self.now(), self.pace.loss(30, 600));
         sleep(length).await;
         let until = self.now();
         self.observed.controls.push(self.is_cut(lost, from));
-        self.lab.isolate(lost, false);
+        self.lab.wan()?.isolate(lost, false);
         self.ends();
         let back = self.until_acknowledged(lost).await;
         self.observed.criteria.push(Criterion::at_most("catch_up_s", back, CATCHES_UP));
@@ -126,7 +125,7 @@ impl Stage<'_> {
         // All regions may introspect the first region's tokens, so every region must know their
         // revocations.
         let survivor = 0;
-        let lost = 1..self.lab.federation.len();
+        let lost = 1..self.lab.len();
         self.begins(format!("all but {} are permanently lost", self.name(survivor)));
         for region in lost.clone() {
             self.lab.kill(region);
@@ -139,9 +138,9 @@ impl Stage<'_> {
         self.lab.kill(survivor);
         let mut recover = vec!["cluster", "recover", "--unsafe"];
         for region in lost {
-            recover.extend(["--lost", self.lab.federation.id(region)]);
+            recover.extend(["--lost", self.lab.id(region)]);
         }
-        tokio::task::block_in_place(|| self.lab.command(survivor, &recover, None))?;
+        tokio::task::block_in_place(|| self.lab.node(survivor).run(&recover))?;
         self.lab.start(survivor)?;
         self.lab.ready(survivor).await?;
         self.until_acknowledged(survivor).await;
@@ -156,33 +155,33 @@ impl Stage<'_> {
         let length = self.pace.loss(14, 120);
         let leader = self.leader()?;
         self.begins(format!("{} leads and is disconnected", self.name(leader)));
-        self.lab.isolate(leader, true);
+        self.lab.wan()?.isolate(leader, true);
         let from = self.now();
         sleep(length).await;
         self.leader_other_than(Some(leader))?;
         self.observed.controls.push(self.is_cut(leader, from));
-        self.lab.isolate(leader, false);
+        self.lab.wan()?.isolate(leader, false);
         self.ends();
         sleep(CALM).await;
 
         let leader = self.leader()?;
-        let other = (leader + 1) % self.lab.federation.len();
+        let other = (leader + 1) % self.lab.len();
         self.begins(format!("{} receives nothing from {}", self.name(other), self.name(leader)));
-        self.lab.wan.set(leader, other, false);
+        self.lab.wan()?.set(leader, other, false);
         sleep(length).await;
-        self.lab.wan.set(leader, other, true);
+        self.lab.wan()?.set(leader, other, true);
         self.ends();
         sleep(CALM).await;
 
         self.begins("the first and the last region cannot reach each other".to_owned());
-        let last = self.lab.federation.len() - 1;
-        self.lab.wan.set(0, last, false);
-        self.lab.wan.set(last, 0, false);
+        let last = self.lab.len() - 1;
+        self.lab.wan()?.set(0, last, false);
+        self.lab.wan()?.set(last, 0, false);
         sleep(length).await;
         let through = self.until_acknowledged(1).await;
         self.observed.criteria.push(Criterion::at_most("bridge_s", through, failover_bound()));
-        self.lab.wan.set(0, last, true);
-        self.lab.wan.set(last, 0, true);
+        self.lab.wan()?.set(0, last, true);
+        self.lab.wan()?.set(last, 0, true);
         self.ends();
         let back = self.until_acknowledged(last).await;
         self.observed.criteria.push(Criterion::at_most("catch_up_s", back, CATCHES_UP));
@@ -190,21 +189,21 @@ impl Stage<'_> {
     }
 
     async fn hsm_loss(&mut self) -> Result<(), LabError> {
-        let region = self.lab.federation.len() - 1;
+        let region = self.lab.len() - 1;
         // SoftHSM2 keeps its tokens in this folder.
-        let slots = self.lab.federation.directory(region).join("softhsm2-tokens");
+        let slots = self.lab.node(region).path("softhsm2-tokens");
         let away = slots.with_extension("away");
-        let before = files(&slots).map_err(LabError::of)?.len();
+        let before = files(&slots)?.len();
         self.begins(format!("{} loses its HSM", self.name(region)));
-        fs::rename(&slots, &away).map_err(LabError::of)?;
+        fs::rename(&slots, &away)?;
         let from = self.now();
         sleep(self.pace.loss(20, 300)).await;
         let until = self.now();
-        fs::rename(&away, &slots).map_err(LabError::of)?;
+        fs::rename(&away, &slots)?;
         let back = self.until_acknowledged(region).await;
         self.ends();
         self.judge_silence(region, from..until, back);
-        let kept = files(&slots).map_err(LabError::of)?.len() == before;
+        let kept = files(&slots)?.len() == before;
         self.observed.criteria.push(Criterion::holds("no_key_was_made", kept));
         Ok(())
     }
@@ -213,12 +212,12 @@ impl Stage<'_> {
         // All regions may introspect the first region's tokens.
         let region = 0;
         let stolen = self.signing_key(region)?;
-        let token =
-            self.clients.token_of(region).ok_or_else(|| LabError::of("nothing was issued"))?;
+        let token = self.clients.token_of(region).ok_or("nothing was issued")?;
         self.begins(format!("the key of {} may have been stolen", self.name(region)));
         let from = self.now();
-        let revoke = ["keys", "revoke"];
-        tokio::task::block_in_place(|| self.lab.command(region, &revoke, Some(&stolen)))?;
+        // A key id may begin with a hyphen.
+        let revoke = ["keys", "revoke", "--", &stolen];
+        tokio::task::block_in_place(|| self.lab.node(region).run(&revoke))?;
         let refused =
             tokio::time::timeout(GIVEN_UP_AFTER, self.clients.until_refused(&token)).await;
         self.ends();
@@ -239,15 +238,15 @@ impl Stage<'_> {
 
     async fn idp_outage(&mut self) -> Result<(), LabError> {
         self.begins("the global provider is unavailable".to_owned());
-        self.lab.issuer.go_away();
+        self.lab.parties.provider.stop();
         let from = self.now();
         sleep(self.pace.loss(20, 1_800)).await;
         let until = self.now();
-        let gone = self.lab.issuer.is_away();
-        self.lab.issuer.come_back().map_err(LabError::of)?;
+        let gone = TcpStream::connect(self.lab.parties.provider.address()).is_err();
+        self.lab.parties.provider.restart()?;
         self.ends();
         let mut back = Duration::ZERO;
-        for region in 0..self.lab.federation.len() {
+        for region in 0..self.lab.len() {
             back += self.until_acknowledged(region).await;
         }
         self.observed.recovery.push(back);
@@ -262,11 +261,11 @@ impl Stage<'_> {
 
     async fn evacuation(&mut self) -> Result<(), LabError> {
         // Not the first region, because the other regions introspect its tokens.
-        let region = self.lab.federation.len() - 1;
+        let region = self.lab.len() - 1;
         let name = self.name(region);
         let set = |lab: &Lab, at, state| {
             let words = ["cluster", "set-region", name, state];
-            tokio::task::block_in_place(|| lab.command(at, &words, None))
+            tokio::task::block_in_place(|| lab.node(at).run(&words))
         };
         self.begins(format!("{name} is evacuated"));
         set(self.lab, region, "evacuated")?;
@@ -287,17 +286,15 @@ impl Stage<'_> {
     async fn stand_in(&mut self) -> Result<(), LabError> {
         let (region, other) = STAND_IN;
         let (name, in_its_stead) = (self.name(region), self.name(other));
-        let run = |lab: &Lab, at, words: &[&str]| {
-            tokio::task::block_in_place(|| lab.command(at, words, None))
-        };
+        let run =
+            |lab: &Lab, at, words: &[&str]| tokio::task::block_in_place(|| lab.node(at).run(words));
         run(self.lab, other, &["stand-in", "check", name])?;
         let before = self.clients.sub_of_returning_user(region).await;
         self.begins(format!("{name} is evacuated and lost, and {in_its_stead} stands in for it"));
         let evacuated = ["cluster", "set-region", name, "evacuated", "--stand-in", in_its_stead];
         run(self.lab, region, &evacuated)?;
         self.lab.kill(region);
-        let (network, address) = (self.lab.network(region), self.lab.federation.public(region));
-        let is_gone = network.connect(address).await.is_err();
+        let is_gone = self.lab.public(region).connect().await.is_err();
         let from = self.now();
         self.clients.move_to_stand_in(region, true);
         let taken_over = self.until_acknowledged(region).await;
@@ -339,7 +336,7 @@ impl Stage<'_> {
         let (region, other) = STAND_IN;
         let (name, in_its_stead) = (self.name(region), self.name(other));
         let run = |lab: &Lab, verb: &str| {
-            tokio::task::block_in_place(|| lab.command(other, &["stand-in", verb, name], None))
+            tokio::task::block_in_place(|| lab.node(other).run(&["stand-in", verb, name]))
         };
         run(self.lab, "check")?;
         let libraries = Libraries::start(self.lab).await?;
@@ -390,19 +387,19 @@ impl Stage<'_> {
     }
 
     async fn clock(&mut self) -> Result<(), LabError> {
-        let region = self.lab.federation.len() - 1;
-        self.lab.give_clock(region).await?;
+        let region = self.lab.len() - 1;
+        clock::install(self.lab, region).await?;
         self.until_acknowledged(region).await;
         sleep(CALM).await;
         let issued = |o: &Operation| o.region == region && o.class == Class::Issue;
         let (mut last, mut back, mut elsewhere) = (Duration::ZERO, Duration::ZERO, 1.0_f64);
         for (offset, how) in [("+300s", "ahead"), ("-300s", "behind")] {
             self.begins(format!("the clock of {} is five minutes {how}", self.name(region)));
-            self.lab.set_clock(region, offset)?;
+            clock::set(self.lab, region, offset)?;
             let from = self.now();
             sleep(CLOCK_NOTICED_WITHIN + self.pace.loss(5, 120)).await;
             let until = self.now();
-            self.lab.set_clock(region, "+0s")?;
+            clock::set(self.lab, region, "+0s")?;
             back = back.max(self.until_acknowledged(region).await);
             self.ends();
             last = last.max(self.last_served(from..until, issued));
@@ -422,14 +419,15 @@ impl Stage<'_> {
     }
 
     async fn rolling_upgrade(&mut self) -> Result<(), LabError> {
-        self.lab.upgrade();
+        let newest = find_program("exequatur")?;
         let mut took = Vec::new();
         let mut elsewhere = 1.0_f64;
-        for node in 0..self.lab.federation.len() {
+        for node in 0..self.lab.len() {
             self.begins(format!("the node of {} is replaced", self.name(node)));
             let from = self.now();
             self.lab.stop(node).await?;
             self.observed.controls.push(self.is_gone(node, from));
+            self.lab.node_mut(node).program.clone_from(&newest);
             self.lab.start(node)?;
             self.lab.ready(node).await?;
             self.until_acknowledged(node).await;

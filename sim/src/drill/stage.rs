@@ -3,6 +3,7 @@
 use std::{
     io::{IsTerminal as _, stderr},
     ops::Range,
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -11,10 +12,11 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     Pace,
-    lab::{Lab, LabError},
+    database::Servers,
     report::{Event, Observed},
     workload::{Clients, Operation, Outcome, STALE_AFTER},
 };
+use crate::lab::{Lab, LabError};
 
 /// Maximum time to wait for a condition. It is longer than every limit of a drill.
 pub(super) const GIVEN_UP_AFTER: Duration = Duration::from_secs(45);
@@ -44,6 +46,8 @@ pub(super) fn cleared() -> &'static str {
 /// A running drill.
 pub(super) struct Stage<'a> {
     pub(super) lab: &'a mut Lab,
+    /// The servers of the database, if the nodes are machines of one region.
+    pub(super) servers: Option<Arc<Mutex<Servers>>>,
     pub(super) clients: Clients,
     pub(super) began: Instant,
     pub(super) pace: Pace,
@@ -74,12 +78,11 @@ impl Stage<'_> {
 
     pub(super) fn leader_other_than(&self, deposed: Option<usize>) -> Result<usize, LabError> {
         // Clients continue while the nodes are queried.
-        tokio::task::block_in_place(|| self.lab.federation.leader_other_than(deposed))
-            .map_err(LabError::of)
+        tokio::task::block_in_place(|| self.lab.leader(deposed))
     }
 
     pub(super) fn name(&self, region: usize) -> &'static str {
-        self.lab.federation.name(region)
+        self.lab.name(region)
     }
 
     /// Repeats revocations in a region until one is acknowledged or the time limit is reached.
@@ -140,15 +143,15 @@ impl Stage<'_> {
     /// Returns the id of the key that signs a region's tokens.
     pub(super) fn signing_key(&self, region: usize) -> Result<String, LabError> {
         let list = ["keys", "list", "--output", "json"];
-        let said = tokio::task::block_in_place(|| self.lab.command(region, &list, None))?;
-        let keys: Vec<Key> = serde_json::from_str(&said).map_err(LabError::of)?;
+        let said = tokio::task::block_in_place(|| self.lab.node(region).run(&list))?;
+        let keys: Vec<Key> = serde_json::from_str(&said)?;
         let signs = |key: &Key| {
             key.region == self.name(region)
                 && key.purpose == "access_token"
                 && key.state == "active"
         };
         let key = keys.into_iter().rfind(signs);
-        key.map(|key| key.kid).ok_or_else(|| LabError::of("no key signs tokens"))
+        Ok(key.ok_or("no key signs tokens")?.kid)
     }
 
     /// Returns the share of served requests, of those of a kind that were due in a period.

@@ -3,26 +3,22 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io::{ErrorKind, IsTerminal as _, stderr},
+    io::{self, ErrorKind, IsTerminal as _, stderr},
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
 use exequatur_drill::Class;
-use exequatur_platform::clock::{Clock as _, SystemClock};
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::Value;
 use tokio::{task::JoinSet, time::Instant};
 
-use super::{lab::Lab, stage::cleared};
+use super::stage::cleared;
 use crate::{
-    bench::{
-        federation::{NOWHERE, STAND_IN},
-        issuer::GlobalIssuer,
-        load::{self, LoadError},
-        network::Network,
+    lab::{Lab, STAND_IN, network::Place, provider::Provider},
+    load::{
+        self, LoadError,
         request::{SecretClient, Target, in_place_of},
-        wan::Place,
     },
     lock,
     services::RESOURCE,
@@ -104,8 +100,7 @@ struct Parts {
     places: Vec<Place>,
     hosts: Vec<String>,
     client: SecretClient,
-    issuer: Arc<GlobalIssuer>,
-    clock: SystemClock,
+    provider: Arc<Provider>,
     began: Instant,
     seen: Mutex<Seen>,
     /// Regions that are lost permanently. Clients send no more requests there.
@@ -120,18 +115,12 @@ struct Parts {
 
 impl Clients {
     pub(super) fn new(lab: &Lab, began: Instant) -> Self {
-        let regions = 0..lab.federation.len();
+        let regions = 0..lab.len();
         Self(Arc::new(Parts {
-            places: regions
-                .clone()
-                .map(|region| (lab.network(region), lab.federation.public(region)))
-                .collect(),
-            hosts: regions
-                .map(|region| format!("{}.id.example", lab.federation.name(region)))
-                .collect(),
-            client: lab.client.clone(),
-            issuer: Arc::clone(&lab.issuer),
-            clock: SystemClock::start(),
+            places: regions.clone().map(|region| lab.public(region)).collect(),
+            hosts: regions.map(|region| lab.host(region).to_owned()).collect(),
+            client: lab.parties.client.clone(),
+            provider: Arc::clone(&lab.parties.provider),
             began,
             seen: Mutex::default(),
             gone: Mutex::default(),
@@ -182,9 +171,8 @@ impl Clients {
         } else {
             (region, request)
         };
-        let nowhere = || (Network::default(), NOWHERE);
-        let (network, address) = self.0.places.get(place).cloned().unwrap_or_else(nowhere);
-        load::ask_in(&network, address, &request).await
+        let place = self.0.places.get(place).ok_or(io::Error::from(ErrorKind::NotFound))?;
+        load::ask(place, &request).await
     }
 
     /// Returns the `sub` that a region, or its stand-in while clients use it, issues for a
@@ -192,7 +180,7 @@ impl Clients {
     pub(super) async fn sub_of_returning_user(&self, region: usize) -> Option<String> {
         let parts = &self.0;
         let (away, home) = (self.is_away(region), self.name(region)?);
-        let subject = parts.issuer.mint_for(RETURNING_USER, home, parts.clock.now()).ok()?;
+        let subject = parts.provider.mint_for(RETURNING_USER, home, parts.provider.now()).ok()?;
         let target = Target { host: self.host(region, away)?, issuer: "", resource: RESOURCE };
         let request = parts.client.exchange(&target, &subject);
         let answer = self.send(region, away, request).await.ok()?;
@@ -268,7 +256,7 @@ impl Clients {
         });
         let request = match (class, &token) {
             (Class::Issue, _) => {
-                let Ok(subject) = parts.issuer.mint_in(home, parts.clock.now()) else {
+                let Ok(subject) = parts.provider.mint(home) else {
                     return false;
                 };
                 let target = Target { host, issuer: "", resource: RESOURCE };
@@ -354,7 +342,7 @@ impl Clients {
     pub(super) async fn is_turned_away(&self, region: usize, home: &str) -> bool {
         let parts = &self.0;
         let Some(host) = self.host(region, false) else { return false };
-        let Ok(subject) = parts.issuer.mint_in(home, parts.clock.now()) else { return false };
+        let Ok(subject) = parts.provider.mint(home) else { return false };
         let target = Target { host, issuer: "", resource: RESOURCE };
         let request = parts.client.exchange(&target, &subject);
         let answer = self.send(region, false, request).await;

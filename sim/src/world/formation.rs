@@ -37,7 +37,7 @@ use super::{
     sites::neighbour,
     steps,
 };
-use crate::bench::request::SecretClient;
+use crate::load::request::SecretClient;
 
 /// Duration of one step of the simulation. Long steps cost less.
 const TICK: Duration = Duration::from_millis(20);

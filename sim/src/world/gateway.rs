@@ -28,7 +28,7 @@ use super::{
     tokens::{Ended, Revoked, TokenIndex},
 };
 use crate::{
-    bench::{
+    load::{
         request::{self, Target},
         response::{self, BODY_BYTES_MAX},
     },

@@ -71,7 +71,7 @@ use self::{
     trace::Trace,
     watch::Watch,
 };
-use crate::{bench::request::SecretClient, lock};
+use crate::{load::request::SecretClient, lock};
 
 pub(crate) use self::{
     invariants::{ALL as INVARIANTS, Invariant},

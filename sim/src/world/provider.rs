@@ -7,18 +7,16 @@ use std::{
 
 use bytes::Bytes;
 use exequatur_core::time::{Ttl, UnixTime};
+use exequatur_dev::kit::{
+    AUDIENCE,
+    key::{Es256Key, KeyError},
+};
 use exequatur_providers::{Fetch, FetchError, PostForm, RemoteUrl};
 use futures_util::future::BoxFuture;
 use serde_json::json;
 
 use super::{sites::Site, time};
-use crate::{
-    bench::{
-        issuer::{AUDIENCE, AUTHORIZED_PARTY, DISCOVERY, KEYS, SCOPE, discovery},
-        key::{Es256Key, KeyError},
-    },
-    services::LOGOUT_AUDIENCE,
-};
+use crate::services::{AUTHORIZED_PARTY, LOGOUT_AUDIENCE, SCOPE};
 
 /// The issuer (`iss`) of the provider's tokens.
 pub(crate) const ISSUER: &str = "https://login.example/realms/global";
@@ -27,6 +25,9 @@ pub(crate) const UPSTREAM: &str = "global";
 /// The number of users of each region. It is small, so that each user returns.
 pub(crate) const PEOPLE: u64 = 4;
 
+/// The paths of the discovery document and of the keys, below the issuer.
+const DISCOVERY: &str = "/.well-known/openid-configuration";
+const KEYS: &str = "/protocol/openid-connect/certs";
 /// The lifetime of the provider's tokens, as long as the longest world.
 const LIFETIME: Ttl = Ttl::from_seconds(3_600);
 /// The lifetime of its logout tokens.
@@ -122,7 +123,11 @@ impl Provider {
 
     fn document(&self, url: &str) -> Option<serde_json::Value> {
         match url.strip_prefix(ISSUER)? {
-            DISCOVERY => Some(discovery(ISSUER)),
+            DISCOVERY => Some(json!({
+                "issuer": ISSUER,
+                "jwks_uri": format!("{ISSUER}{KEYS}"),
+                "id_token_signing_alg_values_supported": ["ES256"],
+            })),
             KEYS => Some(self.key.to_jwk_set()),
             _ => None,
         }

@@ -11,6 +11,7 @@ use std::{
 
 use exequatur_cli::Files;
 use exequatur_core::region::RegionNumber;
+use exequatur_dev::kit::AUDIENCE;
 use exequatur_membership::{Configured, StoredPolicies};
 use rand::rngs::SmallRng;
 
@@ -25,7 +26,7 @@ use super::{
     time::Hands,
 };
 use crate::{
-    bench::{issuer::AUDIENCE, request::SecretClient},
+    load::request::SecretClient,
     services::{Borders, services, stand_in_table},
 };
 

@@ -10,6 +10,7 @@ use std::{
 
 use exequatur_cluster::consensus::{Answer, Consensus};
 use exequatur_core::{fixed::Fixed, region::RegionNumber, time::UnixTime};
+use exequatur_drill::milliseconds_at;
 use exequatur_ledger::{
     BatchBuilder, Ledger, Mode, Outcome, Revoke, StatusTarget, Target, logout_lifetime,
     membership::voters::voting,
@@ -26,7 +27,7 @@ use super::{
     simulation,
     time::{EPOCH, elapsed},
 };
-use crate::bench::{program::resident_kib, report::milliseconds_at, request::SecretClient};
+use crate::{bench::machine::resident_kib, load::request::SecretClient};
 
 /// The time by which all regions have started, and have elected a leader.
 const READY: Duration = Duration::from_secs(15);

@@ -20,7 +20,7 @@ use super::{
     simulation,
     time::elapsed,
 };
-use crate::bench::request::SecretClient;
+use crate::load::request::SecretClient;
 
 const SEED: u64 = 1;
 /// The time after which container runtimes kill a process.

@@ -29,7 +29,7 @@ use super::{
     time::elapsed,
     watch::Watch,
 };
-use crate::bench::request::SecretClient;
+use crate::load::request::SecretClient;
 
 /// The number of regions, of which two survive.
 pub(super) const REGIONS: usize = 5;

@@ -7,7 +7,7 @@ use super::{
     Answer, Gateway, Login, PEOPLE, RESOURCE, Shared, Target, TokenIndex, body::token_in, elapsed,
     host, neighbour, send,
 };
-use crate::bench::request::in_place_of;
+use crate::load::request::in_place_of;
 
 impl Gateway {
     /// Gets a token from the stand-in, with the global token.

@@ -1,5 +1,7 @@
 //! Emulates the distance between regions on one machine. Every connection from one node to another
 //! passes through a relay that delays each byte by half a round trip, and keeps the order.
+//!
+//! A node has one address for all others. In the network of each other node, a relay listens there.
 
 use std::{
     collections::BTreeMap,
@@ -19,11 +21,14 @@ use tokio::{
     time::Instant,
 };
 
-use super::{federation::Route, network::Network};
+use super::network::{Network, Place};
+
+/// A node, and another node that it connects to.
+type Route = (usize, usize);
 
 /// Round-trip times between five regions, in milliseconds. A smaller federation uses those between
 /// its regions.
-pub(crate) const ROUND_TRIPS_MS: [((usize, usize), u64); 10] = [
+const ROUND_TRIPS_MS: [((usize, usize), u64); 10] = [
     ((0, 1), 70),
     ((1, 2), 150),
     ((0, 2), 220),
@@ -38,7 +43,7 @@ pub(crate) const ROUND_TRIPS_MS: [((usize, usize), u64); 10] = [
 /// Maximum number of pieces in transit in one direction. Each piece has up to `PIECE_BYTES`.
 const PIECES_MAX: usize = 4_096;
 const PIECE_BYTES: usize = 64 * 1_024;
-/// The address at which relays listen. The ports of the usual loopback address belong to nodes.
+/// The address at which relays for clients listen. The ports of the usual loopback address belong to nodes.
 const RELAYS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
 /// Bandwidth and loss of the links between regions.
@@ -53,57 +58,47 @@ pub(crate) struct Quality {
     pub(crate) seed: u64,
 }
 
-/// An address, and the network in which it is reached.
-pub(crate) type Place = (Network, SocketAddr);
-
 /// The relays. They run on their own thread until this value is dropped.
 pub(crate) struct Wan {
-    /// The address at which each node reaches each other node.
-    pub(crate) routes: BTreeMap<Route, SocketAddr>,
     /// Switches that allow or block traffic from a node to another one.
     gates: BTreeMap<Route, watch::Sender<bool>>,
     runtime: Option<Runtime>,
 }
 
 impl Wan {
-    /// Starts a relay for each of `regions` nodes and each other node. `peer` returns the place of
-    /// a node. Without a quality, nothing is lost and the bandwidth is unlimited.
-    pub(crate) fn start(
-        regions: usize,
-        peer: impl Fn(usize) -> Place,
-        quality: Option<Quality>,
-    ) -> io::Result<Self> {
+    /// Starts a relay from each node to each other node. `peers` are their listeners, each in its
+    /// own network. Without a quality, nothing is lost and the bandwidth is unlimited.
+    pub(crate) fn start(peers: &[Place], quality: Option<Quality>) -> io::Result<Self> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("distance")
             .enable_all()
             .build()?;
-        let mut routes = BTreeMap::new();
-        let links = ROUND_TRIPS_MS.into_iter().filter(|((a, b), _)| *a.max(b) < regions);
-        let ways = links.clone().flat_map(|((a, b), _)| [(a, b), (b, a)]);
-        let gates: BTreeMap<Route, _> = ways.map(|way| (way, watch::Sender::new(true))).collect();
-        let gate = |way| gates.get(&way).map(watch::Sender::subscribe);
-        for ((one, other), round_trip) in links {
-            for (from, to) in [(one, other), (other, one)] {
-                let listener = peer(from).0.listen((RELAYS, 0).into())?;
-                routes.insert((from, to), listener.local_addr()?);
-                // Each direction loses other pieces.
-                let own = |all: Quality| Quality { seed: all.seed ^ (from * 8 + to) as u64, ..all };
-                let quality = quality.map(own);
-                let way = Way { one_way: Duration::from_millis(round_trip) / 2, quality };
-                if let (Some(there), Some(back)) = (gate((from, to)), gate((to, from))) {
-                    let (network, address) = peer(to);
-                    runtime.spawn(relay(listener, network, address, way, there, back));
-                }
+        let links = ROUND_TRIPS_MS.into_iter().filter(|((a, b), _)| *a.max(b) < peers.len());
+        let ways = links.flat_map(|((a, b), time)| [((a, b), time), ((b, a), time)]);
+        let gates = ways.clone().map(|(route, _)| (route, watch::Sender::new(true))).collect();
+        let wan = Self { gates, runtime: Some(runtime) };
+        for ((from, to), round_trip) in ways {
+            let gate = |route| wan.gates.get(&route).map(watch::Sender::subscribe);
+            // Each direction loses other pieces.
+            let own = |all: Quality| Quality { seed: all.seed ^ (from * 8 + to) as u64, ..all };
+            let one_way = Duration::from_millis(round_trip) / 2;
+            let way = Way { one_way, quality: quality.map(own) };
+            if let (Some(near), Some(far)) = (peers.get(from), peers.get(to))
+                && let (Some(there), Some(back)) = (gate((from, to)), gate((to, from)))
+                && let Some(runtime) = &wan.runtime
+            {
+                let listener = near.network.listen(far.address)?;
+                runtime.spawn(relay(listener, far.clone(), way, there, back));
             }
         }
-        Ok(Self { routes, gates, runtime: Some(runtime) })
+        Ok(wan)
     }
 
     /// Makes an address in the machine's network reachable from another network, at the same
     /// address.
     pub(crate) fn lead_out(&self, network: &Network, address: SocketAddr) -> io::Result<()> {
-        self.keep_open(network.listen(address)?, (Network::default(), address), Duration::ZERO);
+        self.keep_open(network.listen(address)?, address.into(), Duration::ZERO);
         Ok(())
     }
 
@@ -129,7 +124,7 @@ impl Wan {
         let way = Way { one_way, quality: None };
         let open = || watch::Sender::new(true).subscribe();
         if let Some(runtime) = &self.runtime {
-            runtime.spawn(relay(listener, to.0, to.1, way, open(), open()));
+            runtime.spawn(relay(listener, to, way, open(), open()));
         }
     }
 
@@ -138,6 +133,13 @@ impl Wan {
     pub(crate) fn set(&self, from: usize, to: usize, open: bool) {
         if let Some(gate) = self.gates.get(&(from, to)) {
             gate.send_replace(open);
+        }
+    }
+
+    /// Cuts all links between a node and the others, or restores them.
+    pub(crate) fn isolate(&self, node: usize, cut: bool) {
+        for (from, to) in self.gates.keys().filter(|(from, to)| *from == node || *to == node) {
+            self.set(*from, *to, !cut);
         }
     }
 }
@@ -170,26 +172,19 @@ impl Way {
     }
 }
 
-async fn relay(
-    listener: StdListener,
-    network: Network,
-    to: SocketAddr,
-    way: Way,
-    there: Gate,
-    back: Gate,
-) {
+async fn relay(listener: StdListener, to: Place, way: Way, there: Gate, back: Gate) {
     let Ok(listener) = TcpListener::from_std(listener) else { return };
     let mut connections = JoinSet::new();
     let mut draws = SmallRng::seed_from_u64(way.quality.map_or(0, |quality| quality.seed));
     while let Ok((near, _)) = listener.accept().await {
         while connections.try_join_next().is_some() {}
-        let (mut there, mut back, network) = (there.clone(), back.clone(), network.clone());
+        let (mut there, mut back, to) = (there.clone(), back.clone(), to.clone());
         let [one, other] = [(); 2].map(|()| SmallRng::from_rng(&mut draws));
         connections.spawn(async move {
             // To open a connection takes a message in each direction.
             is_open(&mut there).await;
             is_open(&mut back).await;
-            let Ok(far) = network.connect(to).await else { return };
+            let Ok(far) = to.connect().await else { return };
             // Small messages are sent immediately, as between real nodes.
             let _either = (near.set_nodelay(true).is_ok(), far.set_nodelay(true).is_ok());
             let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
@@ -244,21 +239,22 @@ async fn hold_back(
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpStream;
+    use exequatur_platform::net::loopback::free_port;
 
     use super::*;
 
     /// Sends 800,000 bytes to an echo over a link of 70 ms, and returns how long the answer took.
     async fn echoed(quality: Option<Quality>) -> Duration {
-        let echo = StdListener::bind("127.0.0.1:0").unwrap();
+        let echo = StdListener::bind(free_port().unwrap()).unwrap();
         let address = echo.local_addr().unwrap();
         std::thread::spawn(move || {
             let (mut stream, _) = echo.accept().unwrap();
             io::copy(&mut stream.try_clone().unwrap(), &mut stream).ok();
         });
-        let wan = Wan::start(3, |_| (Network::default(), address), quality).unwrap();
-        assert_eq!(wan.routes.len(), 6);
-        let mut stream = TcpStream::connect(wan.routes[&(0, 1)]).await.unwrap();
+        let network = Network::create().unwrap();
+        let near = Place { network: network.clone(), address: free_port().unwrap() };
+        let _wan = Wan::start(&[near, address.into()], quality).unwrap();
+        let mut stream = Place { network, address }.connect().await.unwrap();
         let sent: Vec<u8> = (0..200_000_u32).flat_map(u32::to_be_bytes).collect();
         let started = Instant::now();
         let (mut from, mut to) = stream.split();

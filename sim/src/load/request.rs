@@ -1,4 +1,4 @@
-//! The requests of the benchmark's clients, as the bytes that go over the wire: token exchange
+//! The requests of clients, as the bytes that go over the wire: token exchange
 //! (RFC 8693 section 2.1) by `client_secret_basic` and by `private_key_jwt`, and introspection
 //! (RFC 7662 section 2.1).
 
@@ -11,19 +11,17 @@ use exequatur_core::{
     },
     time::{Ttl, UnixTime},
 };
+use exequatur_dev::kit::key::{Es256Key, KeyError};
 use exequatur_platform::entropy::{SystemEntropy, draw};
 use exequatur_policy::client::SecretHash;
 use exequatur_verify::jose::base64url;
 use form_urlencoded::Serializer;
 use serde_json::json;
 
-use super::{
-    issuer::SCOPE,
-    key::{Es256Key, KeyError},
-};
+use crate::services::SCOPE;
 
 /// The lifetime of a client assertion. The last assertion is used only after all of them were
-/// created, a warm-up, and a window of up to 60 s.
+/// created, a warm-up, and the windows of its round.
 const ASSERTION_LIFETIME: Ttl = Ttl::from_seconds(240);
 
 /// A client that authenticates with `client_secret_basic` (RFC 6749 section 2.3.1).
@@ -103,6 +101,20 @@ impl SecretClient {
     pub(crate) fn introspect(&self, host: &str, token: &str) -> Vec<u8> {
         let form = Serializer::new(String::new()).append_pair("token", token).finish();
         post(host, "/introspect", Some(&self.authorization), &form)
+    }
+
+    /// Returns a gateway's question about a request with a token.
+    pub(crate) fn verify(&self, target: &Target<'_>, token: &str) -> Vec<u8> {
+        let mut query = Serializer::new(String::new());
+        query.append_pair("resource", target.resource).append_pair("scope", SCOPE);
+        format!(
+            "GET /verify?{} HTTP/1.1\r\nHost: {}\r\nProxy-Authorization: {}\r\n\
+             Authorization: Bearer {token}\r\n\r\n",
+            query.finish(),
+            target.host,
+            self.authorization,
+        )
+        .into_bytes()
     }
 }
 

@@ -6,7 +6,6 @@ use std::{
     io::{self, BufRead as _, BufReader, Read as _},
     net::{SocketAddr, TcpListener as StdListener},
     os::fd::{AsFd as _, AsRawFd as _},
-    path::Path,
     process::{Command, Stdio},
     sync::Arc,
     thread,
@@ -19,10 +18,31 @@ use tokio::net::{TcpSocket, TcpStream};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Network(Option<Arc<File>>);
 
+/// An address, and the network in which it is reached.
+#[derive(Clone, Debug)]
+pub(crate) struct Place {
+    pub(crate) network: Network,
+    pub(crate) address: SocketAddr,
+}
+
+impl Place {
+    /// Opens a connection from inside the network.
+    pub(crate) async fn connect(&self) -> io::Result<TcpStream> {
+        self.network.within(TcpSocket::new_v4)?.connect(self.address).await
+    }
+}
+
+impl From<SocketAddr> for Place {
+    /// Returns the address in the machine's network.
+    fn from(address: SocketAddr) -> Self {
+        Self { network: Network::default(), address }
+    }
+}
+
 impl Network {
     /// Creates a network with its own loopback interface. The kernel removes it with its last
     /// process and socket. Needs root, but root of a user namespace is enough.
-    pub(crate) fn own() -> io::Result<Self> {
+    pub(crate) fn create() -> io::Result<Self> {
         let mut maker = Command::new("unshare");
         maker.args(["--net", "sh", "-c", "ip link set lo up && echo up && read -r _"]);
         maker.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -37,17 +57,17 @@ impl Network {
             _ => {
                 let mut why = String::new();
                 maker.stderr.take().map_or(Ok(0), |mut errors| errors.read_to_string(&mut why))?;
-                Err(io::Error::new(io::ErrorKind::PermissionDenied, why.trim().to_owned()))
+                let message = format!(
+                    "cannot create a network for a region ({}): run this as root, or after \
+                     `unshare --map-current-user --keep-caps`",
+                    why.trim()
+                );
+                Err(io::Error::new(io::ErrorKind::PermissionDenied, message))
             }
         };
         drop(maker.stdin.take());
         maker.wait()?;
         Ok(Self(Some(Arc::new(made?))))
-    }
-
-    /// Opens a connection from inside the network.
-    pub(crate) async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
-        self.within(TcpSocket::new_v4)?.connect(address).await
     }
 
     /// Listens inside the network.
@@ -57,13 +77,11 @@ impl Network {
         Ok(listener)
     }
 
-    /// Returns a command that runs a program inside the network.
-    pub(crate) fn command(&self, program: &Path) -> Command {
-        let Some(space) = &self.0 else { return Command::new(program) };
-        let mut command = Command::new("nsenter");
+    /// Returns the words before a program that run it inside the network.
+    pub(crate) fn prefix(&self) -> Vec<String> {
+        let Some(space) = &self.0 else { return Vec::new() };
         let (process, file) = (std::process::id(), space.as_raw_fd());
-        command.arg(format!("--net=/proc/{process}/fd/{file}")).arg(program);
-        command
+        vec!["nsenter".to_owned(), format!("--net=/proc/{process}/fd/{file}")]
     }
 
     /// Creates a socket inside the network. The socket stays in that network, wherever it is used.
@@ -87,13 +105,13 @@ mod tests {
 
     #[tokio::test]
     async fn networks_of_their_own_reach_nothing_but_themselves() {
-        let [one, other] = [(); 2].map(|()| Network::own().unwrap());
+        let [one, other] = [(); 2].map(|()| Network::create().unwrap());
         // Outside this network, no process listens on the address.
         let listener = one.listen(free_port().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
-        one.connect(address).await.unwrap();
-        for elsewhere in [&other, &Network::default()] {
-            let refused = elsewhere.connect(address).await.unwrap_err();
+        Place { network: one, address }.connect().await.unwrap();
+        for network in [other, Network::default()] {
+            let refused = Place { network, address }.connect().await.unwrap_err();
             assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
         }
     }
@@ -101,9 +119,10 @@ mod tests {
     #[test]
     fn a_program_runs_inside() {
         let links = |network: &Network| {
-            let output = network.command(Path::new("ip")).args(["-o", "link"]).output().unwrap();
+            let mut command = crate::lab::confined_command(network, None, "ip".as_ref());
+            let output = command.args(["-o", "link"]).output().unwrap();
             String::from_utf8(output.stdout).unwrap().lines().count()
         };
-        assert_eq!(links(&Network::own().unwrap()), 1, "its loopback");
+        assert_eq!(links(&Network::create().unwrap()), 1, "its loopback");
     }
 }

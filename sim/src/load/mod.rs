@@ -3,11 +3,15 @@
 //! window, so that the generator has almost no work per request. This module does not know their
 //! contents.
 //!
-//! A closed loop measures the capacity of a server. The latencies are those at saturation.
+//! A closed loop measures the capacity of a server. The latencies are those at saturation. Drills
+//! send the same requests at fixed times, with [`ask`].
+
+mod histogram;
+pub(crate) mod request;
+pub(crate) mod response;
 
 use std::{
     io,
-    net::SocketAddr,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -15,17 +19,16 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::future::try_join_all;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
     task::JoinSet,
 };
 
-use super::{
-    histogram::Histogram,
-    network::Network,
-    response::{self, Head, ResponseError},
-};
+pub(crate) use self::histogram::Histogram;
+use self::response::{Head, ResponseError};
+use crate::lab::network::Place;
 
 /// Maximum time to wait for a response, or for the end of a window.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -40,7 +43,7 @@ const BUFFER_BYTES: usize = 4 * 1024;
 /// The parameters of the load.
 #[derive(Clone, Debug)]
 pub(crate) struct Load {
-    pub(crate) address: SocketAddr,
+    pub(crate) place: Place,
     /// The number of simultaneous connections.
     pub(crate) connections: usize,
     pub(crate) requests: Requests,
@@ -67,10 +70,8 @@ pub(crate) enum Requests {
 
 /// The measurements of a window.
 #[derive(Clone, Debug)]
-pub(crate) struct Measured {
+pub(crate) struct Measurement {
     pub(crate) per_second: u64,
-    /// All responses, including those of the warm-up.
-    pub(crate) answered: u64,
     /// Responses with another status than 200.
     pub(crate) refused: u64,
     /// Times from the first byte sent to the last byte received.
@@ -101,7 +102,7 @@ pub(crate) enum LoadError {
 }
 
 /// Sends requests for the warm-up and the window.
-pub(crate) async fn run(load: &Load) -> Result<Measured, LoadError> {
+pub(crate) async fn run(load: &Load) -> Result<Measurement, LoadError> {
     let begins = Instant::now() + load.warm_up;
     let ends = begins + load.window;
     let shared = Arc::new(Shared { load: load.clone(), sent: AtomicUsize::new(0), begins, ends });
@@ -111,64 +112,45 @@ pub(crate) async fn run(load: &Load) -> Result<Measured, LoadError> {
     }
     let wait = load.warm_up + load.window + ANSWER_WITHIN;
     let tallies = tokio::time::timeout(wait, gather(&mut connections));
-    let Tally { latencies, last, answered, refused } =
-        tallies.await.map_err(|_| LoadError::Late)??;
-    let elapsed = last.and_then(|last| last.checked_duration_since(begins));
-    let microseconds = elapsed.map_or(0, |elapsed| elapsed.as_micros());
-    let per_second = u128::from(latencies.total()) * 1_000_000 / microseconds.max(1);
-    // If repeated requests have no response, the machine has paused for the whole window.
-    if latencies.total() == 0 && refused == 0 && matches!(load.requests, Requests::Once(_)) {
-        return Err(LoadError::RanOut);
-    }
+    let Tally { latencies, last, refused } = tallies.await.map_err(|_| LoadError::Late)??;
+    let sent = shared.sent.load(Ordering::Relaxed);
+    let elapsed = match (&load.requests, last) {
+        (Requests::Once(all), Some(last)) if sent > all.len() => last - begins,
+        (Requests::Once(all), None) if sent > all.len() && Instant::now() < ends => {
+            return Err(LoadError::RanOut);
+        }
+        _ => load.window,
+    };
+    let per_second = u128::from(latencies.total()) * 1_000_000 / elapsed.as_micros().max(1);
     let per_second = u64::try_from(per_second).unwrap_or(u64::MAX);
-    Ok(Measured { per_second, answered, refused, latencies })
+    Ok(Measurement { per_second, refused, latencies })
 }
 
 /// Sends one request on its own connection, and returns the body of the response, whose status must
 /// be 200.
-pub(crate) async fn ask(address: SocketAddr, request: &[u8]) -> Result<Vec<u8>, LoadError> {
-    ask_in(&Network::default(), address, request).await
-}
-
-/// Like [`ask`], from inside a network.
-pub(crate) async fn ask_in(
-    network: &Network,
-    address: SocketAddr,
-    request: &[u8],
-) -> Result<Vec<u8>, LoadError> {
-    let one = async {
-        let mut connection = Connection::over(network.connect(address).await?)?;
-        connection.exchange(request).await.map(<[u8]>::to_vec)
-    };
+pub(crate) async fn ask(place: &Place, request: &[u8]) -> Result<Vec<u8>, LoadError> {
+    let one = async { Connection::open(place).await?.exchange(request).await.map(<[u8]>::to_vec) };
     tokio::time::timeout(ANSWER_WITHIN, one).await.map_err(|_| LoadError::Late)?
 }
 
-/// Sends requests over several connections, `each` on every one, and returns the bodies of the
-/// responses. Requests are sent again only if there are too few.
-pub(crate) async fn gather_answers(
-    address: SocketAddr,
-    requests: &Arc<[Vec<u8>]>,
+/// Sends a request `count` times over several connections, and returns the bodies of the responses.
+pub(crate) async fn collect(
+    place: &Place,
+    request: &[u8],
     connections: usize,
-    each: usize,
+    count: usize,
 ) -> Result<Vec<Vec<u8>>, LoadError> {
-    let mut asking = JoinSet::new();
-    for number in 0..connections {
-        let requests = Arc::clone(requests);
-        asking.spawn(async move {
-            let mut connection = Connection::open(address).await?;
-            let mut answers = Vec::with_capacity(each);
-            let first = number * each % requests.len().max(1);
-            for request in requests.iter().cycle().skip(first).take(each) {
-                answers.push(connection.exchange(request).await?.to_vec());
-            }
-            Ok::<_, LoadError>(answers)
-        });
-    }
-    let mut all = Vec::with_capacity(connections * each);
-    while let Some(answers) = asking.join_next().await {
-        all.extend(answers.map_err(io::Error::other)??);
-    }
-    Ok(all)
+    let ask = async |first| {
+        let mut connection = Connection::open(place).await?;
+        let mut answers = Vec::new();
+        for _ in (first..count).step_by(connections) {
+            let answer = tokio::time::timeout(ANSWER_WITHIN, connection.exchange(request)).await;
+            answers.push(answer.map_err(|_| LoadError::Late)??.to_vec());
+        }
+        Ok::<_, LoadError>(answers)
+    };
+    let all = try_join_all((0..connections).map(ask)).await?;
+    Ok(all.into_iter().flatten().collect())
 }
 
 struct Shared {
@@ -190,17 +172,16 @@ impl Shared {
     }
 }
 
-/// The latencies and numbers of responses, and the time of the last one that counted.
+/// The latencies, the time of the last response that counted, and the number of refusals.
 struct Tally {
     latencies: Histogram,
     last: Option<Instant>,
-    answered: u64,
     refused: u64,
 }
 
 impl Tally {
     fn new() -> io::Result<Self> {
-        Ok(Self { latencies: Histogram::new()?, last: None, answered: 0, refused: 0 })
+        Ok(Self { latencies: Histogram::new()?, last: None, refused: 0 })
     }
 }
 
@@ -210,7 +191,6 @@ async fn gather(connections: &mut JoinSet<Result<Tally, LoadError>>) -> Result<T
         let tally = ended.map_err(io::Error::other)??;
         all.latencies.merge(&tally.latencies);
         all.last = all.last.max(tally.last);
-        all.answered += tally.answered;
         all.refused += tally.refused;
     }
     Ok(all)
@@ -218,7 +198,7 @@ async fn gather(connections: &mut JoinSet<Result<Tally, LoadError>>) -> Result<T
 
 /// Sends requests on one connection until the window ends.
 async fn connection(shared: Arc<Shared>) -> Result<Tally, LoadError> {
-    let mut connection = Connection::open(shared.load.address).await?;
+    let mut connection = Connection::open(&shared.load.place).await?;
     let mut tally = Tally::new()?;
     while let Some((number, request)) = shared.next() {
         let sent = Instant::now();
@@ -226,7 +206,7 @@ async fn connection(shared: Arc<Shared>) -> Result<Tally, LoadError> {
         let answered = Instant::now();
         let body = match outcome {
             Err(LoadError::Status { .. }) if shared.load.counts_refusals => {
-                (tally.answered, tally.refused) = (tally.answered + 1, tally.refused + 1);
+                tally.refused += 1;
                 if answered > shared.ends {
                     break;
                 }
@@ -234,10 +214,9 @@ async fn connection(shared: Arc<Shared>) -> Result<Tally, LoadError> {
             }
             outcome => outcome?,
         };
-        if number.is_multiple_of(SAMPLE_EVERY) && !holds(body, shared.load.expected.as_bytes()) {
+        if number.is_multiple_of(SAMPLE_EVERY) && !contains(body, shared.load.expected.as_bytes()) {
             return Err(LoadError::Unexpected { expected: shared.load.expected });
         }
-        tally.answered += 1;
         if answered > shared.ends {
             break;
         }
@@ -256,11 +235,8 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) async fn open(address: SocketAddr) -> Result<Self, LoadError> {
-        Self::over(TcpStream::connect(address).await?)
-    }
-
-    fn over(stream: TcpStream) -> Result<Self, LoadError> {
+    pub(crate) async fn open(place: &Place) -> Result<Self, LoadError> {
+        let stream = place.connect().await?;
         stream.set_nodelay(true)?;
         Ok(Self { stream, buffer: Vec::with_capacity(BUFFER_BYTES) })
     }
@@ -300,7 +276,7 @@ impl Connection {
 }
 
 /// Returns whether a body contains a text.
-pub(crate) fn holds(body: &[u8], expected: &[u8]) -> bool {
+pub(crate) fn contains(body: &[u8], expected: &[u8]) -> bool {
     expected.is_empty() || body.windows(expected.len().max(1)).any(|part| part == expected)
 }
 
@@ -317,7 +293,7 @@ mod tests {
     async fn against<T>(status: u16, body: &'static str, test: impl AsyncFn(Load) -> T) -> T {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let load = Load {
-            address: listener.local_addr().unwrap(),
+            place: listener.local_addr().unwrap().into(),
             connections: 3,
             requests: Requests::Cycle([REQUEST.to_vec()].into()),
             expected: "token",
@@ -338,7 +314,6 @@ mod tests {
         let measured = against(200, "a token", async |load| run(&load).await).await.unwrap();
         assert!(measured.per_second > 0);
         assert!(measured.latencies.total() > 0);
-        assert!(measured.answered >= measured.latencies.total());
     }
 
     #[tokio::test]
@@ -354,7 +329,7 @@ mod tests {
             run(&load).await
         };
         let measured = against(503, "audit_halted", counting).await.unwrap();
-        assert!(measured.refused > 0 && measured.refused == measured.answered);
+        assert!(measured.refused > 0);
         assert_eq!(measured.per_second, 0);
     }
 
@@ -389,11 +364,17 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn collect_returns_as_many_answers_as_were_asked_for() {
+        let ten = async |load: Load| collect(&load.place, REQUEST, load.connections, 10).await;
+        assert_eq!(against(200, "a token", ten).await.unwrap(), [b"a token"; 10]);
+    }
+
+    #[tokio::test]
     async fn a_refused_connection_is_an_error() {
         // A port that was released could belong to another process by now.
         let silent = tokio::net::TcpSocket::new_v4().unwrap();
         silent.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let asked = ask(silent.local_addr().unwrap(), REQUEST).await;
+        let asked = ask(&silent.local_addr().unwrap().into(), REQUEST).await;
         assert!(matches!(asked, Err(LoadError::Transport(_))));
     }
 }

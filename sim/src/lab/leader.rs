@@ -1,0 +1,61 @@
+//! Finds the leader of a federation, as its nodes report it.
+
+use std::time::{Duration, Instant};
+
+use exequatur_dev::kit::Node;
+use serde_json::Value;
+
+use super::{Lab, LabError};
+
+/// Interval between two queries.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// Maximum time until a leader is elected on a loaded machine.
+const LEADER_WITHIN: Duration = Duration::from_secs(30);
+
+impl Lab {
+    /// Waits until a node leads, and returns its index. Ignores the node `deposed`, which may still
+    /// believe that it leads.
+    pub(crate) fn leader(&self, deposed: Option<usize>) -> Result<usize, LabError> {
+        let nodes = self.nodes();
+        poll(|| statuses(&nodes, deposed).find(|(_, status)| leads(status)).map(|(node, _)| node))
+    }
+}
+
+/// Returns the time until another node has detected the loss of the leader `gone`, whose id is
+/// `id`, and the time until another node leads.
+pub(crate) fn time_election(
+    nodes: &[Node],
+    gone: usize,
+    id: &str,
+) -> Result<[Duration; 2], LabError> {
+    let (started, mut noticed) = (Instant::now(), None);
+    poll(|| {
+        statuses(nodes, Some(gone)).find_map(|(_, status)| {
+            if status.get("leader").and_then(Value::as_str) != Some(id) {
+                noticed.get_or_insert(started.elapsed());
+            }
+            noticed.filter(|_| leads(&status)).map(|noticed| [noticed, started.elapsed()])
+        })
+    })
+}
+
+fn poll<T>(mut look: impl FnMut() -> Option<T>) -> Result<T, LabError> {
+    let started = Instant::now();
+    while started.elapsed() < LEADER_WITHIN {
+        if let Some(found) = look() {
+            return Ok(found);
+        }
+        std::thread::park_timeout(LOOK_EVERY);
+    }
+    Err(format!("the nodes elected no leader within {} s", LEADER_WITHIN.as_secs()).into())
+}
+
+/// Returns the status of all nodes that answer, except `but`.
+fn statuses(nodes: &[Node], but: Option<usize>) -> impl Iterator<Item = (usize, Value)> {
+    let others = nodes.iter().enumerate().filter(move |(index, _)| Some(*index) != but);
+    others.filter_map(|(index, node)| Some((index, node.status().ok()?)))
+}
+
+fn leads(status: &Value) -> bool {
+    status.get("state").and_then(Value::as_str) == Some("leader")
+}

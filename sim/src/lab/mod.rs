@@ -1,0 +1,430 @@
+//! Real regions on one machine, for benchmarks and drills. The kit of `exequatur-dev` writes their
+//! files, and forms their federation by invites. This module adds the distance between regions.
+
+mod leader;
+pub(crate) mod network;
+pub(crate) mod provider;
+pub(crate) mod wan;
+
+use std::{
+    ffi::OsString,
+    path::{Path, PathBuf},
+    process::Command,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use exequatur_dev::kit::{
+    self, FederationFile, Node, PATIENCE, Process, REGIONS, RegionFile, Slot,
+};
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+pub(crate) use self::leader::time_election;
+use self::{
+    network::{Network, Place},
+    provider::Provider,
+    wan::{Quality, Wan},
+};
+use crate::{
+    load::{self, request::SecretClient},
+    services::{service_tables, stand_in_table},
+};
+
+/// A region, and the region that stands in for it.
+pub(crate) const STAND_IN: (usize, usize) = (2, 1);
+/// The `max_rtt_ms` of the federation: its default.
+pub(crate) const MAX_RTT_MS: u32 = 250;
+/// The label of a region's slot.
+pub(crate) const SLOT_LABEL: &str = "bench";
+/// The names of the machines of a region that has several.
+const MACHINES: [&str; 3] = ["eu-central-1", "eu-central-2", "eu-central-3"];
+/// Interval between two checks whether a process is ready, or has ended.
+const LOOK_EVERY: Duration = Duration::from_millis(2);
+
+/// The reason why a benchmark or a drill could not be run. It is only printed.
+pub(crate) type LabError = Box<dyn std::error::Error + Send + Sync>;
+
+/// The global provider, and the client that exchanges, introspects and revokes in every region.
+/// Labs with the same parties accept the same requests.
+#[derive(Clone)]
+pub(crate) struct Parties {
+    pub(crate) provider: Arc<Provider>,
+    pub(crate) client: SecretClient,
+}
+
+/// The location of a region's keys.
+#[derive(Clone, Default)]
+pub(crate) enum Keys {
+    /// A sealed file.
+    #[default]
+    Software,
+    /// A new slot of SoftHSM2 for each region.
+    SoftHsm,
+    /// An existing slot without keys.
+    Slot(Slot),
+}
+
+/// The way from one region to another.
+#[derive(Clone, Copy, Default)]
+pub(crate) enum Links {
+    #[default]
+    Loopback,
+    /// Each region has its own network, and relays with the round trips of real regions connect
+    /// them. Without a quality, nothing is lost and the bandwidth is unlimited.
+    Wan(Option<Quality>),
+}
+
+/// The description of a lab. The default is one region with software keys and SQLite.
+#[derive(Clone)]
+pub(crate) struct Setup {
+    /// The number of regions, at most five. The others may introspect the first one's tokens.
+    pub(crate) regions: usize,
+    pub(crate) keys: Keys,
+    pub(crate) links: Links,
+    /// `true` if a region can [stand in](STAND_IN) for another.
+    pub(crate) stand_in: bool,
+    /// The URL of an empty PostgreSQL database for the only region.
+    pub(crate) database: Option<String>,
+    /// `true` if the only region can [get more machines](Lab::add_machines).
+    pub(crate) grows: bool,
+    /// The claims, resources and clients of a region, in place of the usual ones.
+    pub(crate) tables: Option<String>,
+    /// The only core on which nodes run.
+    pub(crate) core: Option<usize>,
+    /// `true` to keep the files when the lab ends.
+    pub(crate) keep_files: bool,
+}
+
+/// The nodes of a federation, with their processes and networks. They end when this value is
+/// dropped. A node is named by its index, and methods panic if there is no such node.
+pub(crate) struct Lab {
+    machines: Vec<Machine>,
+    wan: Option<Wan>,
+    pub(crate) parties: Parties,
+    directory: TempDir,
+}
+
+struct Machine {
+    node: Node,
+    network: Network,
+    /// The id of the node. It is known after the first start.
+    id: String,
+    /// The last process, and the time of its start.
+    process: Option<(Process, Instant)>,
+}
+
+impl Parties {
+    /// Starts a provider, and creates a client with this id.
+    pub(crate) fn new(client: &'static str) -> Result<Self, LabError> {
+        Ok(Self { provider: Arc::new(Provider::start()?), client: SecretClient::generate(client)? })
+    }
+}
+
+impl Default for Setup {
+    fn default() -> Self {
+        Self {
+            regions: 1,
+            keys: Keys::default(),
+            links: Links::default(),
+            stand_in: false,
+            database: None,
+            grows: false,
+            tables: None,
+            core: None,
+            keep_files: false,
+        }
+    }
+}
+
+#[expect(clippy::indexing_slicing, reason = "callers name the nodes of their own setup")]
+impl Lab {
+    /// Forms a federation with a build of `exequatur`. Its nodes are not started.
+    pub(crate) fn form(program: &Path, setup: &Setup, parties: &Parties) -> Result<Self, LabError> {
+        // Networks come first, so that missing privileges are reported at once.
+        let network = |_| match setup.links {
+            Links::Loopback => Ok(Network::default()),
+            Links::Wan(_) => Network::create(),
+        };
+        let networks = (0..setup.regions).map(network).collect::<Result<Vec<_>, _>>()?;
+        let directory = create_directory(setup.keep_files)?;
+        let nodes = create_nodes(directory.path(), program, setup, parties)?;
+        let (home, other) = STAND_IN;
+        let stand_ins = setup.stand_in.then_some((REGIONS[home], REGIONS[other]));
+        let stand_ins = stand_ins.into_iter().collect();
+        let file = FederationFile { max_rtt_ms: MAX_RTT_MS, stand_ins, ..Default::default() };
+        kit::form(&nodes, &file)?;
+        for reader in &nodes[1..] {
+            kit::share_key(&nodes[0], reader)?;
+        }
+        if setup.stand_in {
+            kit::share_stand_in_secrets(&nodes[home], &nodes[other])?;
+        }
+        let machines = nodes.into_iter().zip(networks);
+        let machines = machines.map(|(node, network)| Machine::new(node, network, setup.core));
+        let machines: Vec<Machine> = machines.collect();
+        let wan = match setup.links {
+            Links::Loopback => None,
+            Links::Wan(quality) => Some(connect(&machines, quality, &parties.provider)?),
+        };
+        Ok(Self { machines, wan, parties: parties.clone(), directory })
+    }
+
+    /// Starts all nodes, and waits until they are ready and have votes.
+    pub(crate) async fn start_all(&mut self) -> Result<(), LabError> {
+        (0..self.len()).try_for_each(|node| self.start(node))?;
+        for node in 0..self.len() {
+            self.ready(node).await?;
+        }
+        self.wait_for_votes()
+    }
+
+    /// Grows the only region, which runs, to three machines with a vote each.
+    pub(crate) async fn add_machines(&mut self) -> Result<(), LabError> {
+        for name in &MACHINES[1..] {
+            let first = self.node(0);
+            let ports = RegionFile::new(first.file.region, self.parties.provider.issuer())?;
+            let RegionFile { public, operations, peer, .. } = ports;
+            let file = RegionFile { public, operations, peer, ..first.file.clone() };
+            let node = Node::new(self.directory.path().join(name), &first.program, file)?;
+            kit::add_machine(first, &node)?;
+            self.machines.push(Machine::new(node, Network::default(), None));
+            self.start(self.len() - 1)?;
+            self.ready(self.len() - 1).await?;
+        }
+        self.wait_for_votes()
+    }
+
+    /// Waits until all nodes vote, and learns their ids.
+    fn wait_for_votes(&mut self) -> Result<(), LabError> {
+        kit::wait_for_leader(&self.nodes(), self.len())?;
+        for machine in &mut self.machines {
+            let status = machine.node.status()?;
+            let id = status.get("node").and_then(|id| id.as_str());
+            id.ok_or("`exequatur cluster status` names no node")?.clone_into(&mut machine.id);
+        }
+        Ok(())
+    }
+
+    /// Returns the number of nodes.
+    pub(crate) fn len(&self) -> usize {
+        self.machines.len()
+    }
+
+    pub(crate) fn node(&self, node: usize) -> &Node {
+        &self.machines[node].node
+    }
+
+    /// Returns a node whose program and environment can be changed for its next start.
+    pub(crate) fn node_mut(&mut self, node: usize) -> &mut Node {
+        &mut self.machines[node].node
+    }
+
+    /// Returns copies of all nodes, which can run commands on another thread.
+    pub(crate) fn nodes(&self) -> Vec<Node> {
+        self.machines.iter().map(|machine| machine.node.clone()).collect()
+    }
+
+    pub(crate) fn id(&self, node: usize) -> &str {
+        &self.machines[node].id
+    }
+
+    /// Returns the name of a node's region.
+    pub(crate) fn name(&self, node: usize) -> &'static str {
+        self.node(node).file.region.name
+    }
+
+    /// Returns the name of a node in reports: that of its region, unless the region has several.
+    pub(crate) fn label(&self, node: usize) -> &'static str {
+        let is_one_region = self.len() > 1 && self.name(0) == self.name(1);
+        if is_one_region { MACHINES[node] } else { self.name(node) }
+    }
+
+    /// Returns the `Host` of requests to a node.
+    pub(crate) fn host(&self, node: usize) -> &str {
+        self.node(node).file.issuer.trim_start_matches("https://")
+    }
+
+    /// Returns the place at which clients reach a node.
+    pub(crate) fn public(&self, node: usize) -> Place {
+        let Machine { node, network, .. } = &self.machines[node];
+        Place { network: network.clone(), address: node.file.public }
+    }
+
+    /// Returns a command that runs a program on a node's machine.
+    pub(crate) fn command_on(&self, node: usize, program: &Path) -> Command {
+        confined_command(&self.machines[node].network, None, program)
+    }
+
+    /// Returns the last process of a node.
+    pub(crate) fn process(&self, node: usize) -> Result<&Process, LabError> {
+        let process = self.machines[node].process.as_ref().map(|(process, _)| process);
+        process.ok_or_else(|| format!("node {node} is not running").into())
+    }
+
+    pub(crate) fn start(&mut self, node: usize) -> Result<(), LabError> {
+        self.kill(node);
+        let started = Instant::now();
+        self.machines[node].process = Some((self.node(node).start()?, started));
+        Ok(())
+    }
+
+    /// Waits until a node is ready. Returns the time since its start.
+    pub(crate) async fn ready(&mut self, node: usize) -> Result<Duration, LabError> {
+        let Machine { node: files, network, process, .. } = &mut self.machines[node];
+        let (process, started) =
+            process.as_mut().ok_or_else(|| format!("node {node} is not running"))?;
+        let place = Place { network: network.clone(), address: files.file.operations };
+        wait_until_ready(process, &place).await?;
+        Ok(started.elapsed())
+    }
+
+    /// Stops a node like an operator, and waits until it has ended.
+    pub(crate) async fn stop(&mut self, node: usize) -> Result<(), LabError> {
+        if let Some((process, _)) = &mut self.machines[node].process {
+            process.signal(Signal::TERM)?;
+        }
+        let ended = self.wait_for_exit(node, PATIENCE).await;
+        ended.map(drop).ok_or_else(|| format!("node {node} does not stop").into())
+    }
+
+    /// Kills a node. Unlike a power failure, this loses no data that the system has not written.
+    pub(crate) fn kill(&mut self, node: usize) {
+        self.machines[node].process = None;
+    }
+
+    /// Waits until a node has ended by itself. Returns the end of its output, or `None` if the node
+    /// still runs after `within`.
+    pub(crate) async fn wait_for_exit(&mut self, node: usize, within: Duration) -> Option<String> {
+        let (process, _) = self.machines[node].process.as_mut()?;
+        let started = Instant::now();
+        while process.check_running().is_ok() {
+            if started.elapsed() >= within {
+                return None;
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        Some(process.log_end())
+    }
+
+    /// Returns the relays between the regions.
+    pub(crate) fn wan(&self) -> Result<&Wan, LabError> {
+        self.wan.as_ref().ok_or_else(|| "the regions have no relays between them".into())
+    }
+}
+
+impl Machine {
+    fn new(mut node: Node, network: Network, core: Option<usize>) -> Self {
+        node.prefix = confinement(&network, core);
+        Self { node, network, id: String::new(), process: None }
+    }
+}
+
+/// Writes the files of one node for each region.
+fn create_nodes(
+    directory: &Path,
+    program: &Path,
+    setup: &Setup,
+    parties: &Parties,
+) -> Result<Vec<Node>, LabError> {
+    let regions = REGIONS.get(..setup.regions).ok_or("a lab has at most five regions")?;
+    let others: Vec<&str> = regions.iter().skip(1).map(|region| region.name).collect();
+    let region = |index: usize| REGIONS.get(index).ok_or("a stand-in names an unknown region");
+    let (home, stand_in) = (region(STAND_IN.0)?, region(STAND_IN.1)?);
+    let mut nodes = Vec::new();
+    for (number, region) in regions.iter().enumerate() {
+        let mut file = RegionFile::new(*region, parties.provider.issuer())?;
+        let readers = if number == 0 { others.as_slice() } else { &[] };
+        let usual = || service_tables(&parties.client, readers, None);
+        file.tables = setup.tables.clone().unwrap_or_else(usual);
+        if setup.stand_in && number == STAND_IN.0 {
+            file.served_under = vec![stand_in.jurisdiction];
+        }
+        if setup.stand_in && number == STAND_IN.1 {
+            let copy = directory.join(home.name).join("region.toml");
+            file.tables += &stand_in_table(home.name, &copy.display().to_string());
+        }
+        if let Some(url) = &setup.database {
+            file.store.clone_from(url);
+        }
+        if regions.len() == 1 && !setup.grows {
+            file.peer = None;
+        }
+        let mut node = Node::new(directory.join(region.name), program, file)?;
+        node.file.slot = match &setup.keys {
+            Keys::Software => None,
+            Keys::SoftHsm => Some(Slot::create(&node.directory, SLOT_LABEL)?),
+            Keys::Slot(slot) => Some(slot.clone()),
+        };
+        node.write_region_file()?;
+        nodes.push(node);
+    }
+    Ok(nodes)
+}
+
+/// Starts the relays between the networks of regions, and from each of them to the provider.
+fn connect(
+    machines: &[Machine],
+    quality: Option<Quality>,
+    provider: &Provider,
+) -> Result<Wan, LabError> {
+    let peer = |Machine { node, network, .. }: &Machine| {
+        Some(Place { network: network.clone(), address: node.file.peer? })
+    };
+    let peers: Option<Vec<Place>> = machines.iter().map(peer).collect();
+    let wan = Wan::start(&peers.ok_or("a lone machine has no links")?, quality)?;
+    for machine in machines {
+        wan.lead_out(&machine.network, provider.address())?;
+    }
+    Ok(wan)
+}
+
+/// Returns the words before a program that run it in a network and on a core. The kernel kills the
+/// program when the thread that has started it ends, for whatever reason.
+fn confinement(network: &Network, core: Option<usize>) -> Vec<OsString> {
+    let mut words: Vec<String> = ["setpriv", "--pdeathsig", "KILL"].map(str::to_owned).into();
+    words.extend(network.prefix());
+    if let Some(core) = core {
+        words.extend(["taskset".to_owned(), "--cpu-list".to_owned(), core.to_string()]);
+    }
+    words.into_iter().map(OsString::from).collect()
+}
+
+/// Returns a command that runs a program in a network and on a core, and no longer than its caller.
+pub(crate) fn confined_command(network: &Network, core: Option<usize>, program: &Path) -> Command {
+    let mut words = confinement(network, core).into_iter();
+    let mut command = Command::new(words.next().unwrap_or_default());
+    command.args(words).arg(program);
+    command
+}
+
+/// Waits until a process answers `/readyz` with 200.
+pub(crate) async fn wait_until_ready(process: &mut Process, place: &Place) -> Result<(), LabError> {
+    let (request, started) = (load::request::get("localhost", "/readyz"), Instant::now());
+    while let Err(cause) = load::ask(place, &request).await {
+        process.check_running()?;
+        if started.elapsed() > PATIENCE {
+            let (seconds, log) = (PATIENCE.as_secs(), process.log_end());
+            return Err(format!("a server is not ready after {seconds} s ({cause}):\n{log}").into());
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    Ok(())
+}
+
+/// Creates a directory below `target/bench`, which is deleted with the returned value unless `keep`
+/// is set. A temporary directory may be in memory, where a durable write costs nothing.
+pub(crate) fn create_directory(keep: bool) -> Result<TempDir, LabError> {
+    let this = std::env::current_exe()?;
+    let parent: PathBuf = this.ancestors().nth(2).unwrap_or(Path::new(".")).join("bench");
+    // The name is short, because the path of a socket must not be long.
+    let mut builder = tempfile::Builder::new();
+    builder.prefix("run-").disable_cleanup(keep);
+    let directory = std::fs::create_dir_all(&parent).and_then(|()| builder.tempdir_in(&parent));
+    let directory = directory
+        .map_err(|error| format!("cannot create a directory in `{}`: {error}", parent.display()))?;
+    if keep {
+        eprintln!("files are kept in {}", directory.path().display());
+    }
+    Ok(directory)
+}
