@@ -362,7 +362,7 @@ pub(super) mod tests {
     use exequatur_issuance::audit::faulty::FaultyStore;
     use exequatur_ledger::trailer::{Ancestor, ClientReference, SubjectDigest};
     use exequatur_platform::clock::testing::HandClock;
-    use exequatur_store::{Append, RowMac};
+    use exequatur_store::{Append, ISSUED_PAGE, RowMac};
     use exequatur_verify::status_list::ListId;
 
     use super::*;
@@ -444,6 +444,31 @@ pub(super) mod tests {
         revoke(Target::Client(6));
         cascade.look().await.unwrap();
         assert!(marked(3), "the client of an ancestor was revoked");
+    }
+
+    #[tokio::test]
+    async fn a_revocation_marks_tokens_beyond_the_first_page() {
+        let region = RegionNumber::new(1).unwrap();
+        let client = ClientReference { region: Some(region), number: 5 };
+        let trailer = Trailer { home: Some(region), client, ..Trailer::default() };
+        let store: Arc<dyn Store> = FaultyStore::new().await;
+        let batch = (0..=ISSUED_PAGE).map(|index| issued(index, &trailer));
+        store.append(&Frontier::empty(), batch.collect()).await.unwrap();
+        // The first check reads all tokens, and a later one searches for them.
+        for is_first_check in [true, false] {
+            let ledger = SharedLedger::empty();
+            let view = view_of(&ledger);
+            let clock = Arc::new(HandClock::default());
+            let age = Arc::new(ViewAge::of_member(Arc::<HandClock>::clone(&clock)));
+            let mut cascade = Cascade::new(Arc::clone(&store), Arc::clone(&view), age, clock, None);
+            if !is_first_check {
+                cascade.look().await.unwrap();
+            }
+            let (target, expires_at) = (Target::Client(5), UnixTime::from_seconds(4_000_000_000));
+            ledger.hold(Revoke { owner: region, target, mode: Mode::Cutoff, expires_at });
+            cascade.look().await.unwrap();
+            assert!((0..=ISSUED_PAGE).all(|index| view.current().is_marked(reference(index))));
+        }
     }
 
     /// A node that was not restarted yet may lack a client that others have.
