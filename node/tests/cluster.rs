@@ -1,6 +1,6 @@
 //! Three nodes of three regions as processes on one machine, and what must not bring them down.
 //!
-//! Every test forms a federation by the documented steps, does one thing to it, heals it, and asks
+//! Every test forms a federation by invites, does one thing to it, heals it, and asks
 //! whether what consensus promises was kept (`lab::invariants`). Waiting has a deadline and nothing
 //! is measured. Namespaces and mounts need root; without it these tests fail and say so.
 #![expect(

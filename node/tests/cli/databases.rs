@@ -4,7 +4,7 @@
 use std::fs;
 
 use crate::{
-    harness::postgres::{Unsteady, database, execute},
+    harness::postgres::{database, execute, relayed_database},
     region::{REGION, Region, answers},
 };
 
@@ -76,33 +76,32 @@ fn a_node_whose_log_was_taken_over_ends_by_itself() {
 
 #[test]
 fn a_region_begins_only_while_its_database_answers() {
-    let mut database = Unsteady::start("absent");
-    let region = files(&database.url);
-    database.go_away();
+    let (url, mut relay) = relayed_database("absent");
+    let region = files(&url);
+    relay.close();
     let said = region.run(&["init"]).failed(1).to_owned();
     assert!(said.starts_with(AWAY), "{said}");
     assert_eq!(fs::read_dir(region.path("")).unwrap().count(), 2, "the two configuration files");
-    database.come_back();
+    relay.open().unwrap();
     region.run(&["init"]).done();
 
-    database.go_away();
+    relay.close();
     let said = region.run(&["run", "--log-level", "off"]).failed(1).to_owned();
     assert!(said.starts_with(AWAY), "{said}");
-    database.come_back();
+    relay.open().unwrap();
     region.serve();
 }
 
 #[test]
 fn a_region_stays_on_sqlite_if_the_server_is_away() {
-    let (region, mut database) = (Region::new(), Unsteady::start("target"));
+    let (region, (url, mut relay)) = (Region::new(), relayed_database("target"));
     region.run(&["init"]).done();
-    database.go_away();
-    let url = database.url.clone();
+    relay.close();
     let copy = ["store", "copy", "--to", &url];
     let said = region.run(&copy).failed(1).to_owned();
     assert!(said.starts_with(AWAY), "{said}");
     assert_eq!(region.serve().terminate().code(), Some(0));
-    database.come_back();
+    relay.open().unwrap();
     region.run(&copy).done();
 }
 
@@ -112,11 +111,11 @@ mod long {
     /// The server goes away after the first connection of `init`, after the second, and so on.
     #[test]
     fn an_interrupted_init_continues_when_the_database_is_back() {
-        let mut database = Unsteady::start("interrupted");
-        let region = files(&database.url);
+        let (url, mut relay) = relayed_database("interrupted");
+        let region = files(&url);
         let mut connections = 1;
         loop {
-            database.accept(connections);
+            relay.open_for(connections).unwrap();
             let answer = region.run(&["init"]);
             if answer.code == Some(0) {
                 break;
@@ -127,7 +126,7 @@ mod long {
             connections += 1;
         }
         assert!(connections > 3, "`init` was not interrupted: {connections}");
-        database.come_back();
+        relay.open().unwrap();
         region.serve();
     }
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::{
     exequatur,
     founding::Federation,
-    harness::pages::Pages,
+    harness::{pages::Pages, process::Process},
     region::{REGION, Region},
 };
 
@@ -28,7 +28,7 @@ fn shared(federation: &Federation) -> (String, String) {
 
 #[test]
 fn a_key_is_shared_taken_over_and_renewed() {
-    let federation = Federation::initialised("test");
+    let federation = Federation::form(2);
     let (offer, key) = shared(&federation);
     let message = federation.run(1, &["keys", "take", &key]).done();
     assert_eq!(message, "imported secret border1_2_1 of `eu-central`\n");
@@ -49,7 +49,7 @@ fn a_key_is_shared_taken_over_and_renewed() {
 
 #[test]
 fn what_is_not_for_a_region_is_refused_by_name() {
-    let federation = Federation::initialised("test");
+    let federation = Federation::form(3);
     let (offer, key) = shared(&federation);
     for (region, arguments, message) in [
         (2, ["keys", "take", &key].as_slice(), "the key is for region 2, but this is region 3"),
@@ -63,11 +63,11 @@ fn what_is_not_for_a_region_is_refused_by_name() {
 
 #[test]
 fn a_region_without_an_offer_takes_nothing() {
-    let federation = Federation::initialised("test");
+    let federation = Federation::form(2);
     let (_, key) = shared(&federation);
     let secrets = federation.path(1, "keys.sealed");
     let with_offer = fs::read(&secrets).unwrap();
-    let fresh = Federation::initialised("test");
+    let fresh = Federation::form(2);
     fs::copy(fresh.path(1, "keys.sealed"), &secrets).unwrap();
     fs::copy(fresh.path(1, "passphrase"), federation.path(1, "passphrase")).unwrap();
     let message = federation.run(1, &["keys", "take", &key]).failed(1).to_owned();
@@ -77,7 +77,7 @@ fn a_region_without_an_offer_takes_nothing() {
 
 #[test]
 fn a_secret_gets_a_next_version_and_the_first_stays() {
-    let federation = Federation::initialised("test");
+    let federation = Federation::form(1);
     for (name, secret) in [("trailer", "trailer2"), ("digest", "digest2"), ("trailer", "trailer3")]
     {
         let message = federation.run(0, &["keys", "new", name]).done();
@@ -89,13 +89,11 @@ fn a_secret_gets_a_next_version_and_the_first_stays() {
 
 #[test]
 fn a_region_that_seals_for_another_does_not_start_without_the_key() {
-    let federation = Federation::initialised("test");
+    let federation = Federation::form(2);
     let path = federation.path(0, "region.toml");
     let text = fs::read_to_string(&path).unwrap();
     let resource = "\n[[resource]]\nid = \"urn:example:orders\"\nintrospect_in = [\"us-east\"]\n";
-    // `config check` loads the keys only if all named files exist.
-    let text: Vec<&str> = text.lines().filter(|line| !line.contains("peer.pem")).collect();
-    fs::write(&path, text.join("\n") + resource).unwrap();
+    fs::write(&path, text + resource).unwrap();
     let message = federation.run(0, &["run", "--log-level", "off"]).failed(1).to_owned();
     assert!(message.contains("names `us-east`, but the key store has no key"), "{message}");
     assert!(message.contains("run `exequatur keys offer` there"), "{message}");
@@ -103,14 +101,13 @@ fn a_region_that_seals_for_another_does_not_start_without_the_key() {
     assert!(check().contains("but the key store has no key"), "{}", check());
     shared(&federation);
     assert!(!check().contains("but the key store has no key"), "{}", check());
-    // It gets further: the node has pinned no federation.
-    let message = federation.run(0, &["run", "--log-level", "off"]).failed(1).to_owned();
-    assert!(!message.contains("introspect_in"), "{message}");
+    let site = federation.site(0);
+    Process::start(&mut site.command(&["run"]), &site.path("run.log")).says(" serving ");
 }
 
 #[test]
 fn what_the_key_store_knows_of_a_key_is_shown() {
-    let federation = Federation::initialised("test");
+    let federation = Federation::form(1);
     let made = federation.run(0, &["keys", "rotate", "access_token"]).done();
     let kid = made.lines().next().unwrap().rsplit(' ').next().unwrap().to_owned();
     let shown = federation.run(0, &["keys", "show", &kid, "--output", "json"]).json();

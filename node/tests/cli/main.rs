@@ -11,7 +11,6 @@
 mod audit;
 mod catalogue;
 mod cluster;
-mod cluster_documents;
 mod config;
 mod databases;
 mod diff;

@@ -8,7 +8,7 @@ use exequatur_platform::net::loopback::free_port;
 use crate::{
     Answer, exequatur,
     harness::{
-        postgres::Unsteady,
+        postgres::relayed_database,
         process::Process,
         wait::{wait_for, wait_until},
     },
@@ -228,26 +228,26 @@ fn an_invite_or_a_request_that_does_not_fit_is_refused() {
 #[test]
 fn no_region_is_invited_or_admitted_while_the_database_is_away() {
     const AWAY: &str = "error: nothing listens at `127.0.0.1:";
-    let mut database = Unsteady::start("closed");
-    let (region, _node) = first_with(&database.url);
+    let (url, mut relay) = relayed_database("closed");
+    let (region, _node) = first_with(&url);
     let issuer = "http://127.0.0.1:18443";
     let file = region.path("us-east.invite");
-    database.go_away();
+    relay.close();
     let refused = invite(&region, "us-east", issuer, &[]);
     assert!(refused.failed(1).starts_with(AWAY), "{}", refused.err);
     assert!(!file.exists());
-    database.come_back();
+    relay.open().unwrap();
     invite(&region, "us-east", issuer, &[]).done();
 
     let invited = Invited::new(&file);
     let request = invited.request();
     let [federation, next] = ["federation.toml", "cluster/policy.next"].map(|it| region.path(it));
     let before = fs::read_to_string(&federation).unwrap();
-    database.go_away();
+    relay.close();
     let refused = admit(&region, &request);
     assert!(refused.failed(1).starts_with(AWAY), "{}", refused.err);
     assert_eq!((fs::read_to_string(&federation).unwrap(), next.exists()), (before, false));
-    database.come_back();
+    relay.open().unwrap();
     // The node needs a moment to connect again.
     wait_until("an admission", || admit(&region, &request).code == Some(0));
     policy_with(&region, "us-east");

@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::{
     Answer,
     founding::Federation,
-    harness::wait::wait_for,
+    harness::{certificate::Authority, wait::wait_for},
     region::{REGION, Region},
 };
 
@@ -40,13 +40,13 @@ fn refused(answer: &Answer, expected: &str) {
 
 #[test]
 fn a_stand_in_opens_no_path_that_the_copy_names() {
-    let federation = Federation::initialised("test");
+    let federation = Federation::form(2);
     let listeners = "mtls = \"127.0.0.1:8446\"\n\
                      tls = { certificate = \"/nowhere\", private_key = \"/nowhere\" }";
     let home = text(&federation, HOME).replace("plain_http = true", listeners);
     let keys = include_str!("../../../region-configs/clients/orders-api.jwks");
     let hash = "sha256:AAAAAAAAAAAAAAAAAAAAAA:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
-    let authority = fs::read_to_string(federation.path(OTHER, "tls/us-east-ca.pem")).unwrap();
+    let authority = Authority::new("clients").pem;
     let client =
         |auth| format!("{home}\n[[client]]\nid = \"x\"\ngrants = []\nauth = {{ {auth} }}\n");
     let absolute = federation.file(OTHER, "private");
@@ -75,7 +75,7 @@ fn a_stand_in_opens_no_path_that_the_copy_names() {
 
 #[test]
 fn a_stand_in_sends_only_its_own_credentials_and_only_where_its_own_file_says() {
-    let federation = Federation::initialised("test");
+    let federation = Federation::form(2);
     let introspection = |endpoint: &str, file: &str| {
         format!(
             "introspection = {{ endpoint = \"{endpoint}\", client_id = \"c\", secret_file = \"{file}\" }}"
@@ -103,7 +103,7 @@ fn a_stand_in_sends_only_its_own_credentials_and_only_where_its_own_file_says() 
 
 #[test]
 fn a_copy_gets_no_resource_of_the_stand_in_unasked() {
-    let federation = Federation::initialised("test");
+    let federation = Federation::form(2);
     let (home, id) = (text(&federation, HOME), "https://api.us-east.example/orders");
     let replaced = home.replace("https://api.eu-central.example/orders", id);
     let added = |keys: &str| format!("{home}\n[[resource]]\nid = \"{id}\"\n{keys}");
@@ -117,7 +117,7 @@ fn a_copy_gets_no_resource_of_the_stand_in_unasked() {
 
 #[test]
 fn a_region_with_a_stand_in_is_warned_of_client_secrets() {
-    let federation = Federation::initialised("test");
+    let federation = Federation::form(3);
     let warning = "warning: `orders-gateway` sends its secret to a stand-in";
     let said = |region| federation.run(region, &["config", "check"]).done();
     assert!(said(HOME).contains(warning), "{}", said(HOME));
@@ -126,12 +126,12 @@ fn a_region_with_a_stand_in_is_warned_of_client_secrets() {
 
 #[test]
 fn the_registers_of_both_regions_list_a_stand_in() {
-    let federation = Federation::initialised("test");
+    let federation = Federation::form(3);
     let register = |region| federation.run(region, &["transfer", "register"]).done();
     let row = "| eu-central (EU) | us-east (US) |";
     assert!(register(HOME).contains(&format!("{row} `audit.keep` of us-east |")));
     assert!(register(OTHER).contains(&format!("{row} 400 days |")), "{}", register(OTHER));
-    assert!(register(2).contains("None in version 1 of federation.toml"));
+    assert!(register(2).contains("None in version 4 of federation.toml"));
 }
 
 /// Returns the action and the target of each record of a hand-over.
@@ -145,6 +145,8 @@ fn hand_overs(shown: &Answer) -> Vec<String> {
     }
     let mut found = Vec::new();
     collect(&shown.json(), &mut found);
+    // Operators have also changed the policy, to form the federation.
+    found.retain(|record| !record.starts_with("activate_policy"));
     found
 }
 
@@ -165,7 +167,7 @@ fn permit(federation: &Federation, jurisdictions: &str) {
 
 #[test]
 fn the_secret_for_pseudonyms_goes_only_where_the_region_may_be_served() {
-    let federation = Federation::initialised("test");
+    let federation = Federation::form(2);
     let (offer, key) = (offer(&federation), federation.file(HOME, "people"));
     let share = || federation.run(HOME, &["keys", "share", &offer, "--stand-in", "--out", &key]);
     for jurisdictions in ["", "\"SG\"", "\"SG\", \"CH\""] {
@@ -179,7 +181,7 @@ fn the_secret_for_pseudonyms_goes_only_where_the_region_may_be_served() {
 
 #[test]
 fn both_regions_record_each_hand_over_and_none_happens_without_a_record() {
-    let federation = Federation::initialised("test");
+    let federation = Federation::form(2);
     permit(&federation, "\"US\"");
     let offer = offer(&federation);
     // Runs a command without the database, and then with it.

@@ -6,7 +6,6 @@ use serde_json::Value;
 
 use super::lab::{
     Lab, Plan,
-    files::REGIONS,
     global::Global,
     http::{Answer, CLIENT, exchange_of, follow, get, post, wall_seconds},
     site::Said,
@@ -41,15 +40,36 @@ impl World {
     }
 
     pub(super) fn form_with(plan: Plan, done: impl FnOnce(&Lab)) -> Self {
+        Self::start(plan, None, done)
+    }
+
+    /// The same with a second machine in the first region, which does not vote. Both use the database
+    /// at `url`. Also returns the number of that machine.
+    pub(super) fn form_with_second_machine(plan: Plan, url: &str) -> (Self, usize) {
+        let mut world = Self::start(plan, Some(url), |_| ());
+        let second = world.lab.add_machine(url);
+        world.lab.start(second);
+        let id = world.lab.sites[second].id().unwrap().to_owned();
+        for node in world.lab.running() {
+            world.lab.status_when(node, "a learner", |status| status.learners.contains(&id));
+        }
+        world.lab.settle();
+        (world, second)
+    }
+
+    /// `done` is called when the federation is formed, before its nodes start.
+    pub(super) fn start(plan: Plan, database: Option<&str>, done: impl FnOnce(&Lab)) -> Self {
         let global = Global::start();
-        let lab = Lab::form_after(plan, &global.issuer(), done);
+        let mut lab = Lab::prepare(plan, global.issuer(), database);
+        done(&lab);
+        lab.start_all();
         Self { lab, global }
     }
 
     /// The first machine of a region without others, whose database is at `url`.
     pub(super) fn of_one_region(url: &str) -> Self {
         let global = Global::start();
-        Self { lab: Lab::of_one_region(&global.issuer(), url), global }
+        Self { lab: Lab::of_one_region(global.issuer(), url), global }
     }
 
     /// The claims of a person's global token.
@@ -175,7 +195,7 @@ impl World {
     /// Whether a node knows that a token of another's region is revoked.
     fn knows(&mut self, node: usize, owner: usize, issued: &Issued) -> bool {
         let StatusReference { list, index } = issued.status;
-        let question = format!("revoked {} {list} {index}", REGIONS[owner].number);
+        let question = format!("revoked {} {list} {index}", owner + 1);
         let lines = self.lab.switchboard.lines(node);
         lines.ask(&question).as_deref() == Some("yes")
     }

@@ -3,18 +3,15 @@
 
 use serde_json::Value;
 
-use super::{lab::wait_until, revocation::World};
+use super::{
+    lab::{Plan, wait_until},
+    revocation::World,
+};
 use crate::harness::postgres::database;
 
 #[test]
 fn another_node_of_the_region_does_what_a_dead_one_left() {
-    let url = database("several");
-    let mut world = World::form_after(|lab| {
-        lab.sites[0].set_store(&url);
-        lab.sites[0].exequatur(&["init"]).done();
-    });
-    let second = world.lab.add_node(0);
-    world.lab.settle();
+    let (mut world, second) = World::form_with_second_machine(Plan::DRIVEN, &database("several"));
     let (ada, grace) = (world.exchange(0, "ada"), world.exchange(second, "grace"));
     assert!(world.is_active(second, &ada) && world.is_active(0, &grace));
     for node in [0, second] {

@@ -1,35 +1,40 @@
-//! Processes that a test starts: each is ended through the handle it was started with, at the latest
-//! when its value is dropped, and what it wrote is shown when the test fails.
+//! The kit's processes for tests: an error fails the test, and a failed test shows their logs.
 
-use std::fs::File;
+use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus};
 
+use exequatur_dev::kit::{self, KitError};
+use exequatur_platform::error_chain::with_causes;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::wait::wait_for;
 
-/// A running program.
-pub(crate) struct Process {
-    pub(crate) child: Child,
-    log: PathBuf,
+/// A running program. Dropping the value kills it.
+pub(crate) struct Process(kit::Process);
+
+/// Returns the value, or fails the test with the kit's message.
+#[track_caller]
+pub(crate) fn require<T>(result: Result<T, KitError>) -> T {
+    match result {
+        Ok(value) => value,
+        Err(error) => panic!("{}", with_causes(&error)),
+    }
 }
 
 impl Process {
     /// Starts a program whose output goes to the end of the file `log`.
     pub(crate) fn start(command: &mut Command, log: &Path) -> Self {
-        Self::spawn(command.stdin(Stdio::null()).stdout(open(log)), log)
+        Self(require(kit::Process::start(command, log)))
     }
 
     /// Starts a program of whose output only the errors go there.
     pub(crate) fn spawn(command: &mut Command, log: &Path) -> Self {
-        let started = command.stderr(open(log)).spawn();
-        let child = started.unwrap_or_else(|error| panic!("{command:?}: {error}"));
-        Self { child, log: log.to_owned() }
+        Self(require(kit::Process::spawn(command, log)))
     }
 
     pub(crate) fn pid(&self) -> i32 {
-        i32::try_from(self.child.id()).unwrap()
+        i32::try_from(self.id()).unwrap()
     }
 
     /// A path as the program sees it, which may have a file system of its own there.
@@ -40,14 +45,13 @@ impl Process {
 
     /// What the program wrote so far, in all its starts.
     pub(crate) fn log(&self) -> String {
-        std::fs::read_to_string(&self.log).unwrap_or_default()
+        std::fs::read_to_string(self.log_path()).unwrap_or_default()
     }
 
     /// Fails the test when the program has ended.
     #[track_caller]
     pub(crate) fn require_running(&mut self) {
-        let ended = self.child.try_wait().unwrap();
-        assert!(ended.is_none(), "the program ended with {ended:?}");
+        require(self.check_running());
     }
 
     /// Waits until the program logs this text, and returns the line.
@@ -75,13 +79,12 @@ impl Process {
 
     /// Asks it to end and waits until it has.
     pub(crate) fn terminate(&mut self) -> ExitStatus {
-        self.signal(Signal::TERM);
-        self.ended()
+        require(self.0.terminate())
     }
 
     /// Waits until it has ended.
     pub(crate) fn ended(&mut self) -> ExitStatus {
-        wait_for("the end of a program", || self.child.try_wait().unwrap())
+        require(self.wait())
     }
 
     /// Sends a signal to the process.
@@ -91,12 +94,26 @@ impl Process {
     }
 }
 
+impl Deref for Process {
+    type Target = kit::Process;
+
+    fn deref(&self) -> &kit::Process {
+        &self.0
+    }
+}
+
+impl DerefMut for Process {
+    fn deref_mut(&mut self) -> &mut kit::Process {
+        &mut self.0
+    }
+}
+
 impl Drop for Process {
     #[expect(clippy::print_stderr, reason = "a failure says what the program wrote")]
     fn drop(&mut self) {
-        end(&mut self.child);
+        self.kill();
         if std::thread::panicking() {
-            eprintln!("--- {}\n{}", self.log.display(), self.log());
+            eprintln!("--- {}\n{}", self.log_path().display(), self.log());
         }
     }
 }
@@ -119,10 +136,6 @@ impl Drop for Demo {
     }
 }
 
-fn open(log: &Path) -> File {
-    File::options().create(true).append(true).open(log).unwrap()
-}
-
 /// Ends a child by its handle and collects it.
 pub(crate) fn end(child: &mut Child) {
     child.kill().ok();
@@ -130,17 +143,7 @@ pub(crate) fn end(child: &mut Child) {
 }
 
 /// Runs a program to its end, and returns its standard output if it succeeded.
+#[track_caller]
 pub(crate) fn run_to_end(command: &mut Command) -> String {
-    let output = command
-        .stdin(Stdio::null())
-        .output()
-        .unwrap_or_else(|error| panic!("{command:?} did not start: {error}"));
-    assert!(
-        output.status.success(),
-        "{command:?} ended with {}:\n{}{}",
-        output.status,
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr),
-    );
-    String::from_utf8(output.stdout).unwrap()
+    require(kit::run(command))
 }

@@ -41,7 +41,7 @@ impl Drop for GlobalIssuer {
 /// The program `exequatur-dev`. Cargo builds it for the tests of the workspace, but not for those
 /// of this package alone.
 pub(crate) fn exequatur_dev() -> PathBuf {
-    exequatur_dev::kit::find_program("exequatur-dev").unwrap_or_else(|error| panic!("{error}"))
+    process::require(exequatur_dev::kit::find_program("exequatur-dev"))
 }
 
 /// A Python program, run by the interpreter of the virtual environment.

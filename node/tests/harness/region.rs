@@ -5,12 +5,11 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use exequatur_platform::net::loopback::free_port;
+use exequatur_dev::kit::{REGIONS, RegionFile};
 
 use super::certificate;
-use super::http::HttpRequest;
-use super::process::{Process, run_to_end};
-use super::wait::wait_for;
+use super::process::{Process, require};
+use super::site::Site;
 
 pub(crate) const FEDERATION: &str = r#"[federation]
 name = "test"
@@ -85,8 +84,8 @@ upstream_ids = ["gateway"]
 acts_as      = "subject"
 "#;
 
-/// What the region that a test starts has instead of the end of [`REGION`]. The directory must have the
-/// JWK set of each client.
+/// What the region that a test starts has after the first two claim rules of [`REGION`]. The directory
+/// must have the JWK set of each client.
 const END: &str = r#"[status_list]
 publish_every = "1s"
 
@@ -139,30 +138,18 @@ pub(crate) struct Region {
 impl Region {
     /// Writes the files, runs `init` and `run`, and returns when the region says that it is ready.
     pub(crate) fn start(directory: &Path, upstream: &str) -> Self {
-        let (public, operations) = (free_port().unwrap(), free_port().unwrap());
+        let file = require(RegionFile::new(REGIONS[0], upstream));
         // A path puts RFC 8414's insertion of the well-known part to the test.
-        let issuer = format!("https://localhost:{}/eu-central", public.port());
-        let (start, _) = REGION.split_once("[[claim]]\nfrom   = \"/department\"").unwrap();
-        let region = format!("{start}{END}")
-            .replace("public     = \"127.0.0.1:0\"", &format!("public     = \"{public}\""))
-            .replace("operations = \"127.0.0.1:0\"", &format!("operations = \"{operations}\""))
-            .replace(
-                "plain_http = true",
-                "tls = { certificate = \"tls.pem\", private_key = \"tls.key\" }",
-            )
-            .replace("https://login.example.com/realms/global", upstream);
-        for (name, text) in [("federation.toml", FEDERATION), ("region.toml", &region)] {
-            let text = text.replace("http://127.0.0.1:8443", &issuer);
-            std::fs::write(directory.join(name), text).unwrap();
-        }
+        let issuer = format!("https://localhost:{}/eu-central", file.public.port());
+        let rules: Vec<&str> = REGION.split("\n[[claim]]").skip(1).take(2).collect();
+        let tables = format!("\n[[claim]]{}\n{END}", rules.join("\n[[claim]]"));
+        let file = RegionFile { issuer: issuer.clone(), peer: None, tls: true, tables, ..file };
+        let mut site = Site::new(directory, file);
+        site.write_federation(&FEDERATION.replace("http://127.0.0.1:8443", &issuer));
         let ca_file = certificate::write(directory);
-        let command = |verb: &str| {
-            let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
-            command.arg(verb).args(arguments(directory));
-            command
-        };
-        run_to_end(&mut command("init"));
-        let process = serve(&mut command("run"), &directory.join("run.log"), operations);
+        site.init();
+        let process =
+            serve(&mut site.command(&["run"]), &site.path("run.log"), site.node.file.operations);
         Self { issuer, ca_file, _process: process }
     }
 }
@@ -176,10 +163,6 @@ pub(crate) fn arguments(directory: &Path) -> [String; 4] {
 /// Starts a node and returns when `/readyz` answers 200.
 pub(crate) fn serve(run: &mut Command, log: &Path, operations: SocketAddr) -> Process {
     let mut process = Process::start(run, log);
-    wait_for("a node that is ready", || {
-        process.require_running();
-        let answer = HttpRequest::new("GET", "/readyz").try_send(operations);
-        answer.ok().filter(|answer| answer.status == 200)
-    });
+    require(process.wait_until_ready(operations));
     process
 }

@@ -4,26 +4,17 @@ use std::{
     fs::{self, File},
     io::{self, Write as _},
     path::{Path, PathBuf},
-    process::{Command, Output, Stdio},
-    time::Duration,
+    process::{Command, Stdio},
 };
 
-use serde_json::Value;
+use exequatur_dev::kit::{self, FEDERATION_FILE, Node, Output, Region, RegionFile};
 
-use super::{
-    certificate::{Authority, write_whole},
-    files::{self, FEDERATION, REGIONS, RegionNames},
-    wait::wait_for,
-};
+use super::{certificate::Authority, files, process::require};
 
-/// Where one node lives. Its files stay when its process goes.
+/// A node of the kit with its id. An error of the kit fails the test.
 pub(crate) struct Site {
-    directory: PathBuf,
-    region: &'static RegionNames,
-    address: String,
+    pub(crate) node: Node,
     id: Option<String>,
-    identity: Option<String>,
-    voter: bool,
 }
 
 /// What a command said.
@@ -34,12 +25,13 @@ pub(crate) struct Said {
     pub(crate) err: String,
 }
 
-impl Said {
-    fn of(output: Output) -> Self {
-        let text = |bytes| String::from_utf8(bytes).unwrap();
-        Self { code: output.status.code(), out: text(output.stdout), err: text(output.stderr) }
+impl From<Output> for Said {
+    fn from(Output { code, out, err }: Output) -> Self {
+        Self { code, out, err }
     }
+}
 
+impl Said {
     /// Its standard output, if it succeeded.
     #[track_caller]
     pub(crate) fn done(self) -> String {
@@ -62,47 +54,30 @@ impl Said {
     }
 }
 
-/// What a node says that is busy. An operator may ask five times a second, and a test asks oftener.
-/// After a pause of the machine, the nodes may have to elect a leader first.
-const ASK_AGAIN: [&str; 3] = [
-    "too many requests",
-    "the other regions do not have it yet",
-    "too few voters can be reached: start the missing nodes",
-];
-/// When a test asks again.
-const SOON: Duration = Duration::from_millis(500);
+/// Makes the sites, one of each region, the federation of [`files::federation`].
+pub(crate) fn form(sites: &mut [Site]) {
+    let nodes: Vec<Node> = sites.iter().map(|site| site.node.clone()).collect();
+    for (site, id) in sites.iter_mut().zip(require(kit::form(&nodes, &files::federation()))) {
+        site.id = Some(id);
+    }
+}
 
 impl Site {
-    /// Writes the region file of a node that other nodes reach at `address`.
-    pub(crate) fn new(
-        directory: PathBuf,
-        region: &'static RegionNames,
-        address: String,
-        voter: bool,
-        issuer: &str,
-    ) -> Self {
-        fs::create_dir_all(directory.join("tls")).unwrap();
-        fs::create_dir_all(directory.join("anchor")).unwrap();
-        let file = files::region_file(region, &address, issuer);
-        fs::write(directory.join("region.toml"), file).unwrap();
-        Self { directory, region, address, id: None, identity: None, voter }
+    /// Writes the region file of a node that runs the built program.
+    pub(crate) fn new(directory: &Path, file: RegionFile) -> Self {
+        Self {
+            node: require(Node::new(directory, env!("CARGO_BIN_EXE_exequatur"), file)),
+            id: None,
+        }
     }
 
-    pub(crate) const fn region(&self) -> &'static RegionNames {
-        self.region
-    }
-
-    pub(crate) fn address(&self) -> &str {
-        &self.address
+    pub(crate) const fn region(&self) -> Region {
+        self.node.file.region
     }
 
     /// Where clients reach it; only nodes without networks of their own.
     pub(crate) fn public(&self) -> String {
-        files::public_address(&self.address)
-    }
-
-    pub(crate) const fn is_voter(&self) -> bool {
-        self.voter
+        self.node.file.public.to_string()
     }
 
     /// The node's id, once `init` has run.
@@ -110,27 +85,12 @@ impl Site {
         self.id.as_deref()
     }
 
-    /// The region's identity key, once `init` has run.
-    pub(crate) fn identity(&self) -> Option<&str> {
-        self.identity.as_deref()
-    }
-
-    /// Says in `federation.toml`, when it is next written, whether the node votes.
-    pub(crate) const fn set_voter(&mut self, voter: bool) {
-        self.voter = voter;
-    }
-
-    /// The ticket that `init` wrote.
-    pub(crate) fn ticket(&self) -> String {
-        self.path("cluster/node.ticket").display().to_string()
-    }
-
     pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.directory.join(name)
+        self.node.path(name)
     }
 
     pub(crate) fn directory(&self) -> &Path {
-        &self.directory
+        &self.node.directory
     }
 
     /// Where the region file says that the database is.
@@ -149,97 +109,56 @@ impl Site {
 
     /// Runs `exequatur init`, which draws a new id if the node has no directory.
     pub(crate) fn init(&mut self) {
-        self.make();
+        self.id = Some(require(self.node.init()));
     }
 
-    /// The same in a region that another one has invited. Returns the file with its request, and
-    /// its fingerprint.
-    pub(crate) fn init_invited(&mut self) -> [String; 2] {
-        let made = self.make();
-        ["path", "fingerprint"].map(|member| text(&made["request"], member))
-    }
-
-    fn make(&mut self) -> Value {
-        let said = self.exequatur(&["--output", "json", "init"]).done();
-        let made: Value = serde_json::from_str(&said).unwrap();
-        self.id = Some(text(&made["node"], "id"));
-        self.identity = Some(text(&made["node"], "identity"));
-        made
-    }
-
-    /// Writes `federation.toml` from the invite of another region. The region file stays.
-    pub(crate) fn accept_invite(&self, invite: &str) -> Said {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
-        command.args(["init", "region", "--invite", invite]).current_dir(&self.directory);
-        Said::of(command.output().unwrap())
+    /// Gets an invite from another region, and runs `init` with it.
+    pub(crate) fn init_invited(&mut self, host: &Node) -> kit::JoinRequest {
+        let request = require(kit::invite(host, &self.node));
+        self.id = Some(request.node.clone());
+        request
     }
 
     /// Gives the node a certificate for its id.
     pub(crate) fn certify(&self, authority: &Authority) {
-        authority.sign(&self.uri()).write(&self.directory, "peer");
+        authority.sign(&self.uri()).write(self.directory(), "peer");
     }
 
     /// What a certificate calls the node, once `init` has run.
     pub(crate) fn uri(&self) -> String {
-        let id = self.id().unwrap();
-        format!("spiffe://{FEDERATION}/region/{}/node/{id}", self.region.name)
+        let (federation, id) = (files::federation().name, self.id().unwrap());
+        format!("spiffe://{federation}/region/{}/node/{id}", self.region().name)
     }
 
-    /// Writes this site's copy of `federation.toml`.
+    /// Reads this site's copy of `federation.toml`.
+    pub(crate) fn federation(&self) -> String {
+        require(self.node.read(FEDERATION_FILE))
+    }
+
+    /// Replaces this site's copy of `federation.toml`.
     pub(crate) fn write_federation(&self, text: &str) {
-        write_whole(&self.path("federation.toml"), text);
+        require(self.node.write(FEDERATION_FILE, text));
     }
 
-    /// Writes this site's copies of the authorities.
-    pub(crate) fn write_authorities(&self, authorities: &[Authority]) {
-        for (region, authority) in REGIONS.iter().zip(authorities) {
-            let file = self.path("tls").join(format!("{}-ca.pem", region.name));
-            write_whole(&file, &authority.pem);
-        }
-    }
-
-    /// The program with this site's files. The files come behind the verbs.
+    /// The program with this site's files.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
-        // What stands behind `--` may begin with a hyphen, and comes last.
-        let end = arguments.iter().position(|word| *word == "--").unwrap_or(arguments.len());
-        let (words, values) = arguments.split_at(end);
-        command.args(words).args(self.files()).args(values).current_dir(&self.directory);
+        let mut command = self.node.command(arguments);
         command.stdin(Stdio::null());
         command
     }
 
-    /// The arguments that name this site's files.
-    pub(crate) fn files(&self) -> [String; 4] {
-        let file = |name| self.path(name).display().to_string();
-        [
-            "--config".to_owned(),
-            file("region.toml"),
-            "--federation".to_owned(),
-            file("federation.toml"),
-        ]
-    }
-
-    /// Runs the program to its end.
-    ///
-    /// Repeats the command as long as its error asks for a retry.
+    /// Runs the program to its end, and again while the node is busy.
+    #[track_caller]
     pub(crate) fn exequatur(&self, arguments: &[&str]) -> Said {
-        wait_for("an answer of the program", || {
-            let said = Said::of(self.command(arguments).output().unwrap());
-            if !ASK_AGAIN.iter().any(|why| said.err.contains(why)) {
-                return Some(said);
-            }
-            std::thread::park_timeout(SOON);
-            None
-        })
+        require(self.node.output(arguments)).into()
     }
 
     /// Runs a line as an operator types it in this site's directory.
     pub(crate) fn shell(&self, line: &str) -> Said {
-        let programs = Path::new(env!("CARGO_BIN_EXE_exequatur")).parent().unwrap();
+        let programs = self.node.program.parent().unwrap();
         let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", line]).env("PATH", programs).current_dir(&self.directory);
-        Said::of(shell.stdin(Stdio::null()).output().unwrap())
+        shell.args(["-c", line]).env("PATH", programs).current_dir(self.directory());
+        require(kit::output(&mut shell)).into()
     }
 
     /// Moves the node's directory and its anchor away, as the way out of a refusal says.
@@ -272,9 +191,4 @@ pub(crate) fn fill(path: &Path) {
         let zeros = vec![0; chunk];
         while file.write(&zeros).is_ok_and(|written| written > 0) {}
     }
-}
-
-fn text(object: &Value, member: &str) -> String {
-    let found = object.get(member).and_then(Value::as_str);
-    found.unwrap_or_else(|| panic!("no `{member}` in {object}")).to_owned()
 }

@@ -7,7 +7,9 @@ use std::{
     process::Command,
 };
 
-use super::process::run_to_end;
+use exequatur_dev::kit::Slot;
+
+use super::process::{require, run_to_end};
 
 pub(crate) const MODULE: &str = "/usr/lib/softhsm/libsofthsm2.so";
 pub(crate) const SLOT: &str = "eu-central";
@@ -20,15 +22,8 @@ pub(crate) struct SoftHsm {
 impl SoftHsm {
     /// Makes one with an empty slot, and the file of its PIN.
     pub(crate) fn make(directory: &Path) -> Self {
-        assert!(Path::new(MODULE).exists(), "SoftHSM is missing: install the package `softhsm2`");
-        let hsm = Self::at(directory);
-        fs::create_dir(hsm.tokens()).unwrap();
-        let tokens = hsm.tokens().display().to_string();
-        let configuration = format!("directories.tokendir = {tokens}\nlog.level = ERROR\n");
-        fs::write(hsm.configuration(), configuration).unwrap();
-        hsm.write_pin(PIN);
-        hsm.make_slot(SLOT);
-        hsm
+        require(Slot::create_with_pin(directory, SLOT, PIN));
+        Self::at(directory)
     }
 
     /// The one that was made there.
@@ -43,7 +38,7 @@ impl SoftHsm {
 
     /// Where SoftHSM keeps its objects.
     pub(crate) fn tokens(&self) -> PathBuf {
-        self.path("tokens")
+        self.path("softhsm2-tokens")
     }
 
     pub(crate) fn configuration(&self) -> PathBuf {

@@ -3,21 +3,19 @@
 
 use std::{fs, net::SocketAddr, path::Path, process::Command};
 
+use exequatur_dev::kit::{REGIONS, RegionFile};
 use exequatur_platform::net::loopback::free_port;
-use exequatur_policy::{client::SecretHash, config::secret_hash_text};
 use serde_json::Value;
 
 use super::harness::{
-    files::{CLIENT, SECRET},
-    process::{Process, run_to_end},
-    proxy::{HOST, certify, configured, haproxy, replaced, request},
-    region::{FEDERATION, REGION, arguments, serve},
+    files::{self, NO_ISSUER},
+    process::{Process, require, run_to_end},
+    proxy::{HOST, certify, configured, haproxy, request},
+    region::serve,
     repository::root,
+    site::{self, Site},
     wait::wait_for,
 };
-
-/// The secret in [`REGION`], which no text matches.
-const NO_SECRET: &str = "sha256:AAAAAAAAAAAAAAAAAAAAAA:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
 #[test]
 fn each_promise_names_a_test_that_exists() {
@@ -41,7 +39,7 @@ fn clients_get_tokens_and_the_feed_through_nginx() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
     let authority = certify(directory);
-    let (_node, [public, _]) = node(directory, "plain_http = true");
+    let (_node, [public, _]) = node(directory, false);
     let (listen, file) =
         (free_port().unwrap(), |name: &str| directory.join(name).display().to_string());
     let site = configured(
@@ -75,8 +73,7 @@ fn clients_are_served_by_haproxy_while_one_of_three_nodes_is_gone() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
     let authority = certify(directory);
-    let tls = r#"tls = { certificate = "tls.pem", private_key = "tls.key" }"#;
-    let (_node, [public, operations]) = node(directory, tls);
+    let (_node, [public, operations]) = node(directory, true);
     let nodes = [
         ("check port 9090", format!("check port {}", operations.port())),
         ("10.0.0.11:8443", public.to_string()),
@@ -88,37 +85,19 @@ fn clients_are_served_by_haproxy_while_one_of_three_nodes_is_gone() {
     require_served(listen, &authority);
 }
 
-/// Starts a node with this key under `[listen]`. Returns its public and its operations address.
-fn node(directory: &Path, transport: &str) -> (Process, [SocketAddr; 2]) {
-    let addresses = [free_port().unwrap(), free_port().unwrap()];
-    let issuer = ("http://127.0.0.1:8443", format!("https://{HOST}"));
-    let region = [
-        issuer.clone(),
-        ("public     = \"127.0.0.1:0\"", format!("public     = \"{}\"", addresses[0])),
-        ("operations = \"127.0.0.1:0\"", format!("operations = \"{}\"", addresses[1])),
-        ("plain_http = true", transport.to_owned()),
-        (NO_SECRET, secret_hash_text(&SecretHash::of([7; 16], SECRET))),
-        (
-            "[\"token-exchange\"]",
-            "[\"token-exchange\", \"client-credentials\"]\nscopes = [\"orders:read\"]".to_owned(),
-        ),
-        // The client also follows the feed.
-        ("audience = \"orders\"", format!("introspect_as = [\"{CLIENT}\"]")),
-    ];
-    fs::write(directory.join("region.toml"), replaced(REGION, &region)).unwrap();
-    fs::write(directory.join("federation.toml"), replaced(FEDERATION, &[issuer])).unwrap();
-    let command = |verb: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
-        command.arg(verb).args(arguments(directory));
-        command
-    };
-    run_to_end(&mut command("init"));
-    (serve(&mut command("run"), &directory.join("run.log"), addresses[1]), addresses)
+/// Starts a node with TLS or plain HTTP. Returns its public and its operations address.
+fn node(directory: &Path, tls: bool) -> (Process, [SocketAddr; 2]) {
+    let (file, tables) =
+        (require(RegionFile::new(REGIONS[0], NO_ISSUER)), files::tables(REGIONS[0]));
+    let addresses = [file.public, file.operations];
+    let mut sites = [Site::new(directory, RegionFile { peer: None, tls, tables, ..file })];
+    site::form(&mut sites);
+    (serve(&mut sites[0].command(&["run"]), &directory.join("run.log"), addresses[1]), addresses)
 }
 
 /// The arguments of a request for a token that needs no other one.
 const FOR_A_TOKEN: [&str; 2] =
-    ["--data", "grant_type=client_credentials&resource=https://api.eu.example/orders"];
+    ["--data", "grant_type=client_credentials&resource=https://api.eu-central.example/orders"];
 
 /// Requires that clients of the proxy get metadata, tokens and events, several times: a proxy
 /// distributes them, and uses connections again.

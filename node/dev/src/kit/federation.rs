@@ -11,12 +11,14 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::{
-    FEDERATION_FILE, FederationFile, KitError, Node, Process, REGION_FILE, run, wait_for,
-    with_next_version,
+    FEDERATION_FILE, FederationFile, KitError, Node, Process, REGION_FILE, node::init_result, run,
+    wait_for, with_next_version,
 };
 
 /// A node's copy of the policy in force.
 const POLICY_COPY: &str = "cluster/policy.toml";
+/// The warning of a node that has both the old and the new voters.
+const VOTERS_CHANGE: &str = "a change of the voters is in progress";
 /// The exit code for wrong arguments or files, which no repetition cures.
 const LOCAL_ERROR: i32 = 1;
 
@@ -42,32 +44,30 @@ pub struct Leader {
     pub applied_index: u64,
 }
 
-/// Makes the nodes, one of each region, a federation. Their processes log to `form.log`.
+/// Makes the nodes, one of each region, a federation, and returns their ids. Their processes log
+/// to `form.log`.
 ///
 /// When this returns, no node runs, and each has its whole region file and the same policy. The
 /// leader gives out the votes about a second after their next start.
 ///
 /// # Errors
 /// A command fails, or a node does not run.
-pub fn form(nodes: &[Node], federation: &FederationFile) -> Result<(), KitError> {
-    let Some((founder, others)) = nodes.split_first() else { return Ok(()) };
+pub fn form(nodes: &[Node], federation: &FederationFile) -> Result<Vec<String>, KitError> {
+    let Some((founder, others)) = nodes.split_first() else { return Ok(Vec::new()) };
     founder.write(FEDERATION_FILE, &federation.to_toml(&founder.file))?;
     if !others.is_empty() {
         // A region file cannot name a region before that one is admitted.
         for node in nodes {
             node.write(REGION_FILE, &node.file.without_rules().to_string())?;
         }
-        founder.run(&["init"])?;
+        founder.init()?;
         others.iter().try_for_each(|newcomer| admit(founder, newcomer))?;
         assign_roles(founder, federation)?;
         spread_policy(founder, others)?;
     }
     nodes.iter().try_for_each(Node::write_region_file)?;
-    for node in nodes {
-        // The rules may need further keys.
-        node.run(&["init"])?;
-    }
-    Ok(())
+    // The rules may need further keys.
+    nodes.iter().map(Node::init).collect()
 }
 
 /// Invites a region, and creates its keys and its node. The node of `host` must have run before.
@@ -84,11 +84,7 @@ pub fn invite(host: &Node, newcomer: &Node) -> Result<JoinRequest, KitError> {
     let made = newcomer.json(&["init"])?;
     // A later `init` would answer the invite again.
     fs::remove_file(&path).map_err(KitError::at(&path))?;
-    let text = |pointer: &'static str| {
-        let text = made.pointer(pointer).and_then(Value::as_str).map(str::to_owned);
-        let place = "the output of `exequatur init`".to_owned();
-        text.ok_or(KitError::Missing { place, expected: pointer })
-    };
+    let text = |pointer| init_result(&made, pointer);
     Ok(JoinRequest {
         path: text("/request/path")?,
         fingerprint: text("/request/fingerprint")?,
@@ -212,7 +208,7 @@ fn hand_over(from: &Node, to: &Node, options: &[&str]) -> Result<(), KitError> {
 pub fn add_machine(first: &Node, new: &Node) -> Result<(), KitError> {
     new.write(FEDERATION_FILE, &first.read(POLICY_COPY)?)?;
     copy_keys(first, new)?;
-    new.run(&["init"]).map(drop)
+    new.init().map(drop)
 }
 
 /// Copies the files with a region's keys and secrets to another of its machines.
@@ -232,8 +228,8 @@ pub fn copy_keys(from: &Node, to: &Node) -> Result<(), KitError> {
     Ok(())
 }
 
-/// Waits until one of these running nodes leads, all others follow it, and each knows this number
-/// of voters.
+/// Waits until one of these running nodes leads, and all others follow it. Each then knows this
+/// number of voters and their addresses, so that they can elect another leader.
 ///
 /// # Errors
 /// They do not agree in time.
@@ -251,7 +247,14 @@ fn common_leader(statuses: &[Value], voters: usize) -> Option<Leader> {
     let agrees = |status: &Value| {
         let members = status.get("nodes").and_then(Value::as_array).into_iter().flatten();
         let voting = members.filter(|member| member.get("voter") == Some(&Value::Bool(true)));
-        voting.count() == voters
+        let is_reachable = |member: &Value| {
+            let address = member.get("address").and_then(Value::as_str);
+            member.get("node") == status.get("node") || address.is_some_and(|it| !it.is_empty())
+        };
+        let warnings = status.get("warnings").and_then(Value::as_array);
+        voting.clone().count() == voters
+            && voting.clone().all(is_reachable)
+            && !warnings.into_iter().flatten().any(|warning| warning == VOTERS_CHANGE)
             && status.get("leader") == leader.get("node")
             && status.get("term") == leader.get("term")
     };

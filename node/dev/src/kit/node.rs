@@ -13,9 +13,7 @@ use std::{
 
 use serde_json::Value;
 
-use super::{
-    KitError, Output, Process, RegionFile, SOFTHSM2_CONF, blocking_http_client, output, wait_for,
-};
+use super::{KitError, Output, Process, RegionFile, SOFTHSM2_CONF, output, wait_for};
 
 /// The name of the region file in a node's directory.
 pub const REGION_FILE: &str = "region.toml";
@@ -166,6 +164,14 @@ impl Node {
         self.parse(arguments, &self.run(&[&["--output", "json"], arguments].concat())?)
     }
 
+    /// Runs `exequatur init`, and returns the node's id.
+    ///
+    /// # Errors
+    /// The command fails.
+    pub fn init(&self) -> Result<String, KitError> {
+        init_result(&self.json(&["init"])?, "/node/id")
+    }
+
     /// Returns the result of `exequatur cluster status`, also if the federation is degraded.
     ///
     /// # Errors
@@ -190,14 +196,7 @@ impl Node {
     /// # Errors
     /// The process ends, or is not ready in time.
     pub fn wait_until_ready(&self, process: &mut Process) -> Result<(), KitError> {
-        let (client, operations) = (blocking_http_client(None)?, self.file.operations);
-        process.wait_for(&format!("the readiness of {}", self.file.region.name), |_| {
-            let response = client.get(format!("http://{operations}/readyz")).send();
-            match response.map_err(|error| error.to_string())? {
-                ready if ready.status() == 200 => Ok(()),
-                other => Err(other.text().unwrap_or_default()),
-            }
-        })
+        process.wait_until_ready(self.file.operations)
     }
 
     fn parse(&self, arguments: &[&str], text: &str) -> Result<Value, KitError> {
@@ -210,6 +209,13 @@ impl Node {
     pub(super) fn describe(&self, arguments: &[&str]) -> String {
         format!("{}# exequatur {}", self.file.region.name, arguments.join(" "))
     }
+}
+
+/// Returns a text in the result of `exequatur init`.
+pub(super) fn init_result(made: &Value, pointer: &'static str) -> Result<String, KitError> {
+    let text = made.pointer(pointer).and_then(Value::as_str).map(str::to_owned);
+    let place = "the output of `exequatur init`".to_owned();
+    text.ok_or(KitError::Missing { place, expected: pointer })
 }
 
 /// Creates a directory and those above it. Only their owner can enter the new ones.

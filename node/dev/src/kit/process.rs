@@ -4,6 +4,7 @@ use std::{
     env,
     fmt::Debug,
     fs::{self, File},
+    net::SocketAddr,
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
@@ -11,7 +12,7 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{KitError, wait_for};
+use super::{KitError, blocking_http_client, wait_for};
 
 /// The number of lines of a log that an error shows.
 const LOG_LINES: usize = 20;
@@ -185,6 +186,18 @@ impl Process {
             let mut lines = log.split_inclusive('\n').filter(|line| line.ends_with('\n'));
             let line = lines.find(|line| line.contains(text));
             line.map(str::to_owned).ok_or_else(|| process.log_end())
+        })
+    }
+
+    /// Waits until `/readyz` answers 200 at this address.
+    ///
+    /// # Errors
+    /// The process ends, or is not ready in time.
+    pub fn wait_until_ready(&mut self, operations: SocketAddr) -> Result<(), KitError> {
+        let (client, url) = (blocking_http_client(None)?, format!("http://{operations}/readyz"));
+        self.wait_for(&url, |_| match client.get(&url).send().map_err(|it| it.to_string())? {
+            ready if ready.status() == 200 => Ok(()),
+            other => Err(other.text().unwrap_or_default()),
         })
     }
 

@@ -1,38 +1,20 @@
 //! What changes something: arguments, answers, exit codes, records.
 
-use std::fs;
-
 use exequatur_cluster::consensus::control::ControlError;
 use serde_json::json;
 
 use super::{
-    memory::{invite, node, ticket},
+    memory::node,
     service::{Service, region},
 };
 use crate::exequatur;
 
 const NODE: &str = "0000000000000003";
-const OTHER: &str = "0000000000000002";
 
 #[test]
 fn each_verb_does_its_one_thing_and_is_recorded() {
     let service = Service::local();
-    let cases: [(&[&str], &str, &str); 13] = [
-        (
-            &["promote", NODE],
-            "promote 0000000000000003 false",
-            "node 0000000000000003 is a voter now\n",
-        ),
-        (
-            &["promote", NODE, "--replacing", OTHER],
-            "promote 0000000000000003 replacing 0000000000000002 false",
-            "node 0000000000000003 is a voter now in place of node 0000000000000002\n",
-        ),
-        (
-            &["demote", NODE, "--accept-reduced-survival"],
-            "demote 0000000000000003 true",
-            "node 0000000000000003 is a learner now\n",
-        ),
+    let cases: [(&[&str], &str, &str); 10] = [
         (
             &["remove", NODE, "--yes-permanently", NODE],
             "remove 0000000000000003 false",
@@ -75,61 +57,21 @@ fn each_verb_does_its_one_thing_and_is_recorded() {
     let records = service.records();
     assert_eq!(records.len(), 2 * cases.len());
     assert_eq!(records[4]["event"], "operator_acting", "{records:?}");
-    assert_eq!((&records[7]["action"], &records[7]["target"]), (&json!("remove"), &json!(NODE)));
-    assert_eq!(records[7]["outcome"], "done");
-    assert!(records[7]["operator"].as_str().unwrap().starts_with("unix:"));
-}
-
-#[test]
-fn a_voter_is_not_replaced_by_itself_or_by_what_is_no_id() {
-    let service = Service::local();
-    for (old, why) in [(NODE, "nothing was done"), ("3", "16 hexadecimal digits")] {
-        let answer = service.run(&["promote", NODE, "--replacing", old]);
-        assert!(answer.failed(1).contains(why), "{}", answer.err);
-    }
-    assert!(service.cluster.asked().is_empty());
-}
-
-#[test]
-fn an_invite_is_written_beside_the_ticket_and_never_over_a_file() {
-    let service = Service::local();
-    let path = service.region.path("node.ticket");
-    fs::write(&path, ticket().seal()).unwrap();
-    let path = path.display().to_string();
-    let written = service.run(&["invite", &path, "--output", "json"]).json();
-    let to = service.region.path("node.invite");
-    let expected = json!({
-        "action": "invite", "node": "0000000000000009", "invite": to.display().to_string(),
-        "expires_at": 1_800_000_000_u64, "repeated": false,
-    });
-    assert_eq!(written, expected);
-    assert_eq!(fs::read(&to).unwrap(), invite().seal());
-    let again = service.run(&["invite", &path]);
-    let message = "error: `DIR/node.invite` cannot be written: it already exists: name another \
-                   file with --to\n";
-    assert_eq!(service.region.without_directory(again.failed(1)), message);
-    assert_eq!(service.cluster.asked().len(), 1, "it was not asked for");
-    let other = service.region.path("other.invite").display().to_string();
-    let text = service.run(&["invite", &path, "--to", &other]).done();
-    assert!(text.starts_with("node 0000000000000009 may join as a learner\n"), "{text}");
-
-    let wrong = service.region.file("wrong.ticket", "not a ticket");
-    let answer = service.run(&["invite", &wrong]);
-    let malformed = "wrong.ticket`: it is not a valid node ticket: ";
-    assert!(answer.failed(1).contains(malformed), "{}", answer.err);
-    assert!(service.run(&["invite", "/nowhere"]).failed(1).contains("`/nowhere`"));
+    assert_eq!((&records[1]["action"], &records[1]["target"]), (&json!("remove"), &json!(NODE)));
+    assert_eq!(records[1]["outcome"], "done");
+    assert!(records[1]["operator"].as_str().unwrap().starts_with("unix:"));
 }
 
 #[test]
 fn a_request_that_is_sent_again_is_done_once() {
     let service = Service::local();
     let id = "00112233445566778899aabbccddeeff";
-    let arguments = ["promote", NODE, "--request-id", id, "--output", "json"];
+    let arguments = ["acknowledge-loss", NODE, "--request-id", id, "--output", "json"];
     let first = service.run(&arguments).json();
-    assert_eq!(first, json!({ "action": "promote", "node": NODE, "repeated": false }));
+    assert_eq!(first, json!({ "action": "acknowledge_loss", "node": NODE, "repeated": false }));
     assert_eq!(service.run(&arguments).json()["repeated"], true);
     assert_eq!(service.cluster.asked().len(), 1);
-    let other = service.run(&["demote", NODE, "--request-id", id]);
+    let other = service.run(&["transfer-leader", NODE, "--request-id", id]);
     assert!(other.failed(1).contains("used for another request"), "{}", other.err);
     assert_eq!(service.records()[0]["request_id"], id);
 }
@@ -160,7 +102,7 @@ fn each_cause_has_its_exit_code() {
     ];
     for (error, code, part) in cases {
         service.cluster.fail(error);
-        let answer = service.run(&["promote", NODE]);
+        let answer = service.run(&["remove", NODE, "--yes-permanently", NODE]);
         assert!(answer.failed(code).contains(part), "{}", answer.err);
         assert_eq!(answer.err.starts_with("pending: "), code == 4, "{}", answer.err);
         assert!(!answer.err.contains("--request-id"), "the outcome is known: {}", answer.err);

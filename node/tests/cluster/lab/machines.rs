@@ -1,6 +1,5 @@
-//! Nodes that find each other by themselves. The machines of a region have copies of the first
-//! one's files, and find the others in the region's database. Another region joins by an invite and
-//! a request.
+//! A federation that grows while it runs. The machines of a region have copies of the first one's
+//! files, and find the others in the region's database. Another region joins by an invite.
 
 use super::{Lab, Plan, files::REGIONS, site::Said, wait_for};
 use crate::harness::{proxy::page, wait::retry};
@@ -8,30 +7,10 @@ use crate::harness::{proxy::page, wait::retry};
 /// What a node logs when it restarts itself with another policy.
 const NEXT_POLICY: &str = "the federation's policy has changed: restarting";
 
-/// `federation.toml` with a single region and no node.
-const FEDERATION: &str = r#"
-[federation]
-name       = "example"
-max_rtt_ms = 20
-
-[[region]]
-name         = "eu-central"
-jurisdiction = "EU"
-issuer       = "https://eu-central.id.example"
-
-[[upstream]]
-name        = "global"
-audience    = ["https://exequatur.example"]
-home_region = { from = "/region", map = { eu-central = "eu-central" } }
-"#;
-
 impl Lab {
     /// The first machine of a region whose database is at `url`.
     pub(crate) fn of_one_region(issuer: &str, url: &str) -> Self {
-        let mut lab = Self::empty(Plan::PRODUCT, issuer);
-        lab.add_files(url);
-        lab.sites[0].init();
-        lab
+        Self::prepare(Plan { regions: 1, ..Plan::PRODUCT }, issuer, Some(url))
     }
 
     /// Adds a machine with the files and keys of the first one, and runs `init` there.
@@ -84,19 +63,8 @@ impl Lab {
 
     /// Adds a machine with the files of the first one, but without its keys. Only its addresses differ.
     pub(crate) fn add_files(&mut self, url: &str) -> usize {
-        let machine = self.add_certified(0);
-        self.sites[machine].set_store(url);
-        self.sites[machine].write_federation(FEDERATION);
-        machine
-    }
-
-    /// Adds a machine whose node the region's identity key certifies.
-    fn add_certified(&mut self, region: usize) -> usize {
-        let machine = self.add_site(region, true);
-        self.edit(machine, |text| {
-            let lines = text.lines().filter(|line| !line.starts_with("tls "));
-            lines.flat_map(|line| [line, "\n"]).collect()
-        });
+        let machine = self.add_site(0, Some(url));
+        self.sites[machine].write_federation(&self.sites[0].federation());
         machine
     }
 
@@ -110,19 +78,13 @@ impl Lab {
 
     /// The same, but the region does not start.
     pub(crate) fn admit_region(&mut self, region: usize, agreeing: Option<usize>) -> usize {
-        let names = &REGIONS[region];
-        let machine = self.add_certified(region);
-        let (invite, issuer) = (self.sites[machine].path("invite"), names.issuer());
-        let invite = invite.display().to_string();
-        let invited = ["--jurisdiction", names.jurisdiction, "--issuer", &issuer, "--to", &invite];
-        let invited = [&["region", "invite", names.name][..], &invited].concat();
-        self.sites[0].exequatur(&invited).done();
-        self.sites[machine].accept_invite(&invite).done();
-        let [request, fingerprint] = self.sites[machine].init_invited();
+        let (machine, host) = (self.add_site(region, None), self.sites[0].node.clone());
+        let request = self.sites[machine].init_invited(&host);
+        let (names, issuer) = (REGIONS[region], self.sites[machine].node.file.issuer.clone());
 
         let running = self.running();
         let before: Vec<usize> = running.iter().map(|node| self.policy_changes(*node)).collect();
-        let admit = ["region", "admit", &request, "--fingerprint", &fingerprint];
+        let admit = ["region", "admit", &request.path, "--fingerprint", &request.fingerprint];
         let admitted = self.sites[0].exequatur(&admit);
         match agreeing {
             Some(other) => {

@@ -13,18 +13,22 @@ pub(crate) mod node;
 pub(crate) mod status;
 mod waits;
 
-use std::{collections::BTreeMap, fs, path::PathBuf, process::Command, sync::Arc};
+use std::{collections::BTreeMap, ffi::OsString, fs, path::PathBuf, process::Command, sync::Arc};
 
-use files::{FederationPolicy, NO_ISSUER, REGIONS};
+use exequatur_dev::kit::{self, Node};
+use files::{NO_ISSUER, REGIONS};
 use http::Addresses;
 use invariants::History;
 use lines::Lines;
 use load::{Acknowledged, Answer, Load, Switchboard};
 use network::Network;
-use site::{Said, Site};
+use site::Site;
 use status::Status;
 
-use crate::harness::{certificate::Authority, process::Process};
+use crate::harness::{
+    certificate::Authority,
+    process::{Process, require},
+};
 
 pub(crate) use crate::harness::{
     files, site,
@@ -32,15 +36,14 @@ pub(crate) use crate::harness::{
 };
 pub(crate) use node::Program;
 
-/// Nodes that a federation is founded with.
+/// The regions of the plainest federation. Each has one node.
 pub(crate) const FOUNDERS: usize = 3;
-/// The port of every node: each has an address of its own.
-const PORT: u16 = 8445;
 
 /// How a test's federation differs from the plainest.
 #[derive(Clone, Copy)]
 pub(crate) struct Plan {
     pub(crate) program: Program,
+    pub(crate) regions: usize,
     /// Whether nodes have networks of their own, which can be cut.
     pub(crate) networks: bool,
     /// A node whose directory is a small file system of its own, and its size.
@@ -49,11 +52,9 @@ pub(crate) struct Plan {
 
 impl Plan {
     pub(crate) const PRODUCT: Self =
-        Self { program: Program::Exequatur, networks: false, small_disk: None };
-    pub(crate) const DRIVEN: Self =
-        Self { program: Program::Driven, networks: false, small_disk: None };
-    pub(crate) const NETWORKS: Self =
-        Self { program: Program::Driven, networks: true, small_disk: None };
+        Self { program: Program::Exequatur, regions: FOUNDERS, networks: false, small_disk: None };
+    pub(crate) const DRIVEN: Self = Self { program: Program::Driven, ..Self::PRODUCT };
+    pub(crate) const NETWORKS: Self = Self { networks: true, ..Self::DRIVEN };
 }
 
 /// A federation on one machine. Fields are dropped in their order: processes first.
@@ -80,125 +81,77 @@ pub(crate) struct Lab {
 }
 
 impl Lab {
-    /// A federation of three nodes that has a leader.
+    /// A federation that has a leader, and in which the node of each region votes.
     pub(crate) fn form(plan: Plan) -> Self {
-        Self::form_after(plan, NO_ISSUER, |_| ())
-    }
-
-    /// The same, of regions that take the tokens of a global issuer, and with something done once `init` has
-    /// run and before anything is founded.
-    pub(crate) fn form_after(plan: Plan, issuer: &str, done: impl FnOnce(&Self)) -> Self {
-        let mut lab = Self::prepare(plan, issuer);
-        done(&lab);
-        lab.found();
+        let mut lab = Self::prepare(plan, NO_ISSUER, None);
         lab.start_all();
-        // The membership and a leader's first entry stand before the genesis.
-        for node in lab.running() {
-            lab.status_when(node, "a ledger that has begun", |status| status.applied >= Some(2));
-        }
         lab
     }
 
-    /// Makes one of the nodes found the federation, and the others join it.
-    pub(crate) fn found(&mut self) {
-        self.bootstrap(&self.tickets()).done();
-        let genesis = self.genesis_file().display().to_string();
-        for site in &self.sites[1..] {
-            site.exequatur(&["cluster", "join", "--genesis", &genesis]).done();
+    /// A federation whose nodes do not run. Its regions take the tokens of a global issuer. With a
+    /// `database` on PostgreSQL, the first region can get further machines.
+    pub(crate) fn prepare(plan: Plan, issuer: &str, database: Option<&str>) -> Self {
+        let mut lab = Self::empty(plan, issuer);
+        for region in 0..plan.regions {
+            lab.add_site(region, database.filter(|_| region == 0));
         }
+        site::form(&mut lab.sites);
+        lab
     }
 
-    /// The tickets that `init` wrote.
-    pub(crate) fn tickets(&self) -> Vec<String> {
-        self.sites.iter().map(Site::ticket).collect()
-    }
-
-    /// Runs `cluster bootstrap` at the first node.
-    pub(crate) fn bootstrap(&self, tickets: &[String]) -> Said {
-        let mut arguments = vec!["cluster", "bootstrap"];
-        for ticket in tickets {
-            arguments.extend(["--ticket", ticket]);
-        }
-        self.sites[0].exequatur(&arguments)
-    }
-
-    /// Starts every node and waits for their leader.
+    /// Starts the node of every region, and waits until all vote and follow one leader.
     pub(crate) fn start_all(&mut self) {
         for node in 0..self.sites.len() {
             self.start(node);
         }
-        self.settle();
+        let nodes: Vec<Node> = self.sites.iter().map(|site| site.node.clone()).collect();
+        require(kit::wait_for_leader(&nodes, nodes.len()));
     }
 
     /// Gives a node whose directory is gone another one, as a refusal says, and starts it.
     pub(crate) fn rejoin(&mut self, node: usize) {
         self.sites[node].move_away();
-        self.join_by_invite(node);
-    }
-
-    /// Adds a node of a region, which does not vote, and starts it.
-    pub(crate) fn add_node(&mut self, region: usize) -> usize {
-        let node = self.add_site(region, false);
-        self.copy_keys(region, node);
-        // And one database, if it is one that can be shared.
-        if let Some(url) = self.sites[region].store().filter(|url| url.starts_with("postgres")) {
-            self.sites[node].set_store(&url);
-        }
-        self.write_federation();
-        self.join_by_invite(node);
-        node
-    }
-
-    /// Adds another voter of each of these regions to a federation that is not founded yet.
-    pub(crate) fn add_founders(&mut self, regions: &[usize]) {
-        for region in regions.iter().copied() {
-            let node = self.add_site(region, false);
-            self.copy_keys(region, node);
-            self.write_federation();
-            self.sites[node].init();
-            self.sites[node].certify(&self.authorities[region]);
-        }
-        // All at once: an even number of voters is refused.
-        self.sites.iter_mut().for_each(|site| site.set_voter(true));
-        self.write_federation();
-    }
-
-    /// Gives a node the keys of its region, which has one set of them.
-    pub(crate) fn copy_keys(&self, region: usize, node: usize) {
-        for file in ["keys.sealed", "passphrase"] {
-            fs::copy(self.sites[region].path(file), self.sites[node].path(file)).unwrap();
-        }
-    }
-
-    fn join_by_invite(&mut self, node: usize) {
         self.sites[node].init();
-        let authority = &self.authorities[usize::from(self.sites[node].region().number) - 1];
-        self.sites[node].certify(authority);
-        self.write_federation();
-        // The file is read at a start.
-        for running in self.running() {
-            self.stop(running);
-            self.start(running);
-            self.settle();
-        }
-        let (ticket, invite) = (self.sites[node].ticket(), self.sites[node].path("node.invite"));
-        fs::remove_file(&invite).ok();
-        let invite = invite.display().to_string();
-        let inviting = self.running()[0];
-        self.sites[inviting].exequatur(&["cluster", "invite", &ticket, "--to", &invite]).done();
-        self.sites[node].exequatur(&["cluster", "join", "--invite", &invite]).done();
         self.start(node);
+    }
+
+    /// Gives a machine the keys of another one of its region.
+    pub(crate) fn copy_keys(&self, from: usize, to: usize) {
+        require(kit::copy_keys(&self.sites[from].node, &self.sites[to].node));
+    }
+
+    /// Lets an authority of each region certify its node from the next start on, as in "An authority
+    /// of your own".
+    pub(crate) fn use_own_authorities(&self) {
+        for (node, site) in self.sites.iter().enumerate() {
+            let mut federation = site.federation();
+            fs::create_dir(site.path("tls")).unwrap();
+            for (region, authority) in REGIONS.iter().zip(&self.authorities) {
+                let file = format!("tls/{}-ca.pem", region.name);
+                fs::write(site.path(&file), &authority.pem).unwrap();
+                let line = format!("\nname         = \"{}\"\n", region.name);
+                federation = federation.replace(&line, &format!("{line}ca = \"{file}\"\n"));
+            }
+            site.write_federation(&federation);
+            site.certify(&self.authorities[node]);
+            let tls = r#"tls = { certificate = "peer.pem", private_key = "peer.key" }"#;
+            self.edit(node, |text| text.replace("[cluster]\n", &format!("[cluster]\n{tls}\n")));
+        }
     }
 
     /// A lab without nodes.
     fn empty(plan: Plan, issuer: &str) -> Self {
         let directory = tempfile::Builder::new().prefix("exq").tempdir().unwrap();
-        let network = plan.networks.then(|| Network::new(FOUNDERS));
+        let network = plan.networks.then(|| Network::new(plan.regions));
         Self {
             nodes: Vec::new(),
             plan,
             sites: Vec::new(),
-            authorities: REGIONS.iter().map(|region| Authority::new(region.name)).collect(),
+            authorities: REGIONS
+                .iter()
+                .take(plan.regions)
+                .map(|region| Authority::new(region.name))
+                .collect(),
             network,
             switchboard: Arc::default(),
             acknowledged: Arc::default(),
@@ -212,35 +165,18 @@ impl Lab {
         }
     }
 
-    /// Three nodes that `init` has made, with certificates and a common `federation.toml`.
-    pub(crate) fn prepare(plan: Plan, issuer: &str) -> Self {
-        let mut lab = Self::empty(plan, issuer);
-        for region in 0..FOUNDERS {
-            lab.add_site(region, true);
-        }
-        lab.write_federation();
-        for site in &mut lab.sites {
-            site.init();
-        }
-        lab.write_federation();
-        for (site, authority) in lab.sites.iter().zip(&lab.authorities) {
-            site.certify(authority);
-        }
-        lab
-    }
-
-    /// Adds the directory of one more node of a region, and returns its number.
-    pub(crate) fn add_site(&mut self, region: usize, voter: bool) -> usize {
-        let number = self.sites.len();
-        let directory = self.directory.path().join(format!("{number}"));
-        let address = match &self.network {
-            Some(network) => format!("{}:{PORT}", network.host(number)),
-            None => loopback_address(number),
-        };
-        let site = Site::new(directory, &REGIONS[region], address, voter, &self.issuer);
+    /// Adds the directory of one more node of a region, and returns its number. Its database is at
+    /// `store`, or an SQLite file.
+    fn add_site(&mut self, region: usize, store: Option<&str>) -> usize {
+        let (number, network) = (self.sites.len(), self.network.as_ref());
+        let host = network.map_or_else(|| files::loopback_host(number), |it| it.host(number));
+        let mut file = files::region_file(REGIONS[region], host, &self.issuer);
+        file.store = store.map_or(file.store, str::to_owned);
+        let mut site = Site::new(&self.directory.path().join(number.to_string()), file);
+        site.node.prefix = network.map(|network| network.prefix(number)).unwrap_or_default();
         self.sites.push(site);
         self.nodes.push(None);
-        self.switchboard.add(REGIONS[region].number);
+        self.switchboard.add(u16::try_from(region + 1).unwrap());
         number
     }
 
@@ -254,30 +190,20 @@ impl Lab {
     }
 
     /// Forms a federation of regions whose files end with these settings, and returns where their
-    /// nodes listen. `done` is called before it is founded.
+    /// nodes listen. `done` is called before they start.
     pub(crate) fn form_serving(
         settings: &str,
         done: impl FnOnce(&mut Self),
     ) -> (Self, Vec<Addresses>) {
-        let mut lab = Self::prepare(Plan::PRODUCT, NO_ISSUER);
+        let mut lab = Self::prepare(Plan::PRODUCT, NO_ISSUER, None);
         (0..FOUNDERS).for_each(|node| lab.edit(node, |text| format!("{text}{settings}")));
         done(&mut lab);
-        lab.found();
         lab.start_all();
         let addresses: Vec<Addresses> = lab.running().iter().map(|n| lab.addresses(*n)).collect();
         for node in &addresses {
             wait_until("a fresh view", || node.introspect().status == 200);
         }
         (lab, addresses)
-    }
-
-    /// Writes `federation.toml` and the authorities of all sites again.
-    pub(crate) fn write_federation(&self) {
-        let text = self.federation_file(&FederationPolicy::default());
-        for site in &self.sites {
-            site.write_authorities(&self.authorities);
-            site.write_federation(&text);
-        }
     }
 
     /// The file that the federation's members pin.
@@ -323,19 +249,12 @@ impl Lab {
     }
 
     fn run_command(&self, node: usize) -> Command {
-        let site = &self.sites[node];
-        let mut words = Vec::new();
+        let mut machine = self.sites[node].node.clone();
         if let Some(size) = self.small_disks.get(&node) {
             require_root("a file system of its own");
-            words.extend(on_a_small_disk(size));
+            machine.prefix.extend(on_a_small_disk(size));
         }
-        words.extend(self.plan.program.words());
-        words.extend(site.files());
-        let mut command = match &self.network {
-            Some(network) => network.enter(node),
-            None => Command::new(words.remove(0)),
-        };
-        command.args(words).current_dir(site.directory());
+        let mut command = self.plan.program.command(&machine);
         let environment = self.environment.get(&node).into_iter().flatten();
         command.envs(environment.map(|(name, value)| (name, value)));
         command
@@ -399,11 +318,6 @@ impl Lab {
         Load::start(nodes, &self.switchboard, &self.acknowledged)
     }
 
-    /// `federation.toml` of this federation with another policy.
-    pub(crate) fn federation_file(&self, policy: &FederationPolicy) -> String {
-        files::federation_file(policy, &self.sites)
-    }
-
     /// Proposes one revocation at a node.
     pub(crate) fn revoke(&self, node: usize) -> Answer {
         self.switchboard.revoke(node, &self.acknowledged)
@@ -429,7 +343,7 @@ impl Lab {
 
 /// The words before a program that put its directories `cluster` and `anchor` on one disk of limited
 /// size, with what was in them. The file system is in a namespace that goes with the process.
-fn on_a_small_disk(size: &str) -> Vec<String> {
+fn on_a_small_disk(size: &str) -> [OsString; 7] {
     let script = r#"
         set -e
         mkdir -p disk
@@ -440,19 +354,11 @@ fn on_a_small_disk(size: &str) -> Vec<String> {
         shift
         exec "$@"
     "#;
-    let words = ["unshare", "--mount", "sh", "-c", script, "sh", size];
-    words.into_iter().map(str::to_owned).collect()
+    ["unshare", "--mount", "sh", "-c", script, "sh", size].map(OsString::from)
 }
 
 /// Fails with the way out when this process may not do what only root may.
 fn require_root(what: &str) {
     let root = rustix::process::geteuid().is_root();
     assert!(root, "{what} needs root: run the tests as root, or in a container as root");
-}
-
-/// Returns a loopback address that only this node of this test uses. The system never assigns its port
-/// to an outgoing connection, so that no other program gets the port while the node is down.
-fn loopback_address(node: usize) -> String {
-    let [_, high, low, _] = (std::process::id() << 8).to_be_bytes();
-    format!("127.{}.{low}.{}:{PORT}", high.max(1), node + 1)
 }

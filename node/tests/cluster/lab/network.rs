@@ -5,8 +5,10 @@
 //! root, `ip` and `tc` (iproute2), `nft` (nftables), `unshare` and `nsenter` (util-linux).
 
 use std::{
+    ffi::OsString,
     fs,
     io::Write as _,
+    net::Ipv4Addr,
     path::PathBuf,
     process::{Child, Command, Stdio},
 };
@@ -57,13 +59,14 @@ impl Network {
     }
 
     /// The address of a node.
-    pub(crate) fn host(&self, node: usize) -> String {
-        format!("10.77.0.{}", node + 1)
+    pub(crate) fn host(&self, node: usize) -> Ipv4Addr {
+        Ipv4Addr::new(10, 77, 0, u8::try_from(node + 1).unwrap())
     }
 
-    /// A command that runs a program in a node's network; the process becomes the program.
-    pub(crate) fn enter(&self, node: usize) -> Command {
-        self.nodes[node].enter()
+    /// The words that run a program in a node's network; the process becomes the program.
+    pub(crate) fn prefix(&self, node: usize) -> Vec<OsString> {
+        let enter = self.nodes[node].enter();
+        std::iter::once(enter.get_program()).chain(enter.get_args()).map(Into::into).collect()
     }
 
     /// `node` hears nothing more of `other`, though `other` may hear `node`.

@@ -6,6 +6,8 @@ use std::{
     time::Duration,
 };
 
+use exequatur_dev::kit::Node;
+
 use crate::harness::process::Process;
 
 /// How far apart two programs of one build are finished.
@@ -23,15 +25,12 @@ pub(crate) enum Program {
 }
 
 impl Program {
-    /// Its path and first arguments.
-    pub(crate) fn words(self) -> Vec<String> {
-        let exequatur = Path::new(env!("CARGO_BIN_EXE_exequatur"));
+    /// Returns the command that runs it with a node's files.
+    pub(crate) fn command(self, node: &Node) -> Command {
+        let exequatur = &node.program;
         match self {
-            Self::Exequatur => vec![exequatur.display().to_string(), "run".to_owned()],
-            Self::Traced => {
-                let words = ["run", "--log-level", "trace"].map(str::to_owned);
-                [exequatur.display().to_string()].into_iter().chain(words).collect()
-            }
+            Self::Exequatur => node.command(&["run"]),
+            Self::Traced => node.command(&["run", "--log-level", "trace"]),
             Self::Driven => {
                 let driven = exequatur.with_file_name("examples").join("driven");
                 // Cargo builds examples with all tests of a package, but not for `--test cluster`.
@@ -45,7 +44,7 @@ impl Program {
                      --example driven`, or run tests by their names, which builds it",
                     driven.display()
                 );
-                vec![driven.display().to_string()]
+                node.command_with(&driven, &[])
             }
         }
     }

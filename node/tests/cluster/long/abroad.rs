@@ -1,6 +1,7 @@
 //! A token of one region is judged in another, from what both hold: its region's keys, what was
 //! revoked, and the block that is sealed in it for the other.
 
+use exequatur_dev::kit;
 use serde_json::{Value, json};
 
 use super::super::{
@@ -8,6 +9,7 @@ use super::super::{
     long::logins::keep,
     revocation::{Issued, OF_PERSON, World},
 };
+use crate::harness::process::require;
 
 /// Where tokens come from, and where they are asked about.
 const HOME: usize = 0;
@@ -37,12 +39,7 @@ fn open_the_border(lab: &Lab) {
 
 /// Gives a region the key that another seals for it with.
 pub(super) fn share_key(lab: &Lab, from: usize, to: usize) {
-    let file = |node: usize, name: &str| lab.sites[node].path(name).display().to_string();
-    let (offer, key) =
-        (file(to, &format!("for-{from}.offer")), file(from, &format!("for-{to}.key")));
-    lab.sites[to].exequatur(&["keys", "offer", "--out", &offer]).done();
-    lab.sites[from].exequatur(&["keys", "share", &offer, "--out", &key]).done();
-    lab.sites[to].exequatur(&["keys", "take", &key]).done();
+    require(kit::share_key(&lab.sites[from].node, &lab.sites[to].node));
 }
 
 /// What a region says of a token, once it has heard of the key and knows how old its view is.

@@ -22,8 +22,8 @@ fn now() -> UnixTime {
 
 #[test]
 fn an_expired_certificate_is_refused_and_a_new_one_is_accepted_without_a_restart() {
-    let mut lab = Lab::prepare(Plan::DRIVEN, NO_ISSUER);
-    lab.found();
+    let mut lab = Lab::prepare(Plan::DRIVEN, NO_ISSUER, None);
+    lab.use_own_authorities();
     let (expiring, until) = (2, now().plus(LIFE));
     let site = &lab.sites[expiring];
     let certificate = lab.authorities[expiring].sign_after(&site.uri(), |params| {
@@ -63,7 +63,9 @@ fn an_expired_certificate_is_refused_and_a_new_one_is_accepted_without_a_restart
 
 #[test]
 fn an_authority_is_replaced_under_load_while_both_are_trusted() {
-    let mut lab = Lab::form(Plan::DRIVEN);
+    let mut lab = Lab::prepare(Plan::DRIVEN, NO_ISSUER, None);
+    lab.use_own_authorities();
+    lab.start_all();
     let load = lab.load();
     let replaced = lab.leader();
     let region = REGIONS[replaced].name;

@@ -8,8 +8,7 @@ use super::super::lab::{Lab, Plan, pause, site::copy_directory, status::Status, 
 /// The node writes the position of its log to the anchor once a second.
 const ANCHOR_INTERVAL: Duration = Duration::from_secs(1);
 /// What every refusal advises.
-const WAY_OUT: [&str; 4] =
-    ["rejoin as a new node", "`exequatur init`", "`exequatur cluster invite`", "cluster join`"];
+const WAY_OUT: [&str; 2] = ["rejoin as a new node", "`exequatur init`"];
 
 fn assert_way_out(said: &str) {
     for part in WAY_OUT {
@@ -22,7 +21,8 @@ fn a_wiped_node_is_refused_and_comes_back_as_another_in_place_of_the_old() {
     let mut lab = Lab::form(Plan::DRIVEN);
     lab.revoke_for_sure(0);
     let leader = lab.leader();
-    let wiped = lab.others(leader)[0];
+    // Not the first node: the final check needs its file with the genesis.
+    let wiped = lab.others(leader)[1];
     let old = lab.sites[wiped].id().unwrap().to_owned();
     lab.kill(wiped);
     fs::remove_dir_all(lab.sites[wiped].path("cluster")).unwrap();
@@ -33,15 +33,14 @@ fn a_wiped_node_is_refused_and_comes_back_as_another_in_place_of_the_old() {
     lab.rejoin(wiped);
     let new = lab.sites[wiped].id().unwrap().to_owned();
     assert_ne!(new, old);
-    let status =
-        lab.status_when(wiped, "that it is a learner", |status| status.learners.contains(&new));
-    assert!(status.voters.contains(&old), "{status:?}");
-    lab.sites[wiped].exequatur(&["cluster", "promote", &new, "--replacing", &old]).done();
+    lab.status_when(wiped, "the vote of the old node", |status| {
+        status.voters.contains(&new) && status.learners.contains(&old)
+    });
     lab.sites[wiped].exequatur(&["cluster", "remove", &old, "--yes-permanently", &old]).done();
     for node in lab.running() {
         lab.status_when(node, "the new voters", |status| {
             status.voters.contains(&new)
-                && !status.voters.contains(&old)
+                && status.learners.is_empty()
                 && status.voters.len() == 3
                 && status.survives_any_region
         });

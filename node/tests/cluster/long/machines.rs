@@ -7,7 +7,7 @@ use super::super::{
     lab::{http::wall_seconds, pause, wait_until},
     revocation::World,
 };
-use crate::harness::postgres::{Unsteady, database, execute};
+use crate::harness::postgres::{database, execute, relayed_database};
 
 /// What `init` has made on a machine.
 const MADE: [&str; 3] = ["keys.sealed", "cluster", "anchor/node"];
@@ -39,9 +39,9 @@ fn of_two_machines_that_begin_at_once_one_founds_the_region() {
 
 #[test]
 fn a_machine_that_does_not_fit_makes_nothing_and_says_why() {
-    let mut database = Unsteady::start("refused");
-    let mut world = World::of_one_region(&database.url);
-    let machine = world.lab.add_files(&database.url);
+    let (url, mut relay) = relayed_database("refused");
+    let mut world = World::of_one_region(&url);
+    let machine = world.lab.add_files(&url);
     world.lab.copy_keys(0, machine);
     let refused = |world: &World, why: &str| {
         let said = world.lab.sites[machine].exequatur(&["init"]).refused(1);
@@ -49,9 +49,9 @@ fn a_machine_that_does_not_fit_makes_nothing_and_says_why() {
         assert!(!world.lab.sites[machine].path("cluster").exists(), "{why}");
     };
     refused(&world, "which is not running: start it");
-    database.go_away();
+    relay.close();
     refused(&world, "nothing listens at");
-    database.come_back();
+    relay.open().unwrap();
     world.lab.start(0);
     world.exchange(0, "ada");
 

@@ -2,103 +2,77 @@
 
 use std::fs;
 
-use super::super::lab::{Lab, Plan, load::Answer};
+use super::super::{
+    lab::{Lab, Plan, files::NO_ISSUER},
+    revocation::World,
+};
+use crate::harness::postgres::database;
 
-/// The exit code of a command that the rules refuse.
-const REFUSED: i32 = 3;
+fn id(lab: &Lab, node: usize) -> String {
+    lab.sites[node].id().unwrap().to_owned()
+}
 
-#[test]
-fn a_fourth_node_learns_does_not_vote_against_the_rules_and_once_removed_never_comes_back() {
-    let mut lab = Lab::form(Plan::DRIVEN);
-    let fourth = lab.add_node(0);
-    let id = lab.sites[fourth].id().unwrap().to_owned();
-    lab.status_when(0, "a learner", |status| status.learners.contains(&id));
-    let others = lab.status(0).unwrap().applied;
-    lab.status_when(fourth, "what the others have", |status| status.applied >= others);
-
-    let said = lab.sites[0].exequatur(&["cluster", "promote", &id]).refused(REFUSED);
-    assert!(said.contains("voters"), "{said}");
-    let voter = lab.sites[1].id().unwrap().to_owned();
-    let said = lab.sites[0].exequatur(&["cluster", "demote", &voter]).refused(REFUSED);
-    assert!(said.contains("voters"), "{said}");
-
-    lab.stop(fourth);
-    lab.sites[0].exequatur(&["cluster", "remove", &id, "--yes-permanently", &id]).done();
-    lab.status_when(0, "that it is gone", |status| {
-        !status.learners.contains(&id) && status.voters.len() == 3
-    });
-    // Its ticket is still good, but its id is not.
-    let ticket = lab.sites[fourth].ticket();
-    let again = lab.sites[fourth].path("again.invite").display().to_string();
-    let said =
-        lab.sites[0].exequatur(&["cluster", "invite", &ticket, "--to", &again]).refused(REFUSED);
-    assert!(said.contains("has left"), "{said}");
-    // With its old directory, the node is no longer a member.
-    lab.start(fourth);
-    let answer = lab.revoke(fourth);
-    assert_eq!(answer, Answer::Failed("no-quorum".to_owned()));
-    lab.kill(fourth);
-    lab.finish();
+/// Waits until exactly these nodes are the members, and all of them vote.
+fn wait_for_voters(lab: &mut Lab, nodes: [usize; 3]) {
+    let ids = nodes.map(|node| id(lab, node));
+    for node in nodes {
+        lab.status_when(node, "one set of voters", |status| {
+            status.voters.len() == ids.len()
+                && ids.iter().all(|id| status.voters.contains(id))
+                && status.learners.is_empty()
+                && status.leader.as_ref().is_some_and(|leader| ids.contains(leader))
+                && !status.warnings.iter().any(|warning| warning.contains("in progress"))
+        });
+    }
 }
 
 #[test]
-fn a_leader_that_is_replaced_as_a_voter_leads_no_more() {
-    let mut lab = Lab::form(Plan::PRODUCT);
-    let new = lab.add_node(0);
-    let [old_id, new_id] = [0, new].map(|node| lab.sites[node].id().unwrap().to_owned());
-    lab.status_when(0, "a learner", |status| status.learners.contains(&new_id));
+fn a_fourth_node_learns_without_a_vote_and_cannot_return_after_its_removal() {
+    let (mut world, fourth) = World::form_with_second_machine(Plan::DRIVEN, &database("fourth"));
+    let lab = &mut world.lab;
+    let (id, last) = (id(lab, fourth), lab.revoke_for_sure(fourth));
+    let status = lab.status_when(fourth, "the whole log", |status| status.applied >= Some(last));
+    assert!(status.voters.len() == 3 && status.learners.contains(&id), "{status:?}");
+
+    lab.stop(fourth);
+    lab.sites[0].exequatur(&["cluster", "remove", &id, "--yes-permanently", &id]).done();
+    wait_for_voters(lab, [0, 1, 2]);
+    let said = lab.start_in_vain(fourth);
+    assert!(said.contains("removed"), "{said}");
+    world.lab.finish();
+}
+
+#[test]
+fn a_removed_leader_ends_and_another_machine_of_its_region_gets_the_vote() {
+    let (mut world, new) = World::form_with_second_machine(Plan::PRODUCT, &database("successor"));
+    let lab = &mut world.lab;
+    let old = id(lab, 0);
     lab.hand_over(0);
-    lab.sites[1].exequatur(&["cluster", "promote", &new_id, "--replacing", &old_id]).done();
-    for node in lab.running() {
-        lab.status_when(node, "a voter that leads", |status| {
-            status.voters.contains(&new_id)
-                && status.learners.contains(&old_id)
-                && status.voters.len() == 3
-                && status.leader.as_ref().is_some_and(|leader| status.voters.contains(leader))
-        });
-    }
-    lab.finish();
+    lab.sites[new].exequatur(&["cluster", "remove", &old, "--yes-permanently", &old]).done();
+    wait_for_voters(lab, [1, 2, new]);
+    assert_eq!(lab.node(0).ended().code(), Some(1));
+    lab.kill(0);
+    world.lab.finish();
 }
 
 #[test]
 fn a_change_of_voters_whose_leader_is_killed_ends_in_one_set_of_voters() {
-    let mut lab = Lab::form(Plan::DRIVEN);
-    let load = lab.load();
+    let (mut world, new) = World::form_with_second_machine(Plan::DRIVEN, &database("change"));
+    let lab = &mut world.lab;
+    let (old, leader, remaining) = (id(lab, 0), 1, [1, 2, new]);
+    lab.hand_over(leader);
+    let load = lab.load_at(&remaining);
     lab.acknowledged.wait_for_more(10);
-    let leader = lab.leader();
-    let demoted = lab.others(leader)[0];
-    let id = lab.sites[demoted].id().unwrap().to_owned();
-    let change = ["cluster", "demote", &id, "--accept-reduced-survival"];
-    let mut asking = lab.sites[demoted].command(&change).spawn().unwrap();
-    // Somewhere between the request and its end.
-    std::thread::park_timeout(std::time::Duration::from_millis(60));
+    let remove = ["cluster", "remove", &old, "--yes-permanently", &old];
+    lab.sites[new].exequatur(&remove).done();
+    // The leader changes the voters after the ledger has the removal.
     lab.kill(leader);
-    asking.wait().unwrap();
     lab.start(leader);
-    lab.settle();
-    let voters = |lab: &mut Lab, node: usize| {
-        let settled = lab.status_when(node, "one set of voters", |status| {
-            !status.warnings.iter().any(|warning| warning.contains("in progress"))
-        });
-        let mut voters = settled.voters;
-        voters.sort();
-        voters
-    };
-    let expected = voters(&mut lab, leader);
-    assert!((2..=3).contains(&expected.len()), "{expected:?}");
-    for node in lab.running() {
-        lab.status_when(node, "the same voters", |status| {
-            let mut voters = status.voters.clone();
-            voters.sort();
-            voters == expected
-        });
-    }
-    if expected.len() == 2 {
-        lab.sites[leader].exequatur(&["cluster", "promote", &id]).done();
-    }
+    wait_for_voters(lab, remaining);
+    lab.kill(0);
     lab.acknowledged.wait_for_more(10);
     load.stop();
-    lab.finish();
+    world.lab.finish();
 }
 
 #[test]
@@ -107,7 +81,9 @@ fn a_new_node_joins_a_ledger_whose_snapshot_has_many_parts() {
     const SESSIONS: u32 = 8_000;
     /// The bytes that a leader sends without an acknowledgement, in 32 chunks.
     const WINDOW_BYTES: u64 = 2 * 1024 * 1024;
-    let mut lab = Lab::form(Plan::DRIVEN);
+    let url = database("snapshot");
+    let mut lab = Lab::prepare(Plan::DRIVEN, NO_ISSUER, Some(&url));
+    lab.start_all();
     let founders = lab.running();
     // The revocations of each region are a table of their own.
     for node in &founders {
@@ -132,7 +108,8 @@ fn a_new_node_joins_a_ledger_whose_snapshot_has_many_parts() {
         purged = purged.max(status.purged);
     }
 
-    let new = lab.add_node(0);
+    let new = lab.add_machine(&url);
+    lab.start(new);
     lab.status_when(new, "a snapshot", |status| status.snapshot >= purged);
     let files = fs::read_dir(lab.sites[new].path("cluster/snapshots")).unwrap();
     let largest = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).max();

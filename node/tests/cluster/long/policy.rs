@@ -1,50 +1,50 @@
 //! Nodes that use another policy, and a policy that all regions activate at once.
 
+use exequatur_dev::kit::with_next_version;
+
 use super::super::{
-    lab::{Lab, Plan, files::FederationPolicy, load::Answer, wait_for},
+    lab::{files::AUDIENCE, wait_for},
     revocation::World,
 };
 
-fn second(audience: &str) -> FederationPolicy {
-    FederationPolicy { version: 2, audience: audience.to_owned(), ..FederationPolicy::default() }
-}
-
 #[test]
-fn a_node_with_another_federation_file_is_refused_by_name_until_it_has_the_same() {
-    let mut lab = Lab::form(Plan::DRIVEN);
-    let leader = lab.leader();
-    let stranger = lab.others(leader)[0];
-    lab.stop(stranger);
-    let other = second("https://elsewhere.example");
-    let (ours, theirs) =
-        (lab.federation_file(&FederationPolicy::default()), lab.federation_file(&other));
-    lab.sites[stranger].write_federation(&theirs);
+fn a_node_with_another_federation_file_issues_nothing_until_it_has_the_same() {
+    let mut world = World::form_product();
+    let leader = world.lab.leader();
+    let stranger = world.lab.others(leader)[0];
+    world.exchange(stranger, "ada");
+    world.lab.stop(stranger);
+    let ours = world.lab.sites[stranger].federation();
+    let wider = ours.replace(AUDIENCE, &format!("{AUDIENCE}\", \"https://elsewhere.example"));
+    world.lab.sites[stranger].write_federation(&with_next_version(&wider).unwrap().0);
     // A node that has never applied another policy has only its file.
-    let kept = lab.sites[stranger].path("cluster/policy.toml");
+    let kept = world.lab.sites[stranger].path("cluster/policy.toml");
     std::fs::remove_file(&kept).unwrap();
-    lab.start(stranger);
-    lab.wait_for_log(stranger, "`federation.toml` differs");
-    let answer = lab.revoke(stranger);
-    assert_eq!(answer, Answer::Failed("no-quorum".to_owned()), "no other node accepts it");
+    world.lab.start(stranger);
+    wait_for("a refusal for its policy", || {
+        let answer = world.try_exchange(stranger, "ada", 60);
+        assert_eq!(answer.status, 503, "{answer:?}");
+        (answer.error_id() == "policy_changing").then_some(())
+    });
 
-    lab.stop(stranger);
-    lab.sites[stranger].write_federation(&ours);
-    lab.start(stranger);
-    lab.finish();
+    world.lab.stop(stranger);
+    world.lab.sites[stranger].write_federation(&ours);
+    world.lab.start(stranger);
+    world.exchange(stranger, "ada");
+    world.lab.finish();
 }
 
 #[test]
 fn a_staged_policy_comes_into_force_everywhere_when_two_regions_ask() {
     let mut world = World::form_product();
     let early = world.exchange(0, "ada");
-    let next = world.lab.federation_file(&second("https://new.example"));
     // The same version cannot be two policies.
-    let same = next.replace("version    = 2", "version    = 1");
-    assert_ne!(same, next);
+    let same = world.lab.sites[0].federation().replace(AUDIENCE, "https://new.example");
+    let (next, version) = with_next_version(&same).unwrap();
     world.lab.stop(0);
     world.lab.sites[0].write_federation(&same);
     let said = world.lab.start_in_vain(0);
-    assert!(said.contains("give it a version above 1"), "{said}");
+    assert!(said.contains(&format!("give it a version above {}", version - 1)), "{said}");
 
     for node in 0..3 {
         if node > 0 {
@@ -57,20 +57,20 @@ fn a_staged_policy_comes_into_force_everywhere_when_two_regions_ask() {
     // A node that was just started may hear of it last.
     for node in 0..3 {
         world.lab.status_when(node, "a policy that all have staged", |status| {
-            let staged =
-                |warning: &&String| warning.contains("has staged policy 2, which is not in force");
-            status.warnings.iter().filter(staged).count() == 3
+            let staged = format!("has staged policy {version}, which is not in force");
+            status.warnings.iter().filter(|warning| warning.contains(&staged)).count() == 3
         });
     }
     assert!(world.is_active(0, &early));
     world.exchange(0, "grace");
 
-    let said = world.lab.sites[0].exequatur(&["cluster", "activate-policy", "3"]).refused(3);
-    assert!(said.contains("this region has not staged policy 3"), "{said}");
-    let said = world.lab.sites[0].exequatur(&["cluster", "activate-policy", "2"]).refused(4);
+    let [staged, later] = [version, version + 1].map(|version| version.to_string());
+    let said = world.lab.sites[0].exequatur(&["cluster", "activate-policy", &later]).refused(3);
+    assert!(said.contains(&format!("this region has not staged policy {later}")), "{said}");
+    let said = world.lab.sites[0].exequatur(&["cluster", "activate-policy", &staged]).refused(4);
     assert!(said.contains("another region asks for the same"), "{said}");
     world.exchange(1, "grace");
-    world.lab.sites[2].exequatur(&["cluster", "activate-policy", "2"]).done();
+    world.lab.sites[2].exequatur(&["cluster", "activate-policy", &staged]).done();
     for node in 0..3 {
         // By itself, and as the same process.
         wait_for("a node that has restarted", || {
@@ -78,8 +78,8 @@ fn a_staged_policy_comes_into_force_everywhere_when_two_regions_ask() {
             let (_, restarted) = log.split_once("policy has changed: restarting")?;
             restarted.contains(" serving ").then_some(())
         });
-        world.lab.status_when(node, "the second policy", |status| {
-            status.policy_version == 2 && status.warnings.is_empty()
+        world.lab.status_when(node, "the next policy", |status| {
+            status.policy_version == version && status.warnings.is_empty()
         });
     }
     assert!(world.is_active(0, &early), "what was issued before holds");

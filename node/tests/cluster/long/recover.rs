@@ -5,7 +5,11 @@ use std::fs;
 
 use serde_json::Value;
 
-use super::super::lab::{Lab, Plan, files::NO_ISSUER, site::copy_directory};
+use super::super::{
+    lab::{Lab, Plan, site::copy_directory},
+    revocation::World,
+};
+use crate::harness::postgres::database;
 
 /// The arguments of the only survivor, which declares the others lost.
 fn alone<'i>(lost: &[&'i str]) -> Vec<&'i str> {
@@ -57,13 +61,14 @@ fn one_survivor_goes_on_with_every_revocation_and_the_others_come_back_as_new_no
     lab.revoke_for_sure(survivor);
     lab.kill(stranger);
 
+    // Their databases have only the old epoch, so the new nodes begin there, and then follow.
+    lost.iter().for_each(|node| lab.rejoin(*node));
     for node in lost {
-        lab.rejoin(node);
-        let new = lab.sites[node].id().unwrap().to_owned();
-        lab.status_when(node, "that it is a learner", |status| status.learners.contains(&new));
-        // Two voters survive no loss, and are on the way to three.
-        let promote = ["cluster", "promote", &new, "--accept-reduced-survival"];
-        lab.sites[survivor].exequatur(&promote).done();
+        lab.wait_for_log(node, "founded the next epoch: following it");
+        // A driven node does not restart itself.
+        lab.node(node).ended();
+        lab.kill(node);
+        lab.start(node);
     }
     lab.status_when(survivor, "three voters", |status| {
         status.voters.len() == 3 && status.survives_any_region
@@ -82,15 +87,9 @@ fn survivor(lab: &Lab, node: usize) -> ([u64; 2], String, usize) {
 
 #[test]
 fn of_two_survivors_one_yields_for_good_and_follows_into_the_epoch_of_the_other() {
-    let mut lab = Lab::prepare(Plan::DRIVEN, NO_ISSUER);
     // Of three voters, two survivors would be a majority.
-    lab.add_founders(&[0, 1]);
-    lab.found();
-    lab.start_all();
+    let mut lab = Lab::form(Plan { regions: 5, ..Plan::DRIVEN });
     lab.revoke_for_sure(0);
-    for node in 0..5 {
-        lab.status_when(node, "a ledger that has begun", |status| status.applied >= Some(2));
-    }
     let lost = [1, 3, 4];
     for node in lost {
         lab.kill(node);
@@ -158,12 +157,12 @@ fn of_two_survivors_one_yields_for_good_and_follows_into_the_epoch_of_the_other(
 
 #[test]
 fn a_node_that_did_not_vote_follows_while_it_runs() {
-    let mut lab = Lab::form(Plan::PRODUCT);
-    let learner = lab.add_node(0);
+    let (world, learner) = World::form_with_second_machine(Plan::PRODUCT, &database("follower"));
+    let mut lab = world.lab;
     let id = lab.sites[learner].id().unwrap().to_owned();
-    lab.status_when(0, "a learner", |status| status.learners.contains(&id));
     // No log ends later than that of the leader.
-    let founds = lab.leader();
+    let founds = 0;
+    lab.hand_over(founds);
     let founding = lab.sites[founds].id().unwrap().to_owned();
     let lost: Vec<usize> = (0..3).filter(|node| *node != founds).collect();
     let ids: Vec<String> =

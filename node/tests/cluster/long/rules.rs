@@ -46,13 +46,7 @@ fn released(world: &World, node: usize) -> Vec<bool> {
 
 #[test]
 fn one_person_has_the_same_rules_on_every_node_and_a_return_reaches_them_all() {
-    let url = database("rules");
-    let mut world = World::form_with(Plan::PRODUCT, |lab| {
-        lab.sites[0].set_store(&url);
-        lab.sites[0].exequatur(&["init"]).done();
-    });
-    let second = world.lab.add_node(0);
-    world.lab.settle();
+    let (mut world, second) = World::form_with_second_machine(Plan::PRODUCT, &database("rules"));
     assert_eq!(released(&world, second), [true; PEOPLE]);
 
     // Nodes with different files do not begin.
@@ -93,13 +87,8 @@ fn one_person_has_the_same_rules_on_every_node_and_a_return_reaches_them_all() {
 
 #[test]
 fn a_chain_covers_the_logs_of_all_nodes() {
-    let url = database("chain_in_two_logs");
-    let mut world = World::form_with(Plan::PRODUCT, |lab| {
-        lab.sites[0].set_store(&url);
-        lab.sites[0].exequatur(&["init"]).done();
-    });
-    let second = world.lab.add_node(0);
-    world.lab.settle();
+    let (mut world, second) =
+        World::form_with_second_machine(Plan::PRODUCT, &database("chain_in_two_logs"));
     for node in [0, second] {
         world.lab.kill(node);
         let_orders_call(&world.lab, node, "");

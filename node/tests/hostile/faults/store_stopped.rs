@@ -3,12 +3,12 @@
 use exequatur_testkit::{Lab, MARKER, clock::LabClock, region::Variation};
 
 use super::{exchange, outcome, readiness, wait_until};
-use crate::harness::postgres::Unsteady;
+use crate::harness::postgres::relayed_database;
 
 #[test]
 fn without_its_server_nothing_is_issued_and_with_it_all_is_well_again() {
-    let mut database = Unsteady::start("unsteady");
-    let variation = Variation { store: Some(database.url.clone()), ..Variation::default() };
+    let (url, mut relay) = relayed_database("unsteady");
+    let variation = Variation { store: Some(url), ..Variation::default() };
     let mut lab = Lab::prepare_at(LabClock::running(), variation);
     lab.initialise();
     lab.run();
@@ -17,7 +17,7 @@ fn without_its_server_nothing_is_issued_and_with_it_all_is_well_again() {
     let assertion = lab.assertion().header("kid", "signer-es").sign(&lab.keys.signer_es);
     let unused = exchange(&lab).assertion(&assertion);
 
-    database.go_away();
+    relay.close();
     for request in [exchange(&lab), unused.clone(), exchange(&lab)] {
         let answer = lab.send(&request);
         assert_eq!(outcome(&answer), unavailable, "{answer:?}");
@@ -37,7 +37,7 @@ fn without_its_server_nothing_is_issued_and_with_it_all_is_well_again() {
     let unrecorded = lab.send(&exchange(&lab).set("scope", MARKER));
     assert_eq!(outcome(&unrecorded), unavailable);
 
-    database.come_back();
+    relay.open().unwrap();
     wait_until("issuing again", || lab.send(&exchange(&lab)).status == 200);
     wait_until("ready", || !has_fault());
     wait_until("the record of the revocation", || !readiness(&lab).body.contains("wait in memory"));

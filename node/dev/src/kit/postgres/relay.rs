@@ -1,5 +1,5 @@
-//! A TCP relay. It is the name of a database that moves to another server, or the way on which a
-//! standby falls behind.
+//! A TCP relay. It is the name of a database that moves to another server or goes away, or the way
+//! on which a standby falls behind.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -18,7 +18,7 @@ use tokio::{
 pub struct Relay {
     address: SocketAddr,
     route: Arc<watch::Sender<Route>>,
-    /// The runtime is `None` only while the relay is dropped.
+    /// `None` while the relay is closed.
     runtime: Option<Runtime>,
 }
 
@@ -34,24 +34,52 @@ impl Relay {
     /// # Errors
     /// No port is free.
     pub fn start(server: SocketAddr) -> io::Result<Self> {
-        let address = free_port()?;
-        let listener = std::net::TcpListener::bind(address)?;
+        let route = Arc::new(watch::Sender::new(Route { server, delay: Duration::ZERO }));
+        let mut relay = Self { address: free_port()?, route, runtime: None };
+        relay.open()?;
+        Ok(relay)
+    }
+
+    /// Ends all connections and refuses new ones, as a server that has crashed does. This blocks.
+    pub fn close(&mut self) {
+        self.runtime = None;
+    }
+
+    /// Ends all connections, and listens again.
+    ///
+    /// # Errors
+    /// The port is taken.
+    pub fn open(&mut self) -> io::Result<()> {
+        self.open_for(usize::MAX)
+    }
+
+    /// Does the same as [`Self::open`], and stops listening after this number of connections. These
+    /// continue.
+    ///
+    /// # Errors
+    /// The port is taken.
+    pub fn open_for(&mut self, count: usize) -> io::Result<()> {
+        self.close();
+        let listener = std::net::TcpListener::bind(self.address)?;
         listener.set_nonblocking(true)?;
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let listener = {
             let _entered = runtime.enter();
             TcpListener::from_std(listener)?
         };
-        let route = Arc::new(watch::Sender::new(Route { server, delay: Duration::ZERO }));
-        let routes = Arc::clone(&route);
+        let routes = Arc::clone(&self.route);
         runtime.spawn(async move {
             let mut connections = JoinSet::new();
-            while let Ok((client, _)) = listener.accept().await {
+            for _ in 0..count {
+                let Ok((client, _)) = listener.accept().await else { break };
                 while connections.try_join_next().is_some() {}
                 connections.spawn(carry(client, routes.subscribe()));
             }
+            drop(listener);
+            while connections.join_next().await.is_some() {}
         });
-        Ok(Self { address, route, runtime: Some(runtime) })
+        self.runtime = Some(runtime);
+        Ok(())
     }
 
     /// Returns the address at which the relay listens.

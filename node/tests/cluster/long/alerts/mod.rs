@@ -105,6 +105,7 @@ struct Drill {
 impl Drill {
     fn start() -> Self {
         let mut world = World::form_with(Plan::PRODUCT, |lab| {
+            lab.use_own_authorities();
             for (node, site) in lab.sites.iter().enumerate() {
                 fs::create_dir(site.path("events")).unwrap();
                 lab.edit(node, |text| format!("{text}{SETTINGS}"));

@@ -68,12 +68,8 @@ impl BalancedRegion {
                 init.env("SOFTHSM2_CONF", &file);
                 world.lab.run_with(machine, &[("SOFTHSM2_CONF", &file)]);
             }
-            let [first, own] = [machines[0], machine].map(|it| world.lab.sites[it].directory());
-            for entry in fs::read_dir(first).unwrap().flatten().filter(|_| first != own) {
-                let name = entry.file_name().into_string().unwrap();
-                if ["keys.sealed", "passphrase", ".secrets"].iter().any(|it| name.ends_with(it)) {
-                    fs::copy(entry.path(), own.join(name)).unwrap();
-                }
+            if machine != machines[0] {
+                world.lab.copy_keys(machines[0], machine);
             }
             run_to_end(&mut init);
             world.lab.start(machine);
