@@ -68,7 +68,7 @@ fn a_machine_that_does_not_fit_makes_nothing_and_says_why() {
     refused(&world, "federation.toml has another policy");
     fs::write(world.lab.sites[machine].path("federation.toml"), federation).unwrap();
 
-    let strange = World::of_one_region(&crate::harness::postgres::database("strange"));
+    let strange = World::of_one_region(&database("strange"));
     for file in ["keys.sealed", "passphrase"] {
         let [own, kept] = [file.to_owned(), format!("{file}.kept")]
             .map(|name| world.lab.sites[machine].path(&name));
