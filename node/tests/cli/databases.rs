@@ -70,7 +70,9 @@ fn a_node_whose_log_was_taken_over_ends_by_itself() {
     execute(&url, "UPDATE audit_log SET writer_epoch = writer_epoch + 1");
     let (code, said) = (node.ended().code(), node.log());
     assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("another node has taken over `postgres://"), "{said}");
+    // The writer notices it first if it has a record to write.
+    let causes = ["another node has taken over `postgres://", "took over this audit log"];
+    assert!(causes.iter().any(|cause| said.contains(cause)), "{said}");
     assert!(said.contains("run one node on a database, or several"), "{said}");
 }
 

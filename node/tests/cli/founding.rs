@@ -4,6 +4,8 @@
 use std::fs;
 use std::path::PathBuf;
 
+use exequatur_dev::kit::copy_keys;
+
 use crate::harness::{
     files::{NO_ISSUER, REGIONS, loopback_host, region_file},
     site::{self, Site},
@@ -145,13 +147,10 @@ fn the_only_node_applies_both_new_files_at_once() {
 #[test]
 fn a_key_store_that_is_not_the_one_of_federation_toml_is_refused() {
     let federation = Federation::form(2);
-    let strange = Federation::unformed(1);
-    for name in ["region.toml", "federation.toml"] {
-        fs::copy(federation.path(0, name), strange.path(0, name)).unwrap();
-    }
-    let message = strange.run(0, &["init"]).failed(1).to_owned();
+    let strange = Federation::form(1);
+    copy_keys(&strange.site(0).node, &federation.site(0).node).unwrap();
+    let message = federation.run(0, &["init"]).failed(1).to_owned();
     assert!(message.starts_with("error: federation.toml has the identity p256:"), "{message}");
-    assert!(!strange.path(0, "cluster").exists());
 }
 
 /// A full disk at the first start leaves an empty file.
