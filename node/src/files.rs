@@ -10,7 +10,7 @@ use exequatur_membership::{
     Configured, NextPolicy, RulesFile, StoredPolicies, read_named_file, resolve,
 };
 use exequatur_policy::config::{
-    Compiled, Diagnostic, FederationSettings, Severity, SourceFile, compile, compile_federation,
+    Compiled, Diagnostic, Severity, SourceFile, compile, compile_federation,
 };
 use exequatur_server::node::{check_file_access, fingerprint_authorities};
 
@@ -103,7 +103,7 @@ impl Sources {
 
     /// Compiles the files for a node. If the rules of the federation file differ from those that
     /// the node last applied, the old rules stay in force until the regions activate the new ones.
-    /// The only node of a federation applies the new rules at once. If the regions have changed the
+    /// A node without `listen.peer` applies the new rules at once. If the regions have changed the
     /// rules since the file was written, the node applies its copy of the present ones.
     ///
     /// # Errors
@@ -118,10 +118,7 @@ impl Sources {
         let Some(in_force) = kept.in_force()? else { return Ok(wanted) };
         let next = &wanted.compiled.federation;
         let has_peers = wanted.compiled.settings.listen.peer.is_some();
-        if let Ok(before) = compile_federation(&in_force)
-            && has_one_node(&before, has_peers)
-            && has_one_node(next, has_peers)
-        {
+        if !has_peers && let Ok(before) = compile_federation(&in_force) {
             // The region file may need the new rules, and no other node has to agree to them.
             if before.policy.digest != next.policy.digest {
                 kept.check(&sources.federation.name, next.policy, before.policy)?;
@@ -147,7 +144,7 @@ impl Sources {
             // new file.
             return Ok(Configured { next: accepted, ..wanted });
         }
-        if policy.version < in_force.version && !wanted.compiled.federation.lists_nodes() {
+        if policy.version < in_force.version {
             let copy = kept.in_force_path();
             tracing::warn!(
                 "the regions have changed the policy since `{file}` was written: this node applies \
@@ -168,15 +165,6 @@ impl Sources {
     /// Reads a file whose path is in the region file.
     pub(crate) fn named_file(&self, path: &str) -> Result<Vec<u8>, String> {
         read_named_file(&self.directory, path)
-    }
-}
-
-/// Returns whether a federation has only one node. If the file lists none, a node that accepts
-/// connections may have found others in the region's database.
-fn has_one_node(federation: &FederationSettings, has_peers: bool) -> bool {
-    match federation.regions.values().map(|region| region.nodes.len()).sum::<usize>() {
-        0 => !has_peers,
-        nodes => nodes == 1,
     }
 }
 

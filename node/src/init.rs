@@ -34,8 +34,7 @@ use super::{
 Creates what is missing and keeps what exists, so you can run it again. `exequatur run` needs all
 of it. On a further machine of a region, copy the files and keys of the first one, and set
 `listen.peer` on both: the machine then joins the others. If another region has invited this one,
-the command writes the request for `exequatur region admit`. If federation.toml lists nodes, the
-command prints the lines to add to it, and a new node joins the others with `exequatur cluster`.
+the command writes the request for `exequatur region admit`.
 
 Example:
   exequatur init"
@@ -106,13 +105,7 @@ struct Ceremony {
 struct NodeReport {
     id: String,
     identity: String,
-    ticket: PathBuf,
     made: bool,
-    /// True if the node belongs to a federation. Otherwise `exequatur run` does not start.
-    pinned: bool,
-    /// The lines that federation.toml needs for the node, ready to be added to the region's table.
-    /// Null if it has all of them, or if the region file has no `listen.peer`.
-    federation_lacks: Option<String>,
 }
 
 impl Init {
@@ -161,7 +154,7 @@ impl Init {
             joins: made.joins,
             moved: made.before,
             request: request.transpose()?,
-            node: NodeReport::new(&configured, &made.identity),
+            node: NodeReport::new(&made.identity),
             directory: configured.directory,
         };
         output.result(&made, |out| made.write_text(out))
@@ -230,6 +223,9 @@ impl Made {
             writeln!(out, "recorded the ceremony in {}", record.display())?;
             writeln!(out, "its SHA-256, to store elsewhere: {sha256}")?;
         }
+        if self.node.made {
+            writeln!(out, "made node {}", self.node.id)?;
+        }
         if self.has_new_log {
             writeln!(out, "began this node's audit log in the region's database")?;
         } else if self.database {
@@ -246,11 +242,6 @@ impl Made {
         // An invited region writes its request each time.
         if is_complete && self.request.is_none() {
             writeln!(out, "nothing was missing")?;
-        }
-        write_node(&self.node, &self.region, out)?;
-        if !self.node.pinned {
-            let next = "run `exequatur cluster bootstrap` or `exequatur cluster join`";
-            return writeln!(out, "the node belongs to no federation yet: {next}");
         }
         if let Some(request) = &self.request {
             request.write_text(&self.region, out)?;
@@ -297,45 +288,10 @@ fn name(text: &str) -> Result<String, &'static str> {
 }
 
 impl NodeReport {
-    fn new(configured: &Configured, made: &MadeIdentity) -> Self {
-        let cluster = &configured.compiled.settings.cluster;
-        Self {
-            id: made.ticket.description.node.to_string(),
-            identity: made.region.to_string(),
-            ticket: resolve(&configured.directory, &cluster.directory).join("node.ticket"),
-            federation_lacks: federation_lacks(configured, made),
-            made: made.made,
-            pinned: made.pinned,
-        }
+    fn new(made: &MadeIdentity) -> Self {
+        let id = made.ticket.description.node.to_string();
+        Self { id, identity: made.region.to_string(), made: made.made }
     }
-}
-
-/// Returns the lines that are missing in the region's table in federation.toml. The file needs none
-/// without `listen.peer`, or if the nodes find each other by themselves.
-fn federation_lacks(configured: &Configured, made: &MadeIdentity) -> Option<String> {
-    let compiled = &configured.compiled;
-    let peer = compiled.settings.listen.peer?;
-    if compiled.federation.finds_nodes(&compiled.policy.region) {
-        return None;
-    }
-    let node = made.ticket.description.node;
-    let region = compiled.federation.regions.get(&compiled.policy.region);
-    let mut lines = Vec::new();
-    if region.is_none_or(|region| region.identity.is_none()) {
-        lines.push(format!("identity = \"{}\"", made.region));
-    }
-    if region.is_none_or(|region| !region.nodes.contains_key(&node)) {
-        lines.push("[[region.node]]".to_owned());
-        lines.push(format!("id      = \"{node}\""));
-        // Without a known address, use a placeholder that the check of the file rejects.
-        let address = if peer.ip().is_unspecified() || peer.port() == 0 {
-            format!("<HOST>:{}", peer.port())
-        } else {
-            peer.to_string()
-        };
-        lines.push(format!("address = \"{address}\""));
-    }
-    (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
 fn write_keys(keys: &[String], out: &mut dyn Write) -> io::Result<()> {
@@ -345,20 +301,6 @@ fn write_keys(keys: &[String], out: &mut dyn Write) -> io::Result<()> {
         let text =
             "the key store has no Ed25519: only Exequatur can verify this region's audit logs";
         writeln!(out, "{text}")?;
-    }
-    Ok(())
-}
-
-fn write_node(node: &NodeReport, region: &str, out: &mut dyn Write) -> io::Result<()> {
-    if node.made && node.federation_lacks.is_some() {
-        writeln!(out, "made node {}, its ticket: {}", node.id, node.ticket.display())?;
-    }
-    if let Some(lines) = &node.federation_lacks {
-        writeln!(
-            out,
-            "\nput this into the table of `{region}` in every copy of federation.toml:\n"
-        )?;
-        writeln!(out, "{lines}\n")?;
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ const GUIDES: [(&str, &str); 17] = [
     ("exequatur audit", "operations.md#an-audit-log-that-others-know"),
     ("exequatur audit incident", "key-custody.md#a-key-may-have-been-stolen"),
     ("exequatur client federation", "clients.md#a-library-that-finds-the-home-region"),
-    ("exequatur cluster", "federation-setup.md#listed-nodes"),
+    ("exequatur cluster", "operations.md#changes-of-members"),
     ("exequatur cluster recover", "operations.md#a-majority-that-is-permanently-lost"),
     ("exequatur config explain", "../../region-configs/reference.md#configuration-reference"),
     ("exequatur config test", "../../region-configs/README.md#a-change-that-is-reviewed"),

@@ -43,7 +43,6 @@ const READ: u32 = 2;
 const UPDATE: u32 = 3;
 const START: u32 = 3;
 const DELETE: u32 = 4;
-const ENROLL: u32 = 6;
 const ENABLE: u32 = 8;
 const DISABLE: u32 = 9;
 const ACTIVATE: u32 = 10;
@@ -181,10 +180,9 @@ fn classified(event: &ExportedEvent) -> (Class, u32, u32, u32) {
 /// Returns the activity of an operator's action.
 fn changed(action: &str) -> u32 {
     match action {
-        "invite" => ENROLL,
         "remove" => DELETE,
-        "promote" | "activate_policy" => ACTIVATE,
-        "demote" | "drain" => DEACTIVATE,
+        "activate_policy" => ACTIVATE,
+        "drain" => DEACTIVATE,
         _ => UPDATE,
     }
 }

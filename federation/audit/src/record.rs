@@ -160,12 +160,6 @@ pub enum Event {
         /// The node or version that the action applies to, if any.
         #[serde(skip_serializing_if = "Option::is_none")]
         target: Option<String>,
-        /// The voter that the target replaces, if any.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        replaced: Option<String>,
-        /// True if the operator accepts that the loss of one region may stop the federation.
-        #[serde(skip_serializing_if = "std::ops::Not::not")]
-        accepts_reduced_survival: bool,
         /// The reason that the operator gave.
         #[serde(skip_serializing_if = "Option::is_none")]
         reason: Option<String>,
@@ -179,9 +173,6 @@ pub enum Event {
         /// See [`Self::OperatorActing`].
         #[serde(skip_serializing_if = "Option::is_none")]
         target: Option<String>,
-        /// See [`Self::OperatorActing`].
-        #[serde(skip_serializing_if = "Option::is_none")]
-        replaced: Option<String>,
         /// `done`, or the stable id of the error that prevented the action.
         outcome: &'static str,
     },
@@ -194,9 +185,6 @@ pub enum Event {
         /// See [`Self::OperatorActing`].
         #[serde(skip_serializing_if = "Option::is_none")]
         target: Option<String>,
-        /// See [`Self::OperatorActing`].
-        #[serde(skip_serializing_if = "Option::is_none")]
-        replaced: Option<String>,
         /// The stable id of the cause.
         cause: &'static str,
     },

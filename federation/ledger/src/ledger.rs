@@ -213,16 +213,6 @@ impl Ledger {
         self.state.federation.map_or(none, |federation| federation.policy)
     }
 
-    /// Returns whether a policy is in force or staged by a region. Peers that apply such a policy
-    /// are accepted.
-    #[must_use]
-    pub fn is_announced(&self, policy: &Digest) -> bool {
-        let staged =
-            |row: &ConfigRow| row.staged.as_ref().is_some_and(|s| s.policy.digest == *policy);
-        self.state.federation.is_some_and(|federation| federation.policy.digest == *policy)
-            || self.state.configs.values().any(staged)
-    }
-
     /// Returns whether every active region has staged a policy, so that it can be activated.
     #[must_use]
     pub fn is_staged(&self, policy: &PolicyVersion) -> bool {

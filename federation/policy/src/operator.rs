@@ -30,12 +30,6 @@ pub enum Role {
 pub enum Action {
     /// Show the federation as the node sees it.
     Status,
-    /// Invite a node to join.
-    Invite,
-    /// Make a learner a voter.
-    Promote,
-    /// Make a voter a learner.
-    Demote,
     /// Remove a node permanently.
     Remove,
     /// Transfer the leadership to another node.
@@ -120,10 +114,7 @@ impl Role {
             (Self::Operator, _) | (Self::Viewer, Action::Status | Action::Rules) => true,
             (
                 Self::Viewer,
-                Action::Invite
-                | Action::Promote
-                | Action::Demote
-                | Action::Remove
+                Action::Remove
                 | Action::TransferLeader
                 | Action::Drain
                 | Action::Snapshot
@@ -148,11 +139,8 @@ impl Role {
 
 impl Action {
     /// All actions.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 20] = [
         Self::Status,
-        Self::Invite,
-        Self::Promote,
-        Self::Demote,
         Self::Remove,
         Self::TransferLeader,
         Self::Drain,
@@ -179,9 +167,6 @@ impl Action {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Status => "status",
-            Self::Invite => "invite",
-            Self::Promote => "promote",
-            Self::Demote => "demote",
             Self::Remove => "remove",
             Self::TransferLeader => "transfer_leader",
             Self::Drain => "drain",
@@ -295,9 +280,6 @@ mod tests {
     fn who_may_do_what() {
         let table = [
             (Action::Status, true, true),
-            (Action::Invite, false, true),
-            (Action::Promote, false, true),
-            (Action::Demote, false, true),
             (Action::Remove, false, true),
             (Action::TransferLeader, false, true),
             (Action::Drain, false, true),

@@ -114,8 +114,7 @@ fn assert_said(name: &str, answer: Result<Compiled, Vec<Diagnostic>>, expected: 
 fn broken_federations_are_answered_with_every_error_at_once() {
     let cases = cases![
         "federation.toml":
-        "nodes_that_are_not_told_apart",
-        "one_region_could_stop_all",
+        "regions_that_are_not_told_apart",
     ];
     for (name, text, expected) in cases {
         let region = include_str!("../../../region-configs/ap-southeast.toml");

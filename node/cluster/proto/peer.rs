@@ -241,20 +241,12 @@ pub struct Overloaded {
     #[prost(uint32, tag = "1")]
     pub retry_after_ms: u32,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+/// Asks the leader to hand over leadership.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ControlRequest {
-    #[prost(oneof = "control_request::Action", tags = "1, 2")]
-    pub action: ::core::option::Option<control_request::Action>,
-}
-/// Nested message and enum types in `ControlRequest`.
-pub mod control_request {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
-    pub enum Action {
-        #[prost(message, tag = "1")]
-        ChangeVoters(super::ChangeVoters),
-        #[prost(message, tag = "2")]
-        HandOver(super::HandOver),
-    }
+    /// Absent: whichever voter is furthest.
+    #[prost(fixed64, optional, tag = "1")]
+    pub to: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CheckVoterResponse {
@@ -288,24 +280,8 @@ pub struct MemberCheck {
     pub problem: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ChangeVoters {
-    #[prost(fixed64, repeated, tag = "1")]
-    pub promote: ::prost::alloc::vec::Vec<u64>,
-    #[prost(fixed64, repeated, tag = "2")]
-    pub demote: ::prost::alloc::vec::Vec<u64>,
-    /// Makes the change although the loss of one region would then stop the federation.
-    #[prost(bool, tag = "3")]
-    pub accept_reduced_survival: bool,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HandOver {
-    /// Absent: whichever voter is furthest.
-    #[prost(fixed64, optional, tag = "1")]
-    pub to: ::core::option::Option<u64>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ControlResponse {
-    #[prost(oneof = "control_response::Result", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "control_response::Result", tags = "1, 2, 3, 4, 5, 6, 8")]
     pub result: ::core::option::Option<control_response::Result>,
 }
 /// Nested message and enum types in `ControlResponse`.
@@ -326,9 +302,6 @@ pub mod control_response {
         /// It is not a member.
         #[prost(fixed64, tag = "6")]
         Unknown(u64),
-        /// How many entries the learner lacks.
-        #[prost(uint64, tag = "7")]
-        Lagging(u64),
         /// Something at the leader is wrong, for the operator.
         #[prost(string, tag = "8")]
         Failed(::prost::alloc::string::String),

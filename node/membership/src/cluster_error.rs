@@ -11,7 +11,7 @@ use exequatur_ledger::membership::HasYielded;
 use exequatur_revocation::Diverged;
 use exequatur_store::{OpenError, StoreError};
 
-use crate::{identity::IdentityError, registry::RegisteredNodesError};
+use crate::identity::IdentityError;
 
 /// The reason why the node cannot take part in its federation. Each message names the fault and the
 /// solution.
@@ -46,10 +46,7 @@ pub enum ClusterError {
          them: add it to the region file"
     )]
     NoPeerPort,
-    #[error(
-        "this node has pinned no federation yet: run `exequatur init` for a region on a single \
-         machine, or else `exequatur cluster bootstrap` or `exequatur cluster join`"
-    )]
+    #[error("this node has pinned no federation yet: run `exequatur init`")]
     NotPinned,
     #[error(
         "the region's database, which is needed to send revocations again in the next epoch, does \
@@ -61,7 +58,7 @@ pub enum ClusterError {
     #[error(transparent)]
     Refused(#[from] StartRefused),
     #[error(transparent)]
-    RegisteredNodes(#[from] RegisteredNodesError),
+    Registrations(OpenError),
     #[error("cannot start a thread for Raft")]
     Thread(#[source] io::Error),
     #[error("the start of Raft was interrupted")]

@@ -1,7 +1,6 @@
 //! Creates what a node needs besides its keys: its identity and its log in the region's database.
-//! Unless `federation.toml` lists the nodes, this also founds the region's ledger or joins one, so
-//! that no other command is needed. The registrations in the database and the region's invite show
-//! which of both is right.
+//! It also founds the region's ledger or joins one. The registrations in the database and the
+//! region's invite show which of both is right.
 //!
 //! A region may lose the machine with its ledger, and keep its database and its keys. The ledger
 //! that is founded then begins with a later epoch, so that its revocations cover every token that
@@ -9,9 +8,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use exequatur_cluster::identity::{
-    Founding, FoundingError, LedgerSignError, make_invite, sign_command,
-};
+use exequatur_cluster::identity::{FoundingError, LedgerSignError, make_genesis, make_invite};
 use exequatur_core::{
     fixed::{Fixed, TooMany},
     region::RegionNumber,
@@ -21,8 +18,7 @@ use exequatur_keystore::{KeyStore, KeyStoreError};
 use exequatur_ledger::{
     EnvelopeError, LedgerId,
     membership::{
-        Arrival, Home, NoPlace, NodeId, Place, RegionInvitation, RegionInvite, RegionRequest,
-        Registration,
+        Arrival, Home, NoPlace, Place, RegionInvitation, RegionInvite, RegionRequest, Registration,
     },
 };
 use exequatur_platform::{
@@ -32,7 +28,7 @@ use exequatur_platform::{
     private_file::PrivateFileError,
     seams::Seams,
 };
-use exequatur_policy::config::{Compiled, FederationNode, FederationSettings};
+use exequatur_policy::config::Compiled;
 use exequatur_store::{
     Binding, Entrance, Hold, Location, LogId, Occupants, OpenError, Sharing, Store, StoreError,
     StoredRegistration,
@@ -82,7 +78,6 @@ pub struct MadeNode {
 }
 
 /// The nodes that a region's database has, and whether one of them uses it now.
-#[derive(Default)]
 struct Known {
     nodes: Vec<Registration>,
     in_use: bool,
@@ -96,7 +91,7 @@ enum Step {
     Join(Home),
     /// Register the node, which belongs to a ledger already.
     Register,
-    /// Nothing is missing, or operators form the federation.
+    /// Nothing is missing.
     Nothing,
 }
 
@@ -187,7 +182,7 @@ impl Beginning {
     /// The keys belong to another machine.
     pub fn refuse_copied_keys(&self, configured: &Configured) -> Result<(), InitialiseError> {
         let membership = Membership::of(configured)?;
-        let may_begin = self.is_shared || self.others_lost || !membership.forms_ledger();
+        let may_begin = self.is_shared || self.others_lost;
         if may_begin || membership.has_files()? { Ok(()) } else { Err(InitialiseError::NotShared) }
     }
 
@@ -215,9 +210,8 @@ impl Beginning {
         // Decide before anything is created.
         let ledger = invitation.as_ref().and_then(ledger_of);
         let step = self.decide(&membership, keys, known, invitation.as_ref())?;
-        let before =
-            if membership.forms_ledger() { membership.set_aside(keys, ledger)? } else { None };
-        let mut identity = initialise_identity(&membership, keys, entropy).await?;
+        let before = membership.set_aside(keys, ledger)?;
+        let identity = initialise_identity(&membership, keys, entropy).await?;
         let database_existed = has_database(&configured, machine).await?;
         // Create the node before its log, because the log's id is the node's id.
         let binding =
@@ -227,7 +221,6 @@ impl Beginning {
         let (joins, founds) = (matches!(step, Step::Join(_)), matches!(step, Step::Found));
         // The request of an invited region registers the node.
         let registers = invitation.is_none() && matches!(step, Step::Register);
-        identity.pinned |= joins || founds;
         match step {
             Step::Found => {
                 let epoch = if database_existed {
@@ -264,9 +257,6 @@ impl Beginning {
         machine: &impl MemberMachine,
     ) -> Result<Known, InitialiseError> {
         let Compiled { policy, settings, federation, .. } = &configured.compiled;
-        if federation.lists_nodes() {
-            return Ok(Known::default());
-        }
         let place = location(settings, &configured.directory);
         let Occupants { registrations, in_use } =
             machine.occupants(&place, &policy.region, self.entrance.as_mut()).await?;
@@ -308,9 +298,6 @@ impl Beginning {
         known: Known,
         invitation: Option<&RegionInvitation>,
     ) -> Result<Step, InitialiseError> {
-        if !membership.forms_ledger() {
-            return Ok(Step::Nothing);
-        }
         let Known { mut nodes, in_use } = known;
         if membership.is_pinned(keys, invitation.and_then(ledger_of))? {
             // A previous `init` may have been interrupted.
@@ -384,36 +371,17 @@ async fn found_alone(
     seams: &Seams,
     epoch: u32,
 ) -> Result<(), InitialiseError> {
-    let configured = &with_own_identity(configured.clone(), keys)?;
     let membership = Membership::of(configured)?;
     let open = open_identity_with(&membership, keys)?;
-    let (ticket, here) = (open.node.ticket, open.description());
-    let settings = with_node(membership.federation(), configured, here.node);
-    let cluster = Fixed(draw(seams.entropy.as_ref())?);
-    let now = seams.clock.now();
-    let founding = Founding { settings: &settings, tickets: &[ticket], here, cluster, epoch, now };
-    let (header, command) = founding.command()?;
-    let ledger = LedgerId { cluster, epoch };
-    let genesis = sign_command(open.region.as_ref(), ledger, header, command).await?;
+    let ledger = LedgerId { cluster: Fixed(draw(seams.entropy.as_ref())?), epoch };
+    let (settings, now) = (membership.federation(), seams.clock.now());
+    let genesis =
+        make_genesis(open.region.as_ref(), settings, open.node.ticket, ledger, now).await?;
     // Every later change of the file is compared with this copy.
     let policies = StoredPolicies::new(open.directory.path().to_owned());
-    policies.keep(&configured.federation_text, None)?;
-    open.pin_federation(|directory| directory.pin_genesis(&genesis.seal(), true))?;
+    policies.keep(&configured.federation_text)?;
+    open.pin_federation(|directory| directory.pin_genesis(&genesis.seal()))?;
     Ok(())
-}
-
-/// Returns the settings with this node, which federation.toml need not list.
-fn with_node(
-    federation: &FederationSettings,
-    configured: &Configured,
-    node: NodeId,
-) -> FederationSettings {
-    let mut settings = federation.clone();
-    if let Some(region) = settings.regions.get_mut(&configured.compiled.policy.region) {
-        // Other nodes do not connect with it, so it needs no address.
-        region.nodes = [(node, FederationNode { address: String::new(), voter: true })].into();
-    }
-    settings
 }
 
 /// Calls [`begin_epoch`] while no other node uses the region's database.

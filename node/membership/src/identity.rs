@@ -65,8 +65,6 @@ pub struct MadeIdentity {
     pub region: IdentityKey,
     /// True if the node was created by this call.
     pub made: bool,
-    /// True if the node has pinned a federation.
-    pub pinned: bool,
 }
 
 /// The reason why a node has no identity.
@@ -120,13 +118,6 @@ impl<'c> Membership<'c> {
     #[must_use]
     pub const fn has_peers(&self) -> bool {
         self.configured.compiled.settings.listen.peer.is_some()
-    }
-
-    /// Returns whether `init` finds the region's ledger or founds one. Otherwise operators form the
-    /// federation with `exequatur cluster`.
-    #[must_use]
-    pub fn forms_ledger(&self) -> bool {
-        !self.has_peers() || self.federation().finds_nodes(&self.configured.compiled.policy.region)
     }
 
     pub(crate) const fn configured(&self) -> &'c Configured {
@@ -316,7 +307,7 @@ pub async fn initialise_identity(
         }
         anchors.remember(&new_facts(&node, None), AnchorChange::Promise)?;
     }
-    Ok(MadeIdentity { ticket: node.ticket, region, made, pinned })
+    Ok(MadeIdentity { ticket: node.ticket, region, made })
 }
 
 /// Adds the region's identity key to the settings of the federation, if federation.toml has none

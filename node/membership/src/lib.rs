@@ -36,8 +36,5 @@ pub use machine::{MemberMachine, PeerLinks};
 pub use new_region::{Admission, InvitedRegion, NewRegionFault, examine_request, invite_region};
 pub use policy_activation::PolicyActivation;
 pub use proposals::RequiredProposals;
-pub use registry::{
-    RegisterError, RegisteredNodesError, Registry, own_address, registrations,
-    with_registered_nodes,
-};
+pub use registry::{RegisterError, Registry, addresses, own_address, registrations};
 pub use stored_policies::{LISTS_FILE, NextPolicyError, StoredPolicies};

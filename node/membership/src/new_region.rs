@@ -37,11 +37,6 @@ const INVITE_TTL: Ttl = Ttl::from_seconds(86_400);
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum NewRegionFault {
-    #[error(
-        "federation.toml lists nodes (`[[region.node]]`), so operators add regions to it: see \
-         \"A fourth region\" in region-configs/README.md"
-    )]
-    ListsNodes,
     #[error("no region number is left: choose an unused one with --number")]
     NoNumber,
     #[error("this node belongs to no federation yet: run `exequatur init`")]
@@ -144,9 +139,6 @@ impl Own {
         machine: &impl MemberMachine,
     ) -> Result<Self, NewRegionFault> {
         let configured = with_own_identity(configured.clone(), keys)?;
-        if configured.compiled.federation.lists_nodes() {
-            return Err(NewRegionFault::ListsNodes);
-        }
         let membership = Membership::of(&configured)?;
         let (open, number) = (open_identity_with(&membership, keys)?, membership.number);
         let kept = StoredPolicies::new(open.directory.path().to_owned()).in_force()?;
@@ -307,7 +299,7 @@ pub(crate) async fn ask_to_join(
     let pin = identity.pin.ok_or(NewRegionFault::NotPinned)?;
     // The node applies this copy, because `federation.toml` may be on a disk that is only read.
     let policies = StoredPolicies::new(identity.directory.path().to_owned());
-    policies.keep(&configured.federation_text, None)?;
+    policies.keep(&configured.federation_text)?;
     let peer = configured.compiled.settings.listen.peer.ok_or(NewRegionFault::NoPeerPort)?;
     let address = reachable_at(configured, peer).await.ok_or(NewRegionFault::NoAddress)?;
     let registry = Registry::new(configured, &identity, &pin, &machine.seams().clock);

@@ -3,8 +3,8 @@
 //! the regions have agreed on it. Until then the node applies its saved copy of the previous
 //! policy. When the ledger changes the policy, the node saves the new text and must be restarted.
 //!
-//! A region can also accept a policy while its nodes run. If `federation.toml` lists no nodes, the
-//! nodes give each other the text, and the digest in the ledger verifies it.
+//! A region can also accept a policy while its nodes run. The nodes give each other the text, and
+//! the digest in the ledger verifies it.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard},
@@ -89,13 +89,6 @@ impl Policies {
         Ok(Self { texts: Arc::new(texts), configured: Arc::new(configured.clone()), gossip })
     }
 
-    /// Returns the other policies that a peer may apply: the previous one, and the next one if this
-    /// node has its file.
-    pub(crate) fn others(&self) -> Vec<Digest> {
-        let next = self.configured.next.as_ref().map(|next| next.settings.policy.digest);
-        self.texts.kept.before().into_iter().chain(next).collect()
-    }
-
     /// Returns what follows the ledger's policy.
     pub(crate) fn activation(
         self,
@@ -126,14 +119,14 @@ impl Texts {
         if policy == *own {
             let same = |kept: SourceFile| sha256(kept.text.as_bytes()) == sha256(text.as_bytes());
             if !self.kept.in_force().ok().flatten().is_some_and(same) {
-                self.kept.keep(text, None)?;
+                self.kept.keep(text)?;
             }
             return Ok(false);
         }
         let next = self.next().clone().filter(|next| next.settings.policy.digest == policy);
         let Some(next) = next else { return Ok(false) };
         // Without the copy, the node would apply the old policy again after the restart.
-        self.kept.keep(&next.text, Some(*own))?;
+        self.kept.keep(&next.text)?;
         Ok(true)
     }
 
@@ -229,9 +222,9 @@ impl PolicyActivation {
         let (own, texts) = (&self.configured.compiled.federation, &self.texts);
         let staged = ledger.config(self.consensus.own().region).and_then(|row| row.staged.as_ref());
         let mut needed = std::iter::once(ledger.policy()).chain(staged.map(|staged| staged.policy));
-        let missing = needed
-            .find(|policy| policy.version > own.policy.version && !texts.has(&policy.digest))?;
-        (!own.lists_nodes()).then_some(missing.digest)
+        let missing =
+            needed.find(|policy| policy.version > own.policy.version && !texts.has(&policy.digest));
+        missing.map(|policy| policy.digest)
     }
 
     /// Returns an accepted policy that all regions have staged.
@@ -360,13 +353,12 @@ impl PolicyActivation {
         }
     }
 
-    /// Keeps the policy in force, although the region has accepted another one. If
-    /// `federation.toml` lists the nodes, the file decides this.
+    /// Keeps the policy in force, although the region has accepted another one.
     async fn withdraw(&self) -> Result<(), ControlError> {
         let (own, ledger) = (&self.configured.compiled.federation, self.consensus.ledger());
         let is_staged =
             ledger.config(self.consensus.own().region).is_some_and(|row| row.staged.is_some());
-        if own.lists_nodes() || own.policy != ledger.policy() {
+        if own.policy != ledger.policy() {
             return Ok(());
         }
         if is_staged {
@@ -409,13 +401,10 @@ impl PolicyActivation {
                 let configured = Arc::clone(&self.configured);
                 self.run_blocking(move || checked(&configured, next.text).map(Some)).await
             }
-            (None, None) if !self.configured.compiled.federation.lists_nodes() => {
-                match the_same(elsewhere, in_force)? {
-                    Some(policy) => self.obtain(policy.digest).await.map(Some),
-                    None => Ok(None),
-                }
-            }
-            (None, None) => Ok(None),
+            (None, None) => match the_same(elsewhere, in_force)? {
+                Some(policy) => self.obtain(policy.digest).await.map(Some),
+                None => Ok(None),
+            },
         }
     }
 
@@ -481,8 +470,8 @@ fn checked(configured: &Configured, text: String) -> Result<NextPolicy, ControlE
         ControlError::Local(format!("this region cannot apply the policy: {error}"))
     })?;
     if !keeps_own_settings(&configured.compiled.federation, &next.federation) {
-        let text = "the file changes `max_rtt_ms`, `ca` or `[[region.node]]`, which are not \
-                    policy: install it on every machine, and restart the nodes";
+        let text = "the file changes `max_rtt_ms` or `ca`, which are not policy: install it on \
+                    every machine, and restart the nodes";
         return Err(ControlError::Local(text.to_owned()));
     }
     Ok(NextPolicy { settings: next.federation, text, is_accepted: true })
@@ -493,9 +482,7 @@ fn checked(configured: &Configured, text: String) -> Result<NextPolicy, ControlE
 fn keeps_own_settings(own: &FederationSettings, next: &FederationSettings) -> bool {
     let mut regions = next.regions.iter();
     let ca_of = |region| own.regions.get(region).and_then(|region| region.ca.as_ref());
-    !next.lists_nodes()
-        && next.max_rtt == own.max_rtt
-        && regions.all(|(name, region)| region.ca.as_ref() == ca_of(name))
+    next.max_rtt == own.max_rtt && regions.all(|(name, region)| region.ca.as_ref() == ca_of(name))
 }
 
 #[cfg(test)]
@@ -543,7 +530,6 @@ mod tests {
             assert_eq!(texts.keep_finally(Fixed(policy), &blocking, report).await, is_new);
             assert_eq!(*reports.lock().unwrap(), [true, false]);
             assert_eq!(texts.kept.in_force().unwrap().unwrap().text, text);
-            assert_eq!(texts.kept.before(), is_new.then_some(Fixed([1; 32])));
         }
     }
 
@@ -568,7 +554,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_of_another_region_changes_no_node_no_authority_and_no_timing() {
+    fn a_policy_of_another_region_changes_no_authority_and_no_timing() {
         const FILE: &str = "[federation]\nname = \"a\"\n[[region]]\nname = \"eu\"\n\
             jurisdiction = \"EU\"\nissuer = \"https://eu.example\"\nnumber = 1\n";
         const UPSTREAM: &str = "[[upstream]]\nname = \"b\"\naudience = [\"c\"]\n\
@@ -580,10 +566,7 @@ mod tests {
         let region = "[[region]]\nname = \"us\"\njurisdiction = \"US\"\n\
             issuer = \"https://us.example\"\nnumber = 2\n";
         assert!(keeps_own_settings(&own, &settings(region)));
-        let node = "[[region.node]]\nid = \"0000000000000001\"\naddress = \"a.example:8445\"\n";
-        for changed in ["ca = \"ca.pem\"\n", node] {
-            assert!(!keeps_own_settings(&own, &settings(changed)), "{changed}");
-        }
+        assert!(!keeps_own_settings(&own, &settings("ca = \"ca.pem\"\n")));
         let slow = FederationSettings { max_rtt: Duration::from_secs(5), ..own.clone() };
         assert!(!keeps_own_settings(&own, &slow));
     }

@@ -100,9 +100,6 @@ pub struct RequiredProposals {
     pub drills: Arc<Drills>,
     /// The audit log. The region returns to service only while it can be written.
     pub audit: AuditLog,
-    /// True if a file with the policy in force withdraws another one that the region has staged. If
-    /// the nodes find each other, only one machine may have the new file.
-    pub withdraws: bool,
 }
 
 impl RequiredProposals {
@@ -117,7 +114,8 @@ impl RequiredProposals {
             let next = next_tick(LOOK_INTERVAL);
             let keys = self.keys.own_keys();
             let ledger = self.consensus.ledger();
-            let is_news = self.withdraws || self.policy.policy != ledger.policy();
+            // Only one machine may have a new file, so the policy in force withdraws no other one.
+            let is_news = self.policy.policy != ledger.policy();
             let own = Own {
                 bearer: self.consensus.own(),
                 keys: &keys,

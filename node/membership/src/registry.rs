@@ -1,10 +1,9 @@
 //! The registrations of nodes in the region's database. From them, the nodes of a federation know
 //! each other's addresses, and a machine learns that it was removed. Each node registers itself,
 //! and the regions tell each other what they have.
-//!
-//! `federation.toml` can list the nodes instead. Then no node registers itself.
 
 use std::{
+    collections::BTreeMap,
     net::SocketAddr,
     sync::{Arc, Mutex},
     time::Duration,
@@ -20,7 +19,7 @@ use exequatur_core::{
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
-use exequatur_keystore::{KeyStore, KeyStoreError, Signer};
+use exequatur_keystore::Signer;
 use exequatur_ledger::{
     CLOCK_SECONDS_APART_MAX, LedgerId,
     membership::{NodeId, RegisteredNode, Registration},
@@ -30,14 +29,14 @@ use exequatur_platform::{
     failpoint,
     sync::lock,
 };
-use exequatur_policy::config::{Compiled, FederationNode};
+use exequatur_policy::config::{Compiled, FederationSettings};
 use exequatur_revocation::ViewAge;
 use exequatur_store::{OpenError, Store, StoreError, StoredRegistration, local_address};
 use tokio::sync::watch;
 
 use crate::{
     configured::{Configured, location},
-    identity::{OpenIdentity, with_own_identity},
+    identity::OpenIdentity,
     known_regions::KnownRegions,
     machine::MemberMachine,
 };
@@ -69,16 +68,6 @@ pub enum RegisterError {
     /// The database does not respond.
     #[error(transparent)]
     Store(#[from] StoreError),
-}
-
-/// The reason why the registered nodes cannot be read.
-#[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages describe the variants")]
-pub enum RegisteredNodesError {
-    #[error(transparent)]
-    KeyStore(#[from] KeyStoreError),
-    #[error(transparent)]
-    Open(#[from] OpenError),
 }
 
 /// This node's registration, and the other nodes of the federation.
@@ -425,27 +414,18 @@ pub async fn registrations(
     Ok(KnownRegions::of(federation).verified(documents.iter().map(Vec::as_slice)))
 }
 
-/// Adds the nodes that registered themselves to the settings, as if `federation.toml` listed them.
-/// Commands need their addresses while this node is stopped. Only the ledger has the voters.
-pub async fn with_registered_nodes(
-    configured: Configured,
-    keys: &dyn KeyStore,
-    machine: &impl MemberMachine,
-) -> Result<Configured, RegisteredNodesError> {
-    let mut configured = with_own_identity(configured, keys)?;
-    if configured.compiled.federation.lists_nodes() {
-        return Ok(configured);
-    }
-    let known = registrations(&configured, machine).await?;
-    let regions = &mut configured.compiled.federation.regions;
-    for Registration { node, .. } in known {
-        let mut regions = regions.values_mut();
-        if let Some(region) = regions.find(|region| region.number == Some(node.region())) {
-            let (id, address) = (node.id(), node.address);
-            region.nodes.insert(id, FederationNode { address, voter: false });
-        }
-    }
-    Ok(configured)
+/// Returns the region and the address of each registered node. Commands need them while this node is
+/// stopped.
+#[must_use]
+pub fn addresses(
+    federation: &FederationSettings,
+    registrations: &[Registration],
+) -> BTreeMap<NodeId, NodeEntry> {
+    let entry = |Registration { node, .. }: &Registration| {
+        let (region, _) = federation.region(node.region())?;
+        Some((node.id(), NodeEntry { region: region.clone(), address: node.address.clone() }))
+    };
+    registrations.iter().filter_map(entry).collect()
 }
 
 #[cfg(test)]

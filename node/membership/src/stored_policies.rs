@@ -3,7 +3,6 @@
 
 use std::{fs, io, path::PathBuf};
 
-use exequatur_core::fixed::{Digest, Fixed};
 use exequatur_ledger::PolicyVersion;
 use exequatur_platform::private_file::{self, PrivateFileError, Replacement};
 use exequatur_policy::config::{
@@ -15,14 +14,12 @@ use crate::configured::{Configured, NextPolicy, read_named_file};
 
 /// The file with the text of the policy in force, in the directory of the node.
 const IN_FORCE: &str = "policy.toml";
-/// The file with the digest of the previous policy.
-const BEFORE: &str = "policy.before";
 /// The file with a policy that this region has accepted, and that may not be in force yet.
 const ACCEPTED: &str = "policy.next";
 /// The file with the status lists of the last runs of the node.
 pub const LISTS_FILE: &str = "status-lists";
 /// The files that a new directory takes over from the previous one.
-pub(crate) const KEPT: [&str; 5] = [IN_FORCE, BEFORE, ACCEPTED, ROLLOUT_FILE, LISTS_FILE];
+pub(crate) const KEPT: [&str; 4] = [IN_FORCE, ACCEPTED, ROLLOUT_FILE, LISTS_FILE];
 /// The maximum size of a configuration file.
 const TEXT_BYTES_MAX: usize = 1_024 * 1_024;
 
@@ -101,12 +98,6 @@ impl StoredPolicies {
         }
     }
 
-    /// Returns the digest of the previous policy. Nodes that still apply it may connect.
-    pub(crate) fn before(&self) -> Option<Digest> {
-        let bytes = self.read(BEFORE, 32).ok()??;
-        Some(Fixed(bytes.try_into().ok()?))
-    }
-
     /// Checks that a file can follow the policy in force.
     ///
     /// # Errors
@@ -128,11 +119,8 @@ impl StoredPolicies {
         })
     }
 
-    /// Saves the text of the policy in force, and the digest of the previous one.
-    pub(crate) fn keep(&self, text: &str, before: Option<Digest>) -> Result<(), PrivateFileError> {
-        if let Some(before) = before {
-            Replacement::begin(&self.directory.join(BEFORE))?.commit(before.bytes())?;
-        }
+    /// Saves the text of the policy in force.
+    pub(crate) fn keep(&self, text: &str) -> Result<(), PrivateFileError> {
         Replacement::begin(&self.directory.join(IN_FORCE))?.commit(text.as_bytes())
     }
 

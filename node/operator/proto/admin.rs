@@ -20,7 +20,7 @@ pub struct ActRequest {
     pub request_id: ::prost::bytes::Bytes,
     #[prost(
         oneof = "act_request::Action",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
+        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
     )]
     pub action: ::core::option::Option<act_request::Action>,
 }
@@ -28,18 +28,9 @@ pub struct ActRequest {
 pub mod act_request {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Action {
-        /// Lets the node of a ticket join as a learner: the frame of the ticket.
-        #[prost(bytes, tag = "2")]
-        Invite(::prost::bytes::Bytes),
-        /// Makes a learner a voter, if need be in place of another.
-        #[prost(message, tag = "3")]
-        Promote(super::Promotion),
-        /// Makes a voter a learner.
-        #[prost(message, tag = "4")]
-        Demote(super::MemberChange),
         /// Removes a node permanently.
-        #[prost(message, tag = "5")]
-        Remove(super::MemberChange),
+        #[prost(fixed64, tag = "5")]
+        Remove(u64),
         /// Hands leadership to another voter. 0: whichever is best.
         #[prost(fixed64, tag = "6")]
         TransferLeader(u64),
@@ -86,24 +77,6 @@ pub mod act_request {
         #[prost(string, tag = "20")]
         TakeKey(::prost::alloc::string::String),
     }
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Promotion {
-    #[prost(fixed64, tag = "1")]
-    pub node: u64,
-    /// Makes the change although the loss of one region would then stop the federation.
-    #[prost(bool, tag = "2")]
-    pub accept_reduced_survival: bool,
-    /// The voter that becomes a learner in the same change.
-    #[prost(fixed64, optional, tag = "3")]
-    pub replacing: ::core::option::Option<u64>,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct MemberChange {
-    #[prost(fixed64, tag = "1")]
-    pub node: u64,
-    #[prost(bool, tag = "2")]
-    pub accept_reduced_survival: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RegionChange {
@@ -174,9 +147,6 @@ pub struct Done {
     /// What another region has signed.
     #[prost(string, optional, tag = "2")]
     pub statement: ::core::option::Option<::prost::alloc::string::String>,
-    /// The frame of the invite for a node.
-    #[prost(bytes = "bytes", optional, tag = "3")]
-    pub invite: ::core::option::Option<::prost::bytes::Bytes>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EntryRequest {

@@ -8,10 +8,7 @@ use exequatur_core::{
     region::RegionId,
     time::Ttl,
 };
-use exequatur_ledger::{
-    RegionState,
-    membership::{Invite, NodeId, NodeTicket},
-};
+use exequatur_ledger::{RegionState, membership::NodeId};
 use exequatur_policy::{
     drill::{Drill, DrillPlan},
     operator::Action,
@@ -27,20 +24,7 @@ use super::{
 /// A parsed operator action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Order {
-    Invite(NodeTicket),
-    Promote {
-        node: NodeId,
-        replacing: Option<NodeId>,
-        accept_reduced_survival: bool,
-    },
-    Demote {
-        node: NodeId,
-        accept_reduced_survival: bool,
-    },
-    Remove {
-        node: NodeId,
-        accept_reduced_survival: bool,
-    },
+    Remove(NodeId),
     TransferLeader(Option<NodeId>),
     Drain,
     Snapshot,
@@ -69,7 +53,6 @@ pub(super) enum Order {
 /// What an action returns to its operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Returned {
-    pub(super) invite: Option<Invite>,
     /// The statement that another region has signed.
     pub(super) statement: Option<String>,
 }
@@ -77,10 +60,7 @@ pub(super) struct Returned {
 impl Order {
     pub(super) const fn action(&self) -> Action {
         match self {
-            Self::Invite(_) => Action::Invite,
-            Self::Promote { .. } => Action::Promote,
-            Self::Demote { .. } => Action::Demote,
-            Self::Remove { .. } => Action::Remove,
+            Self::Remove(_) => Action::Remove,
             Self::TransferLeader(_) => Action::TransferLeader,
             Self::Drain => Action::Drain,
             Self::Snapshot => Action::Snapshot,
@@ -101,12 +81,8 @@ impl Order {
     /// Returns the target of the action for audit records, such as a node or a version.
     pub(super) fn target(&self) -> Option<String> {
         match self {
-            Self::Invite(ticket) => Some(ticket.description.node.to_string()),
-            Self::Promote { node, .. } | Self::Demote { node, .. } | Self::Remove { node, .. } => {
-                Some(node.to_string())
-            }
             Self::TransferLeader(node) => node.map(|node| node.to_string()),
-            Self::AcknowledgeLoss(node) => Some(node.to_string()),
+            Self::Remove(node) | Self::AcknowledgeLoss(node) => Some(node.to_string()),
             Self::ActivatePolicy(version) => Some(version.to_string()),
             Self::RaiseLevel(level) => Some(level.to_string()),
             Self::SetRegion(RegionChange { region, state, stand_in }) => {
@@ -133,33 +109,6 @@ impl Order {
         }
     }
 
-    /// Returns the node that the target replaces, and whether the operator accepts that the
-    /// federation would not survive the loss of a region.
-    pub(super) const fn change_of_voters(&self) -> (Option<NodeId>, bool) {
-        match self {
-            Self::Promote { replacing, accept_reduced_survival, .. } => {
-                (*replacing, *accept_reduced_survival)
-            }
-            Self::Demote { accept_reduced_survival, .. }
-            | Self::Remove { accept_reduced_survival, .. } => (None, *accept_reduced_survival),
-            Self::Invite(_)
-            | Self::TransferLeader(_)
-            | Self::Drain
-            | Self::Snapshot
-            | Self::ActivatePolicy(_)
-            | Self::RaiseLevel(_)
-            | Self::NewOrigin
-            | Self::SetRegion(_)
-            | Self::Attest { .. }
-            | Self::BeginDrill(_)
-            | Self::EndDrill
-            | Self::AcknowledgeLoss(_)
-            | Self::RollOut { .. }
-            | Self::HandOver(..)
-            | Self::RevertRules(_) => (None, false),
-        }
-    }
-
     /// Runs the action of an operator.
     pub(super) async fn carry_out(
         self,
@@ -167,23 +116,11 @@ impl Order {
         operator: &str,
     ) -> Result<Returned, ControlError> {
         match self {
-            Self::Invite(ticket) => {
-                let invite = Some(cluster.invite(ticket).await?);
-                return Ok(Returned { invite, ..Returned::default() });
-            }
             Self::Attest { digest, by: region } => {
                 let statement = Some(cluster.attest_in(region, digest).await?);
-                return Ok(Returned { statement, ..Returned::default() });
+                return Ok(Returned { statement });
             }
-            Self::Promote { node, replacing, accept_reduced_survival } => {
-                cluster.promote(node, replacing, accept_reduced_survival).await
-            }
-            Self::Demote { node, accept_reduced_survival } => {
-                cluster.demote(node, accept_reduced_survival).await
-            }
-            Self::Remove { node, accept_reduced_survival } => {
-                cluster.remove(node, accept_reduced_survival).await
-            }
+            Self::Remove(node) => cluster.remove(node).await,
             Self::TransferLeader(to) => cluster.transfer_leader(to).await,
             Self::Drain => cluster.drain().await,
             Self::Snapshot => cluster.snapshot().await,
@@ -208,16 +145,7 @@ impl Order {
 /// Parses an action. Its kind is known even if its details are invalid.
 pub(super) fn read(message: Message) -> (Action, Result<Order, Unmet>) {
     match message {
-        Message::Invite(ticket) => (Action::Invite, invite(&ticket)),
-        Message::Promote(promotion) => (Action::Promote, promote(promotion)),
-        Message::Demote(wire::MemberChange { node, accept_reduced_survival }) => {
-            let order = |node| Order::Demote { node, accept_reduced_survival };
-            (Action::Demote, self::node(node).map(order))
-        }
-        Message::Remove(wire::MemberChange { node, accept_reduced_survival }) => {
-            let order = |node| Order::Remove { node, accept_reduced_survival };
-            (Action::Remove, self::node(node).map(order))
-        }
+        Message::Remove(node) => (Action::Remove, self::node(node).map(Order::Remove)),
         Message::TransferLeader(to) => {
             (Action::TransferLeader, Ok(Order::TransferLeader(NodeId::new(to))))
         }
@@ -265,23 +193,6 @@ fn region(name: &str) -> Result<RegionId, Unmet> {
 
 fn node(bits: u64) -> Result<NodeId, Unmet> {
     NodeId::new(bits).ok_or_else(|| malformed("the request names no node"))
-}
-
-fn invite(ticket: &[u8]) -> Result<Order, Unmet> {
-    NodeTicket::open(ticket)
-        .map(Order::Invite)
-        .map_err(|error| malformed(format_args!("the node ticket is invalid: {error}")))
-}
-
-fn promote(promotion: wire::Promotion) -> Result<Order, Unmet> {
-    let wire::Promotion { node, replacing, accept_reduced_survival } = promotion;
-    let (node, replacing) = (self::node(node)?, replacing.map(self::node).transpose()?);
-    if replacing == Some(node) {
-        return Err(malformed(format_args!(
-            "node {node} cannot replace itself: name the node that it replaces"
-        )));
-    }
-    Ok(Order::Promote { node, replacing, accept_reduced_survival })
 }
 
 fn roll_out(message: wire::RollOut) -> Result<Order, Unmet> {

@@ -19,8 +19,6 @@ pub enum Cause {
     Deadline,
     /// Another change of the members is in progress.
     InProgress,
-    /// The learner has not caught up.
-    LaggingLearner,
     /// An error on this node.
     Local,
     /// The request is malformed.
@@ -47,7 +45,7 @@ pub enum Cause {
     RequestIdReused,
     /// The node does not exist.
     Unknown,
-    /// The voters would not survive the loss of a region.
+    /// The node is the only voter, or cannot lead.
     VoterRules,
 }
 
@@ -60,11 +58,10 @@ pub(super) struct Unmet {
 
 impl Cause {
     /// All causes.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 17] = [
         Self::AuditUnavailable,
         Self::Deadline,
         Self::InProgress,
-        Self::LaggingLearner,
         Self::Local,
         Self::Malformed,
         Self::NoRole,
@@ -92,7 +89,6 @@ impl Cause {
             Self::AuditUnavailable => ("audit_unavailable", Code::Unavailable),
             Self::Deadline => ("deadline", Code::DeadlineExceeded),
             Self::InProgress => ("in_progress", Code::Aborted),
-            Self::LaggingLearner => ("lagging_learner", Code::FailedPrecondition),
             Self::Local => ("local", Code::Internal),
             Self::Malformed => ("malformed", Code::InvalidArgument),
             Self::NoRole => ("no_role", Code::PermissionDenied),
@@ -147,7 +143,6 @@ impl From<ControlError> for Unmet {
             | ControlError::DrillUnderWay
             | ControlError::NoDrill
             | ControlError::Rules(_) => Cause::Refused,
-            ControlError::LaggingLearner { .. } => Cause::LaggingLearner,
             ControlError::Pending => Cause::Pending,
             ControlError::Overloaded => Cause::Overloaded,
             ControlError::Local(_) => Cause::Local,

@@ -3,10 +3,7 @@
 
 use exequatur_cluster::consensus::control::{ClusterStatus, RegionChange};
 use exequatur_core::{fixed::Digest, region::RegionId};
-use exequatur_ledger::{
-    EnvelopeError, LogEntry,
-    membership::{Invite, NodeId, NodeTicket},
-};
+use exequatur_ledger::{EnvelopeError, LogEntry, membership::NodeId};
 use exequatur_policy::{drill::DrillPlan, rollout::StopLimits};
 use tonic::{Response, Status, transport::Channel};
 
@@ -50,15 +47,6 @@ pub struct Done {
     pub repeated: bool,
 }
 
-/// The result of inviting a node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Invited {
-    /// The invitation to give to the node.
-    pub invite: Invite,
-    /// True if an earlier request with the same id had already invited the node.
-    pub repeated: bool,
-}
-
 /// A connection to an operator service.
 #[derive(Clone, Debug)]
 pub struct AdminClient(Stub<Channel>);
@@ -86,52 +74,9 @@ impl AdminClient {
         convert::status(reply).map_err(not_understood)
     }
 
-    /// Allows the ticket's node to join as a learner, and returns its invitation.
-    pub async fn invite(
-        &mut self,
-        id: OperatorRequestId,
-        ticket: &NodeTicket,
-    ) -> Result<Invited, CallError> {
-        let reply = self.act(id, Action::Invite(ticket.seal().into())).await?;
-        let not_understood =
-            |error: EnvelopeError| CallError::NotUnderstood { message: error.to_string() };
-        let invite = Invite::open(&reply.invite.unwrap_or_default()).map_err(not_understood)?;
-        Ok(Invited { invite, repeated: reply.repeated })
-    }
-
-    /// Promotes a learner to voter, and demotes the voter that it replaces, if any.
-    pub async fn promote(
-        &mut self,
-        id: OperatorRequestId,
-        node: NodeId,
-        replacing: Option<NodeId>,
-        accept_reduced_survival: bool,
-    ) -> Result<Done, CallError> {
-        let (node, replacing) = (node.bits(), replacing.map(NodeId::bits));
-        let promotion = wire::Promotion { node, accept_reduced_survival, replacing };
-        self.done(id, Action::Promote(promotion)).await
-    }
-
-    /// Demotes a voter to learner.
-    pub async fn demote(
-        &mut self,
-        id: OperatorRequestId,
-        node: NodeId,
-        accept_reduced_survival: bool,
-    ) -> Result<Done, CallError> {
-        let change = wire::MemberChange { node: node.bits(), accept_reduced_survival };
-        self.done(id, Action::Demote(change)).await
-    }
-
     /// Removes a node permanently.
-    pub async fn remove(
-        &mut self,
-        id: OperatorRequestId,
-        node: NodeId,
-        accept_reduced_survival: bool,
-    ) -> Result<Done, CallError> {
-        let change = wire::MemberChange { node: node.bits(), accept_reduced_survival };
-        self.done(id, Action::Remove(change)).await
+    pub async fn remove(&mut self, id: OperatorRequestId, node: NodeId) -> Result<Done, CallError> {
+        self.done(id, Action::Remove(node.bits())).await
     }
 
     /// Transfers the leadership to a voter. Without `to`, the node chooses the voter.

@@ -28,7 +28,7 @@ mod worker;
 extern crate self as exequatur_operator;
 
 pub use cause::Cause;
-pub use client::{AdminClient, CallError, Done, Invited};
+pub use client::{AdminClient, CallError, Done};
 pub use clients::ClientsError;
 pub use connect::{ConnectError, OperatorCredentials, OperatorEndpoint};
 pub use listen::{AdminEndpoint, AdminListenError, AdminListener};

@@ -26,7 +26,7 @@ use tonic::{Extensions, Request, Response, Status, service::Routes};
 
 use super::{
     AdminWorkers, OperatorRequestId, Revoker,
-    action::{self, Order, Returned, drill_plan},
+    action::{self, Order, drill_plan},
     caller,
     cause::{Cause, Unmet},
     clients::CurrentClients,
@@ -35,7 +35,7 @@ use super::{
     worker::{self, AdminWorker, Carried, Job},
 };
 
-/// The maximum size of a request in bytes. A ticket has less than 300 bytes.
+/// The maximum size of a request in bytes.
 pub(super) const REQUEST_BYTES_MAX: usize = 4 * 1024;
 
 /// The maximum size of a response in bytes. The status of a thousand nodes fits, and so do the
@@ -188,12 +188,10 @@ impl AdminService {
     ) -> Unmet {
         let (id, order) = read.unzip();
         let target = order.as_ref().and_then(Order::target);
-        let replaced = order.as_ref().and_then(|order| order.change_of_voters().0);
         let event = Event::OperatorRefused {
             operator: operator.name().to_owned(),
             action: action.as_str(),
             target,
-            replaced: replaced.map(|node| node.to_string()),
             cause: unmet.cause.as_str(),
         };
         let (audit, clock) = (&self.0.audit, self.0.clock.as_ref());
@@ -234,9 +232,7 @@ impl wire::admin_server::Admin for AdminService {
             Err(unmet) => return Err(self.refuse(&operator, action, None, unmet).await.into()),
         };
         let Carried { returned, repeated } = self.carry_out(operator, id, order).await?;
-        let Returned { invite, statement } = returned;
-        let invite = invite.map(|invite| invite.seal().into());
-        Ok(Response::new(wire::Done { repeated, statement, invite }))
+        Ok(Response::new(wire::Done { repeated, statement: returned.statement }))
     }
 
     async fn entry(

@@ -153,13 +153,10 @@ impl AdminWorker {
         id: OperatorRequestId,
         order: &Order,
     ) -> Result<(), Unmet> {
-        let (replaced, accepts_reduced_survival) = order.change_of_voters();
         let event = Event::OperatorActing {
             operator: operator.name().to_owned(),
             action: order.action().as_str(),
             target: order.target(),
-            replaced: replaced.map(|node| node.to_string()),
-            accepts_reduced_survival,
             reason: None,
         };
         record(&self.audit, self.clock.as_ref(), Some(id), event).await
@@ -180,7 +177,6 @@ impl AdminWorker {
             operator: operator.name().to_owned(),
             action: action.as_str(),
             target: order.target(),
-            replaced: order.change_of_voters().0.map(|node| node.to_string()),
             outcome,
         };
         if record(&self.audit, self.clock.as_ref(), Some(id), event).await.is_err() {

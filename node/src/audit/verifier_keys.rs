@@ -46,7 +46,7 @@ impl VerifierKeys {
         let configured = self.files.load()?;
         let status = Connection::local(&self.files).ask(async |node| node.status().await)?;
         let cluster = ClusterId::from_hex(&status.cluster).ok_or_else(|| {
-            let text = "the federation has not begun: run `exequatur cluster bootstrap`";
+            let text = "this node has not received the ledger yet: see `exequatur cluster status`";
             CliError::new(Exit::Remote, text)
         })?;
         let federation = &configured.compiled.federation;

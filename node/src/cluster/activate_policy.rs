@@ -13,15 +13,15 @@ use super::{
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-1. Install the new file, with a higher `version`, on every machine, and restart the nodes one by
-   one. They keep applying the old policy. `exequatur cluster status` shows that the new version is
-   staged. If the file lists no nodes, one machine is enough: the others get the text from it.
-2. Run this command in two regions. The first one exits with code 4.
+1. Install the new file, with a higher `version`, on one machine, and restart its node. It keeps
+   applying the old policy. `exequatur cluster status` shows that the new version is staged. The
+   other nodes get the text from it.
+2. Run this command in each other region, which accepts the version, and last in this one. It exits
+   with code 4 until all regions have done so.
 
-The nodes then restart by themselves, and answer 503 for some seconds. If the file lists no nodes,
-the command also accepts a version that another region has staged, such as one that admits a region.
-On the node's machine, it then shows what the version permits and forbids here. With the version in
-force, it withdraws a version that waits.
+The nodes then restart by themselves, and answer 503 for some seconds. On the node's machine, the
+command shows what a version of another region permits and forbids here. With the version in force,
+it withdraws a version that waits.
 
 Example:
   exequatur cluster activate-policy 2")]

@@ -53,14 +53,6 @@ pub(crate) struct Change {
     request_id: Option<OperatorRequestId>,
 }
 
-/// Confirmation for a change of voters.
-#[derive(Clone, Copy, Debug, Args)]
-pub(super) struct Survival {
-    /// Continue even if the loss of one region could then stop the federation.
-    #[arg(long)]
-    pub(super) accept_reduced_survival: bool,
-}
-
 impl Connection {
     /// Selects the node of these files, over its Unix socket.
     pub(crate) fn local(files: &Files) -> Self {

@@ -1,20 +1,15 @@
-//! `exequatur cluster`: founds, joins and operates a federation. Each verb has its own file.
+//! `exequatur cluster`: operates a federation. Each verb has its own file.
 //!
-//! Founding and joining work offline, on this node's directory and on files that operators
-//! exchange. The other commands send a request to a node, which checks the operator's permission.
+//! `recover` works offline, on this node's directory and on files that operators exchange. The other
+//! commands send a request to a node, which checks the operator's permission.
 
 mod acknowledge_loss;
 mod activate_policy;
-mod bootstrap;
 mod condition;
 pub(super) mod connection;
-mod demote;
 mod drain;
 mod entry;
-mod invite;
-mod join;
 pub(super) mod outcome;
-mod promote;
 mod raise_level;
 mod reach;
 mod recover;
@@ -23,7 +18,6 @@ mod set_region;
 mod snapshot;
 mod status;
 mod table;
-mod ticket;
 mod transfer_leader;
 
 use clap::Subcommand;
@@ -34,9 +28,9 @@ pub(super) use table::stand_in_name;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-`ticket`, `bootstrap`, `join` and `recover` work on this node's files. The other commands send a
-request to a running node: over its Unix socket (`listen.admin` of the region file), or with
---address and an operator's certificate. Every change is recorded in that region's audit log.
+`recover` works on this node's files. The other commands send a request to a running node: over its
+Unix socket (`listen.admin` of the region file), or with --address and an operator's certificate.
+Every change is recorded in that region's audit log.
 
 Exit codes: 0 done, 1 error here, 2 the node cannot be reached or cannot do it now, 3 refused by
 the rules, 4 degraded (`status`), or another region must run the same command first.")]
@@ -45,20 +39,10 @@ pub(super) enum Cluster {
     AcknowledgeLoss(acknowledge_loss::AcknowledgeLoss),
     /// Activate a new version of `federation.toml` in every region at once.
     ActivatePolicy(activate_policy::ActivatePolicy),
-    /// Found the federation from the tickets of all its voters.
-    Bootstrap(bootstrap::Bootstrap),
-    /// Make a voter a learner.
-    Demote(demote::Demote),
     /// Prepare a node for shutdown.
     Drain(drain::Drain),
     /// Show an entry of the replicated log.
     Entry(entry::Entry),
-    /// Admit a new node as a learner, and write its invite.
-    Invite(invite::Invite),
-    /// Join this node to a federation.
-    Join(join::Join),
-    /// Make a learner a voter.
-    Promote(promote::Promote),
     /// Raise the federation's feature level, so that every node uses the rules of a new release.
     RaiseLevel(raise_level::RaiseLevel),
     /// Recover from the permanent loss of a majority.
@@ -71,8 +55,6 @@ pub(super) enum Cluster {
     Snapshot(snapshot::Snapshot),
     /// Show the state of the federation, as one node sees it.
     Status(status::Status),
-    /// Renew this node's ticket.
-    Ticket(ticket::Ticket),
     /// Transfer leadership to another voter.
     TransferLeader(transfer_leader::TransferLeader),
 }
@@ -82,20 +64,14 @@ impl Cluster {
         match self {
             Self::AcknowledgeLoss(acknowledge) => acknowledge.run(output),
             Self::ActivatePolicy(activate) => activate.run(output),
-            Self::Bootstrap(bootstrap) => bootstrap.run(output),
-            Self::Demote(demote) => demote.run(output),
             Self::Drain(drain) => drain.run(output),
             Self::Entry(entry) => entry.run(output),
-            Self::Invite(invite) => invite.run(output),
-            Self::Join(join) => join.run(output),
-            Self::Promote(promote) => promote.run(output),
             Self::RaiseLevel(raise) => raise.run(output),
             Self::Recover(recover) => recover.run(output),
             Self::Remove(remove) => remove.run(output),
             Self::SetRegion(set) => set.run(output),
             Self::Snapshot(snapshot) => snapshot.run(output),
             Self::Status(status) => status.run(output),
-            Self::Ticket(ticket) => ticket.run(output),
             Self::TransferLeader(transfer) => transfer.run(output),
         }
     }

@@ -12,9 +12,6 @@ struct Changed<'a> {
     action: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<&'a str>,
-    /// The voter whose place the node took.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    replaced: Option<&'a str>,
     /// The effect of a policy that the region has accepted from another one.
     #[serde(flatten)]
     difference: Option<&'a Difference>,
@@ -30,22 +27,9 @@ pub(crate) fn done(
     done: Done,
     text: &str,
 ) -> Result<(), CliError> {
-    replaced(output, action, node, None, done, text)
-}
-
-/// Reports a completed change in which one node replaced another.
-pub(super) fn replaced(
-    output: &mut Output<'_>,
-    action: &'static str,
-    node: Option<NodeId>,
-    replaced: Option<NodeId>,
-    done: Done,
-    text: &str,
-) -> Result<(), CliError> {
-    let [node, replaced] = [node, replaced].map(|node| node.map(|node| node.to_string()));
-    let (node, replaced) = (node.as_deref(), replaced.as_deref());
-    let repeated = done.repeated;
-    show(output, &Changed { action, node, replaced, difference: None, repeated }, text)
+    let node = node.map(|node| node.to_string());
+    let (node, repeated) = (node.as_deref(), done.repeated);
+    show(output, &Changed { action, node, difference: None, repeated }, text)
 }
 
 /// Reports a policy that is in force, and its effect if the region has accepted it from another.
@@ -56,7 +40,7 @@ pub(super) fn activated(
     text: &str,
 ) -> Result<(), CliError> {
     let (action, repeated) = ("activate_policy", done.repeated);
-    show(output, &Changed { action, node: None, replaced: None, difference, repeated }, text)
+    show(output, &Changed { action, node: None, difference, repeated }, text)
 }
 
 fn show(output: &mut Output<'_>, changed: &Changed<'_>, text: &str) -> Result<(), CliError> {
@@ -115,8 +99,7 @@ const fn exit(cause: Cause) -> Exit {
         | Cause::NotLeader
         | Cause::Overloaded
         | Cause::RateLimited => Exit::Remote,
-        Cause::LaggingLearner
-        | Cause::NoRole
+        Cause::NoRole
         | Cause::NotPermitted
         | Cause::NotRevocable
         | Cause::Refused

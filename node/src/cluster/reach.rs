@@ -1,15 +1,15 @@
 //! Finds the other nodes that accept a connection. This node does not run, and sends no request.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     io::{self, ErrorKind, Read as _},
     net::{SocketAddr, TcpStream, ToSocketAddrs as _},
     thread,
     time::Duration,
 };
 
+use exequatur_cluster::peer::NodeEntry;
 use exequatur_ledger::membership::NodeId;
-use exequatur_policy::config::FederationSettings;
 
 /// Timeout for a connection to another node. It exceeds any round trip, and allows for one
 /// retransmission of a lost packet.
@@ -18,16 +18,13 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(4);
 /// node behind it closes the connection earlier.
 const HANGS_UP_WITHIN: Duration = Duration::from_secs(1);
 
-/// Returns the nodes that accept a connection and keep it open. A node without an address in
-/// `federation.toml` is not among them.
+/// Returns the nodes that accept a connection and keep it open. A node that has not registered
+/// an address is not among them.
 pub(super) fn reached(
     nodes: impl Iterator<Item = NodeId>,
-    federation: &FederationSettings,
+    known: &BTreeMap<NodeId, NodeEntry>,
 ) -> BTreeSet<NodeId> {
-    let addresses = nodes.filter_map(|node| {
-        let (_, _, settings) = federation.node(node)?;
-        Some((node, settings.address.clone()))
-    });
+    let addresses = nodes.filter_map(|node| Some((node, known.get(&node)?.address.clone())));
     let asked: Vec<_> =
         addresses.map(|(node, address)| (node, thread::spawn(move || answers(&address)))).collect();
     let reached = asked.into_iter().filter_map(|(node, asked)| {

@@ -8,14 +8,12 @@ use std::{
 };
 
 use clap::Args;
-use exequatur_cluster::identity::read_document;
+use exequatur_cluster::{identity::read_document, peer::NodeEntry};
 use exequatur_ledger::{
     IdentityKey,
-    membership::{BallotFile, LogEnd, NodeId, RecoveryFacts, RecoveryRefused},
+    membership::{BallotFile, LogEnd, NodeId, RecoveryFacts, RecoveryRefused, Registration},
 };
-use exequatur_membership::{
-    Configured, Survivor, open_key_store, registrations, with_registered_nodes,
-};
+use exequatur_membership::{Survivor, addresses, open_key_store, registrations, with_own_identity};
 use exequatur_policy::config::FederationSettings;
 use exequatur_server::node::Host;
 use serde::Serialize;
@@ -45,9 +43,8 @@ sign a ballot that confirms this.
    part in the old epoch again. Copy the file `ballot` that it writes to the chosen node.
 4. At the chosen node, run `cluster recover --unsafe`, with `--ballot` for each ballot and
    `--lost` for each permanently lost node. Start that node, then all other nodes. Survivors that
-   have yielded and nodes that did not vote follow into the new epoch as learners. If
-   federation.toml lists the nodes, make voters of them with `cluster promote`. Lost nodes can only
-   join as new nodes.
+   have yielded and nodes that did not vote follow into the new epoch as learners, and the
+   leader gives them votes. Lost nodes can only join as new nodes.
 
 Data that only a --lost node had is lost. Destroy the directory of that node. If it still runs or
 is started again, it stays in the old epoch: it does not receive revocations from here, nor this
@@ -128,26 +125,19 @@ impl Recover {
         let (configured, seams, runtime) = (self.files.load()?, system_seams(), runtime()?);
         let keys = open_key_store(&configured, &seams)?;
         let host = Host::new(seams);
-        let lists_nodes = configured.compiled.federation.lists_nodes();
-        // The other nodes may still run, so their addresses are needed.
-        let configured =
-            runtime.block_on(with_registered_nodes(configured, keys.as_ref(), &host))?;
-        let survivor = Survivor::open(&host, &configured)?;
+        let configured = with_own_identity(configured, keys.as_ref())?;
         let federation = &configured.compiled.federation;
-        // `federation.toml` may list voters that replaced others after this node's last contact
-        // with them.
-        let listed: Vec<NodeId> = federation.voters().into_keys().collect();
-        let registered = if lists_nodes {
-            BTreeMap::new()
-        } else {
-            runtime.block_on(machines(&configured, &host))?
-        };
-        let others = survivor.facts(&listed, &registered, &BTreeSet::new()).others();
-        let answering = reached(others.into_keys(), federation);
+        // The other nodes may still run, so their addresses are needed.
+        let registrations = runtime.block_on(registrations(&configured, &host))?;
+        let known = addresses(federation, &registrations);
+        let survivor = Survivor::open(&host, &configured)?;
+        let registered = machines(federation, &registrations);
+        let others = survivor.facts(&registered, &BTreeSet::new()).others();
+        let answering = reached(others.into_keys(), &known);
         // A machine that replaces a lost one often has its address.
-        let mut reached = &answering - &runtime.block_on(survivor.displaced(&answering));
+        let mut reached = &answering - &runtime.block_on(survivor.displaced(&answering, &known));
         reached.insert(survivor.node());
-        let facts = survivor.facts(&listed, &registered, &reached);
+        let facts = survivor.facts(&registered, &reached);
         if let (Some(to), Some(end)) = (self.yield_to, self.last_entry) {
             let yielding = facts.may_yield(to, end).map_err(|e| refused(&e))?;
             let ballot = survivor.yield_up(yielding)?;
@@ -157,7 +147,7 @@ impl Recover {
             return Ok(());
         }
         facts.is_needed().map_err(|e| refused(&e))?;
-        let mut recovery = Recovery::of(&facts, federation);
+        let mut recovery = Recovery::of(&facts, &known);
         if self.confirmed {
             let ballots =
                 self.ballots.iter().map(|path| ballot(path)).collect::<Result<Vec<_>, _>>()?;
@@ -170,7 +160,7 @@ impl Recover {
                 lost: mandate.lost().iter().map(NodeId::to_string).collect(),
             });
         }
-        output.result(&recovery, |out| write_text(&recovery, lists_nodes, out))
+        output.result(&recovery, |out| write_text(&recovery, out))
     }
 
     /// Returns the error. If only nodes are missing, it has the command that declares them lost.
@@ -185,16 +175,14 @@ impl Recover {
 
 /// Returns the registered machines of a region without others, with their keys: any of them may have
 /// got a vote. Of several regions, only some machines vote, and the ledger has the voters.
-async fn machines(
-    configured: &Configured,
-    host: &Host,
-) -> Result<BTreeMap<NodeId, IdentityKey>, CliError> {
-    let regions = configured.compiled.federation.regions.values();
-    if regions.filter(|region| region.identity.is_some()).count() > 1 {
-        return Ok(BTreeMap::new());
+fn machines(
+    federation: &FederationSettings,
+    registrations: &[Registration],
+) -> BTreeMap<NodeId, IdentityKey> {
+    if federation.identities().len() > 1 {
+        return BTreeMap::new();
     }
-    let known = registrations(configured, host).await?.into_iter();
-    Ok(known.map(|known| (known.node.id(), known.node.ticket.description.key)).collect())
+    registrations.iter().map(|known| (known.node.id(), known.node.ticket.description.key)).collect()
 }
 
 /// Returns the command that founds the next epoch.
@@ -207,11 +195,11 @@ fn found_command(ballots: &[PathBuf], lost: impl Iterator<Item = impl ToString>)
 }
 
 impl Recovery {
-    fn of(facts: &RecoveryFacts<'_>, federation: &FederationSettings) -> Self {
+    fn of(facts: &RecoveryFacts<'_>, known: &BTreeMap<NodeId, NodeEntry>) -> Self {
         let LogEnd { term, index } = facts.end();
         let other = |node: NodeId| Other {
             node: node.to_string(),
-            region: federation.node(node).map(|(region, ..)| region.to_string()),
+            region: known.get(&node).map(|entry| entry.region.to_string()),
             reached: facts.reached.contains(&node),
         };
         Self {
@@ -235,21 +223,19 @@ fn ballot(path: &Path) -> Result<BallotFile, CliError> {
     Ok(BallotFile { name: path.display().to_string(), frame })
 }
 
-fn write_text(recovery: &Recovery, lists_nodes: bool, out: &mut dyn io::Write) -> io::Result<()> {
+fn write_text(recovery: &Recovery, out: &mut dyn io::Write) -> io::Result<()> {
     let Recovery { node, last_entry: [term, index], others, epoch, founded, .. } = recovery;
     if !recovery.has_ledger {
         writeln!(
             out,
             "node {node} has not received the ledger: choose the node of another machine"
         )?;
-        if !lists_nodes {
-            writeln!(
-                out,
-                "if no machine has it, move `cluster.directory` and `cluster.anchor` away on all, run \
-                 `exequatur init --others-lost` and `exequatur run` on one, and then `exequatur init` \
-                 on the others"
-            )?;
-        }
+        writeln!(
+            out,
+            "if no machine has it, move `cluster.directory` and `cluster.anchor` away on all, run \
+             `exequatur init --others-lost` and `exequatur run` on one, and then `exequatur init` on \
+             the others"
+        )?;
         return writeln!(out, "nothing was changed");
     }
     writeln!(out, "node {node} has the log up to entry {index} of term {term}")?;
@@ -284,16 +270,11 @@ fn write_text(recovery: &Recovery, lists_nodes: bool, out: &mut dyn io::Write) -
         )?;
     }
     writeln!(out, "start this node, then all others: they follow into the new epoch as learners")?;
-    if !lists_nodes {
-        writeln!(out, "the leader gives them votes by itself")?;
-        return writeln!(
-            out,
-            "a machine that replaces a lost one needs only `exequatur init` and `exequatur run`"
-        );
-    }
-    writeln!(out, "make voters of them with `exequatur cluster promote`")?;
-    writeln!(out, "only a lost node must join as a new node:")?;
-    writeln!(out, "  exequatur init, cluster invite, cluster join, run, cluster promote")
+    writeln!(out, "the leader gives them votes by itself")?;
+    writeln!(
+        out,
+        "a machine that replaces a lost one needs only `exequatur init` and `exequatur run`"
+    )
 }
 
 fn write_yielded(yielded: &Yielded, out: &mut dyn io::Write) -> io::Result<()> {

@@ -5,22 +5,21 @@ use exequatur_ledger::membership::NodeId;
 
 use super::{
     super::{CliError, Exit, Output},
-    connection::{Change, Survival, node_id},
+    connection::{Change, node_id},
     outcome,
 };
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A removed id can never return. The other nodes close its connections, and the machine can only
-join again as a new node, with `exequatur init` in an empty directory and a new invite. So you
-must type the id twice.
+join again as a new node, with `exequatur init` in an empty directory. So you must type the id
+twice.
 
 Run this command at a node of the same region. If that region has no node left, run it in two
 other regions within an hour: the first one exits with code 4, the second one removes the node.
 
-Replace a voter before you remove it: `exequatur cluster promote NEW --replacing OLD`. If
-federation.toml lists no nodes, this is only necessary for the last voter: the leader gives the
-votes of others to the machines that remain.
+The leader gives the vote of a removed node to another machine. The only voter cannot be removed:
+first start machines of its region until three of them vote.
 
 Example:
   exequatur cluster remove 0123456789abcdef --yes-permanently 0123456789abcdef")]
@@ -31,8 +30,6 @@ pub(crate) struct Remove {
     /// The same id again, to confirm.
     #[arg(long, value_name = "NODE", value_parser = node_id)]
     yes_permanently: NodeId,
-    #[command(flatten)]
-    survival: Survival,
     #[command(flatten)]
     change: Change,
 }
@@ -46,8 +43,7 @@ impl Remove {
             );
             return Err(CliError::new(Exit::Local, text));
         }
-        let accept = self.survival.accept_reduced_survival;
-        let done = self.change.ask(async |node, id| node.remove(id, self.node, accept).await)?;
+        let done = self.change.ask(async |node, id| node.remove(id, self.node).await)?;
         let text = format!("node {} is permanently removed", self.node);
         outcome::done(output, "remove", Some(self.node), done, &text)
     }

@@ -178,8 +178,7 @@ fn regions_fault(sources: &Sources, compiled: &Compiled) -> Vec<Diagnostic> {
         return Vec::new();
     };
     let region = match &fault {
-        RegionsTableError::IdentityMissing { region }
-        | RegionsTableError::StandInMissing { region, .. } => region.as_str(),
+        RegionsTableError::StandInMissing { region, .. } => region.as_str(),
         RegionsTableError::TooMany(_) => "",
     };
     locate(&sources.federation, vec![error("name", region, fault.to_string())])

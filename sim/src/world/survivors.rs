@@ -193,7 +193,7 @@ impl Survivors {
         let reached: BTreeSet<NodeId> =
             running.values().map(|node| node.own().node).chain([own]).collect();
         let registered = BTreeMap::new();
-        let facts = survivor.facts(&[], &registered, &reached);
+        let facts = survivor.facts(&registered, &reached);
         let other = {
             let mut ends = lock(&self.ends);
             ends.insert(own, facts.end());

@@ -136,9 +136,8 @@ fn of_operators() -> Vec<Event> {
     let (operator, node) = ("unix:0".to_owned(), Some("2316b439ae664495".to_owned()));
     let acted = |outcome| Event::OperatorActed {
         operator: operator.clone(),
-        action: "promote",
+        action: "activate_policy",
         target: node.clone(),
-        replaced: None,
         outcome,
     };
     vec![
@@ -154,8 +153,6 @@ fn of_operators() -> Vec<Event> {
             operator: operator.clone(),
             action: "drain",
             target: None,
-            replaced: None,
-            accepts_reduced_survival: false,
             reason: Some(REASON.to_owned()),
         },
         acted("done"),
@@ -164,7 +161,6 @@ fn of_operators() -> Vec<Event> {
             operator: operator.clone(),
             action: "remove",
             target: node.clone(),
-            replaced: None,
             cause: "not_permitted",
         },
     ]

@@ -72,7 +72,8 @@ replicable! {
         Cluster,
         /// The other node has pinned another genesis.
         Genesis,
-        /// The other node applies a different `federation.toml`.
+        /// The other node applies a different `federation.toml`. No node refuses for this reason:
+        /// one that has missed a change gets the policy from the others.
         Policy,
         /// The other node is not a member, or no longer one.
         Member,

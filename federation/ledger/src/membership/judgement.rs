@@ -22,13 +22,9 @@ pub struct Certified {
 /// A peer's membership, as far as a node knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerStatus {
-    /// `federation.toml` lists the peer in this region, but this node's ledger does not contain it.
-    /// The ledger may be behind: a node that was offline during a change of voters would otherwise
-    /// refuse the new voters, and could not reach a quorum. The peer's certificate is sufficient
-    /// until the ledger contains its key.
-    Listed(RegionNumber),
-    /// The nodes find each other by themselves, and this node's ledger does not contain the peer
-    /// yet. The certificate of its region is sufficient until then.
+    /// This node's ledger does not contain the peer yet. The peer is new, or the ledger is behind: a
+    /// node that was offline during a change of voters would otherwise refuse the new voters, and
+    /// could not reach a quorum. The certificate of the peer's region is sufficient until then.
     Newcomer,
     /// The peer is a member according to the ledger or, before there is one, the pinned genesis or
     /// invite.
@@ -47,7 +43,7 @@ impl PeerStatus {
     #[must_use]
     pub fn belongs_to(&self, certified: RegionNumber) -> bool {
         match self {
-            Self::Listed(region) | Self::Member { region, .. } => *region == certified,
+            Self::Member { region, .. } => *region == certified,
             Self::Newcomer => true,
             Self::Stranger => false,
         }
@@ -103,9 +99,6 @@ pub struct Judgement<'a> {
     pub certified: Certified,
     /// The membership of the peer.
     pub peer_status: PeerStatus,
-    /// `true` if the peer's `federation.toml` is in force, or was announced and may come into
-    /// force.
-    pub policy_announced: bool,
     /// The progress of the peer that this node has witnessed.
     pub witnessed: Witnessed,
 }
@@ -124,7 +117,6 @@ impl Judgement<'_> {
             (certified == self.certified, HelloRefused::Certificate),
             ((theirs.cluster, theirs.epoch) == (own.cluster, own.epoch), HelloRefused::Cluster),
             (theirs.genesis == own.genesis, HelloRefused::Genesis),
-            (theirs.policy == own.policy || self.policy_announced, HelloRefused::Policy),
             (theirs.to == own.node && theirs.node == own.to, HelloRefused::Recipient),
             (belongs, HelloRefused::Member),
             (self.has_common_level(theirs), HelloRefused::Level),
@@ -136,7 +128,7 @@ impl Judgement<'_> {
         // much.
         let is_key = match self.peer_status {
             PeerStatus::Member { key, .. } => key.is(&hello.key),
-            PeerStatus::Listed(_) | PeerStatus::Newcomer => true,
+            PeerStatus::Newcomer => true,
             PeerStatus::Stranger => false,
         };
         if !is_key || !hello.verify(end, channel) {
@@ -180,7 +172,6 @@ mod tests {
         theirs: Greeting,
         own: Greeting,
         peer_status: PeerStatus,
-        policy_announced: bool,
         witnessed: Witnessed,
         certified: Certified,
         level: u16,
@@ -227,7 +218,6 @@ mod tests {
             theirs,
             own,
             peer_status: member.into(),
-            policy_announced: false,
             witnessed: Witnessed { starts: 5, held: 70 },
             certified: Certified { region: region(2), node: node(22) },
             level: 1,
@@ -250,7 +240,6 @@ mod tests {
                 level: self.level,
                 certified: self.certified,
                 peer_status: self.peer_status,
-                policy_announced: self.policy_announced,
                 witnessed: self.witnessed,
             };
             judgement.of(hello, End::Initiator, &CHANNEL)
@@ -288,10 +277,8 @@ mod tests {
     }
 
     #[test]
-    fn another_policy_is_refused_unless_it_was_announced() {
-        assert_eq!(after(|c| c.theirs.policy = Fixed([8; 32])), Err(HelloRefused::Policy));
-        let announced = after(|c| (c.theirs.policy, c.policy_announced) = (Fixed([8; 32]), true));
-        assert_eq!(announced, Ok(()));
+    fn a_node_with_another_policy_is_accepted() {
+        assert_eq!(after(|c| c.theirs.policy = Fixed([8; 32])), Ok(()));
     }
 
     #[test]
@@ -304,24 +291,18 @@ mod tests {
     fn who_is_no_member_or_one_of_another_region_is_refused() {
         let peer_status = |peer_status| after(|c| c.peer_status = peer_status);
         let key = Fixed([1; 32]);
-        for refused in [
-            PeerStatus::Stranger,
-            PeerStatus::Listed(region(3)),
-            Member { region: region(3), key }.into(),
-        ] {
+        for refused in [PeerStatus::Stranger, Member { region: region(3), key }.into()] {
             assert_eq!(peer_status(refused), Err(HelloRefused::Member), "{refused:?}");
         }
     }
 
     #[test]
     fn a_node_that_the_ledger_does_not_have_must_still_prove_the_key_it_shows() {
-        for peer_status in [PeerStatus::Listed(region(2)), PeerStatus::Newcomer] {
-            let mut case = good();
-            case.peer_status = peer_status;
-            assert_eq!(case.verdict(), Ok(()));
-            let replayed = case.hello(End::Initiator, &Fixed([10; 32]));
-            assert_eq!(case.judge(&replayed), Err(HelloRefused::Proof));
-        }
+        let mut case = good();
+        case.peer_status = PeerStatus::Newcomer;
+        assert_eq!(case.verdict(), Ok(()));
+        let replayed = case.hello(End::Initiator, &Fixed([10; 32]));
+        assert_eq!(case.judge(&replayed), Err(HelloRefused::Proof));
     }
 
     #[test]

@@ -17,7 +17,7 @@ use std::{
 
 use super::{
     Ballot, NodeId, Yielding,
-    voters::{can_decide, voting},
+    voters::{is_quorum, voting},
 };
 use crate::{EnvelopeError, IdentityKey, Ledger, LedgerId, LogId, Membership};
 
@@ -49,8 +49,6 @@ pub struct RecoveryFacts<'a> {
     pub last: LogId,
     /// The voters at that entry.
     pub membership: &'a Membership,
-    /// The voters of `federation.toml`, which may have joined after that entry.
-    pub listed: &'a [NodeId],
     /// The machines in the region's database, with their keys. They may have got votes after that
     /// entry, or may never have received the ledger.
     pub registered: &'a BTreeMap<NodeId, IdentityKey>,
@@ -120,8 +118,8 @@ pub enum RecoveryRefused {
     #[error("`--yield-to` names this node itself: run the command at every other survivor")]
     ToItself,
     #[error(
-        "`--yield-to` names node {to}, which is neither a member in this node's ledger, nor a machine of its \
-         region, nor a voter of federation.toml"
+        "`--yield-to` names node {to}, which is neither a member in this node's ledger nor a machine of its \
+         region"
     )]
     UnknownCandidate { to: NodeId },
     #[error(
@@ -197,10 +195,10 @@ impl RecoveryFacts<'_> {
         if let Some(ballot) = self.given {
             return Err(HasYielded::by(ballot).into());
         }
-        if !can_decide(self.membership, self.listed, self.reached) {
+        if !is_quorum(self.membership, self.reached) {
             return Ok(());
         }
-        let voters = self.voters();
+        let voters = voting(self.membership);
         let reached = voters.intersection(self.reached).count();
         Err(RecoveryRefused::Majority { reached, voters: voters.len() })
     }
@@ -212,7 +210,7 @@ impl RecoveryFacts<'_> {
     /// because another member that is not a voter could otherwise found an epoch as well.
     #[must_use]
     pub fn others(&self) -> BTreeMap<NodeId, Option<IdentityKey>> {
-        let mut nodes = self.voters();
+        let mut nodes = voting(self.membership);
         nodes.extend(self.registered.keys().filter(|node| !self.ledger.is_tombstone(**node)));
         if !voting(self.membership).contains(&self.here) {
             nodes.extend(self.ledger.members().map(|(node, _)| node));
@@ -289,7 +287,7 @@ impl RecoveryFacts<'_> {
         }
         self.is_needed()?;
         let with: BTreeSet<NodeId> = self.reached.iter().copied().chain([to]).collect();
-        if can_decide(self.membership, self.listed, &with) {
+        if is_quorum(self.membership, &with) {
             return Err(RecoveryRefused::MajorityWith { to });
         }
         let (here, own) = (self.here, self.end());
@@ -298,12 +296,6 @@ impl RecoveryFacts<'_> {
         }
         let LedgerId { cluster, epoch } = self.id;
         Ok(Yielding { cluster, epoch, node: here, last: self.last, to })
-    }
-
-    /// Returns the voters of the ledger, and those of `federation.toml` that were not removed.
-    fn voters(&self) -> BTreeSet<NodeId> {
-        let listed = self.listed.iter().filter(|node| !self.ledger.is_tombstone(**node));
-        voting(self.membership).into_iter().chain(listed.copied()).collect()
     }
 
     fn lost(

@@ -5,8 +5,8 @@
 //! both. So all voters are in one region, which decides. Their number is odd in every case: one
 //! machine has one voter, and three machines have three.
 //!
-//! The rules are checked for `federation.toml` and before a membership change is proposed.
-//! `exequatur cluster status` reports a violation for as long as it lasts.
+//! The leader chooses the voters by these rules. `exequatur cluster status` reports a violation for
+//! as long as it lasts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,7 +42,7 @@ pub struct KnownMachine {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum VoterFault {
-    /// There are no voters. This is never accepted.
+    /// There are no voters.
     #[error("no node is a voter, so the cluster could not elect a leader")]
     Empty,
     /// The number of voters is even. It tolerates no more failures than one voter fewer.
@@ -60,20 +60,6 @@ pub enum VoterFault {
          stop the federation"
     )]
     Concentrated { region: RegionNumber, got: usize, count: usize, max: usize },
-}
-
-/// The reason why a membership is refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum MembershipFault {
-    /// A voter is not in the list of nodes.
-    #[error("voter {node} is not in the list of nodes")]
-    Unlisted {
-        /// The voter.
-        node: NodeId,
-    },
-    /// A set of voters violates a rule.
-    #[error(transparent)]
-    Voters(#[from] VoterFault),
 }
 
 /// Returns every rule that a set of voters violates, given the region of each voter and the number
@@ -105,49 +91,19 @@ pub fn faults(voters: impl IntoIterator<Item = RegionNumber>, regions: usize) ->
     faults
 }
 
-/// Checks whether a set of voters follows the rules for this number of regions.
-/// `accept_reduced_survival` permits every violation except a set without voters.
-///
-/// # Errors
-/// Returns the first rule that the set violates.
-pub fn check(
-    voters: impl IntoIterator<Item = RegionNumber>,
-    regions: usize,
-    accept_reduced_survival: bool,
-) -> Result<(), VoterFault> {
-    let excused = |fault: &VoterFault| accept_reduced_survival && *fault != VoterFault::Empty;
-    match faults(voters, regions).into_iter().find(|fault| !excused(fault)) {
-        Some(fault) => Err(fault),
-        None => Ok(()),
-    }
-}
-
-/// Checks whether every set of voters in a membership follows the rules for this number of regions.
-///
-/// # Errors
-/// Returns the first rule that a set violates, or a voter that is not in the list of nodes.
-pub fn check_membership(
-    membership: &Membership,
-    regions: usize,
-    accept_reduced_survival: bool,
-) -> Result<(), MembershipFault> {
+/// Returns whether every set of voters in a membership follows the rules for this number of regions.
+/// A set with a voter that is not in the list of nodes does not.
+#[must_use]
+pub fn follows_rules(membership: &Membership, regions: usize) -> bool {
     let members: BTreeMap<NodeId, Member> = membership.nodes.items().iter().copied().collect();
-    if membership.configurations.items().is_empty() {
-        return Err(VoterFault::Empty.into());
-    }
-    for voters in membership.configurations.items() {
-        let region = |node: &NodeId| {
-            let member = members.get(node).ok_or(MembershipFault::Unlisted { node: *node });
-            member.map(|member| member.region)
-        };
-        let of_voters: Vec<RegionNumber> =
-            voters.items().iter().map(region).collect::<Result<_, _>>()?;
-        check(of_voters, regions, accept_reduced_survival)?;
-    }
-    Ok(())
+    let region = |node| members.get(node).map(|member| member.region);
+    membership.configurations.items().iter().all(|voters| {
+        let of_voters: Option<Vec<RegionNumber>> = voters.items().iter().map(region).collect();
+        of_voters.is_some_and(|of_voters| faults(of_voters, regions).is_empty())
+    })
 }
 
-/// Returns the voters that the leader chooses if no operator does: an odd number, at most five.
+/// Returns the voters that the leader chooses: an odd number, at most five.
 /// With three regions or more, each of them has one machine that votes. With fewer, the leader's
 /// region decides, and its machines vote.
 ///
@@ -199,16 +155,9 @@ pub fn voting(membership: &Membership) -> BTreeSet<NodeId> {
     sets.flat_map(|voters| voters.items().iter().copied()).collect()
 }
 
-/// Returns whether the reachable nodes form a quorum. This is a majority of the voters in
-/// `membership`, or of `listed`, the voters in `federation.toml`, which may have replaced others
-/// since.
-#[must_use]
-pub fn can_decide(membership: &Membership, listed: &[NodeId], reached: &BTreeSet<NodeId>) -> bool {
-    is_quorum(membership, reached) || is_majority(listed, reached)
-}
-
 /// Returns whether the reachable nodes are a majority of every set of voters.
-fn is_quorum(membership: &Membership, reached: &BTreeSet<NodeId>) -> bool {
+#[must_use]
+pub fn is_quorum(membership: &Membership, reached: &BTreeSet<NodeId>) -> bool {
     let sets = membership.configurations.items();
     !sets.is_empty() && sets.iter().all(|voters| is_majority(voters.items(), reached))
 }
@@ -387,10 +336,6 @@ mod tests {
         let joint = membership(&[&[1, 2, 3], &[1, 2, 3, 4, 5]]);
         let reached = |ids: &[u64]| is_quorum(&joint, &ids.iter().copied().map(node).collect());
         assert!(reached(&[1, 2, 4, 5, 6]));
-        // Nodes 8 and 9 have replaced nodes 2 and 3.
-        let (old, listed) = (membership(&[&[1, 2, 3]]), [1, 8, 9].map(node));
-        let decide = |ids: [u64; 2]| can_decide(&old, &listed, &ids.map(node).into());
-        assert!(decide([1, 2]) && decide([1, 9]) && decide([8, 9]) && !decide([2, 9]));
         assert!(!is_quorum(&membership(&[]), &BTreeSet::from([node(1)])), "no voters");
         for few in [&[1, 4, 5, 6][..], &[1, 2, 4, 5], &[1, 2, 3], &[]] {
             assert!(!reached(few), "{few:?}");
@@ -398,35 +343,19 @@ mod tests {
     }
 
     #[test]
-    fn an_exception_permits_every_set_but_an_empty_one() {
-        for set in [&[1][..], &[1, 2], &[1, 1, 1, 2, 3]] {
-            assert!(check(voters(set), 3, false).is_err(), "{set:?}");
-            assert_eq!(check(voters(set), 3, true), Ok(()), "{set:?}");
-        }
-        assert_eq!(check([], 3, true), Err(VoterFault::Empty));
-        let empty = MembershipFault::Voters(VoterFault::Empty);
-        assert_eq!(check_membership(&membership(&[]), 3, true), Err(empty));
-        assert_eq!(check_membership(&membership(&[&[1, 2, 3], &[]]), 3, true), Err(empty));
-    }
-
-    #[test]
     fn both_sets_of_a_joint_membership_must_keep_the_rules() {
         let right = [1, 2, 3];
-        let even = MembershipFault::Voters(VoterFault::Even { count: 4 });
-        assert_eq!(check_membership(&membership(&[&right, &[1, 2, 3, 4, 5]]), 5, false), Ok(()));
-        for sets in [[&right[..], &[1, 2, 3, 4]], [&[1, 2, 3, 4], &right]] {
-            assert_eq!(check_membership(&membership(&sets), 4, false), Err(even));
-            assert_eq!(check_membership(&membership(&sets), 4, true), Ok(()));
+        assert!(follows_rules(&membership(&[&right, &[1, 2, 3, 4, 5]]), 5));
+        for sets in [[&right[..], &[1, 2, 3, 4]], [&[1, 2, 3, 4], &right], [&right, &[]]] {
+            assert!(!follows_rules(&membership(&sets), 4), "{sets:?}");
         }
     }
 
     #[test]
-    fn a_voter_that_is_not_among_the_nodes_is_refused_even_by_exception() {
+    fn a_voter_that_is_not_among_the_nodes_breaks_the_rules() {
         let mut strange = membership(&[&[1, 2, 3]]);
         strange.nodes = List::new(strange.nodes.items()[1..].to_vec()).unwrap();
-        let node = NodeId::new(1).unwrap();
-        let fault = Err(MembershipFault::Unlisted { node });
-        assert_eq!(check_membership(&strange, 3, true), fault);
+        assert!(!follows_rules(&strange, 3));
     }
 
     proptest! {
@@ -438,7 +367,7 @@ mod tests {
             let quorum = all.len() / 2 + 1;
             let survives = |lost| all.iter().filter(|region| **region != lost).count() >= quorum;
             let any_loss = !all.is_empty() && all.iter().all(|region| survives(*region));
-            if check(all.iter().copied(), VOTER_REGIONS_MIN, false).is_ok() {
+            if faults(all.iter().copied(), VOTER_REGIONS_MIN).is_empty() {
                 prop_assert!(any_loss);
             } else if all.len() % 2 == 1 {
                 // For an odd number of voters, the rules refuse no set that survives the loss of

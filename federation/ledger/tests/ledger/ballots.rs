@@ -63,7 +63,6 @@ struct Survivor {
     world: World,
     membership: Membership,
     here: NodeId,
-    listed: Vec<NodeId>,
     registered: BTreeMap<NodeId, IdentityKey>,
     reached: BTreeSet<NodeId>,
     given: Option<Ballot>,
@@ -75,7 +74,6 @@ impl Survivor {
             world: World::new(REGIONS, 2),
             membership: membership(),
             here,
-            listed: (1..=REGIONS).map(voter).collect(),
             registered: BTreeMap::new(),
             reached: BTreeSet::from([here]),
             given: None,
@@ -89,7 +87,6 @@ impl Survivor {
             ledger: &self.world.ledger,
             last: last(9, 300, voter(5)),
             membership: &self.membership,
-            listed: &self.listed,
             registered: &self.registered,
             reached: &self.reached,
             given: self.given.as_ref(),
@@ -213,10 +210,12 @@ fn recovery_requires_each_voter_once_as_a_ballot_or_as_lost() {
 }
 
 #[test]
-fn a_voter_that_joined_later_is_asked_too_and_knows_more() {
+fn the_ballot_of_a_voter_with_an_unknown_key_does_not_count() {
     let mut survivor = Survivor::new(voter(2));
     let later = Yielding { node: node(6, 0), ..yielding(1, 0) };
-    survivor.listed[4] = later.node;
+    // The last entry of the log has the voter, and the ledger lacks its ticket.
+    let voters = (1..=REGIONS).map(voter).chain([later.node]).collect();
+    survivor.membership.configurations = List::new(vec![List::new(voters).unwrap()]).unwrap();
     let ballots = [ballot(1), ballot(3), signed(later, "node 0 of region 6")];
     let found = survivor.found(&ballots, &[voter(4), voter(5)]);
     assert_eq!(found, Err(refused(BallotFault::UnknownKey { node: later.node })));

@@ -47,14 +47,12 @@ fn every_active_region_stages_and_two_ask() {
         assert_eq!(world.propose(number, stage(policy(2), entries(3))), Outcome::Applied);
         assert_eq!(world.propose(number, stage(policy(2), entries(3))), Outcome::Duplicate);
     }
-    assert!(world.ledger.is_announced(&policy(2).digest));
     assert!(world.ledger.is_staged(&policy(2)) && !world.ledger.is_staged(&policy(3)));
     assert_eq!(world.propose(1, activate(policy(2))), Outcome::Pending);
     assert_eq!(world.propose(1, activate(policy(2))), Outcome::Duplicate);
     assert_eq!(world.ledger.policy(), policy(1));
     assert_eq!(world.propose(3, activate(policy(2))), Outcome::Applied);
     assert_eq!(world.ledger.policy(), policy(2));
-    assert!(!world.ledger.is_announced(&policy(1).digest));
     assert_eq!(world.propose(3, activate(policy(2))), Outcome::Duplicate);
     assert_eq!(world.propose(3, activate(policy(1))), refused(Objection::WrongState));
     assert_eq!(world.ledger.config(region(1)).unwrap().staged, None);

@@ -41,7 +41,6 @@ fn sets_regions_members_level_policy_and_time() {
     assert_eq!(ledger.regions().count(), 3);
     assert_eq!(ledger.members().count(), 6);
     assert_eq!(ledger.member(node(2, 1)).unwrap().key, description(2, 1).key);
-    assert!(ledger.is_announced(&policy(1).digest) && !ledger.is_announced(&policy(2).digest));
 }
 
 #[test]

@@ -14,13 +14,15 @@ use super::{
     federation::Federation,
     key::{At, Key, Map, Required},
     listen::TlsTable,
-    nodes,
     region::RegionFile,
     scalar::AuthoritiesFile,
     schema::Mark,
     settings::{Admin, AdminAddress, ClusterSettings, Listen, NodeSettings, StoreEngine},
 };
 use crate::operator::{Role, Roles};
+
+/// The maximum length of a host name (RFC 1035 section 2.3.4).
+const HOST_BYTES_MAX: usize = 253;
 
 /// The maximum number of operators. A longer list should be replaced by one certificate for a
 /// group.
@@ -69,7 +71,7 @@ pub(super) fn cluster(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<
         let hint = "choose a file outside the directory, preferably on another disk".to_owned();
         report.error(&anchor.location, message, Some(hint));
     }
-    let address = table.address.text().and_then(|text| nodes::address(text, report));
+    let address = table.address.text().and_then(|text| address(text, report));
     let tls = if table.tls.is_set { Some(table.tls.get()?.files()?) } else { None };
     Some(ClusterSettings { directory: directory?.value, anchor: anchor?.value, address, tls })
 }
@@ -122,6 +124,36 @@ pub(super) fn admin(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<Op
     Some(Some(Admin { tls, client_ca, roles: Roles::new(roles) }))
 }
 
+/// Reads a host and port. An IPv6 address needs brackets.
+fn address(text: At<String>, report: &mut Report<'_>) -> Option<String> {
+    let fault = match text.value.rsplit_once(':') {
+        Some((host, port)) if is_host(host) => {
+            let digits = port.bytes().all(|b| b.is_ascii_digit());
+            let port = port.parse::<u16>().ok().filter(|port| digits && *port != 0);
+            if port.is_some() {
+                return Some(text.value);
+            }
+            "the port is not a number from 1 to 65535"
+        }
+        Some(_) => "the host is neither a name nor an address",
+        None => "the port is missing",
+    };
+    let message = format!("`{}` is not a valid node address: {fault}", text.value);
+    let hint =
+        "write, for example, eu1.example:8445, 192.0.2.7:8445 or [2001:db8::7]:8445".to_owned();
+    report.error(&text.location, message, Some(hint));
+    None
+}
+
+fn is_host(text: &str) -> bool {
+    if let Some(inner) = text.strip_prefix('[').and_then(|t| t.strip_suffix(']')) {
+        return inner.parse::<std::net::Ipv6Addr>().is_ok();
+    }
+    let plain = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'.';
+    let sized = !text.is_empty() && text.len() <= HOST_BYTES_MAX;
+    sized && text.bytes().all(plain) && !text.starts_with(['.', '-'])
+}
+
 /// Checks that the tables required by the listeners exist.
 pub(super) fn check_listeners(root: &At<RegionFile>, listen: &Listen, report: &mut Report<'_>) {
     let Some(table) = root.listen.at() else { return };
@@ -147,7 +179,6 @@ pub(super) fn check_federation(
 ) {
     let Some(settings) = &federation.settings else { return };
     let Some(region) = settings.regions.get(here) else { return };
-    let nodes: usize = settings.regions.values().map(|region| region.nodes.len()).sum();
     let store = root.store.at().and_then(|store| store.url.text());
     if let Some(url) = store.filter(|url| url.value.starts_with("sqlite:"))
         && has_peers(root)
@@ -159,12 +190,6 @@ pub(super) fn check_federation(
                     with `exequatur region invite`"
                 .to_owned();
         report.warning(&url.location, message, Some(hint));
-    }
-    if !has_peers(root) && nodes > region.nodes.len().min(1) {
-        let message = "federation.toml lists other nodes, but this one has no `listen.peer` for \
-                       connections with them";
-        let hint = "write peer = \"0.0.0.0:8445\" under [listen]".to_owned();
-        report.error(&root.region.location, message, Some(hint));
     }
     // Before `exequatur init`, the region has no identity key, and possibly no CA either.
     if has_peers(root) && has_certificate(root) && region.identity.is_some() && region.ca.is_none()

@@ -1020,16 +1020,22 @@ fn a_region_without_others_grows_with_a_peer_port_alone() {
     let compiled = found.unwrap_or_else(|found| panic!("{}", rendered(&found)));
     assert_eq!(compiled.warnings, []);
     let here = &compiled.policy.region;
-    assert!(compiled.federation.is_alone(here) && compiled.federation.finds_nodes(here));
+    assert!(compiled.federation.is_alone(here));
     assert_eq!(compiled.settings.cluster.address.as_deref(), Some("eu1.example:8445"));
     let warnings = compiled_with(&region("sqlite:region.db", ""), &federation).unwrap().warnings;
     assert!(warnings[0].message.starts_with("no other machine can use"), "{warnings:?}");
-    let wrong = compiled_with(&region("sqlite:region.db", "address = \"eu1\""), &federation);
-    let found = wrong.unwrap_err();
-    assert!(found.iter().any(|it| it.message.contains("the port is missing")), "{found:?}");
+    for (address, fault) in [
+        ("eu1", "the port is missing"),
+        ("eu 1:8445", "the host is neither a name nor an address"),
+        ("eu1:0", "the port is not a number from 1 to 65535"),
+    ] {
+        let address = format!("address = \"{address}\"");
+        let found = compiled_with(&region("sqlite:region.db", &address), &federation).unwrap_err();
+        assert!(found.iter().any(|it| it.message.contains(fault)), "{found:?}");
+    }
     let several = compiled_with(&region("postgres://localhost/eu", ""), FEDERATION).unwrap();
     let (federation, here) = (several.federation, &several.policy.region);
-    assert!(!federation.is_alone(here) && !federation.finds_nodes(here), "the others have no key");
+    assert!(!federation.is_alone(here));
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Reads the regions and the shared provider settings of `federation.toml`. The module `nodes`
-//! reads the ledger's settings of the same file.
+//! Reads the regions and the shared provider settings of `federation.toml`. The module
+//! `shared_regions` reads the ledger's settings of the same file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +11,9 @@ use super::{
     diagnostic::{Location, Report, meant},
     federation_settings::FederationSettings,
     key::{At, Key, List, Map, Required},
-    nodes::{self, NodeTable},
     scalar::{AuthoritiesFile, Name},
     schema::{Mark, Scope},
-    uri,
+    shared_regions, uri,
 };
 use crate::{
     claims::Pointer,
@@ -63,8 +62,8 @@ pub(super) struct SharedRegionTable {
     /// number, the region of each region file has a ledger of its own, and the number 1 in it.
     #[schemars(range(min = 1, max = 65_535))]
     pub(super) number: Key<u32>,
-    /// The public key that verifies the region's ledger proposals, as `exequatur init` prints it. A
-    /// region uses its own key if the file has none; other regions need it.
+    /// The public key that verifies the region's ledger proposals. `exequatur region admit` writes
+    /// it. A region uses its own key if the file has none; other regions need it.
     pub(super) identity: Key<String>,
     /// PEM file of the CA that signs the certificates of this region's nodes, relative to the
     /// directory of federation.toml. Without it, the region's identity key signs them.
@@ -78,9 +77,6 @@ pub(super) struct SharedRegionTable {
     /// Whether a node of this region is preferred as Raft leader.
     #[schemars(extend("default" = false), transform = Scope::Operational)]
     pub(super) prefer_leader: Key<bool>,
-    /// A node of the region, as `exequatur init` prints it.
-    #[schemars(transform = Scope::Operational)]
-    pub(super) node: Key<List<NodeTable>>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -159,7 +155,7 @@ pub(super) fn compile(
     }
     regions(table, &mut federation, report);
     upstreams(table, &mut federation, report);
-    federation.settings = nodes::compile(table, &federation, digest, report);
+    federation.settings = shared_regions::compile(table, &federation, digest, report);
     federation
 }
 

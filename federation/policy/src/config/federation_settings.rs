@@ -1,4 +1,4 @@
-//! The ledger's settings in `federation.toml`: regions, their nodes, and the version of the policy.
+//! The ledger's settings in `federation.toml`: the regions, and the version of the policy.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -7,8 +7,7 @@ use exequatur_core::{
     region::{RegionId, RegionNumber},
 };
 use exequatur_ledger::{
-    IdentityKey, PolicyVersion, REGIONS_MAX, RegionEntry, STAND_INS_MAX,
-    membership::{NodeId, RaftTiming},
+    IdentityKey, PolicyVersion, REGIONS_MAX, RegionEntry, STAND_INS_MAX, membership::RaftTiming,
 };
 
 /// The ledger's settings, which all regions share.
@@ -27,7 +26,7 @@ pub struct FederationSettings {
 /// A region of the ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FederationRegion {
-    /// The region's number in the ledger. If any region has nodes, every region needs a number.
+    /// The region's number in the ledger.
     pub number: Option<RegionNumber>,
     /// The key that verifies the region's proposals.
     pub identity: Option<IdentityKey>,
@@ -39,28 +38,12 @@ pub struct FederationRegion {
     pub witness: bool,
     /// True if the leader should be a node of this region.
     pub prefer_leader: bool,
-    /// The region's nodes.
-    pub nodes: BTreeMap<NodeId, FederationNode>,
-}
-
-/// The shared settings of a node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FederationNode {
-    /// The host and port.
-    pub address: String,
-    /// True if the node should be a voter.
-    pub voter: bool,
 }
 
 /// An error in the ledger's table of regions.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum RegionsTableError {
-    #[error(
-        "region `{region}` has nodes but no `identity` in federation.toml: copy it from the \
-        output of `exequatur init` in that region"
-    )]
-    IdentityMissing { region: RegionId },
     #[error(
         "`{stand_in}` is a stand-in of `{region}`, but lacks `number` or `identity` in \
         federation.toml"
@@ -88,31 +71,12 @@ impl FederationSettings {
         }
     }
 
-    /// Returns whether the file lists nodes. Otherwise the nodes of a region find each other in its
-    /// database.
-    #[must_use]
-    pub fn lists_nodes(&self) -> bool {
-        self.regions.values().any(|region| !region.nodes.is_empty())
-    }
-
-    /// Returns whether a region has a ledger of its own: no node is listed, and no other region has a
-    /// number.
+    /// Returns whether a region has a ledger of its own: no other region has a number.
     #[must_use]
     pub fn is_alone(&self, region: &RegionId) -> bool {
         let is_numbered =
             |(id, other): (&RegionId, &FederationRegion)| id != region && other.number.is_some();
-        !self.lists_nodes() && !self.regions.iter().any(is_numbered)
-    }
-
-    /// Returns whether the nodes of a region find the ledger and each other by themselves: no node
-    /// is listed, and every other region with a number has an identity key. Otherwise operators
-    /// form the federation.
-    #[must_use]
-    pub fn finds_nodes(&self, region: &RegionId) -> bool {
-        let is_known = |(id, other): (&RegionId, &FederationRegion)| {
-            id == region || other.number.is_none() || other.identity.is_some()
-        };
-        !self.lists_nodes() && self.regions.iter().all(is_known)
+        !self.regions.iter().any(is_numbered)
     }
 
     /// Returns the identity keys of the regions that have a number.
@@ -134,48 +98,17 @@ impl FederationSettings {
         self.regions.iter().find(|(_, region)| region.number == Some(number))
     }
 
-    /// Returns a node with the name and the settings of its region.
-    #[must_use]
-    pub fn node(&self, id: NodeId) -> Option<(&RegionId, &FederationRegion, &FederationNode)> {
-        self.regions
-            .iter()
-            .find_map(|(name, region)| region.nodes.get(&id).map(|node| (name, region, node)))
-    }
-
-    /// Returns the number of regions that have nodes.
-    #[must_use]
-    pub fn regions_with_nodes(&self) -> usize {
-        self.regions.values().filter(|region| !region.nodes.is_empty()).count()
-    }
-
-    /// Returns the nodes that should be voters, with the numbers of their regions.
-    #[must_use]
-    pub fn voters(&self) -> BTreeMap<NodeId, RegionNumber> {
-        let numbered = self.regions.values().filter_map(|r| Some((r.number?, &r.nodes)));
-        let voting = numbered.flat_map(|(number, nodes)| {
-            nodes.iter().filter(|(_, node)| node.voter).map(move |(id, _)| (*id, number))
-        });
-        voting.collect()
-    }
-
-    /// Returns the regions in the ledger's format, by ascending number. Regions that have neither
-    /// nodes nor an identity key yet are left out.
+    /// Returns the regions in the ledger's format, by ascending number. Regions without a number
+    /// or an identity key are left out.
     ///
     /// # Errors
     /// A region lacks a value that the ledger needs, or there are too many entries.
     pub fn regions_table(&self) -> Result<List<RegionEntry, REGIONS_MAX>, RegionsTableError> {
         let mut entries = Vec::new();
         for (name, region) in &self.regions {
-            match (region.number, region.identity) {
-                (Some(number), Some(identity)) => entries.push(RegionEntry {
-                    region: number,
-                    identity,
-                    stand_ins: self.stand_ins(name, region)?,
-                    witness: region.witness,
-                }),
-                _ if region.nodes.is_empty() => {}
-                _ => return Err(RegionsTableError::IdentityMissing { region: name.clone() }),
-            }
+            let (Some(number), Some(identity)) = (region.number, region.identity) else { continue };
+            let (stand_ins, witness) = (self.stand_ins(name, region)?, region.witness);
+            entries.push(RegionEntry { region: number, identity, stand_ins, witness });
         }
         entries.sort_by_key(|entry| entry.region);
         Ok(List::new(entries)?)

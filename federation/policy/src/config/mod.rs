@@ -28,7 +28,6 @@ mod locate;
 mod named_file;
 mod new_region;
 mod node;
-mod nodes;
 mod preset;
 mod profile;
 mod quasi;
@@ -39,6 +38,7 @@ mod scalar;
 mod schema;
 mod secret;
 mod settings;
+mod shared_regions;
 mod shared_rules;
 mod stand_in;
 mod transfer;
@@ -68,9 +68,7 @@ use crate::region_policy::RegionPolicy;
 pub(crate) use self::{diagnostic::meant, scalar::is_name};
 pub use diagnostic::{Diagnostic, Severity};
 pub use explain::{ConfigFile, KeyDoc, explain, keys};
-pub use federation_settings::{
-    FederationNode, FederationRegion, FederationSettings, RegionsTableError,
-};
+pub use federation_settings::{FederationRegion, FederationSettings, RegionsTableError};
 pub use locate::{ValueFinding, locate};
 pub use named_file::{FileContent, NamedFile};
 pub use new_region::{NewRegionError, OwnRegion, assigns_users, with_identity, with_region};

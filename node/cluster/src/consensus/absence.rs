@@ -48,11 +48,11 @@ impl Absences {
 }
 
 impl Maintenance {
-    /// Removes this region's learners that have long been silent. Ends at once if operators choose
-    /// the members.
+    /// Removes this region's learners that have long been silent. Ends at once on a node without
+    /// connections.
     pub(super) async fn remove_absent(&self) {
         let consensus = &self.consensus;
-        if !consensus.map.arranges_voters || !self.connects {
+        if !self.connects {
             return;
         }
         let mut absences = Absences::new();

@@ -24,16 +24,13 @@ const ASK_INTERVAL: Duration = Duration::from_millis(250);
 const SILENCE_MIN: Duration = Duration::from_secs(5);
 
 impl Maintenance {
-    /// Keeps the voters in line with the rule. Ends at once if operators choose the voters.
+    /// Keeps the voters in line with the rule.
     pub(super) async fn arrange_voters(&self) {
         let consensus = &self.consensus;
-        if !consensus.map.arranges_voters {
-            return;
-        }
         let (mut look, mut led) = (every(LOOK_INTERVAL), Instant::now());
         loop {
             look.tick().await;
-            if !consensus.leads() || !consensus.arranges_voters() {
+            if !consensus.leads() || consensus.ledger().id().is_none() {
                 led = Instant::now();
                 continue;
             }
@@ -80,16 +77,10 @@ impl Maintenance {
 
 impl Consensus {
     /// Returns true from the start of the node until it votes, or has caught up and is not needed as a
-    /// voter. After that it is never true again, whatever happens to other machines. It is always
-    /// false if operators choose the voters.
+    /// voter. After that it is never true again, whatever happens to other machines.
     #[must_use]
     pub fn awaits_vote(&self) -> bool {
         self.awaits_vote.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether the leader chooses the voters, and not an operator.
-    pub(super) fn arranges_voters(&self) -> bool {
-        self.map.arranges_voters && self.ledger().id().is_some()
     }
 
     /// Returns the machines as this leader knows them. `unheard` is the silence of those that have not

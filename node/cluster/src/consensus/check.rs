@@ -62,7 +62,7 @@ impl Consensus {
             members
                 .insert(machine.node, MemberCheck { votes, is_chosen: votes, is_silent, problem });
         }
-        if self.arranges_voters() {
+        if self.ledger().id().is_some() {
             let chosen = chosen(self.own.node, &machines);
             for (node, member) in &mut members {
                 member.is_chosen = chosen.contains(node);

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, future::Future, pin::Pin};
 use exequatur_core::{fixed::Digest, region::RegionId, time::UnixTime};
 use exequatur_ledger::{
     IdentityKey, KeyPurpose, KeyState, KeyThumbprint, LogEntry, RegionState,
-    membership::{Build, Invite, LevelRange, NodeId, NodeTicket},
+    membership::{Build, LevelRange, NodeId},
 };
 use exequatur_policy::{
     drill::{Drill, DrillPlan, Obstacle, Scene},
@@ -189,8 +189,8 @@ pub enum Stage<'s> {
     OneMachine,
     /// One region with several machines, of which one decides.
     OneVoter(NodeId),
-    /// One region with two voters: the loss of either machine stops revocations. Only an operator
-    /// can arrange this.
+    /// One region with two voters: the loss of either machine stops revocations. It lasts from the
+    /// removal of a voter until the leader has chosen again.
     TwoVoters,
     /// One region with three voters or more: any one machine may be lost.
     OneRegion,
@@ -369,22 +369,8 @@ pub trait Cluster: Send + Sync {
         Box::pin(std::future::ready(self.status()))
     }
 
-    /// Adds the ticket's node as a learner, and returns an invite for it.
-    fn invite(&self, ticket: NodeTicket) -> Acting<'_, Invite>;
-
-    /// Makes a learner a voter. With `replacing`, that voter becomes a learner in the same change.
-    fn promote(
-        &self,
-        node: NodeId,
-        replacing: Option<NodeId>,
-        accept_reduced_survival: bool,
-    ) -> Acting<'_, ()>;
-
-    /// Makes a voter a learner.
-    fn demote(&self, node: NodeId, accept_reduced_survival: bool) -> Acting<'_, ()>;
-
     /// Removes a node permanently.
-    fn remove(&self, node: NodeId, accept_reduced_survival: bool) -> Acting<'_, ()>;
+    fn remove(&self, node: NodeId) -> Acting<'_, ()>;
 
     /// Transfers leadership to this voter, or to the most suitable one.
     fn transfer_leader(&self, to: Option<NodeId>) -> Acting<'_, ()>;

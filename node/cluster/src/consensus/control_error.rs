@@ -23,7 +23,7 @@ pub enum ControlError {
     NoQuorum,
     #[error("another change of the members is in progress: try again when it is done")]
     InProgress,
-    /// The remaining voters would not survive the loss of a region.
+    /// The node is the only voter, or cannot lead.
     #[error("{0}")]
     VoterRules(String),
     #[error("node {0} is not a member: `exequatur cluster status` lists the members")]
@@ -42,8 +42,6 @@ pub enum ControlError {
     InDrill(RegionId),
     #[error("the ledger refuses it: {0}")]
     Refused(Objection),
-    #[error("the learner is {behind} entries behind: promote it once it has caught up")]
-    LaggingLearner { behind: u64 },
     #[error(
         "the request is recorded and takes effect once an operator of another region asks for \
          the same"
@@ -54,8 +52,8 @@ pub enum ControlError {
     )]
     Overloaded,
     #[error(
-        "this region has not staged policy {version}: install that `federation.toml` on all nodes \
-         of the region, restart them one after the other, and try again"
+        "this region has not staged policy {version}: install that `federation.toml` on one \
+         machine of the region, restart its node, and try again"
     )]
     NotStaged { version: u64 },
     #[error(

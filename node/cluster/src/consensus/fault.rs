@@ -15,8 +15,8 @@ pub enum StorageFault {
     )]
     LogWrite { cause: String },
     #[error(
-        "the log cannot be read: {cause}; the directory is damaged: remove the node and join as \
-         a new node (`exequatur cluster remove`, `exequatur init`, `exequatur cluster join`)"
+        "the log cannot be read: {cause}; the directory is damaged. To join as a new node, move \
+         `cluster.directory` and `cluster.anchor` away, and run `exequatur init`"
     )]
     LogRead { cause: String },
     #[error("an anchor cannot be written: {cause}; restart the node when this works again")]

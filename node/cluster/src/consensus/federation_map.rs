@@ -1,7 +1,7 @@
 //! The data about regions and nodes that consensus needs and the ledger does not contain.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
 };
 
@@ -19,22 +19,17 @@ pub struct FederationMap {
     /// The names of the regions in the next policy. The ledger has these regions before the node
     /// has restarted with that policy.
     pub next_regions: Arc<Mutex<BTreeMap<RegionNumber, String>>>,
-    /// The addresses of the nodes in `federation.toml`.
-    pub addresses: BTreeMap<NodeId, String>,
     /// The nodes that registered themselves.
     pub registered: RegisteredNodes,
     /// What the nodes tell each other outside of the ledger.
     pub gossip: Gossip,
-    /// The voters of the regions that prefer to lead.
-    pub preferred: Vec<NodeId>,
-    /// True if the leader chooses the voters, and not operators.
-    pub arranges_voters: bool,
+    /// The regions that prefer to lead.
+    pub preferred: BTreeSet<RegionNumber>,
 }
 
 impl FederationMap {
     pub(super) fn address(&self, node: NodeId) -> Option<String> {
-        let listed = self.addresses.get(&node).cloned();
-        listed.or_else(|| self.registered.load().get(&node).map(|entry| entry.address.clone()))
+        self.registered.load().get(&node).map(|entry| entry.address.clone())
     }
 
     /// Returns the region of a node that registered itself.
@@ -46,7 +41,6 @@ impl FederationMap {
 
     /// Returns all nodes with an address.
     pub(super) fn nodes(&self) -> Vec<NodeId> {
-        let registered = self.registered.load();
-        self.addresses.keys().chain(registered.keys()).copied().collect()
+        self.registered.load().keys().copied().collect()
     }
 }

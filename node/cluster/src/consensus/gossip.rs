@@ -164,8 +164,7 @@ impl Consensus {
 }
 
 impl Maintenance {
-    /// Exchanges registrations with the other nodes. If `federation.toml` lists the nodes, there is
-    /// nothing to exchange. Ends at once on a node without connections.
+    /// Exchanges registrations with the other nodes. Ends at once on a node without connections.
     pub(super) async fn gossip(&self) {
         if !self.connects {
             return;

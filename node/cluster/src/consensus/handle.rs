@@ -11,16 +11,12 @@ use std::{
     time::Duration,
 };
 
-use exequatur_core::{
-    fixed::{Digest, List},
-    region::RegionNumber,
-    time::{Ttl, UnixTime},
-};
+use exequatur_core::{fixed::Digest, region::RegionNumber, time::UnixTime};
 use exequatur_keystore::Signer;
 use exequatur_ledger::{
-    Bearer, Command, Join, KeyState, KeyThumbprint, Leave, Ledger, LogId, Objection, Outcome,
-    Proposal, Rejection, Revoke, RevokeKey, RevokeRegion, StateDigest,
-    membership::{Invitation, Invite, NodeId, NodeTicket, RaftTiming},
+    Bearer, Command, KeyState, KeyThumbprint, Leave, Ledger, LogId, Outcome, Proposal, Rejection,
+    Revoke, RevokeKey, RevokeRegion, StateDigest,
+    membership::{NodeId, RaftTiming},
 };
 use exequatur_platform::clock::{Clock, within};
 use openraft::async_runtime::WatchReceiver;
@@ -30,13 +26,13 @@ use tokio::{
 };
 
 use super::{
-    FederationMap, GossipCall, LeaderAction, LeaderContact, LogStore, MembersCheck, Probed, Raft,
-    RaftId, ReadIndexError, Snapshots, StandInAnswer, StandInQuestion, StandsIn, VoterChange,
+    FederationMap, GossipCall, LeaderContact, LogStore, MembersCheck, Probed, Raft, RaftId,
+    ReadIndexError, Snapshots, StandInAnswer, StandInQuestion, StandsIn,
     check::Checking,
     control::{Acting, ControlError},
     gossip::Gossiping,
     leader::Leader,
-    members::{Members, members_except},
+    members::Members,
     network::Followers,
     problems::Reported,
     proposer::{Answer, ProposeError, Proposer},
@@ -44,10 +40,8 @@ use super::{
     signing::ProposalMaker,
     state_machine::{LedgerView, SharedLedger},
 };
-use crate::{identity::make_invite, peer::Observations};
+use crate::peer::Observations;
 
-/// The lifetime of an invite, which an operator has to copy to another machine.
-const INVITE_TTL: Ttl = Ttl::from_seconds(86_400);
 /// The interval at which a transfer of leadership is checked.
 const LEADER_LOOK: Duration = Duration::from_millis(20);
 /// The maximum time until the ledger has a new key of this region.
@@ -82,13 +76,13 @@ pub struct Consensus {
     /// Answers the questions of other regions.
     pub(super) stands_in: OnceLock<Weak<dyn StandsIn>>,
     /// See [`ConsensusParts::place`](super::ConsensusParts::place).
-    pub(super) place: Option<watch::Receiver<Duration>>,
+    pub(super) place: watch::Receiver<Duration>,
 }
 
 /// Sends requests to another node, over any transport. Most are for the leader.
 pub(super) trait Elsewhere: Send + Sync {
-    /// Requests an action from the leader.
-    fn act(&self, leader: NodeId, action: LeaderAction) -> Acting<'_, ()>;
+    /// Asks the leader to transfer leadership.
+    fn hand_over(&self, leader: NodeId, to: Option<NodeId>) -> Acting<'_, ()>;
 
     /// Requests the read index from the leader.
     fn probe(&self, leader: NodeId, state: Option<StateDigest>, limit: Duration) -> Probing<'_>;
@@ -216,59 +210,20 @@ impl Consensus {
         if self.is_draining() { Err(ProposeError::Stopped) } else { Ok(()) }
     }
 
-    /// Adds the node of a ticket as a learner, and returns an invite for it.
-    pub async fn invite(&self, ticket: NodeTicket) -> Result<Invite, ControlError> {
-        let ledger = self.ledger();
-        let id = ledger.id().ok_or(ControlError::Refused(Objection::Genesis))?;
-        let (node, genesis) = (ticket.description.node, ledger.genesis());
-        match self.decide(Command::Join(Join { ticket })).await {
-            // The node is already a member, and gets another invite if the first one was lost.
-            Ok(()) | Err(ControlError::Refused(Objection::Conflict)) => {}
-            Err(error) => return Err(error),
-        }
-        let invitation = Invitation {
-            cluster: id.cluster,
-            epoch: id.epoch,
-            genesis,
-            node,
-            region: self.own.region,
-            expires_at: self.clock.now().plus(INVITE_TTL),
-            // All members except the invited node itself.
-            members: List::new(members_except(&ledger, |id| id == node).collect())
-                .map_err(|error| ControlError::Local(error.to_string()))?,
-        };
-        make_invite(self.signer.as_ref(), invitation)
-            .await
-            .map_err(|error| ControlError::Local(error.to_string()))
-    }
-
-    /// Changes the voters. The request is sent to the leader if that is another node.
-    pub async fn change_voters(&self, change: VoterChange) -> Result<(), ControlError> {
-        match self.leader.current() {
-            Some(node) if node == self.own.node => self.members.change(&change).await,
-            Some(node) => self.elsewhere.act(node, LeaderAction::ChangeVoters(change)).await,
-            None => Err(ControlError::NotLeader { leader: None }),
-        }
-    }
-
     /// Removes a node permanently. The removal of another region's node needs the requests of two
     /// other regions.
-    pub async fn remove(
-        &self,
-        node: NodeId,
-        accept_reduced_survival: bool,
-    ) -> Result<(), ControlError> {
+    pub async fn remove(&self, node: NodeId) -> Result<(), ControlError> {
         // Without a leader, this node may lack members, and no change of the voters ends.
         let explained =
             |error| if self.present_leader().is_some() { error } else { ControlError::NoQuorum };
         if self.ledger().member(node).is_none() {
             return Err(explained(ControlError::Unknown(node)));
         }
-        let voters = self.members.voters().map_err(explained)?;
-        let left: BTreeSet<NodeId> =
-            voters.iter().copied().filter(|voter| *voter != node).collect();
-        if left != voters {
-            self.members.check(&left, accept_reduced_survival || self.arranges_voters())?;
+        if self.members.voters().map_err(explained)?.iter().eq([&node]) {
+            return Err(ControlError::VoterRules(format!(
+                "node {node} is the only voter: start machines of its region until three of them \
+                 vote, and remove it then"
+            )));
         }
         self.decide(Command::Leave(Leave { node })).await
     }
@@ -308,7 +263,7 @@ impl Consensus {
     pub async fn hand_over(&self, to: Option<NodeId>) -> Result<(), ControlError> {
         match self.leader.current() {
             Some(node) if node == self.own.node => self.hand_over_from_here(to).await,
-            Some(node) => self.elsewhere.act(node, LeaderAction::HandOver(to)).await,
+            Some(node) => self.elsewhere.hand_over(node, to).await,
             None => Err(ControlError::NotLeader { leader: None }),
         }
     }
@@ -371,7 +326,13 @@ impl Consensus {
             Some(id.index)
         };
         let others = voters.iter().copied().filter(|node| *node != self.own.node);
-        others.max_by_key(|node| (matched(node), self.map.preferred.contains(node)))
+        others.max_by_key(|node| (matched(node), self.is_preferred(*node)))
+    }
+
+    /// Returns whether a node is in a region that prefers to lead.
+    pub(super) fn is_preferred(&self, node: NodeId) -> bool {
+        let view = self.view();
+        view.ledger.member(node).is_some_and(|row| self.map.preferred.contains(&row.region))
     }
 
     /// Creates a snapshot if one is due, and purges the log entries that the second newest snapshot

@@ -39,7 +39,7 @@ const DISK: &str = "disk";
 /// The tasks' state.
 pub(crate) struct Maintenance {
     pub(crate) consensus: Arc<Consensus>,
-    /// The pinned first entry. Only founders have all of it.
+    /// The pinned first entry. Only the founder has all of it.
     pub(crate) genesis: Option<Batch>,
     /// False if no other node can be reached.
     pub(crate) connects: bool,
@@ -161,7 +161,7 @@ impl Maintenance {
         }
     }
 
-    /// In openraft, a leader that was demoted or replaced continues to lead. Its own log no longer
+    /// In openraft, a leader that has lost its vote continues to lead. Its own log no longer
     /// counts for a majority, and the operator may be about to stop the replaced node.
     async fn hand_over_without_a_vote(&self) {
         let consensus = &self.consensus;
@@ -221,8 +221,7 @@ impl Maintenance {
         })
     }
 
-    /// Writes the first entry of the ledger. Any founder can do this when it leads, because all
-    /// have pinned the same entry.
+    /// Writes the first entry of the ledger.
     async fn found(&self) {
         let Some(genesis) = self.genesis.clone() else { return };
         if let Err(error) = self.consensus.raft.client_write(genesis).await {
@@ -252,8 +251,9 @@ impl Maintenance {
 
     async fn prefer(&self) {
         let consensus = &self.consensus;
-        let (own, preferred) = (consensus.own.node, &consensus.map.preferred);
-        if !consensus.leads() || preferred.is_empty() || preferred.contains(&own) {
+        let mut preferred = consensus.members.voters().unwrap_or_default();
+        preferred.retain(|node| consensus.is_preferred(*node));
+        if !consensus.leads() || preferred.contains(&consensus.own.node) {
             return;
         }
         let metrics = consensus.raft.data_metrics().borrow_watched().clone();

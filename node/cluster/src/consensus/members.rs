@@ -1,32 +1,20 @@
-//! Changes the voters: one change at a time, and only learners become voters. A set of voters that
-//! breaks a rule needs the operator's explicit consent.
+//! Changes the members of Raft on the leader, one change at a time.
 //!
-//! The ledger records which nodes belong to the federation (`Join`, `Leave`). An operator decides
-//! which nodes vote, and the leader carries out the change here. The leader also follows the ledger
-//! by itself: it adds each new member as a learner, and removes members that left.
+//! The ledger records which nodes belong to the federation (`Join`, `Leave`). The leader adds each
+//! new member as a learner, removes members that left, and gives votes to those that it has chosen.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_core::region::RegionNumber;
 use exequatur_ledger::{
     Ledger, Member,
-    membership::{
-        NodeId, thumbprint,
-        voters::{self, VoterFault},
-    },
+    membership::{NodeId, thumbprint},
 };
 use openraft::{
     ChangeMembers,
     async_runtime::WatchReceiver,
     errors::{ClientWriteError, RaftError},
 };
-use tokio::{
-    sync::Mutex,
-    time::{Instant, sleep},
-};
+use tokio::sync::Mutex;
 
 use super::{
     Raft, RaftId, RaftMember, TypeConfig, control::ControlError, state_machine::SharedLedger,
@@ -35,21 +23,6 @@ use super::{
 /// The number of entries that a learner may lack when it becomes a voter: one message transfers
 /// them.
 pub(super) const LAG_MAX: u64 = 128;
-/// The time limit for a learner to catch up.
-const CATCH_UP_MAX: Duration = Duration::from_secs(30);
-/// The interval at which the learner is checked.
-const CATCH_UP_LOOK: Duration = Duration::from_millis(100);
-
-/// A change of voters.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct VoterChange {
-    /// Learners that become voters.
-    pub promote: BTreeSet<NodeId>,
-    /// Voters that become learners.
-    pub demote: BTreeSet<NodeId>,
-    /// True if the loss of one region may stop the federation afterwards.
-    pub accept_reduced_survival: bool,
-}
 
 /// Carries out changes of members on the leader.
 pub(crate) struct Members {
@@ -63,37 +36,6 @@ impl Members {
         Self { raft, ledger, one_at_a_time: Mutex::new(()) }
     }
 
-    /// Changes the voters. Returns once the new set is committed.
-    pub(crate) async fn change(&self, change: &VoterChange) -> Result<(), ControlError> {
-        let _turn = self.one_at_a_time.try_lock().map_err(|_| ControlError::InProgress)?;
-        let present = self.voters()?;
-        let known = self.nodes();
-        for node in change.promote.iter().chain(&change.demote) {
-            if !known.contains_key(node) {
-                return Err(ControlError::Unknown(*node));
-            }
-        }
-        let mut wanted = present.clone();
-        wanted.extend(&change.promote);
-        wanted.retain(|node| !change.demote.contains(node));
-        if wanted == present {
-            return Ok(());
-        }
-        if let Some(node) = change.demote.iter().find(|node| !present.contains(node)) {
-            return Err(ControlError::VoterRules(format!(
-                "node {node} is not a voter, so it cannot be replaced: `exequatur cluster \
-                 status` lists the voters"
-            )));
-        }
-        // Only the new set is checked. The current one was checked when it was created. If it was
-        // an exception, refusing the change would keep it in force.
-        self.check(&wanted, change.accept_reduced_survival)?;
-        for node in &change.promote {
-            self.caught_up(*node).await?;
-        }
-        self.replace_voters(wanted).await
-    }
-
     /// Makes these nodes the voters, unless another change is in progress.
     pub(crate) async fn arrange(&self, voters: BTreeSet<NodeId>) -> Result<(), ControlError> {
         let Ok(_turn) = self.one_at_a_time.try_lock() else { return Ok(()) };
@@ -101,37 +43,8 @@ impl Members {
         if voters.is_empty() || voters == present {
             return Ok(());
         }
-        // The rule that chose them permits one region to decide until three have caught up.
-        self.check(&voters, true)?;
         tracing::info!(?present, ?voters, "the federation has other voters now");
         self.replace_voters(voters).await
-    }
-
-    /// Checks that a set of voters follows the rules for the number of regions that have nodes.
-    pub(crate) fn check(
-        &self,
-        voters: &BTreeSet<NodeId>,
-        accept_reduced_survival: bool,
-    ) -> Result<(), ControlError> {
-        let known = self.nodes();
-        let of_voters: Vec<RegionNumber> =
-            voters.iter().filter_map(|node| known.get(node).map(|m| m.region)).collect();
-        let regions: BTreeSet<RegionNumber> = known.values().map(|member| member.region).collect();
-        voters::check(of_voters, regions.len(), accept_reduced_survival).map_err(|fault| {
-            ControlError::VoterRules(match fault {
-                VoterFault::Empty => format!(
-                    "{fault}: make another machine the voter with `exequatur cluster promote NEW \
-                     --replacing OLD`"
-                ),
-                VoterFault::Even { .. }
-                | VoterFault::Divided
-                | VoterFault::FewRegions { .. }
-                | VoterFault::Concentrated { .. } => format!(
-                    "{fault}; replace one voter by another with `exequatur cluster promote NEW \
-                     --replacing OLD`, or accept the risk with --accept-reduced-survival"
-                ),
-            })
-        })
     }
 
     /// Updates the Raft membership to match the members in the ledger.
@@ -192,28 +105,6 @@ impl Members {
         Err(ControlError::InProgress)
     }
 
-    async fn caught_up(&self, node: NodeId) -> Result<(), ControlError> {
-        let deadline = Instant::now() + CATCH_UP_MAX;
-        loop {
-            let metrics = self.raft.data_metrics().borrow_watched().clone();
-            let last = metrics.last_log.map_or(0, |id| id.index + 1);
-            let matched = metrics
-                .replication
-                .as_ref()
-                .and_then(|all| all.get(&RaftId(node)))
-                .and_then(Option::as_ref)
-                .map_or(0, |id| id.index + 1);
-            let behind = last.saturating_sub(matched);
-            if matched > 0 && behind <= LAG_MAX {
-                return Ok(());
-            }
-            if Instant::now() >= deadline {
-                return Err(ControlError::LaggingLearner { behind });
-            }
-            sleep(CATCH_UP_LOOK).await;
-        }
-    }
-
     fn control_error(
         &self,
         error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>,
@@ -232,7 +123,7 @@ impl Members {
 }
 
 /// Returns the members that are not `excepted`. Each costs a check of its key.
-pub(crate) fn members_except(
+fn members_except(
     ledger: &Ledger,
     excepted: impl Fn(NodeId) -> bool,
 ) -> impl Iterator<Item = (NodeId, Member)> {

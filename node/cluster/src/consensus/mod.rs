@@ -42,8 +42,8 @@ mod type_config;
 pub use admission::ComeAgain;
 pub use contact::{Election, LeaderContact};
 pub use convert::{
-    ENTRIES_MAX, Forwarded, GossipAnswer, GossipCall, LeaderAction, MemberCheck, MembersCheck,
-    PeerHealth, ProbeConfirmation, Probed, ServedClient, StandInAnswer, StandInQuestion,
+    ENTRIES_MAX, Forwarded, GossipAnswer, GossipCall, MemberCheck, MembersCheck, PeerHealth,
+    ProbeConfirmation, Probed, ServedClient, StandInAnswer, StandInQuestion,
 };
 pub use disk::{
     DataDirectory, DiskExecutor, DiskThread, Job, LogBytes, LogDisk, SnapshotBytes, SnapshotDisk,
@@ -54,7 +54,6 @@ pub use federation_map::FederationMap;
 pub use gossip::Gossip;
 pub use handle::Consensus;
 pub use log_store::{AnchorSink, DiskSpace, LogParts, LogReader, LogStore, OpenLogError, Opened};
-pub use members::VoterChange;
 pub use network::{Connection, ForwardError, Forwarder, Network};
 pub use proposer::{Answer, PROPOSALS_PER_CALL_MAX, ProposeError};
 pub use read_index::{ReadIndexError, ReadingIndex, ReadsIndex};

@@ -160,7 +160,7 @@ impl Consensus {
     /// so after a pause it would not notice that the region has continued without it.
     async fn placed(&self, asked: Duration) {
         failpoint!("probe-without-place", ());
-        let Some(mut place) = self.place.clone() else { return };
+        let mut place = self.place.clone();
         if voting(&self.view().membership).len() > 1 {
             return;
         }

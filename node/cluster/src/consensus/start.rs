@@ -19,9 +19,9 @@ use tokio::sync::watch;
 
 use super::{
     Consensus, ENTRIES_MAX, FederationMap, Forwarded, Forwarder, GossipAnswer, GossipCall,
-    LeaderAction, LeaderContact, Leads, MembersCheck, Network, OlderThanLedger, Parts, PeerCalls,
-    PeerService, Probed, Raft, RaftId, RaftMember, ReadSnapshot, Snapshots, StandInAnswer,
-    StandInQuestion, TypeConfig,
+    LeaderContact, Leads, MembersCheck, Network, OlderThanLedger, Parts, PeerCalls, PeerService,
+    Probed, Raft, RaftId, RaftMember, ReadSnapshot, Snapshots, StandInAnswer, StandInQuestion,
+    TypeConfig,
     check::Checking,
     control::{Acting, ControlError},
     convert::from_log_id,
@@ -59,9 +59,9 @@ pub struct ConsensusParts<C> {
     pub own: Bearer,
     /// The ledger that the node belongs to.
     pub ledger: LedgerId,
-    /// The pinned first entry. Only founders have all of it.
+    /// The pinned first entry. Only the founder has all of it.
     pub genesis: Option<Batch>,
-    /// The founders, if this node initialises the cluster and has not done so yet.
+    /// The first members, if this node has founded the ledger.
     pub founders: Option<Vec<(RaftId, RaftMember)>>,
     /// The number of the node's starts, including this one.
     pub starts: u64,
@@ -83,11 +83,11 @@ pub struct ConsensusParts<C> {
     pub network: Network<C>,
     /// The node's knowledge of other nodes.
     pub local_peer_state: Arc<dyn LocalPeerState>,
-    /// The ticket with which the node joins again, if it has followed into another epoch.
+    /// The ticket with which the node joins, if it is new or has followed into another epoch.
     pub joins_with: Option<NodeTicket>,
     /// The monotonic time at which the region's database was last asked and confirmed that this
-    /// node belongs to its region; `None` if the database has no registrations.
-    pub place: Option<watch::Receiver<Duration>>,
+    /// node belongs to its region.
+    pub place: watch::Receiver<Duration>,
 }
 
 /// The running consensus, with the tasks and signals that the node must handle.
@@ -131,15 +131,12 @@ impl Leads for LeaderService {
         self.0.probed(from.node, state.as_ref()).await
     }
 
-    async fn act(&self, from: Certified, action: LeaderAction) -> Result<(), ControlError> {
-        tracing::info!(node = %from.node, region = %from.region, ?action, "asked as the leader");
+    async fn hand_over(&self, from: Certified, to: Option<NodeId>) -> Result<(), ControlError> {
+        tracing::info!(node = %from.node, region = %from.region, ?to, "asked to hand over leadership");
         if !self.0.leads() {
             return Err(ControlError::NotLeader { leader: self.0.leader.current() });
         }
-        match action {
-            LeaderAction::ChangeVoters(change) => self.0.members.change(&change).await,
-            LeaderAction::HandOver(to) => self.0.hand_over_from_here(to).await,
-        }
+        self.0.hand_over_from_here(to).await
     }
 
     fn check_voter(&self, from: Certified) -> Option<String> {
@@ -165,8 +162,8 @@ impl Leads for LeaderService {
 }
 
 impl<C: PeerConnector> Elsewhere for (Forwarder<C>, Duration) {
-    fn act(&self, leader: NodeId, action: LeaderAction) -> Acting<'_, ()> {
-        Box::pin(async move { self.0.control(leader, &action, self.1).await })
+    fn hand_over(&self, leader: NodeId, to: Option<NodeId>) -> Acting<'_, ()> {
+        Box::pin(async move { self.0.hand_over(leader, to, self.1).await })
     }
 
     fn probe(&self, leader: NodeId, state: Option<StateDigest>, limit: Duration) -> Probing<'_> {
@@ -231,7 +228,7 @@ pub async fn start<C: PeerConnector>(parts: ConsensusParts<C>) -> Result<Running
         clock: parts.clock,
         own: parts.own,
         epoch: parts.ledger.epoch,
-        awaits_vote: AtomicBool::new(parts.map.arranges_voters),
+        awaits_vote: AtomicBool::new(true),
         map: parts.map,
         timing: parts.timing,
         log: parts.log,

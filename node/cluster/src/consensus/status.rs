@@ -43,10 +43,8 @@ impl Consensus {
         let joined: BTreeSet<RegionNumber> = nodes().map(|(_, region)| region).collect();
         let regions = joined.len();
         let faults = voters::faults(of_voters, regions);
-        // During a change, the old set of voters must survive too, even if it was accepted as an
-        // exception.
-        let applied_survives = view.membership.configurations.items().is_empty()
-            || voters::check_membership(&view.membership, regions, false).is_ok();
+        // During a change, the old set of voters must survive too.
+        let applied_survives = voters::follows_rules(&view.membership, regions);
         let id = ledger.id();
         let mut warnings: Vec<String> = faults.iter().map(ToString::to_string).collect();
         if metrics.membership_config.get_joint_config().len() > 1 {

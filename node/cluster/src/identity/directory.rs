@@ -1,10 +1,10 @@
 //! The identity files of the cluster directory: `node.key`, `node.ticket` and, once the federation
-//! is pinned, `genesis` (for a founder), `invite` (for a node that joined later) or `epoch` (for a
+//! is pinned, `genesis` (for the founder), `invite` (for a node that joined later) or `epoch` (for a
 //! node that followed into a recovered epoch). A `ballot` records that the node gave up its epoch:
 //! such a directory takes part in nothing.
 //!
-//! `init` creates the directory, `cluster bootstrap` and `cluster join` pin the federation, and
-//! `run` only reads. Consensus owns the log and the snapshots in the same directory.
+//! `init` creates the directory and pins the federation, and `run` only reads. Consensus owns the log
+//! and the snapshots in the same directory.
 
 use std::{
     fs::{self, DirBuilder, File},
@@ -27,9 +27,6 @@ pub(super) const KEY: &str = "node.key";
 pub(super) const TICKET: &str = "node.ticket";
 pub(super) const GENESIS: &str = "genesis";
 const INVITE: &str = "invite";
-/// The file with the digest of the genesis that this node created. It marks the node that
-/// initialises the cluster.
-const INITIALISES: &str = "initialises";
 /// The file with the nodes that lost data.
 const LOSSES: &str = "losses";
 /// The entries that a new directory may contain. On some file systems, a mount point is not empty.
@@ -81,8 +78,6 @@ pub struct Pin {
     pub ledger: LedgerId,
     /// The SHA-256 of the genesis frame.
     pub genesis: Digest,
-    /// True if this node created the genesis and so initialises the cluster.
-    pub initialises: bool,
 }
 
 impl ClusterDirectory {
@@ -99,15 +94,8 @@ impl ClusterDirectory {
     }
 
     /// Returns the path of the node's ticket.
-    #[must_use]
-    pub fn ticket_path(&self) -> PathBuf {
+    fn ticket_path(&self) -> PathBuf {
         self.path.join(TICKET)
-    }
-
-    /// Returns the path of the genesis, for the other founders.
-    #[must_use]
-    pub fn genesis_path(&self) -> PathBuf {
-        self.path.join(GENESIS)
     }
 
     /// Examines the directory's path.
@@ -222,20 +210,13 @@ impl ClusterDirectory {
                 return Err(damaged(EnvelopeError::Kind { got }));
             };
             let ledger = LedgerId { cluster: genesis.cluster, epoch: genesis.epoch };
-            let genesis = Fixed(sha256(&frame));
-            let mark = self.read(INITIALISES, DOCUMENT_BYTES_MAX)?;
-            let initialises = mark.is_some_and(|mark| mark.as_slice() == genesis.bytes());
-            return Ok(Some(Pin { ledger, genesis, initialises }));
+            return Ok(Some(Pin { ledger, genesis: Fixed(sha256(&frame)) }));
         }
         if let Some(Invite { invitation, .. }) = self.invite()? {
             let ledger = LedgerId { cluster: invitation.cluster, epoch: invitation.epoch };
-            return Ok(Some(Pin { ledger, genesis: invitation.genesis, initialises: false }));
+            return Ok(Some(Pin { ledger, genesis: invitation.genesis }));
         }
-        let pin = |EpochNotice { start, .. }| Pin {
-            ledger: start.id(),
-            genesis: start.genesis,
-            initialises: false,
-        };
+        let pin = |EpochNotice { start, .. }| Pin { ledger: start.id(), genesis: start.genesis };
         Ok(self.epoch()?.map(pin))
     }
 
@@ -278,20 +259,14 @@ impl ClusterDirectory {
         Invite::open(&frame).map(Some).map_err(|fault| self.damaged(INVITE, fault))
     }
 
-    /// Pins the federation of a genesis that the caller has verified. `initialises` is true if this
-    /// node created the genesis.
+    /// Pins the federation of the genesis that this node has created.
     ///
     /// # Errors
     /// A federation is pinned already, or the file cannot be written.
-    pub fn pin_genesis(&self, frame: &[u8], initialises: bool) -> Result<Digest, DirectoryError> {
+    pub fn pin_genesis(&self, frame: &[u8]) -> Result<Digest, DirectoryError> {
         self.refuse_second_pin()?;
-        let genesis = Fixed(sha256(frame));
-        if initialises {
-            // Write this file first, because it has no meaning without the genesis.
-            self.write(INITIALISES, genesis.bytes())?;
-        }
         self.write(GENESIS, frame)?;
-        Ok(genesis)
+        Ok(Fixed(sha256(frame)))
     }
 
     /// Pins the federation of an invite that the caller has verified.

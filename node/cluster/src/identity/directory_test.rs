@@ -161,12 +161,11 @@ fn an_invite_pins_once_and_permanently() {
     let lab = Lab::with_node();
     lab.directory.pin_invite(&invite(Fixed([5; 32]))).unwrap();
     let ledger = LedgerId { cluster: Fixed([4; 16]), epoch: 2 };
-    let pin = Pin { ledger, genesis: Fixed([5; 32]), initialises: false };
+    let pin = Pin { ledger, genesis: Fixed([5; 32]) };
     assert_eq!(lab.directory.pin().unwrap(), Some(pin));
-    for second in [
-        lab.directory.pin_invite(&invite(Fixed([6; 32]))),
-        lab.directory.pin_genesis(b"anything", true),
-    ] {
+    for second in
+        [lab.directory.pin_invite(&invite(Fixed([6; 32]))), lab.directory.pin_genesis(b"anything")]
+    {
         let pinned = Fixed([5; 32]);
         assert!(
             matches!(second, Err(DirectoryError::AlreadyPinned { genesis }) if genesis == pinned),
@@ -227,7 +226,7 @@ fn a_node_follows_in_another_directory_also_after_an_attempt_that_did_not_finish
     lab.directory.exchange(&next).unwrap();
     assert_eq!(lab.directory.open().unwrap().ticket.description.node, NodeId::new(7).unwrap());
     let ledger = LedgerId { cluster: Fixed([4; 16]), epoch: 1 };
-    let pin = Pin { ledger, genesis: Fixed([3; 32]), initialises: false };
+    let pin = Pin { ledger, genesis: Fixed([3; 32]) };
     assert_eq!(lab.directory.pin().unwrap(), Some(pin));
     assert_eq!((lab.directory.epoch().unwrap(), next.epoch().unwrap()), (Some(notice(3)), None));
     // The old directory is never replaced.

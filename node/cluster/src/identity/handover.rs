@@ -36,8 +36,8 @@ pub enum HandoverError {
     #[error("the key is for region {reader}, but this is region {here}")]
     OtherReader { reader: RegionNumber, here: RegionNumber },
     #[error(
-        "it was created by region {region}, which has no `identity` in federation.toml: add the \
-         value that `exequatur init` prints in that region"
+        "it was created by region {region}, which has no `identity` in federation.toml: admit \
+         that region first, or copy `policy.toml` from `cluster.directory` in place of the file"
     )]
     RegionNotPinned { region: RegionNumber },
     #[error(

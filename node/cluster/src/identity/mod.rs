@@ -11,7 +11,6 @@ mod directory_error;
 mod epochs;
 mod genesis;
 mod handover;
-mod invite;
 mod node_key;
 mod rejoin;
 mod ticket;
@@ -22,16 +21,15 @@ pub use anchor::{
 pub use directory::{ClusterDirectory, Contents, NodeIdentity, Pin, draw_node_id};
 pub use directory_error::DirectoryError;
 pub use epochs::EpochDocument;
-pub use genesis::{Founding, FoundingError, GenesisError, check_genesis, sign_command};
+pub use genesis::{FoundingError, make_genesis, sign_command};
 pub use handover::{
     HandoverError, HpkeFault, check_offer, check_share, check_stand_in_share, draw_offered,
     make_offer, make_share, make_stand_in_share, offered_key, open_share, open_stand_in,
     seal_stand_in, seal_to,
 };
-pub use invite::{InviteError, check_invite, make_invite};
 pub use node_key::NodeKey;
 pub use rejoin::{DirectoryFacts, DirectoryState, Rejoin, examine};
 pub use ticket::{
-    LedgerSignError, ReadError, TicketError, build, check_ticket, federation_digest, make_ticket,
-    read_document, sign_for_ledger,
+    LedgerSignError, ReadError, build, federation_digest, make_invite, make_ticket, read_document,
+    sign_for_ledger,
 };

@@ -107,11 +107,8 @@ pub enum Rejoin {
 
 /// The instructions for rejoining as a new node.
 pub(super) const WAY_OUT: &str = "rejoin as a new node: move the directory and the anchor \
-     away, and run `exequatur init`. On a single machine, this is enough. With other nodes, put the \
-     new id into federation.toml in place of the old one, get a certificate for it, restart the \
-     running nodes one after the other, run `exequatur cluster invite` with the new ticket at one \
-     of them, `exequatur cluster join` and `exequatur run` here, and at last `exequatur cluster \
-     promote NEW --replacing OLD`";
+     away, and run `exequatur init`. If the region has an authority of its own, also issue a \
+     certificate for the new id";
 
 /// Compares a directory with an anchor.
 ///

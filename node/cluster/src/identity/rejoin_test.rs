@@ -114,7 +114,7 @@ fn every_refusal_says_how_to_come_back() {
         ),
         "{rolled_back}"
     );
-    for part in ["`exequatur init`", "federation.toml", "`exequatur cluster invite`"] {
+    for part in ["move the directory and the anchor away", "`exequatur init`"] {
         assert!(rolled_back.contains(part), "{rolled_back}");
     }
 }

@@ -1,20 +1,15 @@
-//! Tickets: a region certifies that a node belongs to it. Creating a ticket needs the region's
-//! identity key; checking a ticket needs only `federation.toml`.
+//! The documents that a region signs for its nodes: tickets, and the invites of new machines.
 
 use std::path::{Path, PathBuf};
 
-use exequatur_core::{
-    fixed::{Digest, Fixed},
-    region::{RegionId, RegionNumber},
-};
+use exequatur_core::fixed::{Digest, Fixed};
 use exequatur_keystore::{SignError, Signer};
 use exequatur_ledger::{
-    EnvelopeError, IdentityKey, Signature,
-    membership::{Build, NodeDescription, NodeId, NodeTicket},
+    IdentityKey, Signature,
+    membership::{Build, Invitation, Invite, NodeDescription, NodeTicket},
     with_low_s,
 };
 use exequatur_platform::failpoint;
-use exequatur_policy::config::FederationSettings;
 use exequatur_verify::jose::sha256;
 
 /// The maximum size of a document. The largest one is a region's invite, with `federation.toml`.
@@ -31,29 +26,6 @@ pub enum LedgerSignError {
     Kind,
 }
 
-/// The reasons why a ticket does not certify a node of this federation.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum TicketError {
-    #[error("it is not a valid node ticket: {fault}")]
-    Malformed { fault: EnvelopeError },
-    #[error("node {node} belongs to another federation, not to `{federation}`")]
-    OtherFederation { node: NodeId, federation: String },
-    #[error(
-        "node {node} belongs to region {region}, which has no `identity` in federation.toml: add \
-         the value that `exequatur init` prints in that region"
-    )]
-    RegionNotPinned { node: NodeId, region: RegionNumber },
-    #[error(
-        "the ticket of node {node} is not signed by the identity key that federation.toml has \
-         for `{region}`: create it again in that region with `exequatur cluster ticket`, or \
-         correct `identity`"
-    )]
-    Signature { node: NodeId, region: RegionId },
-    #[error("federation.toml does not list node {node} in region `{region}`")]
-    NotListed { node: NodeId, region: RegionId },
-}
-
 /// The document cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error("`{}` cannot be read: {reason}", path.display())]
@@ -62,7 +34,7 @@ pub struct ReadError {
     reason: String,
 }
 
-/// Reads a ticket, an invite or a genesis from a file.
+/// Reads a document that operators carry between machines, such as an invite or a ballot.
 ///
 /// # Errors
 /// The file cannot be read, or is too large for such a document.
@@ -123,19 +95,15 @@ pub async fn make_ticket(
     Ok(NodeTicket { description, signature })
 }
 
-/// Checks that a ticket certifies a node in `federation.toml`.
-pub fn check_ticket(ticket: &NodeTicket, settings: &FederationSettings) -> Result<(), TicketError> {
-    let NodeDescription { federation, region, node, .. } = ticket.description;
-    if federation != federation_digest(&settings.name) {
-        return Err(TicketError::OtherFederation { node, federation: settings.name.clone() });
-    }
-    let pinned = settings.region(region).and_then(|(name, known)| Some((name, known.identity?)));
-    let (name, identity) = pinned.ok_or(TicketError::RegionNotPinned { node, region })?;
-    if !ticket.verify(&identity) {
-        return Err(TicketError::Signature { node, region: name.clone() });
-    }
-    if settings.node(node).is_none_or(|(listed, _, _)| listed != name) {
-        return Err(TicketError::NotListed { node, region: name.clone() });
-    }
-    Ok(())
+/// Signs the invite of a new machine, which names the members that it trusts until it has the
+/// ledger.
+///
+/// # Errors
+/// The key store did not sign.
+pub async fn make_invite(
+    signer: &dyn Signer,
+    invitation: Invitation,
+) -> Result<Invite, LedgerSignError> {
+    let signature = sign_for_ledger(signer, &invitation.signing_bytes()).await?;
+    Ok(Invite { invitation, signature })
 }

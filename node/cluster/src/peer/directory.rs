@@ -1,5 +1,4 @@
-//! The addresses and regions of nodes: from `federation.toml`, and from the registrations in the
-//! region's database.
+//! The addresses and regions of nodes, from the registrations in the region's database.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,8 +13,6 @@ pub struct Directory {
     pub federation: String,
     /// The numbers of the regions that have nodes, by name.
     pub regions: BTreeMap<RegionId, RegionNumber>,
-    /// The nodes of `federation.toml` by id.
-    pub nodes: BTreeMap<NodeId, NodeEntry>,
     /// The nodes that registered themselves.
     pub registered: RegisteredNodes,
 }
@@ -38,8 +35,13 @@ impl Directory {
     /// Returns the address and region of a node.
     #[must_use]
     pub fn entry(&self, node: NodeId) -> Option<NodeEntry> {
-        let listed = self.nodes.get(&node).cloned();
-        listed.or_else(|| self.registered.load().get(&node).cloned())
+        self.registered.load().get(&node).cloned()
+    }
+}
+
+impl From<BTreeMap<NodeId, NodeEntry>> for RegisteredNodes {
+    fn from(nodes: BTreeMap<NodeId, NodeEntry>) -> Self {
+        Self(Arc::new(ArcSwap::from_pointee(nodes)))
     }
 }
 

@@ -58,10 +58,7 @@ const fn reason(refused: HelloRefused) -> &'static str {
             "it has pinned another genesis: two nodes have founded the same epoch, and only one of \
              them may continue"
         }
-        HelloRefused::Policy => {
-            "its `federation.toml` differs and was not announced; install the same file on both \
-             nodes"
-        }
+        HelloRefused::Policy => "its `federation.toml` differs",
         HelloRefused::Member => "it is not a member, or no longer one",
         HelloRefused::Proof => "it does not hold the identity key of that member",
         HelloRefused::Level => "it does not support the feature level in force; upgrade it",
@@ -138,7 +135,6 @@ impl Greeter {
             level: self.local_peer_state.level(),
             certified: at.certified,
             peer_status: self.local_peer_state.peer_status(node),
-            policy_announced: self.local_peer_state.is_announced(&theirs.greeting.policy),
             witnessed: self.observations.of(node),
         };
         let Greeting { starts, flushed, .. } = theirs.greeting;

@@ -1,7 +1,6 @@
 //! The data that a node needs for a handshake, about itself and about others. The node implements
 //! these interfaces with its ledger, log and key.
 
-use exequatur_core::fixed::Digest;
 use exequatur_ledger::{
     IdentityKey, Signature,
     membership::{EpochNotice, Greeting, NodeId, PeerStatus},
@@ -16,10 +15,6 @@ pub trait LocalPeerState: Send + Sync + 'static {
 
     /// Returns the feature level in force.
     fn level(&self) -> u16;
-
-    /// Returns whether a `federation.toml` with this digest is in force, or was announced and may
-    /// come into force. During a rollout, nodes use different versions.
-    fn is_announced(&self, policy: &Digest) -> bool;
 
     /// Returns the current status of a node.
     fn peer_status(&self, node: NodeId) -> PeerStatus;

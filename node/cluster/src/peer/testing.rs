@@ -12,7 +12,7 @@ use std::{
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use exequatur_core::{
-    fixed::{Digest, Fixed},
+    fixed::Fixed,
     region::{RegionId, RegionNumber},
     time::UnixTime,
 };
@@ -70,7 +70,6 @@ pub(crate) struct TestPeerState {
 pub(crate) struct Known {
     pub(crate) own: Greeting,
     pub(crate) level: u16,
-    pub(crate) announced: BTreeSet<Digest>,
     pub(crate) members: BTreeMap<NodeId, Member>,
     pub(crate) voters: BTreeSet<NodeId>,
     /// The nodes that no rule permits to vote.
@@ -94,10 +93,6 @@ impl LocalPeerState for TestPeerState {
 
     fn level(&self) -> u16 {
         self.known.lock().unwrap().level
-    }
-
-    fn is_announced(&self, policy: &Digest) -> bool {
-        self.known.lock().unwrap().announced.contains(policy)
     }
 
     fn peer_status(&self, node: NodeId) -> PeerStatus {
@@ -137,6 +132,7 @@ pub(crate) struct World {
     pub(crate) files: TempDir,
     pub(crate) authorities: BTreeMap<RegionId, Authority>,
     pub(crate) directory: Directory,
+    nodes: BTreeMap<NodeId, NodeEntry>,
     pub(crate) members: BTreeMap<NodeId, Member>,
     keys: BTreeMap<NodeId, Arc<TestKey>>,
     /// The identity keys of the regions that use them in place of a CA.
@@ -169,6 +165,7 @@ impl World {
             files: TempDir::new().unwrap(),
             authorities: BTreeMap::new(),
             directory: Directory { federation: FEDERATION.to_owned(), ..Directory::default() },
+            nodes: BTreeMap::new(),
             members: BTreeMap::new(),
             keys: BTreeMap::new(),
             identities: BTreeMap::new(),
@@ -209,7 +206,7 @@ impl World {
         self.keys.insert(id, key);
         let region_id = RegionId::new(&format!("r{region}")).unwrap();
         let entry = NodeEntry { region: region_id, address: "127.0.0.1:1".to_owned() };
-        self.directory.nodes.insert(id, entry);
+        self.nodes.insert(id, entry);
         self.certify(node, &self.authority(region).sign(&Self::uri(region, node)));
     }
 
@@ -225,11 +222,11 @@ impl World {
 
     /// Sets the address of a node.
     pub(crate) fn settle(&mut self, node: u64, address: SocketAddr) {
-        self.directory.nodes.get_mut(&node_id(node)).unwrap().address = address.to_string();
+        self.nodes.get_mut(&node_id(node)).unwrap().address = address.to_string();
     }
 
     pub(crate) fn credential_files(&self, node: u64) -> CredentialFiles {
-        let region = self.directory.nodes[&node_id(node)].region.clone();
+        let region = self.nodes[&node_id(node)].region.clone();
         let certificate = match self.identities.get(&region) {
             Some(signer) => CertificateSource::Identity(Arc::clone(signer)),
             None => CertificateSource::Files(PairFiles {
@@ -277,7 +274,6 @@ impl World {
         let known = Known {
             own,
             level: 1,
-            announced: BTreeSet::new(),
             members: self.members.clone(),
             voters: self.members.keys().copied().collect(),
             barred: BTreeSet::new(),
@@ -290,7 +286,8 @@ impl World {
             key: Arc::clone(&self.keys[&id]) as Arc<dyn NodeSigner>,
             observations: Arc::new(Observations::default()),
         });
-        let directory = Arc::new(self.directory.clone());
+        let registered = self.nodes.clone().into();
+        let directory = Arc::new(Directory { registered, ..self.directory.clone() });
         TestNode { id, local_peer_state, greeter, credentials, metrics, directory }
     }
 }

@@ -82,10 +82,7 @@ pub trait PeerAcceptor<Raw>: Send + Sync + 'static {
 pub enum PeerConnectError {
     #[error("node {node} cannot be reached, because this node has no `listen.peer`")]
     NoPeers { node: NodeId },
-    #[error(
-        "node {node} has no address: it has not registered itself in the region's database, and \
-         `federation.toml` has no `[[region.node]]` with this id"
-    )]
+    #[error("node {node} has no address: the region's database has no registration of it")]
     Unknown { node: NodeId },
     #[error("node {node} at `{address}` cannot be reached")]
     Io { node: NodeId, address: String, source: io::Error },

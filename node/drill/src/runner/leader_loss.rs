@@ -117,8 +117,6 @@ mod tests {
                 operator,
                 action: action.as_str(),
                 target: None,
-                replaced: None,
-                accepts_reduced_survival: false,
                 reason: None,
             };
             let mut record = serde_json::to_value(event).unwrap();

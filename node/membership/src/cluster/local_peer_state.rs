@@ -17,13 +17,6 @@ use exequatur_ledger::{
     membership::{EpochNotice, Greeting, KnownKey, LEVELS, NodeId, PeerStatus, voters},
 };
 
-/// A node of `federation.toml`.
-#[derive(Clone, Copy)]
-pub(super) struct Listed {
-    pub(super) region: RegionNumber,
-    pub(super) voter: bool,
-}
-
 /// The node's current knowledge about itself and its peers.
 pub(super) struct NodePeerState {
     pub(super) own: Bearer,
@@ -31,14 +24,9 @@ pub(super) struct NodePeerState {
     pub(super) genesis: Digest,
     /// The digest of the `federation.toml` that this node applies.
     pub(super) policy: Digest,
-    /// The digests of other policies that a peer may apply, because the peer is behind or ahead of
-    /// this node.
-    pub(super) other_policies: Vec<Digest>,
     pub(super) starts: u64,
-    /// The founders, or the members that an invite names.
+    /// The founder, or the members that an invite names.
     pub(super) pinned: BTreeMap<NodeId, Member>,
-    /// The nodes in `federation.toml`.
-    pub(super) listed: BTreeMap<NodeId, Listed>,
     /// The numbers of the regions.
     pub(super) regions: BTreeMap<RegionId, RegionNumber>,
     /// The other nodes that registered themselves.
@@ -48,20 +36,11 @@ pub(super) struct NodePeerState {
 }
 
 impl NodePeerState {
-    /// Returns whether a node counts as a voter although this node's ledger does not say so: the
-    /// nodes in `federation.toml` with `voter`, or without such a list every node that may vote.
-    fn is_expected_voter(&self, node: NodeId) -> bool {
-        if self.listed.is_empty() {
-            return self.may_vote(node);
-        }
-        self.listed.get(&node).is_some_and(|listed| listed.voter)
-    }
-
-    /// Returns the region of a node that may belong to the federation. That of a node which neither
-    /// the ledger nor `federation.toml` has is known from its registration.
+    /// Returns the region of a node that may belong to the federation. That of a node which the
+    /// ledger lacks is known from its registration.
     fn region_of(&self, node: NodeId) -> Option<RegionNumber> {
         match self.peer_status(node) {
-            PeerStatus::Listed(region) | PeerStatus::Member { region, .. } => Some(region),
+            PeerStatus::Member { region, .. } => Some(region),
             PeerStatus::Newcomer => {
                 let registered = self.registered.load();
                 self.regions.get(&registered.get(&node)?.region).copied()
@@ -97,14 +76,6 @@ impl LocalPeerState for NodePeerState {
         view.ledger.id().map_or(LEVELS.lowest, |_| view.ledger.level())
     }
 
-    fn is_announced(&self, policy: &Digest) -> bool {
-        // If the file lists no nodes, a node that missed a change gets the ledger and the policy
-        // from the others. Until then it issues nothing.
-        self.listed.is_empty()
-            || self.other_policies.contains(policy)
-            || self.shared.load().ledger.is_announced(policy)
-    }
-
     fn peer_status(&self, node: NodeId) -> PeerStatus {
         let view = self.shared.load();
         let ledger = &view.ledger;
@@ -115,13 +86,9 @@ impl LocalPeerState for NodePeerState {
                 .member(node)
                 .map(|row| PeerStatus::Member { region: row.region, key: KnownKey::Whole(row.key) })
         };
-        match (known, self.listed.get(&node)) {
-            (Some(member), _) => member,
-            (None, _) if ledger.is_tombstone(node) => PeerStatus::Stranger,
-            (None, Some(listed)) => PeerStatus::Listed(listed.region),
-            (None, None) if self.listed.is_empty() => PeerStatus::Newcomer,
-            (None, None) => PeerStatus::Stranger,
-        }
+        let unknown =
+            || if ledger.is_tombstone(node) { PeerStatus::Stranger } else { PeerStatus::Newcomer };
+        known.unwrap_or_else(unknown)
     }
 
     fn notice_for(&self, greeting: &Greeting) -> Option<EpochNotice> {
@@ -138,17 +105,16 @@ impl LocalPeerState for NodePeerState {
     fn is_voter(&self, node: NodeId) -> bool {
         let view = self.shared.load();
         match self.peer_status(node) {
-            // The node is not in the ledger: its region is known from its own statement and
-            // `federation.toml`. Either this node's ledger is behind, or the peer is ahead of the
-            // ledger, and then its vote does not count.
-            PeerStatus::Listed(_) | PeerStatus::Newcomer => self.is_expected_voter(node),
+            // Either this node's ledger is behind, or the peer is ahead of the ledger, and then its
+            // vote does not count.
+            PeerStatus::Newcomer => self.may_vote(node),
             PeerStatus::Member { .. } => {
                 let voters = view.membership.configurations.items();
                 // Before the first membership is applied, every pinned node may lead. After that, a
                 // membership is in force as soon as it is in the log, shortly before it is applied.
                 voters.is_empty()
                     || voters.iter().any(|set| set.items().contains(&node))
-                    || self.is_expected_voter(node)
+                    || self.may_vote(node)
             }
             PeerStatus::Stranger => false,
         }

@@ -77,8 +77,8 @@ pub struct ClusterPart {
     pub view_age: Option<Arc<ViewAge>>,
     /// The address for other nodes, or `None` if there are none.
     pub peer: Option<SocketAddr>,
-    /// The registered nodes, unless `federation.toml` lists the nodes.
-    pub registry: Option<Arc<Registry>>,
+    /// The registered nodes.
+    pub registry: Arc<Registry>,
     /// Lets the region accept another policy.
     pub policies: Arc<PolicyActivation>,
 }
@@ -227,7 +227,7 @@ impl ClusterPart {
     /// Waits for a fault that requires the node to stop, and returns it.
     pub async fn failed(&mut self) -> ClusterFault {
         let mut storage = self.fault.watch();
-        let mut removed = removed(self.registry.as_ref());
+        let mut removed = self.registry.removed();
         let mut look = every(LOOK_INTERVAL);
         loop {
             tokio::select! {
@@ -344,11 +344,6 @@ fn spawned(tasks: Vec<(&'static str, Task)>, runtime: Option<&Runtime>) -> JoinS
         parts.spawn_on(named, handle);
     }
     parts
-}
-
-/// Returns the signal that the region has removed this node. Without a registry, it never comes.
-fn removed(registry: Option<&Arc<Registry>>) -> watch::Receiver<bool> {
-    registry.map_or_else(|| watch::channel(false).1, |registry| registry.removed())
 }
 
 /// Keeps the anchors up to date with the position of the Raft log, and reports those that fall

@@ -11,11 +11,10 @@ use exequatur_cluster::{
     consensus::{Consensus, FaultSignal, LogStore, OpenLogError, Opened},
     identity::{ClusterDirectory, DirectoryFacts, EpochDocument, Pin, build},
     peer::{
-        Dialer, Greeter, LocalPeerState, Observations, RegisteredNodes, limits::PeerLimits,
-        transport::PeerConnector,
+        Dialer, Greeter, LocalPeerState, Observations, limits::PeerLimits, transport::PeerConnector,
     },
 };
-use exequatur_core::{fixed::Digest, region::RegionNumber};
+use exequatur_core::region::RegionNumber;
 use exequatur_keystore::KeyStore;
 use exequatur_ledger::{
     IdentityKey, LogState,
@@ -48,7 +47,7 @@ use crate::{
     configured::Configured,
     identity::{Membership, OpenIdentity, open_identity_with},
     machine::{MemberMachine, PeerLinks},
-    registry::with_registered_nodes,
+    registry::{addresses, registrations},
     stored_policies,
 };
 
@@ -246,16 +245,16 @@ pub async fn follow_epoch<M: MemberMachine>(
     let notice = match (&given, decided) {
         (Some(ballot), _) => {
             let own = outside(&membership, &pin, &found);
-            let known =
-                Box::pin(with_registered_nodes(configured.clone(), keys.as_ref(), machine)).await;
-            let configured = &known?;
-            let federation = &configured.compiled.federation;
+            let known = Box::pin(registrations(configured, machine)).await;
+            let known = known.map_err(ClusterError::Registrations)?;
+            let known = addresses(federation, &known);
+            let nodes: Vec<NodeId> = known.keys().copied().collect();
             let files = credential_files(configured, federation, found.node, &signer);
             let files = files.ok_or(ClusterError::NoPeerPort)?;
-            let directory = peer_directory(federation, &RegisteredNodes::default());
+            let directory = peer_directory(federation, &known.into());
             let links = machine.peers(directory, files, Arc::clone(metrics));
             let (to, key) = (ballot.yielding.to, Arc::new(LocalKey(node.key)));
-            ask(links.await?, &nodes(federation), own, key, to, may_follow).await?
+            ask(links.await?, &nodes, own, key, to, may_follow).await?
         }
         (None, Some(notice)) => match may_follow(&notice) {
             Ok(()) => notice,
@@ -316,10 +315,6 @@ fn outside(membership: &Membership<'_>, pin: &Pin, found: &DirectoryFacts) -> Gr
     }
 }
 
-fn nodes(federation: &FederationSettings) -> Vec<NodeId> {
-    federation.regions.values().flat_map(|region| region.nodes.keys().copied()).collect()
-}
-
 /// Asks the other nodes for a notice that this node may follow, until one of them has it. The node
 /// has yielded to `to`.
 async fn ask<C: PeerConnector, A>(
@@ -377,10 +372,6 @@ impl LocalPeerState for Outside {
 
     fn level(&self) -> u16 {
         LEVELS.lowest
-    }
-
-    fn is_announced(&self, _: &Digest) -> bool {
-        false
     }
 
     fn peer_status(&self, _: NodeId) -> PeerStatus {

@@ -15,7 +15,7 @@ use exequatur_cluster::{
         AnchorChange, ClusterDirectory, DirectoryError, DirectoryFacts, EpochDocument,
         FoundingError, LedgerSignError, NodeKey, make_ticket, sign_command, sign_for_ledger,
     },
-    peer::{RegisteredNodes, limits::PeerLimits, transport::PeerConnector as _},
+    peer::{NodeEntry, limits::PeerLimits, transport::PeerConnector as _},
 };
 use exequatur_core::fixed::{Digest, Fixed, List, TooMany};
 use exequatur_keystore::Signer;
@@ -167,11 +167,15 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
 
     /// Returns those of the nodes at whose address another node shows its certificate. Nothing is
     /// sent to it. A node whose address cannot be checked is not returned.
-    pub async fn displaced(&self, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    pub async fn displaced(
+        &self,
+        nodes: &BTreeSet<NodeId>,
+        known: &BTreeMap<NodeId, NodeEntry>,
+    ) -> BTreeSet<NodeId> {
         let federation = &self.configured.compiled.federation;
         let files = credential_files(self.configured, federation, self.node(), &self.signer);
         let Some(files) = files else { return BTreeSet::new() };
-        let directory = peer_directory(federation, &RegisteredNodes::default());
+        let directory = peer_directory(federation, &known.clone().into());
         let links = self.machine.peers(directory, files, Arc::new(Metrics::new())).await;
         let Ok(links) = &links else { return BTreeSet::new() };
         let asked = nodes.iter().map(async |node| {
@@ -182,11 +186,10 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
     }
 
     /// Returns the facts that decide if the node founds the next epoch or yields: its ledger, the
-    /// voters in `federation.toml`, the registered machines, and the nodes that can be reached.
+    /// registered machines, and the nodes that can be reached.
     #[must_use]
     pub const fn facts<'s>(
         &'s self,
-        listed: &'s [NodeId],
         registered: &'s BTreeMap<NodeId, IdentityKey>,
         reached: &'s BTreeSet<NodeId>,
     ) -> RecoveryFacts<'s> {
@@ -196,7 +199,6 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
             ledger: &self.ledger,
             last: self.last,
             membership: &self.head.membership,
-            listed,
             registered,
             reached,
             given: self.given.as_ref(),

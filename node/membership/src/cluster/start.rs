@@ -1,4 +1,4 @@
-//! Starts Raft from the files that `init` and `cluster bootstrap` or `cluster join` created.
+//! Starts Raft from the files that `init` created.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
@@ -13,7 +13,7 @@ use exequatur_cluster::{
     },
     peer::{
         CertificateSource, CredentialFiles, Dialer, Directory, Greeter, LocalPeerState,
-        NodeAuthority, NodeEntry, Observations, PeerName, RegisteredNodes, limits::PeerLimits,
+        NodeAuthority, Observations, PeerName, RegisteredNodes, limits::PeerLimits,
     },
 };
 use exequatur_core::{
@@ -27,12 +27,12 @@ use exequatur_ledger::{
         EpochNotice, HasYielded, Losses, NodeDescription, NodeId, NodeTicket, thumbprint,
     },
 };
-use exequatur_platform::{clock::Clock, net::certificate::PairFiles, telemetry::metrics::Metrics};
+use exequatur_platform::{net::certificate::PairFiles, telemetry::metrics::Metrics};
 use exequatur_policy::config::FederationSettings;
 
 use super::{
     anchor::Remembering,
-    local_peer_state::{Listed, LocalKey, NodePeerState},
+    local_peer_state::{LocalKey, NodePeerState},
     next_epoch::Following,
 };
 use crate::{
@@ -55,8 +55,7 @@ pub(super) struct Assembled<A> {
     pub(super) policies: Policies,
     pub(super) following: Following,
     pub(super) anchors: Arc<Remembering>,
-    /// The registered nodes, unless `federation.toml` lists the nodes.
-    pub(super) registry: Option<Arc<Registry>>,
+    pub(super) registry: Arc<Registry>,
 }
 
 /// The node's place in the federation, according to its files.
@@ -82,18 +81,16 @@ pub(super) async fn assemble<M: MemberMachine>(
         return Err(HasYielded::by(&ballot).into());
     }
     let place = place(&membership, &identity)?;
-    let registry = registry(&configured, &identity, &place.pin, clock);
-    let registered = registry.as_ref().map_or_else(Default::default, |known| known.nodes());
-    let gossip = registry.as_ref().map_or_else(Default::default, |known| known.gossip());
+    let registry = Arc::new(Registry::new(&configured, &identity, &place.pin, clock));
+    let (registered, gossip) = (registry.nodes(), registry.gossip());
     let description = identity.description();
     let OpenIdentity { directory, node, anchors, region: signer, .. } = identity;
     let policies = Policies::of(&configured, gossip.clone())?;
     let fault = FaultSignal::default();
-    let joins_with = joining(&directory, registry.is_some(), signer.as_ref(), description).await?;
+    let joins_with = joining(&directory, signer.as_ref(), description).await?;
     let Disk { store, snapshots, state, starts, anchors } =
         open_disk(machine.as_ref(), &node, directory.path(), anchors, &place, &fault)?;
     let local_peer_state: Arc<dyn LocalPeerState> = Arc::new(NodePeerState {
-        other_policies: policies.others(),
         starts,
         registered: registered.clone(),
         ..place.peer_state(federation, &state, &store)
@@ -127,7 +124,7 @@ pub(super) async fn assemble<M: MemberMachine>(
         network: Network::new(place.own.node, dialer),
         local_peer_state,
         joins_with,
-        place: registry.as_ref().map(|known| known.place()),
+        place: registry.place(),
     })
     .await?;
     Ok(Assembled {
@@ -143,17 +140,6 @@ pub(super) async fn assemble<M: MemberMachine>(
     })
 }
 
-/// Returns the registry of the nodes, unless `federation.toml` lists the nodes.
-fn registry(
-    configured: &Configured,
-    identity: &OpenIdentity,
-    pin: &Pin,
-    clock: &Arc<dyn Clock>,
-) -> Option<Arc<Registry>> {
-    let finds_nodes = !configured.compiled.federation.lists_nodes();
-    finds_nodes.then(|| Arc::new(Registry::new(configured, identity, pin, clock)))
-}
-
 /// Returns the parts of the connections with other nodes. The only node has none.
 fn parts_of<C, A>(links: Option<PeerLinks<C, A>>) -> (Option<C>, Option<A>, Task) {
     match links {
@@ -166,12 +152,10 @@ fn parts_of<C, A>(links: Option<PeerLinks<C, A>>) -> (Option<C>, Option<A>, Task
 /// node that has followed into the next epoch.
 async fn joining(
     directory: &ClusterDirectory,
-    finds_others: bool,
     signer: &dyn Signer,
     description: NodeDescription,
 ) -> Result<Option<NodeTicket>, ClusterError> {
-    let is_new = finds_others && directory.invite()?.is_some();
-    if !is_new && directory.epoch()?.is_none() {
+    if directory.invite()?.is_none() && directory.epoch()?.is_none() {
         return Ok(None);
     }
     let ticket = make_ticket(signer, description).await;
@@ -287,12 +271,6 @@ fn is_only_member(place: &Place, shared: &SharedLedger) -> bool {
 fn place(membership: &Membership<'_>, identity: &OpenIdentity) -> Result<Place, ClusterError> {
     let pin = identity.pin.ok_or(ClusterError::NotPinned)?;
     let node = identity.node.ticket.description.node;
-    let federation = membership.federation();
-    if federation.lists_nodes() && membership.has_peers() && federation.node(node).is_none() {
-        tracing::warn!(%node,
-            "federation.toml does not list this node: nodes with the same file cannot connect to \
-             it");
-    }
     let genesis = identity.directory.genesis()?;
     let mut pinned = BTreeMap::new();
     if let Some(Command::Genesis(genesis)) = genesis.as_ref().map(|p| &p.command) {
@@ -325,10 +303,8 @@ impl Place {
             ledger: self.pin.ledger,
             genesis: self.pin.genesis,
             policy: federation.policy.digest,
-            other_policies: Vec::new(),
             starts: 0,
             pinned: self.pinned.clone(),
-            listed: listed(federation),
             regions: numbers(federation),
             registered: RegisteredNodes::default(),
             shared: state.shared(),
@@ -336,10 +312,10 @@ impl Place {
         }
     }
 
-    /// Returns the founders, but only on the node that initialises the cluster with them.
+    /// Returns the first members of Raft, but only on the node that has founded the ledger.
     fn founders(&self) -> Option<Vec<(RaftId, RaftMember)>> {
         let members = self.pinned.iter().map(|(node, m)| (RaftId(*node), RaftMember(*m)));
-        self.pin.initialises.then(|| members.collect())
+        self.genesis.is_some().then(|| members.collect())
     }
 }
 
@@ -396,19 +372,11 @@ pub(super) fn peer_directory(
     federation: &FederationSettings,
     registered: &RegisteredNodes,
 ) -> Directory {
-    let mut directory = Directory {
+    Directory {
         federation: federation.name.clone(),
         regions: numbers(federation),
         registered: registered.clone(),
-        ..Directory::default()
-    };
-    for (name, region) in &federation.regions {
-        for (node, settings) in &region.nodes {
-            let entry = NodeEntry { region: name.clone(), address: settings.address.clone() };
-            directory.nodes.insert(*node, entry);
-        }
     }
-    directory
 }
 
 /// Returns the numbers of the regions that have one.
@@ -422,24 +390,42 @@ fn map(
     registered: RegisteredNodes,
     gossip: Gossip,
 ) -> FederationMap {
-    let arranges_voters = !federation.lists_nodes();
-    let mut map = FederationMap { registered, gossip, arranges_voters, ..FederationMap::default() };
-    map.regions = federation.region_names();
-    for region in federation.regions.values() {
-        for (node, settings) in &region.nodes {
-            map.addresses.insert(*node, settings.address.clone());
-            if region.prefer_leader && settings.voter {
-                map.preferred.push(*node);
-            }
-        }
+    let preferred = federation.regions.values().filter(|region| region.prefer_leader);
+    FederationMap {
+        regions: federation.region_names(),
+        preferred: preferred.filter_map(|region| region.number).collect(),
+        registered,
+        gossip,
+        ..FederationMap::default()
     }
-    map
 }
 
-fn listed(federation: &FederationSettings) -> BTreeMap<NodeId, Listed> {
-    let numbered = federation.regions.values().filter_map(|r| Some((r.number?, &r.nodes)));
-    let listed = numbered.flat_map(|(region, nodes)| {
-        nodes.iter().map(move |(node, s)| (*node, Listed { region, voter: s.voter }))
-    });
-    listed.collect()
+#[cfg(test)]
+mod tests {
+    use exequatur_policy::config::compile_federation;
+
+    use super::*;
+    use crate::stored_policies::federation_file;
+
+    #[test]
+    fn prefer_leader_applies_to_every_node_of_its_region() {
+        let text = r#"
+            federation = { name = "example" }
+            upstream = [{ name = "global", audience = ["a"], home_region = { fixed = "eu" } }]
+            [[region]]
+            number = 1
+            name = "eu"
+            jurisdiction = "EU"
+            issuer = "https://eu.example"
+            [[region]]
+            number = 2
+            name = "us"
+            jurisdiction = "US"
+            issuer = "https://us.example"
+            prefer_leader = true
+        "#;
+        let federation = compile_federation(&federation_file(text)).unwrap();
+        let map = map(&federation, RegisteredNodes::default(), Gossip::default());
+        assert_eq!(map.preferred, [RegionNumber::new(2).unwrap()].into());
+    }
 }

@@ -12,7 +12,7 @@ use super::{
         action::Order,
         worker::{AdminWorker, Job},
     },
-    cluster::{node, ticket},
+    cluster::node,
     lab::{Lab, OPERATOR, VIEWER, id},
 };
 
@@ -34,41 +34,19 @@ async fn an_action_is_durable_before_it_takes_effect_and_its_outcome_after() {
     let lab = Lab::remote().await;
     let mut client = lab.as_holder_of(OPERATOR).await;
     let request = id();
-    client.remove(request, node(3), true).await.unwrap();
+    client.remove(request, node(3)).await.unwrap();
     assert_eq!(lab.cluster.last().records, 1, "one record was durable when it took effect");
     let records = lab.records().await;
     let id = request.to_string();
     let expected = json!([
         { "event": "operator_acting", "operator": OPERATOR, "action": "remove",
-          "target": "0000000000000003", "accepts_reduced_survival": true,
+          "target": "0000000000000003",
           "request_id": id, "at": records[0]["at"] },
         { "event": "operator_acted", "operator": OPERATOR, "action": "remove",
           "target": "0000000000000003", "outcome": "done",
           "request_id": id, "at": records[1]["at"] },
     ]);
     assert_eq!(json!(records), expected);
-}
-
-#[tokio::test]
-async fn a_promotion_names_both_the_new_voter_and_the_replaced_one() {
-    let lab = Lab::remote().await;
-    let mut client = lab.as_holder_of(OPERATOR).await;
-    let mut viewer = lab.as_holder_of(VIEWER).await;
-    client.promote(id(), node(4), Some(node(3)), false).await.unwrap();
-    unmet(viewer.promote(id(), node(4), Some(node(3)), false).await);
-    let asked = "promote 0000000000000004 replacing 0000000000000003 false";
-    assert_eq!(lab.cluster.asked(), [asked], "the viewer's never got there");
-    let records = lab.records().await;
-    assert_eq!(records.len(), 3);
-    for (record, event) in
-        records.iter().zip(["operator_acting", "operator_acted", "operator_refused"])
-    {
-        assert_eq!(record["event"], event);
-        assert_eq!(
-            (&record["target"], &record["replaced"]),
-            (&json!(node(4).to_string()), &json!(node(3).to_string()))
-        );
-    }
 }
 
 #[tokio::test]
@@ -82,14 +60,13 @@ async fn what_the_cluster_refuses_is_recorded_as_its_outcome_and_told() {
         (ControlError::InProgress, Cause::InProgress, "try again when it is done"),
         (ControlError::VoterRules("too few regions".to_owned()), Cause::VoterRules, "too few"),
         (ControlError::Unknown(node(3)), Cause::Unknown, "exequatur cluster status"),
-        (ControlError::LaggingLearner { behind: 42 }, Cause::LaggingLearner, "42 entries behind"),
         (ControlError::Pending, Cause::Pending, "operator of another region"),
         (ControlError::Overloaded, Cause::Overloaded, "try again later"),
         (ControlError::Local("the disk is full".to_owned()), Cause::Local, "the disk is full"),
     ];
     for (error, cause, part) in cases {
         lab.cluster.fail(error);
-        let (got, message) = unmet(client.promote(id(), node(3), None, false).await);
+        let (got, message) = unmet(client.remove(id(), node(3)).await);
         assert_eq!(got, cause);
         assert!(message.contains(part), "{message}");
         assert_eq!(lab.records().await.last().unwrap()["outcome"], cause.as_str());
@@ -103,12 +80,12 @@ async fn refused_operators_are_recorded_and_reading_is_not() {
     viewer.status().await.unwrap();
     assert!(lab.records().await.is_empty());
     let request = id();
-    let (cause, message) = unmet(viewer.invite(request, &ticket()).await);
+    let (cause, message) = unmet(viewer.remove(request, node(9)).await);
     assert_eq!(cause, Cause::NotPermitted);
-    assert_eq!(message, "the role `viewer` may not invite: ask an operator");
+    assert_eq!(message, "the role `viewer` may not remove: ask an operator");
     let records = lab.records().await;
     let expected = json!([
-        { "event": "operator_refused", "operator": VIEWER, "action": "invite",
+        { "event": "operator_refused", "operator": VIEWER, "action": "remove",
           "target": "0000000000000009", "cause": "not_permitted",
           "request_id": request.to_string(), "at": records[0]["at"] },
     ]);
@@ -164,12 +141,11 @@ async fn one_request_id_is_carried_out_once() {
     let lab = Lab::remote().await;
     let mut client = lab.as_holder_of(OPERATOR).await;
     let request = id();
-    assert!(!client.invite(request, &ticket()).await.unwrap().repeated);
-    let again = client.invite(request, &ticket()).await.unwrap();
-    assert_eq!((again.invite, again.repeated), (super::cluster::invite(), true));
+    assert!(!client.remove(request, node(9)).await.unwrap().repeated);
+    assert!(client.remove(request, node(9)).await.unwrap().repeated);
     assert_eq!(lab.cluster.asked().len(), 1);
     assert_eq!(lab.records().await.len(), 2);
-    let (cause, _) = unmet(client.remove(request, node(9), false).await);
+    let (cause, _) = unmet(client.remove(request, node(8)).await);
     assert_eq!(cause, Cause::RequestIdReused);
     // A failed request can be repeated with the same id.
     let request = id();
@@ -257,7 +233,7 @@ async fn an_action_that_does_not_end_in_time_is_unknown_and_recorded_so() {
         tokio::time::advance(std::time::Duration::from_secs(31)).await;
         tokio::time::resume();
     };
-    let (outcome, ()) = tokio::join!(client.remove(id(), node(3), false), late);
+    let (outcome, ()) = tokio::join!(client.remove(id(), node(3)), late);
     let (cause, message) = unmet(outcome);
     assert_eq!(cause, Cause::Deadline);
     assert!(message.contains("within 30 s and may or may not take effect"), "{message}");

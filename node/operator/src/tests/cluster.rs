@@ -13,7 +13,7 @@ use exequatur_cluster::consensus::control::{
     ViewStatus, VoterCheck,
 };
 use exequatur_core::{
-    fixed::{Digest, Fixed, List},
+    fixed::{Digest, Fixed},
     region::{RegionId, RegionNumber},
     time::UnixTime,
 };
@@ -21,9 +21,7 @@ use exequatur_exchange::revocation::RevocationTarget;
 use exequatur_ledger::{
     Batch, Command, EntryPayload, Header, IdentityKey, KeyPurpose, KeyState, LogEntry, LogId, Mode,
     Proposal, Revoke, StatusTarget, Target,
-    membership::{
-        Build, Invitation, Invite, LEVELS, LevelRange, NodeDescription, NodeId, NodeTicket,
-    },
+    membership::{Build, LevelRange, NodeId},
 };
 use exequatur_operator::{OperatorRequestId, RequestedRevocation, Revoked, Revoker, Revoking};
 use exequatur_policy::{
@@ -119,21 +117,8 @@ impl Cluster for MemoryCluster {
         self.status.lock().unwrap().clone()
     }
 
-    fn invite(&self, ticket: NodeTicket) -> Acting<'_, Invite> {
-        self.note(format!("invite {}", ticket.description.node), invite())
-    }
-
-    fn promote(&self, node: NodeId, replacing: Option<NodeId>, accept: bool) -> Acting<'_, ()> {
-        let replaced = replacing.map_or_else(String::new, |old| format!(" replacing {old}"));
-        self.note(format!("promote {node}{replaced} {accept}"), ())
-    }
-
-    fn demote(&self, node: NodeId, accept: bool) -> Acting<'_, ()> {
-        self.note(format!("demote {node} {accept}"), ())
-    }
-
-    fn remove(&self, node: NodeId, accept: bool) -> Acting<'_, ()> {
-        self.note(format!("remove {node} {accept}"), ())
+    fn remove(&self, node: NodeId) -> Acting<'_, ()> {
+        self.note(format!("remove {node}"), ())
     }
 
     fn transfer_leader(&self, to: Option<NodeId>) -> Acting<'_, ()> {
@@ -312,29 +297,4 @@ pub(super) fn status() -> ClusterStatus {
         }),
         warnings: vec!["a clock is slow".to_owned()],
     }
-}
-
-pub(super) fn ticket() -> NodeTicket {
-    let description = NodeDescription {
-        federation: Fixed([1; 32]),
-        region: RegionNumber::new(2).unwrap(),
-        node: node(9),
-        key: IdentityKey::Ed25519(Fixed([5; 32])),
-        levels: LEVELS,
-        build: Build { major: 0, minor: 1, patch: 0 },
-    };
-    NodeTicket { description, signature: Fixed([6; 64]) }
-}
-
-pub(super) fn invite() -> Invite {
-    let invitation = Invitation {
-        cluster: Fixed([7; 16]),
-        epoch: 1,
-        genesis: Fixed([8; 32]),
-        node: node(9),
-        region: RegionNumber::new(1).unwrap(),
-        expires_at: UnixTime::from_seconds(1_800_000_000),
-        members: List::empty(),
-    };
-    Invite { invitation, signature: Fixed([9; 64]) }
 }

@@ -12,7 +12,6 @@ use super::{
         AdminClient, OperatorEndpoint,
         wire::{self, act_request::Action},
     },
-    cluster::ticket,
     lab::{Lab, id},
 };
 
@@ -78,20 +77,9 @@ async fn messages_that_are_none_are_refused_and_recorded() {
     let mut asker = Asker::new(&lab).await;
     let request_id = id().to_bytes();
     let act = |action| wire::ActRequest { request_id: request_id.clone(), action: Some(action) };
-    let invite = |ticket| act(Action::Invite(ticket));
-    let mut cut = ticket().seal();
-    cut.pop();
-    let remove = |node| Action::Remove(wire::MemberChange { node, accept_reduced_survival: false });
-    let promote = |replacing| {
-        let promotion = wire::Promotion { node: 3, replacing, accept_reduced_survival: false };
-        act(Action::Promote(promotion))
-    };
+    let remove = Action::Remove;
     let cases = [
-        invite(Bytes::new()),
-        invite(cut.into()),
-        invite(Bytes::from_static(&[0xff; 300])),
-        promote(Some(3)),
-        promote(Some(0)),
+        act(Action::RaiseLevel(u32::MAX)),
         act(remove(0)),
         wire::ActRequest { request_id: Bytes::new(), action: Some(remove(3)) },
         wire::ActRequest { request_id: request_id.slice(1..), action: Some(remove(3)) },

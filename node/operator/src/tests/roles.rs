@@ -14,7 +14,7 @@ use rcgen::SanType;
 
 use super::{
     super::{AdminClient, CallError, Cause, RequestedRevocation},
-    cluster::{invite, node, status, ticket},
+    cluster::{node, status},
     lab::{Lab, NODE, OPERATOR, VIEWER, id},
 };
 
@@ -22,13 +22,7 @@ use super::{
 async fn call(client: &mut AdminClient, action: Action) -> Option<Cause> {
     let outcome = match action {
         Action::Status => client.status().await.map(|got| assert_eq!(got, status())),
-        Action::Invite => client
-            .invite(id(), &ticket())
-            .await
-            .map(|invited| assert_eq!((invited.invite, invited.repeated), (invite(), false))),
-        Action::Promote => client.promote(id(), node(2), None, false).await.map(drop),
-        Action::Demote => client.demote(id(), node(2), true).await.map(drop),
-        Action::Remove => client.remove(id(), node(3), false).await.map(drop),
+        Action::Remove => client.remove(id(), node(3)).await.map(drop),
         Action::TransferLeader => client.transfer_leader(id(), None).await.map(drop),
         Action::Drain => client.drain(id()).await.map(drop),
         Action::Snapshot => client.snapshot(id()).await.map(drop),
@@ -71,11 +65,8 @@ async fn call(client: &mut AdminClient, action: Action) -> Option<Cause> {
     }
 }
 
-const EVERY_ACTION: [&str; 19] = [
-    "invite 0000000000000009",
-    "promote 0000000000000002 false",
-    "demote 0000000000000002 true",
-    "remove 0000000000000003 false",
+const EVERY_ACTION: [&str; 16] = [
+    "remove 0000000000000003",
     "transfer_leader None",
     "drain",
     "snapshot",

@@ -93,8 +93,6 @@ impl Neighbours {
             operator: format!("region:{name}"),
             action: Action::Attest.as_str(),
             target: Some(digest.to_string()),
-            replaced: None,
-            accepts_reduced_survival: false,
             reason: None,
         };
         let record = AuditRecord::new(now, None, event);

@@ -1,18 +1,15 @@
 //! Implements the operator service's actions on the federation.
 
-use std::{collections::BTreeSet, pin::Pin, sync::Arc};
+use std::{pin::Pin, sync::Arc};
 
 use exequatur_cluster::consensus::{
-    Consensus, ServedClient, StandInQuestion, VoterChange,
+    Consensus, ServedClient, StandInQuestion,
     control::{Acting, Cluster, ClusterStatus, ControlError, RegionChange, ViewStatus},
 };
 use exequatur_core::{fixed::Digest, region::RegionId};
 use exequatur_drill::DrilledRegion;
 use exequatur_issuance::{audit::AuditLog, drills::Drills};
-use exequatur_ledger::{
-    LogEntry,
-    membership::{Invite, NodeId, NodeTicket},
-};
+use exequatur_ledger::{LogEntry, membership::NodeId};
 use exequatur_membership::PolicyActivation;
 use exequatur_policy::{
     drill::{DrillPlan, Obstacle, Scene, StandInState},
@@ -92,29 +89,8 @@ impl Cluster for OperatorsView {
         })
     }
 
-    fn invite(&self, ticket: NodeTicket) -> Acting<'_, Invite> {
-        Box::pin(self.consensus.invite(ticket))
-    }
-
-    fn promote(
-        &self,
-        node: NodeId,
-        replacing: Option<NodeId>,
-        accept_reduced_survival: bool,
-    ) -> Acting<'_, ()> {
-        let (promote, demote) = ([node].into(), replacing.into_iter().collect());
-        let change = VoterChange { promote, demote, accept_reduced_survival };
-        Box::pin(self.consensus.change_voters(change))
-    }
-
-    fn demote(&self, node: NodeId, accept_reduced_survival: bool) -> Acting<'_, ()> {
-        let (promote, demote) = (BTreeSet::new(), [node].into());
-        let change = VoterChange { promote, demote, accept_reduced_survival };
-        Box::pin(self.consensus.change_voters(change))
-    }
-
-    fn remove(&self, node: NodeId, accept_reduced_survival: bool) -> Acting<'_, ()> {
-        Box::pin(self.consensus.remove(node, accept_reduced_survival))
+    fn remove(&self, node: NodeId) -> Acting<'_, ()> {
+        Box::pin(self.consensus.remove(node))
     }
 
     fn transfer_leader(&self, to: Option<NodeId>) -> Acting<'_, ()> {

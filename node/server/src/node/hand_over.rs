@@ -55,8 +55,6 @@ pub async fn record_hand_over(
         operator: format!("unix:{}", rustix::process::geteuid().as_raw()),
         action: action.as_str(),
         target: Some(target),
-        replaced: None,
-        accepts_reduced_survival: false,
         reason: None,
     };
     let record = AuditRecord::new(seams.clock.now(), None, event);

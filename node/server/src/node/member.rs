@@ -33,7 +33,7 @@ pub(super) struct Member {
     anchoring: Anchoring,
     sender: OutboxSender,
     admin: Option<(AdminListener, Roles)>,
-    registry: Option<Arc<Registry>>,
+    registry: Arc<Registry>,
     policies: Arc<PolicyActivation>,
 }
 
@@ -68,7 +68,7 @@ impl Member {
         admin: Option<(AdminListener, Roles)>,
         cluster: &ClusterPart,
     ) -> Self {
-        let (registry, policies) = (cluster.registry.clone(), Arc::clone(&cluster.policies));
+        let (registry, policies) = (Arc::clone(&cluster.registry), Arc::clone(&cluster.policies));
         Self { policy, issuance_gate, anchoring, sender, admin, registry, policies }
     }
 
@@ -92,15 +92,12 @@ impl Member {
             policy: self.policy,
             drills: Arc::clone(drills),
             audit: state.audit.clone(),
-            withdraws: self.registry.is_none(),
         };
         parts.spawn(required_proposals.run());
         parts.spawn(self.issuance_gate.report(health.condition("issuance")));
         self.anchoring.run(parts);
-        if let Some(registry) = self.registry {
-            let age = Arc::clone(&state.view_age);
-            parts.spawn(registry.watch(Arc::clone(store), Arc::clone(consensus), age));
-        }
+        let age = Arc::clone(&state.view_age);
+        parts.spawn(self.registry.watch(Arc::clone(store), Arc::clone(consensus), age));
         parts.spawn(self.sender.run(health.condition("revocations"), Arc::clone(&state.view_age)));
         answer_neighbours(parts, serving, consensus);
         exchange_health(parts, serving, consensus);

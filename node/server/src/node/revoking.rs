@@ -92,8 +92,6 @@ impl OperatorsRevoker {
                 operator: operator.clone(),
                 action: Action::Revoke.as_str(),
                 target: target.clone(),
-                replaced: None,
-                accepts_reduced_survival: false,
                 reason: revocation.reason.map(str::to_owned),
             },
         )
@@ -112,13 +110,8 @@ impl OperatorsRevoker {
             Err(ControlError::Pending) => "pending",
             Err(_) => "failed",
         };
-        let acted = Event::OperatorActed {
-            operator,
-            action: Action::Revoke.as_str(),
-            target,
-            replaced: None,
-            outcome,
-        };
+        let acted =
+            Event::OperatorActed { operator, action: Action::Revoke.as_str(), target, outcome };
         if self.record(id, acted).await.is_err() {
             tracing::error!(request_id = %id, outcome,
                 "cannot record the outcome of an operator's revocation in the audit log");

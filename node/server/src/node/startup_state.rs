@@ -48,10 +48,8 @@ pub(super) async fn open_region<M: Machine>(
         if compiled.settings.listen.peer.is_none() {
             refuse_outdated(store.as_ref(), consensus.epoch()).await?;
         }
-        if let Some(registry) = &cluster.registry {
-            let address = own_address(configured, consensus, cluster.peer).await;
-            registry.begin(store.as_ref(), consensus, address).await?;
-        }
+        let address = own_address(configured, consensus, cluster.peer).await;
+        cluster.registry.begin(store.as_ref(), consensus, address).await?;
         let (personal, seams) = (prepared.personal_keys(), machine.seams());
         Opened::read(&store, personal, consensus, signers, metrics, seams, (configured, &health))
             .await

@@ -17,7 +17,7 @@ fn each_verb_does_its_one_thing_and_is_recorded() {
     let cases: [(&[&str], &str, &str); 10] = [
         (
             &["remove", NODE, "--yes-permanently", NODE],
-            "remove 0000000000000003 false",
+            "remove 0000000000000003",
             "node 0000000000000003 is permanently removed\n",
         ),
         (&["transfer-leader"], "transfer_leader None", "another voter leads now\n"),
@@ -91,7 +91,6 @@ fn each_cause_has_its_exit_code() {
         (ControlError::Local("the disk is full".to_owned()), 2, "the disk is full"),
         (ControlError::VoterRules("two regions are too few".to_owned()), 3, "two regions"),
         (ControlError::Unknown(node(3)), 3, "`exequatur cluster status` lists the members"),
-        (ControlError::LaggingLearner { behind: 7 }, 3, "7 entries behind"),
         (
             ControlError::LevelUnsupported { level: 2, nodes: vec![node(2), node(3)] },
             3,

@@ -120,6 +120,18 @@ fn a_removed_machine_ends_and_joins_again_as_a_new_node() {
     world.lab.finish();
 }
 
+#[test]
+fn the_only_voter_cannot_be_removed() {
+    let mut world = World::of_one_region(&database("only_voter"));
+    world.lab.start(0);
+    world.exchange(0, "ada");
+    let id = world.lab.sites[0].id().unwrap().to_owned();
+    let remove = ["cluster", "remove", &id, "--yes-permanently", &id];
+    let said = world.lab.sites[0].exequatur(&remove).refused(3);
+    assert!(said.contains("is the only voter: start machines"), "{said}");
+    world.lab.finish();
+}
+
 /// The only voter is paused for so long that an operator declares it lost.
 #[test]
 fn a_paused_machine_whose_region_continued_without_it_accepts_no_revoked_token() {

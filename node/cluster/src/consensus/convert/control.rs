@@ -1,67 +1,26 @@
-//! Converts requests that only the leader can serve, and their responses.
+//! Converts the request to transfer leadership, and its response.
 
 use exequatur_ledger::membership::NodeId;
 
 use super::{
     WireError,
-    proto::{self, control_request::Action as WireAction, control_response::Result as Reply},
+    proto::{self, control_response::Result as Reply},
     wire::required,
 };
-use crate::consensus::{VoterChange, control::ControlError};
+use crate::consensus::control::ControlError;
 
-/// The maximum number of nodes in one change. It is higher than the number of nodes in a
-/// federation.
-const NODES_MAX: usize = 128;
-
-/// A request that only a leader can serve.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LeaderAction {
-    /// Change the voters.
-    ChangeVoters(VoterChange),
-    /// Transfer leadership to this voter, or to the one with the most recent log.
-    HandOver(Option<NodeId>),
+/// Encodes the voter that is to lead. Without one, the leader chooses.
+pub(crate) fn wire_successor(to: Option<NodeId>) -> proto::ControlRequest {
+    proto::ControlRequest { to: to.map(NodeId::bits) }
 }
 
-/// Encodes an action.
-pub(crate) fn wire_action(action: &LeaderAction) -> proto::ControlRequest {
-    let bits =
-        |nodes: &std::collections::BTreeSet<NodeId>| nodes.iter().map(|node| node.bits()).collect();
-    let action = match action {
-        LeaderAction::ChangeVoters(change) => WireAction::ChangeVoters(proto::ChangeVoters {
-            promote: bits(&change.promote),
-            demote: bits(&change.demote),
-            accept_reduced_survival: change.accept_reduced_survival,
-        }),
-        LeaderAction::HandOver(to) => {
-            WireAction::HandOver(proto::HandOver { to: to.map(NodeId::bits) })
-        }
-    };
-    proto::ControlRequest { action: Some(action) }
-}
-
-/// Decodes an action.
+/// Decodes the voter that is to lead.
 ///
 /// # Errors
-/// The message contains no action, too many nodes, or an invalid node id.
-pub(crate) fn read_action(message: &proto::ControlRequest) -> Result<LeaderAction, WireError> {
-    let field = WireError::Field { what: "the nodes of a change" };
-    let nodes = |bits: &[u64]| {
-        if bits.len() > NODES_MAX {
-            return Err(field);
-        }
-        bits.iter().map(|bits| NodeId::new(*bits).ok_or(field)).collect()
-    };
-    Ok(match required("an action", message.action.as_ref())? {
-        WireAction::ChangeVoters(change) => LeaderAction::ChangeVoters(VoterChange {
-            promote: nodes(&change.promote)?,
-            demote: nodes(&change.demote)?,
-            accept_reduced_survival: change.accept_reduced_survival,
-        }),
-        WireAction::HandOver(proto::HandOver { to: None }) => LeaderAction::HandOver(None),
-        WireAction::HandOver(proto::HandOver { to: Some(bits) }) => {
-            LeaderAction::HandOver(Some(NodeId::new(*bits).ok_or(field)?))
-        }
-    })
+/// The message contains an invalid node id.
+pub(crate) fn read_successor(message: proto::ControlRequest) -> Result<Option<NodeId>, WireError> {
+    let invalid = WireError::Field { what: "the next leader" };
+    message.to.map(|bits| NodeId::new(bits).ok_or(invalid)).transpose()
 }
 
 /// Encodes the result of an action.
@@ -75,7 +34,6 @@ pub(crate) fn wire_done(done: &Result<(), ControlError>) -> proto::ControlRespon
         Err(ControlError::InProgress) => Reply::InProgress(proto::Empty {}),
         Err(ControlError::VoterRules(rule)) => Reply::VoterRules(rule.clone()),
         Err(ControlError::Unknown(node)) => Reply::Unknown(node.bits()),
-        Err(ControlError::LaggingLearner { behind }) => Reply::Lagging(*behind),
         Err(
             error @ (ControlError::Refused(_)
             | ControlError::UnknownRegion(_)
@@ -120,7 +78,6 @@ pub(crate) fn read_done(
         Reply::Unknown(bits) => {
             ControlError::Unknown(required("an unknown node", NodeId::new(bits))?)
         }
-        Reply::Lagging(behind) => ControlError::LaggingLearner { behind },
         Reply::Failed(text) => ControlError::Local(text),
     };
     Ok(Err(error))
@@ -135,18 +92,9 @@ mod tests {
     }
 
     #[test]
-    fn every_action_and_every_answer_comes_back_as_it_was_sent() {
-        let change = VoterChange {
-            promote: [node(3)].into(),
-            demote: [node(1), node(2)].into(),
-            accept_reduced_survival: true,
-        };
-        for action in [
-            LeaderAction::ChangeVoters(change),
-            LeaderAction::HandOver(None),
-            LeaderAction::HandOver(Some(node(9))),
-        ] {
-            assert_eq!(read_action(&wire_action(&action)), Ok(action));
+    fn requests_and_answers_survive_encoding() {
+        for to in [None, Some(node(9))] {
+            assert_eq!(read_successor(wire_successor(to)), Ok(to));
         }
         for done in [
             Ok(()),
@@ -155,7 +103,6 @@ mod tests {
             Err(ControlError::InProgress),
             Err(ControlError::VoterRules("a rule".to_owned())),
             Err(ControlError::Unknown(node(4))),
-            Err(ControlError::LaggingLearner { behind: 500 }),
             Err(ControlError::Local("a cause".to_owned())),
         ] {
             assert_eq!(read_done(wire_done(&done)), Ok(done));
@@ -163,21 +110,8 @@ mod tests {
     }
 
     #[test]
-    fn an_action_that_names_no_node_or_nothing_is_refused() {
-        assert!(read_action(&proto::ControlRequest { action: None }).is_err());
-        for action in [
-            WireAction::HandOver(proto::HandOver { to: Some(0) }),
-            WireAction::ChangeVoters(proto::ChangeVoters {
-                promote: vec![0],
-                ..Default::default()
-            }),
-            WireAction::ChangeVoters(proto::ChangeVoters {
-                promote: vec![1; NODES_MAX + 1],
-                ..Default::default()
-            }),
-        ] {
-            assert!(read_action(&proto::ControlRequest { action: Some(action) }).is_err());
-        }
+    fn node_zero_and_an_empty_answer_are_refused() {
+        assert!(read_successor(proto::ControlRequest { to: Some(0) }).is_err());
         assert!(read_done(proto::ControlResponse { result: None }).is_err());
     }
 }

@@ -32,8 +32,7 @@ pub(crate) use append::{
 pub(crate) use ballot::{read_ballot, read_ballot_answer, wire_ballot, wire_ballot_answer};
 pub use check::{MemberCheck, MembersCheck};
 pub(crate) use check::{read_check, wire_check};
-pub use control::LeaderAction;
-pub(crate) use control::{read_action, read_done, wire_action, wire_done};
+pub(crate) use control::{read_done, read_successor, wire_done, wire_successor};
 pub(crate) use entry::{from_entry, to_entry};
 pub use forward::Forwarded;
 pub(crate) use forward::{read_forwarded, read_proposals, wire_forwarded, wire_proposals};

@@ -40,8 +40,8 @@ pub struct Opened {
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum OpenLogError {
     #[error(
-        "`{place}` has no log: it was wiped or never created; a node that lost its directory \
-         must join again as a new node (`exequatur init`, then `exequatur cluster join`)"
+        "`{place}` has no log: it was wiped or never created. To join as a new node, move \
+         `cluster.directory` and `cluster.anchor` away, and run `exequatur init`"
     )]
     Missing { place: String },
     #[error("`{place}` already has a log; use an empty directory for a new node")]
@@ -50,8 +50,8 @@ pub enum OpenLogError {
     InUse { place: String },
     #[error(
         "the log in `{place}` is damaged: {cause}; it cannot be repaired safely, because \
-         acknowledged votes or entries may be lost: remove the node (`exequatur cluster remove`) \
-         and join again as a new one (`exequatur init`, then `exequatur cluster join`)"
+         acknowledged votes or entries may be lost. To join as a new node, move \
+         `cluster.directory` and `cluster.anchor` away, and run `exequatur init`"
     )]
     Damaged { place: String, cause: String },
     #[error("the log in `{place}` cannot be reached")]

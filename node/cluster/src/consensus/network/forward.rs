@@ -14,10 +14,10 @@ use crate::{
         StandInQuestion,
         control::ControlError,
         convert::{
-            Forwarded, LeaderAction,
+            Forwarded,
             proto::{Empty, peer_client::PeerClient},
             read_check, read_done, read_forwarded, read_gossip_answer, read_probed, read_stand_in,
-            wire_action, wire_gossip, wire_probe, wire_proposals, wire_question,
+            wire_gossip, wire_probe, wire_proposals, wire_question, wire_successor,
         },
     },
     peer::transport::PeerConnector,
@@ -203,17 +203,17 @@ impl<C: PeerConnector> Forwarder<C> {
         })
     }
 
-    /// Requests an action from the presumed leader, and waits at most `limit`.
+    /// Asks the presumed leader to transfer leadership, and waits at most `limit`.
     ///
     /// # Errors
     /// See [`ControlError`]. If the leader does not respond, the error is `NoQuorum`.
-    pub async fn control(
+    pub async fn hand_over(
         &self,
         leader: NodeId,
-        action: &LeaderAction,
+        to: Option<NodeId>,
         limit: Duration,
     ) -> Result<(), ControlError> {
-        let message = wire_action(action);
+        let message = wire_successor(to);
         let answer = self
             .lanes
             .lane(leader, Purpose::Forward)

@@ -34,10 +34,10 @@ use super::{
     StandInAnswer, StandInQuestion, TypeConfig,
     control::ControlError,
     convert::{
-        Forwarded, LeaderAction, WireError, last_of,
+        Forwarded, WireError, last_of,
         proto::{self, peer_server::PeerServer},
-        read_action, read_append, read_ballot, read_gossip, read_probe, read_proposals,
-        read_question, read_transfer, to_stream_result, wire_append_result, wire_ballot_answer,
+        read_append, read_ballot, read_gossip, read_probe, read_proposals, read_question,
+        read_successor, read_transfer, to_stream_result, wire_append_result, wire_ballot_answer,
         wire_check, wire_done, wire_forwarded, wire_gossip_answer, wire_probed, wire_stand_in,
         wire_transfer_answer,
     },
@@ -68,11 +68,11 @@ pub trait Leads: Send + Sync + 'static {
         state: Option<StateDigest>,
     ) -> impl Future<Output = Probed> + Send;
 
-    /// Carries out an action that an operator of another node requested.
-    fn act(
+    /// Transfers leadership, as an operator of another node has requested.
+    fn hand_over(
         &self,
         from: Certified,
-        action: LeaderAction,
+        to: Option<NodeId>,
     ) -> impl Future<Output = Result<(), ControlError>> + Send;
 
     /// Returns the reason why this node does not follow the leader `from`, or could not lead.
@@ -351,8 +351,8 @@ where
         request: Request<proto::ControlRequest>,
     ) -> Result<Response<proto::ControlResponse>, Status> {
         let from = self.gate.member(&request)?;
-        let action = read_action(request.get_ref()).map_err(|error| refuse(&error))?;
-        let done = self.leader.act(from, action).await;
+        let to = read_successor(*request.get_ref()).map_err(|error| refuse(&error))?;
+        let done = self.leader.hand_over(from, to).await;
         Ok(Response::new(wire_done(&done)))
     }
 

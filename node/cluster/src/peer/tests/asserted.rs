@@ -33,7 +33,7 @@ impl PeerConnector for Asserted {
     type Io = TcpStream;
 
     async fn connect(&self, node: NodeId) -> Result<Secured<TcpStream>, PeerConnectError> {
-        let entry = &self.directory.nodes[&node];
+        let entry = self.directory.entry(node).unwrap();
         let region = self.directory.regions[&entry.region];
         let mut io = TcpStream::connect(&entry.address).await.unwrap();
         io.write_u16(self.own.region.number()).await.unwrap();

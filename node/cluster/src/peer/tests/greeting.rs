@@ -31,11 +31,10 @@ async fn refused(client: &TestNode) -> HelloRefused {
 }
 
 #[tokio::test]
-async fn another_cluster_epoch_genesis_policy_or_level_is_refused() {
+async fn another_cluster_epoch_genesis_or_level_is_refused() {
     assert_eq!(refusal(|k| k.own.cluster = Fixed([9; 16])).await, HelloRefused::Cluster);
     assert_eq!(refusal(|k| k.own.epoch = 1).await, HelloRefused::Cluster);
     assert_eq!(refusal(|k| k.own.genesis = Fixed([9; 32])).await, HelloRefused::Genesis);
-    assert_eq!(refusal(|k| k.own.policy = Fixed([9; 32])).await, HelloRefused::Policy);
     assert_eq!(
         refusal(|k| (k.own.levels.lowest, k.own.levels.highest) = (2, 3)).await,
         HelloRefused::Level
@@ -154,8 +153,8 @@ async fn a_node_of_an_earlier_epoch_gets_the_notice_of_the_next_one() {
     assert_eq!(client.greeter.observations.notices(), [notice]);
     // Nodes of another federation or of a later epoch learn nothing.
     server.local_peer_state.change(|known| known.own.epoch = 0);
-    client.local_peer_state.change(|known| known.own.policy = Fixed([9; 32]));
-    assert_eq!(refused(&client).await, HelloRefused::Policy);
+    client.local_peer_state.change(|known| known.own.cluster = Fixed([9; 16]));
+    assert_eq!(refused(&client).await, HelloRefused::Cluster);
 }
 
 #[tokio::test]

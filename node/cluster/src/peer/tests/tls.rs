@@ -116,7 +116,7 @@ async fn a_node_does_not_dial_itself_or_one_without_an_address() {
     let own = client.dialer().dial(node_id(1)).await.unwrap_err();
     assert!(matches!(own, DialError::Itself { .. }), "{own}");
     let unknown = client.dialer().dial(node_id(77)).await.unwrap_err();
-    assert!(unknown.to_string().contains("`[[region.node]]`"), "{unknown}");
+    assert!(unknown.to_string().contains("has no address"), "{unknown}");
 }
 
 #[tokio::test]

@@ -185,5 +185,5 @@ async fn a_damaged_log_says_how_to_go_on() {
     bytes.truncate(100);
     disk.set_log_bytes(bytes);
     let message = reopen(&disk).unwrap_err().to_string();
-    assert!(message.contains("exequatur cluster join"), "{message}");
+    assert!(message.contains("exequatur init"), "{message}");
 }

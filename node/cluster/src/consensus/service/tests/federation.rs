@@ -31,9 +31,9 @@ use super::{
 };
 use crate::{
     consensus::{
-        Answer, ENTRIES_MAX, Forwarded, Forwarder, LeaderAction, LeaderContact, Leads, Network,
-        OlderThanLedger, Parts, PeerService, ProbeConfirmation, Probed, RaftId, RaftMember,
-        StandInAnswer, StandInQuestion, TypeConfig, control::ControlError, network::Followers,
+        Answer, ENTRIES_MAX, Forwarded, Forwarder, LeaderContact, Leads, Network, OlderThanLedger,
+        Parts, PeerService, ProbeConfirmation, Probed, RaftId, RaftMember, StandInAnswer,
+        StandInQuestion, TypeConfig, control::ControlError, network::Followers,
     },
     peer::{
         TlsConnector,
@@ -106,7 +106,7 @@ impl Leads for Proposer {
         }
     }
 
-    async fn act(&self, _from: Certified, _action: LeaderAction) -> Result<(), ControlError> {
+    async fn hand_over(&self, _from: Certified, _to: Option<NodeId>) -> Result<(), ControlError> {
         Err(ControlError::NotLeader { leader: None })
     }
 

@@ -1,5 +1,4 @@
-//! Tests of the ledger's part of `federation.toml`: the compiled values, the policy's digest and
-//! the warnings.
+//! Tests of the ledger's part of `federation.toml`: the compiled values and the policy's digest.
 
 use std::time::Duration;
 
@@ -7,7 +6,7 @@ use exequatur_core::{
     fixed::Fixed,
     region::{RegionId, RegionNumber},
 };
-use exequatur_ledger::{IdentityKey, membership::NodeId};
+use exequatur_ledger::IdentityKey;
 
 use super::super::{
     Compiled, Diagnostic, RegionsTableError, SourceFile, compile, compile_federation,
@@ -55,13 +54,6 @@ ca            = "tls/eu.pem"
 stand_ins     = ["us-east"]
 witness       = false
 prefer_leader = true
-[[region.node]]
-id      = "0000000000000001"
-address = "eu1.example:8445"
-[[region.node]]
-id      = "0000000000000002"
-address = "eu2.example:8445"
-voter   = false
 
 [[region]]
 number       = 2
@@ -69,9 +61,6 @@ name         = "us-east"
 jurisdiction = "US"
 issuer       = "https://us-east.id.example"
 identity     = "p256:A3zyexiNA09-ilI4AwS1GsPAiWnid_IbNaYLSPxHZpl4"
-[[region.node]]
-id      = "0000000000000003"
-address = "[2001:db8::7]:8445"
 
 [[region]]
 number       = 9
@@ -79,9 +68,6 @@ name         = "ap-southeast"
 jurisdiction = "SG"
 issuer       = "https://ap-southeast.id.example"
 identity     = "ed25519:11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"
-[[region.node]]
-id      = "0000000000000004"
-address = "192.0.2.7:8445"
 
 [[upstream]]
 name        = "global"
@@ -121,10 +107,6 @@ fn number(number: u16) -> RegionNumber {
     RegionNumber::new(number).unwrap()
 }
 
-fn node(bits: u64) -> NodeId {
-    NodeId::new(bits).unwrap()
-}
-
 #[test]
 fn a_federation_reads_as_it_is_written() {
     let settings = read(FEDERATION).federation;
@@ -135,11 +117,8 @@ fn a_federation_reads_as_it_is_written() {
     assert_eq!(name, &region("eu-central"));
     assert_eq!(eu.identity, Some(IdentityKey::parse(KEY_A).unwrap()));
     assert_eq!((eu.ca.as_deref(), eu.witness, eu.prefer_leader), (Some("tls/eu.pem"), false, true));
-    let (name, us, there) = settings.node(node(3)).unwrap();
-    assert_eq!((name, there.address.as_str()), (&region("us-east"), "[2001:db8::7]:8445"));
+    let (_, us) = settings.region(number(2)).unwrap();
     assert_eq!((us.witness, us.prefer_leader), (true, false));
-    let voters = [(node(1), number(1)), (node(3), number(2)), (node(4), number(9))];
-    assert_eq!(settings.voters(), voters.into());
 }
 
 #[test]
@@ -153,19 +132,11 @@ fn the_ledger_gets_the_regions_by_ascending_number() {
 }
 
 #[test]
-fn the_ledger_takes_no_region_with_nodes_but_without_identity() {
-    let settings = read(&without(&["identity     = \"ed25519"])).federation;
-    let missing = RegionsTableError::IdentityMissing { region: region("ap-southeast") };
-    assert_eq!(settings.regions_table(), Err(missing));
-}
-
-#[test]
 fn a_region_that_is_not_set_up_yet_stays_out_of_the_ledger_unless_it_stands_in() {
-    let nodes_and_keys = ["identity", "[[region.node]]", "id ", "address", "voter"];
-    let settings = read(&without(&nodes_and_keys)).federation;
+    let settings = read(&without(&["identity"])).federation;
     assert_eq!(settings.regions_table().unwrap().items(), []);
     let key = format!("stand_ins     = [\"us-east\"]\nidentity = \"{KEY_A}\"");
-    let text = without(&nodes_and_keys).replace("stand_ins     = [\"us-east\"]", &key);
+    let text = without(&["identity"]).replace("stand_ins     = [\"us-east\"]", &key);
     let (eu, us) = (region("eu-central"), region("us-east"));
     let missing = RegionsTableError::StandInMissing { region: eu, stand_in: us };
     assert_eq!(read(&text).federation.regions_table(), Err(missing));
@@ -178,15 +149,6 @@ fn a_node_with_a_certificate_needs_the_authority_of_its_region() {
     assert!(found[0].message.contains("`eu-central` has no `ca`"), "{}", found[0]);
     // The region is not set up yet.
     read(&without(&["ca ", "identity "]));
-}
-
-#[test]
-fn nodes_of_which_none_votes_are_a_warning() {
-    let text = FEDERATION.replace("voter   = false", "");
-    let text = text.replace(":8445\"", ":8445\"\nvoter = false");
-    let warnings = read(&text).warnings;
-    assert_eq!(warnings.len(), 1, "{warnings:?}");
-    assert!(warnings[0].message.contains("no node is a voter"), "{}", warnings[0]);
 }
 
 #[test]
@@ -204,10 +166,7 @@ fn every_key_of_the_policy_changes_its_digest() {
             "ed25519:11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo",
             "p256:Al7L5NGmMwpEyPfvlR1L8WXmxrch762phftBZhvG5_1s",
         ),
-        (
-            "identity     = \"ed25519:11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo\"\n[[region.node]]\nid      = \"0000000000000004\"\naddress = \"192.0.2.7:8445\"",
-            "\n[[region.node]]\nid      = \"0000000000000004\"\naddress = \"192.0.2.7:8445\"",
-        ),
+        ("identity     = \"ed25519", "# identity = \"ed25519"),
         ("stand_ins     = [\"us-east\"]", "stand_ins = [\"us-east\", \"ap-southeast\"]"),
         ("witness       = false", "witness = true"),
         ("name        = \"staff\"", "name = \"stuff\""),
@@ -241,10 +200,7 @@ fn what_is_operational_and_how_it_is_written_change_nothing() {
     let texts = [
         FEDERATION.replace("max_rtt_ms = 40", "max_rtt_ms = 41"),
         without(&["max_rtt_ms", "prefer_leader"]),
-        without(&["[[region.node]]", "id ", "address", "voter"]),
-        FEDERATION.replace("eu1.example:8445", "eu7.example:443"),
         FEDERATION.replace("tls/eu.pem", "tls/eu-2027.pem"),
-        FEDERATION.replace("0000000000000004", "00000000000000aa"),
         FEDERATION.replace(" = ", "=").replace("version   =7", "version=0x07 # seven"),
         FEDERATION.replace("\"EU\"", "'EU'"),
         format!("# A comment.\r\n{}", FEDERATION.replace('\n', "\r\n")),
