@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::{Consensus, SeededRuntime};
+use exequatur_cluster::consensus::{Consensus, SeededRuntime, control::NodeStatus};
 use exequatur_ledger::membership::{
     RegionInvite,
     voters::{VOTER_REGIONS_MIN, voting},
@@ -129,13 +129,10 @@ impl Formation {
                 SeededRuntime::scope(seed, async move { formation.operate(place, &region).await })
             });
         }
-        while !self.is_complete(early.len()) {
+        while let Some(lack) = self.lack(early.len()) {
             if simulation.elapsed() > limit {
-                let (running, all) = (self.nodes.borrow().len(), early.len());
-                return Err(WorldError::Prepared(format!(
-                    "the federation was not formed within {limit:?}: {running} of {all} nodes have \
-                     the last policy"
-                )));
+                let message = format!("the federation was not formed within {limit:?}: {lack}");
+                return Err(WorldError::Prepared(message));
             }
             simulation.step().map_err(|error| WorldError::Simulation(error.to_string()))?;
             self.restarts.take().into_iter().for_each(|host| simulation.bounce(host));
@@ -153,20 +150,29 @@ impl Formation {
         place < self.layout.joined || (place >= self.layout.regions && !self.layout.spares)
     }
 
-    /// Returns whether so many nodes issue tokens, know each other, and have their votes.
-    fn is_complete(&self, count: usize) -> bool {
+    /// Returns what is missing until `count` nodes have their votes, know each other, and issue tokens.
+    fn lack(&self, count: usize) -> Option<&'static str> {
         let (nodes, joined) = (self.nodes.borrow(), self.layout.joined);
+        if nodes.len() < count {
+            return Some("a node lacks the last policy");
+        }
         let able = if joined >= VOTER_REGIONS_MIN { joined } else { count + 1 - joined };
         let voters = (able.min(VOTERS_MAX) - 1) | 1;
-        let is_ready = |Member { consensus, may_issue }: &Member| {
+        nodes.values().find_map(|Member { consensus, may_issue }| {
             let (own, membership) = (consensus.own().node, &consensus.view().membership);
-            membership.configurations.items().len() == 1
-                && membership.nodes.items().len() == count
-                && voting(membership).len() == voters
-                && may_issue()
-                && consensus.status().nodes.iter().all(|it| it.node == own || it.address.is_some())
-        };
-        nodes.len() == count && nodes.values().all(is_ready)
+            let is_unknown = |node: &NodeStatus| node.node != own && node.address.is_none();
+            if membership.nodes.items().len() != count {
+                Some("a node lacks a member")
+            } else if membership.configurations.items().len() != 1
+                || voting(membership).len() != voters
+            {
+                Some("the leader has not chosen the voters")
+            } else if !may_issue() {
+                Some("a node may not issue tokens")
+            } else {
+                consensus.status().nodes.iter().any(is_unknown).then_some("a node lacks an address")
+            }
+        })
     }
 
     fn next_seed(&self) -> u64 {
@@ -232,11 +238,11 @@ impl Formation {
         let (version, admitted) = (federation.policy.version, federation.regions.len());
         let text = match self.regions.get(admitted).filter(|_| admitted < self.layout.regions) {
             Some(next) => Box::pin(self.admit(first, next)).await?,
-            None => {
-                let text = self.with_stand_ins(&configured.federation_text, version);
-                first.last_policy.get_or_init(|| text).clone()
-            }
+            None => self.with_stand_ins(&configured.federation_text, version),
         };
+        if admitted + usize::from(self.layout.ends_with_admission) == self.layout.regions {
+            first.last_policy.get_or_init(|| text.clone());
+        }
         first.policies().accept(&text)?;
         activation.activate(version + 1).await?;
         first.write_policy(&text)?;

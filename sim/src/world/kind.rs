@@ -115,7 +115,7 @@ impl Kind {
                 let joined = draws.random_range(1..=2);
                 Layout { machines, updated: true, ..Layout::new(2, joined) }
             }
-            Self::NewRegion => Layout::new(3, 2),
+            Self::NewRegion => Layout { ends_with_admission: true, ..Layout::new(3, 2) },
             Self::DatabaseFailovers => {
                 let layout = match draws.random_range(0..6_u32) {
                     0 => Layout::new(1, 1),

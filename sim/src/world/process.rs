@@ -39,10 +39,7 @@ pub(super) async fn node(
     if shared.traits.replaces {
         Box::pin(replacement::take_over(&regions, &shared, place, seed)).await?;
     }
-    if region.update_files()? {
-        shared.trace.note(format_args!("{name} has joined, and gets its clients"));
-        shared.trace.count("region joined");
-    }
+    region.update_files()?;
     let ended = match region.configured() {
         Err(error) => error.to_string(),
         Ok(configured) => {
@@ -113,10 +110,17 @@ async fn serve(
     }
 }
 
-/// Notes the time while a node leads a majority, and the age of its view if a machine is replaced.
-/// Only code on the machine knows the present time.
+/// Notes when a new region joins, the time while a node leads a majority, and the age of its view if a
+/// machine is replaced. Only code on the machine knows the present time.
 async fn observe(shared: &Shared, place: usize, consensus: &Consensus) -> Infallible {
+    let is_member = || consensus.ledger().member(consensus.own().node).is_some();
+    let mut is_joining = shared.joins_at.contains_key(&place) && !is_member();
     loop {
+        if is_joining && is_member() {
+            shared.trace.note(format_args!("{} has joined", shared.host(place)));
+            shared.trace.count("region joined");
+            is_joining = false;
+        }
         if consensus.present_leader() == Some(consensus.own().node) {
             shared.running().led = Some(time::elapsed());
         }

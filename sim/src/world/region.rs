@@ -52,6 +52,9 @@ pub(crate) struct Layout {
     pub(crate) updated: bool,
     /// `true` if each region can serve the users of the one before it. Each has one machine then.
     pub(crate) stand_ins: bool,
+    /// `true` if the policy that admits the last region stays in force. It names no stand-ins, and that
+    /// region needs no restart when it joins.
+    pub(crate) ends_with_admission: bool,
     /// `true` if the further machines of the first region stay off until one replaces the first.
     pub(crate) spares: bool,
     /// `true` if each database is a server with a standby, also that of a single machine.
@@ -108,6 +111,7 @@ impl Layout {
             hsms: false,
             updated: false,
             stand_ins: false,
+            ends_with_admission: false,
             spares: false,
             standbys: false,
         }
@@ -186,15 +190,14 @@ impl Region {
         StoredPolicies::new(self.directory.join("cluster"))
     }
 
-    /// Writes the last files if the node has received their policy. Returns whether it did so now.
-    pub(crate) fn update_files(&self) -> Result<bool, WorldError> {
+    /// Writes the last files if the node has received their policy.
+    pub(crate) fn update_files(&self) -> Result<(), WorldError> {
         let in_force = self.policies().in_force().map_err(WorldError::prepared)?;
         let is_last = in_force.is_some_and(|file| self.last_policy.get() == Some(&file.text));
-        if !is_last || self.has_last_files() {
-            return Ok(false);
+        if is_last && !self.has_last_files() {
+            self.write_last_files()?;
         }
-        self.write_last_files()?;
-        Ok(true)
+        Ok(())
     }
 
     /// Cuts the power: the writes of the process that `end` stops are lost, and so are some of those
