@@ -4,12 +4,12 @@ use std::{fs, process::Command};
 
 use exequatur_platform::net::loopback::free_port;
 use exequatur_policy::{client::SecretHash, config::secret_hash_text};
+use exequatur_testkit::http::{FORM, HttpRequest, basic};
 use serde_json::Value;
 
 use crate::{
     harness::{
         files::{CLIENT, SECRET},
-        http::{FORM, HttpRequest, basic},
         process::run_to_end,
     },
     region::{REGION, Region},

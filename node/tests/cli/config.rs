@@ -4,11 +4,10 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use exequatur_testkit::certificate::{self, Authority};
+
 use crate::exequatur;
-use crate::harness::{
-    certificate::{self, Authority},
-    repository::root,
-};
+use crate::harness::repository::root;
 use crate::region::{REGION, Region};
 
 /// A service whose tokens need a key of their own.

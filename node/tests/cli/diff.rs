@@ -2,9 +2,10 @@
 
 use std::fs;
 
+use exequatur_testkit::certificate::Authority;
+
 use crate::{
     exequatur,
-    harness::certificate::Authority,
     region::{FEDERATION, REGION, Region, SECOND_CLIENT},
 };
 

@@ -1,11 +1,9 @@
 //! `health`: what a probe learns of a running node.
 
 use exequatur_platform::net::loopback::free_port;
+use exequatur_testkit::{pages::Pages, wait::wait_for};
 
-use crate::{
-    harness::{pages::Pages, wait::wait_for},
-    region::{REGION, Region},
-};
+use crate::region::{REGION, Region};
 
 fn region(operations: std::net::SocketAddr) -> Region {
     let listens = format!("operations = \"{operations}\"");

@@ -2,12 +2,10 @@
 
 use std::{fs, process::Command};
 
+use exequatur_testkit::{certificate::Authority, jwt::Jwt, pages::Pages};
 use serde_json::{Value, json};
 
-use crate::{
-    Answer, exequatur,
-    harness::{certificate::Authority, pages::Pages, process::run_to_end, requests::jwt::Jwt},
-};
+use crate::{Answer, exequatur, harness::process::run_to_end};
 
 /// Serves what an issuer says of itself, given its URL, and returns that.
 fn issuer(path: &str, metadata: impl Fn(&str) -> Value) -> String {

@@ -3,12 +3,13 @@
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
 use exequatur_platform::net::loopback::free_port;
+use exequatur_testkit::pages::Pages;
 use serde_json::{Value, json};
 
 use crate::{
     exequatur,
     founding::Federation,
-    harness::{pages::Pages, process::Process},
+    harness::process::Process,
     region::{REGION, Region},
 };
 

@@ -4,14 +4,11 @@ use std::{ffi::OsStr, fs, path::Path};
 
 use exequatur_ledger::membership::{RegionInvite, RegionRequest};
 use exequatur_platform::net::loopback::free_port;
+use exequatur_testkit::wait::{wait_for, wait_until};
 
 use crate::{
     Answer, exequatur,
-    harness::{
-        postgres::relayed_database,
-        process::Process,
-        wait::{wait_for, wait_until},
-    },
+    harness::{postgres::relayed_database, process::Process},
     region::{FEDERATION, REGION, Region},
 };
 

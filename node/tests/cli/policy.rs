@@ -1,10 +1,10 @@
 //! `exequatur policy` and `config diff --running`, against a running node.
 
+use exequatur_testkit::wait::{wait_for, wait_until};
 use serde_json::Value;
 
 use crate::{
     Answer, exequatur,
-    harness::wait::{wait_for, wait_until},
     region::{REGION, Region},
 };
 

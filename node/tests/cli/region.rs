@@ -4,7 +4,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::harness::{http::HttpRequest, process::Process, wait::wait_until};
+use exequatur_testkit::{http::HttpRequest, wait::wait_until};
+
+use crate::harness::process::Process;
 use crate::{Answer, exequatur};
 
 pub(crate) use crate::harness::region::{FEDERATION, REGION};

@@ -2,12 +2,10 @@
 
 use std::fs;
 
+use exequatur_testkit::pages::Pages;
 use serde_json::{Value, json};
 
-use crate::{
-    harness::pages::Pages,
-    region::{REGION, Region},
-};
+use crate::region::{REGION, Region};
 
 const PATH: &str = "/.well-known/oauth-protected-resource/orders";
 

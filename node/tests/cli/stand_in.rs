@@ -2,12 +2,12 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
+use exequatur_testkit::{certificate::Authority, wait::wait_for};
 use serde_json::Value;
 
 use crate::{
     Answer,
     founding::Federation,
-    harness::{certificate::Authority, wait::wait_for},
     region::{REGION, Region},
 };
 

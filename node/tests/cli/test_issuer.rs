@@ -11,6 +11,11 @@ use std::{
 
 use exequatur_dev::kit::output;
 use exequatur_platform::net::loopback::free_port;
+use exequatur_testkit::{
+    feed::Follower,
+    http::{Answer, HttpRequest, basic},
+    wait::wait_until,
+};
 use exequatur_verify::{
     jose::UnverifiedJws,
     status_list::{ARRAY_BYTES_MAX, StatusArray},
@@ -19,13 +24,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{
-    harness::{
-        feed::Follower,
-        http::{Answer, HttpRequest, basic},
-        process::Process,
-        programs::exequatur_dev,
-        wait::wait_until,
-    },
+    harness::{process::Process, programs::exequatur_dev},
     region::Region,
 };
 

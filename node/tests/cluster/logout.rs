@@ -1,5 +1,6 @@
 //! A provider notifies a region of a logout.
 
+use exequatur_testkit::jwt::with;
 use serde_json::{Value, json};
 
 use super::{
@@ -7,7 +8,6 @@ use super::{
     lab::{Lab, files::REGIONS, http::Answer, wait_until},
     revocation::{Issued, World},
 };
-use crate::harness::requests::jwt::with;
 
 /// A logout token for the first two regions, with claims changed; `null` removes one.
 pub(super) fn logout(world: &World, region: usize, changes: &Value) -> String {

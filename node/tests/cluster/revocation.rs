@@ -1,6 +1,7 @@
 //! A client revokes a token at its region. If the answer confirms the revocation, every region knows it.
 //! Otherwise, every region learns of it later, whatever happens meanwhile.
 
+use exequatur_testkit::{jwt::payload_of, wait::retry};
 use exequatur_verify::status_list::{ARRAY_BYTES_MAX, StatusArray, StatusReference};
 use serde_json::Value;
 
@@ -11,7 +12,6 @@ use super::lab::{
     site::Said,
     wait_for, wait_until,
 };
-use crate::harness::{requests::jwt::payload_of, wait::retry};
 
 /// A token that a region issued, and where its status stands.
 pub(super) struct Issued {

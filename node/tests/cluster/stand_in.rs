@@ -3,6 +3,7 @@
 
 use std::process::Command;
 
+use exequatur_testkit::jwt::payload_of;
 use serde_json::{Value, json};
 
 use super::{
@@ -14,7 +15,7 @@ use super::{
     },
     revocation::{OF_PERSON, World},
 };
-use crate::harness::{programs, requests::jwt::payload_of};
+use crate::harness::programs;
 
 const HOME: usize = 0;
 const OTHER: usize = 1;

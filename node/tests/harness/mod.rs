@@ -10,9 +10,3 @@ pub(crate) mod repository;
 pub(crate) mod site;
 pub(crate) mod softhsm;
 pub(crate) mod tokens;
-
-pub(crate) use exequatur_testkit::{certificate, feed, http, pages, wait};
-
-pub(crate) mod requests {
-    pub(crate) use exequatur_testkit::{MARKER, Parties, jwt, keys, region, requests::*};
-}

@@ -6,9 +6,8 @@ use std::process::{Child, Command, ExitStatus};
 
 use exequatur_dev::kit::{self, KitError};
 use exequatur_platform::error_chain::with_causes;
+use exequatur_testkit::wait::wait_for;
 use rustix::process::{Pid, Signal, kill_process};
-
-use super::wait::wait_for;
 
 /// A running program. Dropping the value kills it.
 pub(crate) struct Process(kit::Process);

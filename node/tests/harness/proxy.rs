@@ -8,13 +8,12 @@ use std::{
 };
 
 use exequatur_platform::net::loopback::free_port;
+use exequatur_testkit::{certificate::Authority, wait::wait_until};
 
 use super::{
-    certificate::Authority,
     files::{CLIENT, SECRET},
     process::Process,
     repository::root,
-    wait::wait_until,
 };
 
 /// The host of the issuer on the page.

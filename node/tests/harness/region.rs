@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use exequatur_dev::kit::{REGIONS, RegionFile};
+use exequatur_testkit::certificate;
 
-use super::certificate;
 use super::process::{Process, require};
 use super::site::Site;
 

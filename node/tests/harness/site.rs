@@ -8,8 +8,9 @@ use std::{
 };
 
 use exequatur_dev::kit::{self, FEDERATION_FILE, Node, Output, Region, RegionFile};
+use exequatur_testkit::certificate::Authority;
 
-use super::{certificate::Authority, files, process::require};
+use super::{files, process::require};
 
 /// A node of the kit with its id. An error of the kit fails the test.
 pub(crate) struct Site {

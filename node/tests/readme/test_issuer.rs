@@ -4,9 +4,10 @@
 use std::{fs, net::TcpStream, path::Path, process::Command};
 
 use exequatur_platform::net::loopback::free_port;
+use exequatur_testkit::wait::wait_until;
 
 use super::{
-    harness::{process::run_to_end, programs, repository::root, wait::wait_until},
+    harness::{process::run_to_end, programs, repository::root},
     scratch,
 };
 

@@ -23,13 +23,13 @@ use exequatur_platform::{
 };
 use exequatur_policy::operator::{Role, Roles};
 use exequatur_store::{Binding, Location, OpenMode, open};
+use exequatur_testkit::certificate::Authority;
 use serde_json::Value;
 use tokio::sync::oneshot;
 
 use super::memory::{self, MemoryCluster, node};
 use crate::{
     Answer,
-    harness::certificate::Authority,
     region::{REGION, Region},
 };
 

@@ -7,12 +7,12 @@ use std::{
 };
 
 use exequatur_core::oauth::{GRANT_TOKEN_EXCHANGE, TokenType};
-
-use super::{Lab, wait_for};
-use crate::harness::{
+use exequatur_testkit::{
     feed::Follower,
     http::{FORM, HttpRequest, basic},
 };
+
+use super::{Lab, wait_for};
 
 pub(crate) use crate::harness::{
     files::{CLIENT, SECRET},

@@ -1,8 +1,10 @@
 //! A federation that grows while it runs. The machines of a region have copies of the first one's
 //! files, and find the others in the region's database. Another region joins by an invite.
 
+use exequatur_testkit::wait::retry;
+
 use super::{Lab, Plan, files::REGIONS, site::Said, wait_for};
-use crate::harness::{proxy::page, wait::retry};
+use crate::harness::proxy::page;
 
 /// What a node logs when it restarts itself with another policy.
 const NEXT_POLICY: &str = "the federation's policy has changed: restarting";

@@ -16,6 +16,7 @@ mod waits;
 use std::{collections::BTreeMap, ffi::OsString, fs, path::PathBuf, process::Command, sync::Arc};
 
 use exequatur_dev::kit::{self, Node};
+use exequatur_testkit::certificate::Authority;
 use files::{NO_ISSUER, REGIONS};
 use http::Addresses;
 use invariants::History;
@@ -25,10 +26,7 @@ use network::Network;
 use site::Site;
 use status::Status;
 
-use crate::harness::{
-    certificate::Authority,
-    process::{Process, require},
-};
+use crate::harness::process::{Process, require};
 
 pub(crate) use crate::harness::{
     files, site,

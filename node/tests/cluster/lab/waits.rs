@@ -1,7 +1,8 @@
 //! What the lab waits for.
 
+use exequatur_testkit::wait::{retry, wait_for, wait_until};
+
 use super::{Lab, status::Status};
-use crate::harness::wait::{retry, wait_for, wait_until};
 
 /// What a node logs when it has taken new certificates or authorities.
 const RELOADED: &str = "new certificates between nodes are in use";

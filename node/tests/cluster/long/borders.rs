@@ -2,6 +2,7 @@
 //! home decides.
 
 use exequatur_core::oauth::{GRANT_JWT_BEARER, GRANT_TOKEN_EXCHANGE, TokenType};
+use exequatur_testkit::jwt::header_of;
 use serde_json::{Value, json};
 
 use super::super::{
@@ -15,7 +16,6 @@ use super::super::{
     long::abroad::share_key,
     revocation::{OF_PERSON, World},
 };
-use crate::harness::requests::jwt::header_of;
 
 const HOME: usize = 0;
 const ABROAD: usize = 1;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_platform::clock::{Clock as _, SystemClock};
+use exequatur_testkit::certificate::{Authority, write_whole};
 use rcgen::date_time_ymd;
 
 use super::super::lab::{
@@ -11,7 +12,6 @@ use super::super::lab::{
     files::{NO_ISSUER, REGIONS},
     pause,
 };
-use crate::harness::certificate::{Authority, write_whole};
 
 /// Time for three nodes to start before a certificate ends, on a loaded machine as well.
 const LIFE: Ttl = Ttl::from_seconds(60);

@@ -9,6 +9,14 @@ use std::{
 };
 
 use exequatur_platform::net::loopback::free_port;
+use exequatur_testkit::{
+    certificate::Authority,
+    http::{HttpRequest, basic},
+    jwt::{Jwt, payload_of, with},
+    keys::Key,
+    pages::Pages,
+    wait::retry,
+};
 use exequatur_verify::jose::{base64url, sha256};
 use rcgen::SanType;
 use serde_json::{Value, json};
@@ -23,18 +31,10 @@ use super::super::{
     revocation::{OF_PERSON, World},
 };
 use crate::harness::{
-    certificate::Authority,
-    http::{HttpRequest, basic},
-    pages::Pages,
     process::Process,
     programs,
     proxy::{self, HOST},
     repository::root,
-    requests::{
-        jwt::{Jwt, payload_of, with},
-        keys::Key,
-    },
-    wait::retry,
 };
 
 /// The region that the gateways ask.

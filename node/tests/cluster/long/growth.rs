@@ -1,5 +1,6 @@
 //! A machine grows to a federation of three regions, and keeps what it has.
 
+use exequatur_testkit::jwt::{header_of, payload_of};
 use serde_json::Value;
 
 use super::super::{
@@ -10,10 +11,7 @@ use super::super::{
     },
     revocation::{Issued, OF_PERSON, World},
 };
-use crate::harness::{
-    postgres::database,
-    requests::jwt::{header_of, payload_of},
-};
+use crate::harness::postgres::database;
 
 /// What a region must keep.
 struct Kept {

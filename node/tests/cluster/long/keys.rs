@@ -7,13 +7,13 @@ use std::{
 };
 
 use exequatur_platform::failpoints::DELEGATED_AT_ONCE;
+use exequatur_testkit::jwt::header_of;
 use serde_json::Value;
 
 use super::super::{
     lab::{files::REGIONS, wait_for, wait_until},
     revocation::World,
 };
-use crate::harness::requests::jwt::header_of;
 
 const HOME: usize = 0;
 const ABROAD: usize = 1;

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use exequatur_testkit::jwt::payload_of;
 use serde_json::Value;
 
 use super::super::{
@@ -9,7 +10,7 @@ use super::super::{
     long::borders::let_orders_call,
     revocation::World,
 };
-use crate::harness::{postgres::database, requests::jwt::payload_of};
+use crate::harness::postgres::database;
 
 /// People of whom some have the next version at half of the region, and some do not.
 const PEOPLE: usize = 20;

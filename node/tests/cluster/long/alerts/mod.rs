@@ -5,6 +5,7 @@ mod prometheus;
 
 use std::{fs, net::TcpStream, process::Command, time::Duration};
 
+use exequatur_testkit::wait::retry;
 use rcgen::{CertificateParams, date_time_ymd};
 use serde_json::{Value, json};
 
@@ -18,7 +19,7 @@ use super::super::{
     logout::{logout, post_logout},
     revocation::World,
 };
-use crate::harness::{process::Process, wait::retry};
+use crate::harness::process::Process;
 use prometheus::Reading;
 
 /// The node that clients ask.

@@ -9,15 +9,14 @@ use std::{
 
 use exequatur_dev::kit::postgres::PostgresServer;
 use exequatur_platform::{net::loopback::free_port, private_file::Replacement};
+use exequatur_testkit::{certificate::Authority, wait::wait_until};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use super::machines::{Machines, set};
 use crate::harness::{
-    certificate::Authority,
     process::{Process, run_to_end},
     programs,
-    wait::wait_until,
 };
 
 const PAGE: &str = include_str!("../../../../docs/operations.md");

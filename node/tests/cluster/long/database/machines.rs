@@ -3,12 +3,12 @@
 use std::time::Instant;
 
 use exequatur_dev::kit::postgres::PostgresServer;
+use exequatur_testkit::wait::retry;
 
 use super::super::super::{
     lab::{http::exchange_of, wait_until},
     revocation::{Issued, World},
 };
-use crate::harness::wait::retry;
 
 /// A region, with the tokens that it has issued.
 pub(super) struct Machines {

@@ -5,6 +5,7 @@ use std::{fs, net::SocketAddr};
 
 use exequatur_dev::kit::postgres::{PostgresServer, Relay, url_at};
 use exequatur_platform::net::loopback::free_port;
+use exequatur_testkit::{jwt::header_of, wait::retry};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -29,9 +30,7 @@ use crate::harness::{
     process::{Process, run_to_end},
     proxy::{certify, haproxy, replaced, request},
     repository::root,
-    requests::jwt::header_of,
     softhsm::{MODULE, SLOT, SoftHsm},
-    wait::retry,
 };
 
 const ORDERS: &str = "https://api.eu-central.example/orders";

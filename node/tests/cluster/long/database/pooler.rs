@@ -9,11 +9,12 @@ use std::{
 
 use exequatur_dev::kit::postgres::{PostgresServer, Relay, url_at};
 use exequatur_platform::net::loopback::free_port;
+use exequatur_testkit::wait::wait_until;
 use rustix::process::{Signal, geteuid};
 use tempfile::TempDir;
 
 use super::machines::{Machines, switch_over};
-use crate::harness::{process::Process, wait::wait_until};
+use crate::harness::process::Process;
 
 const PAGE: &str = include_str!("../../../../docs/production.md");
 

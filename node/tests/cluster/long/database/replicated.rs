@@ -1,6 +1,7 @@
 //! A region whose database has a standby, and what its clients and auditors do.
 
 use exequatur_dev::kit::postgres::{PostgresServer, Relay, url_at};
+use exequatur_testkit::{jwt::payload_of, wait::retry};
 use serde_json::Value;
 
 use super::{
@@ -13,7 +14,6 @@ use super::{
     },
     hold_replication,
 };
-use crate::harness::{requests::jwt::payload_of, wait::retry};
 
 pub(super) struct ReplicatedRegion {
     pub(super) world: World,

@@ -6,6 +6,10 @@ use std::{
 };
 
 use exequatur_dev::kit::postgres::PostgresServer;
+use exequatur_testkit::{
+    http::{HttpRequest, basic},
+    wait::PATIENCE,
+};
 
 use super::super::super::{
     lab::{
@@ -15,11 +19,7 @@ use super::super::super::{
     },
     revocation::{Issued, OF_PERSON, World},
 };
-use crate::harness::{
-    http::{HttpRequest, basic},
-    postgres::database,
-    wait::PATIENCE,
-};
+use crate::harness::postgres::database;
 
 /// The number of times that each request waits for the machine.
 const COPIES: usize = 10;
