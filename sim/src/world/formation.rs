@@ -167,7 +167,7 @@ impl Formation {
                 || voting(membership).len() != voters
             {
                 Some("the leader has not chosen the voters")
-            } else if !may_issue() {
+            } else if self.layout.waits_for_keys && !may_issue() {
                 Some("a node may not issue tokens")
             } else {
                 consensus.status().nodes.iter().any(is_unknown).then_some("a node lacks an address")

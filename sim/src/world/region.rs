@@ -55,6 +55,9 @@ pub(crate) struct Layout {
     /// `true` if the policy that admits the last region stays in force. It names no stand-ins, and that
     /// region needs no restart when it joins.
     pub(crate) ends_with_admission: bool,
+    /// `true` if the world begins only when every node issues tokens. A world that only revokes needs
+    /// no active keys, and their acknowledgements grow with the square of the regions.
+    pub(crate) waits_for_keys: bool,
     /// `true` if the further machines of the first region stay off until one replaces the first.
     pub(crate) spares: bool,
     /// `true` if each database is a server with a standby, also that of a single machine.
@@ -112,6 +115,7 @@ impl Layout {
             updated: false,
             stand_ins: false,
             ends_with_admission: false,
+            waits_for_keys: true,
             spares: false,
             standbys: false,
         }

@@ -29,12 +29,12 @@ use super::{
 };
 use crate::{bench::machine::resident_kib, load::request::SecretClient};
 
-/// The time by which all regions have started, and have elected a leader.
-const READY: Duration = Duration::from_secs(15);
+/// The time by which all regions have started, and have published their keys.
+const READY: Duration = Duration::from_secs(40);
 /// Duration of the measurement of idle traffic.
 const IDLE: Duration = Duration::from_secs(10);
 /// The time at which all regions begin to revoke: after `READY` and `IDLE`.
-pub(super) const BUSY_FROM: Duration = Duration::from_secs(25);
+pub(super) const BUSY_FROM: Duration = Duration::from_secs(50);
 /// Interval between two calls of a region.
 const EVERY: Duration = Duration::from_millis(50);
 /// Time after the last call, in which all regions must have applied its revocations:
@@ -183,7 +183,7 @@ fn logout(owner: RegionNumber, place: u64, number: u64) -> Revoke {
 pub(crate) fn measure(load: Load) -> Result<Measured, WorldError> {
     let client = SecretClient::generate("gateway").map_err(WorldError::prepared)?;
     let directory = super::directory()?;
-    let layout = Layout::new(load.regions, load.regions);
+    let layout = Layout { waits_for_keys: false, ..Layout::new(load.regions, load.regions) };
     let regions = form(directory.path(), 1, layout, &client, OnStale::Refuse)?;
     let shared = Shared::new(client, &regions, Some(Loading::new(load)), Vec::new())?;
     let shared = Arc::new(shared);

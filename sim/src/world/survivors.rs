@@ -37,7 +37,7 @@ pub(super) const REGIONS: usize = 5;
 /// entries, because the regions are lost while they revoke.
 const LOAD: Load = Load { regions: REGIONS, per_second: 100, seconds: 10, logouts: false };
 /// The duration of a world. The last machine has its power back 40 s earlier.
-const END: Duration = Duration::from_secs(115);
+const END: Duration = Duration::from_secs(140);
 /// Pause of an operator between two commands, in milliseconds.
 const PAUSE_MS: (u64, u64) = (500, 3_000);
 
