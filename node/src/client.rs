@@ -130,7 +130,7 @@ fn secret(output: &mut Output<'_>) -> Result<(), CliError> {
     let salt = draw(&entropy)?;
     let new = NewSecret {
         client_secret: &secret,
-        secret_sha256: secret_hash_text(&SecretHash::of(salt, &secret)),
+        secret_sha256: secret_hash_text(&SecretHash::compute(salt, &secret)),
     };
     output.result(&new, |out| {
         writeln!(out, "Give this to the client; it is shown only once:")?;

@@ -129,7 +129,7 @@ impl Explain {
             );
             CliError::new(Exit::Local, format_args!("`{key}` is not a configuration key: {hint}"))
         })?;
-        let keys: Vec<Key<'_>> = docs.iter().map(described).collect();
+        let keys: Vec<Key<'_>> = docs.iter().map(describe_key).collect();
         output.result(&keys, |out| {
             for (index, key) in keys.iter().enumerate() {
                 if index > 0 {
@@ -160,7 +160,7 @@ impl Schema {
 }
 
 fn list(docs: &[KeyDoc], output: &mut Output<'_>) -> Result<(), CliError> {
-    let keys: Vec<Key<'_>> = docs.iter().map(described).collect();
+    let keys: Vec<Key<'_>> = docs.iter().map(describe_key).collect();
     output.result(&keys, |out| {
         for file in ["region", "federation"] {
             writeln!(out, "{file} file")?;
@@ -173,7 +173,7 @@ fn list(docs: &[KeyDoc], output: &mut Output<'_>) -> Result<(), CliError> {
     })
 }
 
-fn described(doc: &KeyDoc) -> Key<'_> {
+fn describe_key(doc: &KeyDoc) -> Key<'_> {
     Key {
         key: &doc.path,
         file: match doc.file {

@@ -21,7 +21,7 @@ use super::{
         connection::{Change, Connection},
         outcome,
     },
-    output::counted,
+    output::count_with_noun,
     stand_in::region,
 };
 
@@ -299,13 +299,13 @@ fn write_records(out: &mut dyn Write, plan: &DrillPlan) -> io::Result<()> {
 impl Status {
     fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let status = self.connection.ask(async |node| node.status().await)?;
-        let under_way = status.drill.map(|DrillStatus { drill, left, failed }| {
+        let in_progress = status.drill.map(|DrillStatus { drill, left, failed }| {
             json!({ "drill": drill.as_str(), "seconds_left": left, "failed": failed })
         });
-        output.result(&under_way, |out| match status.drill {
+        output.result(&in_progress, |out| match status.drill {
             None => writeln!(out, "no drill is running on this node"),
             Some(DrillStatus { drill, left, failed }) => {
-                let failed = counted(failed, "request");
+                let failed = count_with_noun(failed, "request");
                 writeln!(out, "{drill}: {left} s left; {failed} failed for other reasons")
             }
         })

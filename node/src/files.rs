@@ -14,7 +14,7 @@ use exequatur_policy::config::{
 };
 use exequatur_server::node::{check_file_access, fingerprint_authorities};
 
-use super::{CliError, Exit, output::counted};
+use super::{CliError, Exit, output::count_with_noun};
 
 /// The region file in the current directory, which commands prefer.
 pub(super) const HERE: &str = "region.toml";
@@ -81,7 +81,7 @@ impl Sources {
         let compiled = compile(&self.region, &self.federation, &|path| self.named_file(path));
         match compiled {
             Ok(compiled) => Ok(self.configured(compiled)),
-            Err(findings) => Err(CliError::new(Exit::Local, refused(&findings))),
+            Err(findings) => Err(CliError::new(Exit::Local, format_findings(&findings))),
         }
     }
 
@@ -210,9 +210,9 @@ pub(super) fn unreadable(path: &Path, error: &io::Error) -> CliError {
 }
 
 /// Formats all findings, with the number of errors.
-pub(super) fn refused(findings: &[Diagnostic]) -> String {
+pub(super) fn format_findings(findings: &[Diagnostic]) -> String {
     let errors = findings.iter().filter(|f| f.severity == Severity::Error).count();
-    let mut text = format!("the configuration has {}\n", counted(errors, "error"));
+    let mut text = format!("the configuration has {}\n", count_with_noun(errors, "error"));
     for finding in findings {
         text.push('\n');
         text.push_str(&finding.to_string());

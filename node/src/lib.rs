@@ -193,7 +193,7 @@ impl CliError {
     }
 
     /// Creates the error for standard output that cannot be written.
-    fn of_output(error: &std::io::Error) -> Self {
+    fn from_output_error(error: &std::io::Error) -> Self {
         if error.kind() == std::io::ErrorKind::BrokenPipe {
             // The reader closed the stream, as `head` does.
             return Self::new(Exit::Unread, "");

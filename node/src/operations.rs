@@ -23,13 +23,13 @@ pub(super) struct Response {
 pub(super) async fn get(address: SocketAddr, path: &str) -> Result<Response, FetchError> {
     let fetcher = HttpFetcher::new(&TrustRoots::none(), LIMITS)
         .map_err(|error| FetchError::Connect { reason: error.to_string() })?;
-    let (status, body) = fetcher.get_local(from_here(address), path).await?;
+    let (status, body) = fetcher.get_local(connectable_address(address), path).await?;
     Ok(Response { status, body: body.into() })
 }
 
 /// Returns the address at which this machine reaches a listener. A listener on `0.0.0.0` or `[::]`
 /// has no address of its own.
-fn from_here(address: SocketAddr) -> SocketAddr {
+fn connectable_address(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
@@ -49,7 +49,7 @@ mod tests {
             ("[::]:9090", "[::1]:9090"),
             ("10.0.0.7:9090", "10.0.0.7:9090"),
         ] {
-            assert_eq!(from_here(listens.parse().unwrap()).to_string(), reached);
+            assert_eq!(connectable_address(listens.parse().unwrap()).to_string(), reached);
         }
     }
 }

@@ -48,7 +48,7 @@ impl<'a> Output<'a> {
         value: &T,
         text: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> Result<(), CliError> {
-        self.write(value, text).map_err(|error| CliError::of_output(&error))
+        self.write(value, text).map_err(|error| CliError::from_output_error(&error))
     }
 
     /// Writes a result that has only one format.
@@ -57,7 +57,7 @@ impl<'a> Output<'a> {
         text: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> Result<(), CliError> {
         let written = text(self.out).and_then(|()| self.out.flush());
-        written.map_err(|error| CliError::of_output(&error))
+        written.map_err(|error| CliError::from_output_error(&error))
     }
 
     /// Does the same as [`Self::result`], and returns the error of the stream.
@@ -101,7 +101,10 @@ pub(crate) fn escape_controls(text: &str) -> String {
 }
 
 /// Returns a number with its noun: `1 client`, `2 clients`.
-pub(crate) fn counted<N: Copy + Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
+pub(crate) fn count_with_noun<N: Copy + Display + PartialEq + From<u8>>(
+    number: N,
+    noun: &str,
+) -> String {
     let plural = if number == N::from(1) { "" } else { "s" };
     format!("{number} {noun}{plural}")
 }
@@ -112,7 +115,7 @@ mod tests {
 
     #[test]
     fn one_thing_has_no_plural() {
-        let texts = [0_u64, 1, 2].map(|number| counted(number, "request"));
+        let texts = [0_u64, 1, 2].map(|number| count_with_noun(number, "request"));
         assert_eq!(texts, ["0 requests", "1 request", "2 requests"]);
     }
 }

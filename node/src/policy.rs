@@ -12,7 +12,7 @@ use super::{
         connection::{Change, Connection},
         outcome,
     },
-    output::counted,
+    output::count_with_noun,
 };
 
 #[derive(Debug, Subcommand)]
@@ -158,7 +158,7 @@ fn state(rollout: &Rollout, agreed: bool) -> String {
 /// Writes the differences in words.
 fn differences(comparison: &Comparison, out: &mut dyn std::io::Write) -> std::io::Result<()> {
     let Comparison { compared, differences, unlisted } = comparison;
-    writeln!(out, "\nboth versions decided {}", counted(*compared, "request"))?;
+    writeln!(out, "\nboth versions decided {}", count_with_noun(*compared, "request"))?;
     if *compared == 0 {
         return writeln!(out, "nothing was compared: `exequatur config diff` shows the change");
     }

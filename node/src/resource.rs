@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use exequatur_policy::{
     region_policy::{self, RegionPolicy},
-    url::shown,
+    url::sanitise,
 };
 use exequatur_providers::{Fetch as _, RemoteUrl};
 use exequatur_verify::jose::parse_object;
@@ -195,7 +195,7 @@ fn differences(expected: &Map<String, Value>, found: &Map<String, Value>) -> Vec
     let others = expected.iter().filter(|(name, value)| !agrees(name, value));
     let others = others.map(|(name, value)| match found.get(name) {
         None => format!("`{name}` is missing; it should be {value}"),
-        Some(other) => format!("`{name}` is {}, not {value}", shown(&other.to_string())),
+        Some(other) => format!("`{name}` is {}, not {value}", sanitise(&other.to_string())),
     });
     let omitted = OPTIONAL.into_iter().filter(|name| !expected.contains_key(*name));
     let outdated = omitted.filter_map(|name| {
@@ -203,7 +203,7 @@ fn differences(expected: &Map<String, Value>, found: &Map<String, Value>) -> Vec
         let is_empty =
             value.as_bool() == Some(false) || value.as_array().is_some_and(Vec::is_empty);
         (!is_empty)
-            .then(|| format!("`{name}` is {}; it should be omitted", shown(&value.to_string())))
+            .then(|| format!("`{name}` is {}; it should be omitted", sanitise(&value.to_string())))
     });
     others.chain(outdated).collect()
 }

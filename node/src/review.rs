@@ -123,10 +123,10 @@ impl Diff {
         let drift = drift(&running, &policy);
         let difference = running.permissions.unwrap_or_default().difference(&Summary::new(&policy));
         // The installed rules may equal the file while a roll-out applies others.
-        let is_told = drift.is_none() || !difference.is_empty();
+        let is_shown = drift.is_none() || !difference.is_empty();
         output.result(
             &difference,
-            |out| if is_told { write_text(&difference, out) } else { Ok(()) },
+            |out| if is_shown { write_text(&difference, out) } else { Ok(()) },
         )?;
         drift.map_or(Ok(()), |text| Err(CliError::new(Exit::Degraded, text)))
     }
@@ -134,7 +134,7 @@ impl Diff {
 
 /// Returns why a node applies other rules than those of a file.
 fn drift(running: &RulesReport, policy: &RegionPolicy) -> Option<String> {
-    let version = RulesVersion::of(policy);
+    let version = RulesVersion::from_policy(policy);
     let rollout = running.rollout.iter().filter(|rollout| !rollout.is_over);
     if let Some(other) = rollout.flat_map(Rollout::applied).find(|other| **other != version) {
         return Some(format!(

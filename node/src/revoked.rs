@@ -6,7 +6,7 @@ use exequatur_exchange::revocation::{RevocationMode, RevocationTarget, RevokedPa
 use exequatur_operator::{RequestedRevocation, RevocationEffect, Revoked};
 use serde::Serialize;
 
-use super::{CliError, Exit, Output, output::counted};
+use super::{CliError, Exit, Output, output::count_with_noun};
 
 #[derive(Serialize)]
 struct Said<'a> {
@@ -34,7 +34,7 @@ pub(super) fn answer(
             .to_owned()
     });
     let missed = effect.as_ref().filter(|effect| !effect.known);
-    let missed = missed.map(|effect| unknown(revocation, effect));
+    let missed = missed.map(|effect| explain_no_match(revocation, effect));
     match (pending, missed) {
         (None, None) => Ok(()),
         (Some(pending), None) => Err(CliError::pending(pending)),
@@ -60,7 +60,11 @@ fn write(
         )?,
         Some(Some(0)) => writeln!(out, "no token of it that this region issued was still valid")?,
         Some(Some(tokens)) => {
-            writeln!(out, "ended {} that this region had issued", counted(tokens, "token"))?;
+            writeln!(
+                out,
+                "ended {} that this region had issued",
+                count_with_noun(tokens, "token")
+            )?;
         }
     }
     match effect {
@@ -97,7 +101,7 @@ fn write(
         && service
         && !elsewhere.is_empty()
     {
-        let regions = listed(elsewhere, "and");
+        let regions = format_list(elsewhere, "and");
         writeln!(out, "the service may have tokens of {regions} as well: revoke it there too")?;
     }
     // The next step is to find the subject, not to keep it from returning.
@@ -122,7 +126,7 @@ fn write(
 }
 
 /// Explains why no known token matched, and what to do.
-fn unknown(revocation: &RequestedRevocation<'_>, effect: &RevocationEffect) -> String {
+fn explain_no_match(revocation: &RequestedRevocation<'_>, effect: &RevocationEffect) -> String {
     let is_block = matches!(revocation.measure, RevocationMode::Block(_));
     if effect.ended.is_none() {
         return "the region's database did not answer in time, so the effect is unknown. Run the command again"
@@ -148,7 +152,7 @@ fn unknown(revocation: &RequestedRevocation<'_>, effect: &RevocationEffect) -> S
     };
     let mut text = format!("{first}: this region has no valid token of this {whom}.");
     if !effect.elsewhere.is_empty() {
-        let regions = listed(&effect.elsewhere, "or");
+        let regions = format_list(&effect.elsewhere, "or");
         let nothing = if is_block { "nothing is blocked" } else { "nothing has ended" };
         let why = match effect.elsewhere.as_slice() {
             [home] if !effect.is_home => {
@@ -187,7 +191,7 @@ fn command(revocation: &RequestedRevocation<'_>, party: &RevokedParty<'_>) -> St
 }
 
 /// Formats names as a list in a sentence.
-fn listed(names: &[String], word: &str) -> String {
+fn format_list(names: &[String], word: &str) -> String {
     let quoted: Vec<String> = names.iter().map(|name| format!("`{name}`")).collect();
     match quoted.split_last() {
         Some((last, rest)) if !rest.is_empty() => format!("{} {word} {last}", rest.join(", ")),
@@ -224,7 +228,7 @@ mod tests {
         Some(RevocationEffect { region, ended: ended.into(), known, is_home: true, elsewhere })
     }
 
-    fn said(
+    fn render_output(
         format: Format,
         target: RevocationTarget<'_>,
         measure: RevocationMode,
@@ -300,7 +304,8 @@ mod tests {
             ((person(false), CUT), effect(None, false, &[]), "only", "Run the command again"),
         ];
         for ((target, measure), effect, output, error) in cases {
-            let (out, message) = said(Format::Text, target, measure, effect.clone(), true, false);
+            let (out, message) =
+                render_output(Format::Text, target, measure, effect.clone(), true, false);
             assert!(out.contains(output) && out.contains("receipt: r-1\n"), "{effect:?}: {out}");
             assert_eq!(message.is_empty(), error.is_empty(), "{effect:?}: {message}");
             assert!(message.contains(error), "{effect:?}: {message}");
@@ -313,7 +318,7 @@ mod tests {
         let effect = effect(0, false, &["eu-central"]);
         let effect = effect.map(|effect| RevocationEffect { is_home: false, ..effect });
         let session = RevocationTarget::Session(party(false));
-        let (_, message) = said(Format::Text, session, CUT, effect, true, false);
+        let (_, message) = render_output(Format::Text, session, CUT, effect, true, false);
         let expected = "The home region of the session is `eu-central`, and nothing has ended: run \
                         `exequatur revoke session --upstream global --from FILE` there";
         assert!(message.contains(expected), "{message}");
@@ -322,16 +327,18 @@ mod tests {
     #[test]
     fn what_is_not_agreed_on_is_no_success_whatever_has_ended() {
         let (out, error) =
-            said(Format::Text, person(false), CUT, effect(1, true, &[]), false, false);
+            render_output(Format::Text, person(false), CUT, effect(1, true, &[]), false, false);
         assert!(!out.contains("every region") && error.contains("do not have it yet"), "{error}");
-        let (_, both) = said(Format::Text, person(false), CUT, effect(0, false, &[]), false, false);
+        let (_, both) =
+            render_output(Format::Text, person(false), CUT, effect(0, false, &[]), false, false);
         assert!(both.starts_with(&error) && both.contains("no valid token"), "{both}");
     }
 
     #[test]
     fn who_may_return_is_said_with_what_to_do() {
-        let of =
-            |service| said(Format::Text, person(service), CUT, effect(1, true, &[]), true, true).0;
+        let of = |service| {
+            render_output(Format::Text, person(service), CUT, effect(1, true, &[]), true, true).0
+        };
         let text = of(false);
         assert!(text.contains("`global` may send tokens without the time of the login"), "{text}");
         assert!(text.contains("--mode block") && text.contains("`required_claims`"), "{text}");
@@ -346,7 +353,7 @@ mod tests {
             (BLOCK, effect(0, true, &[]), "`us-east`"),
             (RevocationMode::Lift, None, "this region"),
         ] {
-            let (out, _) = said(Format::Text, client, measure, effect, true, false);
+            let (out, _) = render_output(Format::Text, client, measure, effect, true, false);
             assert!(out.contains(&format!("the client `gateway` of {region} only")), "{out}");
         }
     }
@@ -356,7 +363,7 @@ mod tests {
         let session = RevocationTarget::Session(party(false));
         for target in [person(false), person(true), session] {
             let effect = effect(0, false, &["eu-central"]);
-            let (out, _) = said(Format::Text, target, CUT, effect, true, true);
+            let (out, _) = render_output(Format::Text, target, CUT, effect, true, true);
             assert!(out.starts_with("no known token has ended: "), "{out}");
             assert!(!out.contains("every region") && !out.contains("--mode block"), "{out}");
         }
@@ -365,7 +372,7 @@ mod tests {
     #[test]
     fn programs_read_the_same_facts() {
         let effect = effect(0, false, &["eu-central"]);
-        let (out, error) = said(Format::Json, person(false), CUT, effect, true, true);
+        let (out, error) = render_output(Format::Json, person(false), CUT, effect, true, true);
         let expected = serde_json::json!({
             "agreed": true, "receipt": "r-1", "may_return": true, "region": "us-east", "ended": 0,
             "known": false, "is_home": true, "elsewhere": ["eu-central"],

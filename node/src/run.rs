@@ -183,7 +183,7 @@ enum After {
 /// Replaces this process with the same program and arguments, which keeps the process id. The new
 /// program waits before it starts. Returns only on failure.
 fn restart(after: Duration) -> CliError {
-    let mut arguments = std::env::args_os().filter(|word| !is_wait(word));
+    let mut arguments = std::env::args_os().filter(|word| !is_wait_argument(word));
     let mut command = std::process::Command::new("/proc/self/exe");
     if let Some(name) = arguments.next() {
         command.arg0(name);
@@ -196,7 +196,7 @@ fn restart(after: Duration) -> CliError {
     CliError::new(Exit::Local, format_args!("the node cannot be restarted: {error}"))
 }
 
-fn is_wait(word: &std::ffi::OsStr) -> bool {
+fn is_wait_argument(word: &std::ffi::OsStr) -> bool {
     word.to_str().is_some_and(|word| word.starts_with(WAIT))
 }
 

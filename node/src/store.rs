@@ -8,7 +8,7 @@ use exequatur_policy::config::{AdminAddress, NodeSettings};
 use exequatur_store::{Location, LoginFiles, copy};
 use serde_json::json;
 
-use super::{CliError, Exit, Files, Output, output::counted, run::runtime};
+use super::{CliError, Exit, Files, Output, output::count_with_noun, run::runtime};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Store {
@@ -63,7 +63,7 @@ impl Copy {
         let rows = runtime()?.block_on(copying)?;
         let lines = self.lines(settings);
         output.result(&json!({ "rows": rows, "region_file": lines }), |out| {
-            writeln!(out, "copied {}", counted(rows, "row"))?;
+            writeln!(out, "copied {}", count_with_noun(rows, "row"))?;
             writeln!(out, "write this into the region file before you start the node:\n")?;
             write!(out, "{lines}")
         })

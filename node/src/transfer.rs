@@ -9,7 +9,9 @@ use exequatur_operator::RequestedRevocation;
 use exequatur_policy::config::Compiled;
 use serde::Serialize;
 
-use super::{CliError, Files, Output, cluster::connection::Change, output::counted, revoke};
+use super::{
+    CliError, Files, Output, cluster::connection::Change, output::count_with_noun, revoke,
+};
 
 /// The default duration of a suspension: the longest time that the ledger keeps a revocation.
 const SUSPENDED_DEFAULT: &str = "400d";
@@ -128,7 +130,7 @@ impl Transfer {
         match self {
             Self::Register(register) => {
                 let compiled = register.files.load()?.compiled;
-                let borders = Borders::of(&compiled);
+                let borders = Borders::new(&compiled);
                 output.result(&borders, |out| borders.write(out))
             }
             Self::Resume(Resume { rule, change }) => {
@@ -146,7 +148,7 @@ const fn revocation(rule: &str, measure: RevocationMode) -> RequestedRevocation<
 }
 
 impl<'a> Borders<'a> {
-    fn of(compiled: &'a Compiled) -> Self {
+    fn new(compiled: &'a Compiled) -> Self {
         let policy = &compiled.policy;
         let transfers = policy.transfers.values().map(|rule| Entry {
             id: &rule.id,
@@ -187,7 +189,7 @@ impl<'a> Borders<'a> {
     fn write(&self, out: &mut dyn std::io::Write) -> std::io::Result<()> {
         self.write_rules(out)?;
         self.write_stand_ins(out)?;
-        let names = |regions: &BTreeSet<&str>| listed(&Vec::from_iter(regions));
+        let names = |regions: &BTreeSet<&str>| format_list(&Vec::from_iter(regions));
         writeln!(out, "\n## Other data\n")?;
         writeln!(
             out,
@@ -219,9 +221,9 @@ impl<'a> Borders<'a> {
                 entry;
             let kept = match entry.keeps_seconds {
                 Some(seconds) if seconds.is_multiple_of(DAY_SECONDS) => {
-                    counted(seconds / DAY_SECONDS, "day")
+                    count_with_noun(seconds / DAY_SECONDS, "day")
                 }
-                Some(seconds) => counted(seconds, "second"),
+                Some(seconds) => count_with_noun(seconds, "second"),
                 None => format!("`audit.keep` of {stand_in}"),
             };
             writeln!(
@@ -253,9 +255,9 @@ impl<'a> Borders<'a> {
                 "| {} | {} | {} | {basis} | {} | {} | {} | {} |",
                 entry.id,
                 entry.to,
-                listed(entry.purposes),
-                listed(entry.claims),
-                listed(entry.scopes),
+                format_list(entry.purposes),
+                format_list(entry.claims),
+                format_list(entry.scopes),
                 entry.last_day,
                 entry.owner
             )?;
@@ -266,9 +268,9 @@ impl<'a> Borders<'a> {
         }
         writeln!(out, "| from | purposes | claims | scopes |\n|---|---|---|---|")?;
         for import in &self.imports {
-            let (purposes, claims) = (listed(&import.purposes), listed(&import.claims));
+            let (purposes, claims) = (format_list(&import.purposes), format_list(&import.claims));
             let from = import.from;
-            writeln!(out, "| {from} | {purposes} | {claims} | {} |", listed(&import.scopes))?;
+            writeln!(out, "| {from} | {purposes} | {claims} | {} |", format_list(&import.scopes))?;
         }
         Ok(())
     }
@@ -294,7 +296,7 @@ fn stand_ins(compiled: &Compiled) -> Vec<StandInEntry<'_>> {
     entries
 }
 
-fn listed(texts: &[impl AsRef<str>]) -> String {
+fn format_list(texts: &[impl AsRef<str>]) -> String {
     let texts: Vec<&str> = texts.iter().map(AsRef::as_ref).collect();
     if texts.is_empty() { "none".to_owned() } else { cell(&texts.join(", ")) }
 }

@@ -78,7 +78,7 @@ fn describe(command: &Command, page: &mut String) {
     let usage = command.clone().render_usage().to_string();
     let usage: Vec<&str> = usage.trim_start_matches("Usage:").lines().map(str::trim).collect();
     let usage = fenced(&usage.join("\n"));
-    page.push_str(&format!("\n{level} `{name}`\n\n{}\n\n{usage}", about(command)));
+    page.push_str(&format!("\n{level} `{name}`\n\n{}\n\n{usage}", summary_sentence(command)));
 
     let subcommands: Vec<&Command> =
         command.get_subcommands().filter(|command| !command.is_hide_set()).collect();
@@ -86,7 +86,7 @@ fn describe(command: &Command, page: &mut String) {
         .iter()
         .map(|command| {
             let link = format!("[`{}`](#{})", command.get_name(), anchor(full_name(command)));
-            [link, about(command)]
+            [link, summary_sentence(command)]
         })
         .collect();
     page.push_str(&table(["command", "purpose"], &rows));
@@ -116,7 +116,7 @@ fn full_name(command: &Command) -> &str {
     command.get_bin_name().unwrap_or_else(|| command.get_name())
 }
 
-fn about(command: &Command) -> String {
+fn summary_sentence(command: &Command) -> String {
     command.get_about().map(sentence).unwrap_or_default()
 }
 

@@ -84,7 +84,7 @@ fn main() -> ExitCode {
 }
 
 /// Prints a result as one line of JSON.
-fn say(value: &impl Serialize) -> Result<(), String> {
+fn print_json(value: &impl Serialize) -> Result<(), String> {
     println!("{}", serde_json::to_string(value).map_err(|error| error.to_string())?);
     Ok(())
 }

@@ -45,7 +45,7 @@ fn require(name: &str, hold: &[&str]) {
     assert!(text("junit.xml").contains("<testsuite name="));
     let page = text("report.html");
     assert!(page.contains("<svg") && !page.contains("src=") && !page.contains("href="), "{page}");
-    let [light, dark] = ["1", "0"].map(|scheme| drawn(folder.path(), &page, scheme));
+    let [light, dark] = ["1", "0"].map(|scheme| render_in_browser(folder.path(), &page, scheme));
     assert_ne!(light["background"], dark["background"], "it follows the reader's colours");
     for drawn in [light, dark] {
         assert_eq!(drawn["charts"], 3, "{drawn}");
@@ -100,7 +100,7 @@ fn compare(schema: &Value, value: &Value, place: &str, faults: &mut Vec<String>)
 
 /// Opens the report's page in a browser, in light (`1`) or dark colours (`0`), and returns the
 /// values that `LOOK` measures.
-fn drawn(folder: &Path, page: &str, scheme: &str) -> Value {
+fn render_in_browser(folder: &Path, page: &str, scheme: &str) -> Value {
     let looked_at = folder.join(format!("looked-at-{scheme}.html"));
     fs::write(&looked_at, page.replace("</html>", LOOK)).unwrap();
     let image = folder.join(format!("{scheme}.png"));

@@ -45,7 +45,10 @@ impl ExportedEvent {
     ///
     /// # Errors
     /// The record is not a JSON object: it was changed in the database.
-    pub fn of(region: &RegionId, record: &PublicRecord) -> Result<Self, serde_json::Error> {
+    pub fn from_record(
+        region: &RegionId,
+        record: &PublicRecord,
+    ) -> Result<Self, serde_json::Error> {
         let PublicRecord { log, seq, leaf: [a, b, c, d, ..], json } = record;
         let mut members: Map<String, Value> = serde_json::from_slice(json)?;
         members.retain(|name, value| name != REASON && !value.is_null());

@@ -28,7 +28,7 @@ pub struct Incident {
 impl Incident {
     /// Creates a summary without tokens.
     #[must_use]
-    pub const fn of(kid: KeyId) -> Self {
+    pub const fn new(kid: KeyId) -> Self {
         Self {
             kid,
             tokens: 0,
@@ -90,7 +90,7 @@ mod tests {
                 "resource": "https://api.eu.example/orders", "token_id": "t", "expires": at + 300,
             })
         };
-        let mut incident = Incident::of(KeyId::new("stolen"));
+        let mut incident = Incident::new(KeyId::new("stolen"));
         for record in [
             token("stolen", "gateway", 100),
             token("other", "gateway", 101),

@@ -85,7 +85,7 @@ fn line(event: &ExportedEvent) -> String {
 }
 
 fn attributes(event: &ExportedEvent) -> Map<String, Value> {
-    let (class, activity, severity, status) = classified(event);
+    let (class, activity, severity, status) = classify_event(event);
     let mut rest = event.members.clone();
     let mut found = Map::new();
     let mut set = |name: &str, value: Value| found.insert(name.to_owned(), value);
@@ -122,7 +122,7 @@ fn attributes(event: &ExportedEvent) -> Map<String, Value> {
 }
 
 /// Returns the class, the activity, the severity and the status of an event.
-fn classified(event: &ExportedEvent) -> (Class, u32, u32, u32) {
+fn classify_event(event: &ExportedEvent) -> (Class, u32, u32, u32) {
     use Class::{ApiActivity, ApplicationLifecycle, Authentication, EntityManagement};
     let text = |name: &str| event.text(name).unwrap_or_default();
     let Some(kind) = event.kind() else {
@@ -159,12 +159,16 @@ fn classified(event: &ExportedEvent) -> (Class, u32, u32, u32) {
             let activity = if text("mode") == "lift" { ENABLE } else { DISABLE };
             (EntityManagement, activity, MEDIUM, SUCCESS)
         }
-        EventKind::OperatorActing => (EntityManagement, changed(text("action")), MEDIUM, UNKNOWN),
+        EventKind::OperatorActing => {
+            (EntityManagement, operator_activity(text("action")), MEDIUM, UNKNOWN)
+        }
         EventKind::OperatorActed => {
             let status = if text("outcome") == "done" { SUCCESS } else { FAILURE };
-            (EntityManagement, changed(text("action")), MEDIUM, status)
+            (EntityManagement, operator_activity(text("action")), MEDIUM, status)
         }
-        EventKind::OperatorRefused => (EntityManagement, changed(text("action")), MEDIUM, FAILURE),
+        EventKind::OperatorRefused => {
+            (EntityManagement, operator_activity(text("action")), MEDIUM, FAILURE)
+        }
         EventKind::KeyMade => (EntityManagement, CREATE, MEDIUM, SUCCESS),
         EventKind::KeyDestroyed => (EntityManagement, DELETE, MEDIUM, SUCCESS),
         EventKind::NodeStarted => (ApplicationLifecycle, START, INFORMATIONAL, SUCCESS),
@@ -178,7 +182,7 @@ fn classified(event: &ExportedEvent) -> (Class, u32, u32, u32) {
 }
 
 /// Returns the activity of an operator's action.
-fn changed(action: &str) -> u32 {
+fn operator_activity(action: &str) -> u32 {
     match action {
         "remove" => DELETE,
         "activate_policy" => ACTIVATE,

@@ -82,7 +82,8 @@ fn a_long_event_is_cut_to_what_log_collectors_accept() {
     let json = AuditRecord::new(UnixTime::from_seconds(AT), None, event).to_json().unwrap();
     let region = RegionId::new("eu-central").unwrap();
     let event =
-        ExportedEvent::of(&region, &PublicRecord { log: 1, seq: 7, leaf: [7; 32], json }).unwrap();
+        ExportedEvent::from_record(&region, &PublicRecord { log: 1, seq: 7, leaf: [7; 32], json })
+            .unwrap();
     let line = event.to_ocsf();
     assert!(line.len() < 8_000, "{}", line.len());
     let ocsf = read(&line);

@@ -466,7 +466,7 @@ mod tests {
     fn only_refusals_of_presented_texts_are_counted() {
         // A stranger's token can cause each of these.
         for counted in [SUBJECT_TOKEN_MALFORMED, ISSUER_KEYS_UNAVAILABLE, ISSUER_SILENT] {
-            assert!(counted.is_about_text(), "{counted}");
+            assert!(counted.concerns_presented_token(), "{counted}");
         }
         let recorded = [
             CLIENT_ASSERTION_REPLAYED,
@@ -479,7 +479,7 @@ mod tests {
             TOKEN_OF_ANOTHER_CLIENT,
         ];
         for refusal in recorded {
-            assert!(!refusal.is_about_text(), "{refusal}");
+            assert!(!refusal.concerns_presented_token(), "{refusal}");
         }
     }
 

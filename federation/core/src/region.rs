@@ -40,7 +40,7 @@ impl RegionId {
     /// The name is empty, too long, or contains another character.
     pub fn new(name: &str) -> Result<Self, NameError> {
         let inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
-        checked(name, inner, "a-z, 0-9 and inner hyphens").map(Self)
+        validate_name(name, inner, "a-z, 0-9 and inner hyphens").map(Self)
     }
 
     /// Returns the name as text.
@@ -83,7 +83,7 @@ impl Jurisdiction {
     /// The name is empty, too long, or contains another character.
     pub fn new(name: &str) -> Result<Self, NameError> {
         let inner = |b: u8| b.is_ascii_alphanumeric() || b == b'-';
-        checked(name, inner, "A-Z, a-z, 0-9 and inner hyphens").map(Self)
+        validate_name(name, inner, "A-Z, a-z, 0-9 and inner hyphens").map(Self)
     }
 
     /// Returns the name as text.
@@ -105,7 +105,7 @@ impl fmt::Display for Jurisdiction {
     }
 }
 
-fn checked(
+fn validate_name(
     name: &str,
     inner: impl Fn(u8) -> bool,
     alphabet: &'static str,

@@ -75,7 +75,7 @@ impl SlotAttribute {
     }
 
     fn value(self, text: &str) -> Option<String> {
-        let value = decoded(text)?;
+        let value = percent_decode(text)?;
         match self {
             Self::SlotId => Some(value.parse::<u64>().ok()?.to_string()),
             Self::Manufacturer | Self::Model | Self::Serial | Self::Token => Some(value),
@@ -124,7 +124,7 @@ impl SlotName {
     pub fn uri(attributes: &[(SlotAttribute, &str)]) -> String {
         let attributes = attributes.iter();
         let attributes =
-            attributes.map(|(name, value)| format!("{}={}", name.as_str(), encoded(value)));
+            attributes.map(|(name, value)| format!("{}={}", name.as_str(), percent_encode(value)));
         format!("{SCHEME}{}", attributes.collect::<Vec<_>>().join(";"))
     }
 
@@ -147,7 +147,7 @@ impl fmt::Display for SlotName {
 }
 
 /// Decodes `%XX` (RFC 3986 section 2.1).
-fn decoded(text: &str) -> Option<String> {
+fn percent_decode(text: &str) -> Option<String> {
     let digit = |byte: Option<u8>| char::from(byte?).to_digit(16);
     let mut bytes = Vec::with_capacity(text.len());
     let mut left = text.bytes();
@@ -162,7 +162,7 @@ fn decoded(text: &str) -> Option<String> {
 }
 
 /// Encodes every character that is not unreserved (RFC 3986 section 2.3) as `%XX`.
-fn encoded(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {

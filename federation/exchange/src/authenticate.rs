@@ -73,7 +73,7 @@ pub struct ClaimedKey<'policy> {
 impl<'policy> ClaimedKey<'policy> {
     /// Reads an assertion or attestation. Returns `None` if no keys need to be fetched for it.
     #[must_use]
-    pub fn of(policy: &'policy RegionPolicy, assertion: &str) -> Option<Self> {
+    pub fn from_assertion(policy: &'policy RegionPolicy, assertion: &str) -> Option<Self> {
         let jws = UnverifiedJws::parse(assertion).ok()?;
         let source = match workload::claimed_provider(policy, jws.payload()) {
             Some(upstream) => KeySource::Provider(&upstream.issuer),
@@ -242,7 +242,8 @@ pub fn authenticate<'policy>(
         }
         ClientCredentials::Attestation(brought) => attested::by_attestation(policy, brought, now),
         ClientCredentials::Assertion { kind, assertion, client_id, published } => {
-            let jws = UnverifiedJws::parse(assertion).map_err(|fault| failed(fault.to_string()))?;
+            let jws = UnverifiedJws::parse(assertion)
+                .map_err(|fault| authentication_failure(fault.to_string()))?;
             let (client_id, keys) = (client_id.as_deref(), published.as_deref());
             // A client that signs its own assertions is both issuer and subject.
             let is_own = jws.payload().get("iss") == jws.payload().get("sub");
@@ -255,8 +256,10 @@ pub fn authenticate<'policy>(
                 }
                 _ => {
                     let accepted = [CLIENT_ASSERTION_JWT_BEARER, CLIENT_ASSERTION_JWT_SPIFFE];
-                    let accepted = cause::listed(accepted);
-                    Err(failed(format!("`client_assertion_type` is none of {accepted}")))
+                    let accepted = cause::format_names(accepted);
+                    Err(authentication_failure(format!(
+                        "`client_assertion_type` is none of {accepted}"
+                    )))
                 }
             }
         }
@@ -264,7 +267,7 @@ pub fn authenticate<'policy>(
 }
 
 /// Returns the refusal of invalid credentials.
-fn failed(cause: impl Into<RefusalCause>) -> Refusal {
+fn authentication_failure(cause: impl Into<RefusalCause>) -> Refusal {
     refusal::CLIENT_AUTHENTICATION_FAILED.because(cause)
 }
 
@@ -274,7 +277,7 @@ fn by_certificate<'policy>(
     certificate: &ProvedCertificate,
 ) -> Result<AuthenticatedClient<'policy>, Refusal> {
     let client = policy.clients.get(&ClientId::new(client_id));
-    let client = client.ok_or_else(|| failed(UNKNOWN_CLIENT))?;
+    let client = client.ok_or_else(|| authentication_failure(UNKNOWN_CLIENT))?;
     let unknown = match &client.auth {
         ClientAuth::Certificate(KnownCertificate::Itself(known)) => {
             let is_known = known.contains(&certificate.sha256);
@@ -295,9 +298,9 @@ fn by_certificate<'policy>(
         | ClientAuth::Workload(_) => Some("it sent only a certificate, which `auth` does not list"),
     };
     if let Some(cause) = unknown {
-        return Err(failed(cause).about(client.id.as_str()));
+        return Err(authentication_failure(cause).with_party(client.id.as_str()));
     }
-    let bound_to = Some(Confirmation::of_certificate(&certificate.sha256));
+    let bound_to = Some(Confirmation::from_certificate_digest(&certificate.sha256));
     Ok(AuthenticatedClient { client, replay: None, bound_to, instance: None })
 }
 
@@ -321,11 +324,11 @@ fn by_secret<'policy>(
     let strong = secret.len() == SECRET_CHARS && secret.bytes().all(|b| b.is_ascii_alphanumeric());
     // Compare every hash, even after a match.
     let matches = hashes.iter().filter(|hash| hash.matches(secret)).count();
-    let Some(client) = client else { return Err(failed(UNKNOWN_CLIENT)) };
+    let Some(client) = client else { return Err(authentication_failure(UNKNOWN_CLIENT)) };
     let refusal = match post {
-        None => failed("it sent a secret, but `auth` lists another method"),
+        None => authentication_failure("it sent a secret, but `auth` lists another method"),
         Some(_) if !strong || matches == 0 => {
-            failed("the secret does not match a hash in `secret_sha256`")
+            authentication_failure("the secret does not match a hash in `secret_sha256`")
         }
         // Only a client that has the secret learns this.
         Some(false) if in_body => {
@@ -340,7 +343,7 @@ fn by_secret<'policy>(
             });
         }
     };
-    Err(refusal.about(client.id.as_str()))
+    Err(refusal.with_party(client.id.as_str()))
 }
 
 fn by_assertion<'policy>(
@@ -351,15 +354,21 @@ fn by_assertion<'policy>(
     now: UnixTime,
 ) -> Result<AuthenticatedClient<'policy>, Refusal> {
     let iss = jws.payload().get("iss").and_then(Value::as_str);
-    let iss = iss.ok_or_else(|| failed("`iss` of the assertion is missing or is not a text"))?;
+    let iss = iss.ok_or_else(|| {
+        authentication_failure("`iss` of the assertion is missing or is not a text")
+    })?;
     // An unknown id is refused sooner than a bad signature, which reveals registered ids. Client
     // ids are not secret (RFC 6749 section 2.2).
-    let client = policy.clients.get(&ClientId::new(iss)).ok_or_else(|| failed(UNKNOWN_CLIENT))?;
+    let client = policy
+        .clients
+        .get(&ClientId::new(iss))
+        .ok_or_else(|| authentication_failure(UNKNOWN_CLIENT))?;
     if client_id.is_some_and(|id| id != iss) {
-        return Err(failed("`client_id` is not `iss` of the assertion").about(client.id.as_str()));
+        return Err(authentication_failure("`client_id` is not `iss` of the assertion")
+            .with_party(client.id.as_str()));
     }
     let checked = check_assertion(policy, client, jws, published, now);
-    let replay = Some(checked.map_err(|refusal| refusal.about(client.id.as_str()))?);
+    let replay = Some(checked.map_err(|refusal| refusal.with_party(client.id.as_str()))?);
     Ok(AuthenticatedClient { client, replay, bound_to: None, instance: None })
 }
 
@@ -372,22 +381,29 @@ fn check_assertion(
     now: UnixTime,
 ) -> Result<Replay, Refusal> {
     let ClientAuth::PrivateKeyJwt { keys, algorithms, audience } = &client.auth else {
-        return Err(failed("it signed an assertion, but `auth` lists another method"));
+        return Err(authentication_failure(
+            "it signed an assertion, but `auth` lists another method",
+        ));
     };
     let keys = match keys {
         ClientKeys::Listed(keys) => keys,
-        ClientKeys::Published(_) => published.ok_or_else(|| failed("it publishes no keys"))?,
+        ClientKeys::Published(_) => {
+            published.ok_or_else(|| authentication_failure("it publishes no keys"))?
+        }
     };
-    keys.verify(jws, algorithms)
-        .map_err(|fault| failed(cause::of_signature(fault, jws, algorithms, keys)))?;
+    keys.verify(jws, algorithms).map_err(|fault| {
+        authentication_failure(cause::for_signature(fault, jws, algorithms, keys))
+    })?;
     if !typ_fits(jws) {
-        let accepted = cause::listed(ASSERTION_TYP);
-        return Err(failed(format!("`typ` of the assertion is none of {accepted}")));
+        let accepted = cause::format_names(ASSERTION_TYP);
+        return Err(authentication_failure(format!(
+            "`typ` of the assertion is none of {accepted}"
+        )));
     }
     if !audience_fits(jws, policy, *audience) {
         return Err(wrong_audience(policy));
     }
-    let of_time = |fault| cause::of_time(fault, ASSERTION_SLACK, ASSERTION_LIFETIME_MAX);
+    let of_time = |fault| cause::for_time(fault, ASSERTION_SLACK, ASSERTION_LIFETIME_MAX);
     let expires = check_times(jws.payload(), now, ASSERTION_SLACK, ASSERTION_LIFETIME_MAX);
     let expires = expires
         .map_err(|fault| out_of_time(fault, refusal::CLIENT_ASSERTION_TIME, of_time(fault)))?;
@@ -398,7 +414,9 @@ fn check_assertion(
     let jti = jws.payload().get("jti").and_then(Value::as_str);
     let jti = jti.filter(|jti| (1..=JTI_BYTES_MAX).contains(&jti.len()));
     let jti = jti.ok_or_else(|| {
-        failed(format!("`jti` of the assertion is not a text of 1 to {JTI_BYTES_MAX} bytes"))
+        authentication_failure(format!(
+            "`jti` of the assertion is not a text of 1 to {JTI_BYTES_MAX} bytes"
+        ))
     })?;
     let key = replay_key("client_assertion", client.id.as_str(), jti);
     Ok(Replay { key, expires, refusal: refusal::CLIENT_ASSERTION_REPLAYED })
@@ -407,7 +425,7 @@ fn check_assertion(
 /// Returns the refusal of a signed credential with unacceptable times. `id` is for a credential that
 /// is valid at another time.
 fn out_of_time(fault: TimeFault, id: RefusalId, cause: RefusalCause) -> Refusal {
-    if fault.is_malformed() { failed(cause) } else { id.because(cause) }
+    if fault.is_malformed() { authentication_failure(cause) } else { id.because(cause) }
 }
 
 /// Returns the refusal of an assertion for another server.

@@ -172,7 +172,7 @@ impl Authorization {
 
     /// Lets a login that begins with this token have the scopes of another decision about the same
     /// request, by the rules that apply after a revert. Otherwise its later tokens would lack them.
-    pub fn keep_scopes_of(&mut self, reverted: &Self) {
+    pub fn adopt_scopes(&mut self, reverted: &Self) {
         let login = self.continuation.as_mut().and_then(|next| next.login.as_mut());
         if let Some((login, granted)) = login.zip(reverted.granted.as_ref()) {
             login.add_scopes(granted);
@@ -192,7 +192,7 @@ impl Authorization {
     ///
     /// # Errors
     /// The view is now too old for this token.
-    pub fn permit_to_leave(&self, policy: &RegionPolicy, view: &ViewFacts) -> Result<(), Refusal> {
+    pub fn check_freshness(&self, policy: &RegionPolicy, view: &ViewFacts) -> Result<(), Refusal> {
         let resource = policy.resources.get(&self.token.audience);
         let bounds = resource.map_or(&policy.freshness, |resource| &resource.freshness);
         let now = freshness::judge(bounds, self.data_scope, view);

@@ -65,7 +65,7 @@ impl Confirmation {
 
     /// Returns the reference to a certificate, given SHA-256 of its DER form.
     #[must_use]
-    pub fn of_certificate(sha256: &[u8; 32]) -> Self {
+    pub fn from_certificate_digest(sha256: &[u8; 32]) -> Self {
         Self::Certificate(base64url(sha256))
     }
 
@@ -100,8 +100,8 @@ pub fn prove(proofs: &[&str], facts: &ProofFacts<'_>) -> Result<Option<ProvedKey
         let text = if is_url { format!("`htu` is not `{uri}`") } else { fault.to_string() };
         refusal::PROOF_INVALID.because(text)
     })?;
-    let expires = proof.nonce().and_then(|nonce| is_nonce_until(nonce, nonces, now));
-    Ok(Some(proved(&proof.key, jti, expires.ok_or(refusal::PROOF_NONCE_NEEDED)?)))
+    let expires = proof.nonce().and_then(|nonce| nonce_expiry(nonce, nonces, now));
+    Ok(Some(proved_key(&proof.key, jti, expires.ok_or(refusal::PROOF_NONCE_NEEDED)?)))
 }
 
 /// Checks the DPoP proof of a request to a service (RFC 9449 section 7). Returns `None` if there is
@@ -116,7 +116,7 @@ pub(crate) fn prove_to_service(
         let time = (fault.member == "`iat`").then_some("/iat");
         refusal::PROOF_INVALID.because(RefusalCause::from(fault.to_string()).at(time))
     })?;
-    Ok(Some(proved(&proof.key, jti, issued.plus(SERVICE_CLOCK_SLACK))))
+    Ok(Some(proved_key(&proof.key, jti, issued.plus(SERVICE_CLOCK_SLACK))))
 }
 
 /// Reads the only proof of a request.
@@ -130,7 +130,7 @@ fn read(proofs: &[&str]) -> Result<Option<Proof>, Refusal> {
 }
 
 /// Returns the key that a proof has proved. The proof is refused from `expires` on.
-fn proved(thumbprint: &KeyId, jti: &str, expires: UnixTime) -> ProvedKey {
+fn proved_key(thumbprint: &KeyId, jti: &str, expires: UnixTime) -> ProvedKey {
     let key = replay_key("dpop", thumbprint.as_str(), jti);
     let replay = Some(Replay { key, expires, refusal: refusal::PROOF_REPLAYED });
     ProvedKey { confirmation: Confirmation::Key(thumbprint.clone()), replay }
@@ -147,7 +147,7 @@ pub fn nonce(keys: &Versions<DigestKey>, now: UnixTime) -> String {
 
 /// Returns the expiry time of a nonce, or `None` if the nonce has expired or is not from this
 /// region.
-pub(crate) fn is_nonce_until(
+pub(crate) fn nonce_expiry(
     nonce: &str,
     keys: &Versions<DigestKey>,
     now: UnixTime,
@@ -185,7 +185,7 @@ pub enum Bound {
 impl Bound {
     /// Reads the claim `cnf` of a token.
     #[must_use]
-    pub fn of(payload: &Map<String, Value>) -> Self {
+    pub fn from_claims(payload: &Map<String, Value>) -> Self {
         let Some(confirmation) = payload.get("cnf") else { return Self::No };
         // A token with two bindings requires proof of both, which is not supported.
         let members = confirmation.as_object().filter(|members| members.len() == 1);

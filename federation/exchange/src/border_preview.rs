@@ -11,7 +11,7 @@ use exequatur_policy::{
     region_policy::{RegionPolicy, Resource},
 };
 
-use crate::{grants::border_redemption::carried, token::UnsignedToken};
+use crate::{grants::border_redemption::carried_scopes, token::UnsignedToken};
 
 /// The scopes and claims that a user receives at one service.
 #[derive(Clone, Debug)]
@@ -46,7 +46,7 @@ pub fn arrivals<'policy>(
     let taken = |scope: &&str| rule.scopes.contains(*scope);
     let at = |resource: &'policy Resource| {
         let scopes: Vec<&str> =
-            carried(&resource.scopes, &payload).into_iter().filter(taken).collect();
+            carried_scopes(&resource.scopes, &payload).into_iter().filter(taken).collect();
         let claims = rule.take(&payload).only(&resource.claims);
         let gets_a_token = resource.scopes.is_empty() || !scopes.is_empty();
         gets_a_token.then_some(ServicePreview { resource, scopes, claims })

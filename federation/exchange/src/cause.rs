@@ -17,7 +17,7 @@ use serde_json::{Map, Value};
 const NAMES_MAX: usize = 8;
 
 /// Formats names for a text. Only counts those after the first few.
-pub(crate) fn listed(names: impl IntoIterator<Item = impl Display>) -> String {
+pub(crate) fn format_names(names: impl IntoIterator<Item = impl Display>) -> String {
     let mut names = names.into_iter();
     let mut shown: Vec<String> =
         names.by_ref().take(NAMES_MAX).map(|name| format!("`{name}`")).collect();
@@ -30,14 +30,14 @@ pub(crate) fn listed(names: impl IntoIterator<Item = impl Display>) -> String {
 }
 
 /// Returns the cause for a token of an unknown issuer.
-pub(crate) fn of_issuer(policy: &RegionPolicy) -> RefusalCause {
-    let known = listed(policy.upstreams.keys());
+pub(crate) fn for_unknown_issuer(policy: &RegionPolicy) -> RefusalCause {
+    let known = format_names(policy.upstreams.keys());
     let text = format!("`iss` is not the issuer of an `[[upstream]]`; trusted here: {known}");
     RefusalCause::from(text).at(["/iss"])
 }
 
 /// Returns the cause for a signature that does not verify. `accepted` are the accepted algorithms.
-pub(crate) fn of_signature(
+pub(crate) fn for_signature(
     fault: NotVerified,
     jws: &UnverifiedJws,
     accepted: &[VerifiableAlgorithm],
@@ -53,27 +53,27 @@ pub(crate) fn of_signature(
             )
         }
         NotVerified::Algorithm | NotVerified::KeyUnknown | NotVerified::TooManyKeys => {
-            of_key(fault, accepted)
+            for_key(fault, accepted)
         }
     }
 }
 
 /// Returns the cause for a signature that no published key verifies.
-pub(crate) fn of_key(fault: NotVerified, accepted: &[VerifiableAlgorithm]) -> RefusalCause {
+pub(crate) fn for_key(fault: NotVerified, accepted: &[VerifiableAlgorithm]) -> RefusalCause {
     if fault == NotVerified::Algorithm {
-        return of_algorithm(accepted);
+        return for_algorithm(accepted);
     }
     RefusalCause::from(fault.to_string()).at(["kid", "alg"])
 }
 
 /// Returns the cause for a token with an algorithm that is not accepted.
-pub(crate) fn of_algorithm(accepted: &[VerifiableAlgorithm]) -> RefusalCause {
-    let accepted = listed(accepted.iter().map(|algorithm| algorithm.as_str()));
+pub(crate) fn for_algorithm(accepted: &[VerifiableAlgorithm]) -> RefusalCause {
+    let accepted = format_names(accepted.iter().map(|algorithm| algorithm.as_str()));
     RefusalCause::from(format!("`alg` is not accepted; accepted here: {accepted}")).at(["alg"])
 }
 
 /// Returns the cause for a token with unacceptable times.
-pub(crate) fn of_time(fault: TimeFault, slack: Ttl, lifetime_max: Ttl) -> RefusalCause {
+pub(crate) fn for_time(fault: TimeFault, slack: Ttl, lifetime_max: Ttl) -> RefusalCause {
     let text = match fault {
         TimeFault::NotYetValid => format!("{fault}, by more than {slack}"),
         TimeFault::TooLong => format!("{fault}: at most {lifetime_max} is accepted"),
@@ -87,14 +87,17 @@ pub(crate) fn of_time(fault: TimeFault, slack: Ttl, lifetime_max: Ttl) -> Refusa
 
 /// Returns the cause for a token that does not meet a condition of `required_claims`, if there is
 /// one.
-pub(crate) fn of_unmet(upstream: &Upstream, claims: &Map<String, Value>) -> Option<RefusalCause> {
-    let condition = upstream.unmet(claims)?;
+pub(crate) fn for_required_claims(
+    upstream: &Upstream,
+    claims: &Map<String, Value>,
+) -> Option<RefusalCause> {
+    let condition = upstream.first_unmet_claim(claims)?;
     let text = format!("`{}` accepts a token only if {condition}", upstream.name);
     Some(RefusalCause::from(text).at(condition.member().map(Pointer::as_str)))
 }
 
 /// Returns the cause for claims that a rule does not accept.
-pub(crate) fn of_rule(policy: &RegionPolicy, fault: ProjectionFault) -> RefusalCause {
+pub(crate) fn for_rule(policy: &RegionPolicy, fault: ProjectionFault) -> RefusalCause {
     let what = match fault {
         ProjectionFault::GroupOverage { .. } => {
             "the provider omitted the claim and refers to another endpoint for it"

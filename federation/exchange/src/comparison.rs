@@ -89,7 +89,7 @@ pub fn differences(
     new: Result<&UnsignedToken, &Refusal>,
 ) -> Vec<VersionDifference> {
     let (target, changes) = match (old, new) {
-        (Ok(old), Ok(new)) => (&old.audience, between(old, new)),
+        (Ok(old), Ok(new)) => (&old.audience, token_changes(old, new)),
         (Ok(old), Err(refusal)) => (&old.audience, vec![Change::Refused(reason(refusal))]),
         (Err(refusal), Ok(new)) => (&new.audience, vec![Change::Permitted(reason(refusal))]),
         (Err(_), Err(_)) => return Vec::new(),
@@ -106,7 +106,7 @@ fn reason(refusal: &Refusal) -> String {
     }
 }
 
-fn between(old: &UnsignedToken, new: &UnsignedToken) -> Vec<Change> {
+fn token_changes(old: &UnsignedToken, new: &UnsignedToken) -> Vec<Change> {
     let (had, has) = (old.claims.members(), new.claims.members());
     let mut changes = names_beyond(has, had, Change::Released);
     changes.extend(names_beyond(had, has, Change::Withheld));

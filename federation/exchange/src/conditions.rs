@@ -42,7 +42,7 @@ pub(crate) fn restrict(
     if conditions.is_empty() {
         return Ok((content, Vec::new()));
     }
-    let subject = Subject::of(context, origin);
+    let subject = Subject::from_origin(context, origin);
     let claims = match origin {
         // The services before may get fewer claims than conditions read.
         Origin::Call(called) => &called.released,
@@ -80,11 +80,11 @@ pub(crate) fn restrict(
     for ConditionPolicy { name, effect, .. } in &applying {
         let floor = Floor { acr: effect.acr.as_deref(), age_max: effect.max_age };
         let checked = floor.check(&subject.login, subject.orders.iter().copied(), context.now);
-        checked.map_err(|refusal| refusal.about(name))?;
+        checked.map_err(|refusal| refusal.with_party(name))?;
     }
     let names = applying.iter().map(|policy| policy.name.clone()).collect();
     let restricted = applying.into_iter().try_fold(content, |content, policy| {
-        narrowed(context, content, &policy.effect).ok_or_else(|| {
+        apply_effect(context, content, &policy.effect).ok_or_else(|| {
             let text = format!("the policy `{}` leaves no scope", policy.name);
             refusal::CONDITION_NOT_MET.because(text)
         })
@@ -93,7 +93,7 @@ pub(crate) fn restrict(
 }
 
 /// Shortens the lifetime and removes scopes. Returns `None` if no scope is left.
-fn narrowed(
+fn apply_effect(
     context: &IssueContext<'_>,
     mut content: TokenContent,
     effect: &Effect,
@@ -116,7 +116,7 @@ fn narrowed(
 }
 
 impl<'a> Subject<'a> {
-    fn of(context: &IssueContext<'a>, origin: &'a Origin) -> Self {
+    fn from_origin(context: &IssueContext<'a>, origin: &'a Origin) -> Self {
         let policy = context.policy;
         match origin {
             Origin::Exchange(exchanged) => {
@@ -128,7 +128,7 @@ impl<'a> Subject<'a> {
                 // The token was admitted, so its provider is known.
                 let upstream = policy.upstreams.get(subject_token.issuer());
                 let login = upstream.map_or_else(Login::none, |upstream| {
-                    Login::of_claims(upstream, subject_token.claims())
+                    Login::from_claims(upstream, subject_token.claims())
                 });
                 let reads = policy.conditions.read("authentication");
                 let methods = reads.then(|| methods(subject_token.claims())).flatten();
@@ -137,7 +137,7 @@ impl<'a> Subject<'a> {
             }
             Origin::Grant(redeemed) => Self {
                 principal: Principal::Person,
-                login: Login::of_authentication(&redeemed.authentication, CLOCK_SLACK),
+                login: Login::from_authentication(&redeemed.authentication, CLOCK_SLACK),
                 methods: None,
                 orders: policy.upstreams.values().map(|of| of.acr_order.as_slice()).collect(),
             },
@@ -151,7 +151,7 @@ impl<'a> Subject<'a> {
                         KnownParty::Service { .. } => Principal::Workload,
                         KnownParty::Client(client) => Principal::Client(client.as_str()),
                     },
-                    login: Login::of_authentication(&called.authentication, CLOCK_SLACK),
+                    login: Login::from_authentication(&called.authentication, CLOCK_SLACK),
                     methods: called.methods.clone(),
                     orders: upstreams.map(|of| of.acr_order.as_slice()).collect(),
                 }

@@ -124,7 +124,7 @@ pub fn decide(
             call::issue(context, asked, &token, subject)
         }
         (Asked::Refresh(resource), GrantInput::Login { login, used }) => {
-            refresh_token::go_on(context, resource, login, used)
+            refresh_token::refresh(context, resource, login, used)
         }
         (Asked::Own(resource), GrantInput::Nothing) => {
             revocation_check::check(context, [])?;

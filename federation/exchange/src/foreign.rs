@@ -110,7 +110,7 @@ impl ForeignToken {
     }
 
     /// Returns whether the key that signed the token is still valid according to the ledger.
-    pub(crate) fn is_vouched_for(&self, ledger: &Ledger, now: UnixTime) -> bool {
+    pub(crate) fn has_valid_key(&self, ledger: &Ledger, now: UnixTime) -> bool {
         ledger.verifying_key(self.source, self.kid, now).is_some()
     }
 

@@ -89,7 +89,7 @@ impl<'policy> GatewayConditions<'policy> {
             let resource = resource.filter(|resource| may_ask(gateway.client(), resource));
             let resource = resource.ok_or(refusal::GATEWAY_NOT_ALLOWED)?;
             if scopes.iter().any(|scope| !resource.scopes.contains(scope)) {
-                let known = cause::listed(&resource.scopes);
+                let known = cause::format_names(&resource.scopes);
                 let text = format!("the scopes of the resource are {known}");
                 return Err(refusal::SCOPE_UNKNOWN.because(text));
             }
@@ -197,7 +197,7 @@ fn check_binding(
     token: &Introspection,
     presented: &Presentation<'_>,
 ) -> Result<Option<Replay>, Refusal> {
-    let bound = Bound::of(token.members());
+    let bound = Bound::from_claims(token.members());
     match (&bound, presented) {
         (Bound::No, Presentation::Bearer) => Ok(None),
         (Bound::No, Presentation::Dpop { .. }) => {
@@ -226,8 +226,8 @@ fn check_binding(
 /// Returns whether a text claims to be a token of a region of this federation. A gateway exchanges
 /// only other tokens. Nothing is verified.
 #[must_use]
-pub fn is_of_region(policy: &RegionPolicy, text: &str) -> bool {
-    if OpaqueToken::is_one(OpaqueUse::Access, text) {
+pub fn claims_regional_issuer(policy: &RegionPolicy, text: &str) -> bool {
+    if OpaqueToken::is_well_formed(OpaqueUse::Access, text) {
         return true;
     }
     let Ok(jws) = UnverifiedJws::parse(text) else { return false };
@@ -254,7 +254,7 @@ impl Denial {
     /// Returns the effect of a refusal. A refusal that is about the caller's token affects the
     /// caller. Every other one is the gateway's or the region's.
     #[must_use]
-    pub fn of(refusal: RefusalId) -> Self {
+    pub fn from_refusal(refusal: RefusalId) -> Self {
         const TOKEN: [RefusalId; 15] = [
             refusal::SUBJECT_TOKEN_MALFORMED,
             refusal::SUBJECT_TOKEN_WHITE_SPACE,

@@ -22,7 +22,7 @@ use crate::{
     binding::{Bound, token_type},
     checks::revocation_check::has_registered_clients,
     foreign::{ForeignToken, KEY_ENDED},
-    grants::border_redemption::carried,
+    grants::border_redemption::carried_scopes,
     revocation::{Revocable, RevocationView},
     token::{HOME_CLAIM, OpaqueToken, OpaqueUse, RegionalToken},
 };
@@ -142,13 +142,13 @@ pub fn introspect(
         let cause = "the client that got the token, or one before it, is no longer registered";
         return Introspection::inactive(cause);
     }
-    if let Some(cause) = ended(token, &token.revocable(), revocations, now) {
+    if let Some(cause) = inactive_cause(token, &token.revocable(), revocations, now) {
         return Introspection::inactive(cause);
     }
     let mut members = token.payload().clone();
     members.retain(|name, _| is_answered(name));
     members.insert("active".to_owned(), Value::Bool(true));
-    members.insert("token_type".to_owned(), json!(token_type(Bound::of(&members).to())));
+    members.insert("token_type".to_owned(), json!(token_type(Bound::from_claims(&members).to())));
     Introspection { members, cause: None }
 }
 
@@ -169,10 +169,10 @@ pub fn introspect_foreign(
     let Some(resource) = resource.filter(|resource| may_ask(caller.client(), resource)) else {
         return Introspection::inactive(OTHER_AUDIENCE);
     };
-    if !token.is_vouched_for(ledger, now) {
+    if !token.has_valid_key(ledger, now) {
         return Introspection::inactive(KEY_ENDED);
     }
-    if let Some(cause) = ended(whole, &token.revocable(), revocations, now) {
+    if let Some(cause) = inactive_cause(whole, &token.revocable(), revocations, now) {
         return Introspection::inactive(cause);
     }
     let mut members = whole.payload().clone();
@@ -182,7 +182,7 @@ pub fn introspect_foreign(
         members.insert("scope".to_owned(), json!(scopes.join(" ")));
     }
     members.insert("active".to_owned(), Value::Bool(true));
-    members.insert("token_type".to_owned(), json!(token_type(Bound::of(&members).to())));
+    members.insert("token_type".to_owned(), json!(token_type(Bound::from_claims(&members).to())));
     Introspection { members, cause: None }
 }
 
@@ -196,7 +196,7 @@ pub fn introspect_unknown(
     is_key: impl FnOnce(&str) -> bool,
 ) -> Introspection {
     let Some(jws) = read else {
-        return Introspection::inactive(if OpaqueToken::is_one(OpaqueUse::Access, text) {
+        return Introspection::inactive(if OpaqueToken::is_well_formed(OpaqueUse::Access, text) {
             "this region stores no such opaque token: it has expired, or was not issued here"
         } else {
             "the text is neither a JWT nor an opaque access token"
@@ -214,7 +214,7 @@ pub fn introspect_unknown(
 }
 
 /// Returns the cause if a token has ended, or may have.
-fn ended(
+fn inactive_cause(
     token: &RegionalToken,
     revocable: &Revocable<'_>,
     revocations: &RevocationView,
@@ -239,7 +239,7 @@ fn accepted_scopes<'k>(
     token: &ForeignToken,
 ) -> Vec<&'k str> {
     let Some(rule) = policy.import_from(token.source()) else { return Vec::new() };
-    let mut scopes = carried(&resource.scopes, token.token().payload());
+    let mut scopes = carried_scopes(&resource.scopes, token.token().payload());
     scopes.retain(|scope| rule.scopes.contains(*scope));
     scopes
 }

@@ -13,9 +13,9 @@ use crate::{
     checks::{TokenTarget, authentication},
     conditions,
     context::IssueContext,
-    party::subject_of,
+    party::token_subject,
     sealing::Sealed,
-    signing_input::laid_out,
+    signing_input::build_signing_input,
     token::UnsignedToken,
     verified::Admitted,
 };
@@ -25,7 +25,7 @@ impl IssueContext<'_> {
     pub(crate) fn projection_input<'s>(&'s self, subject: &'s Admitted<'_>) -> ProjectionInput<'s> {
         ProjectionInput {
             upstream: &subject.upstream.name,
-            subject: subject_of(subject),
+            subject: token_subject(subject),
             pairwise: self.pairwise,
             now: self.now,
         }
@@ -37,7 +37,7 @@ impl IssueContext<'_> {
         let input = self.projection_input(subject);
         let Projection { claims, effects } =
             project(&self.policy.rules, subject.token.claims(), &input).map_err(|fault| {
-                refusal::SUBJECT_TOKEN_CLAIMS.because(cause::of_rule(self.policy, fault))
+                refusal::SUBJECT_TOKEN_CLAIMS.because(cause::for_rule(self.policy, fault))
             })?;
         let claims = claims.with_unreadable(authentication::unreadable_claims(subject, self.now));
         Ok(Projection { claims, effects })
@@ -103,7 +103,7 @@ impl IssueContext<'_> {
         };
         let of_proof = self.proved.and_then(|key| key.replay);
         Ok(Authorization {
-            signing_input: laid_out(&token, self.key, self.algorithm)?,
+            signing_input: build_signing_input(&token, self.key, self.algorithm)?,
             token,
             trailer: sealed.own,
             freshness,

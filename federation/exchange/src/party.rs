@@ -25,21 +25,21 @@ pub(crate) struct Pseudonyms<'a> {
 
 impl<'a> Pseudonyms<'a> {
     /// Returns the names in tokens for a resource of this region.
-    pub(crate) fn of_resource(resource: &'a Resource, pairwise: &'a PairwiseKey) -> Self {
+    pub(crate) fn for_resource(resource: &'a Resource, pairwise: &'a PairwiseKey) -> Self {
         Self { pairwise, sector: &resource.sector, form: resource.subject }
     }
 
     /// Returns the names in tokens for another region or server.
-    pub(crate) const fn beyond(sector: &'a str, pairwise: &'a PairwiseKey) -> Self {
+    pub(crate) const fn for_destination(sector: &'a str, pairwise: &'a PairwiseKey) -> Self {
         Self { pairwise, sector, form: SubjectForm::Base64url }
     }
 
     /// Returns a person's pseudonym, or the name of a service.
     pub(crate) fn party(&self, admitted: &Admitted<'_>) -> String {
         match &admitted.party {
-            Party::Person(_) => self.person(&subject_of(admitted)),
+            Party::Person(_) => self.person(&token_subject(admitted)),
             Party::Service(id) => {
-                let (upstream, subject) = (&admitted.upstream.name, subject_of(admitted));
+                let (upstream, subject) = (&admitted.upstream.name, token_subject(admitted));
                 self.name(service_subject(upstream, subject.tenant, id))
             }
         }
@@ -92,7 +92,7 @@ fn is_plain(id: &str) -> bool {
 }
 
 /// Returns the input of pseudonyms and digests: the person, or the service by its client id.
-pub(crate) fn subject_of<'s>(subject: &'s Admitted<'_>) -> Subject<'s> {
+pub(crate) fn token_subject<'s>(subject: &'s Admitted<'_>) -> Subject<'s> {
     Subject {
         issuer: &subject.upstream.issuer,
         tenant: subject.upstream.tenant.as_deref(),
@@ -111,9 +111,9 @@ pub(crate) struct Identity<'a> {
 }
 
 impl<'a> Identity<'a> {
-    pub(crate) fn of(admitted: &'a Admitted<'_>) -> Self {
+    pub(crate) fn from_token(admitted: &'a Admitted<'_>) -> Self {
         Self {
-            subject: subject_of(admitted),
+            subject: token_subject(admitted),
             is_service: matches!(admitted.party, Party::Service(_)),
             session: admitted.session(),
         }
@@ -134,8 +134,8 @@ pub(crate) enum KnownParty {
 
 impl KnownParty {
     /// Returns the subject of a global token.
-    pub(crate) fn of(admitted: &Admitted<'_>) -> Self {
-        let Subject { issuer, tenant, value } = subject_of(admitted);
+    pub(crate) fn from_token(admitted: &Admitted<'_>) -> Self {
+        let Subject { issuer, tenant, value } = token_subject(admitted);
         let (issuer, tenant) = (issuer.to_owned(), tenant.map(str::to_owned));
         let value = value.to_owned();
         match admitted.party {

@@ -144,7 +144,7 @@ pub fn rehearse(
     let outcome = asked.and_then(|(asked, request, calls)| {
         let subject = admitted?;
         requester::check_subject(&context, &subject)?;
-        let mut issued = exchange(&of_request(&context, &request), asked, subject, None)?;
+        let mut issued = exchange(&request_context(&context, &request), asked, subject, None)?;
         for (client, request) in calls {
             issued = call(&context, client, &request, issued)?;
         }
@@ -157,7 +157,10 @@ pub fn rehearse(
     Rehearsal { outcome, admitted: explained, conditions }
 }
 
-fn of_request<'a>(context: &IssueContext<'a>, request: &'a ExchangeRequest) -> IssueContext<'a> {
+fn request_context<'a>(
+    context: &IssueContext<'a>,
+    request: &'a ExchangeRequest,
+) -> IssueContext<'a> {
     let (scope, details) = (request.scope.as_deref(), request.authorization_details.as_deref());
     IssueContext { scope, details, ..*context }
 }
@@ -235,13 +238,17 @@ fn call(
     received: Authorization,
 ) -> Result<Authorization, Refusal> {
     let policy = context.policy;
-    let token = RegionalToken::of_stored(&received.token.to_payload(), &policy.issuer);
+    let token = RegionalToken::from_stored(&received.token.to_payload(), &policy.issuer);
     let token = token.ok_or(refusal::INTERNAL_FAULT)?.open(context.sealing.keys);
     let (token, client) = (Arc::new(token), AuthenticatedClient::rehearsed(client));
     let subject = RegionalSubject::Own(Some(Arc::clone(&token)));
     let asked = precheck(policy, &client, request, Some(&subject))?;
     let grant_input = GrantInput::Call { token, subject: received.stored, has_actor: false };
-    decide(asked, grant_input, IssueContext { client: &client, ..of_request(context, request) })
+    decide(
+        asked,
+        grant_input,
+        IssueContext { client: &client, ..request_context(context, request) },
+    )
 }
 
 fn without_actor(asked: Asked<'_>) -> Result<AskedExchange<'_>, Refusal> {

@@ -31,7 +31,7 @@ impl ExchangeRequest {
     /// Returns the declared type of the subject token, which a token exchange requires.
     pub(crate) fn subject_type(&self) -> Result<TokenType, Refusal> {
         if self.subject_token_type.is_empty() {
-            return Err(refusal::PARAMETER_MISSING.of_parameter("subject_token_type"));
+            return Err(refusal::PARAMETER_MISSING.for_parameter("subject_token_type"));
         }
         let kind = TokenType::from_urn(&self.subject_token_type);
         Ok(kind.ok_or(refusal::SUBJECT_TOKEN_TYPE_UNSUPPORTED)?)

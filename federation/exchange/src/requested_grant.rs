@@ -76,7 +76,7 @@ impl Asked<'_> {
     /// Returns whether the requested token is for a server outside the federation, which receives
     /// no revocations.
     #[must_use]
-    pub const fn is_for_outside(&self) -> bool {
+    pub const fn is_for_external_server(&self) -> bool {
         matches!(
             self,
             Self::Exchange(AskedExchange {
@@ -104,7 +104,7 @@ impl Asked<'_> {
             | Self::Call(AskedCall { target: TokenTarget::Resource(resource), .. })
             | Self::Redemption(resource)
             | Self::Own(resource)
-            | Self::Refresh(resource) => KeyPurpose::of_tokens(resource.algorithm),
+            | Self::Refresh(resource) => KeyPurpose::for_tokens(resource.algorithm),
         }
     }
 }

@@ -29,12 +29,12 @@ pub(crate) struct Sealed {
 }
 
 /// Returns the sealed data of a token for a login, or for the client itself.
-pub(crate) fn of_login(
+pub(crate) fn seal_for_login(
     context: &IssueContext<'_>,
     subject: Option<&Admitted<'_>>,
     target: TokenTarget<'_>,
 ) -> Result<Sealed, Refusal> {
-    let client = client_of(context);
+    let client = client_reference(context);
     let region = context.policy.region_number;
     let login = context.login.map(|of| Ancestor { region, status: of.reference, client });
     let (there, others, rule) = match target {
@@ -44,15 +44,15 @@ pub(crate) fn of_login(
         }
     };
     let others = numbers(context, others).chain(there);
-    let subject = subject.map(|it| (Identity::of(it), login_time(it, context.now)));
-    of_resident(context, subject, login.into_iter().collect(), rule, others)
+    let subject = subject.map(|it| (Identity::from_token(it), login_time(it, context.now)));
+    seal_for_resident(context, subject, login.into_iter().collect(), rule, others)
 }
 
 /// Returns the sealed data of a token that is issued for a token of this region, which becomes an
 /// ancestor. `subject` is `None` if the token belongs to a client.
 ///
-/// Refuses a token with more ancestors than a trailer can name, as [`of_grant`] does.
-pub(crate) fn of_call(
+/// Refuses a token with more ancestors than a trailer can name, as [`seal_for_grant`] does.
+pub(crate) fn seal_for_call(
     context: &IssueContext<'_>,
     parent: &RegionalToken,
     trailer: &Trailer,
@@ -68,14 +68,14 @@ pub(crate) fn of_call(
     match target {
         TokenTarget::Resource(_) if trailer.rule.is_some() => {
             // Only the home region can compute digests for other regions.
-            let (position, client) = (context.sealing.position, client_of(context));
+            let (position, client) = (context.sealing.position, client_reference(context));
             let ancestors = List::new(ancestors).map_err(|_| refusal::CHAIN_TOO_LONG)?;
             let own = Trailer { position, client, ancestors, ..trailer.clone() };
-            sealed(context, own, &BTreeMap::new())
+            seal_trailers(context, own, &BTreeMap::new())
         }
         TokenTarget::Resource(resource) => {
             let others = numbers(context, &resource.introspect_in);
-            of_resident(context, subject, ancestors, None, others)
+            seal_for_resident(context, subject, ancestors, None, others)
         }
         // The border grant will be an ancestor itself.
         TokenTarget::Beyond(_) if ancestors.len() >= ANCESTORS_MAX => {
@@ -83,7 +83,7 @@ pub(crate) fn of_call(
         }
         TokenTarget::Beyond(crossing) => {
             let rule = Some(crossing.rule_reference());
-            of_resident(context, subject, ancestors, rule, crossing.there)
+            seal_for_resident(context, subject, ancestors, rule, crossing.there)
         }
     }
 }
@@ -96,7 +96,7 @@ fn numbers(context: &IssueContext<'_>, regions: &[RegionId]) -> impl Iterator<It
 
 /// Seals the data of a token for a user of this region, with other digests for each reader. `rule`
 /// is the transfer rule, if the user leaves the region.
-fn of_resident(
+fn seal_for_resident(
     context: &IssueContext<'_>,
     subject: Option<(Identity<'_>, LoginTime)>,
     ancestors: Vec<Ancestor>,
@@ -104,7 +104,7 @@ fn of_resident(
     others: impl IntoIterator<Item = RegionNumber>,
 ) -> Result<Sealed, Refusal> {
     let Sealing { keys, position } = context.sealing;
-    let (home, client) = (context.policy.region_number, client_of(context));
+    let (home, client) = (context.policy.region_number, client_reference(context));
     let ancestors = List::new(ancestors).map_err(|_| refusal::CHAIN_TOO_LONG)?;
     let (_, key) = keys.digest.newest();
     let trailer = |reader: RegionNumber| {
@@ -122,7 +122,7 @@ fn of_resident(
     };
     let others = others.into_iter().map(|number| (number, trailer(number))).collect();
     let login = subject.map(|(_, login)| login).unwrap_or_default();
-    sealed(context, Trailer { login, ..trailer(home) }, &others)
+    seal_trailers(context, Trailer { login, ..trailer(home) }, &others)
 }
 
 /// Returns the sealed data of a token that is issued for a border grant: the digests from the
@@ -131,23 +131,27 @@ fn of_resident(
 ///
 /// Refuses a token with more ancestors than a trailer can name, because their revocation would not
 /// end it.
-pub(crate) fn of_grant(
+pub(crate) fn seal_for_grant(
     context: &IssueContext<'_>,
     grant: Ancestor,
     trailer: &Trailer,
 ) -> Result<Sealed, Refusal> {
     let ancestors = std::iter::once(grant).chain(trailer.ancestors.items().iter().copied());
     let ancestors = List::new(ancestors.collect()).map_err(|_| refusal::CHAIN_TOO_LONG)?;
-    let (position, client) = (context.sealing.position, client_of(context));
-    sealed(context, Trailer { position, client, ancestors, ..trailer.clone() }, &BTreeMap::new())
+    let (position, client) = (context.sealing.position, client_reference(context));
+    seal_trailers(
+        context,
+        Trailer { position, client, ancestors, ..trailer.clone() },
+        &BTreeMap::new(),
+    )
 }
 
-fn client_of(context: &IssueContext<'_>) -> ClientReference {
+fn client_reference(context: &IssueContext<'_>) -> ClientReference {
     let number = context.client.client().id.number();
     ClientReference { region: Some(context.policy.region_number), number }
 }
 
-fn sealed(
+fn seal_trailers(
     context: &IssueContext<'_>,
     own: Trailer,
     others: &BTreeMap<RegionNumber, Trailer>,

@@ -11,7 +11,7 @@ const TOKEN_BYTES_MAX: usize = 2 * 1024;
 
 /// Returns the signing input. A token that would be too large because of the user's claims is
 /// refused. Data sealed for other regions is not counted.
-pub(crate) fn laid_out(
+pub(crate) fn build_signing_input(
     token: &UnsignedToken,
     key: &KeyId,
     algorithm: Algorithm,

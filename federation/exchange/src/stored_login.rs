@@ -93,7 +93,7 @@ impl StoredLogin {
     /// Returns the time at which the current refresh token was issued and the previous one was
     /// used.
     #[must_use]
-    pub const fn made(&self) -> UnixTime {
+    pub const fn rotated_at(&self) -> UnixTime {
         self.made
     }
 
@@ -194,7 +194,7 @@ impl StoredLogin {
             list: ListId::new(number("list")?),
             index: number("index")?.try_into().ok()?,
         };
-        let bound_to = match Bound::of(stored) {
+        let bound_to = match Bound::from_claims(stored) {
             Bound::No => None,
             Bound::To(key) => Some(key),
             // A later release stored this binding, and this release cannot check it.
@@ -204,7 +204,7 @@ impl StoredLogin {
         Some(Self {
             client: ClientId::new(text("client")?),
             kind: TokenType::from_urn(text("kind")?)?,
-            token: Arc::new(VerifiedToken::of_kept(digest, text("issuer")?, typ, claims)),
+            token: Arc::new(VerifiedToken::from_stored(digest, text("issuer")?, typ, claims)),
             bound_to,
             instance: text("instance").map(KeyId::new),
             granted: (text("resource")?.to_owned(), text("scope")?.to_owned()),

@@ -109,7 +109,7 @@ impl StoredSubject {
         base: Option<&RulesVersion>,
     ) -> Result<(), Refusal> {
         let Some(version) = &self.rolled_out else { return Ok(()) };
-        if base == Some(version) || *version == RulesVersion::of(applying) {
+        if base == Some(version) || *version == RulesVersion::from_policy(applying) {
             return Ok(());
         }
         Err(refusal::SUBJECT_TOKEN_REVOKED.because(format!(

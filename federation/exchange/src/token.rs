@@ -92,7 +92,7 @@ impl fmt::Display for TokenId {
 pub fn stored_id(token: &UnsignedToken, opaque: Option<&OpaqueToken>) -> [u8; 32] {
     match opaque {
         Some(opaque) => opaque.stored_id(),
-        None => stored_id_of(token.id.as_str()),
+        None => stored_id_for_jti(token.id.as_str()),
     }
 }
 
@@ -118,7 +118,7 @@ fn subject_id(content: &[u8]) -> [u8; 32] {
     sha256(&[b"subject ".as_slice(), content].concat())
 }
 
-fn stored_id_of(token_id: &str) -> [u8; 32] {
+fn stored_id_for_jti(token_id: &str) -> [u8; 32] {
     sha256(format!("jti {token_id}").as_bytes())
 }
 
@@ -247,7 +247,7 @@ impl RegionalToken {
 
     /// Reads an access token that this node has signed, without verifying the signature again.
     #[must_use]
-    pub fn of_genuine(jws: GenuineJws<'_>, issuer: &str) -> Option<Self> {
+    pub fn from_genuine(jws: GenuineJws<'_>, issuer: &str) -> Option<Self> {
         Self::read(jws.jws(), &TYPS_ACCESS_TOKEN, issuer)
     }
 
@@ -292,16 +292,16 @@ impl RegionalToken {
         if !typs.contains(&jws.typ()?) || jws.issuer() != Some(issuer) {
             return None;
         }
-        Self::of_payload(jws.shared_payload(), Some(jws.kid()?), issuer)
+        Self::from_payload(jws.shared_payload(), Some(jws.kid()?), issuer)
     }
 
     /// Reads the stored payload of an opaque token of this region.
     #[must_use]
-    pub fn of_stored(payload: &Map<String, Value>, issuer: &str) -> Option<Self> {
-        Self::of_payload(Arc::new(payload.clone()), None, issuer)
+    pub fn from_stored(payload: &Map<String, Value>, issuer: &str) -> Option<Self> {
+        Self::from_payload(Arc::new(payload.clone()), None, issuer)
     }
 
-    fn of_payload(
+    fn from_payload(
         payload: Arc<Map<String, Value>>,
         key: Option<&str>,
         issuer: &str,
@@ -332,7 +332,7 @@ impl RegionalToken {
     /// all, or has been [completed](Self::complete).
     #[must_use]
     pub fn stored_id(&self) -> Option<[u8; 32]> {
-        self.payload.contains_key(STORED_CLAIM).then(|| stored_id_of(&self.token_id))
+        self.payload.contains_key(STORED_CLAIM).then(|| stored_id_for_jti(&self.token_id))
     }
 
     /// Adds the stored claims. They never replace claims of the token itself.
@@ -371,7 +371,7 @@ impl RegionalToken {
     /// names the client by its id in the other region, and `client_id` is not authentic if the
     /// signature cannot be verified.
     #[must_use]
-    pub fn is_of(&self, client: &ClientId) -> bool {
+    pub fn is_issued_to(&self, client: &ClientId) -> bool {
         match &self.sealed {
             Ok(trailer) => trailer.client.number == client.number(),
             Err(_) => {
@@ -421,8 +421,8 @@ impl RegionalToken {
     #[must_use]
     pub fn revocable(&self) -> Revocable<'_> {
         match &self.sealed {
-            Ok(trailer) => Revocable::of_trailer(self.status, trailer),
-            Err(_) => Revocable::of_status(self.status),
+            Ok(trailer) => Revocable::from_trailer(self.status, trailer),
+            Err(_) => Revocable::from_status(self.status),
         }
     }
 

@@ -90,7 +90,7 @@ impl VerifiedToken {
 
     /// Creates a token from data that this region stored after it had verified the token. The
     /// signature is not checked again.
-    pub(crate) fn of_kept(
+    pub(crate) fn from_stored(
         digest: [u8; 32],
         issuer: &str,
         typ: Option<String>,
@@ -197,7 +197,7 @@ impl Admitted<'_> {
 
     /// Returns the token's audience, from the claim in which the provider puts it.
     pub fn audience(&self) -> impl Iterator<Item = &str> {
-        audience_of(self.upstream, self.kind, self.token.claims())
+        token_audience(self.upstream, self.kind, self.token.claims())
     }
 
     /// Returns the client that got the token from the provider.
@@ -236,14 +236,14 @@ pub fn admit(
     token: TokenFacts,
     now: UnixTime,
 ) -> Result<Admitted<'_>, Refusal> {
-    let ids = Ids::of(role);
+    let ids = Ids::for_role(role);
     let (upstream, token) = verify(policy, token, &ids)?;
     admit_verified(policy, &ids, kind, upstream, token, now)
 }
 
 /// Returns the refusal of a subject token that cannot be parsed.
 pub(crate) fn unreadable(fault: JwsError) -> Refusal {
-    Ids::of(TokenRole::Subject).of_text(fault)
+    Ids::for_role(TokenRole::Subject).parse_refusal(fault)
 }
 
 /// Admits a subject token without verifying its signature. Only for rehearsals, which issue
@@ -254,12 +254,13 @@ pub(crate) fn admit_unsigned(
     read: Result<UnverifiedJws, JwsError>,
     now: UnixTime,
 ) -> Result<Admitted<'_>, Refusal> {
-    let ids = Ids::of(TokenRole::Subject);
-    let jws = read.map_err(|fault| ids.of_text(fault))?;
+    let ids = Ids::for_role(TokenRole::Subject);
+    let jws = read.map_err(|fault| ids.parse_refusal(fault))?;
     let upstream = policy.upstreams.get(jws.issuer().unwrap_or_default());
-    let upstream = upstream.ok_or_else(|| ids.untrusted.because(cause::of_issuer(policy)))?;
+    let upstream =
+        upstream.ok_or_else(|| ids.untrusted.because(cause::for_unknown_issuer(policy)))?;
     if !upstream.algorithms.contains(&jws.claimed_algorithm()) {
-        return Err(ids.algorithm.because(cause::of_algorithm(&upstream.algorithms)));
+        return Err(ids.algorithm.because(cause::for_algorithm(&upstream.algorithms)));
     }
     let token = VerifiedToken::read(jws, upstream, None);
     admit_verified(policy, &ids, kind, upstream, Arc::new(token), now)
@@ -272,10 +273,11 @@ pub(crate) fn admit_kept(
     token: Arc<VerifiedToken>,
     expires: UnixTime,
 ) -> Result<Admitted<'_>, Refusal> {
-    let ids = Ids::of(TokenRole::Subject);
+    let ids = Ids::for_role(TokenRole::Subject);
     let upstream = policy.upstreams.get(token.issuer());
-    let upstream = upstream.ok_or_else(|| ids.untrusted.because(cause::of_issuer(policy)))?;
-    let service = addressed(policy, &ids, kind, upstream, &token, |_| Ok(()))?;
+    let upstream =
+        upstream.ok_or_else(|| ids.untrusted.because(cause::for_unknown_issuer(policy)))?;
+    let service = check_addressing(policy, &ids, kind, upstream, &token, |_| Ok(()))?;
     let party = party(upstream, token.claims(), service);
     let party = party.map_err(|cause| ids.claims.because(cause))?;
     Ok(Admitted { upstream, token, expires, party, kind, bound: Bound::No })
@@ -299,7 +301,7 @@ pub(crate) fn subject_at_home<'c>(
 
 /// Checks that a token has the declared type and is meant for this federation, and that its
 /// subject's home region is this one. Returns whether the subject is a service.
-fn addressed(
+fn check_addressing(
     policy: &RegionPolicy,
     ids: &Ids,
     kind: TokenType,
@@ -312,10 +314,10 @@ fn addressed(
         .map_err(|fault| ids.kind.because(fault.cause()))?;
     in_time(claims)?;
     let ours =
-        audience_of(upstream, kind, claims).any(|a| upstream.audience.iter().any(|o| o == a));
+        token_audience(upstream, kind, claims).any(|a| upstream.audience.iter().any(|o| o == a));
     let unnamed = upstream.audience_optional && claims.first(&upstream.profile.audience).is_none();
     if !ours && !unnamed {
-        let accepted = cause::listed(&upstream.audience);
+        let accepted = cause::format_names(&upstream.audience);
         let text = format!("the audience is not in `audience` of the `[[upstream]]`: {accepted}");
         let members = audience_members(upstream, kind);
         return Err(ids.audience.because(RefusalCause::from(text).at(members)));
@@ -333,22 +335,24 @@ fn admit_verified<'policy>(
     token: Arc<VerifiedToken>,
     now: UnixTime,
 ) -> Result<Admitted<'policy>, Refusal> {
-    let service = addressed(policy, ids, kind, upstream, &token, |claims| {
-        check_expiry(claims.members(), now).map(drop).map_err(|fault| ids.of_time(fault, upstream))
+    let service = check_addressing(policy, ids, kind, upstream, &token, |claims| {
+        check_expiry(claims.members(), now)
+            .map(drop)
+            .map_err(|fault| ids.time_refusal(fault, upstream))
     })?;
     let claims = token.claims();
     // RFC 9068 section 2.2 and OpenID Connect Core section 2 both require `iat`. Without it, the
     // lifetime of the token is unknown.
     if !claims.members().contains_key("iat") {
-        return Err(ids.of_time(TimeFault::Missing("iat"), upstream));
+        return Err(ids.time_refusal(TimeFault::Missing("iat"), upstream));
     }
     let expires = check_times(claims.members(), now, upstream.clock_slack, upstream.lifetime_max)
-        .map_err(|fault| ids.of_time(fault, upstream))?;
+        .map_err(|fault| ids.time_refusal(fault, upstream))?;
     let party = party(upstream, claims, service).map_err(|cause| {
         let is_named = service || claims.first(&upstream.profile.subject).is_some();
         if is_named { ids.claims.because(cause) } else { ids.nameless.because(cause) }
     })?;
-    let bound = Bound::of(claims.members());
+    let bound = Bound::from_claims(claims.members());
     Ok(Admitted { upstream, token, expires, party, kind, bound })
 }
 
@@ -357,9 +361,9 @@ fn verify<'policy>(
     TokenFacts { presented, keys }: TokenFacts,
     ids: &Ids,
 ) -> Result<(&'policy Upstream, Arc<VerifiedToken>), Refusal> {
-    let untrusted = || ids.untrusted.because(cause::of_issuer(policy));
+    let untrusted = || ids.untrusted.because(cause::for_unknown_issuer(policy));
     if let Presented::Read(Err(fault)) = &presented {
-        return Err(ids.of_text(*fault));
+        return Err(ids.parse_refusal(*fault));
     }
     if let Presented::Introspected(token) = presented {
         let inactive = "the provider's introspection response says that the token is not active";
@@ -380,15 +384,15 @@ fn verify<'policy>(
     match presented {
         Presented::Known(token) | Presented::Verified(token) => {
             let checked = token.check_key(upstream, keys);
-            let because = |fault| cause::of_key(fault, &upstream.algorithms);
-            checked.map_err(|fault| ids.of_signature(fault, because(fault)))?;
+            let because = |fault| cause::for_key(fault, &upstream.algorithms);
+            checked.map_err(|fault| ids.signature_refusal(fault, because(fault)))?;
             Ok((upstream, token))
         }
         Presented::Introspected(_) => Err(ids.untrusted.into()),
         Presented::Read(read) => {
-            let jws = read.map_err(|fault| ids.of_text(fault))?;
+            let jws = read.map_err(|fault| ids.parse_refusal(fault))?;
             let token = signed_by(jws, upstream, keys);
-            let token = token.map_err(|(fault, cause)| ids.of_signature(fault, cause))?;
+            let token = token.map_err(|(fault, cause)| ids.signature_refusal(fault, cause))?;
             Ok((upstream, Arc::new(token)))
         }
     }
@@ -404,12 +408,12 @@ fn signed_by(
     let accepted = &upstream.algorithms;
     let (key, algorithm) = keys
         .verify(&jws, accepted)
-        .map_err(|fault| (fault, cause::of_signature(fault, &jws, accepted, keys)))?;
+        .map_err(|fault| (fault, cause::for_signature(fault, &jws, accepted, keys)))?;
     let verified_by = (key.clone(), algorithm);
     Ok(VerifiedToken::read(jws, upstream, Some(verified_by)))
 }
 
-fn audience_of<'c>(
+fn token_audience<'c>(
     upstream: &Upstream,
     kind: TokenType,
     claims: &'c GlobalClaims,
@@ -427,7 +431,7 @@ fn audience_of<'c>(
     one.into_iter().chain(many.into_iter().flatten().filter_map(Value::as_str))
 }
 
-/// Returns the members that [`audience_of`] reads.
+/// Returns the members that [`token_audience`] reads.
 fn audience_members(upstream: &Upstream, kind: TokenType) -> Vec<&str> {
     match kind {
         TokenType::AccessToken | TokenType::Jwt => {
@@ -446,7 +450,7 @@ fn session<'c>(upstream: &Upstream, claims: &'c GlobalClaims) -> Option<&'c Valu
 /// Returns the subject of a token, or the reason why the token names none.
 fn party(upstream: &Upstream, claims: &GlobalClaims, service: bool) -> Result<Party, RefusalCause> {
     let text = |pointers: &[Pointer], bytes_max: usize| -> Result<String, String> {
-        let places = || cause::listed(pointers);
+        let places = || cause::format_names(pointers);
         let found = claims.first(pointers);
         let found = found.ok_or_else(|| format!("the token has no subject at {}", places()))?;
         let text = found.as_str().filter(|text| (1..=bytes_max).contains(&text.len()));
@@ -463,7 +467,7 @@ fn party(upstream: &Upstream, claims: &GlobalClaims, service: bool) -> Result<Pa
     }
     // No logout and no revocation could end such a session.
     if session(upstream, claims).is_some_and(|session| !session.is_string()) {
-        let places = cause::listed(&profile.session);
+        let places = cause::format_names(&profile.session);
         let text = format!("the session at {places} is not a text; correct `profile.session`");
         return Err(RefusalCause::from(text).at(profile.session.iter().map(Pointer::as_str)));
     }

@@ -85,7 +85,7 @@ impl Agreement {
             **voter == leader
                 || matches!(self.reports.get(voter), Some(Reported::Same(known)) if *known >= index)
         };
-        if is_most(voters.iter().filter(agrees).count(), voters) {
+        if is_voter_majority(voters.iter().filter(agrees).count(), voters) {
             DigestVerdict::Minority { index }
         } else {
             DigestVerdict::Differs
@@ -104,7 +104,7 @@ impl Agreement {
             })
             .collect();
         match differing.iter().max() {
-            Some(index) if is_most(differing.len(), voters) => {
+            Some(index) if is_voter_majority(differing.len(), voters) => {
                 DigestVerdict::Minority { index: *index }
             }
             _ => DigestVerdict::Same,
@@ -112,7 +112,7 @@ impl Agreement {
     }
 }
 
-fn is_most(count: usize, voters: &BTreeSet<NodeId>) -> bool {
+fn is_voter_majority(count: usize, voters: &BTreeSet<NodeId>) -> bool {
     count.saturating_mul(2) > voters.len()
 }
 

@@ -57,7 +57,7 @@ impl BatchBuilder {
 impl Batch {
     /// Creates a batch of one proposal. Returns `None` if the proposal is too large.
     #[must_use]
-    pub fn of(proposal: &Proposal) -> Option<Self> {
+    pub fn from_proposal(proposal: &Proposal) -> Option<Self> {
         let mut builder = BatchBuilder::default();
         builder.push(proposal).then(|| builder.finish())
     }

@@ -29,10 +29,10 @@ impl Ledger {
     #[must_use]
     pub fn is_in_step(&self, region: RegionNumber, clock: UnixTime) -> bool {
         let latest = clock.plus(APART_MAX);
-        let heard = self.others(region).any(|other| apart(other, clock) <= APART_MAX);
+        let heard = self.others(region).any(|other| clock_distance(other, clock) <= APART_MAX);
         let mut others = self.others(region).peekable();
         let behind = others.peek().is_some() && others.all(|other| other > latest);
-        heard || (self.tells_time(region) && !behind)
+        heard || (self.is_time_confirmed(region) && !behind)
     }
 
     /// Returns whether another region's last reported time is close to that of this region. A
@@ -42,13 +42,14 @@ impl Ledger {
     /// With one other region, a late report of that region proves nothing: the region may be lost. But
     /// if its report is the newer one, it leads, and rejects the reports of this region.
     #[must_use]
-    pub fn tells_time(&self, region: RegionNumber) -> bool {
+    pub fn is_time_confirmed(&self, region: RegionNumber) -> bool {
         let Some(row) = self.region(region) else { return true };
         if self.has_one_other(region) {
             return self.others(region).all(|other| other <= row.latest.plus(REPORTED_WITHIN));
         }
         let mut others = self.others(region).peekable();
-        others.peek().is_none() || others.any(|other| apart(other, row.latest) <= REPORTED_WITHIN)
+        others.peek().is_none()
+            || others.any(|other| clock_distance(other, row.latest) <= REPORTED_WITHIN)
     }
 
     /// Returns the upper median of the times that the active regions have reported. Replicated time is
@@ -89,7 +90,7 @@ pub fn clocks_agree(before: UnixTime, other: UnixTime, after: UnixTime) -> bool 
     before <= other.plus(APART_MAX) && other <= after.plus(APART_MAX)
 }
 
-fn apart(one: UnixTime, other: UnixTime) -> Ttl {
+fn clock_distance(one: UnixTime, other: UnixTime) -> Ttl {
     let seconds = one.since(other).max(other.since(one));
     Ttl::from_seconds(u32::try_from(seconds).unwrap_or(u32::MAX))
 }

@@ -108,7 +108,7 @@ pub enum EnvelopeError {
     #[error("format {got} is not supported: expected {FORMAT}")]
     Format { got: u8 },
     /// The frame has a kind of a later release, or another kind than expected.
-    #[error("found {}, which is not expected here", named(*got))]
+    #[error("found {}, which is not expected here", kind_name(*got))]
     Kind { got: u16 },
     #[error("the body has {got} bytes, at most {max} are allowed")]
     Size { got: usize, max: usize },
@@ -121,7 +121,7 @@ pub enum EnvelopeError {
 }
 
 /// Returns the name of a kind for error messages. Only documents that operators handle have a name.
-fn named(kind: u16) -> String {
+fn kind_name(kind: u16) -> String {
     let name = match Kind::from_number(kind) {
         Some(Kind::Genesis) => "a genesis",
         Some(Kind::NodeTicket) => "a node ticket",

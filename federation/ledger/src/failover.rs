@@ -70,7 +70,7 @@ enum Seen {
 impl DrillWitness {
     /// Returns who runs the drill, from what the node sees now: whether the ledger has the region
     /// in a drill, and whether the drill runs on this node.
-    pub const fn look(&mut self, in_drill: bool, runs_here: bool) -> ReturnDelay {
+    pub const fn poll(&mut self, in_drill: bool, runs_here: bool) -> ReturnDelay {
         let hold = match (in_drill, runs_here, self.last) {
             (_, true, _) => ReturnDelay::Here,
             (true, false, Some(Seen::InService | Seen::Drill(ReturnDelay::Elsewhere))) => {

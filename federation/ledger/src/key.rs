@@ -108,7 +108,7 @@ impl KeyPurpose {
     /// Returns the purpose of keys for access tokens of a service. `algorithm` is the one that the
     /// service requires, if any.
     #[must_use]
-    pub const fn of_tokens(algorithm: Option<Algorithm>) -> Self {
+    pub const fn for_tokens(algorithm: Option<Algorithm>) -> Self {
         match algorithm {
             Some(Algorithm::Ps256) => Self::AccessTokenPs256,
             Some(Algorithm::Rs256) => Self::AccessTokenRs256,
@@ -252,9 +252,9 @@ impl IdentityKey {
     /// Returns an error if the text has another form, or if the bytes are not a point on the curve.
     pub fn parse(text: &str) -> Result<Self, IdentityKeyError> {
         let key = if let Some(point) = text.strip_prefix(P256_PREFIX) {
-            Self::P256(Fixed(bytes_of(point)?))
+            Self::P256(Fixed(decode_key_bytes(point)?))
         } else if let Some(x) = text.strip_prefix(ED25519_PREFIX) {
-            Self::Ed25519(Fixed(bytes_of(x)?))
+            Self::Ed25519(Fixed(decode_key_bytes(x)?))
         } else {
             return Err(IdentityKeyError::Form);
         };
@@ -291,7 +291,7 @@ impl IdentityKey {
     }
 }
 
-fn bytes_of<const N: usize>(text: &str) -> Result<[u8; N], IdentityKeyError> {
+fn decode_key_bytes<const N: usize>(text: &str) -> Result<[u8; N], IdentityKeyError> {
     let bytes = from_base64url(text).and_then(|bytes| bytes.try_into().ok());
     bytes.ok_or(IdentityKeyError::Form)
 }

@@ -96,7 +96,7 @@ impl Ledger {
                 Err(objection) => Judged::Refused(objection),
             };
         };
-        match Admission::of(&self.state, federation, proposal, index, times) {
+        match Admission::check(&self.state, federation, proposal, index, times) {
             Ok(Admission::Admitted(case)) => {
                 Judged::Admitted(case.now, rules::judge(&case, &proposal.command))
             }

@@ -77,13 +77,13 @@ pub fn witness_verifier_key(
 }
 
 fn verifier_key(name: &str, role: Role, key: &IdentityKey) -> String {
-    let encoded = encoded(role, key);
+    let encoded = encode_key(role, key);
     let id = u32::from_be_bytes(key_id(name, &encoded));
     format!("{name}+{id:08x}+{}", base64_padded(&encoded))
 }
 
 /// Returns the type of the key's signatures, followed by the key.
-fn encoded(role: Role, key: &IdentityKey) -> Vec<u8> {
+fn encode_key(role: Role, key: &IdentityKey) -> Vec<u8> {
     let (kind, key) = match (role, key) {
         (Role::Log, IdentityKey::Ed25519(x)) => (ED25519_CHECKPOINT, x.bytes().as_slice()),
         (Role::Log, IdentityKey::P256(point)) => (P256_CHECKPOINT, point.bytes().as_slice()),
@@ -99,7 +99,7 @@ fn key_id(name: &str, encoded: &[u8]) -> [u8; 4] {
 }
 
 fn signature(name: &str, role: Role, key: &IdentityKey, signature: &[u8]) -> String {
-    let id = key_id(name, &encoded(role, key));
+    let id = key_id(name, &encode_key(role, key));
     format!("\u{2014} {name} {}\n", base64_padded(&[id.as_slice(), signature].concat()))
 }
 
@@ -171,6 +171,6 @@ mod tests {
                 verifier_key("example.com/log", role, &key).contains("+/2V4ZXF1YXR1ci9wMjU2L2")
             );
         }
-        assert_ne!(encoded(Role::Log, &key), encoded(Role::Witness, &key));
+        assert_ne!(encode_key(Role::Log, &key), encode_key(Role::Witness, &key));
     }
 }

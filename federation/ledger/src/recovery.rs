@@ -88,7 +88,7 @@ impl Ledger {
         rules::judge_genesis(&pinned, genesis).map_err(RecoveryFault::Genesis)?;
         self.check_notice(survivor, &pinned, notice)?;
         let mut state = self.state.clone();
-        rules::go_on(&mut state, begins, lost);
+        rules::begin_next_epoch(&mut state, begins, lost);
         Arc::make_mut(&mut state.epochs).insert(begins.epoch, *notice);
         // The new digest covers the previous epoch.
         let digest = Fixed(sha256(&[*pinned.bytes(), *self.digest().bytes()].concat()));

@@ -51,7 +51,7 @@ const SHARED_WITHIN: Ttl = Ttl::from_seconds(60);
 /// the oldest to the newest. This is the newest active key or, if there is none, the key that
 /// becomes active next. `None` stands for a key that the federation does not know.
 #[must_use]
-pub fn signing(
+pub fn signing_position(
     purpose: KeyPurpose,
     states: impl IntoIterator<Item = Option<KeyState>>,
 ) -> Option<usize> {

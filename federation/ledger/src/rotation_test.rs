@@ -18,13 +18,17 @@ fn the_newest_that_may_sign_does() {
     let (waits, signs) = (Some(KeyState::Published), Some(KeyState::Active));
     let (retired, revoked) = (Some(KeyState::Retired(at(9))), Some(KeyState::Revoked(at(9))));
     for purpose in [PLAIN, SPARED] {
-        assert_eq!(signing(purpose, [signs, signs, waits, None]), Some(1));
-        assert_eq!(signing(purpose, [retired, waits]), Some(1));
-        assert_eq!(signing(purpose, [retired, revoked]), None);
-        assert_eq!(signing(purpose, []), None);
+        assert_eq!(signing_position(purpose, [signs, signs, waits, None]), Some(1));
+        assert_eq!(signing_position(purpose, [retired, waits]), Some(1));
+        assert_eq!(signing_position(purpose, [retired, revoked]), None);
+        assert_eq!(signing_position(purpose, []), None);
     }
-    assert_eq!(signing(PLAIN, [retired, waits, None]), Some(2));
-    assert_eq!(signing(SPARED, [retired, waits, None]), Some(1), "the newest is the spare");
+    assert_eq!(signing_position(PLAIN, [retired, waits, None]), Some(2));
+    assert_eq!(
+        signing_position(SPARED, [retired, waits, None]),
+        Some(1),
+        "the newest is the spare"
+    );
 }
 
 fn kept(state: Option<KeyState>, since: u64) -> Kept {
@@ -44,7 +48,7 @@ const fn outdated(key: Kept) -> Kept {
 }
 
 /// Returns the next steps if keys are replaced after a day.
-fn looked_after(
+fn daily_rotation_steps(
     purpose: KeyPurpose,
     keys: &[Kept],
     elsewhere: &[UnixTime],
@@ -56,7 +60,7 @@ fn looked_after(
 }
 
 fn is_due_at(purpose: KeyPurpose, keys: &[Kept], now: u64) -> bool {
-    looked_after(purpose, keys, &[], now).due
+    daily_rotation_steps(purpose, keys, &[], now).due
 }
 
 #[test]
@@ -86,10 +90,10 @@ fn a_missing_spare_is_made_at_once_and_the_next_when_a_key_has_signed_for_its_ti
 fn where_all_keys_were_ended_another_is_made_and_where_there_is_none_nothing() {
     for purpose in [PLAIN, SPARED] {
         let ended = [kept(Some(KeyState::Revoked(at(1))), 0)];
-        let found = looked_after(purpose, &ended, &[], 2);
+        let found = daily_rotation_steps(purpose, &ended, &[], 2);
         // The last key is kept until there is a new one.
         assert_eq!(found, RotationSteps { due: true, over: Vec::new() });
-        assert_eq!(looked_after(purpose, &[], &[], 99 * DAY), RotationSteps::default());
+        assert_eq!(daily_rotation_steps(purpose, &[], &[], 99 * DAY), RotationSteps::default());
     }
 }
 
@@ -108,7 +112,7 @@ fn another_algorithm_waits_for_as_long_as_a_replaced_key_verifies() {
 #[test]
 fn a_node_whose_key_was_left_behind_by_another_makes_its_own_and_no_more() {
     for (purpose, keys) in [(PLAIN, &[signs(0)][..]), (SPARED, &[signs(0), waits(0)])] {
-        let due = |next, now| looked_after(purpose, keys, &[at(next)], now).due;
+        let due = |next, now| daily_rotation_steps(purpose, keys, &[at(next)], now).due;
         assert!(due(901, 961) && !due(901, 960), "those who share a key store find it first");
         assert!(!due(900, 2_000), "it was made at the same time");
     }
@@ -117,7 +121,7 @@ fn a_node_whose_key_was_left_behind_by_another_makes_its_own_and_no_more() {
 #[test]
 fn what_is_over_is_destroyed_and_what_is_unknown_has_its_time() {
     let next = signs(1_000);
-    let before = |state| looked_after(PLAIN, &[kept(state, 0), next], &[], 5_000).over;
+    let before = |state| daily_rotation_steps(PLAIN, &[kept(state, 0), next], &[], 5_000).over;
     assert_eq!(before(Some(KeyState::Revoked(at(4_999)))), [0]);
     assert_eq!(before(Some(KeyState::Retired(at(4_999)))), [0]);
     assert_eq!(before(Some(KeyState::Retired(at(5_000)))), [0; 0]);
@@ -125,7 +129,7 @@ fn what_is_over_is_destroyed_and_what_is_unknown_has_its_time() {
     // old, but the ledger has known them only since then.
     for made_at in [at(0), at(1_000)] {
         let keys = [kept(None, 0), Kept { made_at, ..next }];
-        let unknown = |now| looked_after(PLAIN, &keys, &[], now).over;
+        let unknown = |now| daily_rotation_steps(PLAIN, &keys, &[], now).over;
         assert_eq!(unknown(1_000 + 900 + 3_600), [0; 0]);
         assert_eq!(unknown(1_000 + 900 + 3_601), [0]);
     }

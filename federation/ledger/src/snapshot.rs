@@ -138,7 +138,7 @@ pub(super) fn open<E: From<SnapshotError>>(
     let last = read(end, END_BYTES)?;
     let digest = envelope::open_only(&last, Kind::SnapshotEnd, 32).map_err(SnapshotError::from)?;
     let mut frames = Frames { read: &mut read, at: 0, end, digest: Context::new(&SHA256) };
-    let begin = begin_of(&frames.frame()?, genesis)?;
+    let begin = read_header(&frames.frame()?, genesis)?;
     let state = State {
         federation: frames.table(Number::Federation)?,
         regions: frames.table(Number::Regions)?,
@@ -172,7 +172,7 @@ fn table<T: Serialize + Replicable>(number: Number, rows: &T) -> Vec<u8> {
 }
 
 /// Reads the first frame of a snapshot of the ledger that `genesis` pins.
-fn begin_of(frame: &[u8], genesis: Digest) -> Result<Begin, SnapshotError> {
+fn read_header(frame: &[u8], genesis: Digest) -> Result<Begin, SnapshotError> {
     let begin: Begin = only(envelope::open_only(frame, Kind::SnapshotHead, BODY_BYTES_MAX)?)?;
     if begin.genesis != genesis {
         return Err(SnapshotError::Genesis { expected: genesis, got: begin.genesis });
@@ -181,7 +181,7 @@ fn begin_of(frame: &[u8], genesis: Digest) -> Result<Begin, SnapshotError> {
 }
 
 /// Reads the frame of the table with this number.
-fn rows_of<T: Serialize + DeserializeOwned>(
+fn read_table<T: Serialize + DeserializeOwned>(
     frame: &[u8],
     number: Number,
 ) -> Result<T, SnapshotError> {
@@ -225,7 +225,7 @@ impl<E: From<SnapshotError>> Frames<'_, E> {
 
     fn table<T: Serialize + DeserializeOwned>(&mut self, number: Number) -> Result<T, E> {
         let frame = self.frame()?;
-        rows_of(&frame, number).map_err(E::from)
+        read_table(&frame, number).map_err(E::from)
     }
 
     fn owners(&mut self) -> Result<super::state::Table<RegionNumber, Arc<Owner>>, E> {

@@ -46,7 +46,7 @@ impl Pointer {
         if text.len() > POINTER_BYTES_MAX {
             return Err(error());
         }
-        let members: Option<Vec<String>> = path.split('/').map(unescaped).collect();
+        let members: Option<Vec<String>> = path.split('/').map(unescape).collect();
         Ok(Self { text: text.to_owned(), members: members.ok_or_else(error)? })
     }
 
@@ -106,7 +106,7 @@ impl fmt::Display for Pointer {
     }
 }
 
-fn unescaped(member: &str) -> Option<String> {
+fn unescape(member: &str) -> Option<String> {
     if member.is_empty() {
         return None;
     }
@@ -133,7 +133,7 @@ pub(crate) fn elements(value: &Value) -> &[Value] {
 
 /// Returns a text itself, and any other value as JSON. A whole number has no fraction, because JSON
 /// does not distinguish `7` from `7.0`.
-pub(crate) fn text_of(value: &Value) -> Cow<'_, str> {
+pub(crate) fn to_text(value: &Value) -> Cow<'_, str> {
     match (value.as_str(), value.as_f64().filter(|_| value.is_f64())) {
         (Some(text), _) => Cow::Borrowed(text),
         (None, Some(number)) if number.fract() == 0.0 => Cow::Owned(format!("{:.0}", number + 0.0)),

@@ -38,7 +38,7 @@ impl ClientId {
     /// The configuration refuses two ids with the same number.
     #[must_use]
     pub fn number(&self) -> u32 {
-        number_of(&self.0)
+        id_number(&self.0)
     }
 }
 
@@ -49,7 +49,7 @@ impl From<ClientId> for Arc<str> {
 }
 
 /// Returns the number that represents an id in data that must not contain text.
-pub(crate) fn number_of(id: &str) -> u32 {
+pub(crate) fn id_number(id: &str) -> u32 {
     let [a, b, c, d, ..] = sha256(id.as_bytes());
     u32::from_be_bytes([a, b, c, d])
 }
@@ -324,7 +324,7 @@ impl CertificateName {
 impl SecretHash {
     /// Returns the hash of a secret under a salt.
     #[must_use]
-    pub fn of(salt: [u8; 16], secret: &str) -> Self {
+    pub fn compute(salt: [u8; 16], secret: &str) -> Self {
         let mut input = Zeroizing::new(salt.to_vec());
         input.extend_from_slice(secret.as_bytes());
         Self { salt, hash: sha256(&input) }
@@ -333,7 +333,7 @@ impl SecretHash {
     /// Returns whether this is the hash of `secret`, in constant time.
     #[must_use]
     pub fn matches(&self, secret: &str) -> bool {
-        let presented = Self::of(self.salt, secret);
+        let presented = Self::compute(self.salt, secret);
         verify_slices_are_equal(&presented.hash, &self.hash).is_ok()
     }
 }

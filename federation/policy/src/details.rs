@@ -58,7 +58,7 @@ impl DetailTypes {
     }
 
     fn known(&self, detail: &Map<String, Value>) -> Option<Detail> {
-        let read = Detail::of(detail)?;
+        let read = Detail::from_members(detail)?;
         let known = self.0.get(&read.kind)?;
         let within = |(name, values): (&String, &BTreeSet<String>)| {
             known.get(name).is_some_and(|known| !values.is_empty() && values.is_subset(known))
@@ -78,7 +78,7 @@ impl DetailTypes {
     ) -> Result<Vec<Detail>, RefusalId> {
         let carried = carried.map(|carried| {
             let details = carried.as_array().map_or(&[] as &[Value], Vec::as_slice);
-            details.iter().filter_map(|d| Detail::of(d.as_object()?)).collect::<Vec<_>>()
+            details.iter().filter_map(|d| Detail::from_members(d.as_object()?)).collect::<Vec<_>>()
         });
         let grant = |detail: &Detail| {
             let known = self.0.get(&detail.kind)?;
@@ -114,7 +114,7 @@ fn common(known: &Members, others: &Members) -> Members {
 
 impl Detail {
     /// Reads a detail. Returns `None` unless all members are arrays of texts.
-    fn of(detail: &Map<String, Value>) -> Option<Self> {
+    fn from_members(detail: &Map<String, Value>) -> Option<Self> {
         let kind = detail.get("type")?.as_str()?.to_owned();
         let members = detail.iter().filter(|(name, _)| *name != "type").map(|(name, values)| {
             let values = values.as_array()?.iter();

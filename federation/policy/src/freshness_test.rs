@@ -16,7 +16,7 @@ fn moment(boottime: Duration) -> Moment {
 }
 
 /// Returns a view whose last successful probe was sent `age` ago.
-fn aged(age: Duration) -> ViewFacts {
+fn view_aged(age: Duration) -> ViewFacts {
     let sent = seconds(500);
     ViewFacts { now: moment(sent + age), as_of: AsOf::Probe(moment(sent)) }
 }
@@ -42,15 +42,15 @@ fn a_view_is_fresh_until_it_is_as_old_as_the_bound() {
         (REFUSE, DataScope::Resident),
         (REFUSE, DataScope::Border),
     ] {
-        assert_eq!(judge(&bounds, data_scope, &aged(Duration::ZERO)), Freshness::Fresh);
-        assert_eq!(judge(&bounds, data_scope, &aged(seconds(10) - NANO)), Freshness::Fresh);
-        assert_ne!(judge(&bounds, data_scope, &aged(seconds(10))), Freshness::Fresh);
+        assert_eq!(judge(&bounds, data_scope, &view_aged(Duration::ZERO)), Freshness::Fresh);
+        assert_eq!(judge(&bounds, data_scope, &view_aged(seconds(10) - NANO)), Freshness::Fresh);
+        assert_ne!(judge(&bounds, data_scope, &view_aged(seconds(10))), Freshness::Fresh);
     }
 }
 
 #[test]
 fn past_the_bound_only_residents_are_served_and_only_where_the_region_says_so() {
-    let old = aged(seconds(10));
+    let old = view_aged(seconds(10));
     assert_eq!(judge(&LOCAL, DataScope::Resident, &old), local(seconds(3_590)));
     assert_eq!(judge(&LOCAL, DataScope::Border, &old), Freshness::Stale);
     assert_eq!(judge(&REFUSE, DataScope::Resident, &old), Freshness::Stale);
@@ -59,8 +59,8 @@ fn past_the_bound_only_residents_are_served_and_only_where_the_region_says_so() 
 
 #[test]
 fn local_mode_ends_when_the_view_is_as_old_as_local_max() {
-    assert_eq!(judge(&LOCAL, DataScope::Resident, &aged(seconds(3_600) - NANO)), local(NANO));
-    assert_eq!(judge(&LOCAL, DataScope::Resident, &aged(seconds(3_600))), Freshness::Stale);
+    assert_eq!(judge(&LOCAL, DataScope::Resident, &view_aged(seconds(3_600) - NANO)), local(NANO));
+    assert_eq!(judge(&LOCAL, DataScope::Resident, &view_aged(seconds(3_600))), Freshness::Stale);
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn a_region_alone_is_always_fresh_and_a_node_that_was_never_confirmed_never() {
 #[test]
 fn a_wall_clock_that_was_set_makes_the_view_stale_at_once() {
     let set = |change: fn(Duration) -> Duration| {
-        let mut facts = aged(seconds(1));
+        let mut facts = view_aged(seconds(1));
         facts.now.wall = change(facts.now.wall);
         judge(&LOCAL, DataScope::Border, &facts)
     };
@@ -93,7 +93,7 @@ fn a_wall_clock_that_was_set_makes_the_view_stale_at_once() {
 
 #[test]
 fn a_wall_clock_that_was_set_neither_lengthens_nor_shortens_local_mode() {
-    let mut facts = aged(seconds(60));
+    let mut facts = view_aged(seconds(60));
     for wall in [Duration::ZERO, facts.now.wall - seconds(300), facts.now.wall + seconds(300)] {
         facts.now.wall = wall;
         assert_eq!(judge(&LOCAL, DataScope::Resident, &facts), local(seconds(3_540)));
@@ -102,7 +102,7 @@ fn a_wall_clock_that_was_set_neither_lengthens_nor_shortens_local_mode() {
 
 #[test]
 fn clocks_that_differ_between_machines_do_not_matter() {
-    let mut facts = aged(seconds(1));
+    let mut facts = view_aged(seconds(1));
     let AsOf::Probe(probed) = &mut facts.as_of else { unreachable!("it was probed") };
     probed.wall -= seconds(600);
     facts.now.wall -= seconds(600);
@@ -111,7 +111,7 @@ fn clocks_that_differ_between_machines_do_not_matter() {
 
 #[test]
 fn a_probe_from_the_future_is_none() {
-    let mut facts = aged(seconds(1));
+    let mut facts = view_aged(seconds(1));
     facts.now.boottime = seconds(499);
     assert_eq!(judge(&LOCAL, DataScope::Resident, &facts), Freshness::Stale);
     assert_eq!(facts.age(), None);

@@ -32,7 +32,7 @@ impl RulesVersion {
     /// Returns the version of a policy. Operational settings, comments, white space and the keys in
     /// clients' files do not change it.
     #[must_use]
-    pub fn of(policy: &RegionPolicy) -> Self {
+    pub fn from_policy(policy: &RegionPolicy) -> Self {
         let [a, b, c, d, e, f, g, h, ..] = policy.rules_digest;
         Self(Fixed([a, b, c, d, e, f, g, h]).to_string())
     }
@@ -167,7 +167,7 @@ pub enum NotStaged {
 impl RegionPolicy {
     /// Returns this policy with the rules of another version, for a part of its subjects. Clients,
     /// providers and the other tables stay as they are.
-    pub fn with_rules_of(&self, next: &Self) -> Result<Self, NotStaged> {
+    pub fn with_rules_from(&self, next: &Self) -> Result<Self, NotStaged> {
         if self.fixed_digest != next.fixed_digest {
             return Err(NotStaged::OtherTables);
         }
@@ -256,9 +256,9 @@ mod tests {
         let change = |from: &str, to: &str| {
             assert!(REGION.contains(from), "{from}");
             let next = policy(&REGION.replacen(from, to, 1));
-            installed.with_rules_of(&next).map(|staged| RulesVersion::of(&staged))
+            installed.with_rules_from(&next).map(|staged| RulesVersion::from_policy(&staged))
         };
-        let version = RulesVersion::of(&installed);
+        let version = RulesVersion::from_policy(&installed);
         assert!(change("years = 18", "years = 16").is_ok_and(|staged| staged != version));
         assert_eq!(change("# A program that", "# The program that"), Ok(version));
         let readers = "introspect_as = [\"orders-api\"]";
@@ -274,10 +274,10 @@ mod tests {
         }
         let orders = "https://api.eu.example/orders";
         let other = policy(&REGION.replace(orders, "https://api.eu.example/other"));
-        assert!(installed.with_rules_of(&other).is_err());
+        assert!(installed.with_rules_from(&other).is_err());
         let mut other = policy(REGION);
         other.resources.get_mut(orders).unwrap().tenant = Some("acme".to_owned());
-        assert!(installed.with_rules_of(&other).is_err());
+        assert!(installed.with_rules_from(&other).is_err());
     }
 
     #[test]

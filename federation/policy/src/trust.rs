@@ -77,7 +77,7 @@ impl Upstream {
 
     /// Returns the first condition of `required_claims` that a payload does not meet.
     #[must_use]
-    pub fn unmet(&self, payload: &Map<String, Value>) -> Option<&Marker> {
+    pub fn first_unmet_claim(&self, payload: &Map<String, Value>) -> Option<&Marker> {
         self.required_claims.iter().find(|condition| !condition.holds(payload))
     }
 

@@ -48,7 +48,7 @@ impl RemoteUrl {
     /// `::1`, `localhost`) for development. The scheme and the host may have upper-case letters
     /// (RFC 3986 section 6.2.2.1).
     pub fn configured(text: &str) -> Result<Self, UrlError> {
-        let malformed = || UrlError::Malformed { url: shown(text) };
+        let malformed = || UrlError::Malformed { url: sanitise(text) };
         // Programs interpret these characters in different ways. RFC 3986 allows them in encoded
         // form only, except for `#`, which begins a fragment.
         let clean = |b: u8| b.is_ascii_graphic() && !b"#\\\"<>^`{|}".contains(&b);
@@ -58,7 +58,7 @@ impl RemoteUrl {
         let uri: Uri = text.parse().map_err(|_| malformed())?;
         let authority = uri.authority().filter(|a| !a.host().is_empty()).ok_or_else(malformed)?;
         if authority.as_str().contains('@') {
-            return Err(UrlError::Credentials { host: shown(authority.host()) });
+            return Err(UrlError::Credentials { host: sanitise(authority.host()) });
         }
         let port = authority.as_str().strip_prefix(authority.host()).unwrap_or_default();
         let is_port = |port: &str| port.parse::<u16>().is_ok();
@@ -69,7 +69,7 @@ impl RemoteUrl {
             Some(scheme) if *scheme == Scheme::HTTPS => {}
             Some(scheme) if *scheme == Scheme::HTTP => {
                 if !is_loopback(authority.host()) {
-                    return Err(UrlError::PlainHttp { url: shown(text) });
+                    return Err(UrlError::PlainHttp { url: sanitise(text) });
                 }
             }
             _ => return Err(malformed()),
@@ -82,7 +82,7 @@ impl RemoteUrl {
     pub fn issuer(text: &str) -> Result<Self, UrlError> {
         let url = Self::configured(text)?;
         if url.uri.query().is_some() {
-            return Err(UrlError::Query { url: shown(text) });
+            return Err(UrlError::Query { url: sanitise(text) });
         }
         Ok(url)
     }
@@ -93,7 +93,7 @@ impl RemoteUrl {
     pub fn named_by(source: &Self, text: &str) -> Result<Self, UrlError> {
         let url = Self::configured(text)?;
         if !source.is_plain() && url.is_plain() {
-            return Err(UrlError::Downgrade { url: shown(text) });
+            return Err(UrlError::Downgrade { url: sanitise(text) });
         }
         Ok(url)
     }
@@ -143,7 +143,7 @@ impl fmt::Debug for RemoteUrl {
 
 /// Shortens remote text for an error message and replaces characters that could forge a log line.
 #[must_use]
-pub fn shown(text: &str) -> String {
+pub fn sanitise(text: &str) -> String {
     let visible = |c: char| if c.is_ascii_graphic() || c == ' ' { c } else { '?' };
     text.chars().take(SHOWN_CHARS_MAX).map(visible).collect()
 }
@@ -267,7 +267,7 @@ mod tests {
 
     #[test]
     fn a_foreign_text_cannot_forge_a_line() {
-        assert_eq!(shown("a\r\nb\u{202e}c"), "a??b?c");
-        assert_eq!(shown(&"x".repeat(1_000)).len(), SHOWN_CHARS_MAX);
+        assert_eq!(sanitise("a\r\nb\u{202e}c"), "a??b?c");
+        assert_eq!(sanitise(&"x".repeat(1_000)).len(), SHOWN_CHARS_MAX);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use super::text::escaped;
+use super::text::escape_markup;
 
 /// Width of a chart, in SVG units. `LEFT` is the width of the labels, `ROW` the height of a
 /// region's row, and `HIGH` the height of a chart without such rows.
@@ -57,7 +57,7 @@ impl Charts<'_> {
         svg
     }
 
-    fn across(&self, at: f64) -> f64 {
+    fn x_coordinate(&self, at: f64) -> f64 {
         LEFT + (WIDE - LEFT) * at / self.seconds.max(1.0)
     }
 
@@ -67,7 +67,7 @@ impl Charts<'_> {
         self.shade(svg, high);
         for (place, Traffic { region, issued, .. }) in self.traffic.iter().enumerate() {
             let y = place as f64 * ROW;
-            let region = escaped(region);
+            let region = escape_markup(region);
             let _written = writeln!(svg, "<text x=\"0\" y=\"{:.0}\">{region}</text>", y + 15.0);
             for (second, requests) in issued.iter().enumerate() {
                 let class = match *requests {
@@ -81,7 +81,7 @@ impl Charts<'_> {
                 let _written = writeln!(
                     svg,
                     "<rect class=\"{class}\" x=\"{:.1}\" y=\"{:.0}\" width=\"{wide:.1}\" height=\"12\"/>",
-                    self.across(second as f64),
+                    self.x_coordinate(second as f64),
                     y + 5.0
                 );
             }
@@ -97,7 +97,7 @@ impl Charts<'_> {
             let y = place as f64 * ROW;
             // Labels are above the bars, because ids of clients may be long.
             let wide = (WIDE * seconds / longest).max(2.0);
-            let client = escaped(client);
+            let client = escape_markup(client);
             let _written = writeln!(
                 svg,
                 "<rect class=\"bar\" x=\"0\" y=\"{:.0}\" width=\"{wide:.1}\" height=\"4\"/>\
@@ -123,10 +123,10 @@ impl Charts<'_> {
         for (place, Traffic { region, slowest_ms, .. }) in self.traffic.iter().enumerate() {
             let mut points = String::new();
             for (second, millis) in slowest_ms.iter().enumerate() {
-                let (x, y) = (self.across(second as f64 + 0.5), up(*millis));
+                let (x, y) = (self.x_coordinate(second as f64 + 0.5), up(*millis));
                 let _written = write!(points, "{x:.1},{y:.1} ");
             }
-            let (y, region) = (HIGH / 2.0 + place as f64 * 16.0, escaped(region));
+            let (y, region) = (HIGH / 2.0 + place as f64 * 16.0, escape_markup(region));
             let _written = writeln!(
                 svg,
                 "<polyline class=\"line r{place}\" points=\"{points}\"/><text class=\"soft\" x=\"0\" \
@@ -140,9 +140,9 @@ impl Charts<'_> {
 
     fn shade(&self, svg: &mut String, high: f64) {
         for (from, until, what) in &self.faults {
-            let x = self.across(*from);
-            let wide = (self.across(*until) - x).max(2.0);
-            let what = escaped(what);
+            let x = self.x_coordinate(*from);
+            let wide = (self.x_coordinate(*until) - x).max(2.0);
+            let what = escape_markup(what);
             let _written = writeln!(
                 svg,
                 "<rect class=\"fault\" x=\"{x:.1}\" y=\"0\" width=\"{wide:.1}\" height=\"{high:.0}\">\
@@ -155,7 +155,7 @@ impl Charts<'_> {
     fn close(&self, svg: &mut String, high: f64) {
         for part in 0..=5 {
             let at = self.seconds * f64::from(part) / 5.0;
-            let (x, y) = (self.across(at), high + 15.0);
+            let (x, y) = (self.x_coordinate(at), high + 15.0);
             let anchor = if part == 5 { "end" } else { "start" };
             let _written = writeln!(
                 svg,

@@ -282,7 +282,7 @@ impl Figures {
                 self.began_at.seconds().saturating_add(whole(self.seconds)),
             ),
             hypothesis: promise.map(|(_, promise)| (*promise).to_owned()).unwrap_or_default(),
-            verdict: Verdict::of(&invalid_because, &criteria),
+            verdict: Verdict::from_criteria(&invalid_because, &criteria),
             invalid_because,
             criteria,
             controls,

@@ -228,7 +228,7 @@ impl Control {
 impl Percentiles {
     /// Returns the distribution of these times.
     #[must_use]
-    pub fn of(times: &[Duration]) -> Self {
+    pub fn from_durations(times: &[Duration]) -> Self {
         let mut times = times.to_vec();
         times.sort_unstable();
         let at = |per_mille| milliseconds_at(&times, per_mille);
@@ -239,7 +239,7 @@ impl Percentiles {
 impl Verdict {
     /// Returns the result that follows from the criteria, unless something makes it invalid.
     #[must_use]
-    pub fn of(invalid_because: &[String], criteria: &[Criterion]) -> Self {
+    pub fn from_criteria(invalid_because: &[String], criteria: &[Criterion]) -> Self {
         match (invalid_because.is_empty(), criteria.iter().all(|criterion| criterion.ok)) {
             (false, _) => Self::Invalid,
             (true, true) => Self::Pass,

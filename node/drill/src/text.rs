@@ -8,7 +8,7 @@ use super::{
 };
 
 /// Returns a text for HTML and XML.
-pub(super) fn escaped(text: &str) -> String {
+pub(super) fn escape_markup(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
@@ -58,12 +58,12 @@ impl Live {
     }
 
     fn html(&self) -> String {
-        let mut text = format!("<p>{}</p>\n", escaped(&self.beginning()));
+        let mut text = format!("<p>{}</p>\n", escape_markup(&self.beginning()));
         for (head, rows) in self.tables() {
             let _written = writeln!(text, "<table><tr><th>{}</tr>", head.join("<th>"));
             for row in rows {
                 let cells: String =
-                    row.iter().map(|cell| format!("<td>{}</td>", escaped(cell))).collect();
+                    row.iter().map(|cell| format!("<td>{}</td>", escape_markup(cell))).collect();
                 let _written = writeln!(text, "<tr>{cells}</tr>");
             }
             text.push_str("</table>\n");
@@ -153,7 +153,7 @@ impl Report {
             );
         }
         for reason in &self.invalid_because {
-            let reason = escaped(reason);
+            let reason = escape_markup(reason);
             let _written = writeln!(
                 xml,
                 "  <testcase classname=\"{name}\" name=\"validity\"><error>{reason}</error></testcase>"
@@ -172,15 +172,16 @@ impl Report {
             );
         }
         let reasons = self.invalid_because.iter();
-        let reasons: String =
-            reasons.map(|reason| format!("<p class=\"bad\">{}</p>", escaped(reason))).collect();
+        let reasons: String = reasons
+            .map(|reason| format!("<p class=\"bad\">{}</p>", escape_markup(reason)))
+            .collect();
         let mut served_rows = String::new();
         for Availability { region, class, served, error_budget_used } in &self.availability {
             let [served, used] = [served, error_budget_used].map(|share| share * 100.0);
             let _written = writeln!(
                 served_rows,
                 "<tr><td>{}</td><td>{}</td><td>{served:.1} %</td><td>{used:.1} %</td></tr>",
-                escaped(region),
+                escape_markup(region),
                 class.word()
             );
         }
@@ -189,14 +190,14 @@ impl Report {
             drill = self.drill,
             verdict = self.verdict.word(),
             class = if self.verdict == Verdict::Pass { "ok" } else { "bad" },
-            hypothesis = escaped(&self.hypothesis),
+            hypothesis = escape_markup(&self.hypothesis),
             reasons = reasons,
             rows = rows,
             charts = charts.all(),
             live = self.live.as_ref().map_or_else(String::new, Live::html),
             served = served_rows,
             summary = self.summary(),
-            limits = escaped(&self.limits),
+            limits = escape_markup(&self.limits),
         )
     }
 }

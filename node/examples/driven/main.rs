@@ -64,7 +64,7 @@ fn run(arguments: &Arguments) -> Result<(), String> {
         let mut terminate = signal(SignalKind::terminate()).map_err(|e| e.to_string())?;
         let node = Node::start(configured, Seams::system()).await.map_err(|e| with_causes(&e))?;
         let mut talking = JoinSet::new();
-        talking.spawn(talk(node.consensus()));
+        talking.spawn(serve_requests(node.consensus()));
         let stop = async {
             tokio::select! {
                 _ = terminate.recv() => {}
@@ -77,7 +77,7 @@ fn run(arguments: &Arguments) -> Result<(), String> {
 }
 
 /// Responds to requests until standard input ends.
-async fn talk(consensus: Arc<Consensus>) {
+async fn serve_requests(consensus: Arc<Consensus>) {
     let (questions, mut asked) = mpsc::channel::<String>(LINES_MAX);
     let (answers, mut answered) = mpsc::channel::<String>(LINES_MAX);
     // Standard streams block, so each one has a thread. Both threads end with the process.

@@ -41,7 +41,7 @@ struct Member {
 impl IssuanceGate {
     /// Creates the conditions for a region that signs with these keys and applies `policy`.
     #[must_use]
-    pub fn of_member(
+    pub fn for_member(
         shared: SharedLedger,
         region: RegionNumber,
         keys: Arc<KeyRing>,
@@ -65,7 +65,7 @@ impl IssuanceGate {
     ///
     /// # Errors
     /// The reason why the region may not serve them.
-    pub fn check_asked(&self) -> Result<(), NoStandIn> {
+    pub fn check_must_serve(&self) -> Result<(), NoStandIn> {
         failpoint!("stand-in-unasked", Ok(()));
         match &self.0 {
             Some(Member { shared, region, instead_of: Some((home, configuration)), .. }) => {
@@ -75,10 +75,10 @@ impl IssuanceGate {
         }
     }
 
-    /// Returns the refusal for a client if [`Self::check_asked`] fails.
+    /// Returns the refusal for a client if [`Self::check_must_serve`] fails.
     #[must_use]
-    pub fn refusal_unasked(&self) -> Option<RefusalId> {
-        self.check_asked().err().map(|error| match error {
+    pub fn not_serving_refusal(&self) -> Option<RefusalId> {
+        self.check_must_serve().err().map(|error| match error {
             NoStandIn::NotAsked => refusal::STAND_IN_NOT_ASKED,
             NoStandIn::Outdated => refusal::STAND_IN_OUTDATED,
         })
@@ -129,7 +129,7 @@ impl IssuanceGate {
 
     /// Checks the keys for services that require a certain algorithm. If one of these keys is
     /// missing, the region still serves all other services.
-    fn check_beside(&self) -> Result<(), IssuanceBlocked> {
+    fn check_extra_algorithms(&self) -> Result<(), IssuanceBlocked> {
         let keys = self.0.as_ref().map(|member| &member.keys);
         let is_there = |of: &KeyPurpose| keys.is_some_and(|keys| keys.signing(*of).is_some());
         ISSUED_BESIDE.into_iter().filter(is_there).try_for_each(|purpose| self.check(purpose))
@@ -150,7 +150,7 @@ impl IssuanceGate {
             let checked = self.check_all();
             has_started |= checked.is_ok();
             match checked {
-                Ok(()) => match self.check_beside() {
+                Ok(()) => match self.check_extra_algorithms() {
                     Ok(()) => condition.ready(),
                     Err(error) => condition.degraded(error.to_string()),
                 },

@@ -150,7 +150,7 @@ impl Issuer {
     }
 
     async fn sign(&self, authorization: &Authorization) -> Result<SignedToken, IssueError> {
-        let signer = self.signers.of_token(&authorization.key).ok_or(IssueError::KeyEnded)?;
+        let signer = self.signers.for_key_id(&authorization.key).ok_or(IssueError::KeyEnded)?;
         let input = &authorization.signing_input;
         failpoint!("token-sign");
         let signature = self.measured(signer.sign(input.as_bytes())).await?;
@@ -171,7 +171,7 @@ impl Issuer {
         as_of: UnixTime,
     ) -> Result<SignedToken, IssueError> {
         let payload = answer.to_signed_payload(policy, caller, now, as_of);
-        let signer = self.signers.of(KeyPurpose::Response).ok_or(IssueError::KeyEnded)?;
+        let signer = self.signers.for_purpose(KeyPurpose::Response).ok_or(IssueError::KeyEnded)?;
         let (algorithm, key) = (signer.algorithm(), signer.key_id());
         let input = SigningInput::new(algorithm, TYP_INTROSPECTION, key, &payload)
             .map_err(|_| IssueError::Payload)?;
@@ -181,7 +181,7 @@ impl Issuer {
 
     /// Signs a statement for auditors with the region's audit key.
     pub async fn sign_evidence(&self, evidence: &Evidence) -> Result<SignedToken, IssueError> {
-        let signer = self.signers.of(KeyPurpose::Audit).ok_or(IssueError::KeyEnded)?;
+        let signer = self.signers.for_purpose(KeyPurpose::Audit).ok_or(IssueError::KeyEnded)?;
         let (algorithm, key) = (signer.algorithm(), signer.key_id());
         let statement = Statement::new(evidence, signer.as_ref());
         let input = SigningInput::new(algorithm, TYP_EVIDENCE, key, &statement)
@@ -198,7 +198,7 @@ impl Issuer {
     pub async fn test_keys(&self, others: Vec<Arc<dyn Signer>>) -> Result<(), SignError> {
         let purposes = [KeyPurpose::AccessToken, KeyPurpose::StatusList];
         let mut keys = others;
-        keys.extend(purposes.into_iter().filter_map(|purpose| self.signers.of(purpose)));
+        keys.extend(purposes.into_iter().filter_map(|purpose| self.signers.for_purpose(purpose)));
         keys.sort_by(|one, other| one.key_id().cmp(other.key_id()));
         keys.dedup_by(|one, other| one.key_id() == other.key_id());
         let signed = join_all(keys.iter().map(|key| key.sign(b"exequatur test of a key"))).await;

@@ -62,7 +62,7 @@ pub fn key_plan(settings: &NodeSettings) -> Vec<(Purpose, Algorithm)> {
     let federation = [(Purpose::Identity, IDENTITY_ALGORITHM), BORDER_GRANT_KEY];
     let federation = federation.into_iter().chain(HEAD_KEYS);
     let asked = settings.keys.of_resources.iter();
-    let asked = asked.map(|algorithm| (Purpose::of_tokens(*algorithm), *algorithm));
+    let asked = asked.map(|algorithm| (Purpose::for_tokens(*algorithm), *algorithm));
     let every = token_keys(settings).into_iter().chain([STATUS_LIST_KEY]);
     every.chain(asked).chain(federation).collect()
 }

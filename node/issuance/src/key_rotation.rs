@@ -55,7 +55,7 @@ const REPLACEMENTS_MAX: usize = KeyPurpose::ALL.len();
 /// key takes about three seconds.
 const ROLLOUT_MAX: Duration = Duration::from_secs(10);
 /// The maximum time of a request between its decision and its signature.
-const UNDER_WAY: Duration = Duration::from_millis(500);
+const IN_FLIGHT_GRACE: Duration = Duration::from_millis(500);
 
 /// Rotates the region's signing keys.
 pub struct KeyRotator {
@@ -145,7 +145,7 @@ impl KeyRotator {
                 continue;
             }
             (glances, looked_for) = (0, missing);
-            match self.look().await {
+            match self.poll().await {
                 Ok(()) => logged = false,
                 // Log each fault only once. Signing continues with the known keys.
                 Err(error) if !logged => {
@@ -181,7 +181,7 @@ impl KeyRotator {
             let successor = successor.await.map_err(|_| BrokeOff)??;
             self.activate(consensus, successor).await;
             // Wait until requests that were decided earlier have been signed.
-            tokio::time::sleep(UNDER_WAY).await;
+            tokio::time::sleep(IN_FLIGHT_GRACE).await;
             Ok::<(), KeyRotationError>(())
         };
         match timeout(ROLLOUT_MAX, replacement).await {
@@ -206,7 +206,7 @@ impl KeyRotator {
         }
         self.make(purpose).await?;
         self.read().await?;
-        keys.successor(purpose, ended).ok_or_else(|| absent(purpose).into())
+        keys.successor(purpose, ended).ok_or_else(|| key_absent_error(purpose).into())
     }
 
     /// Activates a key as soon as every node has acknowledged it. Other tasks publish and
@@ -231,7 +231,7 @@ impl KeyRotator {
         }
     }
 
-    async fn look(&self) -> Result<(), KeyRotationError> {
+    async fn poll(&self) -> Result<(), KeyRotationError> {
         self.read().await?;
         let keys = &self.keys;
         let RotationPlan { due, over } = keys.rotation_plan(&self.plan, self.rotate_every);
@@ -294,7 +294,7 @@ impl KeyRotator {
     async fn make(&self, purpose: KeyPurpose) -> Result<(), KeyRotationError> {
         let (store, now) = (Arc::clone(&self.store), self.seams.clock.now());
         let wanted = self.plan.iter().find(|(of, _)| of.in_ledger() == Some(purpose));
-        let (purpose, algorithm) = *wanted.ok_or_else(|| absent(purpose))?;
+        let (purpose, algorithm) = *wanted.ok_or_else(|| key_absent_error(purpose))?;
         failpoint!("key-make");
         let make = move || store.create_preferring(purpose, algorithm, now).map(drop);
         self.blocking(MAKE_MAX, make).await
@@ -327,7 +327,7 @@ impl KeyRotator {
     }
 }
 
-fn absent(purpose: KeyPurpose) -> KeyStoreError {
+fn key_absent_error(purpose: KeyPurpose) -> KeyStoreError {
     let (key, place) = (purpose.as_str().to_owned(), "the key store".to_owned());
     KeyStoreError::KeyAbsent { key, place }
 }

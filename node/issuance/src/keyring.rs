@@ -84,16 +84,16 @@ impl HeldKeys {
     /// Returns true if there is a key of this purpose.
     #[must_use]
     pub fn has(&self, purpose: KeyPurpose) -> bool {
-        self.of(purpose).next().is_some()
+        self.for_purpose(purpose).next().is_some()
     }
 
     /// Returns the algorithms of the keys of this purpose, which differ after a change of the
     /// configuration.
     pub fn algorithms(&self, purpose: KeyPurpose) -> impl Iterator<Item = Algorithm> {
-        self.of(purpose).map(|key| key.held.signer.algorithm())
+        self.for_purpose(purpose).map(|key| key.held.signer.algorithm())
     }
 
-    fn of(
+    fn for_purpose(
         &self,
         purpose: KeyPurpose,
     ) -> impl DoubleEndedIterator<Item = &RingKey> + ExactSizeIterator {
@@ -138,7 +138,7 @@ impl Signers {
 
     /// Returns the key that currently signs for `purpose`. See [`KeyRing::signing`].
     #[must_use]
-    pub fn of(&self, purpose: KeyPurpose) -> Option<Arc<dyn Signer>> {
+    pub fn for_purpose(&self, purpose: KeyPurpose) -> Option<Arc<dyn Signer>> {
         let held = self.0.held.load();
         Some(Arc::clone(&self.0.signs(&held, purpose)?.held.signer))
     }
@@ -146,7 +146,7 @@ impl Signers {
     /// Returns the key for tokens or border grants with this id, or `None` if its signatures are
     /// not valid now.
     #[must_use]
-    pub fn of_token(&self, kid: &KeyId) -> Option<Arc<dyn Signer>> {
+    pub fn for_key_id(&self, kid: &KeyId) -> Option<Arc<dyn Signer>> {
         let held = self.0.held.load();
         let purposes = KeyPurpose::OF_TOKENS.into_iter().chain([KeyPurpose::BorderGrant]);
         let mut all = purposes.flat_map(|purpose| self.0.alive(&held, purpose));
@@ -219,7 +219,7 @@ impl KeyRing {
     #[must_use]
     pub fn signing_kept(&self, purpose: KeyPurpose) -> Option<(KeyId, Algorithm)> {
         let held = self.held.load();
-        let key = self.kept_signs(&held, purpose)?;
+        let key = self.stored_signing_key(&held, purpose)?;
         Some((key.id(), key.held.signer.algorithm()))
     }
 
@@ -227,14 +227,18 @@ impl KeyRing {
     /// the key.
     #[must_use]
     pub fn verifying(&self, purpose: KeyPurpose, kid: &str) -> Option<(Algorithm, PublicKey)> {
-        self.verifying_of(&[purpose], kid)
+        self.verifying_key_for(&[purpose], kid)
     }
 
     /// Returns the key that currently verifies signatures of one of these purposes.
-    fn verifying_of(&self, purposes: &[KeyPurpose], kid: &str) -> Option<(Algorithm, PublicKey)> {
+    fn verifying_key_for(
+        &self,
+        purposes: &[KeyPurpose],
+        kid: &str,
+    ) -> Option<(Algorithm, PublicKey)> {
         let (held, view, kid) = (self.held.load(), self.ledger.load(), thumbprint(kid)?);
         let own = purposes.iter().find_map(|purpose| {
-            held.of(*purpose).find(|key| key.kid == kid)?;
+            held.for_purpose(*purpose).find(|key| key.kid == kid)?;
             self.alive(&held, *purpose).find(|key| key.kid == kid).map(RingKey::public)
         });
         // If a whole region was revoked, the revocation view covers its tokens. Tokens that the
@@ -249,7 +253,7 @@ impl KeyRing {
     /// services require.
     #[must_use]
     pub fn verifying_token(&self, kid: &str) -> Option<(Algorithm, PublicKey)> {
-        self.verifying_of(&KeyPurpose::OF_TOKENS, kid)
+        self.verifying_key_for(&KeyPurpose::OF_TOKENS, kid)
     }
 
     /// Returns the keys for the region's JWK set: every key that verifies signatures now or will do
@@ -264,7 +268,7 @@ impl KeyRing {
             published.extend(self.alive(&held, *purpose).map(RingKey::public));
             let rows = view.ledger.verifying_keys(self.region, self.clock.now());
             let elsewhere = rows.filter(|(kid, row)| {
-                row.purpose == *purpose && held.of(*purpose).all(|key| key.kid != *kid)
+                row.purpose == *purpose && held.for_purpose(*purpose).all(|key| key.kid != *kid)
             });
             published.extend(elsewhere.filter_map(|(_, row)| others(&held, row)));
         }
@@ -313,7 +317,8 @@ impl KeyRing {
     pub fn missing(&self) -> BTreeMap<KeyThumbprint, (KeyPurpose, UnixTime)> {
         let (held, view) = (self.held.load(), self.ledger.load());
         let own = view.ledger.keys().filter(|(of, _, row)| *of == self.region && row.is_current());
-        let missing = own.filter(|(_, kid, row)| held.of(row.purpose).all(|key| key.kid != *kid));
+        let missing =
+            own.filter(|(_, kid, row)| held.for_purpose(row.purpose).all(|key| key.kid != *kid));
         missing.map(|(_, kid, row)| (kid, (row.purpose, row.published_at))).collect()
     }
 
@@ -336,7 +341,8 @@ impl KeyRing {
             let RotationSteps { due, over } =
                 rotation::next_steps(purpose, &kept, &elsewhere, &schedule);
             rotation_plan.due.extend(due.then_some(purpose));
-            let over = over.into_iter().filter_map(|position| held.of(purpose).nth(position));
+            let over =
+                over.into_iter().filter_map(|position| held.for_purpose(purpose).nth(position));
             rotation_plan.over.extend(over.map(RingKey::id));
         }
         let wanted =
@@ -358,7 +364,7 @@ impl KeyRing {
         purpose: KeyPurpose,
     ) -> impl DoubleEndedIterator<Item = (Kept, &'a RingKey)> + use<'a> {
         let (view, region) = (self.ledger.load(), self.region);
-        held.of(purpose).map(move |key| {
+        held.for_purpose(purpose).map(move |key| {
             let (row, made_at) = (view.ledger.key(region, key.kid), key.held.made_at);
             let since = row.map_or(made_at, |row| row.published_at);
             (Kept { state: row.map(|row| row.state), made_at, since, outdated: false }, key)
@@ -368,20 +374,24 @@ impl KeyRing {
     fn signs<'a>(&self, held: &'a HeldKeys, purpose: KeyPurpose) -> Option<&'a RingKey> {
         let delegated =
             if purpose == KeyPurpose::AccessToken { self.delegated(held) } else { None };
-        delegated.or_else(|| self.kept_signs(held, purpose))
+        delegated.or_else(|| self.stored_signing_key(held, purpose))
     }
 
     /// Returns the signing key in the key store.
-    fn kept_signs<'a>(&self, held: &'a HeldKeys, purpose: KeyPurpose) -> Option<&'a RingKey> {
+    fn stored_signing_key<'a>(
+        &self,
+        held: &'a HeldKeys,
+        purpose: KeyPurpose,
+    ) -> Option<&'a RingKey> {
         let states = self.kept(held, purpose).map(|(kept, _)| kept.state);
-        held.of(purpose).nth(rotation::signing(purpose, states)?)
+        held.for_purpose(purpose).nth(rotation::signing_position(purpose, states)?)
     }
 
     /// Returns the key in memory that signs access tokens, once the federation knows it. Until
     /// then, the key in the key store signs.
     fn delegated<'a>(&self, held: &'a HeldKeys) -> Option<&'a RingKey> {
         let purpose = KeyPurpose::AccessTokenDelegated;
-        failpoint!("delegated-at-once", held.of(purpose).next_back());
+        failpoint!("delegated-at-once", held.for_purpose(purpose).next_back());
         let signs = |kept: &Kept| {
             kept.state == Some(KeyState::Active)
                 && self.clock.now() < kept.since.plus(rotation::DELEGATED_SIGNS)
@@ -416,7 +426,7 @@ impl RingKey {
 /// algorithm of this node's keys.
 fn others(held: &HeldKeys, row: &KeyRow) -> Option<(Algorithm, PublicKey)> {
     let key = row.key.to_public().ok()?;
-    let own = held.of(row.purpose).rev().map(|own| own.held.signer.algorithm());
+    let own = held.for_purpose(row.purpose).rev().map(|own| own.held.signer.algorithm());
     let fits = |algorithm: &Algorithm| key.signing_algorithms().contains(algorithm);
     let algorithm = row
         .purpose

@@ -42,7 +42,7 @@ impl Lab {
         }
         let signers = signers(&clock);
         let lab = Self { store, clock, signers, _directory: directory };
-        let made = lab.look();
+        let made = lab.poll();
         assert!(matches!(made[..], [KeyChange::Made(PURPOSE, _), KeyChange::Made(PURPOSE, _)]));
         lab
     }
@@ -60,7 +60,7 @@ impl Lab {
         self.ring().list().into_iter().map(|(_, kid, _)| kid).collect()
     }
 
-    fn look(&self) -> Vec<KeyChange> {
+    fn poll(&self) -> Vec<KeyChange> {
         self.ring().replace(HeldKeys::read(&self.store, [Purpose::AccessToken]).unwrap())
     }
 
@@ -85,9 +85,9 @@ fn a_key_that_a_wrong_clock_dated_ahead_counts_from_when_it_was_seen() {
     let seen = lab.clock.now();
     let year = seen.plus(Ttl::from_seconds(365 * 86_400));
     lab.store.create(Purpose::AccessToken, Algorithm::Es256, year).unwrap();
-    lab.look();
+    lab.poll();
     lab.pass(60);
-    lab.look();
+    lab.poll();
     let held = lab.ring().held.load();
     assert_eq!(lab.ring().kept(&held, PURPOSE).nth(2).unwrap().0.made_at, seen);
 }
@@ -96,7 +96,7 @@ fn a_key_that_a_wrong_clock_dated_ahead_counts_from_when_it_was_seen() {
 fn the_successor_of_a_key_is_the_one_that_was_published_for_longest() {
     let lab = Lab::new();
     lab.store.create(Purpose::AccessToken, Algorithm::Es256, lab.clock.now()).unwrap();
-    lab.look();
+    lab.poll();
     let kids: Vec<_> = lab.kids().iter().map(|kid| thumbprint(kid.as_str()).unwrap()).collect();
     for (ended, next) in [(0, 1), (1, 2), (2, 1)] {
         let successor = lab.ring().successor(PURPOSE, kids[ended]);
@@ -111,14 +111,14 @@ fn a_key_that_no_service_asks_for_any_more_verifies_until_it_is_ended() {
     let (purpose, now) = (KeyPurpose::AccessTokenRs256, lab.clock.now());
     let key = lab.store.create(Purpose::AccessTokenRs256, Algorithm::Rs256, now).unwrap();
     let kid = key.key_id().clone();
-    assert_eq!(lab.look(), [KeyChange::Made(purpose, kid.clone())]);
+    assert_eq!(lab.poll(), [KeyChange::Made(purpose, kid.clone())]);
     lab.pass(EVERY.seconds());
     assert_eq!(lab.ring().rotation_plan(&PLAN, EVERY), RotationPlan::default());
     assert!(lab.ring().verifying_token(kid.as_str()).is_some());
     assert!(lab.ring().verifying(KeyPurpose::Response, kid.as_str()).is_none());
-    assert!(lab.signers.of_token(&kid).is_some(), "a request that was decided before is signed");
+    assert!(lab.signers.for_key_id(&kid).is_some(), "a request that was decided before is signed");
     lab.store.destroy(&kid).unwrap();
-    assert_eq!(lab.look(), [KeyChange::Destroyed(kid.clone())]);
+    assert_eq!(lab.poll(), [KeyChange::Destroyed(kid.clone())]);
     assert!(lab.ring().verifying_token(kid.as_str()).is_none());
-    assert!(lab.signers.of_token(&kid).is_none());
+    assert!(lab.signers.for_key_id(&kid).is_none());
 }

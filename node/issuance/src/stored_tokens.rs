@@ -137,7 +137,7 @@ impl StoredTokens {
             LookupSender::Client => &self.clients,
             LookupSender::Stranger => &self.strangers,
         };
-        self.look(lookups, id, now).await
+        self.look_up(lookups, id, now).await
     }
 
     /// Returns the data about the subject of a token, or `None` if there is none.
@@ -146,11 +146,11 @@ impl StoredTokens {
         token: &str,
         now: UnixTime,
     ) -> Result<Option<StoredSubject>, StoredTokenError> {
-        let stored = self.look(&self.clients, presented_subject_id(token), now).await?;
+        let stored = self.look_up(&self.clients, presented_subject_id(token), now).await?;
         Ok(stored.as_ref().and_then(StoredSubject::from_stored))
     }
 
-    async fn look(
+    async fn look_up(
         &self,
         lookups: &Lookups,
         id: [u8; 32],

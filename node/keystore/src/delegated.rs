@@ -29,7 +29,7 @@ pub struct Delegating {
 impl Delegating {
     /// Creates a key store without keys in memory.
     #[must_use]
-    pub fn over(inner: Arc<dyn KeyStore>) -> Self {
+    pub fn new(inner: Arc<dyn KeyStore>) -> Self {
         Self { inner, keys: Mutex::default(), rejected: Arc::default() }
     }
 }
@@ -60,7 +60,7 @@ impl KeyStore for Delegating {
         }
         let signer = software::in_memory(algorithm, &self.rejected)?;
         let mut keys = lock(&self.keys);
-        let made_at = HeldKey::made_after(&keys, now);
+        let made_at = HeldKey::next_creation_time(&keys, now);
         keys.push(HeldKey { signer: Arc::clone(&signer), made_at });
         Ok(signer)
     }

@@ -146,7 +146,7 @@ pub fn examine_pkcs11(
     clock: &Arc<dyn Clock>,
 ) {
     let started = clock.monotonic();
-    if !pkcs11::reached(examination, config, clock) {
+    if !pkcs11::check_reachable(examination, config, clock) {
         return;
     }
     // Keys with a fallback do not require their preferred algorithm.
@@ -160,9 +160,9 @@ pub fn examine_pkcs11(
     }
     pkcs11::mechanisms_checked(examination, config, &algorithms, clock);
     let store = Pkcs11KeyStore::open(config.clone(), Arc::clone(entropy), Arc::clone(clock));
-    let Some(store) = opened(examination, store) else { return };
-    let trial = Trial::of(&store);
-    let key = tried(examination, &trial, &algorithms, expected);
+    let Some(store) = check_opens(examination, store) else { return };
+    let trial = Trial::new(&store);
+    let key = run_trial(examination, &trial, &algorithms, expected);
     let preferred = preferred.into_iter().find(|(_, algorithm)| !algorithms.contains(algorithm));
     if let Some((_, algorithm)) = preferred {
         preferred_tried(examination, &trial, algorithm);
@@ -171,13 +171,13 @@ pub fn examine_pkcs11(
     if let Some(key) = key {
         let until = started.saturating_add(MEASURED_UNTIL);
         speeds_measured(examination, &trial, &key, until);
-        advised(examination, config);
-        destroyed(examination, &trial, &key);
+        add_advice(examination, config);
+        destroy_trial_key(examination, &trial, &key);
     }
 }
 
 /// Tries what a node will do in the slot. Returns a new key pair for the first algorithm.
-fn tried(
+fn run_trial(
     examination: &mut Examination<'_>,
     trial: &Trial,
     algorithms: &[Algorithm],
@@ -191,7 +191,7 @@ fn tried(
         if first.is_none() {
             first = Some(key);
         } else {
-            destroyed(examination, trial, &key);
+            destroy_trial_key(examination, trial, &key);
         }
     }
     let sealed = "a secret was sealed and opened";
@@ -210,7 +210,7 @@ fn preferred_tried(examination: &mut Examination<'_>, trial: &Trial, algorithm: 
     match trial.key(algorithm) {
         Ok(key) => {
             examination.note(&name, KEY_TRIED.to_owned());
-            destroyed(examination, trial, &key);
+            destroy_trial_key(examination, trial, &key);
         }
         Err(error) => examination.note(
             &name,
@@ -223,7 +223,7 @@ fn preferred_tried(examination: &mut Examination<'_>, trial: &Trial, algorithm: 
 }
 
 /// Destroys a key pair of a trial. Adds a check only if that fails.
-fn destroyed(examination: &mut Examination<'_>, trial: &Trial, key: &TrialKey) {
+fn destroy_trial_key(examination: &mut Examination<'_>, trial: &Trial, key: &TrialKey) {
     if let Err(error) = trial.destroy(key) {
         examination.check("trial objects", Err::<(), _>(error), |()| String::new());
     }
@@ -271,7 +271,7 @@ fn speeds_measured(
 }
 
 /// Adds the best of the measured settings, and how they differ from the configured ones.
-fn advised(examination: &mut Examination<'_>, config: &Pkcs11Config) {
+fn add_advice(examination: &mut Examination<'_>, config: &Pkcs11Config) {
     let speeds = &examination.report.speeds;
     let Some(best) = best(speeds) else { return };
     let Speed { sessions, session_copies, pool_per_s, .. } = best;
@@ -319,12 +319,12 @@ pub fn examine_software(
     entropy: &Arc<dyn Entropy>,
 ) {
     let store = SoftwareKeyStore::open(config.clone(), Arc::clone(entropy));
-    if let Some(store) = opened(examination, store) {
+    if let Some(store) = check_opens(examination, store) {
         keys_examined(examination, &store, "it is in a file", expected);
     }
 }
 
-fn opened<T>(examination: &mut Examination<'_>, store: Result<T, impl Display>) -> Option<T> {
+fn check_opens<T>(examination: &mut Examination<'_>, store: Result<T, impl Display>) -> Option<T> {
     examination.check("key store", store, |_| "it opens".to_owned())
 }
 

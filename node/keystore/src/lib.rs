@@ -72,7 +72,7 @@ impl Purpose {
 
     /// Returns the purpose of access tokens for services that require this algorithm.
     #[must_use]
-    pub const fn of_tokens(algorithm: Algorithm) -> Self {
+    pub const fn for_tokens(algorithm: Algorithm) -> Self {
         match algorithm {
             Algorithm::Ps256 => Self::AccessTokenPs256,
             Algorithm::Rs256 => Self::AccessTokenRs256,
@@ -236,7 +236,7 @@ pub struct HeldKey {
 
 impl HeldKey {
     /// Returns the creation time of a new key at `now`, given the existing keys, oldest first.
-    fn made_after(keys: &[Self], now: UnixTime) -> UnixTime {
+    fn next_creation_time(keys: &[Self], now: UnixTime) -> UnixTime {
         let next = |newest: &Self| newest.made_at.plus(Ttl::from_seconds(1));
         keys.last().map_or(now, |newest| next(newest).max(now))
     }

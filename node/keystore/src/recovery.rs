@@ -252,7 +252,7 @@ mod tests {
         made.shares.each_ref().map(|share| share.as_slice())
     }
 
-    fn bring_back(
+    fn restore_from_copy(
         store: &dyn KeyStore,
         region: &RegionId,
         sealed: &[u8],
@@ -274,10 +274,10 @@ mod tests {
         let names = ["digest1", "pairwise"].map(str::to_owned).to_vec();
         assert_eq!(made.names, names);
         let [first, second] = shares(&made);
-        let outcome = bring_back(&next, &eu, &made.sealed, [second, first]).unwrap();
+        let outcome = restore_from_copy(&next, &eu, &made.sealed, [second, first]).unwrap();
         assert_eq!(outcome, Restored { restored: names.clone(), present: Vec::new() });
         assert_eq!(next.secret("pairwise").unwrap().unwrap().expose(), pairwise.expose());
-        let again = bring_back(&next, &eu, &made.sealed, [first, second]).unwrap();
+        let again = restore_from_copy(&next, &eu, &made.sealed, [first, second]).unwrap();
         assert_eq!(again, Restored { restored: Vec::new(), present: names });
     }
 
@@ -291,18 +291,18 @@ mod tests {
         let [one, two] = [(); 2].map(|()| back_up(&lost, &eu, &entropy).unwrap());
         let ([first, second], [other, _]) = (shares(&one), shares(&two));
         for wrong in [[first, first], [second, second], [first, other], [other, second]] {
-            let refused = bring_back(&next, &eu, &one.sealed, wrong).unwrap_err();
+            let refused = restore_from_copy(&next, &eu, &one.sealed, wrong).unwrap_err();
             assert!(matches!(refused, RecoveryError::OtherShares), "{refused}");
         }
-        let refused = bring_back(&next, &region("us-east"), &one.sealed, [first, second]);
+        let refused = restore_from_copy(&next, &region("us-east"), &one.sealed, [first, second]);
         assert!(matches!(refused, Err(RecoveryError::OtherRegion { .. })));
         for file in [b"".as_slice(), b"{}", first] {
-            let refused = bring_back(&next, &eu, file, [first, second]);
+            let refused = restore_from_copy(&next, &eu, file, [first, second]);
             assert!(matches!(refused, Err(RecoveryError::Malformed("the copy"))));
         }
         assert!(next.secrets().unwrap().is_empty());
         next.create_secret("pairwise").unwrap();
-        let refused = bring_back(&next, &eu, &one.sealed, [first, second]).unwrap_err();
+        let refused = restore_from_copy(&next, &eu, &one.sealed, [first, second]).unwrap_err();
         assert!(matches!(refused, RecoveryError::Differs { .. }), "{refused}");
         assert_eq!(next.secrets().unwrap(), ["pairwise"], "not even what was missing");
     }

@@ -135,8 +135,8 @@ impl KeyStore for SoftwareKeyStore {
         self.file.update(&*self.entropy, |content| {
             let key = PrivateKey::draw(algorithm, &*self.entropy);
             let pkcs8 = key.and_then(|key| key.to_pkcs8());
-            let pkcs8 = base64url(&pkcs8.ok_or_else(|| unsupported(algorithm))?);
-            let made_at = HeldKey::made_after(&self.held_in(content, purpose)?, now);
+            let pkcs8 = base64url(&pkcs8.ok_or_else(|| unsupported_error(algorithm))?);
+            let made_at = HeldKey::next_creation_time(&self.held_in(content, purpose)?, now);
             let stored = StoredKey { purpose, algorithm, made_at, pkcs8 };
             let signer = self.signer(&stored)?;
             content.keys.push(stored);
@@ -216,10 +216,12 @@ pub(super) fn in_memory(
 ) -> Result<Arc<dyn Signer>, KeyStoreError> {
     let made = PrivateKey::generate(algorithm);
     let signer = made.and_then(|key| SoftwareSigner::proved(key, Arc::clone(rejected)));
-    signer.map(|signer| Arc::new(signer) as Arc<dyn Signer>).ok_or_else(|| unsupported(algorithm))
+    signer
+        .map(|signer| Arc::new(signer) as Arc<dyn Signer>)
+        .ok_or_else(|| unsupported_error(algorithm))
 }
 
-fn unsupported(algorithm: Algorithm) -> KeyStoreError {
+fn unsupported_error(algorithm: Algorithm) -> KeyStoreError {
     KeyStoreError::Unsupported {
         algorithm: algorithm.as_str(),
         detail: "the cryptographic library failed to generate one".to_owned(),

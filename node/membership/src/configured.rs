@@ -86,7 +86,7 @@ pub fn location(settings: &NodeSettings, directory: &Path) -> Location {
 /// Selects a node's log in the database. A node's first log has the node's number.
 #[must_use]
 pub fn log_binding(region: &RegionId, node: NodeId) -> Binding {
-    Binding::of_node(region.clone(), LogId(node.bits()))
+    Binding::for_node(region.clone(), LogId(node.bits()))
 }
 
 /// Reads a configuration file, or a file that one names.

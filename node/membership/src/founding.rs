@@ -181,7 +181,7 @@ impl Beginning {
     /// # Errors
     /// The keys belong to another machine.
     pub fn refuse_copied_keys(&self, configured: &Configured) -> Result<(), InitialiseError> {
-        let membership = Membership::of(configured)?;
+        let membership = Membership::from_config(configured)?;
         let may_begin = self.is_shared || self.others_lost;
         if may_begin || membership.has_files()? { Ok(()) } else { Err(InitialiseError::NotShared) }
     }
@@ -206,9 +206,9 @@ impl Beginning {
             }
             None => (configured, None),
         };
-        let membership = Membership::of(&configured)?;
+        let membership = Membership::from_config(&configured)?;
         // Decide before anything is created.
-        let ledger = invitation.as_ref().and_then(ledger_of);
+        let ledger = invitation.as_ref().and_then(invited_ledger);
         let step = self.decide(&membership, keys, known, invitation.as_ref())?;
         let before = membership.set_aside(keys, ledger)?;
         let identity = initialise_identity(&membership, keys, entropy).await?;
@@ -259,7 +259,7 @@ impl Beginning {
         let Compiled { policy, settings, federation, .. } = &configured.compiled;
         let place = location(settings, &configured.directory);
         let Occupants { registrations, in_use } =
-            machine.occupants(&place, &policy.region, self.entrance.as_mut()).await?;
+            machine.region_nodes(&place, &policy.region, self.entrance.as_mut()).await?;
         let nodes = registrations.iter().map(|document| Registration::open(document));
         let mut nodes: Vec<Registration> = nodes.collect::<Result<_, _>>()?;
         let own = federation.regions.get(&policy.region).and_then(|region| region.number);
@@ -277,7 +277,7 @@ impl Beginning {
         now: UnixTime,
     ) -> Result<Option<RegionInvite>, InitialiseError> {
         let Some(invite) = self.invite.take() else { return Ok(None) };
-        let membership = Membership::of(configured)?;
+        let membership = Membership::from_config(configured)?;
         let own = node_id(configured).ok();
         let mut others = known.nodes.iter().map(|known| &known.node);
         if membership.has_started()?
@@ -286,7 +286,7 @@ impl Beginning {
             return Ok(None);
         }
         let is_expired = invite.invitation.expires_at <= now;
-        let has_asked = membership.is_pinned(keys, ledger_of(&invite.invitation))?;
+        let has_asked = membership.is_pinned(keys, invited_ledger(&invite.invitation))?;
         Ok((!is_expired || !has_asked).then_some(invite))
     }
 
@@ -299,7 +299,7 @@ impl Beginning {
         invitation: Option<&RegionInvitation>,
     ) -> Result<Step, InitialiseError> {
         let Known { mut nodes, in_use } = known;
-        if membership.is_pinned(keys, invitation.and_then(ledger_of))? {
+        if membership.is_pinned(keys, invitation.and_then(invited_ledger))? {
             // A previous `init` may have been interrupted.
             let is_registered = !self.is_shared || in_use || !nodes.is_empty();
             return Ok(if is_registered { Step::Nothing } else { Step::Register });
@@ -324,7 +324,7 @@ impl Beginning {
 }
 
 /// Returns the ledger that a region is invited to.
-fn ledger_of(invitation: &RegionInvitation) -> Option<LedgerId> {
+fn invited_ledger(invitation: &RegionInvitation) -> Option<LedgerId> {
     invitation.nodes.first().map(|known| known.node.ledger())
 }
 
@@ -371,7 +371,7 @@ async fn found_alone(
     seams: &Seams,
     epoch: u32,
 ) -> Result<(), InitialiseError> {
-    let membership = Membership::of(configured)?;
+    let membership = Membership::from_config(configured)?;
     let open = open_identity_with(&membership, keys)?;
     let ledger = LedgerId { cluster: Fixed(draw(seams.entropy.as_ref())?), epoch };
     let (settings, now) = (membership.federation(), seams.clock.now());
@@ -413,7 +413,7 @@ async fn begin_epoch(
     // The region's nodes of the earlier ledger must not serve again, because they would not receive
     // the revocations of the next one.
     for StoredRegistration { node, document } in store.registrations().await? {
-        if node != own.0 && !Registration::is_of_another_region(&document, region) {
+        if node != own.0 && !Registration::is_foreign(&document, region) {
             store.register(StoredRegistration { node, document: Vec::new() }).await?;
         }
     }

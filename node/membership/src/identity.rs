@@ -107,7 +107,7 @@ pub enum IdentityError {
 
 impl<'c> Membership<'c> {
     /// Returns the membership in this configuration.
-    pub fn of(configured: &'c Configured) -> Result<Self, IdentityError> {
+    pub fn from_config(configured: &'c Configured) -> Result<Self, IdentityError> {
         let Compiled { policy, settings, federation, .. } = &configured.compiled;
         let known = federation.regions.get(&policy.region).and_then(|region| region.number);
         let number = known.ok_or_else(|| IdentityError::NoNumber(policy.region.clone()))?;
@@ -333,7 +333,7 @@ pub fn with_own_identity(
 /// # Errors
 /// `init` has not created the node.
 pub fn node_id(configured: &Configured) -> Result<NodeId, IdentityError> {
-    let directory = Membership::of(configured)?.directory();
+    let directory = Membership::from_config(configured)?.directory();
     Ok(directory.open()?.ticket.description.node)
 }
 

@@ -11,7 +11,7 @@ use exequatur_store::{Store, StoreError, StoredRegistration};
 pub(crate) struct KnownRegions(pub(crate) BTreeMap<RegionNumber, (RegionId, IdentityKey)>);
 
 impl KnownRegions {
-    pub(crate) fn of(federation: &FederationSettings) -> Self {
+    pub(crate) fn new(federation: &FederationSettings) -> Self {
         let known = federation.regions.iter();
         let known =
             known.filter_map(|(id, region)| Some((region.number?, (id.clone(), region.identity?))));

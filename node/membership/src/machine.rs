@@ -51,7 +51,7 @@ pub trait MemberMachine: Send + Sync + 'static {
 
     /// Returns the nodes in the region's database. Only with the lock `entrance` does the result
     /// show whether one of them uses the database now.
-    fn occupants(
+    fn region_nodes(
         &self,
         location: &Location,
         region: &RegionId,

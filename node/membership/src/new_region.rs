@@ -139,7 +139,7 @@ impl Own {
         machine: &impl MemberMachine,
     ) -> Result<Self, NewRegionFault> {
         let configured = with_own_identity(configured.clone(), keys)?;
-        let membership = Membership::of(&configured)?;
+        let membership = Membership::from_config(&configured)?;
         let (open, number) = (open_identity_with(&membership, keys)?, membership.number);
         let kept = StoredPolicies::new(open.directory.path().to_owned()).in_force()?;
         let in_force = kept.unwrap_or_else(|| federation_file(&configured.federation_text));
@@ -281,7 +281,7 @@ pub(crate) async fn with_invitation(
     if reachable_at(&configured, peer).await.is_none() {
         return Err(NewRegionFault::NoAddress);
     }
-    let (_, identity) = Membership::of(&configured)?.region_key(keys)?;
+    let (_, identity) = Membership::from_config(&configured)?.region_key(keys)?;
     let policy = with_identity(&federation_file(federation), &region.name, &identity)?.text;
     let compiled = compiled_with(&configured, &policy).map_err(NewRegionFault::RegionFile)?;
     Ok(Configured { compiled, federation_text: policy, ..configured })

@@ -74,7 +74,7 @@ struct Texts {
 }
 
 impl Policies {
-    pub(crate) fn of(configured: &Configured, gossip: Gossip) -> Result<Self, IdentityError> {
+    pub(crate) fn new(configured: &Configured, gossip: Gossip) -> Result<Self, IdentityError> {
         let (policy, text) =
             (configured.compiled.federation.policy.digest, &configured.federation_text);
         gossip.keep_policy(policy, text);
@@ -82,7 +82,9 @@ impl Policies {
             gossip.keep_policy(next.settings.policy.digest, &next.text);
         }
         let texts = Texts {
-            kept: StoredPolicies::new(Membership::of(configured)?.directory().path().to_owned()),
+            kept: StoredPolicies::new(
+                Membership::from_config(configured)?.directory().path().to_owned(),
+            ),
             own: (policy, text.clone()),
             next: Mutex::new(configured.next.clone()),
         };
@@ -132,7 +134,7 @@ impl Texts {
 
     /// Saves the policy in force, and tries again until this succeeds: a disk may be full for a
     /// while. Returns true if the node must be restarted to apply the policy.
-    async fn keep_finally(
+    async fn save_with_retries(
         self: &Arc<Self>,
         policy: Digest,
         blocking: &Arc<dyn Blocking>,
@@ -193,7 +195,7 @@ impl PolicyActivation {
             let is_known = missing != Some(policy) || self.texts.has(&policy);
             if ledger.id().is_some() && is_known && looked_at.replace(policy) != Some(policy) {
                 let report = |problem| self.consensus.report(PART, problem);
-                if self.texts.keep_finally(policy, &self.blocking, report).await {
+                if self.texts.save_with_retries(policy, &self.blocking, report).await {
                     sleep(LAST_ANSWERS).await;
                     self.restarts.send_replace(Some(Restart::Policy));
                     return std::future::pending().await;
@@ -305,7 +307,9 @@ impl PolicyActivation {
             let missing = "no other node has sent the text of the policy: install \
                            `federation.toml` here";
             let missing = ControlError::Local(missing.to_owned());
-            first_valid(texts.into_iter().filter(is_it), missing, |text| checked(&configured, text))
+            first_valid(texts.into_iter().filter(is_it), missing, |text| {
+                validate_policy(&configured, text)
+            })
         })
         .await
     }
@@ -348,7 +352,7 @@ impl PolicyActivation {
                 Err(ControlError::Pending)
             }
             // Another region may have accepted it before, and then activates it now.
-            Err(ControlError::Pending) => self.comes_into_force(version).await,
+            Err(ControlError::Pending) => self.wait_until_in_force(version).await,
             done => done,
         }
     }
@@ -399,9 +403,9 @@ impl PolicyActivation {
             (_, Some(_)) => Ok(None),
             (Some(next), None) => {
                 let configured = Arc::clone(&self.configured);
-                self.run_blocking(move || checked(&configured, next.text).map(Some)).await
+                self.run_blocking(move || validate_policy(&configured, next.text).map(Some)).await
             }
-            (None, None) => match the_same(elsewhere, in_force)? {
+            (None, None) => match common_staged_policy(elsewhere, in_force)? {
                 Some(policy) => self.obtain(policy.digest).await.map(Some),
                 None => Ok(None),
             },
@@ -412,7 +416,7 @@ impl PolicyActivation {
         self.consensus.ledger().policy().version == version
     }
 
-    async fn comes_into_force(&self, version: u64) -> Result<(), ControlError> {
+    async fn wait_until_in_force(&self, version: u64) -> Result<(), ControlError> {
         let mut published = self.consensus.published();
         let in_force = published.wait_for(|_| self.is_in_force(version));
         match timeout(IN_FORCE_MAX, in_force).await {
@@ -432,7 +436,7 @@ impl PolicyActivation {
 
 /// Returns the policy that other regions have staged, if all of them have staged the same one. An
 /// operator accepts it by its version.
-fn the_same(
+fn common_staged_policy(
     staged: Vec<PolicyVersion>,
     in_force: u64,
 ) -> Result<Option<PolicyVersion>, ControlError> {
@@ -465,7 +469,7 @@ fn first_valid<T, E>(
 }
 
 /// Checks that this node can apply a policy with its region file.
-fn checked(configured: &Configured, text: String) -> Result<NextPolicy, ControlError> {
+fn validate_policy(configured: &Configured, text: String) -> Result<NextPolicy, ControlError> {
     let next = compiled_with(configured, &text).map_err(|error| {
         ControlError::Local(format!("this region cannot apply the policy: {error}"))
     })?;
@@ -527,7 +531,7 @@ mod tests {
                 }
                 reports.lock().unwrap().push(problem.is_some());
             };
-            assert_eq!(texts.keep_finally(Fixed(policy), &blocking, report).await, is_new);
+            assert_eq!(texts.save_with_retries(Fixed(policy), &blocking, report).await, is_new);
             assert_eq!(*reports.lock().unwrap(), [true, false]);
             assert_eq!(texts.kept.in_force().unwrap().unwrap().text, text);
         }
@@ -536,9 +540,9 @@ mod tests {
     #[test]
     fn no_policy_is_accepted_if_regions_have_different_ones_with_its_version() {
         let policy = |digest| PolicyVersion { digest: Fixed([digest; 32]), version: 2 };
-        assert_eq!(the_same(Vec::new(), 1), Ok(None));
-        assert_eq!(the_same(vec![policy(1), policy(1)], 1), Ok(Some(policy(1))));
-        assert!(the_same(vec![policy(1), policy(2)], 1).is_err());
+        assert_eq!(common_staged_policy(Vec::new(), 1), Ok(None));
+        assert_eq!(common_staged_policy(vec![policy(1), policy(1)], 1), Ok(Some(policy(1))));
+        assert!(common_staged_policy(vec![policy(1), policy(2)], 1).is_err());
     }
 
     #[test]

@@ -57,9 +57,9 @@ struct LeftAlone(BTreeMap<Matter, Instant>);
 
 impl LeftAlone {
     /// Returns those of the due commands that may be proposed now.
-    fn sift(&mut self, due: Vec<Command>) -> Vec<Command> {
+    fn retain_proposable(&mut self, due: Vec<Command>) -> Vec<Command> {
         self.0.retain(|_, since| since.elapsed() < REFUSED_PAUSE);
-        due.into_iter().filter(|command| !self.0.contains_key(&matter(command))).collect()
+        due.into_iter().filter(|command| !self.0.contains_key(&command_subject(command))).collect()
     }
 
     fn note(&mut self, refused: Matter) {
@@ -67,7 +67,7 @@ impl LeftAlone {
     }
 }
 
-fn matter(command: &Command) -> Matter {
+fn command_subject(command: &Command) -> Matter {
     let kid = if let Command::PublishKey(PublishKey { kid, .. })
     | Command::AcknowledgeKey(AcknowledgeKey { kid, .. })
     | Command::ActivateKey(ActivateKey { kid })
@@ -126,7 +126,7 @@ impl RequiredProposals {
                 now: self.clock.now(),
             };
             let region = self.consensus.own().region;
-            let hold = witness.look(ledger.drill(region).is_some(), self.drills.is_region_lost());
+            let hold = witness.poll(ledger.drill(region).is_some(), self.drills.is_region_lost());
             let hold = self.hold(hold, &mut confirmed_at).await;
             let mut due = ledger.due(&own);
             due.extend(ledger.due_in_failover(region, hold, own.now));
@@ -136,9 +136,9 @@ impl RequiredProposals {
             let owed = due.len();
             // Propose the commands concurrently: each needs a round trip to the leader, and a new
             // federation requires dozens.
-            let under_way = iter(left_alone.sift(due))
-                .map(|command| async { (matter(&command), self.propose(command).await) });
-            let ends: Vec<(Matter, End)> = under_way.buffer_unordered(TOGETHER).collect().await;
+            let in_progress = iter(left_alone.retain_proposable(due))
+                .map(|command| async { (command_subject(&command), self.propose(command).await) });
+            let ends: Vec<(Matter, End)> = in_progress.buffer_unordered(TOGETHER).collect().await;
             let held = ends.iter().filter(|(_, end)| *end == End::Committed).count();
             let failed = held < owed;
             // With other nodes, this one may not have applied the committed commands yet.
@@ -223,10 +223,10 @@ mod tests {
         let activate = |kid| Command::ActivateKey(ActivateKey { kid: Fixed([kid; 32]) });
         let due = || vec![activate(1), activate(2), Command::Tick(Tick {})];
         let mut left_alone = LeftAlone::default();
-        assert_eq!(left_alone.sift(due()), due());
-        left_alone.note(matter(&activate(1)));
-        assert_eq!(left_alone.sift(due()), due()[1..]);
+        assert_eq!(left_alone.retain_proposable(due()), due());
+        left_alone.note(command_subject(&activate(1)));
+        assert_eq!(left_alone.retain_proposable(due()), due()[1..]);
         tokio::time::advance(REFUSED_PAUSE).await;
-        assert_eq!(left_alone.sift(due()), due());
+        assert_eq!(left_alone.retain_proposable(due()), due());
     }
 }

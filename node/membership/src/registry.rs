@@ -108,7 +108,7 @@ impl Registry {
         };
         Self {
             own,
-            regions: KnownRegions::of(federation),
+            regions: KnownRegions::new(federation),
             has_peers: settings.listen.peer.is_some(),
             signer: Arc::clone(&open.region),
             clock: Arc::clone(clock),
@@ -197,7 +197,7 @@ impl Registry {
         if !store.is_shared() {
             self.confirmed.send_replace(Duration::MAX);
         }
-        if !self.knows_others(store) {
+        if !self.may_have_other_nodes(store) {
             return Ok(());
         }
         self.register(store, &address.unwrap_or_default()).await?;
@@ -206,7 +206,7 @@ impl Registry {
     }
 
     /// Returns whether there can be other nodes.
-    fn knows_others(&self, store: &dyn Store) -> bool {
+    fn may_have_other_nodes(&self, store: &dyn Store) -> bool {
         self.has_peers || store.is_shared()
     }
 
@@ -217,7 +217,7 @@ impl Registry {
         consensus: Arc<Consensus>,
         age: Arc<ViewAge>,
     ) {
-        if !self.knows_others(store.as_ref()) {
+        if !self.may_have_other_nodes(store.as_ref()) {
             return std::future::pending().await;
         }
         let mut look = every(LOOK_INTERVAL);
@@ -277,7 +277,7 @@ impl Registry {
         }
         let region_of = |node| view.ledger.member(node).map(|row| row.region);
         for received in self.gossip.received() {
-            if self.is_news(&received, &stored, region_of) {
+            if self.is_new_registration(&received, &stored, region_of) {
                 let (node, document) = (received.node.id().bits(), received.seal());
                 let news = StoredRegistration { node, document };
                 store.register(news.clone()).await?;
@@ -294,7 +294,7 @@ impl Registry {
     }
 
     /// Returns whether another region has sent a registration that the database lacks.
-    fn is_news(
+    fn is_new_registration(
         &self,
         received: &Registration,
         stored: &[StoredRegistration],
@@ -410,8 +410,8 @@ pub async fn registrations(
 ) -> Result<Vec<Registration>, OpenError> {
     let Compiled { policy, settings, federation, .. } = &configured.compiled;
     let place = location(settings, &configured.directory);
-    let documents = machine.occupants(&place, &policy.region, None).await?.registrations;
-    Ok(KnownRegions::of(federation).verified(documents.iter().map(Vec::as_slice)))
+    let documents = machine.region_nodes(&place, &policy.region, None).await?.registrations;
+    Ok(KnownRegions::new(federation).verified(documents.iter().map(Vec::as_slice)))
 }
 
 /// Returns the region and the address of each registered node. Commands need them while this node is

@@ -92,7 +92,7 @@ impl StoredPolicies {
         let path = self.directory.join(ACCEPTED);
         match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(PrivateFileError::of(&path, "removed", error))
+                Err(PrivateFileError::from_io(&path, "removed", error))
             }
             Ok(()) | Err(_) => Ok(()),
         }

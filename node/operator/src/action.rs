@@ -110,7 +110,7 @@ impl Order {
     }
 
     /// Runs the action of an operator.
-    pub(super) async fn carry_out(
+    pub(super) async fn execute(
         self,
         cluster: &dyn Cluster,
         operator: &str,

@@ -107,7 +107,7 @@ impl Cause {
     }
 
     /// Returns the cause in a status, or `None` if this service did not create the status.
-    pub(super) fn of(status: &Status) -> Option<Self> {
+    pub(super) fn from_status(status: &Status) -> Option<Self> {
         let id = status.metadata().get(KEY)?.to_str().ok()?;
         Self::ALL.into_iter().find(|cause| cause.as_str() == id)
     }
@@ -140,7 +140,7 @@ impl From<ControlError> for Unmet {
             | ControlError::NotNextLevel { .. }
             | ControlError::LevelUnsupported { .. }
             | ControlError::Obstacle(_)
-            | ControlError::DrillUnderWay
+            | ControlError::DrillInProgress
             | ControlError::NoDrill
             | ControlError::Rules(_) => Cause::Refused,
             ControlError::Pending => Cause::Pending,
@@ -169,10 +169,10 @@ mod tests {
     #[test]
     fn every_cause_survives_the_journey() {
         for cause in Cause::ALL {
-            assert_eq!(Cause::of(&Unmet::new(cause, "why").into()), Some(cause));
+            assert_eq!(Cause::from_status(&Unmet::new(cause, "why").into()), Some(cause));
         }
         let ids: BTreeSet<&str> = Cause::ALL.map(Cause::as_str).into();
         assert_eq!(ids.len(), Cause::ALL.len());
-        assert_eq!(Cause::of(&Status::unavailable("a proxy says so")), None);
+        assert_eq!(Cause::from_status(&Status::unavailable("a proxy says so")), None);
     }
 }

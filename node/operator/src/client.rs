@@ -265,7 +265,7 @@ fn answer<T>(outcome: Result<Response<T>, Status>) -> Result<T, CallError> {
         Ok(response) => return Ok(response.into_inner()),
         Err(status) => status,
     };
-    Err(match Cause::of(&status) {
+    Err(match Cause::from_status(&status) {
         Some(cause) => CallError::Unmet { cause, message: status.message().to_owned() },
         None if status.code() == tonic::Code::Unimplemented => {
             let message =

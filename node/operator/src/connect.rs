@@ -103,9 +103,9 @@ pub(super) async fn stub(target: &OperatorEndpoint) -> Result<Stub<Channel>, Con
     };
     let connected = timeout(CONNECT_MAX, async {
         match target {
-            OperatorEndpoint::Unix(path) => over(unix(path).await?).await,
+            OperatorEndpoint::Unix(path) => channel_over(unix(path).await?).await,
             OperatorEndpoint::Tcp { address, credentials } => {
-                over(tls(address, credentials).await?).await
+                channel_over(tls(address, credentials).await?).await
             }
         }
     });
@@ -168,7 +168,7 @@ fn client_config(files: &OperatorCredentials) -> Result<ClientConfig, ConnectErr
 }
 
 /// Returns a channel over this connection. It never opens another one.
-async fn over<Io>(io: Io) -> Result<Stub<Channel>, ConnectError>
+async fn channel_over<Io>(io: Io) -> Result<Stub<Channel>, ConnectError>
 where
     Io: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {

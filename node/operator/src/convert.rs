@@ -158,8 +158,8 @@ pub(super) const fn read_drill(message: wire::Drill) -> Option<Drill> {
 }
 
 fn drill_status(status: DrillStatus) -> wire::DrillStatus {
-    let DrillStatus { drill: under_way, left, failed } = status;
-    wire::DrillStatus { drill: drill(under_way).into(), seconds_left: left, failed }
+    let DrillStatus { drill: in_progress, left, failed } = status;
+    wire::DrillStatus { drill: drill(in_progress).into(), seconds_left: left, failed }
 }
 
 fn read_drill_status(message: wire::DrillStatus) -> Result<DrillStatus, BadReply> {

@@ -150,7 +150,7 @@ impl AdminService {
     }
 
     /// Passes an action to its worker, and waits for the outcome.
-    async fn carry_out(
+    async fn execute(
         &self,
         operator: Operator,
         id: OperatorRequestId,
@@ -224,14 +224,14 @@ impl wire::admin_server::Admin for AdminService {
         let unknown = || Status::unimplemented("this node does not support the action");
         let (action, order) = action::read(action.ok_or_else(unknown)?);
         let read = order.and_then(|order| Ok((OperatorRequestId::read(&request_id)?, order)));
-        if let Err(unmet) = permitted(&operator, action) {
+        if let Err(unmet) = check_permitted(&operator, action) {
             return Err(self.refuse(&operator, action, read.ok(), unmet).await.into());
         }
         let (id, order) = match read {
             Ok(read) => read,
             Err(unmet) => return Err(self.refuse(&operator, action, None, unmet).await.into()),
         };
-        let Carried { returned, repeated } = self.carry_out(operator, id, order).await?;
+        let Carried { returned, repeated } = self.execute(operator, id, order).await?;
         Ok(Response::new(wire::Done { repeated, statement: returned.statement }))
     }
 
@@ -257,7 +257,8 @@ impl wire::admin_server::Admin for AdminService {
     ) -> Result<Response<wire::RevokeReply>, Status> {
         let operator = self.operator(request.extensions())?;
         let message = request.into_inner();
-        let asked = permitted(&operator, Action::Revoke).and_then(|()| revoke::read(&message));
+        let asked =
+            check_permitted(&operator, Action::Revoke).and_then(|()| revoke::read(&message));
         let (id, revocation) = match asked {
             Ok(asked) => asked,
             Err(unmet) => {
@@ -282,7 +283,7 @@ impl wire::admin_server::Admin for AdminService {
         request: Request<wire::DrillPlan>,
     ) -> Result<Response<wire::PlanDrillReply>, Status> {
         let operator = self.operator(request.extensions())?;
-        permitted(&operator, Action::Status)?;
+        check_permitted(&operator, Action::Status)?;
         let plan = drill_plan(request.get_ref())?;
         let obstacle = self.0.cluster.plan_drill(plan).await.map_err(Unmet::from)?;
         let obstacle = obstacle.map(|obstacle| obstacle.to_string());
@@ -294,7 +295,7 @@ impl wire::admin_server::Admin for AdminService {
         request: Request<wire::RulesRequest>,
     ) -> Result<Response<wire::RulesReply>, Status> {
         let operator = self.operator(request.extensions())?;
-        permitted(&operator, Action::Rules)?;
+        check_permitted(&operator, Action::Rules)?;
         let report = self.0.cluster.rules(request.into_inner().with_permissions);
         let report = report.map_err(Unmet::from)?.into();
         Ok(Response::new(wire::RulesReply { report }))
@@ -333,7 +334,7 @@ async fn still_certified(
     Status::from(Unmet::new(Cause::NoRole, text)).into_http()
 }
 
-fn permitted(operator: &Operator, action: Action) -> Result<(), Unmet> {
+fn check_permitted(operator: &Operator, action: Action) -> Result<(), Unmet> {
     let role = operator.role();
     if role.may(action) {
         return Ok(());

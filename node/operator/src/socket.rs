@@ -74,7 +74,7 @@ pub fn check_socket_path(path: &Path) -> Result<(), SocketError> {
     if path.as_os_str().len() > PATH_BYTES_MAX {
         return Err(SocketError::TooLong { path: path.to_owned() });
     }
-    let directory = directory_of(path);
+    let directory = parent_directory(path);
     let found = fs::metadata(directory)
         .map_err(|source| SocketError::Make { path: path.to_owned(), source })?;
     if found.mode() & WORLD_WRITABLE != 0 && found.mode() & STICKY == 0 {
@@ -92,13 +92,13 @@ impl OperatorSocket {
         check_socket_path(path)?;
         let error = |source| SocketError::Make { path: path.to_owned(), source };
         let stale = stale(path)?;
-        let preparation = Preparation::new(directory_of(path), entropy, &error)?;
+        let preparation = Preparation::new(parent_directory(path), entropy, &error)?;
         let prepared = preparation.0.join("s");
         let listener = UnixListener::bind(&prepared).map_err(error)?;
         fs::set_permissions(&prepared, fs::Permissions::from_mode(0o600)).map_err(error)?;
-        let identity = Identity::of(&fs::symlink_metadata(&prepared).map_err(error)?);
+        let identity = Identity::from_metadata(&fs::symlink_metadata(&prepared).map_err(error)?);
         if let Some(stale) = stale {
-            preparation.put_aside(path, stale)?;
+            preparation.move_aside(path, stale)?;
         }
         // Unlike a rename, a link fails if another process was faster.
         fs::hard_link(&prepared, path).map_err(|source| {
@@ -124,7 +124,7 @@ fn stale(path: &Path) -> Result<Option<Identity>, SocketError> {
     }
     match StdUnixStream::connect(path) {
         Err(refused) if refused.kind() == io::ErrorKind::ConnectionRefused => {
-            Ok(Some(Identity::of(&found)))
+            Ok(Some(Identity::from_metadata(&found)))
         }
         Err(denied) if denied.kind() == io::ErrorKind::PermissionDenied => Err(error(denied)),
         // The connection succeeded, or the queue of the other process is full.
@@ -150,7 +150,7 @@ impl Preparation {
 
     /// Moves the stale socket away. If another socket has replaced it in the meantime, that one is
     /// restored.
-    fn put_aside(&self, path: &Path, stale: Identity) -> Result<(), SocketError> {
+    fn move_aside(&self, path: &Path, stale: Identity) -> Result<(), SocketError> {
         let error = |source| SocketError::Make { path: path.to_owned(), source };
         let aside = self.0.join("old");
         match fs::rename(path, &aside) {
@@ -158,7 +158,7 @@ impl Preparation {
             Err(gone) if gone.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(other) => return Err(error(other)),
         }
-        if Identity::of(&fs::symlink_metadata(&aside).map_err(error)?) == stale {
+        if Identity::from_metadata(&fs::symlink_metadata(&aside).map_err(error)?) == stale {
             return Ok(());
         }
         fs::hard_link(&aside, path).map_err(error)?;
@@ -176,7 +176,7 @@ impl Drop for Preparation {
 }
 
 impl Identity {
-    fn of(metadata: &fs::Metadata) -> Self {
+    fn from_metadata(metadata: &fs::Metadata) -> Self {
         Self { device: metadata.dev(), inode: metadata.ino() }
     }
 }
@@ -195,14 +195,14 @@ impl Drop for OperatorSocket {
     /// Removes the file if it is still this socket.
     fn drop(&mut self) {
         let ours = fs::symlink_metadata(&self.path)
-            .is_ok_and(|found| Identity::of(&found) == self.identity);
+            .is_ok_and(|found| Identity::from_metadata(&found) == self.identity);
         if ours && let Err(error) = fs::remove_file(&self.path) {
             tracing::warn!(path = %self.path.display(), %error, "the socket could not be removed");
         }
     }
 }
 
-fn directory_of(path: &Path) -> &Path {
+fn parent_directory(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if parent != Path::new("") => parent,
         Some(_) | None => Path::new("."),
@@ -306,7 +306,7 @@ mod tests {
         let preparation =
             Preparation::new(directory.path(), &SystemEntropy::default(), &fails).unwrap();
         let another = Identity { device: 0, inode: 0 };
-        let error = preparation.put_aside(&path, another).unwrap_err();
+        let error = preparation.move_aside(&path, another).unwrap_err();
         assert!(matches!(error, SocketError::InUse { .. }), "{error}");
         StdUnixStream::connect(&path).unwrap();
     }

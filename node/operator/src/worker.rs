@@ -125,7 +125,7 @@ impl AdminWorker {
             return Err(Unmet::new(Cause::AuditUnavailable, text));
         }
         self.record_acting(operator, id, &order).await?;
-        let acting = order.clone().carry_out(self.cluster.as_ref(), operator.name());
+        let acting = order.clone().execute(self.cluster.as_ref(), operator.name());
         let outcome = match timeout(ACTION_MAX, acting).await {
             Ok(outcome) => outcome.map_err(Unmet::from),
             Err(_late) => Err(Unmet::new(Cause::Deadline, late())),

@@ -137,7 +137,7 @@ pub mod testing {
             change(&mut lock(&self.0));
         }
 
-        fn hands(&self) -> Hands {
+        fn offsets(&self) -> Hands {
             *lock(&self.0)
         }
     }
@@ -148,11 +148,11 @@ pub mod testing {
         }
 
         fn monotonic(&self) -> Duration {
-            self.hands().awake
+            self.offsets().awake
         }
 
         fn moment(&self) -> Moment {
-            let Hands { awake, asleep, ahead, behind } = self.hands();
+            let Hands { awake, asleep, ahead, behind } = self.offsets();
             let boottime = awake + asleep;
             let wall = (START + boottime + ahead).saturating_sub(behind);
             Moment { boottime, wall }

@@ -18,7 +18,7 @@ const PIECE: usize = 1024 * 1024;
 /// The allocator checks for free memory only when it frees a large block, which rarely happens on
 /// an idle node. After a million revocations, the unused copies of tables would therefore stay
 /// allocated. The block is never written to, so it uses no memory itself.
-pub fn give_back() {
+pub fn release_free_memory() {
     drop(std::hint::black_box(Vec::<u8>::with_capacity(PIECE)));
 }
 

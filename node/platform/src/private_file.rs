@@ -44,7 +44,7 @@ pub enum PrivateFileError {
         place.display(),
         User(found.owner),
         found.mode,
-        found.way_in(place)
+        found.access_remedy(place)
     )]
     Denied {
         path: PathBuf,
@@ -85,7 +85,7 @@ impl PrivateFileError {
     /// Returns the error of an operation on a file that the operating system refused. It names the
     /// cause if another user owns the file, or if the directory of a new file does not exist.
     #[must_use]
-    pub fn of(path: &Path, verb: &'static str, source: io::Error) -> Self {
+    pub fn from_io(path: &Path, verb: &'static str, source: io::Error) -> Self {
         if source.kind() == io::ErrorKind::PermissionDenied
             && let Some((place, found)) = ownership::barrier(path)
         {
@@ -110,7 +110,7 @@ fn state_directory(path: &Path) -> String {
 
 /// Reads a file of `min` to `max` bytes that other users cannot read.
 pub fn read(path: &Path, min: usize, max: usize) -> Result<Zeroizing<Vec<u8>>, PrivateFileError> {
-    let failed = |source| PrivateFileError::of(path, "read", source);
+    let failed = |source| PrivateFileError::from_io(path, "read", source);
     let file = open(path)?;
     // The buffer has its final size from the start, because a growing buffer would leave copies in
     // memory. It is no larger than the file, because all of it is wiped. A pipe has no length.
@@ -132,7 +132,7 @@ pub fn check(path: &Path) -> Result<(), PrivateFileError> {
 }
 
 fn open(path: &Path) -> Result<File, PrivateFileError> {
-    let failed = |source| PrivateFileError::of(path, "read", source);
+    let failed = |source| PrivateFileError::from_io(path, "read", source);
     let file = match File::open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -145,7 +145,7 @@ fn open(path: &Path) -> Result<File, PrivateFileError> {
         return Err(failed(io::ErrorKind::IsADirectory.into()));
     }
     // The owner is read from the open file, so that the checked file is the one that is read.
-    let found = Ownership::of(&file).map_err(failed)?;
+    let found = Ownership::from_file(&file).map_err(failed)?;
     if found.is_private() {
         Ok(file)
     } else {
@@ -161,7 +161,9 @@ pub async fn read_async(
 ) -> Result<Zeroizing<Vec<u8>>, PrivateFileError> {
     let file = path.to_owned();
     let done = tokio::task::spawn_blocking(move || read(&file, min, max)).await;
-    done.unwrap_or_else(|error| Err(PrivateFileError::of(path, "read", io::Error::other(error))))
+    done.unwrap_or_else(|error| {
+        Err(PrivateFileError::from_io(path, "read", io::Error::other(error)))
+    })
 }
 
 /// Writes a new file that only its owner may read.
@@ -176,7 +178,7 @@ pub fn write_new(path: &Path, bytes: &[u8]) -> Result<(), PrivateFileError> {
         if source.kind() == io::ErrorKind::AlreadyExists {
             PrivateFileError::AlreadyExists { path: path.to_owned() }
         } else {
-            PrivateFileError::of(path, "written", source)
+            PrivateFileError::from_io(path, "written", source)
         }
     })
 }
@@ -190,7 +192,7 @@ pub struct Replacement {
 impl Replacement {
     /// Acquires the right to replace `path` with a lock on a separate file in the same directory.
     pub fn begin(path: &Path) -> Result<Self, PrivateFileError> {
-        let failed = |source| PrivateFileError::of(path, "written", source);
+        let failed = |source| PrivateFileError::from_io(path, "written", source);
         let lock = OpenOptions::new()
             .create(true)
             .append(true)
@@ -205,7 +207,7 @@ impl Replacement {
     }
 
     /// Renames the file, in case it is still needed. Earlier renamed files are kept.
-    pub fn put_aside(self) -> Result<PathBuf, PrivateFileError> {
+    pub fn move_aside(self) -> Result<PathBuf, PrivateFileError> {
         let names = std::iter::once("lost".to_owned())
             .chain((2_u32..).map(|number| format!("lost{number}")));
         let mut free =
@@ -213,13 +215,14 @@ impl Replacement {
         // The iterator never ends, so there is always a free name.
         let aside = free.next().unwrap_or_else(|| self.path.with_added_extension("lost"));
         let renamed = fs::rename(&self.path, &aside);
-        renamed.map_err(|source| PrivateFileError::of(&self.path, "renamed", source))?;
+        renamed.map_err(|source| PrivateFileError::from_io(&self.path, "renamed", source))?;
         Ok(aside)
     }
 
     /// Replaces the whole content. After a crash, the file has either the old or the new content.
     pub fn commit(self, bytes: &[u8]) -> Result<(), PrivateFileError> {
-        self.replace(bytes).map_err(|source| PrivateFileError::of(&self.path, "written", source))
+        self.replace(bytes)
+            .map_err(|source| PrivateFileError::from_io(&self.path, "written", source))
     }
 
     /// Does the same as [`Self::commit`], and keeps the old file next to the new one. The next call
@@ -405,7 +408,7 @@ mod tests {
         let path = directory.path().join("secrets");
         for (content, name) in [("first", "lost"), ("second", "lost2"), ("third", "lost3")] {
             write(&path, content.as_bytes());
-            let aside = Replacement::begin(&path).unwrap().put_aside().unwrap();
+            let aside = Replacement::begin(&path).unwrap().move_aside().unwrap();
             assert_eq!(aside, path.with_added_extension(name));
             assert_eq!(fs::read_to_string(aside).unwrap(), content);
         }

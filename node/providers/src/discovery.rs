@@ -2,7 +2,7 @@
 //! 8414 (section 3). The metadata must name exactly the requested issuer (section 4.3; RFC 8414
 //! section 3.3), or one issuer could impersonate another. Unknown members are ignored.
 
-use exequatur_policy::url::shown;
+use exequatur_policy::url::sanitise;
 use exequatur_verify::jose::{JsonError, parse_object};
 use serde_json::{Map, Value};
 
@@ -66,7 +66,7 @@ pub async fn discover(
     let openid_url = openid_address(issuer)?;
     let openid = match fetch.fetch(&openid_url, None).await {
         Ok(body) => return read(&body, &openid_url, issuer),
-        Err(cause) if says_not_here(&cause) => Box::new(cause),
+        Err(cause) if is_not_found(&cause) => Box::new(cause),
         Err(cause) => {
             return Err(DiscoveryError::Fetch {
                 url: openid_url.to_string(),
@@ -88,7 +88,7 @@ pub async fn discover(
 
 /// Returns true if another URL is worth trying after this error. An unreachable or failing host
 /// would fail for the other URL too. Some sites return an HTML page instead of status 404.
-const fn says_not_here(cause: &FetchError) -> bool {
+const fn is_not_found(cause: &FetchError) -> bool {
     matches!(cause, FetchError::Status { status: 400..=499 } | FetchError::NotJson { .. })
 }
 
@@ -125,7 +125,7 @@ fn read(
         return Err(DiscoveryError::IssuerMismatch {
             url: url.to_string(),
             expected: issuer.to_string(),
-            got: shown(got),
+            got: sanitise(got),
         });
     }
     let jwks_uri = RemoteUrl::named_by(url, text("jwks_uri").unwrap_or_default())

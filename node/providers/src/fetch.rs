@@ -8,7 +8,7 @@ use exequatur_platform::{
     error_chain::with_causes,
     telemetry::trace::{TRACEPARENT, TraceParent},
 };
-use exequatur_policy::url::shown;
+use exequatur_policy::url::sanitise;
 use exequatur_verify::jose::parse_object;
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
@@ -84,7 +84,10 @@ pub enum FetchError {
     Deadline { limit: Duration },
     #[error("the response was interrupted: {reason}")]
     Interrupted { reason: String },
-    #[error("the response has {} and contains {found} instead of a JSON object", declared(media))]
+    #[error(
+        "the response has {} and contains {found} instead of a JSON object",
+        describe_content_type(media)
+    )]
     NotJson { found: &'static str, media: String },
     /// The response is a redirect. Redirects are never followed, because they could lead to any
     /// host.
@@ -176,9 +179,9 @@ impl HttpFetcher {
     async fn read_document(&self, response: Response) -> Result<Bytes, FetchError> {
         let encoding = text(response.headers(), header::CONTENT_ENCODING);
         if !(encoding.is_empty() || encoding.eq_ignore_ascii_case("identity")) {
-            return Err(FetchError::ContentEncoding { got: shown(encoding) });
+            return Err(FetchError::ContentEncoding { got: sanitise(encoding) });
         }
-        let media = shown(text(response.headers(), header::CONTENT_TYPE));
+        let media = sanitise(text(response.headers(), header::CONTENT_TYPE));
         let body = self.read(response, self.limits.body_bytes_max).await?;
         // Object stores serve JSON files under other types, so only the content counts.
         match other_content(&body) {
@@ -214,7 +217,7 @@ impl HttpFetcher {
         }
         if !error.is_connect() {
             let cause = causes(&error).find(|cause| !cause.is::<reqwest::Error>());
-            let reason = shown(&with_causes(cause.unwrap_or(&error)));
+            let reason = sanitise(&with_causes(cause.unwrap_or(&error)));
             return FetchError::Interrupted { reason };
         }
         if causes(&error).any(is_unknown_authority) {
@@ -225,7 +228,9 @@ impl HttpFetcher {
             return FetchError::ConnectionRefused;
         }
         // The first two say only "error sending request" and "client error (Connect)".
-        FetchError::Connect { reason: shown(&with_causes(causes(&error).nth(2).unwrap_or(&error))) }
+        FetchError::Connect {
+            reason: sanitise(&with_causes(causes(&error).nth(2).unwrap_or(&error))),
+        }
     }
 }
 
@@ -266,7 +271,7 @@ impl Fetch for HttpFetcher {
 }
 
 /// Describes a `Content-Type`.
-fn declared(media: &str) -> String {
+fn describe_content_type(media: &str) -> String {
     match media {
         "" => "no content type".to_owned(),
         media => format!("the content type `{media}`"),
@@ -308,7 +313,7 @@ fn check_status(status: StatusCode, headers: &HeaderMap) -> Result<(), FetchErro
     if status.is_redirection() {
         let target: Option<Uri> = text(headers, header::LOCATION).parse().ok();
         let host = target.as_ref().and_then(Uri::host).unwrap_or("the same");
-        return Err(FetchError::Redirect { host: shown(host) });
+        return Err(FetchError::Redirect { host: sanitise(host) });
     }
     if status != StatusCode::OK {
         return Err(FetchError::Status { status: status.as_u16() });

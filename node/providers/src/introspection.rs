@@ -189,7 +189,7 @@ impl Introspector {
         }
         let verified = self.send(token).await.and_then(|response| {
             let Some(response) = response else { return Ok(None) };
-            Ok(VerifiedToken::of_answer(digest, upstream, &response, now)?.map(Arc::new))
+            Ok(VerifiedToken::from_introspection(digest, upstream, &response, now)?.map(Arc::new))
         });
         let is_refused = matches!(*lock(&self.endpoint_state), EndpointState::RefusesRegion { .. });
         if !is_refused && matches!(verified, Err(Unanswered::RegionRefused)) {

@@ -96,7 +96,7 @@ async fn one_client_does_not_take_all_questions() {
     let (begun, refused) = outcomes.split_at(16);
     assert!(begun.iter().all(Option::is_none));
     assert!(refused.iter().all(|outcome| matches!(outcome, Some(Err(Unanswered::Busy)))));
-    bench.pages.let_pass(100);
+    bench.pages.allow_fetches(100);
     assert!(bench.ask("other", "good").await.unwrap().is_some());
 }
 
@@ -104,7 +104,7 @@ async fn one_client_does_not_take_all_questions() {
 async fn junk_texts_do_not_delay_tokens_that_were_active_before() {
     let bench = &Bench::new(Pages::closed(), false);
     bench.answer(true);
-    bench.pages.let_pass(1);
+    bench.pages.allow_fetches(1);
     assert!(bench.ask("gateway", "good").await.unwrap().is_some());
     bench.clock.pass(Duration::from_secs(10));
     let junk = |n: usize| async move { bench.ask("gateway", &format!("junk-{n}")).await };
@@ -113,7 +113,7 @@ async fn junk_texts_do_not_delay_tokens_that_were_active_before() {
     assert!(matches!(outcomes.last(), Some(Some(Err(Unanswered::Busy)))));
     let mut good = Box::pin(bench.ask("gateway", "good"));
     assert!((&mut good).now_or_never().is_none(), "its provider is asked");
-    bench.pages.let_pass(100);
+    bench.pages.allow_fetches(100);
     assert!(good.await.unwrap().is_some());
 }
 
@@ -170,11 +170,11 @@ async fn wrong_credentials_are_noticed_before_the_first_request() {
 async fn a_text_that_a_firewall_refuses_does_not_stop_other_questions() {
     let bench = Bench::new(Pages::closed(), false);
     bench.pages.fail(ENDPOINT, FetchError::BadCredentials { status: 403 });
-    bench.pages.let_pass(1);
+    bench.pages.allow_fetches(1);
     let mut refused = Box::pin(bench.ask("web", "/../"));
     assert!((&mut refused).now_or_never().is_none(), "it checks the credentials");
     bench.answer(true);
-    bench.pages.let_pass(2);
+    bench.pages.allow_fetches(2);
     assert!(matches!(refused.await, Err(Unanswered::RegionRefused)));
     assert_eq!(bench.introspector.fault(), None);
     assert!(bench.ask("web", "good").await.unwrap().is_some());

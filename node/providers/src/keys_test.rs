@@ -105,7 +105,7 @@ async fn fifty_first_callers_share_one_fetch() {
     let bench = Bench::new(Pages::closed());
     bench.pages.put(JWKS, jwks(&["a"]));
     let callers = join_all((0..50).map(|_| bench.ask("a")));
-    let opener = async { bench.pages.let_pass(1) };
+    let opener = async { bench.pages.allow_fetches(1) };
     let (found, ()) = tokio::join!(callers, opener);
     assert!(found.iter().all(|f| has(f, "a")));
     assert_eq!(bench.pages.fetches(), 1);
@@ -171,7 +171,7 @@ async fn a_caller_that_goes_away_does_not_take_the_fetch_with_it() {
     let bench = Bench::new(Pages::closed());
     bench.pages.put(JWKS, jwks(&["a"]));
     assert!(bench.ask("a").now_or_never().is_none(), "it waits for the fetch");
-    bench.pages.let_pass(1);
+    bench.pages.allow_fetches(1);
     assert!(has(&bench.ask("a").await, "a"));
     assert_eq!(bench.pages.fetches(), 1, "the second caller saw the first one's fetch through");
 }
@@ -238,7 +238,7 @@ async fn a_fetch_that_began_before_the_first_sight_of_a_key_id_does_not_refute_i
     let bench = Bench::new(Pages::closed());
     bench.pages.put(JWKS, jwks(&["a"]));
     assert!(bench.ask("a").now_or_never().is_none(), "the fetch has begun");
-    let (found, ()) = tokio::join!(bench.ask("new"), async { bench.pages.let_pass(1) });
+    let (found, ()) = tokio::join!(bench.ask("new"), async { bench.pages.allow_fetches(1) });
     assert_eq!(retry_after(&found), Some(31));
 }
 
@@ -642,7 +642,7 @@ async fn the_background_loop_refreshes_retries_and_sees_abandoned_fetches_throug
     let keys = KeySets::new([source], KeyAges::STANDARD, clock).unwrap();
     let script = async {
         let seconds = |s| tokio::time::sleep(Duration::from_secs(s));
-        pages.let_pass(8);
+        pages.allow_fetches(8);
         // The issuer is down at the start: fetches are attempted after 0, 1, 3 and 7 s.
         seconds(8).await;
         assert_eq!(pages.fetches(), 4);
@@ -655,7 +655,7 @@ async fn the_background_loop_refreshes_retries_and_sees_abandoned_fetches_throug
         // A request starts a fetch and is cancelled; the background loop completes the fetch.
         pages.put(JWKS, jwks(&["b"]));
         assert!(keys.keys_for(ISSUER, &by_client(Some("b"))).now_or_never().is_none());
-        pages.let_pass(1);
+        pages.allow_fetches(1);
         seconds(1).await;
         assert!(keys.current(ISSUER).is_some_and(|set| set.select(Some("b")).is_some()));
         assert_eq!(pages.fetches(), 9);

@@ -28,7 +28,7 @@ use super::{Fetch, FetchError, PostForm, RemoteUrl};
 pub(super) fn trace() -> (Option<TraceParent>, &'static str) {
     const SENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
     let headers = HeaderMap::from_iter([(TRACEPARENT, HeaderValue::from_static(SENT))]);
-    (TraceParent::of(&headers), SENT)
+    (TraceParent::from_headers(&headers), SENT)
 }
 
 /// Returns a new P-256 signing key as a JWK with this `kid`.
@@ -52,20 +52,20 @@ pub(super) struct Pages {
 impl Pages {
     /// Creates an empty set of pages that responds immediately.
     pub(super) fn open() -> Arc<Self> {
-        Self::behind(Semaphore::MAX_PERMITS)
+        Self::with_permits(Semaphore::MAX_PERMITS)
     }
 
-    /// Creates an empty set of pages where every fetch waits for [`Self::let_pass`].
+    /// Creates an empty set of pages where every fetch waits for [`Self::allow_fetches`].
     pub(super) fn closed() -> Arc<Self> {
-        Self::behind(0)
+        Self::with_permits(0)
     }
 
-    fn behind(permits: usize) -> Arc<Self> {
+    fn with_permits(permits: usize) -> Arc<Self> {
         let (pages, asked) = (Mutex::default(), Mutex::default());
         Arc::new(Self { pages, asked, gate: Semaphore::new(permits) })
     }
 
-    pub(super) fn let_pass(&self, fetches: usize) {
+    pub(super) fn allow_fetches(&self, fetches: usize) {
         self.gate.add_permits(fetches);
     }
 

@@ -36,10 +36,10 @@ pub async fn entries_abroad(
     past: UnixTime,
 ) -> Result<Vec<Revocation>, StoreError> {
     let named: PendingRevocations = revocations.iter().copied().collect();
-    let keys = named.news().keys.into_iter().collect();
+    let keys = named.delta().keys.into_iter().collect();
     let ended = |token: &IssuedToken| {
         let (status, trailer) = (token.status(), Trailer::from_bytes(&token.trailer)?);
-        let is_over = named.cover(&Revocable::of_trailer(status, &trailer), None);
+        let is_over = named.cover(&Revocable::from_trailer(status, &trailer), None);
         (token.abroad && is_over).then_some(Revocation { status, expires: token.expires_at })
     };
     Ok(store.issued_with(keys, None, past).await?.iter().filter_map(ended).collect())
@@ -49,7 +49,8 @@ impl Outbox {
     /// Proposes the status list entries of revoked tokens of this region. Returns `false` if this
     /// must be repeated.
     pub(super) async fn propose_entries(&self, entries: &[Revocation]) -> bool {
-        let revocations: Vec<Revoke> = entries.iter().map(|entry| self.of_token(*entry)).collect();
+        let revocations: Vec<Revoke> =
+            entries.iter().map(|entry| self.token_revocation(*entry)).collect();
         self.propose_unsaved(&revocations).await
     }
 

@@ -168,12 +168,12 @@ impl Outbox {
 
     /// Saves the records that are due by this time, until one fails.
     async fn save_backlog(&self, audit: &AuditLog, due: Instant) {
-        while audit.trouble().is_none() {
+        while audit.fault().is_none() {
             let now = self.clock.now();
             let saves: Vec<_> = lock(&self.backlog)
                 .due(due)
                 .take(SAVED_AT_ONCE)
-                .map(|(number, item)| self.save_entry(audit, number, renewed(item.clone(), now)))
+                .map(|(number, item)| self.save_entry(audit, number, renew_item(item.clone(), now)))
                 .collect();
             if saves.is_empty() || join_all(saves).await.contains(&false) {
                 return;
@@ -203,7 +203,7 @@ fn record_key(item: &AuditItem) -> [u8; 32] {
 }
 
 /// Returns an item as it is saved at `now`.
-fn renewed(mut item: AuditItem, now: UnixTime) -> AuditItem {
+fn renew_item(mut item: AuditItem, now: UnixTime) -> AuditItem {
     // Nothing shows any longer whether the rows exist, and the sender has had them all the time.
     if now >= item.append.recorded_at.plus(REMEMBERED) {
         item.append.outbox.clear();

@@ -92,11 +92,11 @@ struct Known {
 }
 
 impl Known {
-    fn news_since(&self, before: &Self) -> News {
+    fn delta_since(&self, before: &Self) -> News {
         if self.keys == before.keys && self.history == before.history {
-            self.view.news_since(&before.view)
+            self.view.delta_since(&before.view)
         } else {
-            News::everything()
+            News::all_tokens()
         }
     }
 }
@@ -163,7 +163,7 @@ impl Cascade {
             changes.mark_unchanged();
             agreements.mark_unchanged();
             let started = Instant::now();
-            let looked = self.look().await;
+            let looked = self.poll().await;
             if let Err(error) = &looked {
                 tracing::warn!(%error,
                     "cannot mark revoked tokens in the status lists: the node tries again");
@@ -204,14 +204,14 @@ impl Cascade {
     ///
     /// # Errors
     /// The database cannot be read. The next check includes what this one has missed.
-    pub async fn look(&mut self) -> Result<(), StoreError> {
+    pub async fn poll(&mut self) -> Result<(), StoreError> {
         // INVARIANT: read the age before the view.
         let as_of = self.age.facts().as_of;
         let started = Instant::now();
         let history = self.log.as_ref().map(AuditLog::history);
         let known = Known { view: self.view.current(), keys: self.view.revoked_keys(), history };
         let fresh =
-            self.known.as_ref().map_or_else(News::everything, |before| known.news_since(before));
+            self.known.as_ref().map_or_else(News::all_tokens, |before| known.delta_since(before));
         let due = self.again.iter().take_while(|(at, _)| *at <= started).count();
         let mut news = fresh.clone();
         for (_, earlier) in self.again.iter().take(due) {
@@ -224,7 +224,7 @@ impl Cascade {
         } else {
             let keys: Vec<u64> = news.keys.into_iter().collect();
             for keys in keys.chunks(KEYS_AT_ONCE) {
-                self.check_found(&known.keys, keys).await?;
+                self.check_matching_tokens(&known.keys, keys).await?;
             }
         }
         self.again.drain(..due);
@@ -257,7 +257,7 @@ impl Cascade {
     }
 
     /// Checks the tokens with these search keys.
-    async fn check_found(
+    async fn check_matching_tokens(
         &mut self,
         ended: &BTreeSet<KeyThumbprint>,
         keys: &[u64],
@@ -278,7 +278,8 @@ impl Cascade {
         let mut dead = Vec::new();
         for token in page {
             let (status, trailer) = (token.status(), Trailer::from_bytes(&token.trailer));
-            let revocable = trailer.as_ref().map(|trailer| Revocable::of_trailer(status, trailer));
+            let revocable =
+                trailer.as_ref().map(|trailer| Revocable::from_trailer(status, trailer));
             // Treat a token with unreadable metadata as revoked.
             let is_over = revocable.is_none_or(|token| view.is_revoked(&token, now))
                 || token.kid.is_some_and(|kid| ended.contains(&Fixed(kid)));
@@ -417,7 +418,7 @@ pub(super) mod tests {
         let ledger = SharedLedger::empty();
         let view = view_of(&ledger);
         let clock = Arc::new(HandClock::default());
-        let age = Arc::new(ViewAge::of_member(Arc::<HandClock>::clone(&clock)));
+        let age = Arc::new(ViewAge::for_member(Arc::<HandClock>::clone(&clock)));
         let time = Arc::<HandClock>::clone(&clock);
         let mut cascade = Cascade::new(store, Arc::clone(&view), Arc::clone(&age), time, None);
         let marked = |index| view.current().is_marked(reference(index));
@@ -425,13 +426,13 @@ pub(super) mod tests {
             let expires_at = UnixTime::from_seconds(4_000_000_000);
             ledger.hold(Revoke { owner: region, target, mode: Mode::Cutoff, expires_at });
         };
-        cascade.look().await.unwrap();
+        cascade.poll().await.unwrap();
         assert!(!marked(1) && !marked(2));
         revoke(Target::Subject(PERSON));
         // The view contains the revocation, but the indexes are not marked yet.
         age.confirmed(clock.moment());
         assert_eq!(age.marked_as_of(), None);
-        cascade.look().await.unwrap();
+        cascade.poll().await.unwrap();
         assert!(marked(1) && !marked(2));
         let known = Some(clock.now());
         assert_eq!(age.marked_as_of(), known);
@@ -439,10 +440,10 @@ pub(super) mod tests {
         age.confirmed(clock.moment());
         assert_eq!(age.marked_as_of(), known);
         revoke(Target::Client(5));
-        cascade.look().await.unwrap();
+        cascade.poll().await.unwrap();
         assert!(marked(1) && marked(2) && !marked(3));
         revoke(Target::Client(6));
-        cascade.look().await.unwrap();
+        cascade.poll().await.unwrap();
         assert!(marked(3), "the client of an ancestor was revoked");
     }
 
@@ -459,14 +460,14 @@ pub(super) mod tests {
             let ledger = SharedLedger::empty();
             let view = view_of(&ledger);
             let clock = Arc::new(HandClock::default());
-            let age = Arc::new(ViewAge::of_member(Arc::<HandClock>::clone(&clock)));
+            let age = Arc::new(ViewAge::for_member(Arc::<HandClock>::clone(&clock)));
             let mut cascade = Cascade::new(Arc::clone(&store), Arc::clone(&view), age, clock, None);
             if !is_first_check {
-                cascade.look().await.unwrap();
+                cascade.poll().await.unwrap();
             }
             let (target, expires_at) = (Target::Client(5), UnixTime::from_seconds(4_000_000_000));
             ledger.hold(Revoke { owner: region, target, mode: Mode::Cutoff, expires_at });
-            cascade.look().await.unwrap();
+            cascade.poll().await.unwrap();
             assert!((0..=ISSUED_PAGE).all(|index| view.current().is_marked(reference(index))));
         }
     }
@@ -484,7 +485,7 @@ pub(super) mod tests {
         let store = FaultyStore::new().await;
         store.append(&Frontier::empty(), batch).await.unwrap();
         let (view, clock) = (view_of(&SharedLedger::empty()), Arc::new(HandClock::default()));
-        let age = Arc::new(ViewAge::of_member(Arc::<HandClock>::clone(&clock)));
+        let age = Arc::new(ViewAge::for_member(Arc::<HandClock>::clone(&clock)));
         let tokens = Arc::<FaultyStore>::clone(&store);
         let cascade = Cascade::new(tokens, view, age, clock, None);
         let agreed = Arc::new(AtomicBool::new(false));
@@ -492,7 +493,7 @@ pub(super) mod tests {
         let is_agreed = move || of_others.load(Ordering::Relaxed);
         let mut cascade = cascade.with_clients(BTreeSet::from([5]), is_agreed);
         assert!(!cascade.must_revoke_clients());
-        cascade.look().await.unwrap();
+        cascade.poll().await.unwrap();
         assert_eq!(cascade.removed, BTreeSet::from([6]));
         assert!(!cascade.must_revoke_clients(), "another node may have a newer file");
         agreed.store(true, Ordering::Relaxed);
@@ -500,7 +501,7 @@ pub(super) mod tests {
         let tail = store.audit_tail().await.unwrap();
         store.append(&tail, vec![issued(4, &of(own, 8))]).await.unwrap();
         cascade.all_at = Instant::now();
-        cascade.look().await.unwrap();
+        cascade.poll().await.unwrap();
         assert_eq!(cascade.removed, BTreeSet::from([6]));
     }
 
@@ -511,23 +512,23 @@ pub(super) mod tests {
         let (store, ledger) = (FaultyStore::new().await, SharedLedger::empty());
         let view = view_of(&ledger);
         let clock = Arc::new(HandClock::default());
-        let age = Arc::new(ViewAge::of_member(Arc::<HandClock>::clone(&clock)));
+        let age = Arc::new(ViewAge::for_member(Arc::<HandClock>::clone(&clock)));
         let (of_cascade, tokens) = (Arc::clone(&view), Arc::<FaultyStore>::clone(&store));
         let mut cascade = Cascade::new(tokens, of_cascade, age, clock, None);
-        cascade.look().await.unwrap();
+        cascade.poll().await.unwrap();
         cascade.again.clear();
         let (target, expires_at) = (Target::Subject(PERSON), UnixTime::from_seconds(4_000_000_000));
         ledger.hold(Revoke { owner: region, target, mode: Mode::Cutoff, expires_at });
         // From here on, only the tokens of revocations are read.
         cascade.all_at = Instant::now() + Duration::from_secs(3_600);
-        cascade.look().await.unwrap();
+        cascade.poll().await.unwrap();
         let subject = Some(SubjectDigest::from_fixed(PERSON));
         let trailer = Trailer { home: Some(region), subject, ..Trailer::default() };
         store.append(&Frontier::empty(), vec![issued(1, &trailer)]).await.unwrap();
         for (at, _) in &mut cascade.again {
             *at = Instant::now();
         }
-        cascade.look().await.unwrap();
+        cascade.poll().await.unwrap();
         assert!(view.current().is_marked(reference(1)));
     }
 }

@@ -76,7 +76,7 @@ impl DecoySeed {
             }
             let (words, _) = block.as_chunks::<2>();
             let place = usize::try_from(step % STEPS_A_BLOCK).unwrap_or_default();
-            marked += words.get(place).map_or(0, |word| added(u16::from_be_bytes(*word)));
+            marked += words.get(place).map_or(0, |word| decoys_per_step(u16::from_be_bytes(*word)));
         }
         marked.min(DECOYS_MAX)
     }
@@ -99,7 +99,7 @@ impl DecoySeed {
 
 /// Returns the number of decoys that a step adds: none unless the word begins with two zero bits,
 /// and twice as many for each further zero bit.
-const fn added(word: u16) -> usize {
+const fn decoys_per_step(word: u16) -> usize {
     match word.leading_zeros().checked_sub(2) {
         None => 0,
         Some(power) if power < STEP_POWER_MAX => 1 << power,
@@ -159,11 +159,11 @@ mod tests {
 
     #[test]
     fn a_step_adds_small_numbers_often_and_large_ones_rarely() {
-        assert_eq!(added(0xffff), 0);
-        assert_eq!(added(0x7fff), 0);
-        assert_eq!([0x3fff, 0x1fff, 0x0fff].map(added), [1, 2, 4]);
-        assert_eq!([0x001f, 0x000f, 0].map(added), [256, 256, 256]);
-        let steps: Vec<usize> = (0..=u16::MAX).map(added).collect();
+        assert_eq!(decoys_per_step(0xffff), 0);
+        assert_eq!(decoys_per_step(0x7fff), 0);
+        assert_eq!([0x3fff, 0x1fff, 0x0fff].map(decoys_per_step), [1, 2, 4]);
+        assert_eq!([0x001f, 0x000f, 0].map(decoys_per_step), [256, 256, 256]);
+        let steps: Vec<usize> = (0..=u16::MAX).map(decoys_per_step).collect();
         let share = |of: &dyn Fn(usize) -> bool| steps.iter().filter(|n| of(**n)).count();
         assert_eq!(share(&|n| n == 0), 3 * 16_384);
         assert_eq!(share(&|n| n == 1), 8_192);

@@ -32,7 +32,7 @@ impl RevocationTally<'_> {
     /// Counts the affected tokens among those that expire at `past` or later.
     pub async fn count(&self, store: &dyn Store, past: UnixTime) -> Result<Ended, StoreError> {
         let named: PendingRevocations = self.revocations.iter().copied().collect();
-        let news = named.news();
+        let news = named.delta();
         let keys: Vec<u64> = news.keys.into_iter().collect();
         let (mut ended, mut last) = (Ended::default(), None);
         loop {
@@ -53,7 +53,7 @@ impl RevocationTally<'_> {
 
     fn add(&self, ended: &mut Ended, named: &PendingRevocations, token: &IssuedToken) {
         let Some(trailer) = Trailer::from_bytes(&token.trailer) else { return };
-        let revocable = Revocable::of_trailer(token.status(), &trailer);
+        let revocable = Revocable::from_trailer(token.status(), &trailer);
         if !named.cover(&revocable, Some(self.issuer)) {
             return;
         }

@@ -212,14 +212,14 @@ mod tests {
 
     const DAY: u64 = 86_400;
 
-    fn drawn(id: u64, at: u64) -> DrawnList {
+    fn created_list(id: u64, at: u64) -> DrawnList {
         let seed = [u8::try_from(id).unwrap(); 32];
         let (id, decoys) = (ListId::new(id), DecoySeed::new(&seed));
         DrawnList { id, drawn_at: UnixTime::from_seconds(at), decoys }
     }
 
     fn indexes() -> StatusIndexes {
-        StatusIndexes::new(&drawn(1, 0), Arc::new(SystemEntropy::default()))
+        StatusIndexes::new(&created_list(1, 0), Arc::new(SystemEntropy::default()))
     }
 
     fn at(seconds: u64) -> UnixTime {
@@ -229,14 +229,14 @@ mod tests {
     #[test]
     fn no_index_is_given_twice_nor_to_a_decoy_and_the_next_list_follows() {
         let indexes = indexes();
-        let mut seen: BTreeSet<u32> = drawn(1, 0).decoys.indexes().into_iter().collect();
+        let mut seen: BTreeSet<u32> = created_list(1, 0).decoys.indexes().into_iter().collect();
         for _ in 0..USED_MAX {
             let reference = indexes.draw().unwrap();
             assert!(seen.insert(reference.index));
         }
         assert!(indexes.wants_next(at(0)));
         assert_eq!(indexes.draw(), Err(IndexError::Exhausted));
-        indexes.provide(drawn(2, 0));
+        indexes.provide(created_list(2, 0));
         assert_eq!(indexes.in_use(), [ListId::new(1), ListId::new(2)]);
         assert!(!indexes.wants_next(at(0)));
         assert_eq!(indexes.draw().unwrap().list, ListId::new(2));
@@ -257,7 +257,7 @@ mod tests {
         assert_eq!(lock(&indexes.state).current.count, 1);
         // An index of a list that is no longer current changes nothing.
         let old = indexes.reserve().unwrap();
-        indexes.provide(drawn(2, DAY));
+        indexes.provide(created_list(2, DAY));
         assert!(!indexes.wants_next(at(DAY)));
         indexes.draw().unwrap();
         drop(old);
@@ -270,7 +270,7 @@ mod tests {
         assert!(!indexes.wants_next(at(DAY - 1)));
         assert!(indexes.wants_next(at(DAY)));
         assert_eq!(indexes.draw().unwrap().list, ListId::new(1));
-        indexes.provide(drawn(2, DAY));
+        indexes.provide(created_list(2, DAY));
         assert!(!indexes.wants_next(at(DAY)));
         assert_eq!(indexes.draw().unwrap().list, ListId::new(2));
     }
@@ -279,19 +279,19 @@ mod tests {
     fn a_list_that_is_revoked_gets_no_more_tokens() {
         let indexes = indexes();
         let reserved = indexes.reserve().unwrap();
-        indexes.provide(drawn(2, 0));
+        indexes.provide(created_list(2, 0));
         indexes.retire(|list| list.bits() < 3);
         drop(reserved);
         assert_eq!(indexes.draw(), Err(IndexError::Exhausted));
         assert!(indexes.wants_next(at(0)));
-        indexes.provide(drawn(3, 0));
+        indexes.provide(created_list(3, 0));
         indexes.retire(|list| list.bits() < 3);
         assert_eq!(indexes.draw().unwrap().list, ListId::new(3));
     }
 
     #[test]
     fn without_randomness_there_is_no_index() {
-        let indexes = StatusIndexes::new(&drawn(1, 0), Arc::new(NoEntropy));
+        let indexes = StatusIndexes::new(&created_list(1, 0), Arc::new(NoEntropy));
         assert_eq!(indexes.draw(), Err(IndexError::Entropy(EntropyError)));
     }
 }

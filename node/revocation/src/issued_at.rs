@@ -21,7 +21,7 @@ pub struct IssuedAt {
 impl IssuedAt {
     /// Creates the source for a node.
     #[must_use]
-    pub fn of(consensus: Arc<Consensus>) -> Self {
+    pub fn new(consensus: Arc<Consensus>) -> Self {
         Self { consensus: Some(consensus), is_constant: Arc::default() }
     }
 

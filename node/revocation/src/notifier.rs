@@ -38,7 +38,7 @@ impl FeedNotifier {
     #[must_use]
     pub fn new(view: Arc<SharedView>, age: Arc<ViewAge>, feed: Arc<Feed>) -> Self {
         let mut notifier = Self { view, age, feed, notified: BTreeMap::new() };
-        notifier.look(false);
+        notifier.poll(false);
         notifier
     }
 
@@ -47,7 +47,7 @@ impl FeedNotifier {
         let mut changes = self.view.changes();
         let mut agreements = self.view.ledger().applied();
         loop {
-            self.look(true);
+            self.poll(true);
             let gone = tokio::select! {
                 changed = changes.changed() => changed.is_err(),
                 agreed = agreements.changed() => agreed.is_err(),
@@ -62,7 +62,7 @@ impl FeedNotifier {
         }
     }
 
-    pub(super) fn look(&mut self, tells: bool) {
+    pub(super) fn poll(&mut self, tells: bool) {
         // INVARIANT: the age is read before the revocations. Everything revoked by that time is
         // then reported below, if not earlier.
         let as_of = self.age.marked_as_of();
@@ -115,7 +115,7 @@ mod tests {
     /// Returns the age of a view that no probe has confirmed.
     fn age() -> (Arc<HandClock>, Arc<ViewAge>) {
         let clock = Arc::new(HandClock::default());
-        (Arc::clone(&clock), Arc::new(ViewAge::of_member(clock)))
+        (Arc::clone(&clock), Arc::new(ViewAge::for_member(clock)))
     }
 
     fn revocation(index: u32, expires: u64) -> Revocation {
@@ -131,12 +131,12 @@ mod tests {
         let mut notifier = FeedNotifier::new(Arc::clone(&view), age().1, Arc::clone(&feed));
         assert_eq!(feed.event_count(), 0);
         view.mark([revocation(5, 100), revocation(6, 50)]);
-        notifier.look(true);
+        notifier.poll(true);
         view.mark([revocation(5, 200)]);
-        notifier.look(true);
+        notifier.poll(true);
         assert_eq!(feed.event_count(), 2);
         view.purge(UnixTime::from_seconds(300));
-        notifier.look(true);
+        notifier.poll(true);
         assert_eq!(feed.event_count(), 2);
     }
 
@@ -161,17 +161,17 @@ mod tests {
             format!("{{\"as_of\":{}}}", clock.now().seconds())
         };
         let last = confirmed();
-        notifier.look(true);
+        notifier.poll(true);
         read_until(&last).await;
         for index in 0..3 {
             clock.pass(Duration::from_secs(60));
             view.mark([revocation(index, 100)]);
-            notifier.look(true);
+            notifier.poll(true);
             let text = read_until(&last).await;
             assert!(!text.contains("reset"), "{text}");
         }
         let next = confirmed();
-        notifier.look(true);
+        notifier.poll(true);
         assert_ne!(next, last);
         read_until(&next).await;
         assert_eq!(feed.event_count(), 3);

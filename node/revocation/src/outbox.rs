@@ -102,7 +102,7 @@ pub struct Delivery {
 impl Outbox {
     /// Returns the federation's revocation for a token of this region.
     #[must_use]
-    pub fn of_token(&self, revocation: Revocation) -> Revoke {
+    pub fn token_revocation(&self, revocation: Revocation) -> Revoke {
         let StatusReference { list, index } = revocation.status;
         Revoke {
             owner: self.consensus.own().region,
@@ -371,10 +371,10 @@ impl Outbox {
         let expired = revoke.expires_at < self.view.past(self.clock.now());
         match *answer {
             Answer::Decided { index, outcome } => {
-                (index, DeliveryOutcome::of_outcome(outcome, expired))
+                (index, DeliveryOutcome::from_outcome(outcome, expired))
             }
             Answer::Rejected(rejection) => {
-                (self.applied(), DeliveryOutcome::of_rejection(rejection, expired))
+                (self.applied(), DeliveryOutcome::from_rejection(rejection, expired))
             }
         }
     }

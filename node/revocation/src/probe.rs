@@ -66,17 +66,17 @@ impl Prober {
         let room = self.max_staleness.as_millis().checked_div(interval.as_millis());
         let room = room.and_then(|room| usize::try_from(room).ok()).unwrap_or(usize::MAX);
         let (mut due, mut awaited) = (every(interval), every(INTERVAL_AWAITED));
-        let mut under_way = JoinSet::new();
+        let mut in_progress = JoinSet::new();
         loop {
             tokio::select! {
                 biased;
-                Some(_) = under_way.join_next() => {}
-                _ = due.tick(), if under_way.len() < room => {
-                    under_way.spawn(self.clone().send());
+                Some(_) = in_progress.join_next() => {}
+                _ = due.tick(), if in_progress.len() < room => {
+                    in_progress.spawn(self.clone().send());
                 }
                 // Probes that hang leave room for the regular ones.
-                _ = awaited.tick(), if self.age.awaits_probe() && under_way.len() < room / 2 => {
-                    under_way.spawn(self.clone().send());
+                _ = awaited.tick(), if self.age.awaits_probe() && in_progress.len() < room / 2 => {
+                    in_progress.spawn(self.clone().send());
                 }
                 () = self.age.woken() => {}
             }
@@ -93,7 +93,7 @@ impl Prober {
             Ok(Ok(confirmation)) => confirmation,
             Ok(Err(error)) => {
                 tracing::debug!(%error, "the leader did not confirm the view of revocations");
-                return failed(&meters, &error);
+                return count_failure(&meters, &error);
             }
             Err(_) => {
                 meters.no_answer.inc();
@@ -131,7 +131,7 @@ impl Prober {
     }
 }
 
-fn failed(meters: &ProbeMeters, error: &ReadIndexError) {
+fn count_failure(meters: &ProbeMeters, error: &ReadIndexError) {
     let counter = match error {
         ReadIndexError::NoLeader => &meters.no_leader,
         ReadIndexError::NoAnswer { .. } => &meters.no_answer,

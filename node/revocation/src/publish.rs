@@ -197,7 +197,7 @@ impl Publisher {
         // revocations that its age says it contains.
         let as_of = self.parts.view_age.marked_as_of();
         let mut complete = self.find(now).await;
-        let signer = self.parts.signers.of(KeyPurpose::StatusList);
+        let signer = self.parts.signers.for_purpose(KeyPurpose::StatusList);
         for (list, live) in &mut self.lists {
             live.update(*list, &self.parts.view, self.started, now);
             if !live.is_due(signer.as_deref(), now, self.parts.settings.ttl, as_of) {
@@ -281,7 +281,7 @@ impl PublisherParts {
         let packing = blocking::run(Arc::clone(&self.blocking), move || {
             let (issued, expires) = (now, now.plus(lifetime));
             let publication = Publication { issuer: &issuer, list, issued, expires, ttl, as_of };
-            let payload = publication.payload(&StatusArray::of_marks(&marks))?;
+            let payload = publication.payload(&StatusArray::from_marks(&marks))?;
             Ok(SigningInput::new(algorithm, TYP_STATUS_LIST, &key, &payload)?)
         });
         let input: Result<SigningInput, PublishError> = packing.await?;

@@ -104,7 +104,7 @@ impl Lab {
         let entropy = Arc::new(SystemEntropy::default());
         let feed = Arc::new(Feed::new(ISSUER, entropy, meters.clone()).unwrap());
         let view = view_of(&ledger);
-        let age = Arc::new(ViewAge::of_member(Arc::<TestClock>::clone(&clock)));
+        let age = Arc::new(ViewAge::for_member(Arc::<TestClock>::clone(&clock)));
         let published = Arc::new(PublishedLists::default());
         let publisher = Publisher::new(PublisherParts {
             issuer: ISSUER.to_owned(),
@@ -180,7 +180,7 @@ impl Lab {
 
 async fn store(directory: &Path) -> Arc<dyn Store> {
     let location = Location::Sqlite { path: directory.join("region.db") };
-    let binding = Binding::of_node(RegionId::new("eu-central").unwrap(), LogId(1));
+    let binding = Binding::for_node(RegionId::new("eu-central").unwrap(), LogId(1));
     create(&location, &binding).await.unwrap();
     open(&location, &binding, OpenMode::Write).await.unwrap()
 }
@@ -384,7 +384,7 @@ async fn while_the_key_fails_the_last_publication_is_served() {
 #[tokio::test]
 async fn while_another_node_may_have_the_database_no_list_is_signed_again() {
     let mut lab = Lab::at(1_000).await;
-    let age = Arc::new(ViewAge::of_holder(Arc::<TestClock>::clone(&lab.clock)));
+    let age = Arc::new(ViewAge::for_database_holder(Arc::<TestClock>::clone(&lab.clock)));
     lab.publisher.parts.view_age = Arc::clone(&age);
     lab.draw(1, None).await;
     lab.publish_at(1_000).await;
@@ -403,7 +403,7 @@ async fn the_feed_knows_what_the_lists_hold_only_when_all_were_published() {
     let mut notifier =
         FeedNotifier::new(Arc::clone(&lab.view), Arc::clone(&lab.age), Arc::clone(&lab.feed));
     lab.revoke(1, 5, 1_300);
-    notifier.look(true);
+    notifier.poll(true);
     let begins_with = async |feed: &Arc<Feed>| {
         let client = exequatur_policy::client::ClientId::new("api");
         let mut pieces = Box::pin(feed.follow(&client, None).unwrap());

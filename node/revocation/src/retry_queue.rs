@@ -40,7 +40,7 @@ impl Waiting {
     }
 
     /// Postpones a revocation that the federation did not accept but may accept later.
-    pub(super) fn put_off(&mut self, key: OutboxKey, revoke: Revoke, why: Hindrance) {
+    pub(super) fn postpone(&mut self, key: OutboxKey, revoke: Revoke, why: Hindrance) {
         self.due.remove(&key);
         self.put_off.insert(key, revoke);
         self.why = Some(why);
@@ -99,7 +99,7 @@ impl Waiting {
     }
 
     /// Returns the reason why the last postponed revocation was postponed, if any is waiting.
-    pub(super) fn hindrance(&self) -> Option<Hindrance> {
+    pub(super) fn delay_reason(&self) -> Option<Hindrance> {
         self.why.filter(|_| !self.put_off.is_empty())
     }
 }
@@ -127,7 +127,7 @@ mod tests {
 
     fn refuse_all(waiting: &mut Waiting) -> Vec<OutboxKey> {
         let sent = waiting.batch();
-        sent.iter().for_each(|(key, revoke)| waiting.put_off(*key, *revoke, FULL));
+        sent.iter().for_each(|(key, revoke)| waiting.postpone(*key, *revoke, FULL));
         sent.into_iter().map(|(key, _)| key).collect()
     }
 
@@ -153,14 +153,14 @@ mod tests {
         let mut waiting = Waiting::default();
         waiting.extend((0..3_000).map(row));
         while !refuse_all(&mut waiting).is_empty() {}
-        assert_eq!((waiting.len(), waiting.hindrance()), (3_000, Some(FULL)));
+        assert_eq!((waiting.len(), waiting.delay_reason()), (3_000, Some(FULL)));
         waiting.extend([row(9_999), row(7)]);
         assert_eq!(waiting.batch(), [row(9_999)], "one that was put off is not sent twice");
         waiting.remove(&row(9_999).0);
         waiting.retain(|revoke| revoke.expires_at.seconds() >= 2_999);
         assert_eq!(waiting.len(), 1);
         waiting.remove(&row(2_999).0);
-        assert_eq!((waiting.len(), waiting.hindrance()), (0, None));
+        assert_eq!((waiting.len(), waiting.delay_reason()), (0, None));
     }
 
     #[test]

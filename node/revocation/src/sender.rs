@@ -111,7 +111,7 @@ impl OutboxSender {
         let own = outbox.consensus.own().node.bits();
         let left = rows.iter().filter(|row| row.holder == own && row.state == OutboxState::Pending);
         opened.mine.extend(left.map(|row| (row.key, row.revoke)));
-        opened.take_up(rows);
+        opened.add_to_view(rows);
         Ok((outbox, opened))
     }
 
@@ -130,9 +130,9 @@ impl OutboxSender {
                     self.settle().await;
                     self.release();
                 }
-                _ = again.tick(), if self.mine.hindrance().is_some() => self.mine.try_again(),
+                _ = again.tick(), if self.mine.delay_reason().is_some() => self.mine.try_again(),
                 _ = look.tick() => {
-                    self.look(&age).await;
+                    self.poll(&age).await;
                     self.report(&condition);
                 }
             }
@@ -166,7 +166,7 @@ impl OutboxSender {
                 OutboxState::Committed { index }
             }
             DeliveryOutcome::Again(rejection) => {
-                self.mine.put_off(key, revoke, Hindrance::Rejected(rejection));
+                self.mine.postpone(key, revoke, Hindrance::Rejected(rejection));
                 return;
             }
             DeliveryOutcome::Refused(objection) => {
@@ -216,7 +216,7 @@ impl OutboxSender {
             }
             Err(ProposeError::Signing(_)) => {
                 for (key, revoke) in rows {
-                    self.mine.put_off(key, revoke, Hindrance::Unsigned);
+                    self.mine.postpone(key, revoke, Hindrance::Unsigned);
                 }
             }
             Err(error) => tracing::debug!(%error,
@@ -268,7 +268,7 @@ impl OutboxSender {
         }
     }
 
-    async fn look(&mut self, age: &ViewAge) {
+    async fn poll(&mut self, age: &ViewAge) {
         let followed = if self.outbox.shared { self.follow(age).await } else { Ok(()) };
         let looked = match followed {
             Ok(()) => self.claim().await,
@@ -312,11 +312,11 @@ impl OutboxSender {
     async fn follow(&mut self, age: &ViewAge) -> Result<(), StoreError> {
         let (asked, since) = (age.now(), Some(self.seen.clone()));
         let OutboxChanges { rows, until } = self.store.outbox_changes(since).await?;
-        if until.has_server_of(&self.seen) {
-            self.take_up(rows);
+        if until.has_same_server(&self.seen) {
+            self.add_to_view(rows);
         } else {
             let rows = self.read(self.outbox.applied()).await?;
-            self.take_up(rows);
+            self.add_to_view(rows);
         }
         self.seen = until;
         age.followed(asked);
@@ -324,7 +324,7 @@ impl OutboxSender {
     }
 
     /// Adds the revocations of rows to the view, until this node has applied them from the ledger.
-    fn take_up(&mut self, mut rows: Vec<StoredRow>) {
+    fn add_to_view(&mut self, mut rows: Vec<StoredRow>) {
         let applied = self.outbox.applied();
         let past = self.outbox.view.past(self.outbox.clock.now());
         rows.retain(|row| row.revoke.expires_at >= past);
@@ -375,7 +375,7 @@ impl OutboxSender {
         } else if waiting == 0 {
             condition.ready();
         } else {
-            let why = self.mine.hindrance().map(|why| format!(": {why}")).unwrap_or_default();
+            let why = self.mine.delay_reason().map(|why| format!(": {why}")).unwrap_or_default();
             let wait = "revocations apply in this region and are not in the ledger yet";
             condition.degraded(format!("{waiting} {wait}{why}"));
         }

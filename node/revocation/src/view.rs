@@ -11,7 +11,7 @@ use arc_swap::ArcSwap;
 use exequatur_cluster::consensus::SharedLedger;
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_exchange::revocation::{
-    PendingRevocations, Revocation, RevocationView, past, present,
+    PendingRevocations, Revocation, RevocationView, cut_off_time, past,
 };
 use exequatur_ledger::{KeyThumbprint, LedgerPosition, Revoke};
 use exequatur_platform::{failpoint, sync::lock};
@@ -53,7 +53,7 @@ impl SharedView {
         let local = self.local.load_full();
         failpoint!("agreed-ignored", RevocationView::alone(Arc::clone(&local)));
         let view = self.ledger.load();
-        RevocationView::united(self.own, &view.ledger, view.overlay.pending(), local)
+        RevocationView::combine(self.own, &view.ledger, view.overlay.pending(), local)
     }
 
     /// Returns the node's region.
@@ -155,7 +155,7 @@ impl SharedView {
         // The common time of an only node is its own last report, which is old after a pause.
         let age = age.filter(|_| view.ledger.members().nth(1).is_some());
         // Replicated time may stand still while a region is silent, and would end too few logins.
-        present(view.ledger.upper_time(), age, clock)
+        cut_off_time(view.ledger.upper_time(), age, clock)
     }
 
     /// Removes revocations that have expired by `now`.

@@ -72,13 +72,13 @@ impl ViewAge {
     /// database. This node has just become its holder; each later call of [`held`](Self::held)
     /// confirms that.
     #[must_use]
-    pub fn of_holder(clock: Arc<dyn Clock>) -> Self {
+    pub fn for_database_holder(clock: Arc<dyn Clock>) -> Self {
         Self::new(AsOf::Probe(clock.moment()), clock, true)
     }
 
     /// Creates the age for a member of a federation, before its first probe.
     #[must_use]
-    pub fn of_member(clock: Arc<dyn Clock>) -> Self {
+    pub fn for_member(clock: Arc<dyn Clock>) -> Self {
         Self::new(AsOf::Never, clock, false)
     }
 
@@ -112,7 +112,7 @@ impl ViewAge {
                 let held = now.boottime.checked_sub(at.boottime).is_some_and(|age| age < HELD_MAX);
                 if held { AsOf::Alone } else { AsOf::Unheld }
             }
-            AsOf::Probe(at) if self.is_out_of_touch(&now, at, HELD_MAX) => AsOf::Unheld,
+            AsOf::Probe(at) if self.is_unconfirmed_for(&now, at, HELD_MAX) => AsOf::Unheld,
             AsOf::Probe(at) if self.lacks_outbox(&now, at) => AsOf::Unheld,
             AsOf::Alone | AsOf::Unheld | AsOf::Never | AsOf::Probe(_) => known,
         };
@@ -121,7 +121,7 @@ impl ViewAge {
 
     /// Returns whether neither the leader nor the region's database has confirmed for `limit` that
     /// this node belongs to the region. Then the region may have continued without it.
-    fn is_out_of_touch(&self, now: &Moment, probed: Moment, limit: Duration) -> bool {
+    fn is_unconfirmed_for(&self, now: &Moment, probed: Moment, limit: Duration) -> bool {
         match **self.placed.load() {
             AsOf::Probe(placed) => is_old(placed, now, limit) && is_old(probed, now, limit),
             AsOf::Alone | AsOf::Unheld | AsOf::Never => false,
@@ -167,7 +167,7 @@ impl ViewAge {
     /// After a pause, waits until the node has read the region's revocations, for three seconds at
     /// most. The view is unknown until then. Otherwise returns at once.
     pub async fn catch_up(&self) {
-        while self.woke_lately().is_some() && self.is_behind() {
+        while self.recent_wake_time().is_some() && self.is_behind() {
             sleep(CATCH_UP_LOOK).await;
         }
     }
@@ -179,7 +179,7 @@ impl ViewAge {
 
     /// Returns the end of a pause, if it was in the last three seconds.
     #[must_use]
-    pub fn woke_lately(&self) -> Option<UnixTime> {
+    pub fn recent_wake_time(&self) -> Option<UnixTime> {
         let now = self.now();
         let waking = self.pauses.observe(now).filter(|waking| waking.age(now) < CATCH_UP_MAX);
         waking.map(|waking| waking.at.unix_time())
@@ -193,7 +193,7 @@ impl ViewAge {
     /// Returns whether requests may be waiting for a probe.
     pub(crate) fn awaits_probe(&self) -> bool {
         let waking = self.pauses.observe(self.now());
-        self.woke_lately().is_some() && waking.is_some_and(|waking| !waking.has_ledger)
+        self.recent_wake_time().is_some() && waking.is_some_and(|waking| !waking.has_ledger)
     }
 
     /// Returns the time for which the leader has confirmed the view without a long gap.
@@ -212,7 +212,7 @@ impl ViewAge {
     #[must_use]
     pub fn needs_witness(&self) -> bool {
         let now = self.now();
-        matches!(**self.as_of.load(), AsOf::Probe(at) if self.is_out_of_touch(&now, at, ABSENT_MAX))
+        matches!(**self.as_of.load(), AsOf::Probe(at) if self.is_unconfirmed_for(&now, at, ABSENT_MAX))
     }
 
     /// Takes the answer of another node to [`confirmed_for`](Self::confirmed_for). If that time
@@ -352,7 +352,7 @@ mod tests {
 
     fn member() -> (Arc<HandClock>, ViewAge) {
         let clock = Arc::new(HandClock::default());
-        (Arc::clone(&clock), ViewAge::of_member(clock))
+        (Arc::clone(&clock), ViewAge::for_member(clock))
     }
 
     fn is_fresh(age: &ViewAge) -> bool {
@@ -401,10 +401,10 @@ mod tests {
         for set in [HandClock::set_forward, HandClock::set_back] {
             let (clock, age) = member();
             age.confirmed(clock.moment());
-            let under_way = clock.moment();
+            let in_progress = clock.moment();
             set(&clock, Duration::from_secs(300));
             assert!(!is_fresh(&age));
-            age.confirmed(under_way);
+            age.confirmed(in_progress);
             assert!(!is_fresh(&age), "it was sent before the clock was set");
             clock.pass(Duration::from_millis(1));
             age.confirmed(clock.moment());
@@ -415,7 +415,7 @@ mod tests {
     #[test]
     fn a_node_that_may_have_lost_its_database_says_nothing_until_it_has_it_again() {
         let clock = Arc::new(HandClock::default());
-        let age = ViewAge::of_holder(Arc::<HandClock>::clone(&clock));
+        let age = ViewAge::for_database_holder(Arc::<HandClock>::clone(&clock));
         assert_eq!(age.facts().as_of, AsOf::Alone);
         age.lost();
         assert!(!is_fresh(&age) && age.facts().as_of().is_none());
@@ -460,7 +460,8 @@ mod tests {
     #[test]
     fn only_a_node_that_was_confirmed_throughout_an_absence_is_a_witness() {
         let ((clock, age), second) = (member(), Duration::from_secs(1));
-        let [awake, paused] = [(); 2].map(|()| ViewAge::of_member(Arc::<HandClock>::clone(&clock)));
+        let [awake, paused] =
+            [(); 2].map(|()| ViewAge::for_member(Arc::<HandClock>::clone(&clock)));
         for node in [&age, &awake, &paused] {
             node.confirmed(clock.moment());
         }
@@ -494,7 +495,7 @@ mod tests {
     #[test]
     fn after_a_short_pause_the_holder_of_a_database_confirms_its_lock_first() {
         let clock = Arc::new(HandClock::default());
-        let age = ViewAge::of_holder(Arc::<HandClock>::clone(&clock));
+        let age = ViewAge::for_database_holder(Arc::<HandClock>::clone(&clock));
         age.pauses.begin(clock.moment());
         clock.pass(HELD_MAX / 2);
         age.followed(age.now());

@@ -15,7 +15,7 @@ struct Link {
 }
 
 /// Returns whether a record belongs to the chain `txn`.
-pub(super) fn is_of(record: &StoredRecord, txn: &str) -> bool {
+pub(super) fn belongs_to_chain(record: &StoredRecord, txn: &str) -> bool {
     link(record).is_some_and(|link| link.txn.as_deref() == Some(txn))
 }
 
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn a_record_belongs_to_the_chain_that_it_names() {
-        assert!(is_of(&record(1, "a", None, "t"), "t"));
-        assert!(!is_of(&record(1, "t", Some("t"), "u"), "t"));
+        assert!(belongs_to_chain(&record(1, "a", None, "t"), "t"));
+        assert!(!belongs_to_chain(&record(1, "t", Some("t"), "u"), "t"));
     }
 }

@@ -59,7 +59,7 @@ impl Incident {
         let kid = KeyId::new(&base64url(self.kid.bytes()));
         let report = self.log.read(async |store| {
             let iss = configured.compiled.policy.issuer.clone();
-            counted(store, kid, iss, system_seams().clock.now()).await
+            summarise_log(store, kid, iss, system_seams().clock.now()).await
         })?;
         if let Some(path) = &self.write {
             write(path, statement::sign(&configured, TYP_INCIDENT, &report)?.as_bytes())?;
@@ -82,14 +82,14 @@ impl Incident {
 }
 
 /// Reads the whole log up to its current end.
-async fn counted(
+async fn summarise_log(
     store: &dyn Store,
     kid: KeyId,
     iss: String,
     iat: UnixTime,
 ) -> Result<Report, CliError> {
     let tail = store.audit_tail().await?;
-    let mut incident = exequatur_audit::Incident::of(kid);
+    let mut incident = exequatur_audit::Incident::new(kid);
     let mut from = 0;
     while from < tail.size() {
         let left = u32::try_from(tail.size().saturating_sub(from)).unwrap_or(u32::MAX);

@@ -119,7 +119,8 @@ impl Show {
             }
         };
         let keys = self.personal.then(|| self.log.personal_keys()).transpose()?;
-        let shown = records.iter().map(|(place, record)| shown(record, *place, keys.as_ref()));
+        let shown =
+            records.iter().map(|(place, record)| read_for_output(record, *place, keys.as_ref()));
         let records = shown.collect::<Result<Vec<_>, _>>()?;
         let page = Page { records };
         output.result(&page, |out| {
@@ -155,7 +156,7 @@ impl Show {
         let tail = store.audit_tail().await?;
         match &self.request_id {
             Some(id) => {
-                let is_of = |record: &StoredRecord| is_of_request(record, id);
+                let is_of = |record: &StoredRecord| has_request_id(record, id);
                 search(store, tail.size(), REQUEST_MAX, None, is_of).await
             }
             None => range(store, tail.size().saturating_sub(self.last), self.last).await,
@@ -168,7 +169,7 @@ impl Show {
         self.log.read_each(async |store| {
             let known = found.last().map(|(_, record)| record.recorded_at);
             let size = store.audit_tail().await?.size();
-            let is_of = |record: &StoredRecord| chain::is_of(record, txn);
+            let is_of = |record: &StoredRecord| chain::belongs_to_chain(record, txn);
             let records = search(store, size, CHAIN_MAX, known, is_of).await?;
             found.extend(records.into_iter().map(|record| (store.log(), record)));
             Ok(())
@@ -197,7 +198,7 @@ pub(super) async fn range(
     }
 }
 
-fn is_of_request(record: &StoredRecord, id: &str) -> bool {
+fn has_request_id(record: &StoredRecord, id: &str) -> bool {
     let read = serde_json::from_slice::<OfRequest>(&record.sealed.record);
     read.is_ok_and(|read| read.request_id.as_deref() == Some(id))
 }
@@ -251,7 +252,7 @@ fn line(record: &Value) -> String {
 
 /// Reads a stored record, and fails if it does not match its leaf. With `keys`, the personal data
 /// is decrypted. `place` is its depth in a chain of calls, and its log.
-fn shown(
+fn read_for_output(
     stored: &StoredRecord,
     place: Option<(usize, LogId)>,
     keys: Option<&PersonalKeys>,

@@ -79,7 +79,7 @@ impl Verify {
         let anchored = match found.anchored {
             Ok(records) => records,
             Err(_) if loss.is_some() => 0,
-            Err(error) => return Err(refused(&error)),
+            Err(error) => return Err(verify_error(&error)),
         };
         let verified = Verified {
             records: found.log.head.size,
@@ -120,9 +120,9 @@ impl Verify {
             let (log, anchored) = match verify(store, anchor.as_ref()).await {
                 Ok(log) => (log, Ok(anchor.map_or(0, |head| head.size))),
                 Err(error @ VerifyError::Anchor { .. }) => {
-                    (verify(store, None).await.map_err(|error| refused(&error))?, Err(error))
+                    (verify(store, None).await.map_err(|error| verify_error(&error))?, Err(error))
                 }
-                Err(error) => return Err(refused(&error)),
+                Err(error) => return Err(verify_error(&error)),
             };
             let continues = recorded_loss::read(store, 0).await?;
             Ok(Findings { id, log, anchored, loss, continues })
@@ -145,12 +145,12 @@ impl Verify {
         let at = format!("record {seq} of log {log}");
         let recorded = recorded.filter(|recorded| recorded.log == found.id.to_string());
         let recorded =
-            recorded.ok_or_else(|| changed(format_args!("{at} records no loss of it")))?;
+            recorded.ok_or_else(|| tampering_error(format_args!("{at} records no loss of it")))?;
         match verified {
             Ok(_) => {}
             Err(VerifyError::Store(error)) => return Err(CliError::local(&error)),
             Err(error) => {
-                return Err(changed(format_args!(
+                return Err(tampering_error(format_args!(
                     "{at} records a loss, but cannot be verified: in that log, {}",
                     with_causes(&error)
                 )));
@@ -165,23 +165,23 @@ impl Verify {
         }
         let (head, loss) = (found.log.head, &recorded.loss);
         if (head.size, base64url(&head.root)) != (loss.found_records, loss.found_root.clone()) {
-            return Err(changed(format_args!("it is not the one that {at} describes")));
+            return Err(tampering_error(format_args!("it is not the one that {at} describes")));
         }
         if loss.gap.cause == LossCause::Changed {
-            return Err(changed(format_args!("{at} says that it {}", loss.gap)));
+            return Err(tampering_error(format_args!("{at} says that it {}", loss.gap)));
         }
-        self.check_remains(found.id, loss, &at)?;
+        self.check_remaining_records(found.id, loss, &at)?;
         Ok(recorded)
     }
 
     /// Checks that the records which remain after a loss are those that the node wrote.
-    fn check_remains(&self, log: LogId, loss: &Loss, at: &str) -> Result<(), CliError> {
+    fn check_remaining_records(&self, log: LogId, loss: &Loss, at: &str) -> Result<(), CliError> {
         let root = from_base64url(&loss.intact_root).and_then(|root| root.try_into().ok());
         let intact = match root {
             Some(root) => Head { size: loss.intact_records, root },
             None if loss.found_records == 0 => return Ok(()),
             None => {
-                return Err(changed(format_args!(
+                return Err(tampering_error(format_args!(
                     "{at} records a loss, but the database had no tree for the remaining records, \
                      which a failover or a backup would have"
                 )));
@@ -190,10 +190,10 @@ impl Verify {
         let selected = Log { files: self.log.files.clone(), log: Some(log) };
         match selected.read(async |store| Ok(verify(store, Some(&intact)).await))? {
             Ok(_) => Ok(()),
-            Err(VerifyError::Anchor { size }) => Err(changed(format_args!(
+            Err(VerifyError::Anchor { size }) => Err(tampering_error(format_args!(
                 "{at} records a loss, but the first {size} records are not those that the node wrote"
             ))),
-            Err(error) => Err(refused(&error)),
+            Err(error) => Err(verify_error(&error)),
         }
     }
 
@@ -243,14 +243,14 @@ fn anchor(logs: &[AuditLogStatus], log: LogId) -> Option<Head> {
     Some(Head { size: found.anchored, root: *found.root.bytes() })
 }
 
-fn refused(error: &VerifyError) -> CliError {
+fn verify_error(error: &VerifyError) -> CliError {
     if let VerifyError::Store(error) = error {
         return CliError::local(error);
     }
-    changed(with_causes(error))
+    tampering_error(with_causes(error))
 }
 
-fn changed(how: impl Display) -> CliError {
+fn tampering_error(how: impl Display) -> CliError {
     CliError::new(Exit::Local, format_args!("the audit log was changed: {how}"))
 }
 

@@ -44,7 +44,7 @@ impl ActivatePolicy {
         match asked {
             Ok(done) => {
                 let text = format!("version {version} of federation.toml is in force");
-                outcome::activated(output, difference.as_ref(), done, &text)
+                outcome::report_activation(output, difference.as_ref(), done, &text)
             }
             Err(error) => {
                 if let Some(difference) = difference {

@@ -36,7 +36,7 @@ pub(super) enum Condition {
 
 impl Condition {
     /// Returns every degraded condition.
-    pub(super) fn of(status: &ClusterStatus, now: UnixTime) -> Vec<Self> {
+    pub(super) fn find_all(status: &ClusterStatus, now: UnixTime) -> Vec<Self> {
         let leaderless = status.leader.is_none() || status.state == NodeState::Shutdown;
         let stale = now.since(status.replicated_time) > BEHIND_SECONDS_MAX;
         let stale_view = status.view.is_some_and(|view| view.state != ViewState::Fresh);
@@ -104,7 +104,7 @@ mod tests {
 
     use super::*;
 
-    fn well() -> ClusterStatus {
+    fn healthy_status() -> ClusterStatus {
         let node = NodeId::new(1).unwrap();
         ClusterStatus {
             cluster: String::new(),
@@ -164,9 +164,9 @@ mod tests {
     #[test]
     fn each_condition_has_its_cause() {
         let of = |change: fn(&mut ClusterStatus), now| {
-            let mut status = well();
+            let mut status = healthy_status();
             change(&mut status);
-            Condition::of(&status, UnixTime::from_seconds(now))
+            Condition::find_all(&status, UnixTime::from_seconds(now))
         };
         assert_eq!(of(|_| {}, 1_120), []);
         assert_eq!(of(|_| {}, 0), [], "a clock that is slow here says nothing");
@@ -185,8 +185,8 @@ mod tests {
             (ViewState::Stale, &[Condition::StaleView]),
         ] {
             let view = ViewStatus { age_ms: Some(1), state, local_seconds_left: None };
-            let status = ClusterStatus { view: Some(view), ..well() };
-            assert_eq!(Condition::of(&status, UnixTime::from_seconds(1_000)), expected);
+            let status = ClusterStatus { view: Some(view), ..healthy_status() };
+            assert_eq!(Condition::find_all(&status, UnixTime::from_seconds(1_000)), expected);
         }
         for (state, expected) in [
             (StandInStatus::Ready, &[][..]),
@@ -194,9 +194,9 @@ mod tests {
             (StandInStatus::Outdated, &[Condition::StandIn]),
             (StandInStatus::Unready, &[Condition::StandIn]),
         ] {
-            let mut status = well();
+            let mut status = healthy_status();
             status.regions[0].stand_in = Some(state);
-            assert_eq!(Condition::of(&status, UnixTime::from_seconds(1_000)), expected);
+            assert_eq!(Condition::find_all(&status, UnixTime::from_seconds(1_000)), expected);
         }
         let all = of(|s| (s.leader, s.survives_any_region) = (None, false), 9_999);
         assert_eq!(all, [Condition::NoLeader, Condition::ReducedSurvival, Condition::Stale]);
@@ -207,9 +207,9 @@ mod tests {
         let of = |change: fn(&mut ClusterStatus)| {
             let second = NodeStatus { voter: false, ..in_region("2", voter(2, None)) };
             let nodes = vec![in_region("1", voter(1, None)), second];
-            let mut status = ClusterStatus { regions: regions(2), nodes, ..well() };
+            let mut status = ClusterStatus { regions: regions(2), nodes, ..healthy_status() };
             change(&mut status);
-            Condition::of(&status, UnixTime::from_seconds(1_121))
+            Condition::find_all(&status, UnixTime::from_seconds(1_121))
         };
         assert_eq!(of(|_| {}), [Condition::SilentRegion]);
         assert_eq!(of(|s| s.regions[1].serves = false), [Condition::Stale]);
@@ -229,10 +229,10 @@ mod tests {
                 regions: regions(count),
                 nodes,
                 survives_any_region: false,
-                ..well()
+                ..healthy_status()
             };
             assert_eq!(status.stage(), expected, "{:?}", status.nodes);
-            let degraded = Condition::of(&status, UnixTime::from_seconds(1_000));
+            let degraded = Condition::find_all(&status, UnixTime::from_seconds(1_000));
             assert_eq!(degraded.contains(&Condition::ReducedSurvival), expected.is_none());
         };
         let one = NodeId::new(1).unwrap();
@@ -256,7 +256,7 @@ mod tests {
                 ..in_region(&number.to_string(), voter(number, None))
             };
             let nodes = (1..=voters).map(region).collect();
-            let status = ClusterStatus { nodes, voter_check, ..well() };
+            let status = ClusterStatus { nodes, voter_check, ..healthy_status() };
             assert_eq!(status.survives_machine(), status.survives_region());
             status.survives_region()
         };

@@ -85,8 +85,8 @@ impl Connection {
         let target = self.target()?;
         runtime()?.block_on(async {
             let connected = AdminClient::connect(&target).await;
-            let mut client = connected.map_err(|error| outcome::unconnected(&error))?;
-            call(&mut client).await.map_err(|error| outcome::unmet(&error, id))
+            let mut client = connected.map_err(|error| outcome::connect_error(&error))?;
+            call(&mut client).await.map_err(|error| outcome::call_error(&error, id))
         })
     }
 
@@ -148,7 +148,7 @@ impl Change {
     }
 
     /// Sends a request that changes nothing to the same node.
-    pub(crate) fn look<T>(
+    pub(crate) fn query<T>(
         &self,
         call: impl AsyncFnOnce(&mut AdminClient) -> Result<T, CallError>,
     ) -> Result<T, CliError> {

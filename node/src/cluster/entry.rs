@@ -58,12 +58,12 @@ impl Entry {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let entry = self.connection.ask(async |node| node.entry(self.index).await)?;
         let frame = entry.seal();
-        let shown = shown(&entry, &frame);
+        let shown = describe_entry(&entry, &frame);
         output.result(&shown, |out| write(out, &shown, &frame))
     }
 }
 
-fn shown(entry: &LogEntry, frame: &[u8]) -> Shown {
+fn describe_entry(entry: &LogEntry, frame: &[u8]) -> Shown {
     let (holds, membership, commands) = match &entry.payload {
         EntryPayload::Blank => ("blank", None, Vec::new()),
         EntryPayload::Membership(membership) => {

@@ -33,7 +33,7 @@ pub(crate) fn done(
 }
 
 /// Reports a policy that is in force, and its effect if the region has accepted it from another.
-pub(super) fn activated(
+pub(super) fn report_activation(
     output: &mut Output<'_>,
     difference: Option<&Difference>,
     done: Done,
@@ -57,7 +57,7 @@ fn show(output: &mut Output<'_>, changed: &Changed<'_>, text: &str) -> Result<()
 }
 
 /// Converts a connection error.
-pub(crate) fn unconnected(error: &ConnectError) -> CliError {
+pub(crate) fn connect_error(error: &ConnectError) -> CliError {
     match error {
         ConnectError::Address { .. }
         | ConnectError::File { .. }
@@ -73,7 +73,7 @@ pub(crate) fn unconnected(error: &ConnectError) -> CliError {
 }
 
 /// Converts the error of a request that failed, or whose outcome is unknown.
-pub(crate) fn unmet(error: &CallError, id: Option<OperatorRequestId>) -> CliError {
+pub(crate) fn call_error(error: &CallError, id: Option<OperatorRequestId>) -> CliError {
     let (exit, unknown) = match error {
         CallError::Unmet { cause: Cause::Pending, .. } => return CliError::pending(error),
         CallError::Unmet { cause, .. } => (exit(*cause), *cause == Cause::Deadline),

@@ -20,7 +20,7 @@ const HANGS_UP_WITHIN: Duration = Duration::from_secs(1);
 
 /// Returns the nodes that accept a connection and keep it open. A node that has not registered
 /// an address is not among them.
-pub(super) fn reached(
+pub(super) fn reachable_nodes(
     nodes: impl Iterator<Item = NodeId>,
     known: &BTreeMap<NodeId, NodeEntry>,
 ) -> BTreeSet<NodeId> {

@@ -24,7 +24,7 @@ use super::{
         run::{runtime, system_seams},
     },
     connection::node_id,
-    reach::reached,
+    reach::reachable_nodes,
 };
 
 #[derive(Debug, Args)]
@@ -133,27 +133,27 @@ impl Recover {
         let survivor = Survivor::open(&host, &configured)?;
         let registered = machines(federation, &registrations);
         let others = survivor.facts(&registered, &BTreeSet::new()).others();
-        let answering = reached(others.into_keys(), &known);
+        let answering = reachable_nodes(others.into_keys(), &known);
         // A machine that replaces a lost one often has its address.
         let mut reached = &answering - &runtime.block_on(survivor.displaced(&answering, &known));
         reached.insert(survivor.node());
         let facts = survivor.facts(&registered, &reached);
         if let (Some(to), Some(end)) = (self.yield_to, self.last_entry) {
-            let yielding = facts.may_yield(to, end).map_err(|e| refused(&e))?;
-            let ballot = survivor.yield_up(yielding)?;
+            let yielding = facts.may_yield(to, end).map_err(|e| refusal_error(&e))?;
+            let ballot = survivor.yield_epoch(yielding)?;
             let [node, yielded_to] = [yielding.node, to].map(|node| node.to_string());
             let yielded = Yielded { node, yielded_to, ballot };
             output.result(&yielded, |out| write_yielded(&yielded, out))?;
             return Ok(());
         }
-        facts.is_needed().map_err(|e| refused(&e))?;
-        let mut recovery = Recovery::of(&facts, &known);
+        facts.is_needed().map_err(|e| refusal_error(&e))?;
+        let mut recovery = Recovery::new(&facts, &known);
         if self.confirmed {
             let ballots =
                 self.ballots.iter().map(|path| ballot(path)).collect::<Result<Vec<_>, _>>()?;
             let mandate =
                 facts.may_found(&ballots, &self.lost).map_err(|e| self.not_founded(&e))?;
-            let founded = runtime.block_on(survivor.go_on(&mandate))?;
+            let founded = runtime.block_on(survivor.found_next_epoch(&mandate))?;
             recovery.founded = Some(Founded {
                 genesis_sha256: founded.genesis.to_string(),
                 directory_before: founded.before,
@@ -165,7 +165,7 @@ impl Recover {
 
     /// Returns the error. If only nodes are missing, it has the command that declares them lost.
     fn not_founded(&self, error: &RecoveryRefused) -> CliError {
-        let RecoveryRefused::Missing { missing, .. } = error else { return refused(error) };
+        let RecoveryRefused::Missing { missing, .. } = error else { return refusal_error(error) };
         let command = found_command(&self.ballots, self.lost.iter().chain(missing));
         let text =
             format_args!("{error}\nif all these nodes are permanently lost, run:\n  {command}");
@@ -195,7 +195,7 @@ fn found_command(ballots: &[PathBuf], lost: impl Iterator<Item = impl ToString>)
 }
 
 impl Recovery {
-    fn of(facts: &RecoveryFacts<'_>, known: &BTreeMap<NodeId, NodeEntry>) -> Self {
+    fn new(facts: &RecoveryFacts<'_>, known: &BTreeMap<NodeId, NodeEntry>) -> Self {
         let LogEnd { term, index } = facts.end();
         let other = |node: NodeId| Other {
             node: node.to_string(),
@@ -214,7 +214,7 @@ impl Recovery {
     }
 }
 
-fn refused(error: &RecoveryRefused) -> CliError {
+fn refusal_error(error: &RecoveryRefused) -> CliError {
     CliError::new(Exit::Refused, error)
 }
 

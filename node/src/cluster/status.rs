@@ -37,8 +37,8 @@ impl Status {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let status = self.connection.ask(async |node| node.checked_status().await)?;
         let now = SystemClock::start().now();
-        let degraded = Condition::of(&status, now);
-        let shown = shown(&status, &degraded);
+        let degraded = Condition::find_all(&status, now);
+        let shown = status_json(&status, &degraded);
         output.result(&shown, |out| table::write(out, &status, &degraded, now))?;
         if degraded.is_empty() {
             return Ok(());
@@ -49,7 +49,7 @@ impl Status {
     }
 }
 
-fn shown(status: &ClusterStatus, degraded: &[Condition]) -> Value {
+fn status_json(status: &ClusterStatus, degraded: &[Condition]) -> Value {
     json!({
         "cluster": status.cluster,
         "epoch": status.epoch,

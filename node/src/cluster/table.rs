@@ -14,7 +14,7 @@ use exequatur_ledger::membership::NodeId;
 use exequatur_policy::freshness::minutes_left;
 
 use super::{
-    super::output::counted,
+    super::output::count_with_noun,
     condition::Condition,
     status::{name, view_name},
 };
@@ -73,7 +73,7 @@ pub(super) fn write(
     for log in &status.audit_logs {
         let (region, ago) = (printable(&log.region), now.since(log.anchored_at));
         let AuditLogStatus { anchored, witnessed, log, .. } = log;
-        let anchored = counted(*anchored, "record");
+        let anchored = count_with_noun(*anchored, "record");
         writeln!(
             out,
             "audit log {log:016x} ({region}): {anchored} anchored {ago} s ago, {witnessed} \
@@ -190,7 +190,7 @@ fn tables(status: &ClusterStatus) -> String {
 
 fn view_text(view: &ViewStatus) -> String {
     let age = match view.age_ms {
-        Some(age_ms) => format!("known up to {} ago", seen(age_ms)),
+        Some(age_ms) => format!("known up to {} ago", format_seconds(age_ms)),
         None => "not confirmed since the node started".to_owned(),
     };
     let left = view.local_seconds_left.map(|left| minutes_left(Duration::from_secs(left)));
@@ -223,7 +223,7 @@ fn row(status: &ClusterStatus, node: &NodeStatus) -> [String; HEAD.len()] {
         node.node.to_string(),
         role(status.leader, node).to_owned(),
         lag(status, node).map_or_else(unknown, |lag| lag.to_string()),
-        node.last_seen_ms.map_or_else(unknown, seen),
+        node.last_seen_ms.map_or_else(unknown, format_seconds),
         node.build.map_or_else(unknown, |build| build.to_string()),
         node.levels.map_or_else(unknown, |l| format!("{}-{}", l.lowest, l.highest)),
         node.address.as_deref().map_or_else(unknown, printable),
@@ -246,7 +246,7 @@ fn lag(status: &ClusterStatus, node: &NodeStatus) -> Option<u64> {
     Some(status.last_log_index?.saturating_sub(node.matched_index?))
 }
 
-fn seen(milliseconds: u64) -> String {
+fn format_seconds(milliseconds: u64) -> String {
     format!("{}.{} s", milliseconds / 1_000, milliseconds % 1_000 / 100)
 }
 

@@ -16,7 +16,7 @@ use serde::Serialize;
 use super::super::{
     CliError, Exit, Files, Output,
     files::Sources,
-    output::counted,
+    output::count_with_noun,
     run::{runtime, system_seams},
 };
 
@@ -102,8 +102,10 @@ impl Check {
         match checked.errors.len() {
             0 => Ok(()),
             errors => {
-                let text =
-                    format_args!("the configuration cannot be used: {}", counted(errors, "error"));
+                let text = format_args!(
+                    "the configuration cannot be used: {}",
+                    count_with_noun(errors, "error")
+                );
                 Err(CliError::new(Exit::Local, text))
             }
         }
@@ -205,10 +207,10 @@ fn summary(compiled: &Compiled) -> String {
         "ok: region `{}` of federation `{}`: {}, {}, {}, {}",
         policy.region,
         compiled.federation.name,
-        counted(policy.upstreams.len(), "upstream issuer"),
-        counted(policy.rules.len(), "claim rule"),
-        counted(policy.resources.len(), "resource"),
-        counted(policy.clients.len(), "client"),
+        count_with_noun(policy.upstreams.len(), "upstream issuer"),
+        count_with_noun(policy.rules.len(), "claim rule"),
+        count_with_noun(policy.resources.len(), "resource"),
+        count_with_noun(policy.clients.len(), "client"),
     );
     let others = [
         (policy.conditions.policies().len(), "condition"),
@@ -216,7 +218,7 @@ fn summary(compiled: &Compiled) -> String {
         (policy.imports.len(), "import"),
     ];
     for (number, noun) in others.into_iter().filter(|(number, _)| *number > 0) {
-        text.push_str(&format!(", {}", counted(number, noun)));
+        text.push_str(&format!(", {}", count_with_noun(number, noun)));
     }
     text
 }

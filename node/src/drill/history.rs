@@ -7,7 +7,7 @@ use exequatur_core::time::Ttl;
 use exequatur_drill::{History as Reports, Overdue, PROMISES, date};
 use serde_json::json;
 
-use super::super::{CliError, Exit, Output, output::counted, run::system_seams};
+use super::super::{CliError, Exit, Output, output::count_with_noun, run::system_seams};
 
 /// The age of the oldest reports that are compared.
 const COMPARED: Ttl = Ttl::from_seconds(365 * 86_400);
@@ -51,7 +51,7 @@ impl History {
         if overdue.is_empty() {
             return Ok(());
         }
-        let promises = counted(overdue.len(), "promise");
+        let promises = count_with_noun(overdue.len(), "promise");
         let text = format_args!("{promises} not proved lately: plan a drill");
         Err(CliError::new(Exit::Degraded, text))
     }

@@ -161,7 +161,7 @@ impl Report {
         let name = match &figures.stand_in {
             Some(region) => Some(region.clone()),
             None => {
-                let status = change.look(async |node| node.status().await)?;
+                let status = change.query(async |node| node.status().await)?;
                 let mut others = status.regions.into_iter();
                 let other = others.find(|row| row.serves && row.region != figures.region);
                 other.map(|row| row.region)
@@ -199,11 +199,11 @@ mod tests {
 
     use super::*;
 
-    fn acting(at: u64) -> Value {
+    fn start_record(at: u64) -> Value {
         json!({"at": at, "event": "operator_acting", "action": "begin_drill"})
     }
 
-    fn acted(outcome: &str) -> Value {
+    fn outcome_record(outcome: &str) -> Value {
         json!({"at": 99, "event": "operator_acted", "action": "begin_drill", "outcome": outcome})
     }
 
@@ -216,16 +216,26 @@ mod tests {
     fn only_the_figures_of_the_last_drill_that_began_are_reported() {
         for (later, expected) in [
             (vec![ended(10)], Some(10)),
-            (vec![ended(10), acting(20), acted("obstacle")], Some(10)),
-            (vec![acting(20), acted("obstacle"), ended(10)], Some(10)),
-            (vec![ended(10), acting(20), acted("done"), ended(20)], Some(20)),
-            (vec![ended(10), acting(20), ended(20), acted("done")], Some(20)),
+            (vec![ended(10), start_record(20), outcome_record("obstacle")], Some(10)),
+            (vec![start_record(20), outcome_record("obstacle"), ended(10)], Some(10)),
+            (vec![ended(10), start_record(20), outcome_record("done"), ended(20)], Some(20)),
+            (vec![ended(10), start_record(20), ended(20), outcome_record("done")], Some(20)),
             (vec![], None),
-            (vec![ended(10), acting(10), acted("done")], None),
-            (vec![acting(20), acted("done"), ended(10)], None),
-            (vec![ended(10), acting(20), acted("done"), acting(30), acted("obstacle")], None),
+            (vec![ended(10), start_record(10), outcome_record("done")], None),
+            (vec![start_record(20), outcome_record("done"), ended(10)], None),
+            (
+                vec![
+                    ended(10),
+                    start_record(20),
+                    outcome_record("done"),
+                    start_record(30),
+                    outcome_record("obstacle"),
+                ],
+                None,
+            ),
         ] {
-            let log: Vec<Value> = [acting(10), acted("done")].into_iter().chain(later).collect();
+            let log: Vec<Value> =
+                [start_record(10), outcome_record("done")].into_iter().chain(later).collect();
             let mut search = Search::default();
             let commanded = log.iter().rev().find_map(|it| search.read(it.to_string().as_bytes()));
             let found = search.finish(commanded).ok().map(|figures| figures.began_at.seconds());

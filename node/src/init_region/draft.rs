@@ -191,7 +191,10 @@ access_markers = [{{ at = "/{claim}", present = true }}]   # never in an ID toke
         let says = if claims.is_empty() {
             "# The issuer's metadata does not list its claims.\n".to_owned()
         } else {
-            wrapped(&format!("The issuer's metadata lists these claims: {}", claims.join(", ")))
+            wrap_comment(&format!(
+                "The issuer's metadata lists these claims: {}",
+                claims.join(", ")
+            ))
         };
         let roles = match self.preset {
             Some("keycloak") => "/realm_access/roles",
@@ -296,7 +299,7 @@ upstream_ids = {upstream_ids}
 }
 
 /// Formats a text as a comment, wrapped at spaces.
-fn wrapped(text: &str) -> String {
+fn wrap_comment(text: &str) -> String {
     let mut lines = vec!["#".to_owned()];
     for word in text.split(' ') {
         match lines.last_mut() {

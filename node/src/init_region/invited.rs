@@ -67,7 +67,7 @@ impl Region {
             let entropy = seams.entropy.as_ref();
             let secret = new_secret(entropy)?;
             let salt = draw(entropy)?;
-            let text = region_text(&invitation, self.state(), &SecretHash::of(salt, &secret));
+            let text = region_text(&invitation, self.state(), &SecretHash::compute(salt, &secret));
             let name = region_file.display().to_string();
             (SourceFile { name, text }, Some(secret))
         };

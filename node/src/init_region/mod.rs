@@ -28,7 +28,7 @@ use super::{
     CliError, Exit, Output,
     client::new_secret,
     fetcher::fetcher,
-    files::{HERE, refused},
+    files::{HERE, format_findings},
     run::{runtime, system_seams},
 };
 use draft::Draft;
@@ -151,7 +151,7 @@ impl Region {
                 .or(ca_file.as_deref()),
             sample: sample.as_ref(),
             state: self.state(),
-            secret: SecretHash::of(salt, &secret),
+            secret: SecretHash::compute(salt, &secret),
         };
         let texts = [draft.region_file(), draft.federation_file()];
         check(&texts)?;
@@ -259,7 +259,7 @@ fn check([region, federation]: &[String; 2]) -> Result<(), CliError> {
     compile(&source(region_name, region), &source(federation_name, federation), &no_file)
         .map(|_| ())
         .map_err(|findings| {
-            let findings = refused(&findings);
+            let findings = format_findings(&findings);
             CliError::new(Exit::Local, format_args!("no file was written: {findings}"))
         })
 }

@@ -37,7 +37,7 @@ impl Sample {
     /// The file does not contain a JWT with `iss`, or the token has another issuer than `issuer`.
     pub(super) fn read(path: &Path, issuer: Option<&str>) -> Result<Self, CliError> {
         let token = read_token(path)?;
-        let sample = Self::of(token.short_typ(), token.payload()).ok_or_else(|| {
+        let sample = Self::from_claims(token.short_typ(), token.payload()).ok_or_else(|| {
             let text = format_args!("the token in `{}` has no `iss`", path.display());
             CliError::new(Exit::Local, text)
         })?;
@@ -53,7 +53,7 @@ impl Sample {
         }
     }
 
-    fn of(typ: Option<String>, claims: &Map<String, Value>) -> Option<Self> {
+    fn from_claims(typ: Option<String>, claims: &Map<String, Value>) -> Option<Self> {
         let text = |name: &str| claims.get(name).and_then(Value::as_str).map(str::to_owned);
         let client = CLIENT_CLAIMS.into_iter().find_map(text);
         let listed = claims.get("aud").and_then(Value::as_array);
@@ -96,8 +96,12 @@ mod tests {
                 typ: None,
                 access_claim: claims.get("client_id").map(|_| "client_id"),
             };
-            assert_eq!(Sample::of(None, claims.as_object().unwrap()), Some(expected), "{claims}");
+            assert_eq!(
+                Sample::from_claims(None, claims.as_object().unwrap()),
+                Some(expected),
+                "{claims}"
+            );
         }
-        assert_eq!(Sample::of(None, &Map::new()), None);
+        assert_eq!(Sample::from_claims(None, &Map::new()), None);
     }
 }

@@ -74,7 +74,7 @@ pub(super) fn observe(address: SocketAddr, change: KeyChange<'_>) -> Result<Effe
 
 /// Returns the JWK set of the node at this address (`listen.operations`), or `None` if no node runs
 /// there.
-pub(super) fn published(address: SocketAddr) -> Result<Option<JwkSet>, CliError> {
+pub(super) fn fetch_published_keys(address: SocketAddr) -> Result<Option<JwkSet>, CliError> {
     let why = match runtime()?.block_on(operations::get(address, KEYS)) {
         Ok(response) => match JwkSet::parse(&response.body) {
             Ok(set) => return Ok(Some(set)),
@@ -148,7 +148,7 @@ mod tests {
 
     use super::*;
 
-    fn after(change: KeyChange<'_>, published: &[&str]) -> Effect {
+    fn effect_after(change: KeyChange<'_>, published: &[&str]) -> Effect {
         let keys = published.iter().map(|kid| format!(r#"{{"kid":"{kid}"}}"#)).collect::<Vec<_>>();
         let body = format!(r#"{{"keys":[{}]}}"#, keys.join(",")).into();
         judge(change, read(&Response { status: StatusCode::OK, body }))
@@ -156,10 +156,10 @@ mod tests {
 
     #[test]
     fn a_node_is_up_to_date_once_its_jwk_set_shows_the_change() {
-        assert_eq!(after(KeyChange::Made("new"), &["old"]), Effect::Outdated);
-        assert_eq!(after(KeyChange::Made("new"), &["old", "new"]), Effect::UpToDate);
-        assert_eq!(after(KeyChange::Revoked("old"), &["old", "new"]), Effect::Outdated);
-        assert_eq!(after(KeyChange::Revoked("old"), &["new"]), Effect::UpToDate);
+        assert_eq!(effect_after(KeyChange::Made("new"), &["old"]), Effect::Outdated);
+        assert_eq!(effect_after(KeyChange::Made("new"), &["old", "new"]), Effect::UpToDate);
+        assert_eq!(effect_after(KeyChange::Revoked("old"), &["old", "new"]), Effect::Outdated);
+        assert_eq!(effect_after(KeyChange::Revoked("old"), &["new"]), Effect::UpToDate);
     }
 
     #[test]

@@ -14,8 +14,8 @@ use exequatur_verify::jose::{Jwk, JwkSet, from_base64url};
 use serde::Serialize;
 
 use super::{
-    super::{CliError, Exit, Files, Output, output::counted, token::read_jwks},
-    effect::published,
+    super::{CliError, Exit, Files, Output, output::count_with_noun, token::read_jwks},
+    effect::fetch_published_keys,
 };
 
 /// The permissions of the files: everyone may read a public key.
@@ -80,7 +80,7 @@ impl Export {
                     "the JWK set is not a region's: the `kid` of a key is not its thumbprint";
                 return Err(CliError::new(Exit::Local, text));
             }
-            texts.insert(format!("{kid}{}", self.format.ending()), self.format.text(jwk)?);
+            texts.insert(format!("{kid}{}", self.format.extension()), self.format.text(jwk)?);
         }
         if texts.is_empty() {
             let text = "the region has no public keys: run `exequatur init`";
@@ -106,7 +106,7 @@ impl Export {
             exported.written.iter().try_for_each(|name| writeln!(out, "wrote {name}"))?;
             exported.removed.iter().try_for_each(|name| writeln!(out, "removed {name}"))?;
             if exported.written.is_empty() && exported.removed.is_empty() {
-                writeln!(out, "up to date: {}", counted(exported.unchanged.len(), "file"))?;
+                writeln!(out, "up to date: {}", count_with_noun(exported.unchanged.len(), "file"))?;
             }
             Ok(())
         })
@@ -117,7 +117,7 @@ impl Export {
             return read_jwks(path);
         }
         let node = self.files.load()?.compiled.settings.listen.operations;
-        published(node)?.ok_or_else(|| {
+        fetch_published_keys(node)?.ok_or_else(|| {
             let text = format_args!(
                 "no node runs at `{node}`: start it, because only a running node knows the keys of \
                  all nodes of the region"
@@ -132,7 +132,7 @@ impl Export {
         for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
-            let kid = name.strip_suffix(self.format.ending()).and_then(from_base64url);
+            let kid = name.strip_suffix(self.format.extension()).and_then(from_base64url);
             if kid.is_some_and(|kid| kid.len() == 32) && !texts.contains_key(&name) {
                 fs::remove_file(entry.path())?;
                 removed.push(name);
@@ -144,7 +144,7 @@ impl Export {
 }
 
 impl Form {
-    const fn ending(self) -> &'static str {
+    const fn extension(self) -> &'static str {
         match self {
             Self::Jwk => ".jwk",
             Self::Pem => ".pem",

@@ -22,12 +22,12 @@ pub(super) struct HandOverLog<'a> {
 impl HandOverLog<'_> {
     /// Records that secrets are about to leave the key store.
     pub(super) fn record_share(&self, secrets: &str, to: &str) -> Result<(), CliError> {
-        self.record(Action::ShareKey, &format!("{secrets} to {to}")).map_err(unrecorded)
+        self.record(Action::ShareKey, &format!("{secrets} to {to}")).map_err(unrecorded_error)
     }
 
     /// Records that secrets of another region are about to enter the key store.
     pub(super) fn record_take(&self, secrets: &str, from: &str) -> Result<(), CliError> {
-        self.record(Action::TakeKey, &format!("{secrets} from {from}")).map_err(unrecorded)
+        self.record(Action::TakeKey, &format!("{secrets} from {from}")).map_err(unrecorded_error)
     }
 
     /// Asks the node for the record, or writes it if the node is stopped.
@@ -56,7 +56,7 @@ impl HandOverLog<'_> {
     }
 }
 
-fn unrecorded(mut error: CliError) -> CliError {
+fn unrecorded_error(mut error: CliError) -> CliError {
     error
         .message
         .insert_str(0, "no key was handed over, because the audit log has no record of it: ");

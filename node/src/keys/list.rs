@@ -40,13 +40,13 @@ struct Listed {
 impl List {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let status = Connection::local(&self.files).ask(async |node| node.status().await)?;
-        let keys: Vec<Listed> = status.keys.into_iter().map(Listed::of).collect();
+        let keys: Vec<Listed> = status.keys.into_iter().map(Listed::from_status).collect();
         output.result(&keys, |out| write(out, &keys))
     }
 }
 
 impl Listed {
-    fn of(key: KeyStatus) -> Self {
+    fn from_status(key: KeyStatus) -> Self {
         let (state, at) = match key.state {
             KeyState::Published => ("published", None),
             KeyState::Active => ("active", None),

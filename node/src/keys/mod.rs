@@ -92,7 +92,7 @@ fn identity(store: &dyn KeyStore) -> Result<Arc<dyn Signer>, CliError> {
 }
 
 /// Creates the error for a key that is not in the key store.
-fn unknown(kid: &str) -> CliError {
+fn unknown_key_error(kid: &str) -> CliError {
     let text = format_args!(
         "the key store has no key {kid}: `exequatur keys list` shows those that exist"
     );
@@ -120,6 +120,6 @@ pub(super) fn with_to(mut error: CliError) -> CliError {
     error
 }
 
-fn refused(path: &Path, why: &dyn std::fmt::Display) -> CliError {
+fn file_refused_error(path: &Path, why: &dyn std::fmt::Display) -> CliError {
     CliError::new(Exit::Local, format_args!("`{}` is refused: {why}", path.display()))
 }

@@ -33,7 +33,7 @@ impl Offer {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         refuse_existing(&self.out)?;
         let configured = self.files.load()?;
-        let membership = Membership::of(&configured)?;
+        let membership = Membership::from_config(&configured)?;
         let store = key_store(&configured)?;
         let signer = identity(store.as_ref())?;
         let secret = match store.secret(OFFERED)? {

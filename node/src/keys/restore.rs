@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::{
     super::{CliError, Exit, Files, Output, run::system_seams},
-    refused,
+    file_refused_error,
 };
 
 #[derive(Debug, Args)]
@@ -57,12 +57,12 @@ impl Restore {
         let copy = read(&self.copy)?;
         let shares = self.shares.iter().map(read).collect::<Result<Vec<_>, _>>()?;
         let [first, second] = shares.as_slice() else {
-            return Err(refused(&self.copy, &RecoveryError::OtherShares));
+            return Err(file_refused_error(&self.copy, &RecoveryError::OtherShares));
         };
         let region = &configured.compiled.policy.region;
         // Decrypt the backup before any file is moved.
         let opened = OpenCopy::new(region, &copy, [first, second]);
-        let opened = opened.map_err(|error| refused(&self.copy, &error))?;
+        let opened = opened.map_err(|error| file_refused_error(&self.copy, &error))?;
         let store = open_or_create_key_store(&configured, &system_seams())?;
         let put_aside = store.put_lost_secrets_aside()?;
         let restored = restore(store.as_ref(), opened).map_err(|error| match &put_aside {

@@ -98,7 +98,7 @@ impl Rotate {
 }
 
 /// Parses a purpose whose keys can be replaced.
-fn replaced(text: &str) -> Result<Purpose, String> {
+fn parse_rotatable_purpose(text: &str) -> Result<Purpose, String> {
     let replaced = Purpose::ALL.into_iter().filter(|purpose| purpose.in_ledger().is_some());
     replaced.clone().find(|purpose| purpose.as_str() == text).ok_or_else(|| {
         let names: Vec<&str> = replaced.map(Purpose::as_str).collect();

@@ -21,8 +21,9 @@ use serde_json::json;
 
 use super::{
     super::{CliError, Exit, Output, cluster::connection::Connection, run::runtime},
+    file_refused_error,
     hand_over::HandOverLog,
-    identity, key_store, refuse_existing, refused, write,
+    identity, key_store, refuse_existing, write,
 };
 
 #[derive(Debug, Args)]
@@ -64,11 +65,11 @@ impl Share {
         let sources = self.connection.files().read()?;
         // A stand-in must be one by the policy in force, not only by this machine's file.
         let configured = if self.stand_in { sources.follow()? } else { sources.compile()? };
-        let membership = Membership::of(&configured)?;
+        let membership = Membership::from_config(&configured)?;
         let (settings, here) = (membership.federation(), membership.number);
         let frame = read_document(&self.offer)?;
         let (offering, reader) =
-            check_offer(&frame, settings, here).map_err(|e| refused(&self.offer, &e))?;
+            check_offer(&frame, settings, here).map_err(|e| file_refused_error(&self.offer, &e))?;
         let store = key_store(&configured)?;
         let signer = identity(store.as_ref())?;
         let federation = federation_digest(&settings.name);
@@ -79,7 +80,7 @@ impl Share {
         };
         if self.stand_in {
             check_stand_in(&configured.compiled, reader)?;
-            self.share_people(offering, federation, here, reader, &log, signer.as_ref())?;
+            self.share_stand_in_secrets(offering, federation, here, reader, &log, signer.as_ref())?;
             return report_stand_in(output, reader, &self.out);
         }
         let name = border(here, offering.region);
@@ -103,7 +104,8 @@ impl Share {
             version: version.number(),
             offered: offering.digest(),
         };
-        let handover = seal_to(&offering, route, &secret).map_err(|e| refused(&self.offer, &e))?;
+        let handover =
+            seal_to(&offering, route, &secret).map_err(|e| file_refused_error(&self.offer, &e))?;
         let share = runtime()?
             .block_on(make_share(signer.as_ref(), handover))
             .map_err(|e| CliError::new(Exit::Local, e))?;
@@ -126,7 +128,7 @@ impl Share {
 
     /// Returns the key for pseudonyms and all keys for digests. Revocations under older keys are
     /// still in force.
-    fn share_people(
+    fn share_stand_in_secrets(
         &self,
         offering: Offering,
         federation: Digest,
@@ -138,7 +140,7 @@ impl Share {
         let store = log.store;
         let secret = |name: &str| {
             let secret = store.secret(name)?;
-            secret.ok_or_else(|| CliError::new(Exit::Local, missing(name)))
+            secret.ok_or_else(|| CliError::new(Exit::Local, missing_secret_message(name)))
         };
         let newest = newest_version(store, DIGEST)?;
         let version = newest.map_or(1, |(version, _)| version.number());
@@ -149,7 +151,7 @@ impl Share {
         let (source, reader, offered) = (here, offering.region, offering.digest());
         let route = Route { federation, source, reader, version, offered };
         let handover = seal_stand_in(&offering, route, &secrets);
-        let handover = handover.map_err(|e| refused(&self.offer, &e))?;
+        let handover = handover.map_err(|e| file_refused_error(&self.offer, &e))?;
         let share = runtime()?
             .block_on(make_stand_in_share(signer, handover))
             .map_err(|e| CliError::new(Exit::Local, e))?;
@@ -180,7 +182,7 @@ fn check_stand_in(compiled: &Compiled, reader: &RegionId) -> Result<(), CliError
     Err(CliError::new(Exit::Refused, text))
 }
 
-fn missing(name: &str) -> String {
+fn missing_secret_message(name: &str) -> String {
     format!("the key store has no secret `{name}`: run `exequatur init`")
 }
 

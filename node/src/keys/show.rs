@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::{
     super::{CliError, Files, Output},
-    key_store, thumbprint, unknown,
+    key_store, thumbprint, unknown_key_error,
 };
 
 #[derive(Debug, Args)]
@@ -59,6 +59,6 @@ impl Show {
             })?;
             return Ok(());
         }
-        Err(unknown(&kid))
+        Err(unknown_key_error(&kid))
     }
 }

@@ -17,8 +17,9 @@ use serde_json::json;
 
 use super::{
     super::{CliError, Exit, Output, cluster::connection::Connection},
+    file_refused_error,
     hand_over::HandOverLog,
-    key_store, refused,
+    key_store,
 };
 
 #[derive(Debug, Args)]
@@ -41,10 +42,10 @@ pub(in super::super) struct Take {
 impl Take {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let configured = self.connection.files().load()?;
-        let membership = Membership::of(&configured)?;
+        let membership = Membership::from_config(&configured)?;
         let frame = read_document(&self.key)?;
         let (federation, here) = (membership.federation(), membership.number);
-        let refused = |error: HandoverError| refused(&self.key, &error);
+        let refused = |error: HandoverError| file_refused_error(&self.key, &error);
         let key_store = || {
             let store = key_store(&configured)?;
             let offered = store.secret(OFFERED)?;
@@ -63,7 +64,14 @@ impl Take {
             let number = handover.route.source;
             let families = format!("{}, {}", stand_in_pairwise(number), stand_in_digest(number));
             record(store.as_ref(), &families, source)?;
-            return take_people(output, store.as_ref(), source, number, &pairwise, &digests);
+            return store_stand_in_secrets(
+                output,
+                store.as_ref(),
+                source,
+                number,
+                &pairwise,
+                &digests,
+            );
         }
         let (handover, source) = check_share(&frame, federation, here).map_err(refused)?;
         let (store, offered) = key_store()?;
@@ -79,7 +87,7 @@ impl Take {
 }
 
 /// Stores the secrets for standing in for a region. The newest key creates the pseudonyms.
-fn take_people(
+fn store_stand_in_secrets(
     output: &mut Output<'_>,
     store: &dyn KeyStore,
     source: &RegionId,

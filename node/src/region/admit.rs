@@ -140,7 +140,7 @@ impl Admit {
         policy: PolicyVersion,
     ) -> Result<State, CliError> {
         // Without a running node, save nothing that it would accept later.
-        let status = self.change.look(async |node| node.status().await)?;
+        let status = self.change.query(async |node| node.status().await)?;
         let ledger = PolicyVersion { digest: status.policy, version: status.policy_version };
         if has_taken_effect(policy, ledger)? {
             return Ok(State::Admitted);

@@ -74,7 +74,7 @@ impl Start {
         let stand_in = match &self.by {
             Some(region) => region.clone(),
             None => {
-                let status = self.change.look(async |node| node.status().await)?;
+                let status = self.change.query(async |node| node.status().await)?;
                 region(&status.region).map_err(|error| CliError::new(Exit::Remote, error))?
             }
         };
@@ -88,7 +88,7 @@ impl Start {
             state: RegionState::Evacuated,
             stand_in: Some(stand_in),
         };
-        let done = agreed(&self.change, &change)?;
+        let done = request_and_await_agreement(&self.change, &change)?;
         outcome::done(output, "set_region", None, done, &text)
     }
 }
@@ -97,14 +97,14 @@ impl Stop {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let (region, state) = (self.region.clone(), RegionState::Active);
         let change = RegionChange { region, state, stand_in: None };
-        let done = agreed(&self.change, &change)?;
+        let done = request_and_await_agreement(&self.change, &change)?;
         let text = format!("{} serves its users again", self.region);
         outcome::done(output, "set_region", None, done, &text)
     }
 }
 
 /// Requests a change, and waits until the other region's part has followed.
-fn agreed(asked: &Change, change: &RegionChange) -> Result<Done, CliError> {
+fn request_and_await_agreement(asked: &Change, change: &RegionChange) -> Result<Done, CliError> {
     let ask = || asked.ask(async |node, id| node.set_region(id, change).await);
     match ask() {
         // The request is recorded, and needs another region.
@@ -113,7 +113,7 @@ fn agreed(asked: &Change, change: &RegionChange) -> Result<Done, CliError> {
     }
     let serves = change.state == RegionState::Active;
     for round in 0..ASKED_MAX {
-        let status = asked.look(async |node| node.status().await)?;
+        let status = asked.query(async |node| node.status().await)?;
         let mut regions = status.regions.iter();
         if round.is_multiple_of(ASKED_AGAIN)
             && regions.any(|row| row.region == change.region.as_str() && row.serves == serves)
@@ -127,13 +127,13 @@ fn agreed(asked: &Change, change: &RegionChange) -> Result<Done, CliError> {
     }
     // The node knows whether the change took effect.
     ask().map_err(|error| match error.exit {
-        Exit::Degraded => CliError::new(Exit::Degraded, missing(change)),
+        Exit::Degraded => CliError::new(Exit::Degraded, explain_missing_agreement(change)),
         Exit::Unread | Exit::Local | Exit::Remote | Exit::Refused => error,
     })
 }
 
 /// Says why the other region's part did not follow.
-fn missing(change: &RegionChange) -> String {
+fn explain_missing_agreement(change: &RegionChange) -> String {
     let region = &change.region;
     if change.state == RegionState::Active {
         return format!(

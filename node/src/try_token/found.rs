@@ -26,7 +26,7 @@ pub(super) fn members(cause: &RefusalCause, token: &UnverifiedJws) -> Map<String
 }
 
 /// Formats members for a person. A time is followed by its distance from `now`.
-pub(super) fn listed(members: &Map<String, Value>, now: UnixTime) -> String {
+pub(super) fn format_members(members: &Map<String, Value>, now: UnixTime) -> String {
     let shown = |(name, value): (&String, &Value)| {
         let text = value.to_string();
         // A control character could change the colour or the title of a terminal.
@@ -58,7 +58,7 @@ mod tests {
     fn times_are_shown_with_their_distance_from_now() {
         let shown = |name: &str, value: Value| {
             let members = Map::from_iter([(name.to_owned(), value)]);
-            listed(&members, UnixTime::from_seconds(1_000_000))
+            format_members(&members, UnixTime::from_seconds(1_000_000))
         };
         for (name, value, text) in [
             ("/exp", json!(997_600), "/exp = 997600 (40 minutes ago)"),

@@ -146,7 +146,7 @@ impl Try {
         let policy = &configured.compiled.policy;
         let request = self.request(policy)?;
         let client = self.client(policy)?;
-        let via = self.via.iter().map(|id| registered(policy, id));
+        let via = self.via.iter().map(|id| find_client(policy, id));
         let via = via.collect::<Result<Vec<_>, _>>()?;
         let read = UnverifiedJws::parse(&text);
         if let Some(asked) = policy.introspected_upstream()
@@ -271,7 +271,7 @@ impl Try {
     }
 }
 
-fn registered<'policy>(
+fn find_client<'policy>(
     policy: &'policy RegionPolicy,
     id: &str,
 ) -> Result<&'policy Client, CliError> {

@@ -148,7 +148,7 @@ impl<'a> Report<'a> {
         let refused = rehearsal.outcome.as_ref().err();
         Self {
             decision: if token.is_some() { "authorized" } else { "refused" },
-            signature: Signature::of(with_keys, rehearsal),
+            signature: Signature::from_rehearsal(with_keys, rehearsal),
             now,
             client: client.id.as_str(),
             upstream: admitted.map(|a| a.upstream.as_str()),
@@ -162,7 +162,7 @@ impl<'a> Report<'a> {
                 .and_then(UnsignedToken::to_stored),
             refusal: refused.map(|refusal| Refused {
                 status: refusal.id.status(),
-                answer: ErrorBody::of(&policy.issuer, refusal, None),
+                answer: ErrorBody::new(&policy.issuer, refusal, None),
                 cause: refusal.cause.as_ref().map(ToString::to_string),
                 found: refusal
                     .cause
@@ -172,7 +172,7 @@ impl<'a> Report<'a> {
                     .unwrap_or_default(),
                 remedy: remedy(refusal),
             }),
-            beyond: arrived.map(Beyond::of),
+            beyond: arrived.map(Beyond::new),
         }
     }
 
@@ -211,7 +211,7 @@ impl<'a> Report<'a> {
             writeln!(out, "  {policy:<24} {effect}")?;
         }
         match (&self.claims, &self.refusal) {
-            (Some(claims), _) => issued(self.form, claims, self.held.as_ref(), out)?,
+            (Some(claims), _) => print_issued_token(self.form, claims, self.held.as_ref(), out)?,
             (None, Some(refused)) => refused.write(self.now, out)?,
             (None, None) => {}
         }
@@ -220,7 +220,7 @@ impl<'a> Report<'a> {
 }
 
 impl Signature {
-    fn of(with_keys: bool, rehearsal: &Rehearsal) -> Self {
+    fn from_rehearsal(with_keys: bool, rehearsal: &Rehearsal) -> Self {
         // These checks follow the check of the signature.
         let passed = |id| {
             [
@@ -253,7 +253,7 @@ impl Signature {
 }
 
 impl<'a> Beyond<'a> {
-    fn of(Arrived { region, services }: &'a Arrived<'a>) -> Self {
+    fn new(Arrived { region, services }: &'a Arrived<'a>) -> Self {
         let service = |arrival: &'a ServicePreview<'a>| Service {
             resource: &arrival.resource.id,
             scope: arrival.scopes.join(" "),
@@ -312,7 +312,7 @@ impl Refused<'_> {
             writeln!(out, "cause  {cause}")?;
         }
         if !self.found.is_empty() {
-            writeln!(out, "found  {}", found::listed(&self.found, now))?;
+            writeln!(out, "found  {}", found::format_members(&self.found, now))?;
         }
         writeln!(out, "remedy {}", self.remedy)
     }
@@ -330,7 +330,7 @@ fn remedy(refusal: &Refusal) -> String {
     format!("{}{option}", refusal.id.remedy())
 }
 
-fn issued(
+fn print_issued_token(
     form: &str,
     claims: &Map<String, Value>,
     held: Option<&Map<String, Value>>,

@@ -195,7 +195,7 @@ impl OpenError {
     }
 
     /// Returns the error for a database that could not be opened because of `source`.
-    pub(super) fn of(location: &str, source: StoreError) -> Self {
+    pub(super) fn from_store_error(location: &str, source: StoreError) -> Self {
         let location = location.to_owned();
         if let StoreError::Unavailable { code } = source {
             Self::Unavailable { location, code }

@@ -202,7 +202,7 @@ pub trait Store: AuditLogStore + NoteStore + StreamStore + Send + Sync + 'static
     fn outbox(&self, which: Outstanding) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>>;
 
     /// Returns the rows of the outbox that were added or changed their state after `since`. Without
-    /// a moment, or with one of [another server](OutboxMoment::has_server_of), returns only the
+    /// a moment, or with one of [another server](OutboxMoment::has_same_server), returns only the
     /// present one. The cost depends on the number of changes, and not on the number of rows.
     fn outbox_changes(
         &self,
@@ -326,11 +326,11 @@ impl IssuedToken {
     /// which it was derived is revoked.
     #[must_use]
     pub fn search_keys(&self) -> BTreeSet<u64> {
-        search_keys_of(&self.trailer)
+        trailer_search_keys(&self.trailer)
     }
 }
 
-fn search_keys_of(trailer: &[u8; TRAILER_BYTES]) -> BTreeSet<u64> {
+fn trailer_search_keys(trailer: &[u8; TRAILER_BYTES]) -> BTreeSet<u64> {
     Trailer::from_bytes(trailer).map(|trailer| search_keys(&trailer)).unwrap_or_default()
 }
 

@@ -60,7 +60,7 @@ pub struct Binding {
 impl Binding {
     /// Selects a node's log: the original one, or the newest log that continues it.
     #[must_use]
-    pub const fn of_node(region: RegionId, log: LogId) -> Self {
+    pub const fn for_node(region: RegionId, log: LogId) -> Self {
         Self { region, log, continued: true }
     }
 
@@ -162,7 +162,7 @@ pub fn registered<'a>(
             Location::Sqlite { path } => sqlite::registered(path).await,
             Location::Postgres { url, files } => {
                 let mut entrance = postgres::enter(url, files).await?;
-                let occupants = entrance.occupants(region).await;
+                let occupants = entrance.region_nodes(region).await;
                 entrance.release().await;
                 Ok(occupants?.unwrap_or_default().registrations)
             }
@@ -199,7 +199,7 @@ pub async fn local_address(location: &Location) -> Option<IpAddr> {
 }
 
 /// Creates the database, or this node's log in the region's database. The binding must be one from
-/// [`Binding::of_node`].
+/// [`Binding::for_node`].
 ///
 /// # Errors
 /// The log exists, the database belongs to another region, or it cannot be created.

@@ -114,7 +114,7 @@ impl OutboxMoment {
     /// Returns whether both moments are of one server, whose identity follows an `@`. The moments
     /// of different servers have no order, because a failover can undo transactions.
     #[must_use]
-    pub fn has_server_of(&self, other: &Self) -> bool {
+    pub fn has_same_server(&self, other: &Self) -> bool {
         self.0.split('@').nth(1) == other.0.split('@').nth(1)
     }
 }

@@ -262,7 +262,7 @@ impl<B: Backend> Store for B {
             let moment = moment.into_iter().next();
             let (until,) = moment.ok_or(StoreError::damaged("a row is missing"))?;
             let (mut rows, until) = (Vec::new(), OutboxMoment(until));
-            let Some(since) = since.filter(|since| since.has_server_of(&until)) else {
+            let Some(since) = since.filter(|since| since.has_same_server(&until)) else {
                 return Ok(OutboxChanges { rows, until });
             };
             let mut after = None;

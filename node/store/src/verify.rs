@@ -90,13 +90,13 @@ pub async fn verify(store: &dyn Store, anchor: Option<&Head>) -> Result<Verified
     if let Some(anchor) = anchor.filter(|anchor| anchor.size > computed.size()) {
         return Err(VerifyError::Anchor { size: anchor.size });
     }
-    nothing_beside_the_tree(store, stored.size()).await?;
+    check_no_extra_records(store, stored.size()).await?;
     Ok(VerifiedLog { head: Head::from(&computed), without_personal })
 }
 
 /// Checks that no record follows the last one of the tree. A record after it is allowed only if it
 /// was added since the tree was read.
-async fn nothing_beside_the_tree(store: &dyn Store, size: u64) -> Result<(), VerifyError> {
+async fn check_no_extra_records(store: &dyn Store, size: u64) -> Result<(), VerifyError> {
     let Some(next) = store.audit_page(size, 1).await?.pop() else { return Ok(()) };
     if next.seq < store.audit_tail().await?.size() {
         return Ok(());

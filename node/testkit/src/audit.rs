@@ -17,7 +17,7 @@ pub struct Log {
 
 impl Log {
     /// Reads the log of a directory's node.
-    pub fn of(directory: &Path) -> Self {
+    pub fn read_directory(directory: &Path) -> Self {
         Self::read(directory, &database(directory))
     }
 
@@ -47,12 +47,12 @@ impl Log {
     }
 
     /// Records that name a request.
-    pub fn of_request(&self, request_id: &str) -> Vec<&Value> {
+    pub fn with_request_id(&self, request_id: &str) -> Vec<&Value> {
         self.records.iter().filter(|record| record["request_id"] == request_id).collect()
     }
 
     /// Records of an event.
-    pub fn of_event(&self, event: &str) -> Vec<&Value> {
+    pub fn with_event(&self, event: &str) -> Vec<&Value> {
         self.records.iter().filter(|record| record["event"] == event).collect()
     }
 

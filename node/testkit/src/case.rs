@@ -107,7 +107,7 @@ impl Case {
             faults.extend(self.reflections(answer));
         }
         if !matches!(self.expected, Expected::Granted | Expected::InactiveSigned)
-            && (holds_token(&answer.everything()) || !answer.json["access_token"].is_null())
+            && (holds_token(&answer.searchable_text()) || !answer.json["access_token"].is_null())
         {
             faults.push("the answer holds a token".to_owned());
         }
@@ -119,7 +119,7 @@ impl Case {
 
     /// What is wrong with the records of the request.
     pub fn judge_records(&self, request_id: &str, log: &Log) -> Option<String> {
-        let records = log.of_request(request_id);
+        let records = log.with_request_id(request_id);
         let member =
             |record: &Value, name: &str| record[name].as_str().unwrap_or_default().to_owned();
         let events: Vec<(String, String)> = records
@@ -129,7 +129,8 @@ impl Case {
         let expected: Vec<(&str, &str)> = self.expected.record().into_iter().collect();
         // After the first few the log has their number alone.
         let is_counted = |(event, id): &(&str, &str)| {
-            let is_about_text = RefusalId::find(id).is_some_and(RefusalId::is_about_text);
+            let is_about_text =
+                RefusalId::find(id).is_some_and(RefusalId::concerns_presented_token);
             *event == "client_authenticated" || is_about_text
         };
         if events.is_empty() && expected.iter().all(is_counted) {
@@ -141,13 +142,13 @@ impl Case {
 
     /// Pieces of the request that the answer repeats.
     fn reflections(&self, answer: &Answer) -> Vec<String> {
-        let answered = answer.everything().replace(ISSUER, "");
+        let answered = answer.searchable_text().replace(ISSUER, "");
         let inputs = self.request.inputs();
         let pieces: BTreeSet<&str> = inputs
             .iter()
             .flat_map(|input| input.split('.').chain([input.as_str()]))
             .filter(|piece| piece.contains(MARKER) || piece.len() >= REFLECTION_CHARS_MIN)
-            .filter(|piece| !is_own_word(piece))
+            .filter(|piece| !is_catalogue_word(piece))
             .chain([MARKER])
             .collect();
         let repeated = pieces.iter().filter(|piece| answered.contains(**piece));
@@ -157,7 +158,7 @@ impl Case {
 
 /// Names of parameters are words of the error catalogue too: `subject_token` of
 /// `subject_token_malformed`.
-fn is_own_word(piece: &str) -> bool {
+fn is_catalogue_word(piece: &str) -> bool {
     piece.bytes().all(|b| b.is_ascii_lowercase() || b == b'_') && !piece.contains(MARKER)
 }
 

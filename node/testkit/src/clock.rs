@@ -27,13 +27,13 @@ impl LabClock {
     }
 
     /// A clock that begins at the machine's time, for a node in a process of its own.
-    pub fn of_the_machine() -> Self {
+    pub fn at_system_time() -> Self {
         Self { start: SystemClock::start().now().seconds(), ..Self::frozen() }
     }
 
     /// The machine's clock, for a node that compares it with that of a database server.
     pub fn running() -> Self {
-        Self { running: Some(SystemClock::start()), ..Self::of_the_machine() }
+        Self { running: Some(SystemClock::start()), ..Self::at_system_time() }
     }
 
     pub fn seconds(&self) -> u64 {

@@ -53,11 +53,11 @@ impl HttpRequest {
     pub fn try_send(&self, address: impl ToSocketAddrs) -> std::io::Result<Answer> {
         let stream = TcpStream::connect(address)?;
         stream.set_read_timeout(Some(PATIENCE))?;
-        self.over(stream)
+        self.send_over(stream)
     }
 
     /// Sends it over a connection, which it ends.
-    pub fn over(&self, mut stream: impl Read + Write) -> std::io::Result<Answer> {
+    pub fn send_over(&self, mut stream: impl Read + Write) -> std::io::Result<Answer> {
         stream.write_all(self.head().as_bytes())?;
         // A node that has seen enough may answer and hang up before it was sent everything.
         let unsent = stream.write_all(&self.body).err();
@@ -142,7 +142,7 @@ impl Answer {
     }
 
     /// Everything that was sent but the media type, for searching.
-    pub fn everything(&self) -> String {
+    pub fn searchable_text(&self) -> String {
         let headers = self.headers.iter().filter(|(name, _)| name != "content-type");
         let headers = headers.map(|(name, value)| format!("{name}: {value}\n"));
         headers.collect::<String>() + &self.body

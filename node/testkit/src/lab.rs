@@ -70,7 +70,7 @@ impl Lab {
         let (clock, pages, trap) = (Arc::new(clock), Pages::start(), Pages::start());
         let time = Arc::clone(&clock);
         let parties = Parties::new(pages.url(""), trap.url("/keys"), move || time.seconds());
-        for (path, keys) in parties.keys.of_issuers() {
+        for (path, keys) in parties.keys.issuer_key_sets() {
             pages.publish(path, &keys);
         }
         let directory = tempfile::tempdir().unwrap();
@@ -100,7 +100,7 @@ impl Lab {
     /// Stops the node and reads its log.
     pub fn stop(&mut self) -> Log {
         self.node.take().unwrap().stop();
-        Log::of(self.directory())
+        Log::read_directory(self.directory())
     }
 
     pub fn directory(&self) -> &Path {

@@ -45,7 +45,7 @@ fn the_log_is_shown_and_verified_beside_a_running_node_and_a_changed_record_is_n
     assert_eq!(verified["without_personal"], verified["records"]);
 
     node.signal(rustix::process::Signal::HUP);
-    node.says("SIGHUP has no effect");
+    node.wait_for_line("SIGHUP has no effect");
     assert_eq!(node.terminate().code(), Some(0), "a node that is stopped exits with 0");
     let text = region.run(&["audit", "verify"]).done();
     assert!(text.starts_with("ok: no record was changed\nrecords           "), "{text}");
@@ -72,7 +72,7 @@ fn a_request_is_found_by_the_id_that_its_client_got() {
     let region = Region::with(
         &REGION
             .replace("public     = \"127.0.0.1:0\"", &format!("public     = \"{public}\""))
-            .replace(hash, &secret_hash_text(&SecretHash::of([7; 16], SECRET))),
+            .replace(hash, &secret_hash_text(&SecretHash::compute([7; 16], SECRET))),
     );
     region.run(&["init"]).done();
     let _node = region.serve();

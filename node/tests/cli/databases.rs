@@ -26,13 +26,13 @@ fn a_second_node_waits_until_the_first_has_ended() {
     let region = region(&database("waits"));
     let mut first = region.serve();
     let mut second = region.start();
-    let output = second.says("database");
+    let output = second.wait_for_line("database");
     assert!(output.contains("another node uses the database: this node waits"), "{output}");
     assert_eq!(first.terminate().code(), Some(0));
     answers(&mut second);
 
     let mut third = region.start();
-    third.says("this node waits");
+    third.wait_for_line("this node waits");
     assert_eq!(third.terminate().code(), Some(0), "a node that waits exits when it is stopped");
     assert_eq!(second.terminate().code(), Some(0));
 }

@@ -141,7 +141,7 @@ fn the_only_node_applies_both_new_files_at_once() {
     assert!(region.run(&["run"]).failed(1).contains("version"));
     let next = FEDERATION.replacen("name = \"test\"", "name = \"test\"\nversion = 2", 1);
     region.file("federation.toml", &renamed(&next));
-    region.start().says("operations=");
+    region.start().wait_for_line("operations=");
 }
 
 #[test]

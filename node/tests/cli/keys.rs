@@ -103,7 +103,7 @@ fn a_region_that_seals_for_another_does_not_start_without_the_key() {
     shared(&federation);
     assert!(!check().contains("but the key store has no key"), "{}", check());
     let site = federation.site(0);
-    Process::start(&mut site.command(&["run"]), &site.path("run.log")).says(" serving ");
+    Process::start(&mut site.command(&["run"]), &site.path("run.log")).wait_for_line(" serving ");
 }
 
 #[test]

@@ -80,7 +80,7 @@ impl Region {
 
 /// Waits until a node is ready. The first start takes longer, because the ledger begins then.
 pub(crate) fn answers(node: &mut Process) {
-    let line = node.says("operations=");
+    let line = node.wait_for_line("operations=");
     let (_, operations) = line.split_once("operations=").unwrap();
     let ready = || HttpRequest::new("GET", "/readyz").send(operations.trim()).status == 200;
     wait_until("a node that is ready", ready);

@@ -63,7 +63,7 @@ fn a_region_that_halts_after_a_restored_backup_issues_nothing_before_a_new_origi
     world.lab.wait_for_log(0, "records to a restored backup, a failover or a deletion");
     // Revocation and introspection continue.
     assert!(world.is_active(0, &early));
-    assert_eq!(world.revoke_for_sure(0, &early.token).status, 200);
+    assert_eq!(world.revoke_until_acknowledged(0, &early.token).status, 200);
     assert!(!world.is_active(0, &early));
 
     let said = world.lab.sites[1].exequatur(&["audit", "new-origin"]).refused(3);

@@ -38,7 +38,7 @@ pub(super) fn set(lab: &Lab, node: usize, offset: &str) {
 }
 
 /// Gives a node a wall clock of its own when it starts next.
-pub(super) fn give(lab: &mut Lab, node: usize, offset: &str) {
+pub(super) fn set_own_clock(lab: &mut Lab, node: usize, offset: &str) {
     set(lab, node, offset);
     let file = offset_file(lab, node).display().to_string();
     lab.run_with(
@@ -54,7 +54,7 @@ pub(super) fn give(lab: &mut Lab, node: usize, offset: &str) {
 
 /// A federation in which one node has a wall clock of its own.
 fn form(wrong: usize, offset: &str) -> (Lab, Vec<Addresses>) {
-    Lab::form_serving(REFUSE, |lab| give(lab, wrong, offset))
+    Lab::form_serving(REFUSE, |lab| set_own_clock(lab, wrong, offset))
 }
 
 /// A clock that is behind lets expired logins in, one that is ahead makes tokens that live too long;

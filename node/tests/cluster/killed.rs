@@ -69,7 +69,7 @@ mod long {
             lab.status_when(first, "an answer", |_| true);
             lab.start(second);
             lab.leader_among(&[first, second]);
-            lab.revoke_for_sure(first);
+            lab.revoke_until_acknowledged(first);
             lab.start(third);
             lab.settle();
         }

@@ -153,7 +153,7 @@ mod long {
     fn a_logout_at_a_node_whose_clock_is_wrong_ends_its_session() {
         let mut world = World::form_product();
         world.lab.kill(0);
-        clocks::give(&mut world.lab, 0, "+0s");
+        clocks::set_own_clock(&mut world.lab, 0, "+0s");
         world.lab.start(0);
         let issued = world.exchange(0, "ada");
         clocks::set(&world.lab, 0, "-600s");

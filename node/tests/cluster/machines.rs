@@ -6,7 +6,7 @@ use crate::harness::postgres::database;
 #[test]
 fn three_machines_start_from_copied_files_and_any_one_of_them_may_die() {
     let url = database("machines");
-    let mut world = World::of_one_region(&url);
+    let mut world = World::single_region(&url);
     world.lab.start(0);
     let ada = world.exchange(0, "ada");
     for _ in 0..2 {
@@ -23,7 +23,7 @@ fn three_machines_start_from_copied_files_and_any_one_of_them_may_die() {
     world.lab.kill(leader);
     let others = world.lab.others(leader);
     let joan = world.exchange(others[0], "joan");
-    assert_eq!(world.revoke_for_sure(others[0], &ada.token).status, 200);
+    assert_eq!(world.revoke_until_acknowledged(others[0], &ada.token).status, 200);
     wait_until("a revocation on the other machine", || !world.is_active(others[1], &ada));
     assert!([&grace, &joan].iter().all(|issued| world.is_active(others[1], issued)));
 
@@ -34,15 +34,15 @@ fn three_machines_start_from_copied_files_and_any_one_of_them_may_die() {
 
 #[test]
 fn another_region_joins_by_an_invite_and_may_be_lost() {
-    let mut world = World::of_one_region("sqlite:region.db");
+    let mut world = World::single_region("sqlite:region.db");
     world.lab.start(0);
     let ada = world.exchange(0, "ada");
     let second = world.lab.add_region(1, None);
     let grace = world.exchange(second, "grace");
-    assert_eq!(world.revoke_for_sure(second, &grace.token).status, 200);
+    assert_eq!(world.revoke_until_acknowledged(second, &grace.token).status, 200);
     assert!(!world.is_active(second, &grace) && world.is_active(0, &ada));
     world.lab.kill(second);
-    assert_eq!(world.revoke_for_sure(0, &ada.token).status, 200);
+    assert_eq!(world.revoke_until_acknowledged(0, &ada.token).status, 200);
     world.lab.start(second);
     world.lab.finish();
 }

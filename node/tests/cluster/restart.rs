@@ -68,7 +68,7 @@ fn assert_answers(services: &mut [Service], issued: &Issued, expected: [&str; 3]
 /// returns.
 fn assert_accepted(world: &World, services: &mut [Service], before: &Issued) -> Issued {
     wait_until("a node that serves", || {
-        world.ask_openly(HOME, "/in-service").is_ok_and(|answer| answer.status == 204)
+        world.get_public(HOME, "/in-service").is_ok_and(|answer| answer.status == 204)
     });
     let (claims, _) = wait_for("the list", || world.listed(HOME, before.status));
     assert!(claims["as_of"].is_u64(), "a node that serves has a list without `as_of`");

@@ -67,9 +67,9 @@ impl World {
     }
 
     /// The first machine of a region without others, whose database is at `url`.
-    pub(super) fn of_one_region(url: &str) -> Self {
+    pub(super) fn single_region(url: &str) -> Self {
         let global = Global::start();
-        Self { lab: Lab::of_one_region(global.issuer(), url), global }
+        Self { lab: Lab::single_region(global.issuer(), url), global }
     }
 
     /// The claims of a person's global token.
@@ -106,7 +106,7 @@ impl World {
         })
     }
 
-    pub(super) fn ask_openly(&self, node: usize, path: &str) -> std::io::Result<Answer> {
+    pub(super) fn get_public(&self, node: usize, path: &str) -> std::io::Result<Answer> {
         get(self.lab.sites[node].public(), path)
     }
 
@@ -155,7 +155,7 @@ impl World {
     }
 
     /// The same, until every region holds it: the federation may be busy, and asking again costs nothing.
-    pub(super) fn revoke_for_sure(&self, node: usize, token: &str) -> Answer {
+    pub(super) fn revoke_until_acknowledged(&self, node: usize, token: &str) -> Answer {
         self.ask_until(node, "/revoke", &[("token", token)], |reply| reply.status != 503)
     }
 
@@ -178,7 +178,7 @@ impl World {
 
     /// The claims of a token's status list, and whether it marks the token for who verifies offline.
     pub(super) fn listed(&self, node: usize, status: StatusReference) -> Option<(Value, bool)> {
-        let answer = self.ask_openly(node, &format!("/statuslists/{}", status.list));
+        let answer = self.get_public(node, &format!("/statuslists/{}", status.list));
         let answer = answer.ok().filter(|answer| answer.status == 200)?;
         let claims = payload_of(&answer.body);
         let (bits, lst) = (&claims["status_list"]["bits"], &claims["status_list"]["lst"]);
@@ -200,7 +200,7 @@ impl World {
         lines.ask(&question).as_deref() == Some("yes")
     }
 
-    pub(super) fn all_come_to_know(&mut self, owner: usize, issued: &Issued) {
+    pub(super) fn wait_until_all_know(&mut self, owner: usize, issued: &Issued) {
         for node in self.lab.running() {
             wait_until("a revocation in every region", || self.knows(node, owner, issued));
         }
@@ -250,8 +250,8 @@ fn without_a_quorum_a_revocation_holds_here_and_reaches_the_others_when_they_are
     let united = wall_seconds();
     wait_until("a feed that continues", || world.feed_as_of(asked) >= united);
     wait_until("a newer status list", || world.list_as_of(asked, &issued) > cut_off);
-    world.all_come_to_know(asked, &issued);
-    let reply = world.revoke_for_sure(asked, &issued.token);
+    world.wait_until_all_know(asked, &issued);
+    let reply = world.revoke_until_acknowledged(asked, &issued.token);
     assert_eq!(reply.status, 200, "{reply:?}");
     assert!(!reply.header("exequatur-receipt").is_empty());
     assert!(world.is_active(asked, &other));
@@ -312,11 +312,11 @@ mod long {
         for node in world.lab.running() {
             let issued = world.exchange(node, "ada");
             assert!(world.is_active(node, &issued));
-            let reply = world.revoke_for_sure(node, &issued.token);
+            let reply = world.revoke_until_acknowledged(node, &issued.token);
             assert_eq!(reply.status, 200, "{reply:?}");
             receipts.push(reply.header("exequatur-receipt").to_owned());
             assert!(!world.is_active(node, &issued));
-            world.all_come_to_know(node, &issued);
+            world.wait_until_all_know(node, &issued);
             // The tokens of other users stay valid.
             let other = world.exchange(node, "grace");
             assert!(world.is_active(node, &other));
@@ -348,12 +348,12 @@ mod long {
         let survivors = world.lab.running();
         world.lab.leader_among(&survivors);
         for issued in &issued {
-            world.all_come_to_know(asked, issued);
+            world.wait_until_all_know(asked, issued);
         }
         world.lab.start(leader);
         world.lab.settle();
         for issued in &issued {
-            world.all_come_to_know(asked, issued);
+            world.wait_until_all_know(asked, issued);
         }
         world.lab.finish();
     }
@@ -437,7 +437,7 @@ mod long {
                 "{refused:?}"
             );
         }
-        assert_eq!(world.revoke_for_sure(1, &first.token).status, 200);
+        assert_eq!(world.revoke_until_acknowledged(1, &first.token).status, 200);
         world.operate(1, "", &["lift", "--client", "orders-gateway"]).lifted();
         assert!(!world.is_active(1, &third));
         assert!(world.is_active(1, &world.exchange(1, "grace")));

@@ -37,7 +37,7 @@ fn another_node_of_the_region_does_what_a_dead_one_left() {
         world.lab.start(node);
     }
     world.lab.settle();
-    world.all_come_to_know(0, &ada);
+    world.wait_until_all_know(0, &ada);
     assert!(world.is_active(second, &grace));
     world.lab.finish();
 }

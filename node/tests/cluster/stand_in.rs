@@ -42,7 +42,7 @@ fn prepare(lab: &Lab) {
 
 impl World {
     /// A person of the lost region asks where another one stands in for it.
-    fn ask_there(&self, person: &str, region: &str) -> Answer {
+    fn ask_stand_in(&self, person: &str, region: &str) -> Answer {
         let subject = self.sign(&self.claims(person, region, 60));
         self.ask_until(OTHER, &format!("{PATH}/token"), &exchange_of(&subject), |reply| {
             let later = ["view_stale", "signing_key_waits", "issuer_keys_unavailable"];
@@ -52,13 +52,13 @@ impl World {
 
     /// What an issuer answers to the question whether it is in service: nothing, or why it is not.
     fn in_service(&self, node: usize, path: &str) -> (u16, String) {
-        let reply = self.ask_openly(node, &format!("{path}/in-service")).unwrap();
+        let reply = self.get_public(node, &format!("{path}/in-service")).unwrap();
         (reply.status, reply.error_id().to_owned())
     }
 
     /// What clients that are not ours get for a person: each tells the token's `claims`, and the
     /// `stand_in_issuers` that it has read.
-    fn ask_as_others(&self, person: &str, stand_in_issuers: &Value) -> [Value; 2] {
+    fn run_third_party_clients(&self, person: &str, stand_in_issuers: &Value) -> [Value; 2] {
         let nodes = REGIONS.iter().zip(&self.lab.sites).map(|(region, site)| {
             (format!("{}.id.example", region.name), json!(format!("http://{}", site.public())))
         });
@@ -109,7 +109,7 @@ impl World {
         });
     }
 
-    fn is_active_there(&self, path: &str, token: &str) -> bool {
+    fn is_active_at_stand_in(&self, path: &str, token: &str) -> bool {
         let reply = self.ask(OTHER, &format!("{path}/introspect"), &[("token", token)]).unwrap();
         assert_eq!(reply.status, 200, "{reply:?}");
         reply.json["active"].as_bool().unwrap()
@@ -123,7 +123,7 @@ fn a_stand_in_with_an_outdated_copy_serves_no_user() {
         lab.edit(HOME, |text| text.replace("\"orders:read\"", "\"orders:read\", \"orders:write\""));
     });
     let home = REGIONS[HOME].name;
-    assert_eq!(world.ask_there("ada", home).error_id(), "stand_in_outdated");
+    assert_eq!(world.ask_stand_in("ada", home).error_id(), "stand_in_outdated");
     assert_eq!(world.in_service(OTHER, PATH), (503, "stand_in_outdated".to_owned()));
     let said = world.lab.sites[OTHER].exequatur(&["stand-in", "check", home]).refused(4);
     assert!(said.contains("copy the newest files of `eu-central`"), "{said}");
@@ -140,7 +140,7 @@ fn a_stand_in_with_an_outdated_copy_serves_no_user() {
     )
     .unwrap();
     world.lab.start(OTHER);
-    assert_eq!(world.ask_there("ada", home).error_id(), "stand_in_not_asked");
+    assert_eq!(world.ask_stand_in("ada", home).error_id(), "stand_in_not_asked");
     world.lab.finish();
 }
 
@@ -164,11 +164,11 @@ mod long {
 
     /// Returns the issuer of the stand-in, which the metadata of both regions must name.
     fn announced_issuer(world: &World) -> String {
-        let metadata = world.ask_openly(HOME, "/.well-known/openid-configuration").unwrap();
+        let metadata = world.get_public(HOME, "/.well-known/openid-configuration").unwrap();
         let issuer = format!("https://us-east.id.example{PATH}");
         assert_eq!(metadata.json["stand_in_issuers"], json!([issuer]));
         let path = format!("{PATH}/.well-known/openid-configuration");
-        assert_eq!(world.ask_openly(OTHER, &path).unwrap().json["issuer"], issuer);
+        assert_eq!(world.get_public(OTHER, &path).unwrap().json["issuer"], issuer);
         issuer
     }
 
@@ -180,11 +180,11 @@ mod long {
         let issuer = announced_issuer(&world);
 
         // On a quiet day a client learns that it would be served, and what would be in the way.
-        let early = world.ask_there("ada", home);
+        let early = world.ask_stand_in("ada", home);
         assert_eq!((early.status, early.error_id()), (503, "stand_in_not_asked"), "{early:?}");
         assert_eq!(world.in_service(OTHER, PATH), (503, "stand_in_not_asked".to_owned()));
         assert_eq!(world.in_service(HOME, ""), (204, String::new()));
-        assert_eq!(world.ask_there("ada", "us-east").error_id(), "home_region_elsewhere");
+        assert_eq!(world.ask_stand_in("ada", "us-east").error_id(), "home_region_elsewhere");
         world.is_checked_as("ready");
         world.exchange(HOME, "grace");
         let block = [&OF_PERSON[..], &["--mode", "block", "--for", "30d"]].concat();
@@ -197,7 +197,7 @@ mod long {
         });
         world.lab.kill(HOME);
         let reply = wait_for("a token of the stand-in", || {
-            Some(world.ask_there("ada", home)).filter(|reply| reply.status == 200)
+            Some(world.ask_stand_in("ada", home)).filter(|reply| reply.status == 200)
         });
         assert_eq!(world.in_service(OTHER, PATH), (204, String::new()));
         world.is_checked_as("serving its users");
@@ -205,21 +205,24 @@ mod long {
         let there = payload_of(token);
         assert_eq!((&there["sub"], &there["aud"]), (&before["sub"], &before["aud"]));
         assert_eq!((&there["iss"], &there["exq_home"]), (&issuer.into(), &home.into()));
-        assert!(world.is_active_there(PATH, token));
-        assert!(!world.is_active_there("", token), "it does not belong to a user of this region");
-        let blocked = world.ask_there("grace", home);
+        assert!(world.is_active_at_stand_in(PATH, token));
+        assert!(
+            !world.is_active_at_stand_in("", token),
+            "it does not belong to a user of this region"
+        );
+        let blocked = world.ask_stand_in("grace", home);
         assert_eq!((blocked.status, blocked.error_id()), (400, "login_revoked"), "{blocked:?}");
 
         // Operators of the stand-in end logins and clients of the other region in its name.
         let in_its_name = |words: &[&'static str]| [words, &["--home", home]].concat();
         world.operate(OTHER, "ada", &in_its_name(&OF_PERSON)).done();
-        assert!(!world.is_active_there(PATH, token));
-        assert_eq!(world.ask_there("ada", home).error_id(), "login_revoked");
-        let edsger = world.ask_there("edsger", home);
+        assert!(!world.is_active_at_stand_in(PATH, token));
+        assert_eq!(world.ask_stand_in("ada", home).error_id(), "login_revoked");
+        let edsger = world.ask_stand_in("edsger", home);
         let edsger = edsger.json["access_token"].as_str().unwrap();
-        assert!(world.is_active_there(PATH, edsger));
+        assert!(world.is_active_at_stand_in(PATH, edsger));
         world.operate(OTHER, edsger, &["token", "--from", "value"]).done();
-        assert!(!world.is_active_there(PATH, edsger));
+        assert!(!world.is_active_at_stand_in(PATH, edsger));
         let ask = |path: &str, token: &str| world.ask(OTHER, path, &[("token", token)]).unwrap();
         let opaque = format!("exr_{}", "AAEAAQ".to_owned() + &"A".repeat(37));
         let refused = ask(&format!("{PATH}/revoke"), &opaque);
@@ -246,7 +249,7 @@ mod long {
             "it stays revoked at home"
         );
         wait_until("the end of the stand-in", || {
-            world.ask_there("edsger", home).error_id() == "stand_in_not_asked"
+            world.ask_stand_in("edsger", home).error_id() == "stand_in_not_asked"
         });
         world.lab.finish();
     }
@@ -288,19 +291,19 @@ mod long {
         let mut world = World::form_after(prepare);
         world.exchange(HOME, "ada");
         wait_until("a stand-in that is ready", || {
-            world.ask_there("ada", home).error_id() == "stand_in_not_asked"
+            world.ask_stand_in("ada", home).error_id() == "stand_in_not_asked"
         });
         world.lab.kill(HOME);
         let started = world.lab.sites[OTHER].exequatur(&["stand-in", "start", home]);
         assert!(started.done().contains("us-east stands in for it"));
-        wait_until("a token of the stand-in", || world.ask_there("ada", home).status == 200);
+        wait_until("a token of the stand-in", || world.ask_stand_in("ada", home).status == 200);
 
         world.lab.start(HOME);
         world.lab.settle();
         world.lab.sites[THIRD].exequatur(&["stand-in", "stop", home]).done();
         world.exchange(HOME, "barbara");
         wait_until("the end of the stand-in", || {
-            world.ask_there("ada", home).error_id() == "stand_in_not_asked"
+            world.ask_stand_in("ada", home).error_id() == "stand_in_not_asked"
         });
         world.lab.finish();
     }
@@ -383,7 +386,7 @@ mod long {
         let mut world = World::form_after(prepare);
         world.exchange(HOME, "ada");
         wait_until("a stand-in that is ready", || {
-            world.ask_there("ada", home).error_id() == "stand_in_not_asked"
+            world.ask_stand_in("ada", home).error_id() == "stand_in_not_asked"
         });
         let drill = |world: &World, words: &[&str]| {
             world.lab.sites[HOME].exequatur(&[&["drill"], words].concat())
@@ -391,7 +394,7 @@ mod long {
         let begin = |world: &World| {
             let plan = ["start", "region-loss", "--stand-in", "us-east", "--for", "25m"];
             wait_until("room for the drill", || drill(world, &plan).code == Some(0));
-            wait_until("a token of the stand-in", || world.ask_there("ada", home).status == 200);
+            wait_until("a token of the stand-in", || world.ask_stand_in("ada", home).status == 200);
             let refused = world.try_exchange(HOME, "ada", 60);
             assert_eq!((refused.status, refused.error_id()), (503, "region_out_of_service"));
         };
@@ -423,7 +426,7 @@ mod long {
         begin(&world);
         world.lab.kill(HOME);
         world.lab.start(HOME);
-        wait_until("the start of the node", || world.ask_openly(HOME, "/in-service").is_ok());
+        wait_until("the start of the node", || world.get_public(HOME, "/in-service").is_ok());
         wait_until("the end of a drill without its node", || is_back(&world));
         let said = drill(&world, &["report", "--out", "killed"]).refused(1);
         assert!(said.contains("has no figures: wait until"), "{said}");
@@ -435,7 +438,7 @@ mod long {
     fn clients_that_are_not_ours_find_the_stand_in_by_what_metadata_said_before() {
         let mut world = World::form_after(prepare);
         world.exchange(HOME, "ada");
-        let before = world.ask_as_others("ada", &json!([]));
+        let before = world.run_third_party_clients("ada", &json!([]));
         let stand_ins = &before[0]["stand_in_issuers"];
         assert_eq!(stand_ins, &json!([format!("https://us-east.id.example{PATH}")]));
         let file = world.lab.sites[HOME].exequatur(&["client", "federation"]).done();
@@ -446,12 +449,12 @@ mod long {
         let evacuate =
             ["cluster", "set-region", REGIONS[HOME].name, "evacuated", "--stand-in", "us-east"];
         world.lab.sites[HOME].exequatur(&evacuate).done();
-        wait_until("the stand-in", || world.ask_there("ada", REGIONS[HOME].name).status == 200);
+        wait_until("the stand-in", || world.ask_stand_in("ada", REGIONS[HOME].name).status == 200);
         // At first, the region answers that it does not serve users. Then it is down.
-        let evacuated = world.ask_as_others("ada", stand_ins);
+        let evacuated = world.run_third_party_clients("ada", stand_ins);
         let visited = world.visit("ada", &federation);
         world.lab.kill(HOME);
-        let lost = world.ask_as_others("ada", stand_ins);
+        let lost = world.run_third_party_clients("ada", stand_ins);
         for issuer in visited.iter().chain(&world.visit("ada", &federation)) {
             assert_eq!(issuer, &stand_ins[0]);
         }

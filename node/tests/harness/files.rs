@@ -54,7 +54,7 @@ pub(crate) fn region_file(region: Region, host: Ipv4Addr, upstream: &str) -> Reg
 
 /// Returns a claim rule, a service and [`CLIENT`].
 pub(crate) fn tables(Region { name, .. }: Region) -> String {
-    let secret = secret_hash_text(&SecretHash::of([7; 16], SECRET));
+    let secret = secret_hash_text(&SecretHash::compute([7; 16], SECRET));
     format!(
         r#"
 [[claim]]

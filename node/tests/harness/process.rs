@@ -54,7 +54,7 @@ impl Process {
     }
 
     /// Waits until the program logs this text, and returns the line.
-    pub(crate) fn says(&mut self, text: &str) -> String {
+    pub(crate) fn wait_for_line(&mut self, text: &str) -> String {
         wait_for(text, || {
             let log = self.log();
             let mut lines = log.split_inclusive('\n').filter(|line| line.ends_with('\n'));

@@ -163,7 +163,7 @@ impl Site {
     }
 
     /// Moves the node's directory and its anchor away, as the way out of a refusal says.
-    pub(crate) fn move_away(&mut self) {
+    pub(crate) fn move_state_aside(&mut self) {
         for name in ["cluster", "anchor"] {
             let gone = self.path(&format!("{name}.gone"));
             if gone.exists() {

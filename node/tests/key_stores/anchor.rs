@@ -105,7 +105,7 @@ softhsm_test!(a_vote_needs_no_hsm_and_a_start_does, |lab| {
     // Another thread writes the vote. The slot must not be read while it replaces the record, and
     // the process must not exit while it is in SoftHSM2.
     let until_behind = |is_behind: bool| {
-        while anchors.behind().is_some() != is_behind {
+        while anchors.lagging_anchor().is_some() != is_behind {
             thread::yield_now();
         }
     };
@@ -221,7 +221,7 @@ softhsm_test!(
         let made = initialise_key_store(&configured, NewPairwise::RenamesEverySubject, &seams());
         assert!(made.unwrap().iter().any(|key| key.starts_with("identity ES256 ")));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let membership = Membership::of(&configured).unwrap();
+        let membership = Membership::from_config(&configured).unwrap();
         let (keys, entropy) = (open_key_store(&configured, &seams()).unwrap(), seams().entropy);
         let made = initialise_identity(&membership, keys.as_ref(), entropy.as_ref());
         let made = runtime.block_on(made).unwrap();
@@ -229,7 +229,7 @@ softhsm_test!(
     },
     |lab| {
         let configured = configured(lab);
-        let membership = Membership::of(&configured).unwrap();
+        let membership = Membership::from_config(&configured).unwrap();
         let open = open_identity(&membership, &seams()).unwrap();
         open.anchors.examine(&DirectoryState::Present(open.unstarted(None))).unwrap();
         let id = open.node.ticket.description.node;

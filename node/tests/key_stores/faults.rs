@@ -54,7 +54,7 @@ struct Device<'a> {
 }
 
 impl<'a> Device<'a> {
-    fn of(lab: &'a Lab, config: Pkcs11Config) -> Self {
+    fn new(lab: &'a Lab, config: Pkcs11Config) -> Self {
         let clock = Arc::new(Ahead(SystemClock::start(), AtomicU64::new(0)));
         let of_store: Arc<dyn Clock> = Arc::<Ahead>::clone(&clock);
         let store = Pkcs11KeyStore::open(config, Lab::entropy(), of_store).unwrap();
@@ -68,7 +68,7 @@ impl<'a> Device<'a> {
     }
 
     /// Fails until it is left alone, and signs again by itself when the device is mended.
-    fn goes_and_comes_back(&self, faults: &str) {
+    fn assert_fails_and_recovers(&self, faults: &str) {
         self.lab.break_calls(faults);
         for _ in 0..FAILURES {
             let outcome = self.outcome();
@@ -87,7 +87,7 @@ impl<'a> Device<'a> {
 }
 
 softhsm_test!(f30_a_device_that_is_removed_is_found_again_and_no_key_is_made, |lab| {
-    let device = Device::of(lab, lab.faulty());
+    let device = Device::new(lab, lab.faulty());
     let objects = lab.objects();
     let gone = "
         C_GetSlotList  wrong
@@ -95,13 +95,13 @@ softhsm_test!(f30_a_device_that_is_removed_is_found_again_and_no_key_is_made, |l
         C_OpenSession  return=CKR_TOKEN_NOT_PRESENT
         C_Sign         return=CKR_DEVICE_REMOVED";
     for _ in 0..ROUNDS {
-        device.goes_and_comes_back(gone);
+        device.assert_fails_and_recovers(gone);
     }
     assert_eq!(lab.objects(), objects);
 });
 
 softhsm_test!(f31_a_device_error_is_retried_once_and_one_that_stays_is_told, |lab| {
-    let device = Device::of(lab, lab.faulty());
+    let device = Device::new(lab, lab.faulty());
     for _ in 0..ROUNDS {
         lab.break_calls("C_Sign return=CKR_DEVICE_ERROR times=1");
         assert_eq!(device.outcome(), Ok(()));
@@ -112,12 +112,12 @@ softhsm_test!(f31_a_device_error_is_retried_once_and_one_that_stays_is_told, |la
         assert_eq!(device.outcome(), Ok(()));
     }
     for _ in 0..ROUNDS {
-        device.goes_and_comes_back("C_Sign return=CKR_DEVICE_ERROR");
+        device.assert_fails_and_recovers("C_Sign return=CKR_DEVICE_ERROR");
     }
 });
 
 softhsm_test!(f32_a_session_a_handle_or_a_login_that_is_gone_is_replaced_unseen, |lab| {
-    let device = Device::of(lab, lab.faulty());
+    let device = Device::new(lab, lab.faulty());
     let codes = [
         ("C_Sign", "CKR_SESSION_HANDLE_INVALID"),
         ("C_Sign", "CKR_SESSION_CLOSED"),
@@ -134,7 +134,7 @@ softhsm_test!(f32_a_session_a_handle_or_a_login_that_is_gone_is_replaced_unseen,
     for _ in 0..ROUNDS {
         // The session that signed is gone, and the device has no other for a while.
         let none = "C_Sign return=CKR_SESSION_CLOSED\nC_OpenSession return=CKR_SESSION_COUNT";
-        device.goes_and_comes_back(none);
+        device.assert_fails_and_recovers(none);
     }
 });
 
@@ -147,7 +147,7 @@ const UNTIL_RESTARTED: [&str; 4] = [
 ];
 
 softhsm_test!(a_library_that_no_longer_signs_is_restarted, |lab| {
-    let device = Device::of(lab, lab.faulty());
+    let device = Device::new(lab, lab.faulty());
     for fault in UNTIL_RESTARTED {
         lab.break_calls(fault);
         let outcomes = [(); 4].map(|()| device.outcome());
@@ -158,7 +158,7 @@ softhsm_test!(a_library_that_no_longer_signs_is_restarted, |lab| {
 });
 
 softhsm_test!(a_session_whose_key_is_gone_does_not_restart_the_library, |lab| {
-    let device = Device::of(lab, lab.faulty());
+    let device = Device::new(lab, lab.faulty());
     for round in 0..ROUNDS {
         lab.break_calls(&format!(
             "# {round}
@@ -215,7 +215,7 @@ softhsm_test!(a_slot_that_cannot_be_read_hides_no_other_one, |lab| {
 
 softhsm_test!(a_token_with_an_unreadable_clock_is_used, |lab| {
     lab.break_calls("C_GetTokenInfo wrong");
-    drop(Device::of(lab, lab.faulty()));
+    drop(Device::new(lab, lab.faulty()));
 });
 
 softhsm_test!(
@@ -273,7 +273,7 @@ softhsm_test!(the_pin_of_a_locked_slot_is_tried_again_after_some_minutes, |lab| 
 });
 
 softhsm_test!(f35_a_signature_that_does_not_verify_is_never_released, |lab| {
-    let device = Device::of(lab, lab.faulty());
+    let device = Device::new(lab, lab.faulty());
     for wrong in 1..=10 {
         lab.break_calls(&format!("# {wrong}\nC_Sign wrong times=1"));
         assert_eq!(device.outcome(), Err(SignError::Rejected));
@@ -283,7 +283,7 @@ softhsm_test!(f35_a_signature_that_does_not_verify_is_never_released, |lab| {
 });
 
 softhsm_test!(a_slot_that_takes_no_new_key_says_why_and_keeps_what_it_has, |lab| {
-    let device = Device::of(lab, lab.faulty());
+    let device = Device::new(lab, lab.faulty());
     let objects = lab.objects();
     let refusals = [
         ("C_GenerateKeyPair return=CKR_DEVICE_MEMORY", "slot `eu-central` is full"),
@@ -321,7 +321,7 @@ softhsm_test!(a_slot_that_takes_no_new_key_says_why_and_keeps_what_it_has, |lab|
 softhsm_test!(a_burst_that_a_slow_device_cannot_sign_is_overload_and_no_failure, |lab| {
     let slow =
         Pkcs11Config { sessions: NonZeroU8::MIN, deadline: DEADLINE_DEFAULT, ..lab.faulty() };
-    let device = Device::of(lab, slow);
+    let device = Device::new(lab, slow);
     // Six seconds of work for a device whose requests wait for two.
     lab.break_calls("C_Sign busy_ms=100");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -344,7 +344,7 @@ softhsm_test!(a_burst_that_a_slow_device_cannot_sign_is_overload_and_no_failure,
 
 softhsm_test!(a_look_for_changed_keys_takes_one_session_and_one_search, |lab| {
     let one = Pkcs11Config { sessions: NonZeroU8::MIN, ..lab.faulty() };
-    let device = Device::of(lab, one);
+    let device = Device::new(lab, one);
     let before = device.store.revision().unwrap();
     assert!(before.is_some());
     lab.break_calls(
@@ -363,7 +363,7 @@ mod long {
     use super::*;
 
     softhsm_test!(f33_a_call_that_does_not_return_is_given_up_and_the_others_go_on, |lab| {
-        let device = Device::of(lab, Pkcs11Config { deadline: DEADLINE_DEFAULT, ..lab.faulty() });
+        let device = Device::new(lab, Pkcs11Config { deadline: DEADLINE_DEFAULT, ..lab.faulty() });
         for hung in 1..=10 {
             lab.break_calls(&format!("# {hung}\nC_Sign delay_ms=300000 times=1"));
             assert_eq!(device.outcome(), Err(SignError::Unavailable(Outage::DeadlinePassed)));

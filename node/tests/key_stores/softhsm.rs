@@ -62,7 +62,7 @@ macro_rules! softhsm_test {
 pub(crate) use softhsm_test;
 
 /// Runs this test again, in a process with another environment.
-pub(crate) fn again(test: &str, environment: &[(&str, &OsStr)], phase: &str) {
+pub(crate) fn rerun_in_child(test: &str, environment: &[(&str, &OsStr)], phase: &str) {
     let mut command = Command::new(env::current_exe().unwrap());
     command.args([test, "--exact", "--nocapture"]).envs(environment.iter().copied());
     let output = command.output().unwrap();
@@ -88,7 +88,7 @@ pub(crate) fn run(test: &str, phases: &[fn(&Lab)]) {
             (PHASE, number.clone().into()),
         ];
         let environment = environment.each_ref().map(|(name, value)| (*name, value.as_os_str()));
-        again(test, &environment, &format!("phase {number}"));
+        rerun_in_child(test, &environment, &format!("phase {number}"));
     }
 }
 

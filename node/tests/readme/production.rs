@@ -117,5 +117,5 @@ fn require_served(proxy: SocketAddr, authority: &str) {
     // The feed never ends. A proxy that collects the answer first would send nothing.
     let log = tempfile::NamedTempFile::new().unwrap();
     let mut feed = Process::start(&mut curl("/revocations", &["--no-buffer"]), log.path());
-    feed.says("event: as_of");
+    feed.wait_for_line("event: as_of");
 }

@@ -38,13 +38,13 @@ fn names_library(line: &str, library: &str) -> bool {
     })
 }
 
-fn away_from_home(file: &SourceFile) -> Vec<Violation> {
+fn misplaced_libraries(file: &SourceFile) -> Vec<Violation> {
     let mut found = Vec::new();
     for (at, line) in file.text.lines().enumerate() {
         for (library, homes) in HOMES {
             if line.contains(library)
                 && names_library(line, library)
-                && !homes.iter().any(|place| file.lies_in(place))
+                && !homes.iter().any(|place| file.is_within(place))
             {
                 let message = format!("`{library}` may be named only in {}", homes.join(", "));
                 found.push(file.violation(at + 1, message));
@@ -56,7 +56,7 @@ fn away_from_home(file: &SourceFile) -> Vec<Violation> {
 
 #[test]
 fn libraries_are_named_only_at_home() {
-    assert_none(&files(&["rs"]).iter().flat_map(away_from_home).collect::<Vec<_>>());
+    assert_none(&files(&["rs"]).iter().flat_map(misplaced_libraries).collect::<Vec<_>>());
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn bites_on_a_library_away_from_home() {
     ];
     for (path, line) in cases {
         let text = format!("//! A file.\n{line}\n");
-        assert_bites(&away_from_home(&SourceFile::new(path, &text)), 2, "only in");
+        assert_bites(&misplaced_libraries(&SourceFile::new(path, &text)), 2, "only in");
     }
 }
 
@@ -92,7 +92,7 @@ fn leaves_a_library_alone_at_home_and_in_talk() {
         ("node/server/src/node.rs", "let pool = \"sqlx::Pool\";"),
     ];
     for (path, text) in cases {
-        let found = away_from_home(&SourceFile::new(path, text));
+        let found = misplaced_libraries(&SourceFile::new(path, text));
         assert!(found.is_empty(), "{path}: {text}: {found:?}");
     }
 }

@@ -100,7 +100,7 @@ fn unlisted(manifest: &SourceFile) -> Vec<Violation> {
 }
 
 /// Versions and features of a dependency are chosen once, in the workspace.
-fn chosen_by_itself(manifest: &SourceFile) -> Vec<Violation> {
+fn non_workspace_dependencies(manifest: &SourceFile) -> Vec<Violation> {
     dependencies(manifest)
         .iter()
         .filter(|dependency| dependency.value.get("workspace") != Some(&Value::Boolean(true)))
@@ -119,7 +119,7 @@ fn without_lints(manifest: &SourceFile) -> Option<Violation> {
 }
 
 /// The workspace's list: in alphabetical order, each line with what the dependency is for.
-fn unkept_list(workspace: &SourceFile) -> Vec<Violation> {
+fn dependency_list_violations(workspace: &SourceFile) -> Vec<Violation> {
     let mut found = Vec::new();
     let mut last = String::new();
     let lines = workspace.text.lines().enumerate();
@@ -193,7 +193,7 @@ fn members_take_dependencies_and_lints_from_the_workspace() {
     let members = workspace["workspace"]["members"].as_array().unwrap();
     for member in members.iter().map(|member| member.as_str().unwrap()) {
         let manifest = file(&format!("{member}/Cargo.toml"));
-        assert_none(&chosen_by_itself(&manifest));
+        assert_none(&non_workspace_dependencies(&manifest));
         if !UNSAFE_MEMBERS.contains(&member) {
             assert_none(&Vec::from_iter(without_lints(&manifest)));
         }
@@ -215,7 +215,7 @@ fn the_node_s_crate_with_unsafe_code_has_every_other_lint() {
 
 #[test]
 fn the_workspace_says_what_each_dependency_is_for() {
-    assert_none(&unkept_list(&file("Cargo.toml")));
+    assert_none(&dependency_list_violations(&file("Cargo.toml")));
 }
 
 #[test]
@@ -241,7 +241,7 @@ fn bites_on_a_dependency_that_is_not_on_the_list() {
 #[test]
 fn bites_on_a_member_that_chooses_by_itself() {
     let manifest = SourceFile::new("node/Cargo.toml", "[dependencies]\nserde = \"1\"\n");
-    assert_bites(&chosen_by_itself(&manifest), 2, "workspace = true");
+    assert_bites(&non_workspace_dependencies(&manifest), 2, "workspace = true");
     assert_bites(&Vec::from_iter(without_lints(&manifest)), 1, "[lints]");
 }
 
@@ -253,7 +253,11 @@ fn bites_on_a_list_out_of_order_or_without_words() {
             &format!("[workspace.dependencies]\n{lines}[workspace.lints]\n"),
         )
     };
-    assert_bites(&unkept_list(&list("b = \"1\" # x\na = \"1\" # y\n")), 3, "stands after");
-    assert_bites(&unkept_list(&list("a = \"1\"\n")), 2, "say what");
-    assert!(unkept_list(&list("a = \"1\" # x\nb = { path = \"b\" }\n")).is_empty());
+    assert_bites(
+        &dependency_list_violations(&list("b = \"1\" # x\na = \"1\" # y\n")),
+        3,
+        "stands after",
+    );
+    assert_bites(&dependency_list_violations(&list("a = \"1\"\n")), 2, "say what");
+    assert!(dependency_list_violations(&list("a = \"1\" # x\nb = { path = \"b\" }\n")).is_empty());
 }

@@ -11,7 +11,7 @@ fn not_data(path: &str) -> Option<Violation> {
     let file = SourceFile::new(path, "");
     let extension = path.rsplit('.').next().unwrap_or_default();
     let data = REGION_CONFIG_EXTENSIONS.contains(&extension);
-    (file.lies_in("region-configs") && !data)
+    (file.is_within("region-configs") && !data)
         .then(|| file.violation(1, "region-configs holds TOML, JSON and Markdown only"))
 }
 
@@ -33,7 +33,7 @@ fn region_configs_are_data() {
 #[test]
 fn region_configs_hold_no_private_key() {
     let everything = files(&["json", "jwk", "jwks"]);
-    let configs = everything.iter().filter(|file| file.lies_in("region-configs"));
+    let configs = everything.iter().filter(|file| file.is_within("region-configs"));
     assert_none(&configs.filter_map(private_key).collect::<Vec<_>>());
 }
 

@@ -23,7 +23,7 @@ impl SourceFile {
     }
 
     /// Whether the file is `place.rs` or lies below `place/`.
-    pub(crate) fn lies_in(&self, place: &str) -> bool {
+    pub(crate) fn is_within(&self, place: &str) -> bool {
         self.path
             .strip_prefix(place)
             .is_some_and(|rest| rest == ".rs" || rest.starts_with('/') || rest.is_empty())

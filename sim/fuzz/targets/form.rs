@@ -47,12 +47,12 @@ fn check_agreement(form: &Form, pairs: &[(String, String)]) {
         match values.as_slice() {
             [] => {
                 assert_eq!(form.optional(name), Ok(None));
-                let missing = refusal::PARAMETER_MISSING.of_parameter(name);
+                let missing = refusal::PARAMETER_MISSING.for_parameter(name);
                 assert_eq!(form.required(name), Err(missing));
             }
             [only] => assert_eq!(form.required(name), Ok(*only)),
             [_, _, ..] => {
-                let repeated = refusal::PARAMETER_REPEATED.of_parameter(name);
+                let repeated = refusal::PARAMETER_REPEATED.for_parameter(name);
                 assert_eq!(form.required(name), Err(repeated));
             }
         }

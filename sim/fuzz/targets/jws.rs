@@ -68,7 +68,7 @@ fn check_object(bytes: &[u8]) {
     match parse_object(bytes) {
         Ok(object) => {
             let object = Value::Object(object);
-            let size = Size::of(&object);
+            let size = Size::measure(&object);
             // Each member has one colon outside strings, so the counts differ if a duplicate was
             // dropped.
             assert_eq!(size.members, colons_outside_strings(bytes), "a member stood twice");
@@ -110,14 +110,14 @@ struct Size {
 }
 
 impl Size {
-    fn of(value: &Value) -> Self {
+    fn measure(value: &Value) -> Self {
         let (members, children): (usize, Vec<&Value>) = match value {
             Value::Object(object) => (object.len(), object.values().collect()),
             Value::Array(items) => (0, items.iter().collect()),
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => (0, Vec::new()),
         };
         let mut size = Self { depth: 0, values: children.len(), members };
-        for child in children.into_iter().map(Self::of) {
+        for child in children.into_iter().map(Self::measure) {
             size.depth = size.depth.max(child.depth + 1);
             size.values += child.values;
             size.members += child.members;

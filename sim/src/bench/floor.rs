@@ -175,7 +175,7 @@ impl Exchanger {
         let decoded = STANDARD.decode(value.strip_prefix("Basic ")?).ok()?;
         let (id, secret) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
         let (client, ..) = &self.settings.secret_client;
-        let presented = SecretHash::of(self.secret.salt, secret);
+        let presented = SecretHash::compute(self.secret.salt, secret);
         let equal = verify_slices_are_equal(&presented.hash, &self.secret.hash).is_ok();
         (id == client && equal).then_some(client)
     }

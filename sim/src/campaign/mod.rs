@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use self::journal::Journal;
 pub(crate) use self::{mutants::Mutants, scale::Scale, shrink::Shrink, timeline::Replay};
 use crate::{
-    lock, say,
+    lock, print_json,
     world::{self, Kind, Plan},
 };
 
@@ -279,7 +279,7 @@ impl Run {
             _ => self.many()?,
         };
         if self.output == Output::Json {
-            say(&summary)?;
+            print_json(&summary)?;
         } else {
             summary.print();
         }

@@ -6,7 +6,7 @@ use exequatur_platform::failpoints::MUTANTS;
 use serde::Serialize;
 
 use super::{Changes, Output, Pace, one, side_by_side};
-use crate::{lock, say, world::Kind};
+use crate::{lock, print_json, world::Kind};
 
 /// Arguments of `mutants`.
 #[derive(Debug, clap::Args)]
@@ -69,7 +69,7 @@ impl Mutants {
         let outcomes = Mutex::new(Vec::new());
         side_by_side(self.pace.jobs, &mutants, |(place, (name, breaks))| {
             let kind = kind_for(name);
-            let (seeds, noticed) = self.hunt(name, kind);
+            let (seeds, noticed) = self.run_until_detected(name, kind);
             eprintln!(
                 "{name:<24} {}",
                 seeds.map_or("missed".to_owned(), |n| format!("{n} worlds"))
@@ -82,7 +82,7 @@ impl Mutants {
         outcomes.sort_unstable_by_key(|(place, _)| *place);
         let report = Report::new(outcomes.into_iter().map(|(_, result)| result).collect());
         if self.output == Output::Json {
-            say(&report)?;
+            print_json(&report)?;
         } else {
             report.print();
         }
@@ -91,7 +91,7 @@ impl Mutants {
 
     /// Returns the number of worlds until one detects the mutant, and the violated invariant. A
     /// world that fails counts as detection, because operators notice a node that panics.
-    fn hunt(&self, name: &str, kind: Kind) -> (Option<u64>, String) {
+    fn run_until_detected(&self, name: &str, kind: Kind) -> (Option<u64>, String) {
         let changes = Changes { mutant: Some(name.to_owned()), kind, ..Changes::default() };
         for seed in 1..=self.worlds {
             match one(seed, &self.pace, &changes) {

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::{Output, side_by_side};
 use crate::{
-    lock, say,
+    lock, print_json,
     world::{self, Load, Measured, SITES},
 };
 
@@ -63,11 +63,11 @@ impl Scale {
     /// Measures each number of regions.
     pub(crate) fn run(&self) -> Result<(), String> {
         if let ([regions], Output::Json, None) = (self.regions.as_slice(), self.output, &self.out) {
-            return say(&self.here(*regions)?);
+            return print_json(&self.here(*regions)?);
         }
         let rows = Mutex::new(Vec::new());
         side_by_side(self.jobs, &self.regions, |regions| {
-            let row = Row::new(self.apart(*regions)?);
+            let row = Row::new(self.run_in_child(*regions)?);
             eprintln!("{regions} regions: done");
             lock(&rows).push(row);
             Ok(())
@@ -81,7 +81,7 @@ impl Scale {
             write(&folder.join("scale.svg"), &charts(&rows))?;
         }
         if self.output == Output::Json {
-            return say(&rows);
+            return print_json(&rows);
         }
         print!("{table}");
         Ok(())
@@ -94,7 +94,7 @@ impl Scale {
     }
 
     /// Runs one world in a separate process.
-    fn apart(&self, regions: u8) -> Result<Measured, String> {
+    fn run_in_child(&self, regions: u8) -> Result<Measured, String> {
         let program = std::env::current_exe().map_err(|error| error.to_string())?;
         let mut command = Command::new(program);
         command.args(["scale", "--output", "json", "--regions", &regions.to_string()]);

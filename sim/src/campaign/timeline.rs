@@ -49,13 +49,13 @@ impl Replay {
         let outcome = outcome.map_err(|error| format!("seed {}: {error}", self.seed))?;
         let events: Vec<Event<'_>> = outcome.trace.lines().filter_map(read).collect();
         let violated = outcome.violations.first().map(|violation| violation.at);
-        let shown = around(&events, self.at.or(violated));
+        let shown = events_around(&events, self.at.or(violated));
         print!("{}", table(shown, outcome.regions));
         for violation in &outcome.violations {
             println!("{:.3} s: {}: {}", violation.at, violation.invariant, violation.seen);
         }
         if let Some(path) = &self.svg {
-            let drawing = drawing(shown, outcome.regions);
+            let drawing = render_svg(shown, outcome.regions);
             fs::write(path, drawing).map_err(|e| format!("`{}`: {e}", path.display()))?;
         }
         Ok(())
@@ -76,7 +76,7 @@ fn read(line: &str) -> Option<Event<'_>> {
 }
 
 /// Returns the events around a moment, or the last events if `moment` is `None`.
-fn around<'a, 'b>(events: &'a [Event<'b>], moment: Option<f64>) -> &'a [Event<'b>] {
+fn events_around<'a, 'b>(events: &'a [Event<'b>], moment: Option<f64>) -> &'a [Event<'b>] {
     let middle = moment.map_or(events.len(), |at| events.partition_point(|event| event.at <= at));
     let end = events.len().min(middle + AFTER);
     events.get(middle.saturating_sub(BEFORE)..end).unwrap_or_default()
@@ -112,7 +112,7 @@ fn escaped(text: &str) -> String {
 }
 
 /// Draws the events as a self-contained SVG image with light and dark colours.
-fn drawing(events: &[Event<'_>], regions: usize) -> String {
+fn render_svg(events: &[Event<'_>], regions: usize) -> String {
     let (left, width) = (80, 80 + regions * COLUMN);
     let height = (events.len() + 2) * ROW;
     let mut svg = format!(
@@ -174,7 +174,7 @@ mod tests {
         let place = |text: &str| shown.lines().find_map(|line| line.find(text)).unwrap();
         assert_eq!(place("us-east"), place("issued token 0"));
         assert!(shown.contains("== VIOLATION I-R1"), "{shown}");
-        let svg = drawing(&events, 3);
+        let svg = render_svg(&events, 3);
         assert!(svg.contains("class=\"v\"") && svg.contains("token 0 &lt;&amp;&gt;"), "{svg}");
     }
 
@@ -182,8 +182,8 @@ mod tests {
     fn a_moment_is_shown_with_what_came_before() {
         let text: String = (0..200).map(|n| format!("  {n}.0000  x\n")).collect();
         let events: Vec<_> = text.lines().filter_map(read).collect();
-        let shown = around(&events, Some(100.0));
+        let shown = events_around(&events, Some(100.0));
         assert_eq!((shown[0].at, shown.last().unwrap().at), (61.0, 108.0));
-        assert_eq!(around(&events, None).last().unwrap().at, 199.0);
+        assert_eq!(events_around(&events, None).last().unwrap().at, 199.0);
     }
 }

@@ -93,15 +93,15 @@ impl Libraries {
 
     async fn until_served(&self, issuer: &str, from: Instant) -> [Option<Duration>; 2] {
         let (python, typescript) = tokio::join!(
-            until_said(&self.python, issuer, from),
-            until_said(&self.typescript, issuer, from)
+            wait_for_last_line(&self.python, issuer, from),
+            wait_for_last_line(&self.typescript, issuer, from)
         );
         [python, typescript]
     }
 }
 
 /// Waits until a program's last line is `line`, and returns the time since `from`.
-async fn until_said(program: &Process, line: &str, from: Instant) -> Option<Duration> {
+async fn wait_for_last_line(program: &Process, line: &str, from: Instant) -> Option<Duration> {
     while program.log_end().lines().next_back() != Some(line) {
         if from.elapsed() > GIVEN_UP_AFTER {
             return None;

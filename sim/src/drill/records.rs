@@ -164,7 +164,7 @@ impl Stage<'_> {
         while self.now() - from < length {
             for region in 0..lost {
                 tried += 1;
-                turned_away += u32::from(self.clients.is_turned_away(region, home).await);
+                turned_away += u32::from(self.clients.refuses_foreign_user(region, home).await);
             }
             sleep(ASTRAY_EVERY).await;
         }

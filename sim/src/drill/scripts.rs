@@ -129,7 +129,7 @@ impl Stage<'_> {
         self.begins(format!("all but {} are permanently lost", self.name(survivor)));
         for region in lost.clone() {
             self.lab.kill(region);
-            self.clients.give_up(region);
+            self.clients.stop_region(region);
         }
         let from = self.now();
         sleep(self.pace.loss(20, 120)).await;

@@ -135,7 +135,7 @@ impl Clients {
     }
 
     /// Stops the clients of a region that is lost permanently.
-    pub(super) fn give_up(&self, region: usize) {
+    pub(super) fn stop_region(&self, region: usize) {
         lock(&self.0.gone).insert(region);
     }
 
@@ -227,12 +227,12 @@ impl Clients {
 
     /// Sends requests in every region until the future is dropped.
     pub(super) async fn run(self) {
-        let mut under_way = JoinSet::new();
+        let mut in_progress = JoinSet::new();
         let mut due = Instant::now();
         for turn in 0_usize.. {
             due += EVERY;
             tokio::time::sleep_until(due).await;
-            while under_way.try_join_next().is_some() {}
+            while in_progress.try_join_next().is_some() {}
             for region in (0..self.0.places.len()).filter(|region| !self.is_gone(*region)) {
                 let clients = self.clone();
                 let class = match turn % 10 {
@@ -240,7 +240,7 @@ impl Clients {
                     5..9 => Class::Introspect,
                     _ => Class::Revoke,
                 };
-                under_way.spawn(async move { clients.once(region, class, due).await });
+                in_progress.spawn(async move { clients.once(region, class, due).await });
             }
         }
     }
@@ -339,7 +339,7 @@ impl Clients {
     }
 
     /// Returns whether a region refuses a user of another home region.
-    pub(super) async fn is_turned_away(&self, region: usize, home: &str) -> bool {
+    pub(super) async fn refuses_foreign_user(&self, region: usize, home: &str) -> bool {
         let parts = &self.0;
         let Some(host) = self.host(region, false) else { return false };
         let Ok(subject) = parts.provider.mint(home) else { return false };

@@ -40,7 +40,7 @@ impl SecretClient {
         let secret = new_secret(&entropy).map_err(|_| KeyError)?;
         let salt = draw(&entropy).map_err(|_| KeyError)?;
         let authorization = format!("Basic {}", STANDARD.encode(format!("{id}:{}", *secret)));
-        let hash = SecretHash::of(salt, &secret);
+        let hash = SecretHash::compute(salt, &secret);
         Ok(Self { id, secret: secret.as_str().to_owned(), authorization, hash })
     }
 
@@ -249,7 +249,7 @@ mod tests {
         let decoded = String::from_utf8(STANDARD.decode(encoded).unwrap()).unwrap();
         let (id, secret) = decoded.split_once(':').unwrap();
         assert_eq!(id, "bench");
-        assert!(SecretHash::of(client.hash.salt, secret) == client.hash);
+        assert!(SecretHash::compute(client.hash.salt, secret) == client.hash);
     }
 
     #[test]

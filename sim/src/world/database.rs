@@ -99,7 +99,7 @@ impl Database {
     }
 
     /// Returns the registrations, and whether a node reaches the server now.
-    pub(crate) fn occupants(&self) -> Occupants {
+    pub(crate) fn region_nodes(&self) -> Occupants {
         let mut registrations: Vec<Vec<u8>> =
             self.tables().registrations.values().cloned().collect();
         registrations.retain(|document| !document.is_empty());
@@ -364,7 +364,7 @@ impl Store for Connection {
     ) -> BoxFuture<'_, Result<OutboxChanges, StoreError>> {
         self.transact(move |tables| {
             let until = OutboxMoment(format!("{}@{}", tables.changes, tables.server.started));
-            let since = since.filter(|since| since.has_server_of(&until));
+            let since = since.filter(|since| since.has_same_server(&until));
             let seen = since.and_then(|since| since.0.split('@').next()?.parse().ok());
             let seen = seen.unwrap_or(tables.changes);
             let changed = tables.outbox.values().filter(|row| row.changed > seen);

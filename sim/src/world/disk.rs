@@ -47,7 +47,7 @@ pub(crate) enum Aside {
 
 impl Image {
     /// Copies the durable contents of a disk.
-    pub(crate) fn of(disk: &SimulatedDisk) -> io::Result<Self> {
+    pub(crate) fn from_disk(disk: &SimulatedDisk) -> io::Result<Self> {
         let names = disk.names()?.into_iter();
         let snapshots = names.map(|name| disk.read(&name).map(|bytes| (name, bytes)));
         Ok(Self { log: disk.log_bytes(), snapshots: snapshots.collect::<io::Result<_>>()? })
@@ -67,7 +67,7 @@ impl Image {
     }
 
     /// Replaces the contents of a disk with this image.
-    pub(crate) fn put_on(self, disk: &SimulatedDisk) -> io::Result<()> {
+    pub(crate) fn restore_to(self, disk: &SimulatedDisk) -> io::Result<()> {
         // The limit applied to the replaced disk.
         disk.set_capacity(None);
         disk.names()?.iter().try_for_each(|name| disk.remove(name))?;

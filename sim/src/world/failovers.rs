@@ -116,13 +116,13 @@ impl Failovers {
             matches!(it.fault, Fault::DatabaseDown { .. } | Fault::DatabaseReadOnly { .. })
         };
         let writable = |loss: &Planned| {
-            let outages = self.of_region(region).filter(is_outage);
+            let outages = self.for_region(region).filter(is_outage);
             outages.fold(loss.until, |at, it| if it.from <= at { at.max(it.until) } else { at })
         };
-        self.of_region(region).filter(is_loss).map(writable).collect()
+        self.for_region(region).filter(is_loss).map(writable).collect()
     }
 
-    fn of_region(&self, region: usize) -> impl Iterator<Item = &Planned> {
+    fn for_region(&self, region: usize) -> impl Iterator<Item = &Planned> {
         self.faults.iter().filter(move |(of, _)| *of == region).map(|(_, planned)| planned)
     }
 
@@ -130,12 +130,12 @@ impl Failovers {
     /// node has saved it again permanently.
     pub(super) fn lost_until(&self, request: Issuance) -> Option<Duration> {
         let region = *self.homes.get(request.machine)?;
-        let lost = self.of_region(region).find(|planned| {
+        let lost = self.for_region(region).find(|planned| {
             matches!(planned.fault, Fault::CommitsLost { .. })
                 && planned.from <= request.answered
                 && request.asked <= planned.until
         })?;
-        Some(end_of_calm(self.of_region(region), lost.until, SAVED_AGAIN_WITHIN))
+        Some(end_of_calm(self.for_region(region), lost.until, SAVED_AGAIN_WITHIN))
     }
 
     /// Returns the time by which the ledger has the revocations of a recorded loss. They also end the

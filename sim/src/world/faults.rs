@@ -154,7 +154,7 @@ impl Fault {
     }
 
     /// Returns whether the fault concerns the links between machines.
-    pub(crate) const fn is_of_links(self) -> bool {
+    pub(crate) const fn affects_links(self) -> bool {
         matches!(
             self,
             Self::Cut { .. }
@@ -320,7 +320,7 @@ impl Timetable {
 
 /// Returns the faults of a world in which leaders lie. Afterwards, all machines lose power, one
 /// after the other, so that other nodes lead, which have the wrong times in their ledgers.
-pub(crate) fn lies(machines: usize, until: Duration) -> Vec<Planned> {
+pub(crate) fn lying_leader_faults(machines: usize, until: Duration) -> Vec<Planned> {
     let mut table = Timetable::new(until);
     table.add(Fault::Lies, 9_000, 7_000);
     for region in 0..machines {
@@ -434,7 +434,9 @@ mod tests {
     #[test]
     fn planned_faults_end_with_the_world() {
         let until = Duration::from_secs(20);
-        for planned in [lies(3, until), hung_hsms(3, until), deposed_leader(1, 3, until)] {
+        for planned in
+            [lying_leader_faults(3, until), hung_hsms(3, until), deposed_leader(1, 3, until)]
+        {
             assert!(!planned.is_empty() && planned.is_sorted_by_key(|planned| planned.from));
             assert!(planned.iter().all(|p| p.from < p.until && p.until <= until), "{planned:?}");
         }

@@ -19,7 +19,7 @@ use std::{
 use exequatur_cluster::consensus::{Consensus, SeededRuntime, control::NodeStatus};
 use exequatur_ledger::membership::{
     RegionInvite,
-    voters::{VOTER_REGIONS_MIN, voting},
+    voters::{VOTER_REGIONS_MIN, all_voters},
 };
 use exequatur_membership::{
     Beginning, InvitedRegion, MadeNode, PolicyActivation, examine_request, invite_region,
@@ -164,7 +164,7 @@ impl Formation {
             if membership.nodes.items().len() != count {
                 Some("a node lacks a member")
             } else if membership.configurations.items().len() != 1
-                || voting(membership).len() != voters
+                || all_voters(membership).len() != voters
             {
                 Some("the leader has not chosen the voters")
             } else if self.layout.waits_for_keys && !may_issue() {

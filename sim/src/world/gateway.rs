@@ -143,12 +143,12 @@ impl Gateway {
     /// Returns the last token of the last region that joins in the world.
     fn newest_of_new_region(&self) -> Option<TokenIndex> {
         let (region, _) = self.shared.joins_at.last_key_value()?;
-        self.shared.tokens.of_region(*region).pop()
+        self.shared.tokens.for_region(*region).pop()
     }
 
     /// Introspects the revoked tokens until the region has refused each of them, or until
     /// `deadline`. Returns the number of remaining tokens.
-    pub(crate) async fn look_at_the_dead(&self, deadline: Duration) -> usize {
+    pub(crate) async fn check_revoked_tokens(&self, deadline: Duration) -> usize {
         let mut open = self.shared.tokens.dead();
         while !open.is_empty() && elapsed() < deadline {
             let mut again = Vec::new();
@@ -218,7 +218,7 @@ impl Gateway {
                 if matches!(&other, Ok(Answer { status: 400, .. })) {
                     login.refresh_token = None;
                 }
-                self.unserved(what, &other);
+                self.report_unserved(what, &other);
                 None
             }
         }
@@ -238,7 +238,7 @@ impl Gateway {
         let answer = self.send(&client.exchange(&target, &text)).await;
         trace.count("call");
         let Ok(Answer { status: 200, body, machine }) = answer else {
-            return self.unserved("call", &answer);
+            return self.report_unserved("call", &answer);
         };
         let (person, session) = ((self.region, person), by.login.session.clone());
         tokens.was_due(machine, person, &by.login, asked, trace);
@@ -265,7 +265,7 @@ impl Gateway {
         trace.count("grant");
         let (grant, machine) = match answer {
             Ok(Answer { status: 200, body, machine }) => (token_in(&body), machine),
-            other => return self.unserved("grant", &other),
+            other => return self.report_unserved("grant", &other),
         };
         tokens.was_due(machine, person, login, asked, trace);
         wire.keep(grant.as_bytes());
@@ -278,7 +278,7 @@ impl Gateway {
             let answer = send(&self.shared, self.shared.machine_of(abroad), &request).await;
             trace.count("redemption");
             let Ok(Answer { status: 200, body, machine }) = answer else {
-                self.unserved("redemption", &answer);
+                self.report_unserved("redemption", &answer);
                 continue;
             };
             tokens.was_due(machine, person, login, asked, trace);
@@ -304,7 +304,7 @@ impl Gateway {
     async fn ask(&self, token: TokenIndex) -> Option<bool> {
         let Shared { client, trace, tokens, .. } = self.shared.as_ref();
         let Some((text, home)) = tokens.get(token) else { return Some(false) };
-        let elsewhere = self.region != home && tokens.is_from_abroad(token);
+        let elsewhere = self.region != home && tokens.is_from_border_grant(token);
         if elsewhere || !may_judge(self.region, home, self.shared.regions) {
             return Some(false);
         }
@@ -313,10 +313,10 @@ impl Gateway {
         let answer = self.send(&request).await;
         trace.count("introspection");
         let Ok(Answer { status: 200, body, machine }) = answer else {
-            self.unserved("introspection", &answer);
+            self.report_unserved("introspection", &answer);
             let error = answer.map(|Answer { body, .. }| error_in(&body)).unwrap_or_default();
             if let Some(seen) = keys_known::check(self.name(), token, &error)
-                && !self.is_done_without(home)
+                && !self.may_skip_acknowledgement(home)
             {
                 trace.violated(&keys_known::IS, elapsed(), seen);
             }
@@ -329,7 +329,7 @@ impl Gateway {
         let clock = self.shared.clocks.get(machine);
         // With a wrong clock, a token can seem expired or not yet valid, and become active again
         // later.
-        if active || clock.is_some_and(|clock| clock.is_right_since(asked)) {
+        if active || clock.is_some_and(|clock| clock.is_correct_since(asked)) {
             tokens.judged(token, machine, active, asked, elapsed(), trace);
         }
         Some(active)
@@ -337,11 +337,14 @@ impl Gateway {
 
     /// Returns whether some node's ledger contains a reason to use new keys of the region `home`
     /// before this region knows them.
-    fn is_done_without(&self, home: usize) -> bool {
+    fn may_skip_acknowledgement(&self, home: usize) -> bool {
         let number = |place: usize| u16::try_from(place + 1).ok().and_then(RegionNumber::new);
         let (Some(home), Some(own)) = (number(home), number(self.region)) else { return false };
         let running = self.shared.running();
-        running.nodes.values().any(|node| keys_known::does_without(&node.ledger(), home, own))
+        running
+            .nodes
+            .values()
+            .any(|node| keys_known::may_skip_acknowledgement(&node.ledger(), home, own))
     }
 
     /// Looks a token up in the status list of its region, as services do that verify offline.
@@ -359,7 +362,7 @@ impl Gateway {
             }
             // A list that was lost with its node is unknown, so services refuse its tokens.
             Ok(Answer { status: 404, .. }) if self.may_be_lost(token) => Some(true),
-            _ => return self.unserved("status list", &answer),
+            _ => return self.report_unserved("status list", &answer),
         };
         let word = match marked {
             Some(true) => "marks",
@@ -374,7 +377,7 @@ impl Gateway {
 
     /// Reads the region's status lists until they mark each of its revoked tokens, or until
     /// `deadline`. Returns the tokens that are not marked.
-    pub(crate) async fn look_into_lists(&self, deadline: Duration) -> Vec<TokenIndex> {
+    pub(crate) async fn check_status_lists(&self, deadline: Duration) -> Vec<TokenIndex> {
         loop {
             let open = self.shared.tokens.unlisted(self.region);
             if open.is_empty() || elapsed() >= deadline {
@@ -410,7 +413,7 @@ impl Gateway {
             {
                 (Revoked::AtHome, *machine)
             }
-            other => return self.unserved("revocation", other),
+            other => return self.report_unserved("revocation", other),
         };
         let name = self.shared.host(machine);
         trace.note(format_args!("{name} revoked token {token}: {how:?}"));
@@ -423,7 +426,7 @@ impl Gateway {
     async fn log_out(&self, person: u64, login: &Login) {
         let Shared { trace, tokens, provider, .. } = self.shared.as_ref();
         let Ok(logout) = provider.log_out(login) else { return };
-        let (person, concerned) = ((self.region, person), tokens.of_session(&login.session));
+        let (person, concerned) = ((self.region, person), tokens.for_session(&login.session));
         // Without an answer, the login may end later, with the tokens that it yields until then.
         tokens.sentence(person);
         let asked = elapsed();
@@ -431,7 +434,7 @@ impl Gateway {
         let answer = self.send(&request::log_out(&self.host(), &logout)).await;
         trace.count("logout");
         let Ok(Answer { status: 200, machine, .. }) = answer else {
-            return self.unserved("logout", &answer);
+            return self.report_unserved("logout", &answer);
         };
         let (answered, how) = (elapsed(), Revoked::AtHome);
         trace.note(format_args!("{} ended {}", self.shared.host(machine), login.session));
@@ -442,7 +445,7 @@ impl Gateway {
         }
     }
 
-    fn unserved(&self, what: &str, answer: &io::Result<Answer>) {
+    fn report_unserved(&self, what: &str, answer: &io::Result<Answer>) {
         let (trace, name) = (&self.shared.trace, self.name());
         match answer {
             Ok(Answer { status, body, .. }) => {

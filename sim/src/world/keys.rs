@@ -85,7 +85,7 @@ impl Default for Device {
 }
 
 impl Device {
-    fn made(&self) -> MutexGuard<'_, Vec<Made>> {
+    fn created_keys(&self) -> MutexGuard<'_, Vec<Made>> {
         lock(&self.made)
     }
 
@@ -144,7 +144,7 @@ impl Keys {
     }
 
     /// Returns the label of the secret of another region that a stand-in has under this name.
-    fn of_home(&self, name: &str) -> Option<String> {
+    fn stand_in_label(&self, name: &str) -> Option<String> {
         let name = name.strip_suffix('1')?;
         self.regions.iter().find_map(|home| {
             let pairwise = (stand_in_pairwise(*home), PAIRWISE.to_owned());
@@ -171,7 +171,7 @@ impl Keys {
 
 impl KeyStore for Keys {
     fn held(&self, purpose: Purpose) -> Result<Vec<HeldKey>, KeyStoreError> {
-        let made = self.device.made();
+        let made = self.device.created_keys();
         let there = made.iter().filter(|made| made.purpose == purpose && !made.destroyed);
         there.map(|made| Ok(HeldKey { signer: self.signer(made)?, made_at: made.at })).collect()
     }
@@ -182,7 +182,7 @@ impl KeyStore for Keys {
         _: Algorithm,
         now: UnixTime,
     ) -> Result<Arc<dyn Signer>, KeyStoreError> {
-        let mut all = self.device.made();
+        let mut all = self.device.created_keys();
         let number = all.iter().filter(|made| made.purpose == purpose).count();
         let made = Made { purpose, number, at: now, destroyed: false };
         all.push(made);
@@ -190,7 +190,7 @@ impl KeyStore for Keys {
     }
 
     fn destroy(&self, key: &KeyId) -> Result<(), KeyStoreError> {
-        for made in self.device.made().iter_mut() {
+        for made in self.device.created_keys().iter_mut() {
             made.destroyed |= self.signer(made)?.key_id() == key;
         }
         Ok(())
@@ -206,7 +206,7 @@ impl KeyStore for Keys {
             let label = format!("{name} of region {}", self.region);
             return Ok(Some(Secret32::from_bytes(self.bytes(&label))));
         }
-        if let Some(label) = self.of_home(name) {
+        if let Some(label) = self.stand_in_label(name) {
             return Ok(Some(Secret32::from_bytes(self.bytes(&label))));
         }
         // Two regions share the keys with which one of them seals data for the other.

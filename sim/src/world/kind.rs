@@ -152,13 +152,13 @@ impl Kind {
                 let mut planned = faults::plan(seed, machines, until, false);
                 // With fewer than three regions, nothing shows which clock is wrong.
                 planned.retain(|planned| !matches!(planned.fault, Fault::Clock { .. }));
-                planned.retain(|planned| machines > 1 || !planned.fault.is_of_links());
+                planned.retain(|planned| machines > 1 || !planned.fault.affects_links());
                 planned
             }
             Self::NewRegion => faults::new_region(seed, machines, until),
             Self::DatabaseFailovers => faults::failovers(seed, machines, until),
             Self::MachineReplaced => faults::database_cut(seed, until),
-            Self::LyingLeader => faults::lies(machines, until),
+            Self::LyingLeader => faults::lying_leader_faults(machines, until),
             Self::HungHsms => faults::hung_hsms(machines, until),
             Self::DeposedLeader => faults::deposed_leader(seed, machines, until),
             // The survivors have faults of their own.

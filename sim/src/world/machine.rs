@@ -92,13 +92,13 @@ impl MemberMachine for Simulated {
         Ok(None)
     }
 
-    async fn occupants(
+    async fn region_nodes(
         &self,
         _: &Location,
         _: &RegionId,
         _: Option<&mut Entrance>,
     ) -> Result<Occupants, OpenError> {
-        Ok(self.region.database.occupants())
+        Ok(self.region.database.region_nodes())
     }
 
     async fn has_database(&self, _: &Location, _: &RegionId) -> Result<bool, OpenError> {

@@ -391,7 +391,7 @@ impl World {
                 self.back_up()?;
             }
             if now >= look {
-                self.look(now);
+                self.poll(now);
                 look = now + LOOK_EVERY;
             }
             let done = self.simulation.step();
@@ -420,7 +420,7 @@ impl World {
         })
     }
 
-    fn look(&mut self, now: Duration) {
+    fn poll(&mut self, now: Duration) {
         let (nodes, starts, known_until, led) = {
             let Running { nodes, starts, known_until, led, .. } = &*self.shared.running();
             (nodes.clone(), starts.clone(), known_until.clone(), *led)
@@ -429,13 +429,13 @@ impl World {
             let start = starts.get(region).copied().unwrap_or_default();
             let until = known_until.get(region).and_then(|until| until());
             let trace = &self.shared.trace;
-            self.watch.look(*region, start, consensus, until, trace, now);
+            self.watch.poll(*region, start, consensus, until, trace, now);
             if let Some(machine) = self.regions.get(*region) {
-                self.watch.look_at_disk(*region, start, machine, consensus, trace, now);
+                self.watch.check_disk(*region, start, machine, consensus, trace, now);
             }
         }
         if self.shared.traits.has_majority && now < self.until {
-            self.watch.look_for_leader(led, &self.shared.trace, now);
+            self.watch.check_leader(led, &self.shared.trace, now);
         }
         let calm_from = self.until.saturating_sub(FINAL_WITHIN);
         if self.shared.traits.has_witnesses

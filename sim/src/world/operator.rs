@@ -105,7 +105,7 @@ impl Operating {
                 74..81 => self.evacuate().await,
                 81..86 => self.drill(&mut draws).await,
                 86..92 => self.end_key(&operator, &entropy).await?,
-                _ => self.bring_back().await,
+                _ => self.propose_returns().await,
             }
         }
     }
@@ -151,15 +151,15 @@ impl Operating {
         let mut session = None;
         let (value, concerned): (String, Vec<TokenIndex>) = if draws.random() {
             let [subject, ..] = markers(site, number);
-            (subject, tokens.of_person(person))
+            (subject, tokens.for_person(person))
         } else {
-            let all = tokens.of_person(person);
+            let all = tokens.for_person(person);
             let Some(token) = all.get(draws.random_range(0..all.len().max(1))) else {
                 return Ok(());
             };
             let ended = tokens.session(*token).unwrap_or_default();
             session = Some(ended.clone());
-            let all = tokens.of_session(&ended);
+            let all = tokens.for_session(&ended);
             (ended, all)
         };
         let asked = elapsed();
@@ -289,7 +289,8 @@ impl Operating {
     async fn is_ready(&self, stand_in: RegionNumber) -> bool {
         let question = StandInQuestion { begins: true, attest: None };
         self.consensus.ask_region(stand_in, question).await.is_ok_and(|answer| {
-            let state = StandInState::of(answer.refusal.as_deref(), !answer.faults.is_empty());
+            let state =
+                StandInState::from_answer(answer.refusal.as_deref(), !answer.faults.is_empty());
             state.obstacle().is_none()
         })
     }
@@ -304,7 +305,7 @@ impl Operating {
 
     /// Proposes that regions return to service. This takes effect when the region itself and
     /// another region have proposed it. A region returns from a drill by itself.
-    async fn bring_back(&self) {
+    async fn propose_returns(&self) {
         for region in self.regions.iter().map(|region| region.number) {
             let ledger = self.consensus.ledger();
             let state = ledger.region(region).map(|row| row.state);

@@ -29,7 +29,7 @@ pub(super) async fn node(
 ) -> turmoil::Result {
     let Some(region) = regions.get(place).map(Arc::clone) else { return Ok(()) };
     let name = region.host;
-    shared.steps.here_is(place);
+    shared.steps.register_runtime(place);
     if let Some(wait) = shared.joins_at.get(&place).and_then(|at| at.checked_sub(time::elapsed())) {
         tokio::time::sleep(wait).await;
     }
@@ -125,7 +125,7 @@ async fn observe(shared: &Shared, place: usize, consensus: &Consensus) -> Infall
             shared.running().led = Some(time::elapsed());
         }
         if shared.traits.replaces {
-            replacement::look(shared, place, consensus);
+            replacement::record_view(shared, place, consensus);
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
@@ -160,14 +160,14 @@ pub(super) async fn clients(gateway: Gateway, deadline: Duration) -> Result<(), 
             shared.trace.violated(&returned::IS, time::elapsed(), seen);
         }
     }
-    let unanswered = gateway.look_at_the_dead(deadline).await;
+    let unanswered = gateway.check_revoked_tokens(deadline).await;
     for seen in recovery::check(region, served, unanswered) {
         shared.trace.violated(&recovery::IS, time::elapsed(), seen);
     }
     if shared.traits.fails_over {
-        gateway.look_at_the_lost(&doomed, deadline + LISTED).await;
+        gateway.check_unrecorded_tokens(&doomed, deadline + LISTED).await;
     }
-    let unmarked = gateway.look_into_lists(deadline + LISTED).await;
+    let unmarked = gateway.check_status_lists(deadline + LISTED).await;
     if let Some(seen) = lists::check_rest(region, &unmarked) {
         shared.trace.violated(&lists::IS, time::elapsed(), seen);
     }

@@ -69,7 +69,7 @@ pub(super) async fn take_over(
 
 /// Records the epoch and the view of a node. This must run on its machine, because the view of a
 /// registered node depends on the present time.
-pub(super) fn look(shared: &Shared, place: usize, consensus: &Consensus) {
+pub(super) fn record_view(shared: &Shared, place: usize, consensus: &Consensus) {
     let known_until = shared.running().known_until.get(&place).and_then(|until| until());
     let mut seen = lock(&shared.replacement);
     seen.epochs.insert(place, consensus.epoch());

@@ -13,7 +13,7 @@ use exequatur_core::{fixed::Fixed, region::RegionNumber, time::UnixTime};
 use exequatur_drill::milliseconds_at;
 use exequatur_ledger::{
     BatchBuilder, Ledger, Mode, Outcome, Revoke, StatusTarget, Target, logout_lifetime,
-    membership::voters::voting,
+    membership::voters::all_voters,
 };
 use exequatur_verify::status_list::ListId;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
@@ -196,7 +196,7 @@ pub(crate) fn measure(load: Load) -> Result<Measured, WorldError> {
         let (now, bytes) = (simulation.elapsed(), shared.wire.take().len());
         if now >= begins {
             sent += bytes;
-            seen.look(&shared, now);
+            seen.poll(&shared, now);
         } else if now >= READY {
             idle += bytes;
         }
@@ -215,12 +215,13 @@ pub(crate) fn measure(load: Load) -> Result<Measured, WorldError> {
         Some(consensus) => live_million_mib(consensus)?,
         None => 0.0,
     };
-    let stored: Vec<Stored> = nodes.values().map(|node| Stored::of(&node.ledger())).collect();
+    let stored: Vec<Stored> =
+        nodes.values().map(|node| Stored::from_ledger(&node.ledger())).collect();
     let fewest = stored.iter().map(|stored| stored.revocations).min().unwrap_or_default();
     let longest = seen.after.iter().max().copied().unwrap_or_default();
     Ok(Measured {
         regions: load.regions,
-        voters: nodes.values().next().map_or(0, |node| voting(&node.view().membership).len()),
+        voters: nodes.values().next().map_or(0, |node| all_voters(&node.view().membership).len()),
         per_second: took.len() as f64 / busy.as_secs_f64(),
         refused: *lock(&loading.refused),
         commit_ms: percentiles(took.clone()),
@@ -242,7 +243,7 @@ struct Stored {
 }
 
 impl Stored {
-    fn of(ledger: &Ledger) -> Self {
+    fn from_ledger(ledger: &Ledger) -> Self {
         let tables = ledger.table_usage();
         let counted = tables.iter().filter(|usage| ["tokens", "logouts"].contains(&usage.table));
         Self {
@@ -261,7 +262,7 @@ struct Seen {
 }
 
 impl Seen {
-    fn look(&mut self, shared: &Shared, now: Duration) {
+    fn poll(&mut self, shared: &Shared, now: Duration) {
         let Some(loading) = &shared.load else { return };
         let answers = lock(&loading.answers);
         for (region, consensus) in &shared.running().nodes {

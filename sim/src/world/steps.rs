@@ -35,7 +35,7 @@ pub(crate) struct Struck {
 
 impl Steps {
     /// Registers the current runtime as that of a region's machine.
-    pub(crate) fn here_is(&self, region: usize) {
+    pub(crate) fn register_runtime(&self, region: usize) {
         lock(&self.machines).insert(Handle::current().id(), region);
     }
 
@@ -70,7 +70,7 @@ impl Steps {
     }
 
     /// Returns the regions whose power has failed since the last call.
-    pub(crate) fn take_struck(&self) -> Vec<Struck> {
+    pub(crate) fn take_power_failures(&self) -> Vec<Struck> {
         std::mem::take(&mut lock(&self.struck))
     }
 }

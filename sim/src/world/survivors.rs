@@ -208,7 +208,9 @@ impl Survivors {
                     return Ok(false);
                 }
             };
-            let next = Box::pin(survivor.go_on(&mandate)).await.map_err(WorldError::prepared)?;
+            let next = Box::pin(survivor.found_next_epoch(&mandate))
+                .await
+                .map_err(WorldError::prepared)?;
             lock(&self.founded).insert(next.genesis);
             trace.note(format_args!("{name} operator: next epoch founded"));
             trace.count("epoch founded");
@@ -217,7 +219,7 @@ impl Survivors {
         let Some((to, end)) = other else { return Ok(false) };
         match facts.may_yield(to, end) {
             Ok(yielding) => {
-                let path = survivor.yield_up(yielding).map_err(WorldError::prepared)?;
+                let path = survivor.yield_epoch(yielding).map_err(WorldError::prepared)?;
                 let ballot = BallotFile { name: name.to_owned(), frame: fs::read(path)? };
                 lock(&self.ballots).insert(own, ballot);
                 trace.note(format_args!("{name} operator: yielded"));

@@ -50,13 +50,13 @@ impl Hands {
     }
 
     /// Corrects the wall clock.
-    pub(crate) fn mend(&self, now: Duration) {
+    pub(crate) fn correct(&self, now: Duration) {
         self.set(0);
         self.set_at.store(u64::try_from(now.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Returns whether the wall clock has been correct since `then`.
-    pub(crate) fn is_right_since(&self, then: Duration) -> bool {
+    pub(crate) fn is_correct_since(&self, then: Duration) -> bool {
         let set_at = Duration::from_millis(self.set_at.load(Ordering::Relaxed));
         self.ahead.load(Ordering::Relaxed) == 0 && (set_at.is_zero() || set_at < then)
     }

@@ -91,7 +91,13 @@ impl Tokens {
     }
 
     /// Reports that a token was refused at `at`, although it was not revoked.
-    fn refused_unasked(&self, index: TokenIndex, at: Duration, seen: String, trace: &Trace) {
+    fn report_spurious_refusal(
+        &self,
+        index: TokenIndex,
+        at: Duration,
+        seen: String,
+        trace: &Trace,
+    ) {
         match &self.unexplained {
             Some(unexplained) => lock(unexplained).push((index, at, seen)),
             None => trace.violated(&not_revoked::IS, at, seen),
@@ -108,8 +114,8 @@ impl Tokens {
     }
 
     /// Returns the tokens that a region has issued, and those of its users in other regions.
-    pub(crate) fn of_region(&self, region: usize) -> Vec<TokenIndex> {
-        self.which(|token| token.home == region || token.person.0 == region)
+    pub(crate) fn for_region(&self, region: usize) -> Vec<TokenIndex> {
+        self.matching(|token| token.home == region || token.person.0 == region)
     }
 
     /// Returns whether a status list has marked a token.
@@ -135,7 +141,8 @@ impl Tokens {
         // its key signs, in the meantime.
         let waits = Operation { deed: Deed::Revoke, called: Duration::ZERO, returned: None };
         let asked = self.is_stolen(&text);
-        let history = (asked || self.is_sentenced(person)).then_some(waits).into_iter().collect();
+        let history =
+            (asked || self.is_marked_for_revocation(person)).then_some(waits).into_iter().collect();
         self.with(|tokens| {
             tokens.push(Token {
                 text,
@@ -203,18 +210,18 @@ impl Tokens {
 
     /// Returns whether a token was issued for a border grant. Only the region that issued it can
     /// introspect it.
-    pub(crate) fn is_from_abroad(&self, index: TokenIndex) -> bool {
+    pub(crate) fn is_from_border_grant(&self, index: TokenIndex) -> bool {
         self.with(|tokens| tokens.get(index).is_some_and(|token| token.person.0 != token.home))
     }
 
     /// Returns the tokens that a user got in any region.
-    pub(crate) fn of_person(&self, person: Person) -> Vec<TokenIndex> {
-        self.which(|token| token.person == person)
+    pub(crate) fn for_person(&self, person: Person) -> Vec<TokenIndex> {
+        self.matching(|token| token.person == person)
     }
 
     /// Returns the tokens that were issued in a session, by any region.
-    pub(crate) fn of_session(&self, session: &str) -> Vec<TokenIndex> {
-        self.which(|token| token.session == session)
+    pub(crate) fn for_session(&self, session: &str) -> Vec<TokenIndex> {
+        self.matching(|token| token.session == session)
     }
 
     /// Returns the session in which a token was issued.
@@ -226,12 +233,12 @@ impl Tokens {
     /// region, which forwards it. The latest revocation is the last.
     pub(crate) fn dead(&self) -> Vec<TokenIndex> {
         let since = |token: &Token| token.dead_at_home.or(token.dead_everywhere);
-        let mut dead = self.which(|token| since(token).is_some());
+        let mut dead = self.matching(|token| since(token).is_some());
         self.with(|tokens| dead.sort_by_key(|index| tokens.get(*index).and_then(since)));
         dead
     }
 
-    fn which(&self, of: impl Fn(&Token) -> bool) -> Vec<TokenIndex> {
+    fn matching(&self, of: impl Fn(&Token) -> bool) -> Vec<TokenIndex> {
         self.with(|tokens| {
             let all = tokens.iter().enumerate();
             all.filter(|(_, token)| of(token)).map(|(index, _)| index).collect()
@@ -281,7 +288,7 @@ impl Tokens {
         lock(&self.sentenced).insert(person);
     }
 
-    fn is_sentenced(&self, person: Person) -> bool {
+    fn is_marked_for_revocation(&self, person: Person) -> bool {
         lock(&self.sentenced).contains(&person)
     }
 
@@ -297,7 +304,7 @@ impl Tokens {
 
     /// Returns the tokens that a key has signed.
     pub(crate) fn signed_by(&self, kid: &str) -> Vec<TokenIndex> {
-        self.which(|token| key_of(&token.text).as_deref() == Some(kid))
+        self.matching(|token| key_of(&token.text).as_deref() == Some(kid))
     }
 
     /// Records that `machine` acknowledged a revocation. The first machine of a region has the same
@@ -360,7 +367,7 @@ impl Tokens {
             let sentenced = sentenced.contains(&token.person);
             let said = Said { token, index, machine, active, asked, sentenced };
             if let Some(seen) = not_revoked::check(&said) {
-                self.refused_unasked(index, answered, seen, trace);
+                self.report_spurious_refusal(index, answered, seen, trace);
             }
             for (invariant, check) in OF_ANSWERS {
                 if let Some(seen) = check(&said) {
@@ -393,7 +400,12 @@ impl Tokens {
             let (machine, active) = (token.home, !marked);
             let said = Said { token, index, machine, active, asked, sentenced };
             if let Some(seen) = not_revoked::check(&said) {
-                self.refused_unasked(index, answered, format!("{seen}: its list marks it"), trace);
+                self.report_spurious_refusal(
+                    index,
+                    answered,
+                    format!("{seen}: its list marks it"),
+                    trace,
+                );
             }
             if marked {
                 token.listed.get_or_insert(answered);
@@ -403,7 +415,7 @@ impl Tokens {
 
     /// Returns the revoked tokens of a region that no status list has marked yet.
     pub(crate) fn unlisted(&self, home: usize) -> Vec<TokenIndex> {
-        self.which(|token| {
+        self.matching(|token| {
             let dead = token.dead_at_home.or(token.dead_everywhere);
             token.home == home && dead.is_some() && token.listed.is_none()
         })

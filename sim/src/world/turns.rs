@@ -64,20 +64,34 @@ impl World {
             Fault::Isolated { region } => self.with_others(region, Sim::partition),
             Fault::Committed { a, b } => self.simulation.hold(self.name(a), self.name(b)),
             Fault::Frozen { region } => self.with_others(region, Sim::hold),
-            Fault::Clock { region, ahead_ms } => self.of(region, |r| r.clock.set(ahead_ms)),
-            Fault::DiskFull { region } => self.of(region, |r| r.disk.set_capacity(Some(0))),
-            Fault::SyncFails { region } => self.of(region, |r| r.disk.fail_syncs_after(0)),
-            Fault::DatabaseDown { region } => self.of(region, |r| r.database.set_down(true)),
+            Fault::Clock { region, ahead_ms } => {
+                self.with_region(region, |r| r.clock.set(ahead_ms))
+            }
+            Fault::DiskFull { region } => {
+                self.with_region(region, |r| r.disk.set_capacity(Some(0)))
+            }
+            Fault::SyncFails { region } => self.with_region(region, |r| r.disk.fail_syncs_after(0)),
+            Fault::DatabaseDown { region } => {
+                self.with_region(region, |r| r.database.set_down(true))
+            }
             Fault::DatabaseReadOnly { region } => {
-                self.of(region, |r| r.database.set_read_only(true));
+                self.with_region(region, |r| r.database.set_read_only(true));
             }
-            Fault::CommitsLost { region } => self.of(region, |r| r.database.hold_replication()),
-            Fault::AnswersLost { region } => self.of(region, |r| r.database.set_answers_lost(true)),
+            Fault::CommitsLost { region } => {
+                self.with_region(region, |r| r.database.hold_replication())
+            }
+            Fault::AnswersLost { region } => {
+                self.with_region(region, |r| r.database.set_answers_lost(true))
+            }
             Fault::DatabaseCut { region } => {
-                self.of(region, |r| r.is_cut_off.store(true, Ordering::Relaxed));
+                self.with_region(region, |r| r.is_cut_off.store(true, Ordering::Relaxed));
             }
-            Fault::DeviceFails { region } => self.of(region, |r| r.keys.device().set_failing(true)),
-            Fault::DeviceHangs { region } => self.of(region, |r| r.keys.device().set_hanging(true)),
+            Fault::DeviceFails { region } => {
+                self.with_region(region, |r| r.keys.device().set_failing(true))
+            }
+            Fault::DeviceHangs { region } => {
+                self.with_region(region, |r| r.keys.device().set_hanging(true))
+            }
             Fault::ProviderDown => self.shared.provider.set_down(true),
             Fault::Lies => steps::set_lying(true)?,
             Fault::CrashAt { region, step } => {
@@ -98,7 +112,7 @@ impl World {
             Fault::Slow { a, b, one_way_ms } => self.set_latency(a, b, one_way_ms),
             Fault::Flapping { a, b } => self.simulation.partition(self.name(a), self.name(b)),
             Fault::SlowDisk { region, millis } => {
-                self.of(region, |r| r.disk_lag.store(millis, Ordering::Relaxed));
+                self.with_region(region, |r| r.disk_lag.store(millis, Ordering::Relaxed));
             }
             Fault::OldDisk { region } => self.put_old_disk(region)?,
             Fault::FlippedBit { region, at } => self.flip_bit(region, at)?,
@@ -120,9 +134,9 @@ impl World {
             Fault::Frozen { region } => self.with_others(region, Sim::release),
             Fault::Clock { region, .. } => {
                 let now = self.simulation.elapsed();
-                self.of(region, |r| r.clock.mend(now));
+                self.with_region(region, |r| r.clock.correct(now));
             }
-            Fault::DiskFull { region } => self.of(region, |r| r.disk.set_capacity(None)),
+            Fault::DiskFull { region } => self.with_region(region, |r| r.disk.set_capacity(None)),
             // The node has stopped because of the fault, and starts again from the contents of the
             // disk.
             Fault::SyncFails { .. } => {}
@@ -130,22 +144,26 @@ impl World {
             Fault::Ordered { region, .. } => {
                 lock(&self.shared.orders).retain(|(of, _)| *of != region);
             }
-            Fault::DatabaseDown { region } => self.of(region, |r| r.database.set_down(false)),
-            Fault::DatabaseReadOnly { region } => {
-                self.of(region, |r| r.database.set_read_only(false));
+            Fault::DatabaseDown { region } => {
+                self.with_region(region, |r| r.database.set_down(false))
             }
-            Fault::CommitsLost { region } => self.of(region, |r| r.database.promote_standby()),
+            Fault::DatabaseReadOnly { region } => {
+                self.with_region(region, |r| r.database.set_read_only(false));
+            }
+            Fault::CommitsLost { region } => {
+                self.with_region(region, |r| r.database.promote_standby())
+            }
             Fault::AnswersLost { region } => {
-                self.of(region, |r| r.database.set_answers_lost(false));
+                self.with_region(region, |r| r.database.set_answers_lost(false));
             }
             Fault::DatabaseCut { region } => {
-                self.of(region, |r| r.is_cut_off.store(false, Ordering::Relaxed));
+                self.with_region(region, |r| r.is_cut_off.store(false, Ordering::Relaxed));
             }
             Fault::DeviceFails { region } => {
-                self.of(region, |r| r.keys.device().set_failing(false));
+                self.with_region(region, |r| r.keys.device().set_failing(false));
             }
             Fault::DeviceHangs { region } => {
-                self.of(region, |r| r.keys.device().set_hanging(false));
+                self.with_region(region, |r| r.keys.device().set_hanging(false));
             }
             Fault::ProviderDown => self.shared.provider.set_down(false),
             Fault::Lies => steps::set_lying(false)?,
@@ -166,7 +184,7 @@ impl World {
             }
             Fault::Flapping { a, b } => self.simulation.repair(self.name(a), self.name(b)),
             Fault::SlowDisk { region, .. } => {
-                self.of(region, |r| r.disk_lag.store(0, Ordering::Relaxed));
+                self.with_region(region, |r| r.disk_lag.store(0, Ordering::Relaxed));
             }
             Fault::OldDisk { region } | Fault::FlippedBit { region, .. } => {
                 self.put_disk_back(region)?;
@@ -191,8 +209,8 @@ impl World {
             return Ok(());
         }
         self.crash(place);
-        *lock(&region.aside) = Some(Aside::Newer(Image::of(&region.disk)?));
-        image.put_on(&region.disk)?;
+        *lock(&region.aside) = Some(Aside::Newer(Image::from_disk(&region.disk)?));
+        image.restore_to(&region.disk)?;
         self.trace(format_args!("{} starts from an old copy of its disk", region.host));
         self.start(place);
         Ok(())
@@ -205,9 +223,9 @@ impl World {
             return Ok(());
         }
         self.crash(place);
-        let whole = Image::of(&region.disk)?;
+        let whole = Image::from_disk(&region.disk)?;
         if let Some(flipped) = whole.clone().with_flipped_bit(&since, at) {
-            flipped.put_on(&region.disk)?;
+            flipped.restore_to(&region.disk)?;
             *lock(&region.aside) = Some(Aside::Undamaged(whole));
         }
         self.start(place);
@@ -220,7 +238,7 @@ impl World {
             return Ok(());
         };
         self.crash(place);
-        image.put_on(&region.disk)?;
+        image.restore_to(&region.disk)?;
         self.start(place);
         Ok(())
     }
@@ -229,13 +247,13 @@ impl World {
         for (place, consensus) in &self.shared.running().nodes {
             let last = consensus.status().last_log_index.unwrap_or_default();
             if let Some(region) = self.regions.get(*place) {
-                *lock(&region.backup) = Some((Image::of(&region.disk)?, last));
+                *lock(&region.backup) = Some((Image::from_disk(&region.disk)?, last));
             }
         }
         Ok(())
     }
 
-    fn of(&self, region: usize, change: impl FnOnce(&Region)) {
+    fn with_region(&self, region: usize, change: impl FnOnce(&Region)) {
         if let Some(region) = self.regions.get(region) {
             change(region);
         }
@@ -269,7 +287,7 @@ impl World {
 
     /// Stops machines whose power has failed, and restarts processes that ended by themselves.
     pub(super) fn supervise(&mut self, now: Duration) {
-        for Struck { region, soon } in self.shared.steps.take_struck() {
+        for Struck { region, soon } in self.shared.steps.take_power_failures() {
             self.trace(format_args!("{} loses its power", self.name(region)));
             self.crash(region);
             self.back_soon.extend(soon.then_some((region, now + RESTART)));

@@ -74,7 +74,7 @@ struct DiskChecks {
 impl Watch {
     /// Checks the node of a region. `start` is the number of its start, and `until` the time up to
     /// which it knows all revocations.
-    pub(crate) fn look(
+    pub(crate) fn poll(
         &mut self,
         region: usize,
         start: u64,
@@ -88,7 +88,7 @@ impl Watch {
         if status.state == NodeState::Leader && self.leaders.insert((status.term, name.clone())) {
             trace.note_at(at, format_args!("{name} leads in term {}", status.term));
         }
-        let now = Reached::of(&status);
+        let now = Reached::from_status(&status);
         let before = self.reached.insert((region, start), now).unwrap_or_default();
         let last = self.views.insert(region, (start, Arc::clone(&view)));
         let last = last.filter(|(of, _)| *of != start).map(|(_, view)| view);
@@ -120,7 +120,7 @@ impl Watch {
 impl Watch {
     /// Checks whether a node could start from its disk, if that is due. `start` is the number of
     /// its current start.
-    pub(crate) fn look_at_disk(
+    pub(crate) fn check_disk(
         &mut self,
         place: usize,
         start: u64,
@@ -149,7 +149,7 @@ impl Watch {
 
     /// Checks that the federation is not without a leader for long. `led` is the last time at which
     /// a leader was in contact with a majority.
-    pub(crate) fn look_for_leader(&mut self, led: Option<Duration>, trace: &Trace, at: Duration) {
+    pub(crate) fn check_leader(&mut self, led: Option<Duration>, trace: &Trace, at: Duration) {
         if self.leaderless_since != led
             && let Some(seen) = led.and_then(|led| elected::check(led, at))
         {
@@ -272,7 +272,7 @@ fn explain_ends(shared: &Shared, region: usize, loss: &RecordedLoss) {
         request.is_some_and(|request| request.asked <= failovers.committed_by(loss))
     };
     let earlier: Vec<TokenIndex> =
-        tokens.of_region(region).into_iter().filter(is_earlier).collect();
+        tokens.for_region(region).into_iter().filter(is_earlier).collect();
     tokens.explain(&earlier, *loss.interval.start());
 }
 

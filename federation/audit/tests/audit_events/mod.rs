@@ -20,7 +20,8 @@ pub(crate) fn exported() -> Vec<ExportedEvent> {
     let export = |(seq, event)| {
         let at = UnixTime::from_seconds(AT);
         let json = AuditRecord::new(at, Some("r1".to_owned()), event).to_json().unwrap();
-        ExportedEvent::of(&region, &PublicRecord { log: 0x4cea, seq, leaf: [7; 32], json }).unwrap()
+        ExportedEvent::from_record(&region, &PublicRecord { log: 0x4cea, seq, leaf: [7; 32], json })
+            .unwrap()
     };
     (0..).zip(events()).map(export).collect()
 }
@@ -54,13 +55,13 @@ pub(crate) fn kind(event: &Event) -> EventKind {
 
 /// Returns events of every kind. Kinds with different forms occur several times.
 pub(crate) fn events() -> Vec<Event> {
-    let mut all = of_tokens();
-    all.extend(of_operators());
-    all.extend(of_the_node());
+    let mut all = token_events();
+    all.extend(operator_events());
+    all.extend(node_events());
     all
 }
 
-fn of_tokens() -> Vec<Event> {
+fn token_events() -> Vec<Event> {
     let (client, kid) = (Arc::<str>::from("orders-gateway"), KeyId::new("k1"));
     let (token_id, digest) = ("t1".to_owned(), "c2hhMjU2".to_owned());
     let (endpoint, error_id) = ("introspect", "subject_token_expired");
@@ -132,7 +133,7 @@ pub(crate) fn authorized(claims: &[&str]) -> TokenAuthorized {
     }
 }
 
-fn of_operators() -> Vec<Event> {
+fn operator_events() -> Vec<Event> {
     let (operator, node) = ("unix:0".to_owned(), Some("2316b439ae664495".to_owned()));
     let acted = |outcome| Event::OperatorActed {
         operator: operator.clone(),
@@ -166,7 +167,7 @@ fn of_operators() -> Vec<Event> {
     ]
 }
 
-fn of_the_node() -> Vec<Event> {
+fn node_events() -> Vec<Event> {
     let kid = KeyId::new("k1");
     let (lost_from, lost_until) = (UnixTime::from_seconds(1), UnixTime::from_seconds(9));
     let loss = Loss {

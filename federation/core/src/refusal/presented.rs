@@ -18,7 +18,7 @@ impl RefusalId {
     /// unknown parties cannot avoid these refusals, so the audit log counts them. Every other
     /// refusal has its own record.
     #[must_use]
-    pub fn is_about_text(self) -> bool {
+    pub fn concerns_presented_token(self) -> bool {
         let ids = [
             SUBJECT_TOKEN_MALFORMED,
             SUBJECT_TOKEN_WHITE_SPACE,

@@ -63,7 +63,7 @@ impl Refusal {
 
     /// Puts the name of the configured party that the refusal concerns in front of the cause.
     #[must_use]
-    pub fn about(mut self, party: &str) -> Self {
+    pub fn with_party(mut self, party: &str) -> Self {
         if let Some(cause) = &mut self.cause {
             cause.text = format!("`{party}`: {}", cause.text).into();
         }
@@ -93,7 +93,7 @@ impl RefusalId {
 
     /// Returns the refusal of a request with a missing or repeated parameter.
     #[must_use]
-    pub fn of_parameter(self, name: &str) -> Refusal {
+    pub fn for_parameter(self, name: &str) -> Refusal {
         Refusal { id: self, hint: Some(Hint::Parameter(name.to_owned())), cause: None }
     }
 }
@@ -146,10 +146,10 @@ mod tests {
     #[test]
     fn a_cause_names_the_party_and_the_members() {
         let cause = RefusalCause::from("`iat` is missing").at(["/iat"]);
-        let refusal = CLIENT_AUTHENTICATION_FAILED.because(cause).about("orders");
+        let refusal = CLIENT_AUTHENTICATION_FAILED.because(cause).with_party("orders");
         let cause = refusal.cause.unwrap();
         assert_eq!(cause.to_string(), "`orders`: `iat` is missing");
         assert_eq!(cause.members(), ["/iat"]);
-        assert_eq!(Refusal::from(CLIENT_AUTHENTICATION_FAILED).about("orders").cause, None);
+        assert_eq!(Refusal::from(CLIENT_AUTHENTICATION_FAILED).with_party("orders").cause, None);
     }
 }

@@ -16,10 +16,11 @@ use exequatur_verify::jose::{JwkSet, JwsError, PublicKey, UnverifiedJws, numeric
 use serde_json::Value;
 
 use super::{
-    AuthenticatedClient, JTI_BYTES_MAX, UNKNOWN_CLIENT, audience_fits, failed, out_of_time,
+    AuthenticatedClient, JTI_BYTES_MAX, UNKNOWN_CLIENT, audience_fits, authentication_failure,
+    out_of_time,
 };
 use crate::{
-    binding::{CLIENT_CLOCK_SLACK, is_nonce_until},
+    binding::{CLIENT_CLOCK_SLACK, nonce_expiry},
     cause,
     seal::{DigestKey, Versions},
     single_use::{Replay, replay_key},
@@ -63,7 +64,7 @@ pub fn challenged_until(
     now: UnixTime,
 ) -> Option<UnixTime> {
     let jws = UnverifiedJws::parse(proof).ok()?;
-    is_nonce_until(jws.payload().get("challenge")?.as_str()?, keys, now)
+    nonce_expiry(jws.payload().get("challenge")?.as_str()?, keys, now)
 }
 
 /// Authenticates a client instance. The attester vouches for the client and the instance's key, and
@@ -74,13 +75,18 @@ pub(super) fn by_attestation<'policy>(
     now: UnixTime,
 ) -> Result<AuthenticatedClient<'policy>, Refusal> {
     let attestation = UnverifiedJws::parse(&brought.attestation)
-        .map_err(|fault| failed(format!("the attestation: {fault}")))?;
+        .map_err(|fault| authentication_failure(format!("the attestation: {fault}")))?;
     let id = attestation.payload().get("sub").and_then(Value::as_str);
-    let id = id.ok_or_else(|| failed("`sub` of the attestation is missing or is not a text"))?;
-    let client = policy.clients.get(&ClientId::new(id)).ok_or_else(|| failed(UNKNOWN_CLIENT))?;
-    let about = |refusal: Refusal| refusal.about(client.id.as_str());
+    let id = id.ok_or_else(|| {
+        authentication_failure("`sub` of the attestation is missing or is not a text")
+    })?;
+    let client = policy
+        .clients
+        .get(&ClientId::new(id))
+        .ok_or_else(|| authentication_failure(UNKNOWN_CLIENT))?;
+    let about = |refusal: Refusal| refusal.with_party(client.id.as_str());
     if brought.client_id.as_ref().is_some_and(|named| named != id) {
-        return Err(about(failed("`client_id` is not `sub` of the attestation")));
+        return Err(about(authentication_failure("`client_id` is not `sub` of the attestation")));
     }
     let key = attested_key(client, &attestation, brought.published.as_deref(), now);
     let key = key.map_err(about)?;
@@ -97,28 +103,35 @@ fn attested_key(
     now: UnixTime,
 ) -> Result<PublicKey, Refusal> {
     let ClientAuth::Attested { attester, algorithms } = &client.auth else {
-        return Err(failed("it sent an attestation, but `auth` lists another method"));
+        return Err(authentication_failure(
+            "it sent an attestation, but `auth` lists another method",
+        ));
     };
     let keys = match attester {
         ClientKeys::Listed(keys) => keys,
         ClientKeys::Published(_) => {
-            published.ok_or_else(|| failed("its attester publishes no keys"))?
+            published.ok_or_else(|| authentication_failure("its attester publishes no keys"))?
         }
     };
     if attestation.short_typ().as_deref() != Some(TYP_ATTESTATION) {
-        return Err(failed(format!("`typ` of the attestation is not `{TYP_ATTESTATION}`")));
+        return Err(authentication_failure(format!(
+            "`typ` of the attestation is not `{TYP_ATTESTATION}`"
+        )));
     }
-    keys.verify(attestation, algorithms)
-        .map_err(|fault| failed(cause::of_signature(fault, attestation, algorithms, keys)))?;
-    let of_time = |fault| cause::of_time(fault, ATTESTER_SLACK, ATTESTATION_LIFETIME_MAX);
+    keys.verify(attestation, algorithms).map_err(|fault| {
+        authentication_failure(cause::for_signature(fault, attestation, algorithms, keys))
+    })?;
+    let of_time = |fault| cause::for_time(fault, ATTESTER_SLACK, ATTESTATION_LIFETIME_MAX);
     if !attestation.payload().contains_key("iat") {
-        return Err(failed(of_time(TimeFault::Missing("iat"))));
+        return Err(authentication_failure(of_time(TimeFault::Missing("iat"))));
     }
     check_times(attestation.payload(), now, ATTESTER_SLACK, ATTESTATION_LIFETIME_MAX)
         .map_err(|fault| out_of_time(fault, refusal::ATTESTATION_NOT_FRESH, of_time(fault)))?;
     let key = attestation.payload().get("cnf").and_then(|cnf| cnf.get("jwk")?.as_object());
     let key = key.and_then(|key| PublicKey::from_jwk(key).ok());
-    key.ok_or_else(|| failed("`cnf` of the attestation has no `jwk` with a public key"))
+    key.ok_or_else(|| {
+        authentication_failure("`cnf` of the attestation has no `jwk` with a public key")
+    })
 }
 
 /// Checks the instance's proof of possession, and returns its replay entry.
@@ -128,15 +141,20 @@ fn proved(
     key: &PublicKey,
     now: UnixTime,
 ) -> Result<Replay, Refusal> {
-    let unreadable = |fault: JwsError| failed(format!("the instance's proof: {fault}"));
+    let unreadable =
+        |fault: JwsError| authentication_failure(format!("the instance's proof: {fault}"));
     let proof = UnverifiedJws::parse(&brought.proof).map_err(unreadable)?;
     proof.verify(key, proof.claimed_algorithm()).map_err(unreadable)?;
     if proof.short_typ().as_deref() != Some(TYP_PROOF) {
-        return Err(failed(format!("`typ` of the instance's proof is not `{TYP_PROOF}`")));
+        return Err(authentication_failure(format!(
+            "`typ` of the instance's proof is not `{TYP_PROOF}`"
+        )));
     }
     if !audience_fits(&proof, policy, AssertionAudience::Issuer) {
         let issuer = &policy.issuer;
-        return Err(failed(format!("`aud` of the instance's proof is not `{issuer}` alone")));
+        return Err(authentication_failure(format!(
+            "`aud` of the instance's proof is not `{issuer}` alone"
+        )));
     }
     let issued = proof.payload().get("iat").and_then(numeric_date);
     let apart_max = CLIENT_CLOCK_SLACK.seconds();
@@ -145,12 +163,14 @@ fn proved(
             "`iat` of the instance's proof is missing, or differs from this node's clock by more \
              than {apart_max} s"
         );
-        return Err(failed(text));
+        return Err(authentication_failure(text));
     }
     let jti = proof.payload().get("jti").and_then(Value::as_str);
     let jti = jti.filter(|jti| (1..=JTI_BYTES_MAX).contains(&jti.len()));
     let jti = jti.ok_or_else(|| {
-        failed(format!("`jti` of the instance's proof is not a text of 1 to {JTI_BYTES_MAX} bytes"))
+        authentication_failure(format!(
+            "`jti` of the instance's proof is not a text of 1 to {JTI_BYTES_MAX} bytes"
+        ))
     })?;
     let expires = brought.challenged_until.ok_or(refusal::ATTESTATION_CHALLENGE_NEEDED)?;
     Ok(Replay {

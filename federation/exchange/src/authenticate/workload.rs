@@ -21,7 +21,9 @@ use exequatur_policy::{
 use exequatur_verify::jose::{JwkSet, UnverifiedJws};
 use serde_json::{Map, Value};
 
-use super::{AuthenticatedClient, audience_fits, failed, out_of_time, wrong_audience};
+use super::{
+    AuthenticatedClient, audience_fits, authentication_failure, out_of_time, wrong_audience,
+};
 use crate::{cause, verified::is_token_of_service};
 
 /// Longest time after its issue in which a token authenticates a client. Kubernetes replaces tokens
@@ -65,26 +67,27 @@ pub(super) fn by_token<'policy>(
 ) -> Result<AuthenticatedClient<'policy>, Refusal> {
     let payload = jws.payload();
     let upstream = claimed_provider(policy, payload).ok_or_else(|| {
-        failed(
+        authentication_failure(
             "`iss` and `sub` differ, and no client authenticates with a provider's tokens for this \
              `sub` (`auth.upstream`)",
         )
     })?;
-    let keys = keys.ok_or_else(|| failed("the provider's keys are not known"))?;
+    let keys = keys.ok_or_else(|| authentication_failure("the provider's keys are not known"))?;
     let algorithms = &upstream.algorithms;
-    keys.verify(&jws, algorithms)
-        .map_err(|fault| failed(cause::of_signature(fault, &jws, algorithms, keys)))?;
+    keys.verify(&jws, algorithms).map_err(|fault| {
+        authentication_failure(cause::for_signature(fault, &jws, algorithms, keys))
+    })?;
     let subject = payload.get("sub").and_then(Value::as_str).unwrap_or_default();
     let meets = |workload: &Workload| workload.required_claims.iter().all(|c| c.holds(payload));
     let found = clients(policy, upstream, subject).find(|(_, workload)| meets(workload));
-    let found = found.filter(|_| upstream.unmet(payload).is_none());
+    let found = found.filter(|_| upstream.first_unmet_claim(payload).is_none());
     let (client, workload) = found.ok_or_else(|| {
-        let cause = unmet(policy, upstream, subject, payload);
+        let cause = unmet_condition(policy, upstream, subject, payload);
         refusal::CLIENT_ASSERTION_CLAIMS.because(cause)
     })?;
-    let about = |refusal: Refusal| refusal.about(client.id.as_str());
+    let about = |refusal: Refusal| refusal.with_party(client.id.as_str());
     if client_id.is_some_and(|id| id != client.id.as_str()) {
-        return Err(about(failed("`client_id` names another client")));
+        return Err(about(authentication_failure("`client_id` names another client")));
     }
     check(policy, upstream, workload, &jws, now).map_err(about)?;
     let typ = jws.short_typ();
@@ -92,18 +95,18 @@ pub(super) fn by_token<'policy>(
     // A token that is bound to a key authenticates only the holder of the key, which this request
     // does not prove.
     if claims.members().contains_key("cnf") {
-        return Err(about(failed("the token is bound to a key (`cnf`)")));
+        return Err(about(authentication_failure("the token is bound to a key (`cnf`)")));
     }
     if !is_token_of_service(upstream, typ.as_deref(), &claims) {
         let text =
             "by `profile` of the `[[upstream]]`, the token is not an access token of a service";
-        return Err(about(failed(text)));
+        return Err(about(authentication_failure(text)));
     }
     Ok(AuthenticatedClient { client, replay: None, bound_to: None, instance: None })
 }
 
 /// Returns the condition that a platform's token does not meet, of the provider or of a client.
-fn unmet(
+fn unmet_condition(
     policy: &RegionPolicy,
     upstream: &Upstream,
     subject: &str,
@@ -117,7 +120,7 @@ fn unmet(
             Some(RefusalCause::from(text).at(condition.member().map(Pointer::as_str)))
         })
     };
-    let unmet = cause::of_unmet(upstream, payload).or_else(of_client);
+    let unmet = cause::for_required_claims(upstream, payload).or_else(of_client);
     unmet.unwrap_or_else(|| "a condition in `required_claims` is not met".into())
 }
 
@@ -133,11 +136,12 @@ fn check(
         return Err(wrong_audience(policy));
     }
     let (slack, lifetime_max) = (upstream.clock_slack, upstream.lifetime_max);
-    let of_time = |fault| cause::of_time(fault, slack, lifetime_max);
+    let of_time = |fault| cause::for_time(fault, slack, lifetime_max);
     check_times(jws.payload(), now, slack, lifetime_max)
         .map_err(|fault| out_of_time(fault, refusal::CLIENT_ASSERTION_TIME, of_time(fault)))?;
     let issued = issued_at(jws.payload());
-    let issued = issued.ok_or_else(|| failed(of_time(TimeFault::Missing("iat"))))?;
+    let issued =
+        issued.ok_or_else(|| authentication_failure(of_time(TimeFault::Missing("iat"))))?;
     if issued.plus(AGE_MAX) < now {
         let text = format!("the token was issued more than {AGE_MAX} ago");
         return Err(refusal::CLIENT_ASSERTION_TIME.because(text));

@@ -96,13 +96,13 @@ pub(crate) struct Actors(Vec<KnownParty>);
 impl Actors {
     /// Returns the actors of a token for a global token: the actor token's party or the delegating
     /// client, and the actors that the subject token names.
-    pub(crate) fn of_exchange(
+    pub(crate) fn for_exchange(
         subject: &Admitted<'_>,
         actor: Option<&Admitted<'_>>,
         client: Option<&ClientId>,
     ) -> Result<Self, Refusal> {
         let latest = match (actor, client) {
-            (Some(actor), _) => Some(KnownParty::of(actor)),
+            (Some(actor), _) => Some(KnownParty::from_token(actor)),
             (None, Some(client)) => Some(KnownParty::Client(client.clone())),
             (None, None) => None,
         };
@@ -111,7 +111,7 @@ impl Actors {
         let mut depth = 0;
         while let Some(act) = next {
             depth += 1;
-            let actor = if depth > ACTORS_MAX { None } else { named(subject, act) };
+            let actor = if depth > ACTORS_MAX { None } else { named_actor(subject, act) };
             actors.push(actor.ok_or_else(|| {
                 let text = format!("`act` is not a chain of at most {ACTORS_MAX} named actors");
                 refusal::SUBJECT_TOKEN_CLAIMS.because(text)
@@ -123,7 +123,7 @@ impl Actors {
 
     /// Returns the actors of a token for a border grant: the delegating client, and the last actor
     /// in the region with this issuer.
-    pub(crate) fn of_grant(client: Option<&ClientId>, issuer: &str, last: Option<&str>) -> Self {
+    pub(crate) fn for_grant(client: Option<&ClientId>, issuer: &str, last: Option<&str>) -> Self {
         let client = client.map(|client| KnownParty::Client(client.clone()));
         let last = last.map(|name| {
             let (issuer, value) = (issuer.to_owned(), name.to_owned());
@@ -167,7 +167,7 @@ impl Actors {
 }
 
 /// Returns the actor that a member `act` of a global token names, by its name at the provider.
-fn named(subject: &Admitted<'_>, act: &Value) -> Option<KnownParty> {
+fn named_actor(subject: &Admitted<'_>, act: &Value) -> Option<KnownParty> {
     let members = act.as_object()?;
     let text = |name: &str| match members.get(name) {
         None => Some(None),

@@ -32,12 +32,12 @@ pub(crate) struct Login<'a> {
 
 impl<'a> Login<'a> {
     /// Returns the login that a global token describes.
-    pub(crate) fn of_subject(subject: &'a Admitted<'_>) -> Self {
-        Self::of_claims(subject.upstream, subject.token.claims())
+    pub(crate) fn from_subject_token(subject: &'a Admitted<'_>) -> Self {
+        Self::from_claims(subject.upstream, subject.token.claims())
     }
 
     /// Returns the login that the claims of a provider's token describe.
-    pub(crate) fn of_claims(upstream: &'a Upstream, claims: &'a GlobalClaims) -> Self {
+    pub(crate) fn from_claims(upstream: &'a Upstream, claims: &'a GlobalClaims) -> Self {
         Self {
             acr: upstream.context_class(claims),
             time: time(claims.members()),
@@ -51,12 +51,12 @@ impl<'a> Login<'a> {
     }
 
     /// Returns the login that a border grant describes.
-    pub(crate) fn of_grant(payload: &'a Map<String, Value>, clock_slack: Ttl) -> Self {
+    pub(crate) fn from_grant(payload: &'a Map<String, Value>, clock_slack: Ttl) -> Self {
         let acr = payload.get("acr").and_then(Value::as_str);
         Self { acr, time: time(payload), clock_slack }
     }
 
-    pub(crate) fn of_authentication(facts: &'a Authentication, clock_slack: Ttl) -> Self {
+    pub(crate) fn from_authentication(facts: &'a Authentication, clock_slack: Ttl) -> Self {
         Self { acr: facts.acr.as_deref(), time: facts.time, clock_slack }
     }
 
@@ -87,7 +87,8 @@ pub(crate) fn unreadable_claims(
         None | Some(Value::Null) => methods && !upstream.acr_of_methods.is_empty(),
         Some(class) => !class.is_string(),
     };
-    let time = value("auth_time").is_some() && Login::of_subject(subject).age(now).is_none();
+    let time =
+        value("auth_time").is_some() && Login::from_subject_token(subject).age(now).is_none();
     let all = [("acr", class), ("amr", methods), ("auth_time", time)];
     all.into_iter().filter_map(|(name, is_unreadable)| is_unreadable.then_some(name))
 }
@@ -98,7 +99,7 @@ fn time(members: &Map<String, Value>) -> Option<UnixTime> {
 
 impl<'a> Floor<'a> {
     /// Returns the requirements of a resource.
-    pub(crate) fn of(resource: &'a Resource) -> Self {
+    pub(crate) fn for_resource(resource: &'a Resource) -> Self {
         Self { acr: resource.acr.as_deref(), age_max: resource.auth_age_max }
     }
 

@@ -37,7 +37,7 @@ impl Crossing<'_> {
 
 /// Finds the border crossing that a client requests. The purpose may be omitted if there is only
 /// one.
-pub(crate) fn crossing<'policy>(
+pub(crate) fn find_crossing<'policy>(
     policy: &'policy RegionPolicy,
     client: &Client,
     issuer: &str,

@@ -57,7 +57,8 @@ pub(crate) fn check(
         return Ok(());
     }
     let id = &client.client().id;
-    let text = format!("the provider knows `{id}` as {} (`upstream_ids`)", cause::listed(names));
+    let text =
+        format!("the provider knows `{id}` as {} (`upstream_ids`)", cause::format_names(names));
     let profile = &admitted.upstream.profile;
     let members = profile.audience.iter().chain(&profile.client).map(Pointer::as_str);
     Err(refusal::REQUESTER_NOT_ALLOWED.because(RefusalCause::from(text).at(members)))

@@ -52,7 +52,7 @@ pub(crate) fn check_token(
 ) -> Result<(), Refusal> {
     let IssueContext { policy, now, revocations, .. } = *context;
     let revocable = token.revocable();
-    match revocations.login_of(&revocable, now) {
+    match revocations.login_status(&revocable, now) {
         RevocationStatus::Free => {}
         RevocationStatus::Undecided => return Err(refusal::REVOCATION_UNDECIDED.into()),
         RevocationStatus::LoggedOut | RevocationStatus::Blocked => return Err(login_revoked()),
@@ -106,7 +106,7 @@ pub(crate) fn check_border(
 
 /// Returns the revocation status of a party's login, under every version of the digest key.
 fn login(context: &IssueContext<'_>, here: RegionNumber, party: &Admitted<'_>) -> RevocationStatus {
-    let (identity, time) = (Identity::of(party), login_time(party, context.now));
+    let (identity, time) = (Identity::from_token(party), login_time(party, context.now));
     let authenticated = UnixTime::from_seconds(time.seconds.into());
     let untimed = claim(party, "auth_time").is_none() && identity.session.is_none();
     let asked = context.sealing.keys.digest.all().map(|key| {

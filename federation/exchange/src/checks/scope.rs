@@ -34,8 +34,10 @@ pub(crate) fn narrow(
         carried.retain(|name| is_named(name, requested));
     }
     if carried.is_empty() && !known.is_empty() {
-        let text =
-            format!("the request may get none of the target's scopes: {}", cause::listed(known));
+        let text = format!(
+            "the request may get none of the target's scopes: {}",
+            cause::format_names(known)
+        );
         return Err(refusal::SCOPE_NOT_ALLOWED.because(text));
     }
     Ok(carried.join(" "))
@@ -46,15 +48,15 @@ fn not_granted(requested: &str, known: &[String], carried: &[&str]) -> Refusal {
     match known.iter().find(|name| *name == requested) {
         Some(name) => refusal::SCOPE_NOT_ALLOWED.because(format!(
             "`{name}` was requested; the subject token or the client allows {}",
-            cause::listed(carried)
+            cause::format_names(carried)
         )),
         None => refusal::SCOPE_UNKNOWN
-            .because(format!("the scopes of the target are {}", cause::listed(known))),
+            .because(format!("the scopes of the target are {}", cause::format_names(known))),
     }
 }
 
 /// Returns the target's scopes that a list names.
-pub(crate) fn named<'k>(known: &'k [String], list: &str) -> Vec<&'k str> {
+pub(crate) fn named_scopes<'k>(known: &'k [String], list: &str) -> Vec<&'k str> {
     known.iter().map(String::as_str).filter(|name| is_named(name, list)).collect()
 }
 
@@ -64,7 +66,7 @@ pub(crate) fn is_named(name: &str, list: &str) -> bool {
 }
 
 /// Returns the target's scopes that the subject token carries.
-pub(crate) fn carried<'k>(known: &'k [String], subject: &Admitted<'_>) -> Vec<&'k str> {
+pub(crate) fn carried_scopes<'k>(known: &'k [String], subject: &Admitted<'_>) -> Vec<&'k str> {
     let known = known.iter().map(String::as_str);
     let map = match &subject.upstream.scopes {
         ScopeRule::ByPolicy => return known.collect(),

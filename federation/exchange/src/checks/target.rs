@@ -13,7 +13,7 @@ use exequatur_policy::{
 
 use crate::{
     cause,
-    checks::crossing::{Crossing, crossing},
+    checks::crossing::{Crossing, find_crossing},
     request::ExchangeRequest,
 };
 
@@ -38,13 +38,13 @@ pub(crate) fn resolve<'policy>(
 ) -> Result<TokenTarget<'policy>, Refusal> {
     let details = request.authorization_details.as_deref();
     let mut named = request.resource.iter().chain(&request.audience);
-    if let Some(issuer) = named.clone().find(|name| is_beyond(policy, name)) {
+    if let Some(issuer) = named.clone().find(|name| is_external_issuer(policy, name)) {
         if named.any(|name| name != issuer) {
             return Err(refusal::TARGET_AMBIGUOUS.into());
         }
         let purpose =
             requested_purpose(details).map_err(|_| refusal::AUTHORIZATION_DETAILS_UNSUPPORTED)?;
-        let crossing = crossing(policy, client, issuer, purpose.as_deref())?;
+        let crossing = find_crossing(policy, client, issuer, purpose.as_deref())?;
         return Ok(TokenTarget::Beyond(crossing));
     }
     let resource = resource(policy, client, request)?;
@@ -89,12 +89,12 @@ fn only<'policy>(
 
 /// Names the services that the client may request tokens for.
 fn choices(client: &Client) -> String {
-    format!("`{}` may get tokens for {}", client.id, cause::listed(&client.resources))
+    format!("`{}` may get tokens for {}", client.id, cause::format_names(&client.resources))
 }
 
 /// Returns whether `name` is the issuer of another region, or of a server that a transfer rule
 /// leads to.
-pub(crate) fn is_beyond(policy: &RegionPolicy, name: &str) -> bool {
+pub(crate) fn is_external_issuer(policy: &RegionPolicy, name: &str) -> bool {
     let mut others = policy.region_issuers.iter().filter(|(region, _)| **region != policy.region);
     others.any(|(_, issuer)| issuer == name)
         || policy.transfers.values().any(|rule| rule.to.is_server(name))

@@ -45,18 +45,18 @@ pub(crate) fn issue(
 ) -> Result<Authorization, Refusal> {
     let IssueContext { policy, pairwise, .. } = *context;
     let rule = crossing.rule;
-    let login = Login::of_subject(&subject);
+    let login = Login::from_subject_token(&subject);
     let is_person = matches!(subject.party, Party::Person(_));
     let orders = [subject.upstream.acr_order.as_slice()];
     let freshness = permit(context, rule, is_person, &login, orders)?;
     let projection = context.project(&subject)?;
-    let carried = scope::carried(&rule.scopes, &subject);
+    let carried = scope::carried_scopes(&rule.scopes, &subject);
     let scope = scope::narrow(context.scope, &rule.scopes, carried)?;
     let sector = sector(rule);
-    let pseudonyms = Pseudonyms::beyond(&sector, pairwise);
-    let actors = Actors::of_exchange(&subject, actor.as_ref(), None)?;
+    let pseudonyms = Pseudonyms::for_destination(&sector, pairwise);
+    let actors = Actors::for_exchange(&subject, actor.as_ref(), None)?;
     let target = TokenTarget::Beyond(crossing);
-    let sealed = sealing::of_login(context, Some(&subject), target)?;
+    let sealed = sealing::seal_for_login(context, Some(&subject), target)?;
     let ends = subject.expires_with(actor.as_ref());
     let may_act = subject.token.claims().members().get("may_act");
     let content = TokenContent {
@@ -64,7 +64,7 @@ pub(crate) fn issue(
         scope,
         actor: outermost(&pseudonyms, &policy.issuer, &actors),
         claims: projection.claims,
-        ..limited(context, &crossing, &login, ends, 0, may_act)
+        ..grant_content(context, &crossing, &login, ends, 0, may_act)
     };
     let origin = Origin::exchange(subject, actor, projection.effects, Some(rule));
     context.issue(target, content, sealed, freshness, DataScope::Border, origin)
@@ -99,7 +99,7 @@ pub(crate) fn sector(rule: &TransferRule) -> String {
 /// Returns the content of a grant that follows from its rule. `ends` is the expiry time of the
 /// presented tokens, and `calls` is the number of calls between services that lead to the token for
 /// the grant. `may_act` is that of the global token.
-pub(crate) fn limited(
+pub(crate) fn grant_content(
     context: &IssueContext<'_>,
     crossing: &Crossing<'_>,
     login: &Login<'_>,
@@ -125,7 +125,7 @@ pub(crate) fn limited(
         authentication: Authentication {
             // The required class, because the actual one may reveal more about the person.
             acr: rule.limits.acr.clone(),
-            time: login.time.map(to_the_minute),
+            time: login.time.map(round_down_to_minute),
         },
         purpose: Some(TransferPurpose {
             name: crossing.purpose.to_owned(),
@@ -148,6 +148,6 @@ pub(crate) fn outermost(
 }
 
 /// Rounds a time down to the minute, because the exact time would identify the login.
-const fn to_the_minute(time: UnixTime) -> UnixTime {
+const fn round_down_to_minute(time: UnixTime) -> UnixTime {
     UnixTime::from_seconds(time.seconds() - time.seconds() % 60)
 }

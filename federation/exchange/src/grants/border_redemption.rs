@@ -90,7 +90,7 @@ pub(crate) fn accept<'a>(
         return Err(unacceptable.because("`exq_profile` is of another version of the program"));
     }
     let expires = check_times(payload, now, CLOCK_SLACK, GRANT_TTL)
-        .map_err(|fault| unacceptable.because(cause::of_time(fault, CLOCK_SLACK, GRANT_TTL)))?;
+        .map_err(|fault| unacceptable.because(cause::for_time(fault, CLOCK_SLACK, GRANT_TTL)))?;
     if token.token().client_id() != context.client.client().id.as_str() {
         return Err(refusal::GRANT_OF_ANOTHER_CLIENT.into());
     }
@@ -105,12 +105,12 @@ pub(crate) fn accept<'a>(
     let rule = policy.imports.get(region).filter(|rule| rule.purposes.contains(&purpose.name));
     let rule = rule.ok_or(refusal::IMPORT_NOT_ALLOWED)?;
     let token = token.open(context.sealing.keys);
-    let trailer = token.token().sealed().map_err(unopened)?;
+    let trailer = token.token().sealed().map_err(unseal_refusal)?;
     if !is_from_home(trailer, token.source()) {
         return Err(missing(SEALED_CLAIM));
     }
     let trailer = trailer.clone();
-    let revocable = Revocable::of_trailer(token.token().status(), &trailer);
+    let revocable = Revocable::from_trailer(token.token().status(), &trailer);
     let revocable = Revocable { issuer: Some(token.source()), ..revocable };
     if context.revocations.is_revoked(&revocable, now) {
         return Err(unacceptable.because("the grant, its login or its region is revoked"));
@@ -140,7 +140,7 @@ fn source<'policy>(
 }
 
 /// Returns the refusal for a sealed block that does not open.
-fn unopened(error: UnsealError) -> Refusal {
+fn unseal_refusal(error: UnsealError) -> Refusal {
     let waits = matches!(error, UnsealError::KeyUnknown { .. });
     let id = if waits { refusal::SEAL_KEY_MISSING } else { refusal::GRANT_UNACCEPTABLE };
     id.because(error.to_string())
@@ -176,7 +176,7 @@ impl Grant<'_> {
 
     /// Returns the target's scopes that the grant carries and the import rule accepts.
     fn scopes<'k>(&self, known: &'k [String]) -> Vec<&'k str> {
-        let mut scopes = carried(known, self.payload());
+        let mut scopes = carried_scopes(known, self.payload());
         scopes.retain(|scope| self.rule.scopes.contains(*scope));
         scopes
     }
@@ -188,7 +188,7 @@ impl Grant<'_> {
             region: self.region.clone(),
             issuer: self.issuer.to_owned(),
             subject: self.subject.clone(),
-            authentication: Login::of_grant(self.payload(), CLOCK_SLACK).facts(),
+            authentication: Login::from_grant(self.payload(), CLOCK_SLACK).facts(),
         }
     }
 }
@@ -202,20 +202,20 @@ pub(crate) fn redeem(
     let freshness = context.check_freshness(&resource.freshness, DataScope::Border)?;
     resource.permit_bearer(context.proved.is_some())?;
     let payload = grant.payload();
-    if !Bound::of(payload).is_held(context.proved) {
+    if !Bound::from_claims(payload).is_held(context.proved) {
         return Err(refusal::GRANT_BOUND.into());
     }
     // Tenants do not cross borders: clients and resources of a tenant accept no subject from
     // another region.
     let target = TokenTarget::Resource(resource);
     requester::check_tenants(context.client, &target, None)?;
-    let floor = Floor::of(resource);
-    let login = Login::of_grant(payload, CLOCK_SLACK);
+    let floor = Floor::for_resource(resource);
+    let login = Login::from_grant(payload, CLOCK_SLACK);
     let orders = context.policy.upstreams.values().map(|upstream| upstream.acr_order.as_slice());
     floor.check(&login, orders, context.now)?;
     let scope = scope::narrow(context.scope, &resource.scopes, grant.scopes(&resource.scopes))?;
-    let pseudonyms = Pseudonyms::of_resource(resource, context.pairwise);
-    let sealed = sealing::of_grant(context, grant.ancestor(), &grant.trailer)?;
+    let pseudonyms = Pseudonyms::for_resource(resource, context.pairwise);
+    let sealed = sealing::seal_for_grant(context, grant.ancestor(), &grant.trailer)?;
     let actors = actors(context.client.client(), grant);
     let actor_claim = actors.claim(&pseudonyms);
     let claims = grant.rule.take(payload);
@@ -233,7 +233,7 @@ pub(crate) fn redeem(
         })
     });
     let content = TokenContent {
-        subject: renamed(&pseudonyms, grant.issuer, &grant.subject),
+        subject: local_pseudonym(&pseudonyms, grant.issuer, &grant.subject),
         expires: context.expiry(resource, freshness).min(grant.until),
         scope,
         actor: actor_claim,
@@ -249,14 +249,17 @@ pub(crate) fn redeem(
 }
 
 /// Returns the resource's scopes that the grant carries.
-pub(crate) fn carried<'k>(known: &'k [String], payload: &Map<String, Value>) -> Vec<&'k str> {
+pub(crate) fn carried_scopes<'k>(
+    known: &'k [String],
+    payload: &Map<String, Value>,
+) -> Vec<&'k str> {
     let granted = payload.get("scope").and_then(Value::as_str).unwrap_or_default();
-    scope::named(known, granted)
+    scope::named_scopes(known, granted)
 }
 
 /// Returns this region's pseudonym for a party of the other region. Services of different sectors
 /// cannot compare their pseudonyms.
-fn renamed(pseudonyms: &Pseudonyms<'_>, issuer: &str, name: &str) -> String {
+fn local_pseudonym(pseudonyms: &Pseudonyms<'_>, issuer: &str, name: &str) -> String {
     let party = Subject { issuer, tenant: None, value: name };
     pseudonyms.person(&party)
 }
@@ -268,5 +271,5 @@ fn actors(client: &Client, grant: &Grant<'_>) -> Actors {
         ActsAs::Subject => None,
         ActsAs::Delegate => Some(&client.id),
     };
-    Actors::of_grant(client, grant.issuer, at_home)
+    Actors::for_grant(client, grant.issuer, at_home)
 }

@@ -31,13 +31,13 @@ use crate::{
     checks::{
         Crossing, TokenTarget, actor,
         authentication::{Floor, Login},
-        crossing::crossing,
+        crossing::find_crossing,
         requester, revocation_check, scope,
-        target::is_beyond,
+        target::is_external_issuer,
     },
     context::IssueContext,
     foreign::CLOCK_SLACK,
-    grants::border_grant::{limited, outermost, permit, sector},
+    grants::border_grant::{grant_content, outermost, permit, sector},
     party::{KnownParty, Pseudonyms},
     request::ExchangeRequest,
     revocation::is_other_region,
@@ -80,7 +80,7 @@ impl RegionalSubject {
     /// Returns the kind of a subject token, or `None` if a provider should have issued it. The caller
     /// must find the token of [`Self::Own`].
     #[must_use]
-    pub fn of(
+    pub fn classify(
         policy: &RegionPolicy,
         client: &Client,
         text: &str,
@@ -92,10 +92,10 @@ impl RegionalSubject {
             let is_service = services.any(|service| service.exchange_as.contains(&client.id));
             if is_service { Self::Own(None) } else { Self::NotReceived }
         };
-        if OpaqueToken::is_one(OpaqueUse::Access, text) {
+        if OpaqueToken::is_well_formed(OpaqueUse::Access, text) {
             return Some(own());
         }
-        if OpaqueToken::is_one(OpaqueUse::Refresh, text) {
+        if OpaqueToken::is_well_formed(OpaqueUse::Refresh, text) {
             return Some(Self::OtherKind);
         }
         let jws = match presented {
@@ -163,7 +163,9 @@ pub(crate) fn precheck<'policy>(
         return Err(refusal::ACTOR_TOKEN_TYPE_UNSUPPORTED.into());
     }
     let mut targets = request.resource.iter().chain(&request.audience);
-    if matches!(subject, RegionalSubject::BorderGrant) && targets.any(|it| is_beyond(policy, it)) {
+    if matches!(subject, RegionalSubject::BorderGrant)
+        && targets.any(|it| is_external_issuer(policy, it))
+    {
         return Err(refusal::SECOND_BORDER.into());
     }
     let token = subject.access_token(kind)?;
@@ -197,7 +199,7 @@ fn find_call<'policy>(
 ) -> Result<&'policy Call, Refusal> {
     let choices = || {
         let targets = caller.calls.iter().map(|call| call.to.as_str());
-        format!("`{}` may call {}", caller.id, cause::listed(targets))
+        format!("`{}` may call {}", caller.id, cause::format_names(targets))
     };
     let by_id = request.resource.iter().map(|id| (id, policy.resources.get(id)));
     let by_name = request.audience.iter().map(|name| (name, policy.resource(name)));
@@ -242,7 +244,7 @@ fn target<'policy>(
             let purpose = requested_purpose(details)
                 .map_err(|_| refusal::AUTHORIZATION_DETAILS_UNSUPPORTED)?;
             let issuer = policy.region_issuers.get(region).ok_or(refusal::TARGET_UNKNOWN)?;
-            Ok(TokenTarget::Beyond(crossing(policy, client, issuer, purpose.as_deref())?))
+            Ok(TokenTarget::Beyond(find_crossing(policy, client, issuer, purpose.as_deref())?))
         }
     }
 }
@@ -303,7 +305,7 @@ pub(crate) fn issue(
 /// Checks that a token that is bound to a key does not become a bearer token. The service cannot
 /// prove the key of its caller, so it must authenticate with a key and prove one of its own.
 fn check_bound(context: &IssueContext<'_>, token: &RegionalToken) -> Result<(), Refusal> {
-    let is_bound = Bound::of(token.payload()) != Bound::No;
+    let is_bound = Bound::from_claims(token.payload()) != Bound::No;
     let has_keys = context.client.client().has_key() && context.proved.is_some();
     if !is_bound || has_keys {
         return Ok(());
@@ -390,12 +392,12 @@ fn for_service(
     let data_scope = asked.data_scope();
     let freshness = context.check_freshness(&resource.freshness, data_scope)?;
     resource.permit_bearer(context.proved.is_some())?;
-    let (floor, login) = (Floor::of(resource), parent.login());
+    let (floor, login) = (Floor::for_resource(resource), parent.login());
     floor.check(&login, parent.orders(context.policy), context.now)?;
-    let pseudonyms = Pseudonyms::of_resource(resource, context.pairwise);
+    let pseudonyms = Pseudonyms::for_resource(resource, context.pairwise);
     let actors = subject.actors.then(&context.client.client().id);
     let identity = subject.party.identity(subject.session.as_deref());
-    let sealed = sealing::of_call(context, token, trailer, identity, asked.target)?;
+    let sealed = sealing::seal_for_call(context, token, trailer, identity, asked.target)?;
     let content = TokenContent {
         subject: pseudonyms.known(&subject.party),
         expires: context.expiry(resource, freshness).min(token.expires()),
@@ -433,16 +435,16 @@ fn for_region(
     let (login, is_person) = (parent.login(), matches!(subject.party, KnownParty::Person { .. }));
     let freshness = permit(context, rule, is_person, &login, parent.orders(context.policy))?;
     let sector = sector(rule);
-    let pseudonyms = Pseudonyms::beyond(&sector, context.pairwise);
+    let pseudonyms = Pseudonyms::for_destination(&sector, context.pairwise);
     let identity = subject.party.identity(subject.session.as_deref());
-    let sealed = sealing::of_call(context, token, trailer, identity, asked.target)?;
+    let sealed = sealing::seal_for_call(context, token, trailer, identity, asked.target)?;
     let (ends, may_act) = (token.expires(), subject.may_act.as_ref());
     let content = TokenContent {
         subject: pseudonyms.known(&subject.party),
         scope: parent.scope(context, asked, &rule.scopes)?,
         actor: outermost(&pseudonyms, &context.policy.issuer, &subject.actors),
         claims: subject.claims.clone(),
-        ..limited(context, &crossing, &login, ends, subject.calls + 1, may_act)
+        ..grant_content(context, &crossing, &login, ends, subject.calls + 1, may_act)
     };
     let origin = parent.origin(Some(rule));
     context.issue(asked.target, content, sealed, freshness, DataScope::Border, origin)

@@ -31,7 +31,7 @@ pub(crate) fn issue(
     let own = context.client.client();
     let target = TokenTarget::Resource(resource);
     requester::check_tenants(context.client, &target, own.tenant.as_ref())?;
-    Floor::of(resource).check(&Login::none(), [], context.now)?;
+    Floor::for_resource(resource).check(&Login::none(), [], context.now)?;
     let known = resource.scopes.iter().filter(|name| own.scopes.contains(name));
     let granted = known.map(String::as_str).collect();
     let chain = (!resource.calls.is_empty()).then(|| {
@@ -39,12 +39,12 @@ pub(crate) fn issue(
         Box::new(StoredSubject::new(party, Actors::default(), context.token_id))
     });
     let content = TokenContent {
-        subject: Pseudonyms::of_resource(resource, context.pairwise).client(&own.id),
+        subject: Pseudonyms::for_resource(resource, context.pairwise).client(&own.id),
         expires: context.expiry(resource, freshness),
         scope: scope::narrow(context.scope, &resource.scopes, granted)?,
         chain,
         ..TokenContent::default()
     };
-    let sealed = sealing::of_login(context, None, target)?;
+    let sealed = sealing::seal_for_login(context, None, target)?;
     context.issue(target, content, sealed, freshness, DataScope::Resident, Origin::Own)
 }

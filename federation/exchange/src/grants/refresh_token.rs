@@ -90,7 +90,7 @@ pub(crate) fn begin(
 }
 
 /// Issues a token for a stored login. `used` is the earlier use of the refresh token, if any.
-pub(crate) fn go_on(
+pub(crate) fn refresh(
     context: &IssueContext<'_>,
     resource: &Resource,
     login: Option<Box<StoredLogin>>,
@@ -136,7 +136,7 @@ pub(crate) fn go_on(
 /// Checks a refresh token against the stored login.
 fn accept<'a>(context: &IssueContext<'a>, login: &StoredLogin) -> Result<Admitted<'a>, Refusal> {
     let IssueContext { policy, client, now, .. } = *context;
-    let first = Revocable::of_trailer(login.reference, &login.trailer);
+    let first = Revocable::from_trailer(login.reference, &login.trailer);
     // The policy may have become stricter since the login began.
     let refresh_for = client.client().refresh_for;
     let refresh_for = refresh_for

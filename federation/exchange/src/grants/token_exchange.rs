@@ -57,8 +57,8 @@ pub(crate) fn issue(
 ) -> Result<Authorization, Refusal> {
     let freshness = context.check_freshness(&resource.freshness, DataScope::Resident)?;
     resource.permit_bearer(context.proved.is_some())?;
-    let floor = Floor::of(resource);
-    let login = Login::of_subject(&subject);
+    let floor = Floor::for_resource(resource);
+    let login = Login::from_subject_token(&subject);
     floor.check(&login, [subject.upstream.acr_order.as_slice()], context.now)?;
     let projection = context.project(&subject)?;
     // Details of a stored login have not been checked against the current policy yet.
@@ -68,27 +68,27 @@ pub(crate) fn issue(
     let all = details.is_empty() || context.scope.is_some();
     let known = if all { resource.scopes.as_slice() } else { &[] };
     let carried = match scopes {
-        Scopes::OfToken => scope::carried(known, &subject),
+        Scopes::OfToken => scope::carried_scopes(known, &subject),
         Scopes::Within(had) => {
-            let mut carried = scope::carried(known, &subject);
+            let mut carried = scope::carried_scopes(known, &subject);
             carried.retain(|name| scope::is_named(name, had));
             carried
         }
-        Scopes::Named(granted) => scope::named(known, granted),
+        Scopes::Named(granted) => scope::named_scopes(known, granted),
     };
     let scope = scope::narrow(context.scope, known, carried)?;
-    let pseudonyms = Pseudonyms::of_resource(resource, context.pairwise);
+    let pseudonyms = Pseudonyms::for_resource(resource, context.pairwise);
     let client = context.client.client();
     let acting_client = match client.acts_as {
         ActsAs::Delegate => Some(&client.id),
         ActsAs::Subject => None,
     };
-    let actors = Actors::of_exchange(&subject, actor.as_ref(), acting_client)?;
+    let actors = Actors::for_exchange(&subject, actor.as_ref(), acting_client)?;
     let target = TokenTarget::Resource(resource);
-    let sealed = sealing::of_login(context, Some(&subject), target)?;
+    let sealed = sealing::seal_for_login(context, Some(&subject), target)?;
     let actor_claim = actors.claim(&pseudonyms);
     let chain = (!resource.calls.is_empty()).then(|| {
-        let chain = StoredSubject::new(KnownParty::of(&subject), actors, context.token_id);
+        let chain = StoredSubject::new(KnownParty::from_token(&subject), actors, context.token_id);
         let released = projection.claims.clone();
         Box::new(StoredSubject { released, ..chain.with_login(&subject, &login) })
     });

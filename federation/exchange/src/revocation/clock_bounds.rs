@@ -27,7 +27,7 @@ const LAG: Ttl = Ttl::from_seconds(60);
 /// Without a connection to the other regions, the common time stands still. `age` is the age of the
 /// view, or `None` if the node has had no connection since its start.
 #[must_use]
-pub fn present(common: UnixTime, age: Option<Duration>, clock: UnixTime) -> UnixTime {
+pub fn cut_off_time(common: UnixTime, age: Option<Duration>, clock: UnixTime) -> UnixTime {
     let Some(age) = age else { return clock.max(common) };
     let age = Ttl::from_seconds(u32::try_from(age.as_secs()).unwrap_or(u32::MAX));
     let latest = common.plus(LAG).plus(age);
@@ -57,7 +57,7 @@ mod tests {
         for (clock, present_) in
             [(10_000, 10_000), (10_060, 10_060), (9_999, 10_060), (10_061, 10_060), (0, 10_060)]
         {
-            let got = present(at(10_000), Some(Duration::ZERO), at(clock));
+            let got = cut_off_time(at(10_000), Some(Duration::ZERO), at(clock));
             assert_eq!(got, at(present_), "{clock}");
         }
     }
@@ -73,7 +73,7 @@ mod tests {
             (None, 13_600, 13_600),
             (None, 9_000, 10_000),
         ] {
-            let got = present(at(10_000), age, at(clock));
+            let got = cut_off_time(at(10_000), age, at(clock));
             assert_eq!(got, at(present_), "{age:?} {clock}");
         }
     }

@@ -20,23 +20,23 @@ impl DeliveryOutcome {
     /// Converts an outcome of `apply`. `expired` is true if everything that the revocation covers
     /// has expired by [`past`](super::past), because the common time alone may be wrong.
     #[must_use]
-    pub const fn of_outcome(outcome: Outcome, expired: bool) -> Self {
+    pub const fn from_outcome(outcome: Outcome, expired: bool) -> Self {
         match outcome {
             Outcome::Applied | Outcome::Duplicate | Outcome::Pending => Self::Committed,
-            Outcome::Refused(objection) => Self::of_objection(objection, expired),
+            Outcome::Refused(objection) => Self::from_objection(objection, expired),
         }
     }
 
     /// Converts the response of a leader that did not append the revocation to the log.
     #[must_use]
-    pub const fn of_rejection(rejection: Rejection, expired: bool) -> Self {
+    pub const fn from_rejection(rejection: Rejection, expired: bool) -> Self {
         match rejection {
-            Rejection::Objection(objection) => Self::of_objection(objection, expired),
+            Rejection::Objection(objection) => Self::from_objection(objection, expired),
             Rejection::ClocksApart { .. } | Rejection::NotTheBearers => Self::Again(rejection),
         }
     }
 
-    const fn of_objection(objection: Objection, expired: bool) -> Self {
+    const fn from_objection(objection: Objection, expired: bool) -> Self {
         match objection {
             Objection::Expired if expired => Self::Committed,
             // The sender's ledger is behind, or a limit is reached that is lifted with time.
@@ -71,23 +71,26 @@ mod tests {
     fn committed_or_expired_revocations_are_held_and_others_are_distinguished() {
         for outcome in [Outcome::Applied, Outcome::Duplicate, Outcome::Refused(Objection::Expired)]
         {
-            assert_eq!(DeliveryOutcome::of_outcome(outcome, true), DeliveryOutcome::Committed);
+            assert_eq!(DeliveryOutcome::from_outcome(outcome, true), DeliveryOutcome::Committed);
         }
         let refused = Outcome::Refused(Objection::NotAuthorised);
         assert_eq!(
-            DeliveryOutcome::of_outcome(refused, false),
+            DeliveryOutcome::from_outcome(refused, false),
             DeliveryOutcome::Refused(Objection::NotAuthorised)
         );
         let full = Rejection::Objection(Objection::QuotaExceeded);
         for later in [full, Rejection::ClocksApart { seconds: 90 }, Rejection::NotTheBearers] {
-            assert_eq!(DeliveryOutcome::of_rejection(later, false), DeliveryOutcome::Again(later));
+            assert_eq!(
+                DeliveryOutcome::from_rejection(later, false),
+                DeliveryOutcome::Again(later)
+            );
         }
     }
 
     #[test]
     fn what_has_expired_by_the_common_time_alone_is_refused() {
         let (refused, expired) = (DeliveryOutcome::Refused(Objection::Expired), Objection::Expired);
-        assert_eq!(DeliveryOutcome::of_outcome(Outcome::Refused(expired), false), refused);
-        assert_eq!(DeliveryOutcome::of_rejection(Rejection::Objection(expired), false), refused);
+        assert_eq!(DeliveryOutcome::from_outcome(Outcome::Refused(expired), false), refused);
+        assert_eq!(DeliveryOutcome::from_rejection(Rejection::Objection(expired), false), refused);
     }
 }

@@ -13,7 +13,7 @@ mod revoke;
 mod unrevocable;
 mod view;
 
-pub use clock_bounds::{past, present};
+pub use clock_bounds::{cut_off_time, past};
 pub use delivery_outcome::DeliveryOutcome;
 pub use lists::{ListStamp, ListView};
 pub(crate) use logout_retention::logout_reach;

@@ -29,7 +29,7 @@ pub struct News {
 impl News {
     /// Returns the news that concern every token.
     #[must_use]
-    pub fn everything() -> Self {
+    pub fn all_tokens() -> Self {
         Self { everything: true, keys: BTreeSet::new() }
     }
 

@@ -213,16 +213,28 @@ pub fn order(
         RevocationTarget::Token(token) => vec![by_index(issuer, token.status(), token.expires())],
         RevocationTarget::Login(login) => vec![by_index(issuer, login.status, login.expires)],
         RevocationTarget::List(list) => {
-            measured(issuer, Target::List(list), mode, TOKENS_CUTOFF_LIFETIME, now)
+            target_revocations(issuer, Target::List(list), mode, TOKENS_CUTOFF_LIFETIME, now)
         }
         RevocationTarget::Client(id) => {
             let id = ClientId::new(id);
             policy.clients.get(&id).ok_or(OrderError::UnknownClient)?;
-            measured(owner, Target::Client(id.number()), mode, TOKENS_CUTOFF_LIFETIME, now)
+            target_revocations(
+                owner,
+                Target::Client(id.number()),
+                mode,
+                TOKENS_CUTOFF_LIFETIME,
+                now,
+            )
         }
         RevocationTarget::Rule(id) => {
             let rule = policy.transfers.get(id).ok_or(OrderError::UnknownRule)?;
-            measured(owner, Target::TransferRule(rule.number()), mode, TOKENS_CUTOFF_LIFETIME, now)
+            target_revocations(
+                owner,
+                Target::TransferRule(rule.number()),
+                mode,
+                TOKENS_CUTOFF_LIFETIME,
+                now,
+            )
         }
         RevocationTarget::Session(party) => {
             let session = session(policy, party)?;
@@ -254,7 +266,7 @@ pub fn order(
 /// Returns the revocations of one target. A block also needs a cut-off with its own expiry, from
 /// which the time of the cut-off is derived. The ids of blocks and lifts follow from the view: see
 /// [`RevocationView::block`](super::RevocationView::block).
-fn measured(
+fn target_revocations(
     owner: RegionNumber,
     target: Target,
     mode: RevocationMode,
@@ -306,16 +318,19 @@ impl Users<'_> {
         let Self { keys, owner, now, .. } = *self;
         let own = keys.digest.all().map(|key| target(owner, key));
         let mut revocations: Vec<Revoke> =
-            own.flat_map(|target| measured(owner, target, mode, kept, now)).collect();
+            own.flat_map(|target| target_revocations(owner, target, mode, kept, now)).collect();
         if mode != RevocationMode::Lift {
-            revocations.extend(self.abroad(target));
+            revocations.extend(self.remote_revocations(target));
         }
         revocations
     }
 
     /// Returns the revocations of a session or person for the other regions, which read other
     /// digests.
-    fn abroad(&self, target: impl Fn(RegionNumber, &DigestKey) -> Target) -> Vec<Revoke> {
+    fn remote_revocations(
+        &self,
+        target: impl Fn(RegionNumber, &DigestKey) -> Target,
+    ) -> Vec<Revoke> {
         let Self { policy, keys, owner, .. } = *self;
         let others = policy.region_numbers.values().filter(|reader| **reader != owner);
         let of = |reader: &RegionNumber| {
@@ -383,7 +398,7 @@ impl Users<'_> {
         let mut revocations: Vec<Revoke> = own.map(revocation).collect();
         // A stand-in cannot find the tokens that the home region issued before.
         if self.is_stand_in() {
-            revocations.extend(self.abroad(target));
+            revocations.extend(self.remote_revocations(target));
         }
         revocations
     }

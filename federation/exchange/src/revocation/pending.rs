@@ -171,14 +171,14 @@ impl PendingRevocations {
 
     pub(super) fn login(&self, login: &Login, now: UnixTime) -> RevocationStatus {
         let status = |(owner, target)| {
-            self.status_of(owner, target, now, |mode, at| login.is_over(&target, mode, at))
+            self.target_status(owner, target, now, |mode, at| login.is_over(&target, mode, at))
         };
         login.targets().map(status).max().unwrap_or(RevocationStatus::Free)
     }
 
     /// Returns the revocation status of a target for which a token is requested. `logged_out`
     /// decides whether a refused cut-off that was made at this time applies to the request.
-    pub(super) fn status_of(
+    pub(super) fn target_status(
         &self,
         owner: RegionNumber,
         target: Target,
@@ -212,7 +212,7 @@ impl PendingRevocations {
 
     /// Returns the tokens that these revocations may concern.
     #[must_use]
-    pub fn news(&self) -> News {
+    pub fn delta(&self) -> News {
         let mut news = News::default();
         self.add_news(&Self::default(), &mut news);
         news

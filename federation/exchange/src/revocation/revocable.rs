@@ -59,7 +59,7 @@ pub struct Revocable<'a> {
 impl<'a> Revocable<'a> {
     /// Describes a token of this region of which only the status list index is known.
     #[must_use]
-    pub const fn of_status(status: StatusReference) -> Self {
+    pub const fn from_status(status: StatusReference) -> Self {
         Self {
             issuer: None,
             status,
@@ -75,13 +75,13 @@ impl<'a> Revocable<'a> {
 
     /// Describes a token of this region with its sealed data.
     #[must_use]
-    pub fn of_trailer(status: StatusReference, trailer: &'a Trailer) -> Self {
+    pub fn from_trailer(status: StatusReference, trailer: &'a Trailer) -> Self {
         let owned = |digest: Option<Fixed<16>>| trailer.home.zip(digest);
         Self {
             issuer: None,
             status,
             position: trailer.position,
-            client: registered(trailer.client),
+            client: client_registration(trailer.client),
             subject: owned(trailer.subject.map(|digest| digest.fixed())),
             session: owned(trailer.session.map(|digest| digest.fixed())),
             login: trailer.login,
@@ -94,7 +94,7 @@ impl<'a> Revocable<'a> {
     pub(super) fn targets(&self) -> impl Iterator<Item = (RegionNumber, Target)> {
         let subject = self.subject.map(|(owner, digest)| (owner, Target::Subject(digest)));
         let session = self.session.map(|(owner, digest)| (owner, Target::Session(digest)));
-        let ancestors = self.ancestors.iter().map(|ancestor| registered(ancestor.client));
+        let ancestors = self.ancestors.iter().map(|ancestor| client_registration(ancestor.client));
         let clients = std::iter::once(self.client).chain(ancestors).flatten();
         let clients = clients.map(|(owner, number)| (owner, Target::Client(number)));
         let rule = self.rule.map(|(owner, number)| (owner, Target::TransferRule(number)));
@@ -104,7 +104,7 @@ impl<'a> Revocable<'a> {
 
 /// Returns the region that registered a client, and the client's number there; `None` in an empty
 /// trailer.
-fn registered(client: ClientReference) -> Option<(RegionNumber, u32)> {
+fn client_registration(client: ClientReference) -> Option<(RegionNumber, u32)> {
     client.region.map(|region| (region, client.number))
 }
 

@@ -55,7 +55,7 @@ pub fn revoke(
             return RevokeDecision::Refused(refusal::TOKEN_UNCONFIRMED);
         }
     };
-    if !token.is_of(&caller.client().id) {
+    if !token.is_issued_to(&caller.client().id) {
         return RevokeDecision::Refused(refusal::TOKEN_OF_ANOTHER_CLIENT);
     }
     if token.expires() <= past {

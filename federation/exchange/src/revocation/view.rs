@@ -43,7 +43,7 @@ impl RevocationView {
 
     /// Returns the view of a node of region `own`.
     #[must_use]
-    pub fn united(
+    pub fn combine(
         own: RegionNumber,
         ledger: &Ledger,
         overlay: Arc<PendingRevocations>,
@@ -90,7 +90,7 @@ impl RevocationView {
 
     /// Returns the tokens that may have been revoked since `before` was the current view.
     #[must_use]
-    pub fn news_since(&self, before: &Self) -> News {
+    pub fn delta_since(&self, before: &Self) -> News {
         let mut news = News::default();
         news.add_agreed(&self.agreed, &before.agreed);
         self.local.add_news(&before.local, &mut news);
@@ -122,7 +122,7 @@ impl RevocationView {
     /// Returns the revocation status of the login behind a token, for further tokens. It is the
     /// status of all tokens that were issued for the login up to the token's ledger position.
     #[must_use]
-    pub fn login_of(&self, token: &Revocable<'_>, now: UnixTime) -> RevocationStatus {
+    pub fn login_status(&self, token: &Revocable<'_>, now: UnixTime) -> RevocationStatus {
         let subject = token.subject.map(|(owner, digest)| (owner, Target::Subject(digest)));
         let session = token.session.map(|(owner, digest)| (owner, Target::Session(digest)));
         let status = |(owner, target): (RegionNumber, Target)| {
@@ -301,7 +301,7 @@ impl RevocationView {
     fn target(&self, owner: RegionNumber, target: Target, now: UnixTime) -> RevocationStatus {
         let [local, overlay] = [&self.local, &self.overlay].map(|pending| {
             // A cut-off does not affect later tokens.
-            pending.status_of(owner, target, now, |_, _| false)
+            pending.target_status(owner, target, now, |_, _| false)
         });
         local.max(overlay).max(self.agreed_status(owner, target, now, |_, _| false))
     }

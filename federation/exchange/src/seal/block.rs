@@ -97,7 +97,7 @@ impl ReaderKey {
     ) -> Option<[u8; BLOCK_BYTES]> {
         let head = head.to_bytes();
         let mut body = Zeroizing::new(trailer.to_bytes());
-        let key = self.key_of(token)?;
+        let key = self.token_key(token)?;
         let tag = key.seal_in_place_separate_tag(nonce(), Aad::from(head), &mut *body).ok()?;
         let mut block = [0; BLOCK_BYTES];
         *block.first_chunk_mut()? = head;
@@ -114,7 +114,7 @@ impl ReaderKey {
     ) -> Result<Trailer, UnsealError> {
         let (head, sealed) =
             block.split_first_chunk::<HEAD_BYTES>().ok_or(UnsealError::Malformed)?;
-        let key = self.key_of(token).ok_or(UnsealError::Refused)?;
+        let key = self.token_key(token).ok_or(UnsealError::Refused)?;
         let mut sealed = Zeroizing::new(sealed.to_vec());
         let body = key
             .open_in_place(nonce(), Aad::from(head), &mut sealed)
@@ -123,7 +123,7 @@ impl ReaderKey {
         body.and_then(Trailer::from_bytes).ok_or(UnsealError::Content)
     }
 
-    fn key_of(&self, token: TokenName<'_>) -> Option<LessSafeKey> {
+    fn token_key(&self, token: TokenName<'_>) -> Option<LessSafeKey> {
         self.derive(token.id.as_bytes(), &[token.issuer.as_bytes()])
     }
 
@@ -154,7 +154,7 @@ impl Head {
     }
 
     /// Reads the head of a block.
-    pub(super) fn of(block: &[u8; BLOCK_BYTES]) -> Result<Self, UnsealError> {
+    pub(super) fn from_block(block: &[u8; BLOCK_BYTES]) -> Result<Self, UnsealError> {
         let [version, r0, r1, k0, k1, ..] = *block;
         Self::check_version(version)?;
         let key = KeyVersion::new(u16::from_be_bytes([k0, k1])).ok_or(UnsealError::Malformed)?;

@@ -107,10 +107,10 @@ impl SealKeys {
         own: &Trailer,
         others: &BTreeMap<RegionNumber, Trailer>,
     ) -> Result<Value, SealError> {
-        let mut blocks = vec![sealed(self.region, &self.own, token, own)?];
+        let mut blocks = vec![seal_trailer(self.region, &self.own, token, own)?];
         for (reader, trailer) in others {
             let keys = self.to.get(reader).ok_or(SealError::KeyMissing { reader: *reader })?;
-            blocks.push(sealed(*reader, keys, token, trailer)?);
+            blocks.push(seal_trailer(*reader, keys, token, trailer)?);
         }
         Ok(Value::Array(blocks))
     }
@@ -121,7 +121,7 @@ impl SealKeys {
         token: TokenName<'_>,
         claim: Option<&Value>,
     ) -> Result<Trailer, UnsealError> {
-        opened(self.region, Some(&self.own), token, claim)
+        open_trailer(self.region, Some(&self.own), token, claim)
     }
 
     /// Opens this region's trailer in the claim `exq` of a token that region `source` issued.
@@ -131,11 +131,11 @@ impl SealKeys {
         token: TokenName<'_>,
         claim: Option<&Value>,
     ) -> Result<Trailer, UnsealError> {
-        opened(self.region, self.from.get(&source), token, claim)
+        open_trailer(self.region, self.from.get(&source), token, claim)
     }
 }
 
-fn sealed(
+fn seal_trailer(
     reader: RegionNumber,
     keys: &Versions<ReaderKey>,
     token: TokenName<'_>,
@@ -147,7 +147,7 @@ fn sealed(
     Ok(Value::String(base64url(&block)))
 }
 
-fn opened(
+fn open_trailer(
     reader: RegionNumber,
     keys: Option<&Versions<ReaderKey>>,
     token: TokenName<'_>,
@@ -162,7 +162,7 @@ fn opened(
         let version = *bytes.first().ok_or(UnsealError::Malformed)?;
         Head::check_version(version)?;
         let block = <[u8; BLOCK_BYTES]>::try_from(bytes).map_err(|_| UnsealError::Malformed)?;
-        let head = Head::of(&block)?;
+        let head = Head::from_block(&block)?;
         if head.reader == Some(reader) {
             let key = keys.and_then(|keys| keys.find(head.key));
             let key = key.ok_or(UnsealError::KeyUnknown { version: head.key })?;

@@ -70,12 +70,12 @@ impl OpaqueToken {
     /// Takes a text that has the form of an opaque token; `None` for any other text.
     #[must_use]
     pub fn parse(used: OpaqueUse, text: &str) -> Option<Self> {
-        Self::is_one(used, text).then(|| Self(Zeroizing::new(text.to_owned())))
+        Self::is_well_formed(used, text).then(|| Self(Zeroizing::new(text.to_owned())))
     }
 
     /// Returns whether a text has the form of an opaque token.
     #[must_use]
-    pub fn is_one(used: OpaqueUse, text: &str) -> bool {
+    pub fn is_well_formed(used: OpaqueUse, text: &str) -> bool {
         let bytes = text.strip_prefix(used.prefix()).and_then(from_base64url);
         bytes.is_some_and(|bytes| bytes.len() == 32)
     }

@@ -89,7 +89,7 @@ pub(crate) fn admit_assertion<'a>(
         return Err(refusal::GRANT_OF_ANOTHER_CLIENT.into());
     }
     let slack = upstream.clock_slack;
-    let of_time = |fault| unacceptable.because(cause::of_time(fault, slack, LIFETIME_MAX));
+    let of_time = |fault| unacceptable.because(cause::for_time(fault, slack, LIFETIME_MAX));
     if !members.contains_key("iat") {
         return Err(of_time(TimeFault::Missing("iat")));
     }
@@ -103,7 +103,7 @@ pub(crate) fn admit_assertion<'a>(
     at_home(policy, upstream, token.claims(), false)?;
     let party = party(upstream, token.claims(), false);
     let party: Party = party.map_err(|cause| unacceptable.because(cause))?;
-    let bound = Bound::of(members);
+    let bound = Bound::from_claims(members);
     let (kind, token) = (TokenType::Jwt, token.into());
     Ok((Admitted { upstream, token, expires, party, kind, bound }, replay))
 }

@@ -62,7 +62,7 @@ pub(super) fn at_home(
             })?,
     };
     if *home == policy.region {
-        let unmet = cause::of_unmet(upstream, claims.members());
+        let unmet = cause::for_required_claims(upstream, claims.members());
         return unmet.map_or(Ok(()), |cause| Err(refusal::CLAIMS_NOT_ACCEPTED.because(cause)));
     }
     let hint = policy.region_issuers.get(home).map(|issuer| Hint::HomeIssuer(issuer.clone()));

@@ -37,7 +37,7 @@ impl VerifiedToken {
     ///
     /// Only `active` is required. The provider confirms the token at this time, so a token without
     /// `iat` counts as issued now. A token without `exp` is valid for five minutes.
-    pub fn of_answer(
+    pub fn from_introspection(
         digest: [u8; 32],
         upstream: &Upstream,
         answer: &[u8],

@@ -21,7 +21,7 @@ pub(super) enum WrongKind<'policy> {
     #[error("the payload must meet this condition: {0}")]
     Marker(&'policy Marker),
     /// The profile does not list the header's `typ`.
-    #[error("the profile accepts {} as `typ` of the header", any_of(.0))]
+    #[error("the profile accepts {} as `typ` of the header", describe_types(.0))]
     Typ(&'policy [String]),
 }
 
@@ -36,7 +36,7 @@ impl WrongKind<'_> {
     }
 }
 
-fn any_of(typs: &[String]) -> String {
+fn describe_types(typs: &[String]) -> String {
     if typs.is_empty() {
         return "no value".to_owned();
     }

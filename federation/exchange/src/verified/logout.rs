@@ -211,7 +211,7 @@ pub fn logged_out<'policy>(
     let untrusted = refusal::LOGOUT_TOKEN_UNTRUSTED;
     let jws = read.map_err(|fault| untrusted.because(fault.to_string()))?;
     let upstream = policy.upstreams.get(jws.issuer().unwrap_or_default());
-    let upstream = upstream.ok_or_else(|| untrusted.because(cause::of_issuer(policy)))?;
+    let upstream = upstream.ok_or_else(|| untrusted.because(cause::for_unknown_issuer(policy)))?;
     let Some(IssuerKeys::Available(keys)) = keys else {
         return Err(Refusal::from(refusal::ISSUER_KEYS_UNAVAILABLE).into());
     };

@@ -28,7 +28,7 @@ pub(super) struct Ids {
 }
 
 impl Ids {
-    pub(super) fn of_text(&self, fault: JwsError) -> Refusal {
+    pub(super) fn parse_refusal(&self, fault: JwsError) -> Refusal {
         let id = match fault {
             JwsError::AlgorithmUnknown => self.algorithm,
             JwsError::TooLarge => self.too_large,
@@ -43,7 +43,7 @@ impl Ids {
         id.because(fault.to_string())
     }
 
-    pub(super) fn of_signature(&self, fault: NotVerified, cause: RefusalCause) -> Refusal {
+    pub(super) fn signature_refusal(&self, fault: NotVerified, cause: RefusalCause) -> Refusal {
         let id = match fault {
             NotVerified::Algorithm => self.algorithm,
             NotVerified::KeyUnknown | NotVerified::Signature => self.untrusted,
@@ -52,7 +52,7 @@ impl Ids {
         id.because(cause)
     }
 
-    pub(super) fn of_time(&self, fault: TimeFault, upstream: &Upstream) -> Refusal {
+    pub(super) fn time_refusal(&self, fault: TimeFault, upstream: &Upstream) -> Refusal {
         let id = match fault {
             TimeFault::Expired => self.expired,
             TimeFault::Malformed(_) | TimeFault::Missing(_) | TimeFault::Reversed => {
@@ -61,10 +61,10 @@ impl Ids {
             TimeFault::NotYetValid => self.not_yet_valid,
             TimeFault::TooLong => self.lifetime,
         };
-        id.because(cause::of_time(fault, upstream.clock_slack, upstream.lifetime_max))
+        id.because(cause::for_time(fault, upstream.clock_slack, upstream.lifetime_max))
     }
 
-    pub(super) const fn of(role: TokenRole) -> Self {
+    pub(super) const fn for_role(role: TokenRole) -> Self {
         match role {
             TokenRole::Subject => Self {
                 malformed: refusal::SUBJECT_TOKEN_MALFORMED,

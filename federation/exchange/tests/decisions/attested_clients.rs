@@ -37,13 +37,13 @@ upstream_ids = ["gateway"]
 const FAILED: &str = "client_authentication_failed";
 
 fn world() -> World {
-    let mut world = World::of(&format!("{REGION}\n{WALLET}"), &numbered_federation());
+    let mut world = World::from_files(&format!("{REGION}\n{WALLET}"), &numbered_federation());
     let wallet = world.policy.clients.get_mut(&ClientId::new("wallet")).unwrap();
     wallet.refresh_for = Some(Ttl::from_seconds(8 * 3_600));
     world
 }
 
-fn of_instance(instance: &str, now: u64) -> Value {
+fn attestation_claims(instance: &str, now: u64) -> Value {
     let key = public_key(instance).to_jwk(Algorithm::EdDsa);
     json!({"sub": "wallet", "iat": now - 60, "exp": now + 3_600, "cnf": {"jwk": key}})
 }
@@ -61,18 +61,18 @@ fn proof_header() -> Value {
     json!({"typ": "oauth-client-attestation-pop+jwt"})
 }
 
-fn brought(world: &World, attestation: String, proof: String) -> Attestation {
+fn presented_attestation(world: &World, attestation: String, proof: String) -> Attestation {
     let nonces = &seal_keys(&world.policy).digest;
     let challenged_until = challenged_until(&proof, nonces, world.now);
     Attestation { attestation, proof, client_id: None, published: None, challenged_until }
 }
 
 /// Returns valid credentials of an instance.
-pub(crate) fn of(world: &World, instance: &str) -> ClientCredentials {
-    let claims = of_instance(instance, world.now.seconds());
+pub(crate) fn valid_credentials(world: &World, instance: &str) -> ClientCredentials {
+    let claims = attestation_claims(instance, world.now.seconds());
     let attestation = signed_by("attester", &attestation_header(), &claims);
     let proof = signed_by(instance, &proof_header(), &proof(world));
-    ClientCredentials::Attestation(brought(world, attestation, proof))
+    ClientCredentials::Attestation(presented_attestation(world, attestation, proof))
 }
 
 fn id(result: Result<AuthenticatedClient<'_>, Refusal>) -> &'static str {
@@ -83,10 +83,11 @@ fn id(result: Result<AuthenticatedClient<'_>, Refusal>) -> &'static str {
 /// refusal, or an empty text.
 fn tried(changes: &Value, of_proof: &Value) -> &'static str {
     let world = world();
-    let claims = with(&of_instance("phone", NOW), changes);
+    let claims = with(&attestation_claims("phone", NOW), changes);
     let attestation = signed_by("attester", &attestation_header(), &claims);
     let proof = signed_by("phone", &proof_header(), &with(&proof(&world), of_proof));
-    let credentials = ClientCredentials::Attestation(brought(&world, attestation, proof));
+    let credentials =
+        ClientCredentials::Attestation(presented_attestation(&world, attestation, proof));
     id(authenticate(&world.policy, &credentials, world.now))
 }
 
@@ -94,7 +95,8 @@ fn tried(changes: &Value, of_proof: &Value) -> &'static str {
 fn an_instance_that_proves_its_key_is_the_client_and_its_proof_counts_once() {
     let world = world();
     let [phone, tablet] = ["phone", "tablet"].map(|instance| {
-        let client = authenticate(&world.policy, &of(&world, instance), world.now).unwrap();
+        let client =
+            authenticate(&world.policy, &valid_credentials(&world, instance), world.now).unwrap();
         assert_eq!(client.instance(), Some(&public_key(instance).thumbprint()));
         assert!(client.proved().is_none(), "tokens are bound to what a token request proves");
         client.replay().unwrap()
@@ -152,11 +154,12 @@ fn a_proof_is_for_this_region_now_and_answers_its_challenge() {
 #[test]
 fn nothing_else_that_is_signed_passes_for_either() {
     let world = world();
-    let claims = of_instance("phone", NOW);
+    let claims = attestation_claims("phone", NOW);
     let tried = |by: &str, header: &Value, proved_by: &str, of_proof: &Value| {
         let attestation = signed_by(by, header, &claims);
         let proof = signed_by(proved_by, of_proof, &proof(&world));
-        let credentials = ClientCredentials::Attestation(brought(&world, attestation, proof));
+        let credentials =
+            ClientCredentials::Attestation(presented_attestation(&world, attestation, proof));
         id(authenticate(&world.policy, &credentials, world.now))
     };
     let (right, proof) = (attestation_header(), proof_header());
@@ -168,7 +171,9 @@ fn nothing_else_that_is_signed_passes_for_either() {
     assert_eq!(tried("attester", &json!({}), "phone", &proof), FAILED);
     assert_eq!(tried("attester", &right, "phone", &json!({"typ": "dpop+jwt"})), FAILED);
 
-    let ClientCredentials::Attestation(good) = of(&world, "phone") else { panic!("another kind") };
+    let ClientCredentials::Attestation(good) = valid_credentials(&world, "phone") else {
+        panic!("another kind")
+    };
     let named = |id: &str| {
         let brought = Attestation { client_id: Some(id.to_owned()), ..good.clone() };
         self::id(authenticate(&world.policy, &ClientCredentials::Attestation(brought), world.now))
@@ -182,7 +187,7 @@ fn a_login_goes_on_at_the_instance_where_it_began() {
     let first = world.ask(&ada()).by_client("wallet").decide().unwrap();
     let held = first.continuation.unwrap().login.unwrap().to_stored();
     assert_eq!(held["instance"], json!(public_key("wallet").thumbprint()));
-    let go_on = |instance: Value| {
+    let refresh = |instance: Value| {
         let mut held = held.clone();
         held.insert("instance".to_owned(), instance);
         let mut ask = world.ask(&json!({})).by_client("wallet");
@@ -195,7 +200,7 @@ fn a_login_goes_on_at_the_instance_where_it_began() {
         let result = ask.decide_by(GrantInput::Login { login, used: None });
         result.map_or_else(|refusal| refusal.id.as_str(), |_| "")
     };
-    assert_eq!(go_on(held["instance"].clone()), "");
+    assert_eq!(refresh(held["instance"].clone()), "");
     let other = json!(public_key("tablet").thumbprint());
-    assert_eq!(go_on(other), "refresh_token_unacceptable");
+    assert_eq!(refresh(other), "refresh_token_unacceptable");
 }

@@ -14,7 +14,7 @@ fn world(scopes: &str, tables: &str) -> World {
     let upstream = "preset = \"keycloak\"\n";
     let region = REGION.replacen(resource, &format!("{resource}{KNOWN}"), 1);
     let region = region.replacen(upstream, &format!("{upstream}{scopes}"), 1);
-    World::of(&(region + tables), FEDERATION)
+    World::from_files(&(region + tables), FEDERATION)
 }
 
 fn asking<'w>(mut ask: Ask<'w>, details: &Value) -> Ask<'w> {
@@ -22,7 +22,7 @@ fn asking<'w>(mut ask: Ask<'w>, details: &Value) -> Ask<'w> {
     ask
 }
 
-fn carrying(details: &Value) -> Value {
+fn claims_with_details(details: &Value) -> Value {
     with(&ada(), &json!({ "authorization_details": details }))
 }
 
@@ -31,12 +31,12 @@ fn a_token_has_the_details_that_were_asked_for_and_carried() {
     let world = world("", "");
     let [all, read] = [json!(["list", "read", "delete"]), json!(["read"])]
         .map(|actions| json!([{"type": "export", "actions": actions}]));
-    let ask = asking(world.ask(&carrying(&all)), &read);
+    let ask = asking(world.ask(&claims_with_details(&all)), &read);
     assert_eq!(ask.payload()["authorization_details"], read);
     assert_eq!(ask.decide().unwrap().token.authorization_details(), Some(read.clone()));
     assert_eq!(ask.issued().payload()["authorization_details"], read);
     assert!(ask.payload().get("scope").is_none(), "one thing, and no scope besides");
-    let unasked = world.ask(&carrying(&all)).payload();
+    let unasked = world.ask(&claims_with_details(&all)).payload();
     assert!(unasked.get("authorization_details").is_none(), "the request had no details");
 }
 
@@ -48,10 +48,10 @@ fn what_the_global_token_lacks_is_refused_unless_policy_decides() {
     assert_eq!(asking(by_policy.ask(&ada()), &read).refusal(), "");
     let unknown = json!([{"type": "export", "actions": ["delete"]}]);
     for world in [&by_token, &by_policy] {
-        let ask = asking(world.ask(&carrying(&unknown)), &unknown);
+        let ask = asking(world.ask(&claims_with_details(&unknown)), &unknown);
         assert_eq!(ask.refusal(), "authorization_details_unsupported");
-        let elsewhere =
-            asking(world.ask(&carrying(&read)), &read).to(&["https://api.eu.example/bank"], &[]);
+        let elsewhere = asking(world.ask(&claims_with_details(&read)), &read)
+            .to(&["https://api.eu.example/bank"], &[]);
         assert_eq!(elsewhere.refusal(), "authorization_details_unsupported");
     }
 }

@@ -122,16 +122,17 @@ impl Regions {
         let federation = numbered_federation();
         let mut ledger = ledger::World::new(3, 1);
         ledger.activate(1, ISSUER, KeyPurpose::BorderGrant);
-        let [mut eu, mut us] = [World::of(&eu, &federation), World::of(us, &federation)];
+        let [mut eu, mut us] =
+            [World::from_files(&eu, &federation), World::from_files(us, &federation)];
         (eu.now, us.now) =
             (UnixTime::from_seconds(ledger::NOW), UnixTime::from_seconds(ledger::NOW));
         let mut regions = Self { eu, us, ledger };
-        regions.look();
+        regions.poll();
         regions
     }
 
     /// Updates both regions' views of the ledger.
-    fn look(&mut self) {
+    fn poll(&mut self) {
         for (number, world) in (1..).zip([&mut self.eu, &mut self.us]) {
             show(&self.ledger, number, world);
         }
@@ -140,7 +141,7 @@ impl Regions {
     fn agree(&mut self, number: u16, target: Target, mode: Mode) {
         let command = revoke(number, target, mode, ledger::NOW + 3_600);
         assert_eq!(self.ledger.propose(number, command), Outcome::Applied);
-        self.look();
+        self.poll();
     }
 
     /// Returns the request of Ada's gateway for a border grant to `us-east`.
@@ -195,7 +196,7 @@ pub(super) fn home(transfer: &str) -> String {
 /// Updates a region's view of the ledger.
 pub(super) fn show(ledger: &ledger::World, number: u16, world: &mut World) {
     let none = Arc::default;
-    world.revocations = RevocationView::united(region(number), &ledger.ledger, none(), none());
+    world.revocations = RevocationView::combine(region(number), &ledger.ledger, none(), none());
     world.position = LedgerPosition { epoch: ledger::LEDGER.epoch, index: ledger.index - 1 };
 }
 
@@ -254,7 +255,7 @@ fn a_person_has_unlinkable_names_on_each_side_of_a_border() {
         assert!(!names[at + 1..].contains(name), "{name}");
     }
     // Another token for the same person has the same names.
-    let again = regions.ask().drawing(77).decide().unwrap();
+    let again = regions.ask().with_random_byte(77).decide().unwrap();
     assert_eq!(payload(&again)["sub"], names[1]);
     assert_eq!(payload(&regions.redeem(&signed_as_issued(&again)).unwrap())["sub"], names[2]);
 }
@@ -353,11 +354,11 @@ fn a_stale_view_stops_transfers_in_both_directions() {
     };
     let stale = ViewFacts { now: seconds(30), as_of: AsOf::Probe(seconds(1)) };
     assert_eq!(
-        regions.eu.ask(&person()).under(stale).refusal(),
+        regions.eu.ask(&person()).with_view(stale).refusal(),
         "",
         "requests without a transfer continue"
     );
-    assert_eq!(regions.ask().under(stale).refusal(), "view_stale");
+    assert_eq!(regions.ask().with_view(stale).refusal(), "view_stale");
     let redeemed = regions.redeem_as("support", &regions.grant(), |ask| ask.view = stale);
     assert_eq!(refused(redeemed), "view_stale");
     let known = judge_view(&regions.us.policy, Some(&regions.token()), None, &stale);
@@ -380,13 +381,13 @@ fn suspending_a_rule_stops_transfers_and_revokes_its_tokens() {
 fn a_subject_can_be_revoked_after_its_transfer_rule_is_removed() {
     let mut regions = Regions::new();
     let token = regions.token();
-    let policy = World::of(REGION, &numbered_federation()).policy;
+    let policy = World::from_files(REGION, &numbered_federation()).policy;
     let party = RevokedParty { upstream: "global", tenant: None, value: "ada", service: false };
     let (named, mode) = (RevocationTarget::Subject(party), RevocationMode::Cutoff);
     for made in order(&policy, &seal_keys(&policy), named, mode, regions.eu.now).unwrap() {
         assert_eq!(regions.ledger.propose(1, Command::Revoke(made)), Outcome::Applied);
     }
-    regions.look();
+    regions.poll();
     assert!(regions.us.revocations.is_revoked(&token.revocable(), regions.us.now));
 }
 
@@ -439,7 +440,7 @@ fn a_grant_is_for_one_client_of_one_region_and_once() {
     assert_eq!(refused(regions.redeem_as("other", &grant, |_| ())), "grant_of_another_client");
     let (one, two) = (regions.redeem(&grant).unwrap(), regions.redeem(&grant).unwrap());
     assert!(one.replays.len() == 1 && one.replays == two.replays, "its use is to be remembered");
-    let another = signed_as_issued(&regions.ask().drawing(3).decide().unwrap());
+    let another = signed_as_issued(&regions.ask().with_random_byte(3).decide().unwrap());
     assert_ne!(regions.redeem(&another).unwrap().replays, one.replays);
 }
 
@@ -535,7 +536,7 @@ fn a_key_for_access_tokens_signs_no_grant() {
     let mut regions = Regions::new();
     regions.ledger = ledger::World::new(3, 1);
     regions.ledger.activate(1, ISSUER, KeyPurpose::AccessToken);
-    regions.look();
+    regions.poll();
     assert_eq!(refused(regions.redeem(&regions.grant())), "grant_unacceptable");
 }
 
@@ -588,7 +589,7 @@ fn no_grant_is_issued_for_a_revoked_region() {
     for by in [1, 3] {
         regions.ledger.propose(by, command.clone());
     }
-    regions.look();
+    regions.poll();
     assert_eq!(regions.ask().refusal(), "target_region_closed");
 }
 

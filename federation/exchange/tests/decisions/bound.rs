@@ -71,7 +71,7 @@ fn a_gateway_exchanges_bound_tokens_that_are_meant_for_it_where_the_policy_says_
     let secret = format!("{recipient}auth         = {{ secret_sha256 = [\"SECRET_HASH\"] }}");
     let by_key = format!("{recipient}auth         = {{ private_key_jwt = \"gateway-eu\" }}");
     let region = REGION.replacen(gateway, &recipient, 1).replacen(&secret, &by_key, 1);
-    let world = World::of(&region, FEDERATION);
+    let world = World::from_files(&region, FEDERATION);
     let issued = proving(world.ask(&token("gateway")), "k-9").payload();
     assert_eq!(issued["cnf"], json!({"jkt": "k-9"}));
     assert_eq!(world.ask(&token("gateway")).refusal(), "subject_token_bound", "it proves no key");

@@ -101,11 +101,11 @@ fn a_kept_token_is_judged_again_by_the_current_policy() {
         World::edited("preset = \"keycloak\"", "preset = \"keycloak\"\nlifetime_max = \"10m\"");
     assert_eq!(both(&strict, &token), "subject_token_lifetime");
     let federation = super::world::FEDERATION.replace("eu = \"eu-central\"", "eu = \"us-east\"");
-    let moved = World::of(super::world::REGION, &federation);
+    let moved = World::from_files(super::world::REGION, &federation);
     assert_eq!(both(&moved, &token), "home_region_elsewhere");
     let federation = super::world::FEDERATION
         .replace("\"https://exequatur.example\", \"gateway\"", "\"another\"");
-    let other = World::of(super::world::REGION, &federation);
+    let other = World::from_files(super::world::REGION, &federation);
     assert_eq!(both(&other, &token), "subject_token_audience");
 }
 
@@ -113,6 +113,6 @@ fn a_kept_token_is_judged_again_by_the_current_policy() {
 fn a_kept_access_token_is_no_id_token() {
     let world = World::new();
     let urn = "urn:ietf:params:oauth:token-type:id_token";
-    let ask = world.ask(&ada()).of_type(urn).known(kept(&world));
+    let ask = world.ask(&ada()).with_token_type(urn).known(kept(&world));
     assert_eq!(ask.refusal(), "subject_token_kind");
 }

@@ -52,7 +52,7 @@ fn one_use_of_an_assertion_is_remembered_by_client_and_id_until_it_expires() {
 fn a_weak_secret_never_authenticates_even_where_its_hash_is_registered() {
     let weak = ["hunter2".to_owned(), "x".repeat(SECRET_CHARS + 1), SECRET.replace('b', "!")];
     for text in weak {
-        let hash = secret_hash_text(&SecretHash::of([5; 16], &text));
+        let hash = secret_hash_text(&SecretHash::compute([5; 16], &text));
         let world = World::with(&format!(
             "[[client]]\nid = \"weak\"\ngrants = []\nauth = {{ secret_sha256 = [\"{hash}\"] }}"
         ));

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::world::{Ask, BANK, NOW, ORDERS, World, ada, with};
 
 /// Returns the region with these policies as its only condition.
-fn under(policies: &str) -> World {
+fn with_policy(policies: &str) -> World {
     World::with(&format!("[[condition]]\nid = \"test\"\npolicies = '''\n{policies}\n'''\n"))
 }
 
@@ -18,7 +18,7 @@ fn seconds(ask: &Ask<'_>) -> u64 {
 
 #[test]
 fn a_policy_that_applies_refuses_and_is_named_to_the_operator_only() {
-    let world = under(
+    let world = with_policy(
         "@id(\"readers\") forbid (principal is Person, action, resource)\n\
                        when { principal.roles.contains(\"reader\") };",
     );
@@ -33,7 +33,7 @@ fn a_policy_that_applies_refuses_and_is_named_to_the_operator_only() {
 
 #[test]
 fn a_missing_attribute_refuses() {
-    let world = under(
+    let world = with_policy(
         "forbid (principal is Person, action, resource)\n\
                        when { principal.roles.contains(\"nothing\") };",
     );
@@ -48,7 +48,7 @@ fn a_missing_attribute_refuses() {
 fn a_policy_reads_claims_that_the_service_does_not_get() {
     let text = "forbid (principal is Person, action, resource)\n\
                 when { principal.email_domain == \"example.com\" };";
-    assert_eq!(under(text).ask(&ada()).refusal(), "condition_not_met");
+    assert_eq!(with_policy(text).ask(&ada()).refusal(), "condition_not_met");
     let payload = World::new().ask(&ada()).payload();
     assert!(payload.get("email_domain").is_none(), "{payload}");
 }
@@ -59,10 +59,10 @@ fn a_lifetime_is_shortened_and_never_extended() {
     let world = World::new();
     let usual = seconds(&world.ask(&ada()));
     for (lifetime, expected) in [("1s", 1), ("30s", 30), ("30d", usual)] {
-        let world = under(&format!("@lifetime(\"{lifetime}\") {all}"));
+        let world = with_policy(&format!("@lifetime(\"{lifetime}\") {all}"));
         assert_eq!(seconds(&world.ask(&ada())), expected, "{lifetime}");
     }
-    let world = under(&format!("@lifetime(\"9s\") {all} @lifetime(\"8s\") {all}"));
+    let world = with_policy(&format!("@lifetime(\"9s\") {all} @lifetime(\"8s\") {all}"));
     assert_eq!(seconds(&world.ask(&ada())), 8);
     assert_eq!(world.ask(&ada()).decide().unwrap().conditions, ["test/1", "test/2"]);
 }
@@ -70,7 +70,7 @@ fn a_lifetime_is_shortened_and_never_extended() {
 #[test]
 fn scopes_are_dropped_and_a_request_for_nothing_else_is_refused() {
     let text = "@drop(\"orders:write orders:delete\") forbid (principal, action, resource);";
-    let world = under(text);
+    let world = with_policy(text);
     assert_eq!(world.ask(&ada()).decide().unwrap().token.scope, "orders:read");
     assert_eq!(world.ask(&ada()).scope("orders:write").refusal(), "condition_not_met");
     assert_eq!(world.ask(&ada()).to(&[BANK], &[]).refusal(), "", "a service without scopes");
@@ -78,7 +78,7 @@ fn scopes_are_dropped_and_a_request_for_nothing_else_is_refused() {
 
 #[test]
 fn a_stronger_login_is_requested_as_rfc_9470_says() {
-    let world = under(
+    let world = with_policy(
         "@acr(\"urn:example:mfa\") @max_age(\"5m\")\n\
                        forbid (principal, action, resource)\n\
                        unless { context.network.isInRange(ip(\"10.0.0.0/8\")) };",
@@ -116,7 +116,7 @@ proptest! {
         service in prop::sample::select(vec![ORDERS, BANK]),
     ) {
         let claims = with(&ada(), &json!({"realm_access": {"roles": roles}}));
-        let (free, bound) = (World::new(), under(&policies.concat()));
+        let (free, bound) = (World::new(), with_policy(&policies.concat()));
         let free = free.ask(&claims).to(&[service], &[]).decide();
         let bound = bound.ask(&claims).to(&[service], &[]).decide();
         match (free, bound) {

@@ -27,7 +27,7 @@ fn services_are_at_home_where_the_federation_says() {
     let refusal = here.ask(&partner).decide().unwrap_err();
     assert_eq!(refusal.hint, Some(Hint::HomeIssuer(US_ISSUER.to_owned())));
     let federation = FEDERATION.replacen("services = \"here\"", "services = \"refuse\"", 1);
-    let refusing = World::of(REGION, &federation);
+    let refusing = World::from_files(REGION, &federation);
     assert_eq!(refusing.ask(&batch()).refusal(), "service_not_allowed");
     assert_eq!(refusing.ask(&ada()).refusal(), "");
 }

@@ -51,7 +51,7 @@ fn world_of(preset: &str, fixture: &Value, key: &Key) -> World {
          auth = {{ secret_sha256 = [\"SECRET_HASH\"] }}\ngrants = [\"token-exchange\"]\n\
          resources = [\"{ORDERS}\"]\nupstream_ids = [\"{own}\"]\nacts_as = \"subject\""
     );
-    let mut world = World::of(&region, &federation);
+    let mut world = World::from_files(&region, &federation);
     let set = json!({"keys": [key.published("k1", algorithm(fixture))]}).to_string();
     let set = JwkSet::parse(set.as_bytes()).unwrap();
     world.keys.insert(issuer.to_owned(), set);
@@ -77,7 +77,7 @@ fn every_fixture_is_exchanged_as_what_it_is_and_refused_as_what_it_is_not() {
         let (is_id, is_any) =
             (fixture["expected"]["kind"] == "id_token", fixture["expected"]["kind"] == "jwt");
         for kind in [TokenType::AccessToken, TokenType::Jwt, TokenType::IdToken] {
-            let ask = world.ask_with(&token).of_type(kind.urn());
+            let ask = world.ask_with(&token).with_token_type(kind.urn());
             if !is_any && (kind == TokenType::IdToken) != is_id {
                 assert_eq!(ask.refusal(), "subject_token_kind", "{preset} {case} as {kind:?}");
             } else if case == "access_person_group_overage" {
@@ -126,7 +126,7 @@ fn no_name_that_a_person_can_choose_makes_them_a_service() {
         fixture["claims"] = with(&fixture["claims"], &change);
         let world = world_of(preset, &fixture, &key);
         let urn = format!("urn:ietf:params:oauth:token-type:{kind}");
-        let payload = world.ask_with(&signed(&fixture, &key)).of_type(&urn).payload();
+        let payload = world.ask_with(&signed(&fixture, &key)).with_token_type(&urn).payload();
         assert!(!payload["sub"].as_str().unwrap().contains(':'), "{preset} {change}");
     }
 }
@@ -153,7 +153,7 @@ fn services_have_names_of_up_to_2048_bytes() {
         // The client may then use tokens for its audience.
         fixture["expected"]["client"] = Value::Null;
         let world = world_of("spiffe", &fixture, &key);
-        let ask = world.ask_with(&signed(&fixture, &key)).of_type(TokenType::Jwt.urn());
+        let ask = world.ask_with(&signed(&fixture, &key)).with_token_type(TokenType::Jwt.urn());
         ask.decide().map(|authorization| authorization.token.to_payload()["sub"].clone())
     };
     let (readable, longest) = (subject(200).unwrap(), subject(2_048).unwrap());
@@ -171,7 +171,8 @@ fn subject(preset: &str, case: &str, change: &Value) -> String {
     fixture["claims"] = with(&fixture["claims"], change);
     let urn = format!("urn:ietf:params:oauth:token-type:{}", fixture["expected"]["kind"]);
     let world = world_of(preset, &fixture, &key);
-    let decided = world.ask_with(&signed(&fixture, &key)).of_type(&urn.replace('"', "")).decide();
+    let decided =
+        world.ask_with(&signed(&fixture, &key)).with_token_type(&urn.replace('"', "")).decide();
     decided.map_or_else(|refusal| refusal.id.to_string(), |issued| issued.token.subject)
 }
 

@@ -74,7 +74,7 @@ fn where_a_token_names_no_class_its_methods_do() {
     let region =
         REGION.replace(&from, &format!("acr = {{ order = {order}, from_amr = {methods} }}"));
     let region = region.replace("audience      = \"bank\"", "acr = \"urn:example:mfa\"");
-    let world = World::of(&region, FEDERATION);
+    let world = World::from_files(&region, FEDERATION);
     let result = |login: serde_json::Value| {
         let ask = world.ask(&with(&ada(), &login)).to(&[BANK], &[]);
         ask.decide().map_or_else(

@@ -60,7 +60,7 @@ fn an_id_token_for_several_audiences_belongs_to_its_authorized_party() {
         World::edited("preset = \"keycloak\"", "preset = \"keycloak\"\nscopes = \"policy\"");
     let refusal = |aud: Value, azp: Value| {
         let claims = with(&ada(), &json!({"typ": "ID", "scope": null, "aud": aud, "azp": azp}));
-        world.ask(&claims).of_type(TokenType::IdToken.urn()).refusal()
+        world.ask(&claims).with_token_type(TokenType::IdToken.urn()).refusal()
     };
     assert_eq!(refusal(json!("gateway"), json!("gateway")), "");
     // A mobile app may get tokens for its server, which is then the audience but not the authorized
@@ -90,7 +90,7 @@ fn a_logout_token_is_no_id_token() {
         (json!({"typ": "at+jwt"}), claims, "subject_token_kind"),
     ] {
         let ask = world.ask_with(&signed_by(PARTNER, &header, &claims));
-        let ask = ask.of_type(TokenType::IdToken.urn());
+        let ask = ask.with_token_type(TokenType::IdToken.urn());
         assert_eq!(ask.refusal(), refusal, "{header} {claims}");
     }
 }

@@ -25,10 +25,10 @@ fn world() -> World {
     let bank = "claims        = [\"roles\", \"email_domain\"]";
     assert_eq!(REGION.matches(bank).count(), 1);
     let stricter = format!("{bank}\nmax_staleness = \"10s\"\non_stale = \"refuse\"");
-    World::of(&format!("{}\n{STRICT}", REGION.replace(bank, &stricter)), FEDERATION)
+    World::from_files(&format!("{}\n{STRICT}", REGION.replace(bank, &stricter)), FEDERATION)
 }
 
-fn aged(seconds: u64) -> ViewFacts {
+fn view_aged(seconds: u64) -> ViewFacts {
     let moment = |seconds| Moment {
         boottime: Duration::from_secs(seconds),
         wall: Duration::from_secs(NOW + seconds),
@@ -39,10 +39,10 @@ fn aged(seconds: u64) -> ViewFacts {
 #[test]
 fn a_token_under_a_stale_view_is_short_and_says_so_as_does_its_record() {
     let world = world();
-    let fresh = world.ask(&ada()).under(aged(19)).decide().unwrap();
+    let fresh = world.ask(&ada()).with_view(view_aged(19)).decide().unwrap();
     assert_eq!(fresh.token.expires.since(world.now), 300);
     assert!(!fresh.token.to_payload().contains_key("exq_stale"));
-    let stale = world.ask(&ada()).under(aged(20)).decide().unwrap();
+    let stale = world.ask(&ada()).with_view(view_aged(20)).decide().unwrap();
     assert_eq!(stale.token.expires.since(world.now), 30);
     assert_eq!(stale.token.to_payload()["exq_stale"], json!(true));
     let mark = |authorization: &exequatur_exchange::authorization::Authorization| {
@@ -58,26 +58,30 @@ fn a_token_under_a_stale_view_is_short_and_says_so_as_does_its_record() {
 fn nothing_is_issued_when_local_mode_has_ended_or_was_never_allowed() {
     let world = world();
     let refused = refusal::VIEW_STALE.as_str();
-    assert!(world.ask(&ada()).under(aged(599)).decide().is_ok());
-    assert_eq!(world.ask(&ada()).under(aged(600)).refusal(), refused);
-    assert!(world.ask(&ada()).to(&[BANK], &[]).under(aged(9)).decide().is_ok());
-    assert_eq!(world.ask(&ada()).to(&[BANK], &[]).under(aged(10)).refusal(), refused);
-    let never = ViewFacts { as_of: AsOf::Never, ..aged(0) };
-    assert_eq!(world.ask(&ada()).under(never).refusal(), refused);
+    assert!(world.ask(&ada()).with_view(view_aged(599)).decide().is_ok());
+    assert_eq!(world.ask(&ada()).with_view(view_aged(600)).refusal(), refused);
+    assert!(world.ask(&ada()).to(&[BANK], &[]).with_view(view_aged(9)).decide().is_ok());
+    assert_eq!(world.ask(&ada()).to(&[BANK], &[]).with_view(view_aged(10)).refusal(), refused);
+    let never = ViewFacts { as_of: AsOf::Never, ..view_aged(0) };
+    assert_eq!(world.ask(&ada()).with_view(never).refusal(), refused);
 }
 
 #[test]
 fn a_token_that_waited_for_its_signature_leaves_only_if_the_view_still_allows_it() {
     let world = world();
-    let fresh = world.ask(&ada()).under(aged(0)).decide().unwrap();
-    assert_eq!(fresh.permit_to_leave(&world.policy, &aged(19)), Ok(()));
+    let fresh = world.ask(&ada()).with_view(view_aged(0)).decide().unwrap();
+    assert_eq!(fresh.check_freshness(&world.policy, &view_aged(19)), Ok(()));
     let refused: Refusal = refusal::VIEW_STALE.into();
-    assert_eq!(fresh.permit_to_leave(&world.policy, &aged(20)), Err(refused.clone()), "too long");
-    let local = world.ask(&ada()).under(aged(20)).decide().unwrap();
-    assert_eq!(local.permit_to_leave(&world.policy, &aged(599)), Ok(()));
-    assert_eq!(local.permit_to_leave(&world.policy, &aged(600)), Err(refused.clone()));
-    let bank = world.ask(&ada()).to(&[BANK], &[]).under(aged(0)).decide().unwrap();
-    assert_eq!(bank.permit_to_leave(&world.policy, &aged(10)), Err(refused));
+    assert_eq!(
+        fresh.check_freshness(&world.policy, &view_aged(20)),
+        Err(refused.clone()),
+        "too long"
+    );
+    let local = world.ask(&ada()).with_view(view_aged(20)).decide().unwrap();
+    assert_eq!(local.check_freshness(&world.policy, &view_aged(599)), Ok(()));
+    assert_eq!(local.check_freshness(&world.policy, &view_aged(600)), Err(refused.clone()));
+    let bank = world.ask(&ada()).to(&[BANK], &[]).with_view(view_aged(0)).decide().unwrap();
+    assert_eq!(bank.check_freshness(&world.policy, &view_aged(10)), Err(refused));
 }
 
 #[test]
@@ -90,7 +94,7 @@ fn the_service_sets_the_bounds_for_its_tokens_and_the_region_those_for_foreign_t
         UnverifiedJws::parse(&text).unwrap()
     };
     let judged = |token, read: Option<&UnverifiedJws>, seconds| {
-        judge_view(&world.policy, token, read, &aged(seconds))
+        judge_view(&world.policy, token, read, &view_aged(seconds))
     };
     let is_local = |freshness| matches!(freshness, Freshness::Local { .. });
     assert_eq!(judged(Some(&orders), None, 19), Freshness::Fresh);

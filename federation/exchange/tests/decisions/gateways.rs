@@ -5,7 +5,7 @@ use exequatur_core::{
     refusal::{self, Hint, Refusal, RefusalId},
 };
 use exequatur_exchange::{
-    gateway::{Denial, GatewayConditions, Presentation, is_of_region, reusable_until},
+    gateway::{Denial, GatewayConditions, Presentation, claims_regional_issuer, reusable_until},
     introspection::introspect,
     revocation::RevocationView,
     token::RegionalToken,
@@ -147,10 +147,10 @@ fn a_refusal_blames_the_client_only_for_its_token() {
         (refusal::TARGET_UNKNOWN, Denial::Misconfigured),
         (refusal::PARAMETER_MISSING, Denial::Misconfigured),
     ] {
-        assert_eq!(Denial::of(refusal), denial, "{refusal}");
+        assert_eq!(Denial::from_refusal(refusal), denial, "{refusal}");
     }
     for refusal in RefusalId::catalogue() {
-        let status = Denial::of(refusal).status();
+        let status = Denial::from_refusal(refusal).status();
         assert!([401, 403, 500, 503].contains(&status), "{refusal}: {status}");
         // A refusal that asks for patience stays one.
         assert_eq!(matches!(refusal.status(), 429 | 503), status == 503, "{refusal}");
@@ -163,10 +163,10 @@ fn only_tokens_of_other_issuers_are_exchanged() {
     let of = |issuer: &str| signed_by(issuer, &json!({}), &with(&ada(), &json!({"iss": issuer})));
     let opaque = format!("exq_{}", "A".repeat(43));
     for regional in [of(ISSUER), of(US_ISSUER), opaque] {
-        assert!(is_of_region(&world.policy, &regional));
+        assert!(claims_regional_issuer(&world.policy, &regional));
     }
     for other in [signed(&ada()), "x".to_owned(), String::new()] {
-        assert!(!is_of_region(&world.policy, &other));
+        assert!(!claims_regional_issuer(&world.policy, &other));
     }
 }
 

@@ -28,7 +28,7 @@ fn world() -> World {
     let issuer = "issuer = \"https://login.example.com/realms/global\"\n";
     let taken = REGION.replacen(issuer, &format!("{issuer}identity_assertions = true\n"), 1);
     assert_ne!(taken, REGION);
-    World::of(&format!("{taken}\n{AGENT}"), super::world::FEDERATION)
+    World::from_files(&format!("{taken}\n{AGENT}"), super::world::FEDERATION)
 }
 
 /// Returns the claims of an assertion that the provider issues to the agent for this region.
@@ -114,7 +114,7 @@ fn neither_kind_of_token_passes_for_the_other() {
 fn a_bound_assertion_is_redeemed_under_its_key() {
     let world = world();
     let key = |byte: u8| ProvedKey {
-        confirmation: Confirmation::of_certificate(&[byte; 32]),
+        confirmation: Confirmation::from_certificate_digest(&[byte; 32]),
         replay: None,
     };
     let claims = with(&assertion(), &json!({"cnf": key(1).confirmation.to_claim()}));

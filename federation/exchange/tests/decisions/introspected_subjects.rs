@@ -19,7 +19,7 @@ fn introspecting(settings: &str) -> World {
 
 fn read(world: &World, answer: &Value) -> Result<Option<VerifiedToken>, NoAnswer> {
     let upstream = &world.policy.upstreams[PARTNER];
-    VerifiedToken::of_answer([7; 32], upstream, answer.to_string().as_bytes(), world.now)
+    VerifiedToken::from_introspection([7; 32], upstream, answer.to_string().as_bytes(), world.now)
 }
 
 /// Returns the refusal of an exchange for which the provider sends this response.

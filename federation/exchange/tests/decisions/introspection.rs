@@ -154,7 +154,7 @@ introspect_as = ["tickets"]
 #[test]
 fn a_token_of_another_region_has_the_scopes_that_the_import_rule_accepts() {
     let (mut home, mut abroad) =
-        (numbered(), World::of(&format!("{US}{ORDERS_ABROAD}"), &numbered_federation()));
+        (numbered(), World::from_files(&format!("{US}{ORDERS_ABROAD}"), &numbered_federation()));
     let mut ledger = ledger::World::new(3, 1);
     ledger.activate(1, ISSUER, KeyPurpose::AccessToken);
     for (number, world) in (1..).zip([&mut home, &mut abroad]) {
@@ -180,7 +180,7 @@ fn a_token_of_another_region_has_the_scopes_that_the_import_rule_accepts() {
 
 #[test]
 fn a_token_with_an_unknown_key_is_invalid_unless_the_key_may_be_new() {
-    let world = World::of(&format!("{US}{ORDERS_ABROAD}"), &numbered_federation());
+    let world = World::from_files(&format!("{US}{ORDERS_ABROAD}"), &numbered_federation());
     let ledger = ledger::World::new(3, 1);
     let found = |issued: u64| {
         let claims = json!({"iss": ISSUER, "iat": issued, "exp": issued + 3_600});

@@ -36,7 +36,7 @@ fn world_with(keys: &str) -> World {
     let region = REGION.replacen(preset, &takes, 1);
     let named = "introspect_as = [\"orders-api\"]\n";
     let region = region.replacen(named, &format!("{named}introspect_in = [\"us-east\"]\n"), 1);
-    World::of(&region, &numbered_federation())
+    World::from_files(&region, &numbered_federation())
 }
 
 fn logout() -> Value {
@@ -113,7 +113,7 @@ fn revoked_by(world: &World, seal: &SealKeys, changes: &Value, at: u64) -> Vec<R
 }
 
 /// Returns the view in which these revocations are in force.
-fn after(revocations: &[Revoke]) -> RevocationView {
+fn view_with(revocations: &[Revoke]) -> RevocationView {
     let mut pending = PendingRevocations::default();
     for revoke in revocations {
         pending.add(revoke);
@@ -142,8 +142,8 @@ fn a_logout_ends_what_it_names_and_what_the_person_has_from_tokens_without_a_ses
             let mut world = world();
             let before = world.ask(&claims);
             let issued = before.issued();
-            world.revocations = after(&revoked(&world, logout, NOW));
-            let token = Revocable::of_trailer(issued.status(), issued.sealed().unwrap());
+            world.revocations = view_with(&revoked(&world, logout, NOW));
+            let token = Revocable::from_trailer(issued.status(), issued.sealed().unwrap());
             let is_dead = world.revocations.is_revoked(&token, world.now);
             assert_eq!(is_dead, ends, "{logout} for a token of {claims}");
             let again = world.ask(&claims).refusal();
@@ -158,7 +158,7 @@ fn a_login_after_the_logout_counts_though_its_tokens_name_no_session() {
     let mut world = world();
     let timed = with(&ada(), &json!({"auth_time": NOW - 100}));
     for (iat, ends) in [(NOW - 100, true), (NOW - 101, false)] {
-        world.revocations = after(&revoked(&world, &json!({"iat": iat}), NOW));
+        world.revocations = view_with(&revoked(&world, &json!({"iat": iat}), NOW));
         let refused = [ada(), timed.clone()].map(|claims| world.ask(&claims).decide().is_err());
         assert_eq!(refused, [ends; 2], "logged out at NOW - {}", NOW - iat);
     }
@@ -283,7 +283,7 @@ fn a_logout_token_that_the_provider_signed_is_refused_with_its_fault() {
         assert_eq!(refused, ("logout_token_unacceptable", Some(fault)), "{change}");
         assert!(fault.is_refused());
     }
-    let silent = World::of(REGION, &numbered_federation());
+    let silent = World::from_files(REGION, &numbered_federation());
     let refused = refused(&silent, GLOBAL, &typ, &logout());
     assert_eq!(refused, ("logout_token_unacceptable", Some(LogoutFault::Audience)), "no audience");
 }

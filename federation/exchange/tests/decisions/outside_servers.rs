@@ -36,7 +36,7 @@ owner       = "privacy-office"
 fn world() -> World {
     let id = "id           = \"gateway-eu\"\n";
     let region = REGION.replacen(id, &format!("{id}transfers    = [\"payroll\"]\n"), 1);
-    World::of(&(region + TRANSFER), FEDERATION)
+    World::from_files(&(region + TRANSFER), FEDERATION)
 }
 
 fn asked<'w>(world: &'w World, claims: &Value) -> Ask<'w> {
@@ -67,7 +67,7 @@ fn an_assertion_says_what_its_rule_lets_out_and_nothing_that_only_regions_read()
     assert_eq!(jws.typ(), Some("oauth-id-jag+jwt"));
     // The subject differs from the one that services of the region get.
     assert_ne!(subject, world.ask(&ada()).payload()["sub"]);
-    let again = asked(&world, &logged_in()).drawing(77).payload();
+    let again = asked(&world, &logged_in()).with_random_byte(77).payload();
     assert_eq!(again["sub"], subject);
 }
 
@@ -102,7 +102,7 @@ fn a_server_that_follows_the_draft_takes_it_once_for_that_client() {
         )
         .replace("id           = \"gateway-eu\"", "id           = \"exequatur-eu\"")
         .replace("grants       = [\"token-exchange\"]", "grants       = [\"jwt-bearer\"]");
-    let other = World::of(&region, &FEDERATION.replace(ISSUER, PAYROLL));
+    let other = World::from_files(&region, &FEDERATION.replace(ISSUER, PAYROLL));
     let world = world();
     let assertion = signed_as_issued(&asked(&world, &ada()).decide().unwrap());
     let redeemed = |client: &'static str| {

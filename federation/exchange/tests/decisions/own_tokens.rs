@@ -65,6 +65,6 @@ fn it_gets_no_more_than_the_policy_lists_for_it() {
     let login = "scopes        = [\"orders:read\", \"orders:write\", \"orders:delete\"]";
     let strict = format!("{login}\nacr = \"urn:example:pwd\"");
     let region = super::world::REGION.replace(login, &strict) + NIGHTLY;
-    let world = World::of(&region, super::world::FEDERATION);
+    let world = World::from_files(&region, super::world::FEDERATION);
     assert_eq!(refused(&world, "nightly", ORDERS, None), "authentication_insufficient");
 }

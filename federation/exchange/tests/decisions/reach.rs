@@ -43,7 +43,7 @@ fn possible_homes_are_those_that_the_federation_names() {
     let here = numbered();
     let elsewhere =
         numbered_federation().replacen("fixed = \"eu-central\"", "fixed = \"us-east\"", 1);
-    let partner_abroad = World::of(REGION, &elsewhere);
+    let partner_abroad = World::from_files(REGION, &elsewhere);
     let staff = RevokedParty { tenant: Some("one"), ..party("staff", false) };
     let (eu, us, all) = (["eu-central"], ["us-east"], ["eu-central", "us-east"]);
     let of = |upstream, service| RevocationTarget::Subject(party(upstream, service));
@@ -72,7 +72,7 @@ fn timed() -> World {
     let preset = "preset = \"keycloak\"\n";
     let required =
         format!("{preset}required_claims = [{{ at = \"/auth_time\", present = true }}]\n");
-    World::of(&REGION.replacen(preset, &required, 1), &numbered_federation())
+    World::from_files(&REGION.replacen(preset, &required, 1), &numbered_federation())
 }
 
 /// The provider renews the token of an old login. The result must match that of an exchange.
@@ -117,7 +117,7 @@ fn only_subjects_may_return_and_only_after_a_cutoff() {
 fn a_session_of_a_provider_without_sessions_is_refused() {
     let profile = "algorithms = [\"EdDSA\"]\n\n[[upstream]]\nname       = \"staff\"";
     let without = profile.replacen("\n\n", "\nprofile = { session = [] }\n\n", 1);
-    let world = World::of(&REGION.replacen(profile, &without, 1), &numbered_federation());
+    let world = World::from_files(&REGION.replacen(profile, &without, 1), &numbered_federation());
     let made = |upstream| {
         let (session, keys) = (party(upstream, false), seal_keys(&world.policy));
         let named = RevocationTarget::Session(session);

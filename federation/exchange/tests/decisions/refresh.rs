@@ -51,7 +51,7 @@ fn world() -> World {
 }
 
 fn world_of(region: &str) -> World {
-    let mut world = World::of(&format!("{region}\n{KEEPER}"), &numbered_federation());
+    let mut world = World::from_files(&format!("{region}\n{KEEPER}"), &numbered_federation());
     let keeper = world.policy.clients.get_mut(&ClientId::new("keeper")).unwrap();
     keeper.refresh_for = Some(Ttl::from_seconds(8 * 3_600));
     world
@@ -70,11 +70,11 @@ fn login(authorization: &Authorization) -> StoredLogin {
     authorization.continuation.clone().unwrap().login.unwrap()
 }
 
-fn go_on(ask: &Ask<'_>, stored: &Map<String, Value>) -> Result<Authorization, Refusal> {
-    go_on_after(ask, stored, None)
+fn refresh_login(ask: &Ask<'_>, stored: &Map<String, Value>) -> Result<Authorization, Refusal> {
+    refresh_login_after(ask, stored, None)
 }
 
-fn go_on_after(
+fn refresh_login_after(
     ask: &Ask<'_>,
     stored: &Map<String, Value>,
     used: Option<EarlierUse>,
@@ -121,7 +121,7 @@ fn a_client_goes_on_when_the_global_token_has_expired() {
     let stored = StoredLogin::from_stored(&login.to_stored()).unwrap().to_stored();
     assert_eq!(stored, login.to_stored());
 
-    let next = go_on(&asked(&later, "keeper"), &stored).unwrap();
+    let next = refresh_login(&asked(&later, "keeper"), &stored).unwrap();
     assert_eq!(next.token.subject, first.token.subject);
     assert_eq!(next.token.claims.members(), first.token.claims.members());
     assert_eq!(next.token.expires, later.now.plus(later.policy.access_token_ttl));
@@ -152,7 +152,7 @@ fn nothing_is_kept_where_the_policy_does_not_say_so() {
     let actor = with(&ada(), &json!({"sub": "bob"}));
     let acted = with(&ada(), &json!({"may_act": {"sub": "bob"}}));
     assert!(!kept(world.ask(&acted).by_client("keeper").actor(&actor)), "an actor acts for her");
-    assert!(!kept(world.ask(&ada()).by_client("keeper").under(stale())), "the view is stale");
+    assert!(!kept(world.ask(&ada()).by_client("keeper").with_view(stale())), "the view is stale");
     // A provider that sends logout tokens must name the session.
     let mut world = world;
     let provider = world.policy.upstreams.get_mut(super::world::GLOBAL).unwrap();
@@ -175,7 +175,7 @@ fn a_token_names_a_login_only_if_the_login_is_stored() {
         token.uses(reference)
     };
     assert!(uses(world.ask(&ada()).by_client("keeper").decide()));
-    let under_stale_view = world.ask(&ada()).by_client("keeper").under(stale()).decide();
+    let under_stale_view = world.ask(&ada()).by_client("keeper").with_view(stale()).decide();
     assert!(!uses(under_stale_view), "a login that may be revoked is not stored");
     assert!(!uses(world.ask(&ada()).decide()), "a client without refresh tokens");
     let mut own = asked(&world, "keeper");
@@ -187,8 +187,8 @@ fn a_token_names_a_login_only_if_the_login_is_stored() {
 fn a_refresh_token_counts_for_its_client_and_its_login_alone() {
     let (now, later) = (world(), later());
     let stored = kept(&now).to_stored();
-    assert_eq!(refusal(go_on(&asked(&later, "keeper"), &stored)), "");
-    assert_eq!(refusal(go_on(&asked(&later, "gateway-eu"), &stored)), "grant_not_allowed");
+    assert_eq!(refusal(refresh_login(&asked(&later, "keeper"), &stored)), "");
+    assert_eq!(refusal(refresh_login(&asked(&later, "gateway-eu"), &stored)), "grant_not_allowed");
     let nothing = asked(&later, "keeper").decide_by(GrantInput::Login { login: None, used: None });
     assert_eq!(refusal(nothing), UNACCEPTABLE);
     for (name, value) in [
@@ -206,12 +206,16 @@ fn a_refresh_token_counts_for_its_client_and_its_login_alone() {
     ] {
         let mut altered = stored.clone();
         altered.insert(name.to_owned(), value);
-        assert_eq!(refusal(go_on(&asked(&later, "keeper"), &altered)), UNACCEPTABLE, "{name}");
+        assert_eq!(
+            refusal(refresh_login(&asked(&later, "keeper"), &altered)),
+            UNACCEPTABLE,
+            "{name}"
+        );
     }
     let mut abroad = asked(&later, "keeper");
     abroad.request.resource = Vec::new();
     abroad.request.audience = vec![US_ISSUER.to_owned()];
-    assert_eq!(refusal(go_on(&abroad, &stored)), "transfer_not_allowed");
+    assert_eq!(refusal(refresh_login(&abroad, &stored)), "transfer_not_allowed");
 }
 
 #[test]
@@ -221,14 +225,16 @@ fn who_did_not_hear_the_answer_gets_the_same_refresh_token_for_a_minute() {
         let continuation = authorization.continuation.clone().unwrap();
         (continuation.refresh_token.as_str().to_owned(), continuation.login.is_some())
     };
-    let (next, is_new) = issued(&go_on(&asked(&later, "keeper"), &stored).unwrap());
+    let (next, is_new) = issued(&refresh_login(&asked(&later, "keeper"), &stored).unwrap());
     assert!(is_new);
     for at in [LATER - 60, LATER, LATER + 600] {
-        let again = go_on_after(&asked(&later, "keeper"), &stored, Some(used(at, false))).unwrap();
+        let again =
+            refresh_login_after(&asked(&later, "keeper"), &stored, Some(used(at, false))).unwrap();
         assert_eq!(issued(&again), (next.clone(), false), "{at}");
         assert!(again.replays.is_empty(), "nothing is used up: it was before");
     }
-    let stolen = go_on_after(&asked(&later, "keeper"), &stored, Some(used(LATER - 61, false)));
+    let stolen =
+        refresh_login_after(&asked(&later, "keeper"), &stored, Some(used(LATER - 61, false)));
     assert_eq!(refusal(stolen), "refresh_token_reused");
 }
 
@@ -238,7 +244,7 @@ fn who_did_not_hear_the_answer_gets_the_same_refresh_token_for_a_minute() {
 fn a_refresh_token_is_reused_once_its_successor_was_used() {
     let (stored, later) = (kept(&world()).to_stored(), later());
     for at in [LATER - 61, LATER - 60, LATER] {
-        let stolen = go_on_after(&asked(&later, "keeper"), &stored, Some(used(at, true)));
+        let stolen = refresh_login_after(&asked(&later, "keeper"), &stored, Some(used(at, true)));
         assert_eq!(refusal(stolen), "refresh_token_reused", "{at}");
     }
 }
@@ -247,9 +253,10 @@ fn a_refresh_token_is_reused_once_its_successor_was_used() {
 fn a_request_that_takes_a_refresh_token_back_and_one_that_returns_it_exclude_each_other() {
     let (first, later) = (kept(&world()), later());
     let stored = first.to_stored();
-    let using = go_on(&asked(&later, "keeper"), &stored).unwrap().continuation.unwrap();
+    let using = refresh_login(&asked(&later, "keeper"), &stored).unwrap().continuation.unwrap();
     assert_eq!(using.undelivered(), Some(first.returned_again()));
-    let again = go_on_after(&asked(&later, "keeper"), &stored, Some(used(LATER, false))).unwrap();
+    let again =
+        refresh_login_after(&asked(&later, "keeper"), &stored, Some(used(LATER, false))).unwrap();
     assert_eq!(again.continuation.unwrap().undelivered(), None, "it did not store the token");
     assert_ne!(first.returned_again().key, first.next().stored_id());
 }
@@ -257,20 +264,20 @@ fn a_request_that_takes_a_refresh_token_back_and_one_that_returns_it_exclude_eac
 #[test]
 fn no_later_token_has_more_than_the_first_one() {
     let (now, later) = (world(), later());
-    let granted = |ask: &Ask<'_>, stored| go_on(ask, stored).map(|token| token.token.scope);
+    let granted = |ask: &Ask<'_>, stored| refresh_login(ask, stored).map(|token| token.token.scope);
     let all = now.ask(&ada()).by_client("keeper").decide().unwrap().token.scope;
     let (one, other) = all.split_once(' ').unwrap();
     let narrowed = now.ask(&ada()).by_client("keeper").scope(one).decide().unwrap();
     let stored = login(&narrowed).to_stored();
     assert_eq!(granted(&asked(&later, "keeper"), &stored).unwrap(), one);
-    let more = go_on(&asked(&later, "keeper").scope(other), &stored);
+    let more = refresh_login(&asked(&later, "keeper").scope(other), &stored);
     assert_eq!(refusal(more), "scope_not_allowed");
     assert_eq!(granted(&asked(&later, "keeper"), &kept(&now).to_stored()).unwrap(), all);
     // The policy has become stricter since the login began.
     let mut shorter = later;
     let keeper = shorter.policy.clients.get_mut(&ClientId::new("keeper")).unwrap();
     keeper.refresh_for = Some(Ttl::from_seconds(4 * 3_600));
-    assert_eq!(refusal(go_on(&asked(&shorter, "keeper"), &stored)), UNACCEPTABLE);
+    assert_eq!(refusal(refresh_login(&asked(&shorter, "keeper"), &stored)), UNACCEPTABLE);
 }
 
 #[test]
@@ -281,8 +288,11 @@ fn a_condition_that_no_longer_applies_does_not_limit_later_tokens() {
     let first = strict.ask(&ada()).by_client("keeper").decide().unwrap();
     let stored = login(&first).to_stored();
     assert_eq!(first.token.scope, "orders:read");
-    assert_eq!(go_on(&asked(&strict, "keeper"), &stored).unwrap().token.scope, first.token.scope);
-    let next = go_on(&asked(&later(), "keeper"), &stored).unwrap();
+    assert_eq!(
+        refresh_login(&asked(&strict, "keeper"), &stored).unwrap().token.scope,
+        first.token.scope
+    );
+    let next = refresh_login(&asked(&later(), "keeper"), &stored).unwrap();
     assert_eq!(next.token.scope, "orders:read orders:write");
 }
 
@@ -293,7 +303,7 @@ fn it_is_bound_to_the_key_under_which_it_was_got() {
     ask.proved = Some(key("k-1"));
     let stored = login(&ask.decide().unwrap()).to_stored();
     let certificate = |byte| {
-        let confirmation = Confirmation::of_certificate(&[byte; 32]);
+        let confirmation = Confirmation::from_certificate_digest(&[byte; 32]);
         Some(ProvedKey { confirmation, replay: None })
     };
     let mut renewed = now.ask(&ada()).by_client("keeper");
@@ -304,13 +314,13 @@ fn it_is_bound_to_the_key_under_which_it_was_got() {
     {
         let mut ask = asked(&later, "keeper");
         ask.proved = proved;
-        assert_eq!(refusal(go_on(&ask, &by_certificate)), expected);
+        assert_eq!(refusal(refresh_login(&ask, &by_certificate)), expected);
     }
     for (proved, expected) in [(None, UNACCEPTABLE), (Some("k-2"), UNACCEPTABLE), (Some("k-1"), "")]
     {
         let mut ask = asked(&later, "keeper");
         ask.proved = proved.map(key);
-        assert_eq!(refusal(go_on(&ask, &stored)), expected, "{proved:?}");
+        assert_eq!(refusal(refresh_login(&ask, &stored)), expected, "{proved:?}");
     }
 }
 
@@ -330,10 +340,10 @@ fn a_login_that_was_ended_and_a_policy_that_changed_end_it() {
     let StatusTarget { list, index } =
         StatusTarget { list: reference.list, index: reference.index };
     later.revocations = end(Target::Status(StatusTarget { list, index }));
-    assert_eq!(refusal(go_on(&asked(&later, "keeper"), &stored)), UNACCEPTABLE);
+    assert_eq!(refusal(refresh_login(&asked(&later, "keeper"), &stored)), UNACCEPTABLE);
     // A cut-off of the client ends its earlier logins.
     later.revocations = end(Target::Client(ClientId::new("keeper").number()));
-    let cut = refusal(go_on(&asked(&later, "keeper"), &stored));
+    let cut = refusal(refresh_login(&asked(&later, "keeper"), &stored));
     assert!([UNACCEPTABLE, "revocation_undecided"].contains(&cut), "{cut}");
     let key = seal_keys(&later.policy).digest.newest().1.clone();
     let subject = exequatur_policy::subject::Subject {
@@ -342,19 +352,22 @@ fn a_login_that_was_ended_and_a_policy_that_changed_end_it() {
         value: "ada",
     };
     later.revocations = end(key.subject(here, &subject).target());
-    let refused = refusal(go_on(&asked(&later, "keeper"), &stored));
+    let refused = refusal(refresh_login(&asked(&later, "keeper"), &stored));
     assert_eq!(refused, UNACCEPTABLE);
 
     later.revocations = RevocationView::default();
-    assert_eq!(refusal(go_on(&asked(&later, "keeper").under(stale()), &stored)), "view_stale");
+    assert_eq!(
+        refusal(refresh_login(&asked(&later, "keeper").with_view(stale()), &stored)),
+        "view_stale"
+    );
     let mut ask = asked(&later, "keeper");
     ask.request.resource = vec![BANK.to_owned()];
-    assert_eq!(go_on(&ask, &stored).unwrap().token.audience, BANK);
+    assert_eq!(refresh_login(&ask, &stored).unwrap().token.audience, BANK);
     later.policy.clients.get_mut(&ClientId::new("keeper")).unwrap().resources =
         vec![ORDERS.to_owned()];
     let mut ask = asked(&later, "keeper");
     ask.request.resource = vec![BANK.to_owned()];
-    assert_eq!(refusal(go_on(&ask, &stored)), "target_unknown");
+    assert_eq!(refusal(refresh_login(&ask, &stored)), "target_unknown");
     // The request contains no subject token.
     assert!(matches!(ask.subject, Presented::Read(_)));
 }
@@ -373,7 +386,7 @@ fn later_tokens_permit_what_the_first_did() {
     first.request.authorization_details = Some(read.to_string());
     let stored = login(&first.by_client("keeper").decide().unwrap()).to_stored();
     let next = |world: &World| {
-        let next = go_on(&asked(world, "keeper"), &stored);
+        let next = refresh_login(&asked(world, "keeper"), &stored);
         next.map(|next| next.token.authorization_details()).map_err(|refusal| refusal.id.as_str())
     };
     assert_eq!(next(&world), Ok(Some(read)));
@@ -382,9 +395,9 @@ fn later_tokens_permit_what_the_first_did() {
         Err("authorization_details_unsupported"),
         "policy has changed"
     );
-    let wider = go_on(&asked(&world, "keeper").scope("orders:write"), &stored);
+    let wider = refresh_login(&asked(&world, "keeper").scope("orders:write"), &stored);
     assert_eq!(wider.unwrap_err().id.as_str(), "scope_not_allowed", "the first token had no scope");
     let mut elsewhere = asked(&world, "keeper");
     elsewhere.request.resource = vec![BANK.to_owned()];
-    assert_eq!(go_on(&elsewhere, &stored).unwrap().token.authorization_details(), None);
+    assert_eq!(refresh_login(&elsewhere, &stored).unwrap().token.authorization_details(), None);
 }

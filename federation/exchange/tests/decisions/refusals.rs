@@ -22,7 +22,7 @@ fn parties() -> Parties {
 
 /// Returns the region of the table, with the keys of the parties.
 fn world(parties: &Parties) -> World {
-    let keys = parties.keys.of_issuers().into_iter().map(|(path, keys)| {
+    let keys = parties.keys.issuer_key_sets().into_iter().map(|(path, keys)| {
         let set = JwkSet::parse(json!({ "keys": keys }).to_string().as_bytes());
         (parties.provider(path), set.unwrap())
     });

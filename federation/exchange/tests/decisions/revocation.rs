@@ -84,7 +84,7 @@ fn revoking_a_global_token_is_refused() {
 
 #[test]
 fn an_opaque_token_of_another_issuer_is_told_from_an_unknown_one() {
-    let world = World::of(REGION, &numbered_federation());
+    let world = World::from_files(REGION, &numbered_federation());
     let origin = |issuing, home| OpaqueOrigin { region: region(issuing), home: region(home) };
     let elsewhere = Some(Unrevocable::Elsewhere);
     for (issuer, expected) in [

@@ -44,7 +44,7 @@ pub(crate) fn numbered_federation() -> String {
 pub(crate) fn numbered() -> World {
     let named = "introspect_as = [\"orders-api\"]\n";
     let region = REGION.replacen(named, &format!("{named}introspect_in = [\"us-east\"]\n"), 1);
-    World::of(&region, &numbered_federation())
+    World::from_files(&region, &numbered_federation())
 }
 
 /// Returns the claims of Ada's token, with a session.
@@ -168,7 +168,7 @@ fn windows(members: &Map<String, Value>) -> BTreeSet<Vec<u8>> {
 }
 
 /// Returns the names of equal members, and the windows that the other members have in common.
-fn in_common(a: &Ask<'_>, b: &Ask<'_>) -> (Vec<String>, Vec<Vec<u8>>) {
+fn common_parts(a: &Ask<'_>, b: &Ask<'_>) -> (Vec<String>, Vec<Vec<u8>>) {
     let payload = |ask: &Ask<'_>| {
         let mut payload = ask.payload().as_object().unwrap().clone();
         // The URI contains the issuer, which is also a claim, and the id of the list.
@@ -190,13 +190,13 @@ fn in_common(a: &Ask<'_>, b: &Ask<'_>) -> (Vec<String>, Vec<Vec<u8>>) {
 #[test]
 fn two_tokens_of_one_person_share_nothing_but_what_their_claims_show() {
     let world = numbered();
-    let token = |drawn| world.ask(&in_session("s-1")).drawing(drawn);
-    let (equal, common) = in_common(&token(1), &token(2));
+    let token = |drawn| world.ask(&in_session("s-1")).with_random_byte(drawn);
+    let (equal, common) = common_parts(&token(1), &token(2));
     let shown = ["act", "aud", "client_id", "exp", "iat", "iss", "roles", "scope", "sub"];
     assert_eq!(equal, shown);
     assert!(common.is_empty(), "{common:02x?}");
     // The comparison does find equal data: the same token has everything in common.
-    assert!(in_common(&token(1), &token(1)).0.contains(&"exq".to_owned()));
+    assert!(common_parts(&token(1), &token(1)).0.contains(&"exq".to_owned()));
     let mut members = token(1).payload().as_object().unwrap().clone();
     members.retain(|name, _| name == "exq");
     let exq = members["exq"].as_array().unwrap().clone();
@@ -208,8 +208,10 @@ fn two_tokens_of_one_person_share_nothing_but_what_their_claims_show() {
 #[test]
 fn two_readers_of_one_person_share_nothing_even_when_both_have_opened_theirs() {
     let world = numbered();
-    let (first, second) =
-        (world.ask(&in_session("s-1")).drawing(1), world.ask(&in_session("s-1")).drawing(2));
+    let (first, second) = (
+        world.ask(&in_session("s-1")).with_random_byte(1),
+        world.ask(&in_session("s-1")).with_random_byte(2),
+    );
     let home = digests_in(first.issued().sealed().unwrap());
     let abroad = digests_in(&opened_abroad(&second.payload()).unwrap());
     let bytes = |(subject, session): ([u8; 16], [u8; 16])| [subject, session].concat();
@@ -241,7 +243,7 @@ fn a_token_whose_trailer_does_not_open_is_not_active() {
     let world = numbered();
     let seal = seal_keys(&world.policy);
     let payload = world.ask(&ada()).payload();
-    let others = world.ask(&ada()).drawing(3).payload();
+    let others = world.ask(&ada()).with_random_byte(3).payload();
     let newer = SealKeys {
         own: Versions::new(
             [(KeyVersion::new(2).unwrap(), ReaderKey::new(&[5; 32]))].into_iter().collect(),
@@ -283,7 +285,7 @@ fn as_many_readers_as_the_policy_permits_take_no_room_from_a_persons_claims() {
         let named = "introspect_as = [\"orders-api\"]\n";
         let readers = readers.iter().map(|reader| format!("\"{reader}\"")).collect::<Vec<_>>();
         let text = format!("{named}introspect_in = [{}]\n", readers.join(", "));
-        let world = World::of(&REGION.replacen(named, &text, 1), &federation);
+        let world = World::from_files(&REGION.replacen(named, &text, 1), &federation);
         let ask = world.ask(&in_session("s-1"));
         let authorization = ask.decide();
         let authorization = authorization.unwrap_or_else(|r| panic!("{readers:?}: {r:?}"));

@@ -72,7 +72,7 @@ impl Regions {
         let ap = US.replace("us-east", "ap-southeast").replace("\"US\"", "\"SG\"");
         let eu = home(&TRANSFER.replace("us-east", destination));
         let [eu, us, ap] = [(1, eu), (2, us + US_TO_AP), (3, ap)].map(|(number, file)| {
-            let mut world = World::of(&file, &federation);
+            let mut world = World::from_files(&file, &federation);
             show(&ledger, number, &mut world);
             world.now = UnixTime::from_seconds(ledger::NOW);
             world
@@ -95,12 +95,13 @@ impl Regions {
             ..ExchangeRequest::default()
         };
         let client = self.us.client("support");
-        ask.received = RegionalSubject::of(&self.us.policy, client.client(), grant, &ask.subject);
+        ask.received =
+            RegionalSubject::classify(&self.us.policy, client.client(), grant, &ask.subject);
         ask.decide()
     }
 
     fn redeem(&self, world: &World, grant: &str) -> Result<Authorization, Refusal> {
-        let mut ask = world.ask_with(grant).by_client("support").drawing(30);
+        let mut ask = world.ask_with(grant).by_client("support").with_random_byte(30);
         ask.request = ExchangeRequest {
             grant_type: GRANT_JWT_BEARER.to_owned(),
             ..ExchangeRequest::default()

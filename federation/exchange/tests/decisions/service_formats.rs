@@ -15,7 +15,7 @@ const KEYS: &str = "typ = \"JWT\"\nsubject = \"lowercase\"";
 
 fn world(clients: &str) -> World {
     let region = super::world::REGION.replace("audience      = \"orders\"", KEYS);
-    World::of(&(region + clients), super::world::FEDERATION)
+    World::from_files(&(region + clients), super::world::FEDERATION)
 }
 
 #[test]

@@ -9,7 +9,7 @@ const EDITORS: &str = "@id(\"editors\") @acr(\"urn:example:mfa\")\n\
                        when { principal has roles && principal.roles.contains(\"editor\") };";
 
 /// Returns the region with further tables, and these policies as its only condition.
-fn under(tables: &str, policies: &str) -> World {
+fn with_policy(tables: &str, policies: &str) -> World {
     World::with(&format!("{tables}\n[[condition]]\nid = \"test\"\npolicies = '''\n{policies}\n'''"))
 }
 
@@ -29,7 +29,7 @@ fn many(count: usize, last: &str) -> Vec<String> {
 
 #[test]
 fn a_map_reads_any_number_of_values_of_any_length() {
-    let world = under("", EDITORS);
+    let world = with_policy("", EDITORS);
     let long = "x".repeat(300);
     for count in [64, 199, 500] {
         let editor = roles(many(count, "EU-EDIT"));
@@ -43,7 +43,7 @@ fn a_map_reads_any_number_of_values_of_any_length() {
 
 #[test]
 fn values_that_a_rule_omits_on_purpose_never_refuse() {
-    let world = under("", EDITORS);
+    let world = with_policy("", EDITORS);
     for claims in [
         roles(many(200, "unlisted")),
         roles(json!([])),
@@ -57,7 +57,7 @@ fn values_that_a_rule_omits_on_purpose_never_refuse() {
 
 #[test]
 fn a_mistyped_value_refuses_where_a_condition_reads_it() {
-    let world = under("", EDITORS);
+    let world = with_policy("", EDITORS);
     for claims in [
         roles(json!({"EU-EDIT": true})),
         roles(json!([["EU-EDIT"]])),
@@ -95,7 +95,7 @@ fn each_kind_of_rule_reports_what_it_cannot_read() {
         );
         let policy = "@lifetime(\"1m\") forbid (principal is Person, action, resource)\n\
                       unless { principal has value };";
-        let world = under(&rule, policy);
+        let world = with_policy(&rule, policy);
         assert_eq!(refusal(&world, &json!({ "it": readable })), "", "{rule}");
         assert_eq!(refusal(&world, &json!({ "it": unreadable })), "condition_not_met", "{rule}");
     }
@@ -105,7 +105,7 @@ fn each_kind_of_rule_reports_what_it_cannot_read() {
 fn a_mistyped_value_does_not_switch_a_rule_off() {
     let rule = "[[claim]]\nupstream = \"global\"\nclass = \"technical\"\nto = \"locked\"\n\
                 action = { constant = true }\nwhen = { at = \"/state/locked\", equals = true }";
-    let world = under(
+    let world = with_policy(
         rule,
         "forbid (principal is Person, action, resource) when { principal has locked };",
     );
@@ -131,18 +131,18 @@ fn only_a_condition_that_applies_and_reads_the_claim_refuses() {
         format!("forbid (principal is Person, action, {bank}) when {{ {editor} }};"),
         format!("forbid (principal is Person, action, resource) when {{ {bank} && {editor} }};"),
     ] {
-        let world = under("", &policy);
+        let world = with_policy("", &policy);
         assert_eq!(world.ask(&claims).to(&[ORDERS], &[]).refusal(), "", "{policy}");
         assert_eq!(world.ask(&claims).to(&[BANK], &[]).refusal(), "condition_not_met", "{policy}");
     }
     let other = "forbid (principal is Person, action, resource)\n\
                  unless { principal has email_domain };";
-    assert_eq!(under("", other).ask(&claims).refusal(), "");
+    assert_eq!(with_policy("", other).ask(&claims).refusal(), "");
 }
 
 #[test]
 fn a_result_for_an_absent_claim_is_not_used_for_an_unreadable_one() {
-    let world = under("", EDITORS);
+    let world = with_policy("", EDITORS);
     assert_eq!(refusal(&world, &roles(json!([]))), "");
     assert_eq!(refusal(&world, &roles(json!([["EU-EDIT"]]))), "condition_not_met");
     assert_eq!(refusal(&world, &roles(json!([]))), "");
@@ -162,8 +162,10 @@ fn facts_of_the_login_that_cannot_be_read_refuse() {
         (&age, json!({}), json!({"auth_time": "yesterday"})),
         (&age, json!({"auth_time": NOW - 60}), json!({"auth_time": (NOW - 7_200) * 1_000})),
     ] {
-        let world =
-            under("", &format!("forbid (principal, action, resource) when {{ {condition} }};"));
+        let world = with_policy(
+            "",
+            &format!("forbid (principal, action, resource) when {{ {condition} }};"),
+        );
         assert_eq!(refusal(&world, &readable), "", "{condition}");
         assert_eq!(refusal(&world, &unreadable), "condition_not_met", "{unreadable}");
     }
@@ -202,7 +204,7 @@ fn a_whole_number_is_read_in_every_notation() {
             "[[claim]]\nupstream = \"global\"\nfrom = \"/it\"\nclass = \"technical\"\n\
              to = \"value\"\naction = {action}"
         );
-        let world = under(&rule, policy);
+        let world = with_policy(&rule, policy);
         for value in [json!("70"), json!(70), json!(70.0), json!([1, 7e1])] {
             assert_eq!(refusal(&world, &json!({ "it": value })), "condition_not_met", "{value}");
         }

@@ -23,7 +23,7 @@ const OTHER: Fixed<16> = Fixed([9; 16]);
 
 fn view(world: &World, own: u16, local: &PendingRevocations) -> RevocationView {
     let local = Arc::new(local.clone());
-    RevocationView::united(region(own), &world.ledger, Arc::default(), local)
+    RevocationView::combine(region(own), &world.ledger, Arc::default(), local)
 }
 
 const fn reference(list: u64, index: u32) -> StatusReference {
@@ -40,7 +40,7 @@ fn token(position: u64, ancestors: &[Ancestor]) -> Revocable<'_> {
         session: Some((region(2), SESSION)),
         rule: Some((region(2), 6)),
         ancestors,
-        ..Revocable::of_status(reference(5, 9))
+        ..Revocable::from_status(reference(5, 9))
     }
 }
 
@@ -93,7 +93,7 @@ fn is_revoked(view: &RevocationView, position: u64) -> bool {
     let whole = view.is_revoked(&token(position, &ancestors), at(NOW));
     // With fewer known attributes, a valid token never counts as revoked.
     let reference_alone =
-        Revocable { position: position_of(position), ..Revocable::of_status(reference(5, 9)) };
+        Revocable { position: position_of(position), ..Revocable::from_status(reference(5, 9)) };
     assert!(whole || !view.is_revoked(&reference_alone, at(NOW)));
     whole
 }
@@ -288,7 +288,7 @@ fn news_name_what_was_revoked_in_between() {
         (Target::TransferRule(6), Mode::Block(BlockId::default()), None),
     ] {
         let one = |key| News { everything: false, keys: [key].into() };
-        let expected = key.map_or_else(News::everything, one);
+        let expected = key.map_or_else(News::all_tokens, one);
         let mut world = World::new(3, 1);
         let mut pending = PendingRevocations::default();
         for target in [Target::Subject(OTHER), Target::Status(status(5, 8))] {
@@ -298,19 +298,19 @@ fn news_name_what_was_revoked_in_between() {
             world.propose(2, Command::Revoke(before));
         }
         let before = view(&world, 1, &pending);
-        assert!(view(&world, 1, &pending).news_since(&before).is_empty());
+        assert!(view(&world, 1, &pending).delta_since(&before).is_empty());
         let made = Revoke { owner: region(2), target, mode, expires_at: at(NOW + 7_200) };
         let mut more = pending.clone();
         more.add(&made);
-        assert_eq!(view(&world, 1, &more).news_since(&before), expected, "{made:?} proposed");
+        assert_eq!(view(&world, 1, &more).delta_since(&before), expected, "{made:?} proposed");
         assert_eq!(world.propose(2, Command::Revoke(made)), Outcome::Applied);
-        assert_eq!(view(&world, 1, &pending).news_since(&before), expected, "{made:?} committed");
+        assert_eq!(view(&world, 1, &pending).delta_since(&before), expected, "{made:?} committed");
     }
     let mut world = World::new(3, 1);
     let before = view(&world, 1, &PendingRevocations::default());
     world.propose(3, Command::RevokeRegion(RevokeRegion { region: region(3) }));
     let after = view(&world, 1, &PendingRevocations::default());
-    assert_eq!(after.news_since(&before), News::everything());
+    assert_eq!(after.delta_since(&before), News::all_tokens());
 }
 
 #[test]

@@ -73,7 +73,7 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new() -> Self {
-        Self::of(REGION, FEDERATION)
+        Self::from_files(REGION, FEDERATION)
     }
 
     /// Returns the region with one part of its file replaced.
@@ -86,7 +86,7 @@ impl World {
         Self::compile(&RegionFiles::new(REGION, FEDERATION).append(tables))
     }
 
-    pub(crate) fn of(region: &str, federation: &str) -> Self {
+    pub(crate) fn from_files(region: &str, federation: &str) -> Self {
         Self::compile(&RegionFiles::new(region, federation))
     }
 
@@ -104,7 +104,12 @@ impl World {
     pub(crate) fn client(&self, id: &str) -> AuthenticatedClient<'_> {
         let registered = self.policy.clients.get(&ClientId::new(id)).map(|client| &client.auth);
         if let Some(ClientAuth::Attested { .. }) = registered {
-            return authenticate(&self.policy, &attested_clients::of(self, id), self.now).unwrap();
+            return authenticate(
+                &self.policy,
+                &attested_clients::valid_credentials(self, id),
+                self.now,
+            )
+            .unwrap();
         }
         let by_key = matches!(registered, Some(ClientAuth::PrivateKeyJwt { .. }));
         let credentials = if by_key {
@@ -161,7 +166,7 @@ impl World {
     pub(crate) fn decide(&self, request: &Request) -> Result<Authorization, Refusal> {
         let mut credentials = request.credentials.clone();
         if let ClientCredentials::Assertion { assertion, published, .. } = &mut credentials
-            && let Some(claimed) = ClaimedKey::of(&self.policy, assertion)
+            && let Some(claimed) = ClaimedKey::from_assertion(&self.policy, assertion)
             && let KeySource::Provider(issuer) = claimed.source
         {
             *published = self.keys.get(issuer).cloned().map(Into::into);
@@ -171,7 +176,7 @@ impl World {
         ask.request = request.parameters.clone();
         ask.actor = request.actor_token.as_deref().map(read);
         let text = &request.subject_token;
-        ask.received = RegionalSubject::of(&self.policy, client.client(), text, &ask.subject);
+        ask.received = RegionalSubject::classify(&self.policy, client.client(), text, &ask.subject);
         ask.decide_as(&client, ask.tokens())
     }
 
@@ -203,7 +208,7 @@ pub(crate) struct Ask<'w> {
 }
 
 impl<'w> Ask<'w> {
-    pub(crate) const fn under(mut self, view: ViewFacts) -> Self {
+    pub(crate) const fn with_view(mut self, view: ViewFacts) -> Self {
         self.view = view;
         self
     }
@@ -213,7 +218,7 @@ impl<'w> Ask<'w> {
         self
     }
 
-    pub(crate) fn of_type(mut self, kind: &str) -> Self {
+    pub(crate) fn with_token_type(mut self, kind: &str) -> Self {
         self.request.subject_token_type = kind.to_owned();
         self
     }
@@ -240,7 +245,7 @@ impl<'w> Ask<'w> {
         self
     }
 
-    pub(crate) fn drawing(mut self, drawn: u8) -> Self {
+    pub(crate) fn with_random_byte(mut self, drawn: u8) -> Self {
         self.drawn = drawn;
         self
     }

@@ -163,7 +163,7 @@ impl FollowerFacts<'_> {
         }
         match self.last {
             Some(own) if own > last => {
-                let (own, its) = (LogEnd::of(&own), LogEnd::of(&last));
+                let (own, its) = (LogEnd::from_log_id(&own), LogEnd::from_log_id(&last));
                 Err(FollowRefused::HasMore { founder, epoch, own, its })
             }
             Some(_) | None => Ok(()),

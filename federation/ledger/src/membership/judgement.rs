@@ -109,7 +109,7 @@ impl Judgement<'_> {
     ///
     /// # Errors
     /// Returns the reason of the first check that fails.
-    pub fn of(&self, hello: &Hello, end: End, channel: &Fixed<32>) -> Result<(), HelloRefused> {
+    pub fn check(&self, hello: &Hello, end: End, channel: &Fixed<32>) -> Result<(), HelloRefused> {
         let (theirs, own) = (&hello.greeting, self.own);
         let certified = Certified { region: theirs.region, node: theirs.node };
         let belongs = self.peer_status.belongs_to(theirs.region);
@@ -242,7 +242,7 @@ mod tests {
                 peer_status: self.peer_status,
                 witnessed: self.witnessed,
             };
-            judgement.of(hello, End::Initiator, &CHANNEL)
+            judgement.check(hello, End::Initiator, &CHANNEL)
         }
 
         fn verdict(&self) -> Result<(), HelloRefused> {
@@ -250,7 +250,7 @@ mod tests {
         }
     }
 
-    fn after(change: impl FnOnce(&mut Case)) -> Result<(), HelloRefused> {
+    fn judge_changed(change: impl FnOnce(&mut Case)) -> Result<(), HelloRefused> {
         let mut case = good();
         change(&mut case);
         case.verdict()
@@ -265,31 +265,40 @@ mod tests {
     fn a_certificate_of_another_node_or_region_is_refused() {
         for (other_region, other_node) in [(1, 22), (2, 23)] {
             let other = Certified { region: region(other_region), node: node(other_node) };
-            assert_eq!(after(|case| case.certified = other), Err(HelloRefused::Certificate));
+            assert_eq!(
+                judge_changed(|case| case.certified = other),
+                Err(HelloRefused::Certificate)
+            );
         }
     }
 
     #[test]
     fn another_federation_and_another_epoch_of_it_are_refused() {
-        assert_eq!(after(|c| c.theirs.cluster = Fixed([8; 16])), Err(HelloRefused::Cluster));
-        assert_eq!(after(|c| c.theirs.epoch = 2), Err(HelloRefused::Cluster));
-        assert_eq!(after(|c| c.theirs.genesis = Fixed([8; 32])), Err(HelloRefused::Genesis));
+        assert_eq!(
+            judge_changed(|c| c.theirs.cluster = Fixed([8; 16])),
+            Err(HelloRefused::Cluster)
+        );
+        assert_eq!(judge_changed(|c| c.theirs.epoch = 2), Err(HelloRefused::Cluster));
+        assert_eq!(
+            judge_changed(|c| c.theirs.genesis = Fixed([8; 32])),
+            Err(HelloRefused::Genesis)
+        );
     }
 
     #[test]
     fn a_node_with_another_policy_is_accepted() {
-        assert_eq!(after(|c| c.theirs.policy = Fixed([8; 32])), Ok(()));
+        assert_eq!(judge_changed(|c| c.theirs.policy = Fixed([8; 32])), Ok(()));
     }
 
     #[test]
     fn a_greeting_for_another_node_or_from_another_than_was_dialled_is_refused() {
-        assert_eq!(after(|c| c.theirs.to = node(12)), Err(HelloRefused::Recipient));
-        assert_eq!(after(|c| c.own.to = node(23)), Err(HelloRefused::Recipient));
+        assert_eq!(judge_changed(|c| c.theirs.to = node(12)), Err(HelloRefused::Recipient));
+        assert_eq!(judge_changed(|c| c.own.to = node(23)), Err(HelloRefused::Recipient));
     }
 
     #[test]
     fn who_is_no_member_or_one_of_another_region_is_refused() {
-        let peer_status = |peer_status| after(|c| c.peer_status = peer_status);
+        let peer_status = |peer_status| judge_changed(|c| c.peer_status = peer_status);
         let key = Fixed([1; 32]);
         for refused in [PeerStatus::Stranger, Member { region: region(3), key }.into()] {
             assert_eq!(peer_status(refused), Err(HelloRefused::Member), "{refused:?}");
@@ -311,10 +320,10 @@ mod tests {
             region: region(2),
             key: KnownKey::Whole(identity(&case.key)),
         };
-        assert_eq!(after(|c| c.peer_status = whole(c)), Ok(()));
+        assert_eq!(judge_changed(|c| c.peer_status = whole(c)), Ok(()));
         let other = || Ed25519KeyPair::generate().unwrap();
-        assert_eq!(after(|c| c.key = other()), Err(HelloRefused::Proof));
-        let refused = after(|c| (c.peer_status, c.key) = (whole(c), other()));
+        assert_eq!(judge_changed(|c| c.key = other()), Err(HelloRefused::Proof));
+        let refused = judge_changed(|c| (c.peer_status, c.key) = (whole(c), other()));
         assert_eq!(refused, Err(HelloRefused::Proof));
     }
 
@@ -334,15 +343,15 @@ mod tests {
     fn a_node_without_the_level_in_force_is_refused() {
         let old = LevelRange { lowest: 1, highest: 1 };
         let new = LevelRange { lowest: 1, highest: 2 };
-        let refused = after(|c| (c.level, c.own.levels, c.theirs.levels) = (2, new, old));
+        let refused = judge_changed(|c| (c.level, c.own.levels, c.theirs.levels) = (2, new, old));
         assert_eq!(refused, Err(HelloRefused::Level));
-        assert_eq!(after(|c| c.theirs.levels = new), Ok(()));
+        assert_eq!(judge_changed(|c| c.theirs.levels = new), Ok(()));
     }
 
     #[test]
     fn a_node_that_forgot_committed_entries_or_starts_is_refused() {
-        assert_eq!(after(|c| c.theirs.flushed = 69), Err(HelloRefused::RolledBack));
-        assert_eq!(after(|c| c.theirs.starts = 4), Err(HelloRefused::RolledBack));
-        assert_eq!(after(|c| (c.theirs.starts, c.theirs.flushed) = (6, 71)), Ok(()));
+        assert_eq!(judge_changed(|c| c.theirs.flushed = 69), Err(HelloRefused::RolledBack));
+        assert_eq!(judge_changed(|c| c.theirs.starts = 4), Err(HelloRefused::RolledBack));
+        assert_eq!(judge_changed(|c| (c.theirs.starts, c.theirs.flushed) = (6, 71)), Ok(()));
     }
 }

@@ -17,7 +17,7 @@ use std::{
 
 use super::{
     Ballot, NodeId, Yielding,
-    voters::{is_quorum, voting},
+    voters::{all_voters, is_quorum},
 };
 use crate::{EnvelopeError, IdentityKey, Ledger, LedgerId, LogId, Membership};
 
@@ -134,7 +134,7 @@ pub enum RecoveryRefused {
     LostItself,
     #[error(
         "`--lost` names node {node}, which does not have to yield: only {} must",
-        joined(others)
+        join_node_ids(others)
     )]
     LostUnknown { node: NodeId, others: Vec<NodeId> },
     #[error(
@@ -147,7 +147,7 @@ pub enum RecoveryRefused {
          node and run `exequatur cluster recover --yield-to {here} --last-entry {own}`; pass the file that it \
          writes to this command with `--ballot`. Name each permanently lost node with `--lost`. Nothing was \
          changed",
-        joined(missing)
+        join_node_ids(missing)
     )]
     Missing { here: NodeId, own: LogEnd, missing: Vec<NodeId> },
 }
@@ -198,7 +198,7 @@ impl RecoveryFacts<'_> {
         if !is_quorum(self.membership, self.reached) {
             return Ok(());
         }
-        let voters = voting(self.membership);
+        let voters = all_voters(self.membership);
         let reached = voters.intersection(self.reached).count();
         Err(RecoveryRefused::Majority { reached, voters: voters.len() })
     }
@@ -210,9 +210,9 @@ impl RecoveryFacts<'_> {
     /// because another member that is not a voter could otherwise found an epoch as well.
     #[must_use]
     pub fn others(&self) -> BTreeMap<NodeId, Option<IdentityKey>> {
-        let mut nodes = voting(self.membership);
+        let mut nodes = all_voters(self.membership);
         nodes.extend(self.registered.keys().filter(|node| !self.ledger.is_tombstone(**node)));
-        if !voting(self.membership).contains(&self.here) {
+        if !all_voters(self.membership).contains(&self.here) {
             nodes.extend(self.ledger.members().map(|(node, _)| node));
         }
         nodes.remove(&self.here);
@@ -232,7 +232,7 @@ impl RecoveryFacts<'_> {
     /// Returns the end of this node's log.
     #[must_use]
     pub const fn end(&self) -> LogEnd {
-        LogEnd::of(&self.last)
+        LogEnd::from_log_id(&self.last)
     }
 
     /// Decides whether this node founds the next epoch.
@@ -339,7 +339,7 @@ impl RecoveryFacts<'_> {
             return Err(BallotFault::OtherCandidate { node, to });
         }
         if last > self.last {
-            let (its, own) = (LogEnd::of(&last), self.end());
+            let (its, own) = (LogEnd::from_log_id(&last), self.end());
             return Err(BallotFault::LongerLog { node, its, own });
         }
         Ok(node)
@@ -369,7 +369,7 @@ impl Mandate {
 }
 
 impl LogEnd {
-    pub(super) const fn of(last: &LogId) -> Self {
+    pub(super) const fn from_log_id(last: &LogId) -> Self {
         Self { term: last.term, index: last.index }
     }
 }
@@ -390,6 +390,6 @@ impl FromStr for LogEnd {
     }
 }
 
-fn joined(nodes: &[NodeId]) -> String {
+fn join_node_ids(nodes: &[NodeId]) -> String {
     nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
 }

@@ -110,7 +110,7 @@ impl Registration {
     /// Returns whether a stored document registers a node of another region than `own`. That of a
     /// removed node is empty and has no region.
     #[must_use]
-    pub fn is_of_another_region(document: &[u8], own: RegionNumber) -> bool {
+    pub fn is_foreign(document: &[u8], own: RegionNumber) -> bool {
         Self::open(document).is_ok_and(|known| known.node.region() != own)
     }
 }
@@ -383,7 +383,7 @@ mod tests {
         let own = RegionNumber::new(1).unwrap();
         let document = |region| Region::new(region).registers(1, 0, "192.0.2.1:8445").seal();
         for (document, expected) in [(document(1), false), (document(2), true), (vec![], false)] {
-            assert_eq!(Registration::is_of_another_region(&document, own), expected);
+            assert_eq!(Registration::is_foreign(&document, own), expected);
         }
     }
 

@@ -150,7 +150,7 @@ pub fn may_vote(
 
 /// Returns the voters of all sets.
 #[must_use]
-pub fn voting(membership: &Membership) -> BTreeSet<NodeId> {
+pub fn all_voters(membership: &Membership) -> BTreeSet<NodeId> {
     let sets = membership.configurations.items().iter();
     sets.flat_map(|voters| voters.items().iter().copied()).collect()
 }

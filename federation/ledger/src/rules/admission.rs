@@ -43,7 +43,7 @@ impl<'a> Admission<'a> {
     /// Admits a proposal if it comes from a member or from a node that joins, has the level in force
     /// and the required signature for this ledger, and was not judged before. `times` belongs to the
     /// batch of the proposal.
-    pub(crate) fn of(
+    pub(crate) fn check(
         state: &'a State,
         federation: &'a FederationRow,
         proposal: &'a Proposal,
@@ -65,9 +65,9 @@ impl<'a> Admission<'a> {
             return Err(Objection::Level);
         }
         if proposal.command.is_signed() {
-            signed(federation, region, proposal)?;
+            check_signature(federation, region, proposal)?;
             let window = state.windows.get(&header.node).copied().unwrap_or_default();
-            match window.look(header.serial) {
+            match window.serial_status(header.serial) {
                 Seen::Not => {}
                 Seen::Taken => return Ok(Self::Duplicate),
                 // A refused proposal stays refused, so a signed copy of it cannot take effect
@@ -94,7 +94,7 @@ fn region_of_proposer(state: &State, proposal: &Proposal) -> Option<RegionNumber
     (ticket.description.node == node).then_some(ticket.description.region)
 }
 
-fn signed(
+fn check_signature(
     federation: &FederationRow,
     region: &RegionRow,
     proposal: &Proposal,
@@ -185,7 +185,7 @@ enum Seen {
 }
 
 impl Window {
-    fn look(self, serial: u64) -> Seen {
+    fn serial_status(self, serial: u64) -> Seen {
         if serial > self.highest || self.judged == 0 {
             return Seen::Not;
         }
@@ -228,17 +228,17 @@ mod tests {
     fn a_window_tells_64_serials_apart_in_any_order() {
         let mut window = Window::default();
         for serial in [0, 5, 3, 63, 64] {
-            assert!(matches!(window.look(serial), Seen::Not), "{serial}");
+            assert!(matches!(window.serial_status(serial), Seen::Not), "{serial}");
             window = window.with(serial, serial != 3);
         }
-        assert!(matches!(window.look(0), Seen::TooOld));
-        assert!(matches!(window.look(1), Seen::Not));
-        assert!(matches!(window.look(3), Seen::Refused));
-        assert!(matches!(window.look(5), Seen::Taken));
-        assert!(matches!(window.look(64), Seen::Taken));
+        assert!(matches!(window.serial_status(0), Seen::TooOld));
+        assert!(matches!(window.serial_status(1), Seen::Not));
+        assert!(matches!(window.serial_status(3), Seen::Refused));
+        assert!(matches!(window.serial_status(5), Seen::Taken));
+        assert!(matches!(window.serial_status(64), Seen::Taken));
         window = window.with(u64::MAX, true);
-        assert!(matches!(window.look(64), Seen::TooOld));
-        assert!(matches!(window.look(u64::MAX), Seen::Taken));
-        assert!(matches!(window.look(u64::MAX - 63), Seen::Not));
+        assert!(matches!(window.serial_status(64), Seen::TooOld));
+        assert!(matches!(window.serial_status(u64::MAX), Seen::Taken));
+        assert!(matches!(window.serial_status(u64::MAX - 63), Seen::Not));
     }
 }

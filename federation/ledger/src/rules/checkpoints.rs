@@ -14,7 +14,7 @@ use exequatur_core::{fixed::Digest, region::RegionNumber, time::UnixTime};
 use tlog_tiles::{Checkpoint, Hash, check_tree};
 
 use super::{
-    Case, Judgement, Verdict, effect::Effect, keys::current_key, regions::speaks_of_others,
+    Case, Judgement, Verdict, effect::Effect, keys::current_key, regions::check_proposer_in_service,
 };
 use crate::{
     AnchorCheckpoint, Cosign, Cosignature, KeyPurpose, KeyThumbprint, LedgerKey, LogName,
@@ -87,7 +87,7 @@ pub(super) fn anchor(case: &Case<'_>, command: &AnchorCheckpoint) -> Judgement {
 /// one may be marked while the command is on its way. A head that contradicts an anchored one, or an
 /// invalid signature, refuses the whole command.
 pub(super) fn cosign(case: &Case<'_>, command: &Cosign) -> Judgement {
-    speaks_of_others(case)?;
+    check_proposer_in_service(case)?;
     if !case.region.entry.witness {
         return Err(Objection::NotAuthorised);
     }
@@ -112,7 +112,7 @@ pub(super) fn cosign(case: &Case<'_>, command: &Cosign) -> Judgement {
         if row.marked.cosigners.contains_key(&witness) {
             known = true;
         } else {
-            rows.insert(name, cosigned(case, row, command.kid, cosignature));
+            rows.insert(name, with_cosigner(case, row, command.kid, cosignature));
         }
     }
     if !rows.is_empty() {
@@ -122,7 +122,7 @@ pub(super) fn cosign(case: &Case<'_>, command: &Cosign) -> Judgement {
 }
 
 /// Returns the row of a log with one more cosigner of its marked head.
-fn cosigned(
+fn with_cosigner(
     case: &Case<'_>,
     row: &LogRow,
     kid: KeyThumbprint,
@@ -131,7 +131,7 @@ fn cosigned(
     let mut row = row.clone();
     let by = Cosigner { kid, at: cosignature.at, signature: cosignature.signature };
     row.marked.cosigners.insert(case.header.region, by);
-    if row.marked.cosigners.len() >= needed(case, cosignature.log.region) {
+    if row.marked.cosigners.len() >= cosignature_quorum(case, cosignature.log.region) {
         row.settled = Some(row.marked.anchor.head);
     }
     row
@@ -139,7 +139,7 @@ fn cosigned(
 
 /// Returns the number of cosignatures that make a head final. It is a majority of the other witness
 /// regions, so that any two final heads of a log have a witness in common.
-fn needed(case: &Case<'_>, own: RegionNumber) -> usize {
+fn cosignature_quorum(case: &Case<'_>, own: RegionNumber) -> usize {
     let witnesses = case.state.regions.values();
     let others = witnesses.filter(|row| row.entry.witness && row.entry.region != own).count();
     others / 2 + 1

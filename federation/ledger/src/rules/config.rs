@@ -70,9 +70,10 @@ pub(super) fn activate(case: &Case<'_>, command: &ActivateConfig) -> Judgement {
     if command.policy.version <= case.federation.policy.version {
         return Err(Objection::WrongState);
     }
-    let staged = staged(case, case.header.region).filter(|staged| staged.policy == command.policy);
+    let staged =
+        staged_policy(case, case.header.region).filter(|staged| staged.policy == command.policy);
     let staged = staged.ok_or(Objection::NotReady)?;
-    if !case.state.active().all(|region| self::staged(case, region) == Some(staged)) {
+    if !case.state.active().all(|region| self::staged_policy(case, region) == Some(staged)) {
         return Err(Objection::NotReady);
     }
     check_numbers(case.state, &staged.regions)?;
@@ -89,7 +90,7 @@ pub(super) fn activate(case: &Case<'_>, command: &ActivateConfig) -> Judgement {
 /// Returns whether no other region must agree with the proposing one.
 fn decides_alone(case: &Case<'_>) -> bool {
     let by = case.header.region;
-    let may_speak = |region: &&RegionNumber| **region != by && case.state.may_speak(**region);
+    let may_speak = |region: &&RegionNumber| **region != by && case.state.may_propose(**region);
     let mut others = case.state.regions.keys().filter(may_speak);
     match (others.next(), others.next()) {
         (None, _) => true,
@@ -191,7 +192,7 @@ fn is_in_force(state: &State, regions: &List<RegionEntry, REGIONS_MAX>) -> bool 
     state.regions.values().map(|row| &row.entry).eq(regions.items())
 }
 
-fn staged<'a>(case: &Case<'a>, region: RegionNumber) -> Option<&'a Staged> {
+fn staged_policy<'a>(case: &Case<'a>, region: RegionNumber) -> Option<&'a Staged> {
     case.state.configs.get(&region)?.staged.as_ref()
 }
 

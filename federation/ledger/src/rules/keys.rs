@@ -11,7 +11,7 @@ use exequatur_verify::jose::from_base64url;
 use super::{
     Case, Judgement, Verdict,
     effect::Effect,
-    regions::speaks_of_others,
+    regions::check_proposer_in_service,
     together::{Need, both},
 };
 use crate::{
@@ -62,7 +62,7 @@ pub(super) fn publish(case: &Case<'_>, command: &PublishKey) -> Judgement {
     let delegated = command.purpose == KeyPurpose::AccessTokenDelegated;
     let alike = |row: &&KeyRow| (row.purpose == KeyPurpose::AccessTokenDelegated) == delegated;
     let max = if delegated { DELEGATED_PER_REGION_MAX } else { KEYS_PER_REGION_MAX };
-    if of_region(case.state, region).filter(alike).count() >= max {
+    if region_keys(case.state, region).filter(alike).count() >= max {
         return Err(Objection::TableFull);
     }
     Ok(put(
@@ -125,7 +125,7 @@ pub(crate) fn may_sign(state: &State, region: RegionNumber, row: &KeyRow, now: U
     let everywhere = state.active().all(|region| state.nodes(region).all(has));
     let reached = state.active().filter(|region| state.nodes(*region).any(has)).count();
     let waited = row.published_at.plus(ACTIVATION_WAIT) <= now;
-    let enough = waited || is_bereft(state, region, row.purpose);
+    let enough = waited || lacks_signing_key(state, region, row.purpose);
     everywhere || (reached > active / 2 && enough)
 }
 
@@ -152,7 +152,7 @@ pub(super) fn revoke(case: &Case<'_>, command: &RevokeKey) -> Judgement {
     let row = key(case, command.region, command.kid)?;
     let itself = command.region == case.header.region;
     if !itself {
-        speaks_of_others(case)?;
+        check_proposer_in_service(case)?;
     }
     if matches!(row.state, KeyState::Revoked(_)) {
         return Ok(Verdict::duplicate());
@@ -193,7 +193,7 @@ fn key<'a>(
     case.state.keys.get(&(region, kid)).ok_or(Objection::Unknown)
 }
 
-fn of_region(state: &State, region: RegionNumber) -> impl Iterator<Item = &KeyRow> {
+fn region_keys(state: &State, region: RegionNumber) -> impl Iterator<Item = &KeyRow> {
     let first = (region, exequatur_core::fixed::Fixed([0; 32]));
     let last = (region, exequatur_core::fixed::Fixed([0xff; 32]));
     state.keys.range(first..=last).map(|(_, row)| row)
@@ -213,8 +213,9 @@ fn suits(command: &PublishKey) -> bool {
 
 /// Returns whether a key of the purpose was revoked and no other one signs. The next key should
 /// then sign as soon as possible.
-fn is_bereft(state: &State, region: RegionNumber, purpose: KeyPurpose) -> bool {
-    let states = || of_region(state, region).filter(|row| row.purpose == purpose).map(|r| r.state);
+fn lacks_signing_key(state: &State, region: RegionNumber, purpose: KeyPurpose) -> bool {
+    let states =
+        || region_keys(state, region).filter(|row| row.purpose == purpose).map(|r| r.state);
     states().any(|state| matches!(state, KeyState::Revoked(_)))
         && !states().any(|state| state == KeyState::Active)
 }

@@ -4,7 +4,7 @@
 use super::{
     Case, Judgement, Verdict,
     effect::Effect,
-    regions::speaks_of_others,
+    regions::check_proposer_in_service,
     together::{Need, both},
 };
 use crate::{
@@ -65,13 +65,13 @@ pub(super) fn leave(case: &Case<'_>, command: &Leave) -> Judgement {
     if row.region == case.header.region {
         return Ok(Verdict::take(effect));
     }
-    speaks_of_others(case)?;
+    check_proposer_in_service(case)?;
     both(case, PendingAction::Leave(*command), Need::Others(row.region), effect)
 }
 
 /// Judges the change to the next feature level, which every member must support.
 pub(super) fn raise_level(case: &Case<'_>, command: &RaiseLevel) -> Judgement {
-    speaks_of_others(case)?;
+    check_proposer_in_service(case)?;
     let level = case.federation.level;
     if command.level == level {
         return Ok(Verdict::duplicate());

@@ -28,7 +28,7 @@ use super::{
 pub(super) use admission::{Admission, BatchTime, note};
 pub use checkpoints::{LOGS_PER_REGION_MAX, checkpoint_body, cosignature_message};
 pub use config::REGIONS_GONE_MAX;
-pub(super) use genesis::go_on;
+pub(super) use genesis::begin_next_epoch;
 pub(super) use keys::may_sign;
 pub use keys::{ACTIVATION_WAIT, KEY_LIFETIME_MAX, KEYS_PER_REGION_MAX};
 pub use members::TOMBSTONES_PER_REGION_MAX;

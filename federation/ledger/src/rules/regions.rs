@@ -19,7 +19,7 @@ pub(super) fn set_state(case: &Case<'_>, command: &SetRegionState) -> Judgement 
     let row = case.state.regions.get(&command.region).ok_or(Objection::Unknown)?;
     let itself = case.header.region == command.region;
     if !itself {
-        speaks_of_others(case)?;
+        check_proposer_in_service(case)?;
     }
     stand_in(case, command, row)?;
     if (row.state, row.stand_in) == (command.state, command.stand_in) {
@@ -55,7 +55,7 @@ pub(super) fn revoke(case: &Case<'_>, command: &RevokeRegion) -> Judgement {
     if case.header.region == command.region {
         return Ok(Verdict::take(Effect::Region(command.region, Box::new(next))));
     }
-    speaks_of_others(case)?;
+    check_proposer_in_service(case)?;
     if row.revoked {
         return Ok(Verdict::duplicate());
     }
@@ -69,7 +69,7 @@ pub(super) fn revoke(case: &Case<'_>, command: &RevokeRegion) -> Judgement {
 
 /// Checks that the proposing region is in service. Only then may it take part in decisions about
 /// others.
-pub(super) fn speaks_of_others(case: &Case<'_>) -> Result<(), Objection> {
+pub(super) fn check_proposer_in_service(case: &Case<'_>) -> Result<(), Objection> {
     if case.region.serves() { Ok(()) } else { Err(Objection::NotAuthorised) }
 }
 

@@ -76,7 +76,7 @@ enum Row {
 /// revoked for as long.
 pub(super) fn judge(case: &Case<'_>, command: &Revoke) -> Judgement {
     let region = case.state.regions.get(&command.owner).ok_or(Objection::Unknown)?;
-    let authority = Authority::of(case, region, command)?;
+    let authority = Authority::determine(case, region, command)?;
     let foreign_max = case.now.plus(FOREIGN_REVOCATION_LIFETIME_MAX);
     if authority == Authority::Ancestor && command.expires_at > foreign_max {
         return Err(Objection::Invalid);
@@ -94,7 +94,7 @@ pub(super) fn judge(case: &Case<'_>, command: &Revoke) -> Judgement {
     let row = match command.mode {
         Mode::Logout(hours) => logout(case, owner, &command.target, hours, expires_at)?,
         Mode::Cutoff | Mode::Block(_) | Mode::Lift(_) => {
-            changed(case, owner, command, expires_at, authority)?
+            updated_row(case, owner, command, expires_at, authority)?
         }
     };
     let Some(row) = row else { return Ok(Verdict::duplicate()) };
@@ -106,7 +106,7 @@ pub(super) fn judge(case: &Case<'_>, command: &Revoke) -> Judgement {
 }
 
 /// Returns the new row of a target, or `None` if nothing changes.
-fn changed(
+fn updated_row(
     case: &Case<'_>,
     owner: &Owner,
     command: &Revoke,
@@ -126,11 +126,11 @@ fn changed(
             cut(owner.subjects.get(&digest))?.map(|row| Row::Subject(digest, row))
         }
         Target::Client(number) => {
-            room_of(&owner.clients, number, CLIENTS_PER_REGION_MAX)?;
+            check_capacity(&owner.clients, number, CLIENTS_PER_REGION_MAX)?;
             cut(owner.clients.get(&number))?.map(|row| Row::Client(number, row))
         }
         Target::TransferRule(number) => {
-            room_of(&owner.rules, number, RULES_PER_REGION_MAX)?;
+            check_capacity(&owner.rules, number, RULES_PER_REGION_MAX)?;
             cut(owner.rules.get(&number))?.map(|row| Row::Rule(number, row))
         }
     })
@@ -146,7 +146,7 @@ enum Authority {
 }
 
 impl Authority {
-    fn of(case: &Case<'_>, owner: &RegionRow, command: &Revoke) -> Result<Self, Objection> {
+    fn determine(case: &Case<'_>, owner: &RegionRow, command: &Revoke) -> Result<Self, Objection> {
         // Single tokens and lists cannot be blocked, so there is no block to lift. New tokens can
         // be issued instead.
         if matches!(command.target, Target::Status(_) | Target::List(_))
@@ -315,7 +315,7 @@ fn room(rows: &Sharded<Fixed<16>, CutRow>, digest: &Fixed<16>) -> Result<(), Obj
     if rows.has_room(digest) { Ok(()) } else { Err(Objection::TableFull) }
 }
 
-fn room_of(rows: &BTreeMap<u32, CutRow>, number: u32, max: usize) -> Result<(), Objection> {
+fn check_capacity(rows: &BTreeMap<u32, CutRow>, number: u32, max: usize) -> Result<(), Objection> {
     if rows.len() < max || rows.contains_key(&number) { Ok(()) } else { Err(Objection::TableFull) }
 }
 

@@ -52,7 +52,7 @@ pub(super) fn both(
             Ok(Verdict { outcome: Outcome::Applied, effect, settles: Some(action) })
         }
         // If the region itself must agree, two other regions cannot complete the action.
-        Some(_) => Ok(waiting_still(Effect::Nothing)),
+        Some(_) => Ok(pending_verdict(Effect::Nothing)),
         None => {
             let begun = |(other, row): (&PendingAction, &PendingRow)| {
                 *other != action && row.by == by && !is_over(row, case.now)
@@ -61,7 +61,7 @@ pub(super) fn both(
             {
                 return Err(Objection::TableFull);
             }
-            Ok(waiting_still(Effect::Wait(action, PendingRow { by, at: case.now })))
+            Ok(pending_verdict(Effect::Wait(action, PendingRow { by, at: case.now })))
         }
     }
 }
@@ -76,10 +76,10 @@ pub(super) fn is_over(row: &PendingRow, now: UnixTime) -> bool {
 fn is_only_other(case: &Case<'_>, region: RegionNumber) -> bool {
     let by = case.header.region;
     let mut third = case.state.regions.keys().filter(|other| ![by, region].contains(other));
-    !third.any(|other| case.state.may_speak(*other))
+    !third.any(|other| case.state.may_propose(*other))
 }
 
-const fn waiting_still(effect: Effect) -> Verdict {
+const fn pending_verdict(effect: Effect) -> Verdict {
     Verdict { outcome: Outcome::Pending, effect, settles: None }
 }
 
@@ -87,8 +87,8 @@ const fn waiting_still(effect: Effect) -> Verdict {
 /// part.
 fn counts(case: &Case<'_>, row: &PendingRow, need: Need) -> bool {
     let may = match need {
-        Need::AnyTwo => case.state.may_speak(row.by),
-        Need::AndOne(region) if region == row.by => case.state.may_speak(row.by),
+        Need::AnyTwo => case.state.may_propose(row.by),
+        Need::AndOne(region) if region == row.by => case.state.may_propose(row.by),
         Need::Others(_) | Need::AndOne(_) => case.state.is_active(row.by),
     };
     may && !is_over(row, case.now)

@@ -62,7 +62,7 @@ struct Part(Vec<[u8; ROW_BYTES]>);
 #[must_use]
 pub fn login_key(digest: &Fixed<16>) -> u64 {
     let (prefix, rest) = split(digest);
-    key_of(prefix, rest)
+    logout_key(prefix, rest)
 }
 
 fn split(digest: &Fixed<16>) -> (Prefix, [u8; 4]) {
@@ -70,7 +70,7 @@ fn split(digest: &Fixed<16>) -> (Prefix, [u8; 4]) {
     (Prefix(u16::from_be_bytes([first, second & 0xf0])), [a, b, c, d])
 }
 
-fn key_of(Prefix(prefix): Prefix, rest: [u8; 4]) -> u64 {
+fn logout_key(Prefix(prefix): Prefix, rest: [u8; 4]) -> u64 {
     u64::from(prefix) << 32 | u64::from(u32::from_be_bytes(rest))
 }
 
@@ -96,7 +96,7 @@ impl EndedLogin {
 }
 
 impl Span {
-    const fn of(time: UnixTime) -> Self {
+    const fn containing(time: UnixTime) -> Self {
         let [.., high, low] = (time.seconds() / SPAN_SECONDS).to_be_bytes();
         Self(u16::from_be_bytes([high, low]))
     }
@@ -126,7 +126,7 @@ impl Logouts {
     pub(crate) fn put(&mut self, digest: &Fixed<16>, ended: EndedLogin) -> bool {
         let (prefix, rest) = split(digest);
         let ended = self.get(digest).map_or(ended, |known| ended.later(*known));
-        let span = Span::of(ended.ended_at);
+        let span = Span::containing(ended.ended_at);
         self.spans.update(span, |known| *known = known.later(ended));
         let mut is_new = false;
         self.digests.update(prefix, |part| {
@@ -182,13 +182,15 @@ impl Logouts {
             known.get(usize::from(u16::from_be_bytes([high, low]))) == Some(&true)
         };
         let due = (0..=u8::MAX).map(u16::from).filter(move |shard| is_due(*shard));
-        due.flat_map(move |shard| self.digests.of_shard(shard)).filter_map(move |(prefix, part)| {
-            if part.0.iter().all(&is_known) {
-                return None;
-            }
-            let rest = part.0.iter().copied().filter(&is_known).collect();
-            Some((*prefix, Part(rest)))
-        })
+        due.flat_map(move |shard| self.digests.shard_rows(shard)).filter_map(
+            move |(prefix, part)| {
+                if part.0.iter().all(&is_known) {
+                    return None;
+                }
+                let rest = part.0.iter().copied().filter(&is_known).collect();
+                Some((*prefix, Part(rest)))
+            },
+        )
     }
 
     /// Returns the [keys](login_key) of the logins that have ended since `before`.
@@ -197,7 +199,8 @@ impl Logouts {
             let is_new = move |row: &&[u8; ROW_BYTES]| {
                 before.is_none_or(|before| before.0.binary_search(row).is_err())
             };
-            let key = move |[a, b, c, d, ..]: &[u8; ROW_BYTES]| key_of(*prefix, [*a, *b, *c, *d]);
+            let key =
+                move |[a, b, c, d, ..]: &[u8; ROW_BYTES]| logout_key(*prefix, [*a, *b, *c, *d]);
             part.0.iter().filter(is_new).map(key)
         })
     }

@@ -69,7 +69,7 @@ impl State {
     }
 
     /// Returns whether the region may propose commands, at least about itself.
-    pub(super) fn may_speak(&self, region: RegionNumber) -> bool {
+    pub(super) fn may_propose(&self, region: RegionNumber) -> bool {
         self.regions.get(&region).is_some_and(|row| !row.revoked)
             && self.members.values().any(|member| member.region == region)
     }

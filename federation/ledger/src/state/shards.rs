@@ -25,21 +25,21 @@ pub trait Spread: Copy + Ord {
 }
 
 /// Returns the first 12 bits of a key that begins with these two bytes.
-const fn shard_of(first: [u8; 2]) -> u16 {
+const fn shard_index(first: [u8; 2]) -> u16 {
     u16::from_be_bytes(first) >> 4
 }
 
 impl Spread for ListId {
     fn shard(&self) -> u16 {
         let [first, second, ..] = self.bits().to_be_bytes();
-        shard_of([first, second])
+        shard_index([first, second])
     }
 }
 
 impl Spread for Fixed<16> {
     fn shard(&self) -> u16 {
         let [first, second, ..] = *self.bytes();
-        shard_of([first, second])
+        shard_index([first, second])
     }
 }
 
@@ -143,7 +143,7 @@ impl<K: Spread, V: Clone> Sharded<K, V> {
     }
 
     /// Returns the rows of a shard.
-    pub(crate) fn of_shard(&self, shard: u16) -> impl Iterator<Item = (&K, &V)> {
+    pub(crate) fn shard_rows(&self, shard: u16) -> impl Iterator<Item = (&K, &V)> {
         self.shards.get(&shard).into_iter().flat_map(|rows| rows.iter())
     }
 

@@ -13,7 +13,7 @@ use exequatur_verify::status_list::ListId;
 
 use super::world::{
     LEDGER, NOW, World, description, digest_of, entry, founding, genesis, header, identity_pair,
-    node, policy, refused, region, revoke, sign, signed, vouched,
+    node, policy, refused, region, revoke, sign, signed, signed_ticket,
 };
 
 fn announce(version: u64) -> Command {
@@ -82,7 +82,7 @@ fn a_signature_in_the_upper_half_is_refused() {
     entries[1].identity = IdentityKey::P256(Fixed(compressed));
     genesis.regions = List::new(entries).unwrap();
     let mut founders = genesis.founders.items().to_vec();
-    founders[1] = vouched(description(2, 0));
+    founders[1] = signed_ticket(description(2, 0));
     founders[1].signature = with_low_s(&made(&description(2, 0).signing_bytes()));
     genesis.founders = List::new(founders).unwrap();
     let mut world = World::founded(&founding(genesis));

@@ -30,7 +30,7 @@ fn voter(number: u16) -> NodeId {
 }
 
 /// Returns the promise of node `place` of region `number` to yield to the voter of region 2.
-fn yielding(number: u16, place: u16) -> Yielding {
+fn ballot_content(number: u16, place: u16) -> Yielding {
     Yielding {
         cluster: LEDGER.cluster,
         epoch: LEDGER.epoch,
@@ -46,7 +46,7 @@ fn signed(yielding: Yielding, by: &str) -> Vec<u8> {
 
 /// Returns the ballot of a region's voter.
 fn ballot(number: u16) -> Vec<u8> {
-    signed(yielding(number, 0), &format!("node 0 of region {number}"))
+    signed(ballot_content(number, 0), &format!("node 0 of region {number}"))
 }
 
 fn membership() -> Membership {
@@ -118,7 +118,7 @@ fn a_ballot_counts_only_from_another_voter_of_this_epoch_that_yields_to_this_nod
     let own = end(9, 300);
     let by = "node 0 of region 1";
     let with = |change: fn(&mut Yielding)| {
-        let mut changed = yielding(1, 0);
+        let mut changed = ballot_content(1, 0);
         change(&mut changed);
         signed(changed, by)
     };
@@ -156,12 +156,12 @@ fn a_ballot_counts_only_from_another_voter_of_this_epoch_that_yields_to_this_nod
         ),
         (
             "forged",
-            signed(yielding(1, 0), "node 0 of region 3"),
+            signed(ballot_content(1, 0), "node 0 of region 3"),
             BallotFault::Signature { node: one },
         ),
         (
             "no voter",
-            signed(yielding(1, 1), "node 1 of region 1"),
+            signed(ballot_content(1, 1), "node 1 of region 1"),
             BallotFault::NoVoter { node: node(1, 1) },
         ),
         ("itself", ballot(2), BallotFault::NoVoter { node: voter(2) }),
@@ -212,7 +212,7 @@ fn recovery_requires_each_voter_once_as_a_ballot_or_as_lost() {
 #[test]
 fn the_ballot_of_a_voter_with_an_unknown_key_does_not_count() {
     let mut survivor = Survivor::new(voter(2));
-    let later = Yielding { node: node(6, 0), ..yielding(1, 0) };
+    let later = Yielding { node: node(6, 0), ..ballot_content(1, 0) };
     // The last entry of the log has the voter, and the ledger lacks its ticket.
     let voters = (1..=REGIONS).map(voter).chain([later.node]).collect();
     survivor.membership.configurations = List::new(vec![List::new(voters).unwrap()]).unwrap();
@@ -295,7 +295,7 @@ fn a_node_yields_only_to_one_that_goes_first() {
         let said = survivor.facts().may_yield(to, its);
         if yields {
             let last = last(9, 300, voter(5));
-            assert_eq!(said, Ok(Yielding { node: here, last, to, ..yielding(2, 0) }));
+            assert_eq!(said, Ok(Yielding { node: here, last, to, ..ballot_content(2, 0) }));
         } else {
             assert_eq!(said, first(to, its));
         }

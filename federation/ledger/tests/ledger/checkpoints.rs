@@ -28,7 +28,7 @@ impl HashReader for Log {
 }
 
 impl Log {
-    pub(crate) fn of(records: u64, seed: u8) -> Self {
+    pub(crate) fn with_records(records: u64, seed: u8) -> Self {
         let mut log = Self::default();
         log.grow(records, seed);
         log
@@ -122,7 +122,7 @@ fn what_is_signed_is_the_c2sp_text() {
 #[test]
 fn a_log_grows_by_proven_steps_of_every_size() {
     let mut world = with_audit_keys(3);
-    let mut tree = Log::of(1, 1);
+    let mut tree = Log::with_records(1, 1);
     assert_eq!(anchored(&mut world, 1, &tree, 0), Outcome::Applied);
     for step in 1..40 {
         let from = tree.size;
@@ -171,13 +171,13 @@ fn the_next_head_after_ten_seconds_is_marked_and_a_resting_log_marks_its_last_on
 #[test]
 fn a_log_is_never_shorter_nor_another_nor_unproven() {
     let mut world = with_audit_keys(3);
-    let tree = Log::of(20, 1);
+    let tree = Log::with_records(20, 1);
     assert_eq!(anchored(&mut world, 1, &tree, 0), Outcome::Applied);
-    assert_eq!(anchored(&mut world, 1, &Log::of(20, 2), 0), refused(Objection::Fork));
-    assert_eq!(anchored(&mut world, 1, &Log::of(19, 1), 0), refused(Objection::Fork));
-    assert_eq!(anchored(&mut world, 1, &Log::of(19, 2), 0), refused(Objection::Fork));
+    assert_eq!(anchored(&mut world, 1, &Log::with_records(20, 2), 0), refused(Objection::Fork));
+    assert_eq!(anchored(&mut world, 1, &Log::with_records(19, 1), 0), refused(Objection::Fork));
+    assert_eq!(anchored(&mut world, 1, &Log::with_records(19, 2), 0), refused(Objection::Fork));
     // A longer log with another history, once without a proof and once with its own proof.
-    let rewritten = Log::of(30, 2);
+    let rewritten = Log::with_records(30, 2);
     assert_eq!(anchored(&mut world, 1, &rewritten, 0), refused(Objection::Proof));
     assert_eq!(anchored(&mut world, 1, &rewritten, 20), refused(Objection::Proof));
     // A longer log with the same history, but with the proof from another size, or with one hash
@@ -199,11 +199,11 @@ fn a_log_is_never_shorter_nor_another_nor_unproven() {
 #[test]
 fn the_first_head_of_a_log_has_no_proof_and_a_tree_a_size() {
     let mut world = with_audit_keys(3);
-    let mut first = anchor(1, 1, &Log::of(5, 1), 0);
+    let mut first = anchor(1, 1, &Log::with_records(5, 1), 0);
     first.proof = List::new(vec![Fixed([0; 32])]).unwrap();
     assert_eq!(world.propose(1, Command::AnchorCheckpoint(first)), refused(Objection::Proof));
     for size in [0, 1 << 63, u64::MAX] {
-        let mut sized = anchor(1, 1, &Log::of(5, 1), 0);
+        let mut sized = anchor(1, 1, &Log::with_records(5, 1), 0);
         sized.head.size = size;
         let body = checkpoint_body(&LEDGER.cluster, name(1, 1), &sized.head);
         sized.signature = sign(&pair(&audit(1)), &body);
@@ -215,7 +215,7 @@ fn the_first_head_of_a_log_has_no_proof_and_a_tree_a_size() {
 #[test]
 fn a_checkpoint_is_signed_by_an_audit_key_of_its_region() {
     let mut world = with_audit_keys(3);
-    let tree = Log::of(5, 1);
+    let tree = Log::with_records(5, 1);
     let good = anchor(1, 1, &tree, 0);
     let of = |change: &dyn Fn(&mut AnchorCheckpoint)| {
         let mut command = good.clone();
@@ -242,7 +242,7 @@ fn a_checkpoint_is_signed_by_an_audit_key_of_its_region() {
 #[test]
 fn a_head_is_final_when_most_other_witnesses_cosigned_it() {
     let mut world = with_audit_keys(4);
-    let tree = Log::of(5, 1);
+    let tree = Log::with_records(5, 1);
     anchored(&mut world, 1, &tree, 0);
     let settled = |world: &World| world.ledger.log(name(1, 1)).unwrap().settled;
     let by = |number| cosign(number, vec![cosignature(number, name(1, 1), tree.head())]);
@@ -257,7 +257,7 @@ fn a_head_is_final_when_most_other_witnesses_cosigned_it() {
 #[test]
 fn a_final_head_is_a_signed_note_with_every_cosignature() {
     let mut world = with_audit_keys(4);
-    let (log, tree) = (name(1, 1), Log::of(5, 1));
+    let (log, tree) = (name(1, 1), Log::with_records(5, 1));
     anchored(&mut world, 1, &tree, 0);
     for (number, signatures) in [(2, None), (3, Some(3)), (4, Some(4))] {
         let cosigned = cosign(number, vec![cosignature(number, log, tree.head())]);
@@ -297,7 +297,7 @@ fn a_final_head_is_a_signed_note_with_every_cosignature() {
 #[test]
 fn witnesses_sign_the_marked_head_and_none_that_contradicts_an_anchor() {
     let mut world = with_audit_keys(3);
-    let tree = Log::of(5, 1);
+    let tree = Log::with_records(5, 1);
     anchored(&mut world, 1, &tree, 0);
     let mut newer = tree.clone();
     newer.grow(5, 1);
@@ -307,11 +307,11 @@ fn witnesses_sign_the_marked_head_and_none_that_contradicts_an_anchor() {
     for size in [5, 10] {
         let fork = vec![
             cosignature(2, name(1, 1), tree.head()),
-            cosignature(2, name(1, 1), Log::of(size, 2).head()),
+            cosignature(2, name(1, 1), Log::with_records(size, 2).head()),
         ];
         assert_eq!(world.propose(2, cosign(2, fork)), refused(Objection::Fork), "{size}");
     }
-    let unknown = vec![cosignature(2, name(1, 1), Log::of(7, 1).head())];
+    let unknown = vec![cosignature(2, name(1, 1), Log::with_records(7, 1).head())];
     assert_eq!(world.propose(2, cosign(2, unknown.clone())), refused(Objection::WrongState));
     let no_log = vec![cosignature(2, name(3, 1), tree.head())];
     assert_eq!(world.propose(2, cosign(2, no_log)), refused(Objection::WrongState));
@@ -333,7 +333,7 @@ fn only_witnesses_cosign() {
     regions[1].witness = false;
     genesis.regions = List::new(regions).unwrap();
     let mut world = with_keys(World::founded(&founding(genesis)), 3);
-    let tree = Log::of(5, 1);
+    let tree = Log::with_records(5, 1);
     anchored(&mut world, 1, &tree, 0);
     let by = |number| cosign(number, vec![cosignature(number, name(1, 1), tree.head())]);
     assert_eq!(world.propose(2, by(2)), refused(Objection::NotAuthorised));
@@ -344,7 +344,7 @@ fn only_witnesses_cosign() {
 #[test]
 fn a_region_has_room_for_so_many_logs() {
     let mut world = with_audit_keys(3);
-    let tree = Log::of(1, 1);
+    let tree = Log::with_records(1, 1);
     for log in 0..LOGS_PER_REGION_MAX as u64 {
         let command = Command::AnchorCheckpoint(anchor(1, log, &tree, 0));
         assert_eq!(world.propose(1, command), Outcome::Applied);
@@ -355,6 +355,6 @@ fn a_region_has_room_for_so_many_logs() {
 
 #[test]
 fn a_leaf_is_hashed_as_rfc_6962_says() {
-    let tree = Log::of(1, 9);
+    let tree = Log::with_records(1, 9);
     assert_eq!(tree.head().root, Fixed(record_hash(&[9]).0));
 }

@@ -47,7 +47,7 @@ fn learner() -> FollowerFacts<'static> {
     }
 }
 
-fn yielding_to(to: NodeId) -> Ballot {
+fn ballot_for(to: NodeId) -> Ballot {
     let (cluster, epoch) = (LEDGER.cluster, LEDGER.epoch);
     let yielding = Yielding { cluster, epoch, node: node(3, 0), last: last(9, 280), to };
     Ballot { yielding, signature: Fixed([0; 64]) }
@@ -88,7 +88,7 @@ fn a_voter_follows_only_the_node_to_which_it_yielded() {
         (founder, Ok(())),
         (node(4, 0), Err(FollowRefused::OtherCandidate { given: node(4, 0), founder, epoch })),
     ] {
-        let given = yielding_to(to);
+        let given = ballot_for(to);
         // A node that has yielded does not take part in its epoch, so it waits for nothing.
         let facts = FollowerFacts { given: Some(&given), leaderless: Duration::ZERO, ..voter };
         assert_eq!(facts.may_follow(&good), expected);

@@ -24,7 +24,7 @@ fn pass(world: &mut World, seconds: u64, regions: &[u16]) {
     }
 }
 
-fn back(number: u16) -> Command {
+fn return_to_service(number: u16) -> Command {
     set(number, RegionState::Active, None)
 }
 
@@ -64,10 +64,10 @@ fn a_region_accepts_its_return_when_another_one_asks() {
         world.propose(number, set(1, RegionState::Evacuated, Some(2)));
     }
     assert!([1, 2, 3].iter().all(|number| due(&world, *number, ReturnDelay::None).is_empty()));
-    assert_eq!(world.propose(2, back(1)), Outcome::Pending);
+    assert_eq!(world.propose(2, return_to_service(1)), Outcome::Pending);
     assert_eq!(due(&world, 3, ReturnDelay::None), [], "the region itself must agree");
-    assert_eq!(due(&world, 1, ReturnDelay::None), [back(1)]);
-    assert_eq!(world.propose(1, back(1)), Outcome::Applied);
+    assert_eq!(due(&world, 1, ReturnDelay::None), [return_to_service(1)]);
+    assert_eq!(world.propose(1, return_to_service(1)), Outcome::Applied);
     assert!(world.ledger.is_active(region(1)));
 }
 
@@ -82,7 +82,7 @@ fn without_a_stand_in_operators_of_both_regions_must_ask() {
         assert_eq!(world.propose(1, set(1, state, None)), Outcome::Applied);
         assert_eq!(due(&world, 2, ReturnDelay::None), [], "{state:?} is no drill");
     }
-    assert_eq!(world.propose(2, back(1)), Outcome::Pending);
+    assert_eq!(world.propose(2, return_to_service(1)), Outcome::Pending);
     assert_eq!(due(&world, 1, ReturnDelay::None), []);
 }
 
@@ -95,21 +95,25 @@ fn a_region_in_a_drill_returns_alone_once_another_one_has_agreed() {
     assert_eq!([1, 2].map(|own| world.ledger.is_other_in_drill(region(own))), [false, true]);
     assert_eq!(due(&world, 1, ReturnDelay::None), [], "no other region has agreed yet");
     for number in [2, 3] {
-        assert_eq!(due(&world, number, ReturnDelay::None), [back(1)]);
+        assert_eq!(due(&world, number, ReturnDelay::None), [return_to_service(1)]);
     }
-    assert_eq!(world.propose(3, back(1)), Outcome::Pending);
+    assert_eq!(world.propose(3, return_to_service(1)), Outcome::Pending);
     assert_eq!(due(&world, 2, ReturnDelay::None), [], "one agreement is enough");
     assert_eq!(due(&world, 1, ReturnDelay::Here), []);
     assert_eq!(due(&world, 1, ReturnDelay::Elsewhere), []);
     assert_eq!(due(&world, 1, ReturnDelay::NoAuditLog), [], "the region could not issue tokens");
-    assert_eq!(due(&world, 1, ReturnDelay::None), [back(1)]);
+    assert_eq!(due(&world, 1, ReturnDelay::None), [return_to_service(1)]);
     // A node that only saw the drill begin ends it when it must be over.
     for _ in 0..DRILL_MAX.seconds() / 60 {
         pass(&mut world, 60, &[1, 2, 3]);
     }
     assert_eq!(due(&world, 1, ReturnDelay::Here), []);
-    assert_eq!(due(&world, 1, ReturnDelay::Elsewhere), [back(1)]);
-    assert_eq!(world.propose(1, back(1)), Outcome::Applied, "the other regions need not answer");
+    assert_eq!(due(&world, 1, ReturnDelay::Elsewhere), [return_to_service(1)]);
+    assert_eq!(
+        world.propose(1, return_to_service(1)),
+        Outcome::Applied,
+        "the other regions need not answer"
+    );
     assert_eq!(world.ledger.drill(region(1)), None);
 }
 
@@ -118,9 +122,9 @@ fn the_only_node_of_a_region_ends_a_drill_that_it_does_not_run() {
     let mut world = World::new(3, 1);
     world.pass(30, 3);
     world.propose(1, set(1, RegionState::Draining, Some(2)));
-    world.propose(2, back(1));
+    world.propose(2, return_to_service(1));
     assert_eq!(due(&world, 1, ReturnDelay::Here), []);
-    assert_eq!(due(&world, 1, ReturnDelay::Elsewhere), [back(1)]);
+    assert_eq!(due(&world, 1, ReturnDelay::Elsewhere), [return_to_service(1)]);
 }
 
 #[test]
@@ -129,9 +133,9 @@ fn a_region_that_asks_first_returns_when_another_one_agrees() {
     world.pass(30, 3);
     world.propose(1, set(1, RegionState::Draining, Some(2)));
     // The drill ends before any other region has agreed.
-    assert_eq!(world.propose(1, back(1)), Outcome::Pending);
-    assert_eq!(due(&world, 2, ReturnDelay::None), [back(1)]);
-    assert_eq!(world.propose(2, back(1)), Outcome::Applied);
+    assert_eq!(world.propose(1, return_to_service(1)), Outcome::Pending);
+    assert_eq!(due(&world, 2, ReturnDelay::None), [return_to_service(1)]);
+    assert_eq!(world.propose(2, return_to_service(1)), Outcome::Applied);
     assert!(world.ledger.is_active(region(1)));
 }
 
@@ -140,7 +144,7 @@ fn an_evacuation_ends_a_drill_and_its_region_stays_out_of_service() {
     let mut world = World::new(3, 1);
     world.pass(30, 3);
     world.propose(1, set(1, RegionState::Draining, Some(2)));
-    assert_eq!(world.propose(2, back(1)), Outcome::Pending);
+    assert_eq!(world.propose(2, return_to_service(1)), Outcome::Pending);
     assert_eq!(world.propose(1, set(1, RegionState::Evacuated, None)), Outcome::Applied);
     assert_eq!(world.ledger.drill(region(1)), None);
     assert!([1, 2, 3].iter().all(|number| due(&world, *number, ReturnDelay::None).is_empty()));
@@ -151,11 +155,11 @@ fn a_region_with_a_wrong_clock_waits_with_its_return() {
     let mut world = World::new(3, 1);
     world.pass(30, 3);
     world.propose(1, set(1, RegionState::Draining, Some(2)));
-    world.propose(2, back(1));
+    world.propose(2, return_to_service(1));
     pass(&mut world, 60, &[2, 3]);
     let by_clock = |now| world.ledger.due_in_failover(region(1), ReturnDelay::None, at(now));
     assert_eq!(by_clock(world.now + 300), []);
-    assert_eq!(by_clock(world.now), [back(1)]);
+    assert_eq!(by_clock(world.now), [return_to_service(1)]);
 }
 
 #[test]
@@ -178,7 +182,7 @@ fn a_node_that_ends_a_drill_waits_for_an_agreement_its_clock_and_its_audit_log()
     assert_eq!(may(&world, 0), Some(true), "an earlier command may have no answer yet");
     world.propose(1, set(1, RegionState::Draining, Some(2)));
     assert_eq!(may(&world, 0), Some(false), "no other region has agreed yet");
-    world.propose(2, back(1));
+    world.propose(2, return_to_service(1));
     pass(&mut world, 60, &[2, 3]);
     assert_eq!((may(&world, 0), may(&world, 300)), (Some(true), Some(false)));
     let without_log = world.ledger.may_return(region(1), ReturnDelay::NoAuditLog, at(world.now));
@@ -224,7 +228,7 @@ fn a_node_knows_which_drill_it_must_not_end() {
     for (name, looks) in cases {
         let mut witness = DrillWitness::default();
         for (in_drill, runs_here, expected) in looks {
-            assert_eq!(witness.look(*in_drill, *runs_here), *expected, "{name}");
+            assert_eq!(witness.poll(*in_drill, *runs_here), *expected, "{name}");
         }
     }
 }

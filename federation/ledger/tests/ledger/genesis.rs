@@ -11,7 +11,8 @@ use exequatur_ledger::{
 
 use super::world::{
     LEDGER, NOW, World, at, batch, description, digest_of, entries, entry, founding, genesis,
-    header, identity_pair, node, policy, proposal, refused, region, sign, signed, ticket, vouched,
+    header, identity_pair, node, policy, proposal, refused, region, sign, signed, signed_ticket,
+    ticket,
 };
 
 /// Returns the outcome of a proposal in a ledger that has pinned this proposal.
@@ -96,16 +97,19 @@ fn founders_are_vouched_for_each_under_its_own_id_and_key_for_one_federation() {
     assert_eq!(founders(vec![ticket(1, 0), ticket(1, 0)]), refused(Objection::Invalid));
     let mut other_id = description(1, 0);
     other_id.node = node(1, 1);
-    assert_eq!(founders(vec![ticket(1, 0), vouched(other_id)]), refused(Objection::Invalid));
+    assert_eq!(founders(vec![ticket(1, 0), signed_ticket(other_id)]), refused(Objection::Invalid));
     let mut elsewhere = description(2, 0);
     elsewhere.federation = Fixed([9; 32]);
-    assert_eq!(founders(vec![ticket(1, 0), vouched(elsewhere)]), refused(Objection::Invalid));
+    assert_eq!(founders(vec![ticket(1, 0), signed_ticket(elsewhere)]), refused(Objection::Invalid));
     let mut level = description(2, 0);
     level.levels = LevelRange { lowest: 2, highest: 3 };
-    assert_eq!(founders(vec![ticket(1, 0), vouched(level)]), refused(Objection::Level));
+    assert_eq!(founders(vec![ticket(1, 0), signed_ticket(level)]), refused(Objection::Level));
     let mut stranger = description(2, 0);
     stranger.region = region(4);
-    assert_eq!(founders(vec![ticket(1, 0), vouched(stranger)]), refused(Objection::UnknownRegion));
+    assert_eq!(
+        founders(vec![ticket(1, 0), signed_ticket(stranger)]),
+        refused(Objection::UnknownRegion)
+    );
     let said = description(2, 0);
     let forged =
         NodeTicket { description: said, signature: sign(&identity_pair(1), &said.signing_bytes()) };

@@ -26,7 +26,7 @@ use super::{
     world::{
         BLOCK, DAY, LEDGER, LEVELS, LIFT, NOW, at, batch, description, digest_of, entries, entry,
         founding, genesis, header, identity, identity_pair, kid, ledger_key, node, pair, policy,
-        proposal, publish, region, revoke, sign, signed, status, ticket, vouched,
+        proposal, publish, region, revoke, sign, signed, signed_ticket, status, ticket,
     },
 };
 
@@ -345,11 +345,11 @@ fn revocations(log: &mut Golden) {
 }
 
 fn logs(log: &mut Golden) {
-    let (short, long) = (Log::of(5, 1), Log::of(9, 1));
+    let (short, long) = (Log::with_records(5, 1), Log::with_records(9, 1));
     log.one(1, Command::AnchorCheckpoint(anchor(1, 1, &short, 0)));
     log.one(1, Command::AnchorCheckpoint(anchor(1, 1, &long, 5)));
-    log.one(1, Command::AnchorCheckpoint(anchor(1, 1, &Log::of(9, 2), 5)));
-    log.one(1, Command::AnchorCheckpoint(anchor(1, 1, &Log::of(12, 2), 9)));
+    log.one(1, Command::AnchorCheckpoint(anchor(1, 1, &Log::with_records(9, 2), 5)));
+    log.one(1, Command::AnchorCheckpoint(anchor(1, 1, &Log::with_records(12, 2), 9)));
     for n in 2..=3 {
         let seen = [&short, &long].map(|tree| cosignature(n, name(1, 1), tree.head()));
         log.one(n, cosign(n, seen.to_vec()));
@@ -371,7 +371,7 @@ fn members(log: &mut Golden) {
     log.one(1, Command::RaiseLevel(RaiseLevel { level: 2 }));
     log.one(1, Command::RaiseLevel(RaiseLevel { level: 3 }));
     let levels = LevelRange { lowest: 1, highest: 2 };
-    log.one(1, join(vouched(NodeDescription { levels, ..description(1, 0) })));
+    log.one(1, join(signed_ticket(NodeDescription { levels, ..description(1, 0) })));
 }
 
 fn policies(log: &mut Golden) {
@@ -416,7 +416,7 @@ fn regions(log: &mut Golden) {
 fn raised() -> Vec<Outcome> {
     let mut genesis = genesis(1, 1);
     let levels = LevelRange { lowest: 1, highest: 2 };
-    let founder = vouched(NodeDescription { levels, ..description(1, 0) });
+    let founder = signed_ticket(NodeDescription { levels, ..description(1, 0) });
     genesis.founders = List::new(vec![founder]).unwrap();
     let founding = founding(genesis);
     let mut ledger = Ledger::new(digest_of(&founding));

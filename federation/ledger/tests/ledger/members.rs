@@ -7,7 +7,7 @@ use exequatur_ledger::{
 };
 
 use super::world::{
-    LEVELS, World, description, identity_pair, node, refused, region, sign, ticket, vouched,
+    LEVELS, World, description, identity_pair, node, refused, region, sign, signed_ticket, ticket,
 };
 
 fn join(ticket: NodeTicket) -> Command {
@@ -18,9 +18,9 @@ fn leave(number: u16, place: u16) -> Command {
     Command::Leave(Leave { node: node(number, place) })
 }
 
-fn knowing(highest: u16, number: u16, place: u16) -> NodeTicket {
+fn ticket_with_level(highest: u16, number: u16, place: u16) -> NodeTicket {
     let levels = LevelRange { lowest: 1, highest };
-    vouched(NodeDescription { levels, ..description(number, place) })
+    signed_ticket(NodeDescription { levels, ..description(number, place) })
 }
 
 #[test]
@@ -46,19 +46,19 @@ fn a_ticket_that_its_region_did_not_sign_for_this_federation_is_refused() {
     let forged =
         NodeTicket { description: said, signature: sign(&identity_pair(1), &said.signing_bytes()) };
     assert_eq!(world.propose(1, join(forged)), refused(Objection::Signature));
-    let elsewhere = vouched(NodeDescription { federation: Fixed([1; 32]), ..said });
+    let elsewhere = signed_ticket(NodeDescription { federation: Fixed([1; 32]), ..said });
     assert_eq!(world.propose(2, join(elsewhere)), refused(Objection::Invalid));
-    let stranger = vouched(NodeDescription { region: region(9), ..said });
+    let stranger = signed_ticket(NodeDescription { region: region(9), ..said });
     assert_eq!(world.propose(2, join(stranger)), refused(Objection::Unknown));
     let levels = LevelRange { lowest: 2, highest: 2 };
-    let later = vouched(NodeDescription { levels, ..said });
+    let later = signed_ticket(NodeDescription { levels, ..said });
     assert_eq!(world.propose(2, join(later)), refused(Objection::Level));
     // The ticket has the id or the key of a member.
-    let same_id = vouched(NodeDescription { node: node(2, 0), ..said });
+    let same_id = signed_ticket(NodeDescription { node: node(2, 0), ..said });
     assert_eq!(world.propose(2, join(same_id)), refused(Objection::Conflict));
-    let same_key = vouched(NodeDescription { key: description(1, 0).key, ..said });
+    let same_key = signed_ticket(NodeDescription { key: description(1, 0).key, ..said });
     assert_eq!(world.propose(2, join(same_key)), refused(Objection::Conflict));
-    let moved = vouched(NodeDescription { region: region(1), ..description(2, 0) });
+    let moved = signed_ticket(NodeDescription { region: region(1), ..description(2, 0) });
     assert_eq!(world.propose(1, join(moved)), refused(Objection::Conflict));
     for number in [1, 3] {
         let end = Command::RevokeRegion(RevokeRegion { region: region(2) });
@@ -99,23 +99,23 @@ fn the_level_rises_by_one_when_every_member_knows_it() {
     assert_eq!(world.propose(1, raise(0)), refused(Objection::WrongState));
     assert_eq!(world.propose(1, raise(2)), refused(Objection::NotReady));
     for (number, place) in [(1, 0), (1, 1), (2, 0)] {
-        let newer = world.make_of(number, place, join(knowing(2, number, place)));
+        let newer = world.make_of(number, place, join(ticket_with_level(2, number, place)));
         assert_eq!(world.apply(&newer), Outcome::Applied);
         // The other nodes of the region may still run the older program.
         assert_eq!(world.propose(1, raise(2)), refused(Objection::NotReady));
     }
     assert_eq!(world.ledger.members_without(2).collect::<Vec<_>>(), [node(2, 1)]);
     // Only the node itself can announce what its program supports.
-    assert_eq!(world.propose(1, join(knowing(2, 2, 1))), Outcome::Duplicate);
-    assert_eq!(world.propose(2, join(knowing(2, 2, 1))), Outcome::Duplicate);
+    assert_eq!(world.propose(1, join(ticket_with_level(2, 2, 1))), Outcome::Duplicate);
+    assert_eq!(world.propose(2, join(ticket_with_level(2, 2, 1))), Outcome::Duplicate);
     assert_eq!(world.propose(1, raise(2)), refused(Objection::NotReady));
-    let last = world.make_of(2, 1, join(knowing(2, 2, 1)));
+    let last = world.make_of(2, 1, join(ticket_with_level(2, 2, 1)));
     assert_eq!(world.apply(&last), Outcome::Applied);
     // The last node returns to the older program, and later runs the newer one again.
     let older = world.make_of(2, 1, join(ticket(2, 1)));
     assert_eq!(world.apply(&older), Outcome::Applied);
     assert_eq!(world.propose(1, raise(2)), refused(Objection::NotReady));
-    let last = world.make_of(2, 1, join(knowing(2, 2, 1)));
+    let last = world.make_of(2, 1, join(ticket_with_level(2, 2, 1)));
     assert_eq!(world.apply(&last), Outcome::Applied);
     assert_eq!(world.propose(1, raise(2)), Outcome::Applied);
     assert_eq!(world.ledger.level(), 2);
@@ -144,7 +144,7 @@ fn a_node_announces_the_program_that_it_runs_until_the_ledger_has_it() {
         present,
     ] {
         assert_eq!(renewed(&world, next.levels, next.build), Some(next));
-        assert_eq!(world.propose(2, join(vouched(next))), Outcome::Applied);
+        assert_eq!(world.propose(2, join(signed_ticket(next))), Outcome::Applied);
         assert_eq!(renewed(&world, next.levels, next.build), None);
         let row = world.ledger.member(present.node).unwrap();
         assert_eq!((row.levels, row.build), (next.levels, next.build));

@@ -21,7 +21,8 @@ use super::{
     snapshot::tables,
     world::{
         DAY, NOW, World, at, batch, description, entries, header, identity_pair, kid, ledger_key,
-        node, policy, position_of, proposal, publish, region, signed, status, ticket, vouched,
+        node, policy, position_of, proposal, publish, region, signed, signed_ticket, status,
+        ticket,
     },
 };
 
@@ -95,15 +96,15 @@ fn key_command() -> impl Strategy<Value = Command> {
 fn log_command() -> impl Strategy<Value = Command> {
     prop_oneof![
         (number(), 1_u64..4, 0_u8..2, 0_u64..3).prop_map(|(by, size, seed, from)| {
-            Command::AnchorCheckpoint(anchor(by, 1, &Log::of(size, seed), from.min(size)))
+            Command::AnchorCheckpoint(anchor(by, 1, &Log::with_records(size, seed), from.min(size)))
         }),
         (number(), number(), 1_u64..4, 0_u8..2).prop_map(|(by, of, size, seed)| {
-            cosign(by, vec![cosignature(by, name(of, 1), Log::of(size, seed).head())])
+            cosign(by, vec![cosignature(by, name(of, 1), Log::with_records(size, seed).head())])
         }),
     ]
 }
 
-fn affair() -> impl Strategy<Value = Command> {
+fn region_command() -> impl Strategy<Value = Command> {
     let state = prop_oneof![
         Just(RegionState::Active),
         Just(RegionState::Draining),
@@ -135,7 +136,7 @@ fn command() -> impl Strategy<Value = Command> {
         6 => revocation(),
         4 => key_command(),
         2 => log_command(),
-        3 => affair(),
+        3 => region_command(),
         2 => Just(Command::Tick(Tick {})),
     ]
 }
@@ -152,7 +153,7 @@ fn level_step() -> impl Strategy<Value = (u16, u16, Command)> {
             Some(highest) => {
                 let levels = LevelRange { lowest: 1, highest };
                 let description = NodeDescription { levels, ..description(number, place) };
-                Command::Join(Join { ticket: vouched(description) })
+                Command::Join(Join { ticket: signed_ticket(description) })
             }
             None => Command::Leave(Leave { node: node(number, place) }),
         };
@@ -208,7 +209,7 @@ const fn is_taken(outcome: Outcome) -> bool {
 }
 
 /// Returns whether a command cuts off the list of the token that `revoke` revokes.
-fn cuts_list_of(command: &Command, revoke: &Revoke) -> bool {
+fn cuts_token_list(command: &Command, revoke: &Revoke) -> bool {
     let Command::Revoke(Revoke { owner, target: Target::List(list), .. }) = command else {
         return false;
     };
@@ -302,7 +303,7 @@ proptest! {
                 // again; and the repeated cut-off of a list replaces its tokens.
                 let moves = !matches!(revoke.target, Target::Status(_));
                 let far = revoke.expires_at > at(NOW).plus(REVOCATION_LIFETIME_MAX);
-                let of_list = proposals.iter().any(|other| cuts_list_of(&other.command, revoke));
+                let of_list = proposals.iter().any(|other| cuts_token_list(&other.command, revoke));
                 if moves || far || of_list || !is_taken(before) {
                     continue;
                 }

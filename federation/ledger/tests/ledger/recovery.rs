@@ -19,14 +19,14 @@ use super::world::{
 const NEXT: LedgerId = LedgerId { epoch: 1, ..LEDGER };
 
 /// Returns a proposal of a region's first node in the next epoch.
-fn in_next(number: u16, serial: u64, command: Command) -> Proposal {
+fn next_epoch_proposal(number: u16, serial: u64, command: Command) -> Proposal {
     let header = header(number, serial, NOW + 60);
     let message = Proposal::signing_bytes(NEXT, &header, &command);
     Proposal { header, command, signature: Some(sign(&identity_pair(number), &message)) }
 }
 
 fn founding(genesis: Genesis) -> Proposal {
-    in_next(2, 0, Command::Genesis(genesis))
+    next_epoch_proposal(2, 0, Command::Genesis(genesis))
 }
 
 /// Returns a federation of three regions with keys, revocations and a waiting action.
@@ -112,7 +112,8 @@ fn the_old_epoch_says_nothing_to_the_new_one() {
     let late = world.make(2, Command::PublishKey(publish("late", KeyPurpose::Audit)));
     let after = recovered(&world);
     assert_eq!(after.check(&late), Err(Objection::Signature));
-    let stranger = in_next(1, 99, Command::PublishKey(publish("late", KeyPurpose::Audit)));
+    let stranger =
+        next_epoch_proposal(1, 99, Command::PublishKey(publish("late", KeyPurpose::Audit)));
     assert_eq!(after.check(&stranger), Err(Objection::UnknownNode));
 
     let head = SnapshotHead::default();
@@ -127,12 +128,12 @@ fn the_survivor_is_alone_until_others_come_back_the_lost_ones_as_new_nodes() {
     let mut world = world();
     world.ledger = recovered(&world);
     let publish = Command::PublishKey(publish("later", KeyPurpose::Audit));
-    assert_eq!(world.apply(&in_next(2, 100, publish)), Outcome::Applied);
+    assert_eq!(world.apply(&next_epoch_proposal(2, 100, publish)), Outcome::Applied);
     assert_eq!(world.ledger.time(), at(NOW + 60), "time is that of who is left");
     let join = |ticket| Command::Join(Join { ticket });
-    let old = world.apply(&in_next(2, 101, join(ticket(1, 0))));
+    let old = world.apply(&next_epoch_proposal(2, 101, join(ticket(1, 0))));
     assert_eq!(old, refused(Objection::Tombstone));
-    assert_eq!(world.apply(&in_next(2, 102, join(ticket(1, 5)))), Outcome::Applied);
+    assert_eq!(world.apply(&next_epoch_proposal(2, 102, join(ticket(1, 5)))), Outcome::Applied);
     // A node that was not lost joins by itself, with the key that its region certified before. It
     // can propose nothing else until then.
     let by_itself = |of: u16, place, serial, command: Command| {
@@ -149,7 +150,7 @@ fn the_survivor_is_alone_until_others_come_back_the_lost_ones_as_new_nodes() {
     assert_eq!(world.apply(&lost), refused(Objection::Tombstone));
     // The proposal of a region in the old epoch no longer counts as the first part.
     let asked = Command::RevokeRegion(RevokeRegion { region: region(3) });
-    assert_eq!(world.apply(&in_next(2, 103, asked)), Outcome::Pending);
+    assert_eq!(world.apply(&next_epoch_proposal(2, 103, asked)), Outcome::Pending);
 }
 
 #[test]
@@ -183,7 +184,7 @@ fn no_other_genesis_is_taken() {
         change(&mut wrong);
         assert_eq!(recover(&world, &founding(wrong)).map(drop), other);
     }
-    let tick = in_next(2, 0, Command::Tick(Tick {}));
+    let tick = next_epoch_proposal(2, 0, Command::Tick(Tick {}));
     assert_eq!(recover(&world, &tick).map(drop), other);
     let genesis = founding(right.clone());
     let changes: [fn(&mut EpochStart); 6] = [

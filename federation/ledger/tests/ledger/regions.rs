@@ -122,7 +122,7 @@ fn a_region_whose_clock_the_others_do_not_confirm_issues_nothing() {
     world.propose(1, Command::Tick(Tick {}));
     assert_eq!(check(&world, world.now), Err(IssuanceBlocked::ClockApart));
     assert!(
-        [2, 3].iter().all(|other| world.ledger.tells_time(region(*other))),
+        [2, 3].iter().all(|other| world.ledger.is_time_confirmed(region(*other))),
         "the others continue"
     );
 }
@@ -153,10 +153,13 @@ fn a_region_stays_in_step_while_no_region_reports_the_time() {
     assert!(world.ledger.is_in_step(region(1), at(world.now + 3_600)));
     world.now += 3_600;
     world.propose(2, Command::Tick(Tick {}));
-    assert!(!world.ledger.tells_time(region(2)), "it is the first who tells it");
+    assert!(!world.ledger.is_time_confirmed(region(2)), "it is the first who tells it");
     world.propose(1, Command::Tick(Tick {}));
-    assert!(world.ledger.tells_time(region(1)) && world.ledger.tells_time(region(2)));
-    assert!(!world.ledger.tells_time(region(3)), "it was cut off, and has to tell the time first");
+    assert!(world.ledger.is_time_confirmed(region(1)) && world.ledger.is_time_confirmed(region(2)));
+    assert!(
+        !world.ledger.is_time_confirmed(region(3)),
+        "it was cut off, and has to tell the time first"
+    );
 }
 
 #[test]

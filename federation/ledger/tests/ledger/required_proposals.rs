@@ -291,7 +291,7 @@ fn an_older_key_that_the_ledger_has_forgotten_is_not_published_again() {
 }
 
 /// Returns the logs whose heads a node must cosign, `later` seconds after [`NOW`].
-fn owed(world: &World, bearer: (u16, u16), last: Option<LogName>, later: u64) -> Vec<LogName> {
+fn heads_due(world: &World, bearer: (u16, u16), last: Option<LogName>, later: u64) -> Vec<LogName> {
     let bearer = Bearer { region: region(bearer.0), node: node(bearer.0, bearer.1) };
     let heads = world.ledger.heads_to_cosign(bearer, last, at(NOW + later));
     heads.into_iter().map(|head| head.log).collect()
@@ -300,22 +300,22 @@ fn owed(world: &World, bearer: (u16, u16), last: Option<LogName>, later: u64) ->
 #[test]
 fn a_witness_owes_the_marked_head_of_each_log_of_others_until_it_has_cosigned_it() {
     let mut world = with_audit_keys(3);
-    let tree = Log::of(5, 1);
+    let tree = Log::with_records(5, 1);
     let first = Command::AnchorCheckpoint(anchor(1, 7, &tree, 0));
     assert_eq!(world.propose(1, first), Outcome::Applied);
     let bearer = Bearer { region: region(2), node: node(2, 0) };
     let due = |world: &World| world.ledger.heads_to_cosign(bearer, None, at(NOW + 5));
     let head = HeadToCosign { log: name(1, 7), head: tree.head(), at: at(NOW + 5) };
     assert_eq!(due(&world), [head], "it states its own time, because the head is the newest");
-    let second = Command::AnchorCheckpoint(anchor(1, 7, &Log::of(9, 1), 5));
+    let second = Command::AnchorCheckpoint(anchor(1, 7, &Log::with_records(9, 1), 5));
     assert_eq!(world.propose(1, second), Outcome::Applied);
     let outgrown = HeadToCosign { at: at(NOW), ..head };
     assert_eq!(due(&world), [outgrown], "it states when the head was the newest");
-    assert_eq!(owed(&world, (1, 0), None, 0), [], "its own");
+    assert_eq!(heads_due(&world, (1, 0), None, 0), [], "its own");
     let cosigned = cosign(2, vec![cosignature(2, name(1, 7), tree.head())]);
     assert_eq!(world.propose(2, cosigned), Outcome::Applied);
     assert_eq!(due(&world), []);
-    assert_eq!(owed(&world, (3, 0), None, 0), [name(1, 7)]);
+    assert_eq!(heads_due(&world, (3, 0), None, 0), [name(1, 7)]);
 }
 
 #[test]
@@ -323,13 +323,13 @@ fn every_log_has_its_turn_even_if_there_are_always_more_than_fit_into_a_command(
     let mut world = with_audit_keys(2);
     let logs: Vec<LogName> = (0..150).map(|log| name(1, log)).collect();
     for log in &logs {
-        let head = Command::AnchorCheckpoint(anchor(1, log.log, &Log::of(1, 1), 0));
+        let head = Command::AnchorCheckpoint(anchor(1, log.log, &Log::with_records(1, 1), 0));
         assert_eq!(world.propose(1, head), Outcome::Applied);
     }
     // Nothing is ever cosigned, as if each log had a new head again at once.
     let (mut last, mut seen) = (None, Vec::new());
     for _ in 0..3 {
-        let heads = owed(&world, (2, 0), last, 0);
+        let heads = heads_due(&world, (2, 0), last, 0);
         assert_eq!(heads.len(), COSIGNATURES_MAX);
         last = heads.last().copied();
         seen.extend(heads);
@@ -342,11 +342,12 @@ fn every_log_has_its_turn_even_if_there_are_always_more_than_fit_into_a_command(
 fn one_node_of_a_witness_region_cosigns_a_head_and_the_others_only_if_it_did_not() {
     let mut world = with_keys(World::new(2, 4), 2);
     for log in 0..4 {
-        let head = Command::AnchorCheckpoint(anchor(1, log, &Log::of(1, 1), 0));
+        let head = Command::AnchorCheckpoint(anchor(1, log, &Log::with_records(1, 1), 0));
         assert_eq!(world.propose(1, head), Outcome::Applied);
     }
     let signers = |log: u64, later: u64| {
-        let owes = |place: &u16| owed(&world, (2, *place), None, later).contains(&name(1, log));
+        let owes =
+            |place: &u16| heads_due(&world, (2, *place), None, later).contains(&name(1, log));
         (0..4_u16).filter(owes).collect::<Vec<_>>()
     };
     let first: Vec<Vec<u16>> = (0..4).map(|log| signers(log, 1)).collect();

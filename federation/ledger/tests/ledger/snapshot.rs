@@ -23,7 +23,7 @@ pub(crate) fn tables(snapshot: &[u8], genesis: Digest) -> Vec<u8> {
 /// Returns a ledger with rows in its tables.
 fn busy() -> World {
     let mut world = with_audit_keys(4);
-    let tree = Log::of(9, 1);
+    let tree = Log::with_records(9, 1);
     world.propose(1, Command::AnchorCheckpoint(anchor(1, 1, &tree, 0)));
     world.propose(2, cosign(2, vec![cosignature(2, name(1, 1), tree.head())]));
     world.propose(1, Command::PublishKey(publish("waiting", KeyPurpose::Response)));
@@ -245,7 +245,7 @@ fn a_snapshot_of_another_federation_or_level_is_refused_by_name() {
     let levels = exequatur_ledger::membership::LevelRange { lowest: 1, highest: 2 };
     let knows =
         exequatur_ledger::membership::NodeDescription { levels, ..super::world::description(1, 0) };
-    let ticket = super::world::vouched(knows);
+    let ticket = super::world::signed_ticket(knows);
     raised.propose(1, Command::Join(exequatur_ledger::Join { ticket }));
     let raise = exequatur_ledger::RaiseLevel { level: 2 };
     raised.propose(1, Command::RaiseLevel(raise));

@@ -110,13 +110,13 @@ pub(crate) fn description(number: u16, place: u16) -> NodeDescription {
     }
 }
 
-pub(crate) fn vouched(description: NodeDescription) -> NodeTicket {
+pub(crate) fn signed_ticket(description: NodeDescription) -> NodeTicket {
     let signer = identity_pair(description.region.number());
     NodeTicket { description, signature: sign(&signer, &description.signing_bytes()) }
 }
 
 pub(crate) fn ticket(number: u16, place: u16) -> NodeTicket {
-    vouched(description(number, place))
+    signed_ticket(description(number, place))
 }
 
 /// Returns the genesis of a federation of `count` regions with `nodes` nodes each.

@@ -61,7 +61,7 @@ pub(crate) fn permits(policy: &RegionPolicy) -> BTreeSet<Permit> {
     }
     for resource in policy.resources.values() {
         service(policy, resource, &mut sentences);
-        exposure(resource, &mut sentences);
+        describe_exposure(resource, &mut sentences);
         calls(policy, resource, &mut sentences);
     }
     clients(policy, &mut sentences);
@@ -186,7 +186,7 @@ fn service(policy: &RegionPolicy, resource: &Resource, sentences: &mut Vec<(Abou
 }
 
 /// Adds who can read and link the tokens of a service, and how late revocations may apply to them.
-fn exposure(resource: &Resource, sentences: &mut Vec<(About, String)>) {
+fn describe_exposure(resource: &Resource, sentences: &mut Vec<(About, String)>) {
     let Resource { id, form, sector, freshness: Bounds { max_staleness, on_stale }, .. } = resource;
     let mut say = |text: String| sentences.push((About::Claim, text));
     let readable: &[&str] = match form {

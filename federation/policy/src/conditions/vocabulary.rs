@@ -48,7 +48,7 @@ impl AttributeType {
     pub(crate) const TEXTS: Self = Self { kind: ValueKind::Text, is_set: true };
 
     /// Returns the type of the claim that a rule releases; `None` if it releases nothing.
-    pub(crate) fn of(rule: &ClaimRule) -> Option<Self> {
+    pub(crate) fn from_rule(rule: &ClaimRule) -> Option<Self> {
         let one = |kind| Self { kind, is_set: false };
         Some(match &rule.action {
             ClaimAction::Drop => return None,

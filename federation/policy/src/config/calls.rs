@@ -188,7 +188,7 @@ pub(super) fn warn(tables: &Tables<'_>, report: &mut Report<'_>) {
             warn_of_call(table, caller, call, tables, report);
         }
     }
-    warn_of_circle(tables, report);
+    warn_of_call_cycle(tables, report);
 }
 
 fn warn_of_client(
@@ -250,7 +250,7 @@ fn warn_of_call(
 }
 
 /// Warns about services that call each other. A chain of such calls ends after [`CALLS_MAX`].
-fn warn_of_circle(tables: &Tables<'_>, report: &mut Report<'_>) {
+fn warn_of_call_cycle(tables: &Tables<'_>, report: &mut Report<'_>) {
     let lengths = lengths(tables);
     let is_open = |id: &str| !lengths.contains_key(id);
     let mut at = tables.resources.iter().find(|(_, resource)| is_open(&resource.id));

@@ -69,7 +69,7 @@ fn read_key(table: &DeTable<'_>, field: &Field, at: &Location, report: &mut Repo
         Some(fields) => read_table(&DeTable::default(), fields, at, report),
         None => default.clone(),
     });
-    key(name, false, at, default.map(|default| located(default, at)))
+    key(name, false, at, default.map(|default| with_location(default, at)))
 }
 
 fn key(name: &str, is_set: bool, at: &Location, found: Option<Value>) -> Value {
@@ -77,7 +77,7 @@ fn key(name: &str, is_set: bool, at: &Location, found: Option<Value>) -> Value {
     Value::Array(vec![state.into(), found.into()])
 }
 
-fn located(value: Value, at: &Location) -> Value {
+fn with_location(value: Value, at: &Location) -> Value {
     Value::Array(vec![value, location(at)])
 }
 
@@ -115,7 +115,7 @@ fn read_value(
         (kind, DeValue::String(text)) => read_text(text, kind, at, report)?,
         (kind, value) => read_scalar(value, kind, at, report)?,
     };
-    Some(located(read, at))
+    Some(with_location(read, at))
 }
 
 fn report_type(value: &DeValue<'_>, kind: &Kind, at: &Location, report: &mut Report<'_>) {

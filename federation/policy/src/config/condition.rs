@@ -90,7 +90,7 @@ pub(super) fn compile(
 fn vocabulary(tables: &Tables<'_>) -> Vocabulary {
     let mut names = Vocabulary::default();
     for (_, rule) in &tables.rules {
-        if let Some(of) = AttributeType::of(rule) {
+        if let Some(of) = AttributeType::from_rule(rule) {
             names.add_attribute(&rule.to, of);
         }
     }

@@ -277,7 +277,7 @@ pub(super) fn known(texts: &[At<String>], all: &[&str], problem: &str, report: &
 
 /// Warns about rules for other regions, which have no effect if the node does not connect with
 /// them.
-pub(super) fn warn_of_what_needs_others(tables: &Tables<'_>, report: &mut Report<'_>) {
+pub(super) fn warn_of_missing_peers(tables: &Tables<'_>, report: &mut Report<'_>) {
     let transfers = tables.transfers.iter().filter(|(_, rule)| rule.to.region().is_some());
     let transfers = transfers.map(|(table, _)| &table.location);
     for location in transfers.chain(tables.imports.iter().map(|(table, _)| &table.location)) {

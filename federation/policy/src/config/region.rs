@@ -205,7 +205,7 @@ pub(super) fn compile(
         upstream_ids::warn_of_ambiguous(&tables, report);
         quasi::check(&tables, report);
         if !cluster::has_peers(root) {
-            references::warn_of_what_needs_others(&tables, report);
+            references::warn_of_missing_peers(&tables, report);
         }
         if !root.upstream.is_set {
             let message = "the region has no `[[upstream]]`, so no token can be exchanged";

@@ -246,7 +246,7 @@ fn template(
         home: shared.home.clone(),
         scopes: scopes(table, preset.scopes),
         acr_order: table.acr.at().map(|t| t.order.strings()).unwrap_or_default(),
-        acr_of_methods: table.acr.at().map(|t| of_methods(t, report)).unwrap_or_default(),
+        acr_of_methods: table.acr.at().map(|t| method_classes(t, report)).unwrap_or_default(),
         clock_slack: clock_slack.map_or(Ttl::from_seconds(0), |s| s.value),
         lifetime_max: table.lifetime_max.duration().map_or(preset.lifetime_max, |t| t.value),
         identity_assertions: table.identity_assertions.is_true(),
@@ -257,7 +257,7 @@ fn template(
 
 /// Reads the authentication context classes of `amr` methods. Each class must be in `order`,
 /// otherwise it cannot be compared.
-fn of_methods(acr: &At<AcrTable>, report: &mut Report<'_>) -> BTreeMap<String, String> {
+fn method_classes(acr: &At<AcrTable>, report: &mut Report<'_>) -> BTreeMap<String, String> {
     let order = acr.order.strings();
     let known: Vec<&str> = order.iter().map(String::as_str).collect();
     let mut classes = BTreeMap::new();

@@ -33,7 +33,7 @@ impl StandInState {
     /// users get there, or `None` while they are served. `has_faults` is true if some clients would
     /// get no token.
     #[must_use]
-    pub fn of(refusal: Option<&str>, has_faults: bool) -> Self {
+    pub fn from_answer(refusal: Option<&str>, has_faults: bool) -> Self {
         let is = |id: refusal::RefusalId| refusal == Some(id.as_str());
         match refusal {
             None => Self::Serving,
@@ -208,7 +208,7 @@ mod tests {
             (Some("clock_apart"), false, StandInState::Unready),
             (None, false, StandInState::Serving),
         ] {
-            let state = StandInState::of(refusal, has_faults);
+            let state = StandInState::from_answer(refusal, has_faults);
             assert_eq!(state, expected, "{refusal:?}");
             assert_eq!(state.obstacle().is_none(), state == StandInState::Ready, "{refusal:?}");
         }

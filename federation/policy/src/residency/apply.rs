@@ -5,9 +5,9 @@ use std::{borrow::Cow, collections::BTreeSet, mem::discriminant};
 
 use serde_json::Value;
 
-use super::coarsen::coarsened;
+use super::coarsen::coarsen_value;
 use crate::{
-    claims::{GlobalClaims, NotAnObject, Pointer, elements, text_of},
+    claims::{GlobalClaims, NotAnObject, Pointer, elements, to_text},
     residency::{
         ClaimAction, ClaimRule, DropCause, Join, ProjectionInput, RuleCondition, Selector,
         Separator, ValueBounds, ValueKind,
@@ -59,14 +59,14 @@ pub(super) fn apply(
         ClaimAction::Drop => Err(DropCause::ByRule),
         ClaimAction::Constant(constant) => Ok(constant.clone()),
         ClaimAction::Coarsen(coarsening) => {
-            coarsened(coarsening, value, claims.members(), input.now)
+            coarsen_value(coarsening, value, claims.members(), input.now)
         }
         ClaimAction::Keep
         | ClaimAction::Map(_)
         | ClaimAction::Pseudonymise(_)
         | ClaimAction::Rename => match select(rule, value)? {
-            Selected::One(value) => transformed(rule, value, input),
-            Selected::Many(values) => transformed_all(rule, values, input, &mut defect),
+            Selected::One(value) => transform(rule, value, input),
+            Selected::Many(values) => transform_all(rule, values, input, &mut defect),
         },
     });
     // A defect outranks an omission.
@@ -145,7 +145,7 @@ fn parts(separator: Separator, text: &str) -> Vec<&str> {
 
 /// Transforms each value. Unacceptable values are omitted, and duplicate results are removed.
 /// `defect` becomes the reason why a value could not be read, if there is one.
-fn transformed_all(
+fn transform_all(
     rule: &ClaimRule,
     values: Vec<Element<'_>>,
     input: &ProjectionInput<'_>,
@@ -154,7 +154,7 @@ fn transformed_all(
     let mut out: Vec<Value> = Vec::with_capacity(values.len().min(rule.bounds.items_max));
     let mut cause = DropCause::Absent;
     for value in values {
-        match value.and_then(|value| transformed(rule, &value, input)) {
+        match value.and_then(|value| transform(rule, &value, input)) {
             Ok(value) if out.contains(&value) => {}
             Ok(_) if out.len() >= rule.bounds.items_max => return Err(DropCause::TooLarge),
             Ok(value) => out.push(value),
@@ -165,7 +165,7 @@ fn transformed_all(
     if out.is_empty() { Err(cause) } else { Ok(Value::Array(out)) }
 }
 
-fn transformed(
+fn transform(
     rule: &ClaimRule,
     value: &Value,
     input: &ProjectionInput<'_>,
@@ -173,11 +173,11 @@ fn transformed(
     check_type(&rule.bounds, value)?;
     match &rule.action {
         ClaimAction::Map(map) => {
-            let listed = map.get(text_of(value).as_ref());
+            let listed = map.get(to_text(value).as_ref());
             listed.map(|text| Value::from(text.as_str())).ok_or(DropCause::NotListed)
         }
         ClaimAction::Pseudonymise(join) => {
-            let text = text_of(value);
+            let text = to_text(value);
             Ok(Value::from(match join {
                 Join::Region => input.pairwise.claim_of_region(&rule.to, &input.subject, &text),
                 Join::Subject => input.pairwise.claim_of_subject(&rule.to, &input.subject, &text),

@@ -22,7 +22,7 @@ struct Birth {
 }
 
 /// Makes `value` less precise. `claims` is the payload that contains it.
-pub(super) fn coarsened(
+pub(super) fn coarsen_value(
     coarsening: &Coarsening,
     value: &Value,
     claims: &Map<String, Value>,

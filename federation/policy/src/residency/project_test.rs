@@ -55,7 +55,7 @@ fn explained(rules: &[ClaimRule], claims: Value) -> Vec<Step> {
     explain(rules, &GlobalClaims::new(members), &input).steps
 }
 
-fn out(rules: &[ClaimRule], claims: Value) -> Value {
+fn released_claims(rules: &[ClaimRule], claims: Value) -> Value {
     Value::Object(run(rules, claims).unwrap().claims.into_token_members())
 }
 
@@ -81,8 +81,8 @@ fn an_explanation_goes_on_where_a_projection_stops() {
 fn nothing_leaves_that_no_rule_names() {
     let rules = [rule("/locale", ClaimAction::Keep, "locale")];
     let claims = json!({"locale": "de", "email": "a@b.example", "sub": "ada"});
-    assert_eq!(out(&rules, claims), json!({"locale": "de"}));
-    assert_eq!(out(&[], json!({"email": "a@b.example"})), json!({}));
+    assert_eq!(released_claims(&rules, claims), json!({"locale": "de"}));
+    assert_eq!(released_claims(&[], json!({"email": "a@b.example"})), json!({}));
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn map_drops_values_that_it_does_not_list_and_joins_equal_results() {
         map(&[("reader", "reader"), ("EU-EDIT", "editor"), ("EU-ALL", "editor"), ("7", "seven")]);
     let rules = [rule("/realm_access/roles", roles, "roles")];
     let claims = |value| json!({"realm_access": {"roles": value}});
-    let roles = |value| out(&rules, claims(value));
+    let roles = |value| released_claims(&rules, claims(value));
     assert_eq!(roles(json!(["EU-EDIT", "EU-ALL", "x"])), json!({"roles": ["editor"]}));
     assert_eq!(roles(json!("reader")), json!({"roles": "reader"}));
     assert_eq!(roles(json!(7)), json!({"roles": "seven"}));
@@ -103,8 +103,11 @@ fn map_drops_values_that_it_does_not_list_and_joins_equal_results() {
 #[test]
 fn an_object_or_a_nested_array_never_passes_whole() {
     let rules = [rule("/a", ClaimAction::Keep, "a")];
-    assert_eq!(out(&rules, json!({"a": {"sid": "s"}})), json!({}));
-    assert_eq!(out(&rules, json!({"a": [["s"], {"sid": 1}, null, "x"]})), json!({"a": ["x"]}));
+    assert_eq!(released_claims(&rules, json!({"a": {"sid": "s"}})), json!({}));
+    assert_eq!(
+        released_claims(&rules, json!({"a": [["s"], {"sid": 1}, null, "x"]})),
+        json!({"a": ["x"]})
+    );
 }
 
 #[test]
@@ -112,11 +115,11 @@ fn values_beyond_the_bounds_are_dropped() {
     let mut bounded = rule("/a", ClaimAction::Keep, "a");
     bounded.bounds.kind = Some(ValueKind::Text);
     let rules = [bounded];
-    assert_eq!(out(&rules, json!({"a": "x".repeat(64)})), json!({"a": "x".repeat(64)}));
-    assert_eq!(out(&rules, json!({"a": "x".repeat(65)})), json!({}));
-    assert_eq!(out(&rules, json!({"a": ["1", "2", "3", "4", "5"]})), json!({}));
-    assert_eq!(out(&rules, json!({"a": 1})), json!({}));
-    assert_eq!(out(&rules, json!({"a": true})), json!({}));
+    assert_eq!(released_claims(&rules, json!({"a": "x".repeat(64)})), json!({"a": "x".repeat(64)}));
+    assert_eq!(released_claims(&rules, json!({"a": "x".repeat(65)})), json!({}));
+    assert_eq!(released_claims(&rules, json!({"a": ["1", "2", "3", "4", "5"]})), json!({}));
+    assert_eq!(released_claims(&rules, json!({"a": 1})), json!({}));
+    assert_eq!(released_claims(&rules, json!({"a": true})), json!({}));
 }
 
 #[test]
@@ -124,27 +127,27 @@ fn selectors_take_a_value_apart_and_refuse_other_types() {
     let with = |selector| ClaimRule { selector, ..rule("/a", ClaimAction::Keep, "a") };
     let each = with(Selector::Each(Some(Pointer::new("/name").unwrap())));
     let claims = json!({"a": [{"name": "x", "id": 1}, {"id": 2}, "y"]});
-    assert_eq!(out(std::slice::from_ref(&each), claims), json!({"a": ["x"]}));
-    assert_eq!(out(std::slice::from_ref(&each), json!({"a": "x"})), json!({}));
-    assert_eq!(out(&[each], json!({"a": {"name": "x"}})), json!({"a": ["x"]}));
+    assert_eq!(released_claims(std::slice::from_ref(&each), claims), json!({"a": ["x"]}));
+    assert_eq!(released_claims(std::slice::from_ref(&each), json!({"a": "x"})), json!({}));
+    assert_eq!(released_claims(&[each], json!({"a": {"name": "x"}})), json!({"a": ["x"]}));
     let keys = with(Selector::Keys);
     assert_eq!(
-        out(std::slice::from_ref(&keys), json!({"a": {"y": 1, "x": {}}})),
+        released_claims(std::slice::from_ref(&keys), json!({"a": {"y": 1, "x": {}}})),
         json!({"a": ["x", "y"]})
     );
-    assert_eq!(out(&[keys], json!({"a": ["x"]})), json!({}));
+    assert_eq!(released_claims(&[keys], json!({"a": ["x"]})), json!({}));
     let space = with(Selector::Split(Separator::Space));
     for scope in [json!(" x  y x"), json!(["x", "y x"]), json!(["x y", 1])] {
         let space = std::slice::from_ref(&space);
-        assert_eq!(out(space, json!({"a": scope})), json!({"a": ["x", "y"]}));
+        assert_eq!(released_claims(space, json!({"a": scope})), json!({"a": ["x", "y"]}));
     }
-    assert_eq!(out(&[space], json!({"a": 1})), json!({}));
+    assert_eq!(released_claims(&[space], json!({"a": 1})), json!({}));
     let comma = with(Selector::Split(Separator::Comma));
     assert_eq!(
-        out(std::slice::from_ref(&comma), json!({"a": "x, y z,,"})),
+        released_claims(std::slice::from_ref(&comma), json!({"a": "x, y z,,"})),
         json!({"a": ["x", "y z"]})
     );
-    assert_eq!(out(&[comma], json!({"a": {"x": "y"}})), json!({}));
+    assert_eq!(released_claims(&[comma], json!({"a": {"x": "y"}})), json!({}));
 }
 
 #[test]
@@ -158,14 +161,14 @@ fn a_service_gets_an_array_also_if_the_provider_sends_a_single_value() {
         (json!(7), json!([7])),
         (json!(true), json!([true])),
     ] {
-        assert_eq!(out(&keep, json!({"a": sent})), json!({"a": released}), "{sent}");
+        assert_eq!(released_claims(&keep, json!({"a": sent})), json!({"a": released}), "{sent}");
     }
     for sent in [json!(null), json!([]), json!({"b": "x"}), json!("x".repeat(65))] {
-        assert_eq!(out(&keep, json!({"a": sent})), json!({}), "{sent}");
+        assert_eq!(released_claims(&keep, json!({"a": sent})), json!({}), "{sent}");
     }
     let mapped = [each(map(&[("EU-EDIT", "editor")]))];
-    assert_eq!(out(&mapped, json!({"a": "EU-EDIT"})), json!({"a": ["editor"]}));
-    assert_eq!(out(&mapped, json!({"a": "x"})), json!({}));
+    assert_eq!(released_claims(&mapped, json!({"a": "EU-EDIT"})), json!({"a": ["editor"]}));
+    assert_eq!(released_claims(&mapped, json!({"a": "x"})), json!({}));
 }
 
 #[test]
@@ -173,8 +176,8 @@ fn the_first_place_that_holds_a_value_counts() {
     let mut first_of = rule("/mail", ClaimAction::Rename, "m");
     first_of.from.push(Pointer::new("/email").unwrap());
     let rules = [first_of];
-    assert_eq!(out(&rules, json!({"mail": "1", "email": "2"})), json!({"m": "1"}));
-    assert_eq!(out(&rules, json!({"mail": null, "email": "2"})), json!({"m": "2"}));
+    assert_eq!(released_claims(&rules, json!({"mail": "1", "email": "2"})), json!({"m": "1"}));
+    assert_eq!(released_claims(&rules, json!({"mail": null, "email": "2"})), json!({"m": "2"}));
     let steps = explained(&rules, json!({"email": "2"}));
     assert_eq!(steps[0].claim, "/email");
 }
@@ -188,8 +191,11 @@ fn a_condition_that_does_not_hold_switches_the_rule_off_even_a_required_one() {
         ..rule("/badge", ClaimAction::Keep, "badge")
     };
     let rules = [conditional];
-    assert_eq!(out(&rules, json!({"kind": "staff", "badge": "7"})), json!({"badge": "7"}));
-    assert_eq!(out(&rules, json!({"kind": "guest", "badge": "7"})), json!({}));
+    assert_eq!(
+        released_claims(&rules, json!({"kind": "staff", "badge": "7"})),
+        json!({"badge": "7"})
+    );
+    assert_eq!(released_claims(&rules, json!({"kind": "guest", "badge": "7"})), json!({}));
     let fault = run(&rules, json!({"kind": "staff"})).unwrap_err();
     assert_eq!(fault, ProjectionFault::Required { rule: 0 });
 }
@@ -198,10 +204,10 @@ fn a_condition_that_does_not_hold_switches_the_rule_off_even_a_required_one() {
 fn a_constant_stands_alone_or_in_place_of_a_value() {
     let constant = || ClaimAction::Constant(json!("gold"));
     let lone = ClaimRule { from: Vec::new(), ..rule("/x", constant(), "tier") };
-    assert_eq!(out(&[lone], json!({})), json!({"tier": "gold"}));
+    assert_eq!(released_claims(&[lone], json!({})), json!({"tier": "gold"}));
     let in_place = [rule("/x", constant(), "tier")];
-    assert_eq!(out(&in_place, json!({"x": "secret"})), json!({"tier": "gold"}));
-    assert_eq!(out(&in_place, json!({})), json!({}));
+    assert_eq!(released_claims(&in_place, json!({"x": "secret"})), json!({"tier": "gold"}));
+    assert_eq!(released_claims(&in_place, json!({})), json!({}));
 }
 
 #[test]
@@ -209,7 +215,8 @@ fn pseudonyms_hide_the_value_and_join_only_as_far_as_declared() {
     let per_subject = [rule("/n", ClaimAction::Pseudonymise(Join::Subject), "n")];
     let per_region = [rule("/n", ClaimAction::Pseudonymise(Join::Region), "n")];
     let claims = json!({"n": "4711"});
-    let (a, b) = (out(&per_subject, claims.clone()), out(&per_region, claims));
+    let (a, b) =
+        (released_claims(&per_subject, claims.clone()), released_claims(&per_region, claims));
     assert_ne!(a, b);
     assert!(!a.to_string().contains("4711") && !b.to_string().contains("4711"));
 }
@@ -235,7 +242,7 @@ fn a_claim_that_the_provider_keeps_elsewhere_is_refused_only_if_a_rule_reads_it(
 fn rules_of_another_upstream_do_not_apply() {
     let mut other = rule("/locale", ClaimAction::Keep, "locale");
     other.upstream = Some("elsewhere".to_owned());
-    assert_eq!(out(&[other], json!({"locale": "de"})), json!({}));
+    assert_eq!(released_claims(&[other], json!({"locale": "de"})), json!({}));
 }
 
 #[test]

@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::Serialize;
 
-use crate::client::{ClientId, number_of};
+use crate::client::{ClientId, id_number};
 
 /// A compiled `[[transfer]]` rule.
 #[derive(Clone, Debug)]
@@ -123,7 +123,7 @@ impl TransferRule {
     /// replicated data contains no text.
     #[must_use]
     pub fn number(&self) -> u32 {
-        number_of(&self.id)
+        id_number(&self.id)
     }
 }
 

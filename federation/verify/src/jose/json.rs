@@ -70,7 +70,7 @@ struct Strict<'a> {
 }
 
 impl Strict<'_> {
-    fn deeper(&mut self) -> Option<Strict<'_>> {
+    fn descend(&mut self) -> Option<Strict<'_>> {
         let depth_left = self.depth_left.checked_sub(1)?;
         *self.values_left = self.values_left.checked_sub(1)?;
         Some(Strict { depth_left, values_left: self.values_left, reserved: 0 })
@@ -123,7 +123,7 @@ impl<'de> Visitor<'de> for Strict<'_> {
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut access: A) -> Result<Value, A::Error> {
         let mut items = Vec::new();
         loop {
-            let Some(seed) = self.deeper() else { return Err(A::Error::custom(TOO_LARGE)) };
+            let Some(seed) = self.descend() else { return Err(A::Error::custom(TOO_LARGE)) };
             match access.next_element_seed(seed)? {
                 Some(item) => items.push(item),
                 None => return Ok(Value::Array(items)),
@@ -134,7 +134,7 @@ impl<'de> Visitor<'de> for Strict<'_> {
     fn visit_map<A: MapAccess<'de>>(mut self, mut access: A) -> Result<Value, A::Error> {
         let mut members = Map::with_capacity(self.reserved);
         while let Some(name) = access.next_key::<String>()? {
-            let Some(seed) = self.deeper() else { return Err(A::Error::custom(TOO_LARGE)) };
+            let Some(seed) = self.descend() else { return Err(A::Error::custom(TOO_LARGE)) };
             let value = access.next_value_seed(seed)?;
             if members.insert(name, value).is_some() {
                 return Err(A::Error::custom(DUPLICATE));

@@ -128,7 +128,7 @@ impl PublicKey {
     /// The encoding has another form, or the point is not on the curve.
     pub fn p256_from_point(point: &[u8]) -> Result<Self, JwkError> {
         if let (Some(&[0x02 | 0x03]), 33) = (point.first_chunk(), point.len()) {
-            return Self::p256_from_point(&uncompressed(point)?);
+            return Self::p256_from_point(&decompress_point(point)?);
         }
         let (Some(&[0x04]), Some(x), Some(y), 65) =
             (point.first_chunk(), point.get(1..33), point.get(33..), point.len())
@@ -396,7 +396,7 @@ impl PartialEq for PublicKey {
 impl Eq for PublicKey {}
 
 /// Returns the uncompressed form of a compressed P-256 point.
-fn uncompressed(point: &[u8]) -> Result<Vec<u8>, JwkError> {
+fn decompress_point(point: &[u8]) -> Result<Vec<u8>, JwkError> {
     let parsed = ParsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point);
     let parsed = parsed.map_err(|_| JwkError::OutOfRange)?;
     // aws-lc-rs does not return the bare point of a parsed key, but the SubjectPublicKeyInfo ends

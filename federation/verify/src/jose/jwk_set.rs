@@ -60,7 +60,7 @@ pub enum JwkSetError {
     #[error("not a JWK set: {0}")]
     Malformed(String),
     /// No key of the set can verify signatures here.
-    #[error("no key of the set can verify a signature here{}", because(.0.as_ref()))]
+    #[error("no key of the set can verify a signature here{}", reason_suffix(.0.as_ref()))]
     NoKey(Option<IgnoredKey>),
     /// The set has more than [`JWK_SET_KEYS_MAX`] keys.
     #[error("more than {JWK_SET_KEYS_MAX} keys")]
@@ -90,7 +90,7 @@ pub enum NotVerified {
     TooManyKeys,
 }
 
-fn because(ignored: Option<&IgnoredKey>) -> String {
+fn reason_suffix(ignored: Option<&IgnoredKey>) -> String {
     ignored.map(|ignored| format!(": {ignored}")).unwrap_or_default()
 }
 

@@ -18,14 +18,14 @@ const MODULUS: &str = "0vx7agoebGcQSuuPiLJXZptN9nndrQmbXEps2aiAFbWhM78LhWx4cbbfA
 
 /// Returns a valid P-256 key, changed by `members`. A `null` removes a member.
 fn ec(members: &Value) -> Value {
-    over(json!({"kty": "EC", "crv": "P-256", "x": X, "y": Y, "kid": "ec"}), members)
+    with_members(json!({"kty": "EC", "crv": "P-256", "x": X, "y": Y, "kid": "ec"}), members)
 }
 
 fn rsa(members: &Value) -> Value {
-    over(json!({"kty": "RSA", "n": MODULUS, "e": "AQAB", "kid": "rsa"}), members)
+    with_members(json!({"kty": "RSA", "n": MODULUS, "e": "AQAB", "kid": "rsa"}), members)
 }
 
-fn over(mut key: Value, members: &Value) -> Value {
+fn with_members(mut key: Value, members: &Value) -> Value {
     let object = key.as_object_mut().unwrap();
     for (name, value) in members.as_object().unwrap() {
         if value.is_null() {
@@ -125,7 +125,7 @@ fn a_signature_is_checked_with_the_first_four_keys_that_fit_the_header() {
         (0..6).map(|_| EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap()).collect();
     let published = |pair: &EcdsaKeyPair, kid: &Value| {
         let key = PublicKey::p256_from_point(pair.public_key().as_ref()).unwrap();
-        over(key.to_jwk(Algorithm::Es256), &json!({"kid": kid, "alg": null}))
+        with_members(key.to_jwk(Algorithm::Es256), &json!({"kid": kid, "alg": null}))
     };
     let verified = |set: &JwkSet, header: &Value, pair: &EcdsaKeyPair| {
         let input = format!("{}.{}", base64url(header.to_string().as_bytes()), base64url(b"{}"));
@@ -170,7 +170,7 @@ fn a_number_with_other_leading_zeros_is_the_same_number() {
     let mut point = [0; 33];
     (point[0], point[32]) = (2, 5);
     let key = PublicKey::p256_from_point(&point).unwrap();
-    let short = over(key.to_jwk(Algorithm::Es256), &json!({"x": base64url(&[5])}));
+    let short = with_members(key.to_jwk(Algorithm::Es256), &json!({"x": base64url(&[5])}));
     assert_eq!(PublicKey::from_jwk(short.as_object().unwrap()), Ok(key));
 }
 

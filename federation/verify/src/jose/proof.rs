@@ -59,7 +59,7 @@ impl Proof {
             text: error.to_string(),
         })?;
         if jws.short_typ().as_deref() != Some(TYP) {
-            return Err(ProofError::of("`typ`", format!("is not `{TYP}`")));
+            return Err(ProofError::new("`typ`", format!("is not `{TYP}`")));
         }
         Ok(Self { jws, key: key.thumbprint() })
     }
@@ -78,25 +78,25 @@ impl Proof {
         let member = |name: &str| self.jws.payload().get(name);
         let text = |name: &str| member(name).and_then(Value::as_str);
         if text("htm") != Some(request.method) {
-            return Err(ProofError::of("`htm`", "is not the method of the request"));
+            return Err(ProofError::new("`htm`", "is not the method of the request"));
         }
         if text("htu").is_none_or(|url| !is_same_uri(url, request.url)) {
-            return Err(ProofError::of("`htu`", "is not the URL of the request"));
+            return Err(ProofError::new("`htu`", "is not the URL of the request"));
         }
         if request.token.is_some_and(|token| text("ath") != Some(base64url(token).as_str())) {
-            return Err(ProofError::of("`ath`", "is not the digest of the access token"));
+            return Err(ProofError::new("`ath`", "is not the digest of the access token"));
         }
-        let missing = || ProofError::of("`iat`", "is missing or is not a number of seconds");
+        let missing = || ProofError::new("`iat`", "is missing or is not a number of seconds");
         let issued = member("iat").and_then(numeric_date).ok_or_else(missing)?;
         let apart_max = apart_max.seconds();
         if issued.seconds().abs_diff(request.now.seconds()) > apart_max.into() {
             let text = format!("differs from this node's clock by more than {apart_max} s");
-            return Err(ProofError::of("`iat`", text));
+            return Err(ProofError::new("`iat`", text));
         }
         let jti = self.jws.payload().get("jti").and_then(Value::as_str);
         let jti = jti.filter(|jti| (1..=JTI_BYTES_MAX).contains(&jti.len()));
         let fault = || format!("is not a text of 1 to {JTI_BYTES_MAX} bytes");
-        Ok((jti.ok_or_else(|| ProofError::of("`jti`", fault()))?, issued))
+        Ok((jti.ok_or_else(|| ProofError::new("`jti`", fault()))?, issued))
     }
 
     /// Returns the nonce, which is not verified.
@@ -107,7 +107,7 @@ impl Proof {
 }
 
 impl ProofError {
-    fn of(member: &'static str, fault: impl std::fmt::Display) -> Self {
+    fn new(member: &'static str, fault: impl std::fmt::Display) -> Self {
         Self { member, text: format!("{member} {fault}") }
     }
 }

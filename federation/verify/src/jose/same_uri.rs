@@ -20,10 +20,10 @@ fn normal(uri: &str) -> Option<(String, Vec<u8>)> {
         _ => return None,
     };
     let host = host.strip_suffix(default_port).unwrap_or(&host);
-    Some((format!("{scheme}://{host}"), decoded(path)))
+    Some((format!("{scheme}://{host}"), percent_decode(path)))
 }
 
-fn decoded(path: &str) -> Vec<u8> {
+fn percent_decode(path: &str) -> Vec<u8> {
     let hex = |byte: Option<u8>| char::from(byte?).to_digit(16);
     let mut bytes = path.bytes();
     let mut decoded = Vec::with_capacity(path.len());

@@ -91,7 +91,7 @@ impl StatusArray {
     /// Creates the array of a region's list: [`LIST_SIZE`] statuses of one bit, which is 1
     /// (`INVALID`) for every marked index.
     #[must_use]
-    pub fn of_marks(marks: &Marks) -> Self {
+    pub fn from_marks(marks: &Marks) -> Self {
         let mut bytes = vec![0_u8; (LIST_SIZE / u8::BITS) as usize];
         for index in marks.iter() {
             if let Some(byte) = bytes.get_mut((index / u8::BITS) as usize) {
@@ -228,7 +228,7 @@ mod tests {
         for index in marked {
             assert!(marks.add(index));
         }
-        let array = StatusArray::of_marks(&marks);
+        let array = StatusArray::from_marks(&marks);
         assert_eq!(array.bytes().len(), 131_072);
         for index in 0..LIST_SIZE {
             let expected = u8::from(marked.contains(&index));

@@ -75,7 +75,7 @@ mod tests {
             ttl: Ttl::from_seconds(60),
             as_of: Some(UnixTime::from_seconds(990)),
         };
-        let payload = publication.payload(&StatusArray::of_marks(&marks)).unwrap();
+        let payload = publication.payload(&StatusArray::from_marks(&marks)).unwrap();
         let claim = &status.to_claim(issuer)["status_list"];
         assert_eq!(payload["sub"], claim["uri"]);
         assert_eq!([&payload["iat"], &payload["exp"], &payload["ttl"]], [1_000, 1_300, 60]);

@@ -28,7 +28,7 @@ const PROPOSALS_PER_SECOND: NonZeroU32 = NonZeroU32::new(200_000).unwrap();
 /// The maximum size of a region's proposals that are in the log and not applied yet. It is 64 full
 /// entries, so that a burst of one region delays another region's proposals by half a message at
 /// most.
-const BYTES_UNDER_WAY_MAX: usize = 64 * BATCH_BYTES_MAX;
+const BYTES_IN_FLIGHT_MAX: usize = 64 * BATCH_BYTES_MAX;
 /// The retry delay when the byte limit is reached. An entry takes a few milliseconds.
 const BYTES_RETRY: Duration = Duration::from_millis(20);
 
@@ -88,7 +88,7 @@ impl Admission {
             let quota = Quota::per_second(PROPOSALS_PER_SECOND);
             Arc::new(Share {
                 rate: RateLimiter::direct_with_clock(quota, self.clock.clone()),
-                bytes: Arc::new(Semaphore::new(BYTES_UNDER_WAY_MAX)),
+                bytes: Arc::new(Semaphore::new(BYTES_IN_FLIGHT_MAX)),
             })
         });
         Arc::clone(share)

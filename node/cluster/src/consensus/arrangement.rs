@@ -12,7 +12,8 @@ use openraft::async_runtime::{Instant as _, WatchReceiver as _};
 use tokio::time::Instant;
 
 use super::{
-    Consensus, RaftId, RaftMember, leader::replaced, maintenance::Maintenance, members::LAG_MAX,
+    Consensus, RaftId, RaftMember, leader::wait_for_leader_change, maintenance::Maintenance,
+    members::LAG_MAX,
 };
 
 /// The interval at which the voters are compared with the rule.
@@ -47,7 +48,7 @@ impl Maintenance {
                     }
                 }
                 // The next leader makes the change if this node could not commit it.
-                () = replaced(consensus.raft.server_metrics(), consensus.own.node) => {}
+                () = wait_for_leader_change(consensus.raft.server_metrics(), consensus.own.node) => {}
             }
         }
     }

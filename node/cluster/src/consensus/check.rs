@@ -84,7 +84,8 @@ impl Consensus {
         machine: &KnownMachine,
         answer: Option<&Option<String>>,
     ) -> Option<String> {
-        let known = |or: &str| Some(self.problem_of(machine.node).unwrap_or_else(|| or.to_owned()));
+        let known =
+            |or: &str| Some(self.follower_problem(machine.node).unwrap_or_else(|| or.to_owned()));
         match answer {
             Some(Some(problem)) => Some(problem.clone()),
             None if machine.votes => known("it does not answer the leader"),

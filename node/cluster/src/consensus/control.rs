@@ -294,7 +294,7 @@ pub enum ViewState {
 impl ViewStatus {
     /// Returns the status of a view.
     #[must_use]
-    pub fn of(bounds: &Bounds, facts: &ViewFacts) -> Self {
+    pub fn new(bounds: &Bounds, facts: &ViewFacts) -> Self {
         let (state, local_seconds_left) = match judge(bounds, DataScope::Resident, facts) {
             Freshness::Fresh => (ViewState::Fresh, None),
             Freshness::Local { left, .. } => (ViewState::Local, Some(left.as_secs())),

@@ -76,7 +76,7 @@ pub enum ControlError {
     NotNextLevel { current: u16, level: u16 },
     #[error(
         "not every node supports feature level {level}: update or remove {}, and try again",
-        listed(.nodes)
+        join_node_ids(.nodes)
     )]
     LevelUnsupported { level: u16, nodes: Vec<NodeId> },
     #[error("this node is not halted: no new origin is needed")]
@@ -86,7 +86,7 @@ pub enum ControlError {
     #[error(
         "a drill is in progress: `exequatur drill status` shows it, `exequatur drill stop` ends it"
     )]
-    DrillUnderWay,
+    DrillInProgress,
     #[error("no drill is in progress on this node")]
     NoDrill,
     /// The versions of the region's rules do not permit the change.
@@ -109,7 +109,7 @@ impl ControlError {
     }
 }
 
-fn listed(nodes: &[NodeId]) -> String {
+fn join_node_ids(nodes: &[NodeId]) -> String {
     nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 

@@ -51,7 +51,7 @@ impl Consensus {
                 if !later {
                     break;
                 }
-                for owner in revoking(&entry) {
+                for owner in revocation_owners(&entry) {
                     *regions.entry(owner).or_default() += 1;
                 }
             }
@@ -64,7 +64,7 @@ impl Consensus {
 }
 
 /// Returns the owner of each revocation in an entry.
-fn revoking(entry: &LogEntry) -> Vec<RegionNumber> {
+fn revocation_owners(entry: &LogEntry) -> Vec<RegionNumber> {
     let EntryPayload::Batch(batch) = &entry.payload else { return Vec::new() };
     let owner = |proposal: Proposal| {
         let Command::Revoke(revoke) = proposal.command else { return None };
@@ -95,7 +95,7 @@ fn last_command(log: &LogReader) -> Result<LogEntry, ControlError> {
     while until > first {
         let from = first.max(until.saturating_sub(READ_AT_ONCE));
         let entries = read(log, from, until)?;
-        if let Some(entry) = entries.into_iter().rev().find(says_something) {
+        if let Some(entry) = entries.into_iter().rev().find(has_commands) {
             return Ok(entry);
         }
         until = from;
@@ -103,7 +103,7 @@ fn last_command(log: &LogReader) -> Result<LogEntry, ControlError> {
     Err(ControlError::NoEntry(None))
 }
 
-fn says_something(entry: &LogEntry) -> bool {
+fn has_commands(entry: &LogEntry) -> bool {
     match &entry.payload {
         EntryPayload::Batch(batch) => {
             batch.proposals().any(|proposal| !matches!(proposal.command, Command::Tick(_)))

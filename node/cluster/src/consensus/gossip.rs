@@ -110,7 +110,7 @@ impl Gossip {
 
 impl Consensus {
     /// Sets the function that returns this node's health for a node of a region.
-    pub fn tell_health(&self, health: Box<dyn Fn(RegionNumber) -> PeerHealth + Send + Sync>) {
+    pub fn set_health_source(&self, health: Box<dyn Fn(RegionNumber) -> PeerHealth + Send + Sync>) {
         // A node sets it once, when it begins to serve.
         let _first = self.map.gossip.0.health.set(HealthSource(health)).is_ok();
     }

@@ -338,7 +338,7 @@ impl Consensus {
     /// Creates a snapshot if one is due, and purges the log entries that the second newest snapshot
     /// contains.
     pub(super) async fn compact(&self) {
-        if *self.wants_snapshot.borrow() || self.snapshots.is_doubted() {
+        if *self.wants_snapshot.borrow() || self.snapshots.is_newest_suspect() {
             // A fault in consensus appears in its state, and the snapshot is requested again.
             let _stopped = self.raft.trigger().snapshot().await.is_err();
         }

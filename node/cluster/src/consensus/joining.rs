@@ -47,7 +47,7 @@ pub(super) async fn join<C: PeerConnector>(
                 continue;
             }
         };
-        let Some(batch) = Batch::of(&proposal) else { continue };
+        let Some(batch) = Batch::from_proposal(&proposal) else { continue };
         let others = consensus.map.nodes().into_iter().filter(|node| *node != consensus.own.node);
         let asked = others.map(|node| forwarder.propose(node, &batch, ANSWER_MAX));
         for answer in join_all(asked).await.into_iter().flatten() {

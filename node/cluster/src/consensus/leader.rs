@@ -99,7 +99,8 @@ impl Leader {
             Ok(vec![decided; batch.len() as usize])
         });
         failpoint!("leader-write");
-        let written = self.raft.client_write(stated(taken)).await.map_err(|e| failure(&e))?;
+        let written =
+            self.raft.client_write(batch_for_log(taken)).await.map_err(|e| failure(&e))?;
         failpoint!("leader-written");
         let index = written.log_id.index;
         let mut outcomes = written.data.0.into_iter();
@@ -183,7 +184,7 @@ impl Leader {
 
 /// Returns the batch that the leader writes to the log. Every node trusts it to state the times of
 /// proposals without a signature, so a test can let it claim others.
-fn stated(batch: Batch) -> Batch {
+fn batch_for_log(batch: Batch) -> Batch {
     failpoint!("leader-lies", {
         let mut lies = BatchBuilder::default();
         for mut proposal in batch.proposals() {
@@ -208,7 +209,7 @@ const fn failure(error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>) ->
 }
 
 /// Waits until this node no longer considers `leader` the leader.
-pub(super) async fn replaced(
+pub(super) async fn wait_for_leader_change(
     mut seen: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
     leader: NodeId,
 ) {
@@ -242,7 +243,7 @@ impl<C: PeerConnector> Submit for Router<C> {
                     answer = self.elsewhere.propose(node, batch, self.patience) => answer,
                     // A leader that lost power does not respond, and a new one is elected long
                     // before the time limit.
-                    () = replaced(self.leader.raft.server_metrics(), node) => return Err(SubmitError::Again),
+                    () = wait_for_leader_change(self.leader.raft.server_metrics(), node) => return Err(SubmitError::Again),
                 };
                 match answer {
                     Ok(Forwarded::Answered(answers)) => Ok(answers),

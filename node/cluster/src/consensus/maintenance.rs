@@ -16,7 +16,7 @@ use tokio::{
     time::{Instant, sleep_until, timeout_at},
 };
 
-use super::{Answer, Consensus, RaftId, control::ControlError, leader::replaced};
+use super::{Answer, Consensus, RaftId, control::ControlError, leader::wait_for_leader_change};
 
 /// The interval of the maintenance tasks while entries are applied. It is much shorter than an
 /// election.
@@ -70,7 +70,7 @@ impl Maintenance {
                 tokio::select! {
                     () = self.follow_ledger() => {}
                     // The next leader makes the change if this node could not commit it.
-                    () = replaced(consensus.raft.server_metrics(), consensus.own.node) => {}
+                    () = wait_for_leader_change(consensus.raft.server_metrics(), consensus.own.node) => {}
                 }
             }
             next_look(&mut applied).await;
@@ -169,7 +169,7 @@ impl Maintenance {
         // lead.
         let unseated =
             consensus.members.voters().is_ok_and(|voters| !voters.contains(&consensus.own.node));
-        if !consensus.leads() || !unseated || !self.all_voters_have_all() {
+        if !consensus.leads() || !unseated || !self.are_voters_caught_up() {
             return;
         }
         // The voters have the change in their logs. They apply it with the next heartbeat, and only
@@ -196,7 +196,7 @@ impl Maintenance {
         let voters = consensus.members.voters().unwrap_or_default();
         let mut right = consensus.leader.voters_with_database(&voters);
         if !ledger.is_in_step(consensus.own.region, consensus.clock.now()) {
-            right.extend(voters.into_iter().filter(|node| tells_time(&ledger, *node)));
+            right.extend(voters.into_iter().filter(|node| is_time_confirmed(&ledger, *node)));
         }
         let Some(successor) = consensus.successor(&right) else { return };
         match consensus.hand_over_from_here(Some(successor)).await {
@@ -208,7 +208,7 @@ impl Maintenance {
     }
 
     /// Returns whether every voter has the whole log.
-    fn all_voters_have_all(&self) -> bool {
+    fn are_voters_caught_up(&self) -> bool {
         let consensus = &self.consensus;
         let metrics = consensus.raft.data_metrics().borrow_watched().clone();
         let last = metrics.last_log.map(|id| id.index);
@@ -268,7 +268,7 @@ impl Maintenance {
         };
         let ledger = consensus.ledger();
         let mut current = preferred.iter().filter(current);
-        if let Some(successor) = current.find(|node| tells_time(&ledger, **node)) {
+        if let Some(successor) = current.find(|node| is_time_confirmed(&ledger, **node)) {
             match consensus.hand_over(Some(*successor)).await {
                 Ok(()) => tracing::info!(%successor, "leadership moved to a preferred node"),
                 Err(ControlError::NotLeader { .. }) => {}
@@ -296,8 +296,8 @@ async fn next_look(applied: &mut watch::Receiver<Option<LogId>>) {
 }
 
 /// Returns whether another region has reported the same time as the node's region.
-fn tells_time(ledger: &Ledger, node: NodeId) -> bool {
-    ledger.member(node).is_some_and(|row| ledger.tells_time(row.region))
+fn is_time_confirmed(ledger: &Ledger, node: NodeId) -> bool {
+    ledger.member(node).is_some_and(|row| ledger.is_time_confirmed(row.region))
 }
 
 #[cfg(test)]

@@ -33,12 +33,12 @@ fn member(world: &World, number: u64) -> (RaftId, RaftMember) {
 
 /// Starts node 1 as the only voter, and waits until it leads.
 async fn alone(world: &World) -> (Running, Snapshots) {
-    let (running, snapshots, _) = alone_at(world, watch::channel(Duration::MAX).1).await;
+    let (running, snapshots, _) = start_sole_voter(world, watch::channel(Duration::MAX).1).await;
     (running, snapshots)
 }
 
 /// Starts the same node in a region whose database confirms its place at these times.
-async fn alone_at(
+async fn start_sole_voter(
     world: &World,
     place: watch::Receiver<Duration>,
 ) -> (Running, Snapshots, SimulatedDisk) {
@@ -107,8 +107,8 @@ async fn a_snapshot_is_made_while_a_change_of_members_cannot_be_committed() {
     for (_, task) in running.tasks {
         tasks.spawn(task);
     }
-    made.unwrap().1.doubt();
-    until("another snapshot replaces the damaged one", || !snapshots.is_doubted()).await;
+    made.unwrap().1.mark_suspect();
+    until("another snapshot replaces the damaged one", || !snapshots.is_newest_suspect()).await;
     assert!(consensus.ledger().id().is_none());
 }
 
@@ -116,7 +116,7 @@ async fn a_snapshot_is_made_while_a_change_of_members_cannot_be_committed() {
 async fn the_only_voter_confirms_no_view_before_the_database_confirms_its_place() {
     let world = World::new();
     let (confirmed, place) = watch::channel(Duration::ZERO);
-    let (running, ..) = alone_at(&world, place).await;
+    let (running, ..) = start_sole_voter(&world, place).await;
     let probe = || running.consensus.probed(node_id(2), None);
     assert_eq!(probe().await, Probed::NoQuorum);
     confirmed.send_replace(Duration::MAX);
@@ -127,7 +127,7 @@ async fn the_only_voter_confirms_no_view_before_the_database_confirms_its_place(
 async fn a_node_with_a_full_disk_starts_no_election_until_it_has_space() {
     let world = World::new();
     let (Running { consensus, .. }, _, disk) =
-        alone_at(&world, watch::channel(Duration::MAX).1).await;
+        start_sole_voter(&world, watch::channel(Duration::MAX).1).await;
     let maintenance =
         Maintenance { consensus: Arc::clone(&consensus), genesis: None, connects: false };
     let _tasks = JoinSet::from_iter([async move { maintenance.watch_disk().await }]);

@@ -57,7 +57,7 @@ impl Consensus {
     }
 
     /// Returns the reason why a node does not follow this leader, as far as it is known.
-    pub(super) fn problem_of(&self, node: NodeId) -> Option<String> {
+    pub(super) fn follower_problem(&self, node: NodeId) -> Option<String> {
         if !self.leads() {
             return None;
         }

@@ -34,7 +34,7 @@ pub const PROPOSALS_PER_CALL_MAX: usize = 8_192;
 const PROPOSALS_PENDING_MAX: usize = 2 * PROPOSALS_PER_CALL_MAX;
 /// The maximum number of entries in flight from this node: enough to keep the disk busy, and few
 /// enough to fill the next entry with waiting proposals.
-const ENTRIES_UNDER_WAY_MAX: usize = 8;
+const ENTRIES_IN_FLIGHT_MAX: usize = 8;
 /// The minimum time between two entries while one is in flight. Each entry costs every region a
 /// message and a durable write, so proposals that arrive at nearly the same time share one. It is
 /// much shorter than a round trip between regions.
@@ -178,15 +178,15 @@ struct ReplySlot {
 
 async fn run(mut calls: mpsc::Receiver<Call>, submit: Arc<dyn Submit>, patience: Duration) {
     let mut pending: VecDeque<Pending> = VecDeque::new();
-    let mut under_way = JoinSet::new();
+    let mut in_progress = JoinSet::new();
     let (mut closed, mut is_busy) = (false, false);
     let mut next = Instant::now();
     loop {
         let room = pending.len() < PROPOSALS_PENDING_MAX;
-        let waiting = !pending.is_empty() && under_way.len() < ENTRIES_UNDER_WAY_MAX;
+        let waiting = !pending.is_empty() && in_progress.len() < ENTRIES_IN_FLIGHT_MAX;
         tokio::select! {
             biased;
-            Some(_) = under_way.join_next() => {}
+            Some(_) = in_progress.join_next() => {}
             call = calls.recv(), if room && !closed => match call {
                 Some(call) => open(call, &mut pending, patience),
                 None => closed = true,
@@ -199,18 +199,20 @@ async fn run(mut calls: mpsc::Receiver<Call>, submit: Arc<dyn Submit>, patience:
             collect(&mut calls, &mut pending, patience).await;
             (is_busy, next) = (false, Instant::now());
         }
-        while under_way.len() < ENTRIES_UNDER_WAY_MAX
+        while in_progress.len() < ENTRIES_IN_FLIGHT_MAX
             && !pending.is_empty()
-            && (under_way.is_empty() || pending.len() >= PROPOSALS_ENOUGH || Instant::now() >= next)
+            && (in_progress.is_empty()
+                || pending.len() >= PROPOSALS_ENOUGH
+                || Instant::now() >= next)
         {
             next = Instant::now() + ENTRY_EVERY;
             let (batch, slots) = fill(&mut pending);
             is_busy |= slots.len() >= PROPOSALS_BUSY;
             if !batch.is_empty() {
-                under_way.spawn(deliver(Arc::clone(&submit), batch, slots));
+                in_progress.spawn(deliver(Arc::clone(&submit), batch, slots));
             }
         }
-        if closed && pending.is_empty() && under_way.is_empty() {
+        if closed && pending.is_empty() && in_progress.is_empty() {
             return;
         }
     }

@@ -226,7 +226,7 @@ async fn the_largest_commands_fit_an_entry() {
     let scope = ConfigScope::Federation(region);
     let command = Command::AnnounceConfig(AnnounceConfig { policy, scope });
     let fits = Proposal { header: revocation(0).header, command, signature: Some(Fixed([0; 64])) };
-    assert!(Batch::of(&fits).is_some(), "the largest announcement fits an entry");
+    assert!(Batch::from_proposal(&fits).is_some(), "the largest announcement fits an entry");
     let key = LedgerKey::Rsa3072(Box::new(Fixed([0xff; 384])));
     let publish = PublishKey { purpose: KeyPurpose::AccessToken, key, kid: Fixed([0; 32]) };
     let fits = Proposal {
@@ -234,7 +234,7 @@ async fn the_largest_commands_fit_an_entry() {
         command: Command::PublishKey(publish),
         signature: Some(Fixed([0; 64])),
     };
-    assert!(Batch::of(&fits).is_some(), "the largest key fits an entry");
+    assert!(Batch::from_proposal(&fits).is_some(), "the largest key fits an entry");
 }
 
 #[tokio::test]

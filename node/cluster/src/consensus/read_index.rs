@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, future::Future, pin::Pin, sync::Mutex, time::Du
 use exequatur_core::fixed::Digest;
 use exequatur_ledger::{
     Agreement, DigestVerdict, StateDigest,
-    membership::{NodeId, voters::voting},
+    membership::{NodeId, voters::all_voters},
 };
 use exequatur_platform::{failpoint, sync::lock};
 use openraft::{
@@ -161,7 +161,7 @@ impl Consensus {
     async fn placed(&self, asked: Duration) {
         failpoint!("probe-without-place", ());
         let mut place = self.place.clone();
-        if voting(&self.view().membership).len() > 1 {
+        if all_voters(&self.view().membership).len() > 1 {
             return;
         }
         if place.wait_for(|at| *at > asked).await.is_err() {

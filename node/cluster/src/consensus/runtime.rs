@@ -35,7 +35,7 @@ impl SeededRuntime {
     }
 }
 
-const fn mixed(seed: u64, increment: u64) -> u64 {
+const fn split_mix(seed: u64, increment: u64) -> u64 {
     let z = seed.wrapping_add(increment);
     let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -46,7 +46,7 @@ const fn mixed(seed: u64, increment: u64) -> u64 {
 fn next_seed() -> Option<u64> {
     SEED.try_with(|cell| {
         let seed = cell.get();
-        cell.set(mixed(seed, DRAW));
+        cell.set(split_mix(seed, DRAW));
         seed
     })
     .ok()
@@ -73,7 +73,7 @@ impl AsyncRuntime for SeededRuntime {
     {
         // Boxed, because tokio's code for tasks is compiled again for each type of future.
         TokioRuntime::spawn(match next_seed() {
-            Some(seed) => SEED.scope(Cell::new(mixed(seed, BRANCH)), future.boxed()).boxed(),
+            Some(seed) => SEED.scope(Cell::new(split_mix(seed, BRANCH)), future.boxed()).boxed(),
             None => future.boxed(),
         })
     }
@@ -106,7 +106,7 @@ impl AsyncRuntime for SeededRuntime {
 
     fn thread_rng() -> Self::ThreadLocalRng {
         match next_seed() {
-            Some(seed) => SmallRng::seed_from_u64(mixed(seed, DRAW)),
+            Some(seed) => SmallRng::seed_from_u64(split_mix(seed, DRAW)),
             None => rand::make_rng(),
         }
     }

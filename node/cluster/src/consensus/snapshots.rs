@@ -133,7 +133,7 @@ impl Snapshots {
 
     /// Returns true if the newest snapshot should be replaced, because a receiver has found it
     /// damaged.
-    pub(crate) fn is_doubted(&self) -> bool {
+    pub(crate) fn is_newest_suspect(&self) -> bool {
         self.shared.doubted.load(Ordering::Relaxed)
     }
 
@@ -162,7 +162,7 @@ impl Snapshots {
         if found.valid.is_none()
             && let Some(covered) = kept.last().map(Kept::covered)
         {
-            found.valid = Some(self.shared.read(covered, &name_of(covered))?);
+            found.valid = Some(self.shared.read(covered, &snapshot_file_name(covered))?);
         }
         *lock(&self.shared.kept) = kept;
         self.shared.publish();
@@ -188,7 +188,8 @@ impl Snapshots {
         let Some(Kept { head, digest }) = lock(&self.shared.kept).last().cloned() else {
             return Ok(None);
         };
-        let (shared, name) = (Arc::clone(&self.shared), name_of(covered_by(head.last.as_ref())));
+        let (shared, name) =
+            (Arc::clone(&self.shared), snapshot_file_name(covered_by(head.last.as_ref())));
         let opened = self.on_disk(move || {
             let bytes = shared.disk.open(&name)?;
             Ok((bytes.length()?, bytes))
@@ -284,7 +285,7 @@ impl SnapshotFile {
 
     /// Requests another snapshot in place of this one, because a receiver has found it damaged, or
     /// it cannot be read.
-    pub(crate) fn doubt(&self) {
+    pub(crate) fn mark_suspect(&self) {
         self.snapshots.shared.doubted.store(true, Ordering::Relaxed);
     }
 }
@@ -310,7 +311,7 @@ pub(crate) fn restore(
     Ledger::restore_in_parts(bytes.length()?, read, genesis).map_err(|NotRestored(error)| error)
 }
 
-fn name_of(covered: u64) -> String {
+fn snapshot_file_name(covered: u64) -> String {
     format!("{covered:016x}{SUFFIX}")
 }
 
@@ -340,7 +341,7 @@ impl Shared {
     /// Deletes all files except the stored snapshots, and those that other nodes are sending.
     fn prune(&self) -> io::Result<()> {
         let mut used: Vec<String> =
-            lock(&self.kept).iter().map(|kept| name_of(kept.covered())).collect();
+            lock(&self.kept).iter().map(|kept| snapshot_file_name(kept.covered())).collect();
         used.extend(
             lock(&self.incoming).iter().filter_map(Weak::upgrade).map(|name| (*name).to_owned()),
         );
@@ -360,7 +361,7 @@ impl Shared {
         let mut names: Vec<_> = names
             .filter_map(|name| {
                 let covered = u64::from_str_radix(name.strip_suffix(SUFFIX)?, 16).ok()?;
-                (name_of(covered) == name).then_some((covered, name))
+                (snapshot_file_name(covered) == name).then_some((covered, name))
             })
             .collect();
         names.sort_unstable();
@@ -404,7 +405,7 @@ impl Shared {
             Ok(())
         });
         failpoint!("snapshot-rename");
-        self.disk.rename(name, &name_of(snapshot.covered()))?;
+        self.disk.rename(name, &snapshot_file_name(snapshot.covered()))?;
         failpoint!("snapshot-renamed");
         {
             let mut kept = lock(&self.kept);

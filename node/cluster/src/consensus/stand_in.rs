@@ -51,7 +51,7 @@ impl Consensus {
         region: RegionNumber,
         question: StandInQuestion,
     ) -> Result<StandInAnswer, ControlError> {
-        let nodes = self.nodes_of(region);
+        let nodes = self.region_nodes(region);
         let asked = nodes.iter().map(|node| self.elsewhere.ask(*node, question));
         let mut failure = ControlError::Local("that region has no node".to_owned());
         let mut answers = Vec::new();
@@ -74,7 +74,7 @@ impl Consensus {
         question: StandInQuestion,
     ) -> Result<String, ControlError> {
         let mut failure = ControlError::Local("that region has no node".to_owned());
-        for node in self.nodes_of(region) {
+        for node in self.region_nodes(region) {
             match self.elsewhere.ask(node, question).await {
                 Ok(StandInAnswer { statement: Some(statement), .. }) => return Ok(statement),
                 Ok(_) => failure = ControlError::Local("that region signed nothing".to_owned()),
@@ -84,7 +84,7 @@ impl Consensus {
         Err(failure)
     }
 
-    fn nodes_of(&self, region: RegionNumber) -> Vec<NodeId> {
+    fn region_nodes(&self, region: RegionNumber) -> Vec<NodeId> {
         let ledger = self.ledger();
         let members = ledger.members().filter(|(_, row)| row.region == region);
         members.map(|(node, _)| node).filter(|node| *node != self.own.node).collect()
@@ -108,13 +108,13 @@ fn both(mut all: StandInAnswer, other: StandInAnswer) -> StandInAnswer {
     for client in other.clients {
         match all.clients.iter_mut().find(|known| known.client == client.client) {
             None => all.clients.push(client),
-            Some(known) => *known = together(known, &client),
+            Some(known) => *known = merge_clients(known, &client),
         }
     }
     all
 }
 
-fn together(one: &ServedClient, other: &ServedClient) -> ServedClient {
+fn merge_clients(one: &ServedClient, other: &ServedClient) -> ServedClient {
     ServedClient {
         client: one.client.clone(),
         // The first one is the one that was longest ago.

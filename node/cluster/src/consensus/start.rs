@@ -250,7 +250,7 @@ pub async fn start<C: PeerConnector>(parts: ConsensusParts<C>) -> Result<Running
         ("proposer", Box::pin(proposing)),
         ("maintenance", Box::pin(maintenance.run())),
     ];
-    tasks.extend(parts.joins_with.map(|ticket| joining(elsewhere, &consensus, ticket)));
+    tasks.extend(parts.joins_with.map(|ticket| rejoin_task(elsewhere, &consensus, ticket)));
     Ok(Running { consensus, calls, older, tasks })
 }
 
@@ -290,7 +290,7 @@ fn connections<C: PeerConnector>(
 }
 
 /// Lets a node that has followed into another epoch join again.
-fn joining<C: PeerConnector>(
+fn rejoin_task<C: PeerConnector>(
     forwarder: Forwarder<C>,
     consensus: &Arc<Consensus>,
     ticket: NodeTicket,

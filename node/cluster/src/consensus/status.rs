@@ -60,7 +60,7 @@ impl Consensus {
             warnings.push("this node is drained: restart it to take part again".to_owned());
         }
         warnings.extend(self.problems());
-        warnings.extend(self.said_of_regions(ledger, &joined));
+        warnings.extend(self.describe_regions(ledger, &joined));
         ClusterStatus {
             cluster: id.map(|id| id.cluster.to_string()).unwrap_or_default(),
             epoch: id.map_or(0, |id| id.epoch),
@@ -116,7 +116,7 @@ impl Consensus {
                 }),
                 build: row.map(|row| row.build),
                 levels: row.map(|row| row.levels),
-                problem: self.problem_of(node),
+                problem: self.follower_problem(node),
             }
         };
         metrics.membership_config.nodes().map(member).collect()
@@ -171,14 +171,14 @@ impl Consensus {
     }
 
     /// Returns a sentence for each region that differs from `federation.toml`, or has no node.
-    fn said_of_regions(&self, ledger: &Ledger, joined: &BTreeSet<RegionNumber>) -> Vec<String> {
-        let drift = ledger.drift().into_iter().map(|drift| self.said_of(drift));
+    fn describe_regions(&self, ledger: &Ledger, joined: &BTreeSet<RegionNumber>) -> Vec<String> {
+        let drift = ledger.drift().into_iter().map(|drift| self.describe_drift(drift));
         let absent = ledger.regions().map(|(region, _)| region).filter(|it| !joined.contains(it));
         let absent = absent.map(|it| format!("{} has no node yet", self.region_name(it)));
         drift.chain(absent).collect()
     }
 
-    fn said_of(&self, drift: Drift) -> String {
+    fn describe_drift(&self, drift: Drift) -> String {
         match drift {
             Drift::OutOfService { region, stand_in } => {
                 let region = self.region_name(region);

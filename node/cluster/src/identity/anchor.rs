@@ -59,7 +59,7 @@ pub trait AnchorStore: Send + Sync {
     fn place(&self) -> String;
 
     /// Returns true if writes wear out the storage.
-    fn wears(&self) -> bool;
+    fn wears_storage(&self) -> bool;
 }
 
 /// Errors of reading or writing an anchor.
@@ -179,7 +179,7 @@ impl AnchorStore for FileAnchor {
             return Err(AnchorError::Symlink { path: self.path.clone() });
         }
         match private_file::read(&self.path, 1, ANCHOR_BYTES_MAX) {
-            Ok(frame) => opened(&frame, self.place()).map(Some),
+            Ok(frame) => decode_anchor(&frame, self.place()).map(Some),
             Err(PrivateFileError::Missing { .. }) => Ok(None),
             Err(error) => Err(error.into()),
         }
@@ -196,7 +196,7 @@ impl AnchorStore for FileAnchor {
         format!("`{}`", self.path.display())
     }
 
-    fn wears(&self) -> bool {
+    fn wears_storage(&self) -> bool {
         false
     }
 }
@@ -217,7 +217,7 @@ impl AnchorStore for SlotAnchor {
     fn read(&self) -> Result<Option<Anchor>, AnchorError> {
         let records = self.records.read(&self.label).map_err(|error| self.failed(error))?;
         let anchors: Result<Vec<Anchor>, AnchorError> =
-            records.iter().map(|frame| opened(frame, self.place())).collect();
+            records.iter().map(|frame| decode_anchor(frame, self.place())).collect();
         // After a crash during an update, the slot may contain the old and the new anchor.
         Ok(anchors?.into_iter().max_by_key(|a| (a.starts, a.vote, a.genesis, a.flushed)))
     }
@@ -230,7 +230,7 @@ impl AnchorStore for SlotAnchor {
         format!("`{}` in slot `{}`", self.label, self.records.slot())
     }
 
-    fn wears(&self) -> bool {
+    fn wears_storage(&self) -> bool {
         true
     }
 }
@@ -307,15 +307,15 @@ impl Anchors {
         // contains no entry. The number of starts reveals an older directory.
         let without_entry = Anchor { flushed: None, ..anchor };
         for store in &self.stores {
-            match (store.wears(), change) {
+            match (store.wears_storage(), change) {
                 (false, _) => store.write(&anchor)?,
                 (true, AnchorChange::Promise) => store.write(&without_entry)?,
                 (true, AnchorChange::Vote | AnchorChange::Progress) => {}
             }
         }
-        if change == AnchorChange::Vote && self.stores.iter().any(|store| store.wears()) {
+        if change == AnchorChange::Vote && self.stores.iter().any(|store| store.wears_storage()) {
             failpoint!("vote-needs-slot", {
-                let mut slots = self.stores.iter().filter(|store| store.wears());
+                let mut slots = self.stores.iter().filter(|store| store.wears_storage());
                 slots.try_for_each(|slot| slot.write(&without_entry))
             });
             self.write_beside(without_entry);
@@ -324,14 +324,15 @@ impl Anchors {
     }
 
     /// Returns the anchor that lacks the last vote, and the reason.
-    pub fn behind(&self) -> Option<String> {
+    pub fn lagging_anchor(&self) -> Option<String> {
         lock(&self.behind).clone()
     }
 
     fn write_beside(&self, vote: Anchor) {
         let votes = self.votes.get_or_init(|| {
             let (sender, votes) = mpsc::channel();
-            let stores: Vec<_> = self.stores.iter().filter(|s| s.wears()).cloned().collect();
+            let stores: Vec<_> =
+                self.stores.iter().filter(|s| s.wears_storage()).cloned().collect();
             let behind = Arc::clone(&self.behind);
             let writer = thread::Builder::new().name("anchor".to_owned());
             if let Err(error) = writer.spawn(move || write_votes(&stores, &votes, &behind)) {
@@ -385,7 +386,7 @@ fn write_in_time(store: &Arc<dyn AnchorStore>, vote: Anchor) -> Result<(), Strin
     }
 }
 
-fn opened(frame: &[u8], place: String) -> Result<Anchor, AnchorError> {
+fn decode_anchor(frame: &[u8], place: String) -> Result<Anchor, AnchorError> {
     Anchor::open(frame).map_err(|fault| AnchorError::Damaged { place, fault })
 }
 
@@ -473,7 +474,7 @@ mod tests {
             "a slot".to_owned()
         }
 
-        fn wears(&self) -> bool {
+        fn wears_storage(&self) -> bool {
             true
         }
     }
@@ -497,9 +498,10 @@ mod tests {
             anchors.remember(&facts(3), AnchorChange::Vote).unwrap();
             let known = (0..3_000).any(|_| {
                 thread::park_timeout(Duration::from_millis(10));
-                anchors.behind().is_some_and(|behind| behind.starts_with("a slot: ")) == fails
+                anchors.lagging_anchor().is_some_and(|behind| behind.starts_with("a slot: "))
+                    == fails
             });
-            assert!(known, "{:?}", anchors.behind());
+            assert!(known, "{:?}", anchors.lagging_anchor());
         }
     }
 

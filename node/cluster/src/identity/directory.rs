@@ -153,7 +153,7 @@ impl ClusterDirectory {
         match self.contents()? {
             Contents::Missing => {
                 let made = DirBuilder::new().mode(MODE_OWNER_ONLY).create(&self.path);
-                made.map_err(|source| PrivateFileError::of(&self.path, "made", source))?;
+                made.map_err(|source| PrivateFileError::from_io(&self.path, "made", source))?;
                 let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
                 let parent = File::open(parent.unwrap_or(Path::new("."))).map_err(failed)?;
                 parent.sync_all().map_err(failed)?;

@@ -213,7 +213,7 @@ fn a_node_follows_in_another_directory_also_after_an_attempt_that_did_not_finish
     Replacement::begin(&lab.path("policy.toml")).unwrap().commit(b"kept").unwrap();
     let beside = |before: u8, notice: &EpochNotice| {
         let begins = EpochDocument::Notice(notice);
-        lab.directory.beside(Fixed([before; 32]), begins, 0, &["policy.toml"])
+        lab.directory.create_for_epoch(Fixed([before; 32]), begins, 0, &["policy.toml"])
     };
     let first = beside(1, &notice(2)).unwrap();
     fs::write(first.path().join("log"), "of the first attempt").unwrap();

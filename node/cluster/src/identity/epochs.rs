@@ -142,7 +142,7 @@ impl ClusterDirectory {
     ///
     /// # Errors
     /// The directory cannot be created, or exists already.
-    pub fn beside(
+    pub fn create_for_epoch(
         &self,
         before: Digest,
         begins: EpochDocument<'_>,

@@ -112,7 +112,7 @@ pub fn check_offer<'s>(
     if region == here {
         return Err(HandoverError::Own);
     }
-    let (name, identity) = pinned(settings, region)?;
+    let (name, identity) = pinned_identity(settings, region)?;
     if !offer.verify(&identity) {
         return Err(HandoverError::Signature { region: name.clone() });
     }
@@ -234,7 +234,7 @@ fn check_route(
     if reader != here {
         return Err(HandoverError::OtherReader { reader, here });
     }
-    let (name, identity) = pinned(settings, source)?;
+    let (name, identity) = pinned_identity(settings, source)?;
     if !is_signed(&identity) {
         return Err(HandoverError::Signature { region: name.clone() });
     }
@@ -296,7 +296,7 @@ fn open(
     Ok(Zeroizing::new(opened.map_err(|_| HandoverError::Unopened)?))
 }
 
-fn pinned(
+fn pinned_identity(
     settings: &FederationSettings,
     region: RegionNumber,
 ) -> Result<(&RegionId, IdentityKey), HandoverError> {

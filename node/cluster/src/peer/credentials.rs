@@ -152,7 +152,7 @@ impl<'a> Files<'a> {
     async fn read(files: &'a CredentialFiles) -> Result<Self, CredentialError> {
         let own = match &files.certificate {
             CertificateSource::Files(paths) => {
-                Own::Read(paths, PairContents::read(paths).await.map_err(of_pair)?)
+                Own::Read(paths, PairContents::read(paths).await.map_err(pair_error)?)
             }
             CertificateSource::Identity(signer) => Own::Identity(signer.as_ref()),
         };
@@ -187,23 +187,23 @@ impl<'a> Files<'a> {
     ) -> Result<(PeerCredentials, Time), CredentialError> {
         let federation = &files.federation;
         let Pair { key, not_after } = match &self.own {
-            Own::Read(paths, contents) => contents.pair(paths, now).map_err(of_pair)?,
+            Own::Read(paths, contents) => contents.pair(paths, now).map_err(pair_error)?,
             Own::Identity(signer) => certify(&files.own.uri(federation), *signer, now)
                 .await
                 .map_err(|error| CredentialError::NotCertified(Box::new(error)))?,
         };
         let mut authorities = BTreeMap::new();
         for (region, (number, authority)) in &files.authorities {
-            let roots = Arc::new(self.roots_of(region, authority)?);
+            let roots = Arc::new(self.trust_roots(region, authority)?);
             authorities.insert(region.clone(), Authority { number: *number, roots });
         }
         let credentials =
             PeerCredentials { federation: federation.clone(), own: Arc::new(key), authorities };
-        credentials.check_own(files, now)?;
+        credentials.check_own_certificate(files, now)?;
         Ok((credentials, not_after))
     }
 
-    fn roots_of(
+    fn trust_roots(
         &self,
         region: &RegionId,
         authority: &NodeAuthority,
@@ -222,7 +222,7 @@ impl<'a> Files<'a> {
     }
 }
 
-fn of_pair(error: PairError) -> CredentialError {
+fn pair_error(error: PairError) -> CredentialError {
     CredentialError::Pair(Box::new(error))
 }
 
@@ -243,7 +243,11 @@ fn roots(bytes: &[u8]) -> Result<Option<RootCertStore>, pem::Error> {
 
 impl PeerCredentials {
     /// Verifies the node's own certificate in the same way as the other nodes.
-    fn check_own(&self, files: &CredentialFiles, now: Time) -> Result<(), CredentialError> {
+    fn check_own_certificate(
+        &self,
+        files: &CredentialFiles,
+        now: Time,
+    ) -> Result<(), CredentialError> {
         let now = UnixTime::since_unix_epoch(Duration::from_secs(now.seconds()));
         let refused = |source: rustls::Error| match &files.certificate {
             CertificateSource::Files(paths) => CredentialError::Own {

@@ -135,10 +135,10 @@ impl Greeter {
             level: self.local_peer_state.level(),
             certified: at.certified,
             peer_status: self.local_peer_state.peer_status(node),
-            witnessed: self.observations.of(node),
+            witnessed: self.observations.progress(node),
         };
         let Greeting { starts, flushed, .. } = theirs.greeting;
-        let judged = judgement.of(theirs, end, &at.channel);
+        let judged = judgement.check(theirs, end, &at.channel);
         if judged.is_ok() {
             self.observations.started(node, starts);
         } else if judged == Err(HelloRefused::RolledBack) {

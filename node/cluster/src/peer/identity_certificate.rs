@@ -126,7 +126,7 @@ pub(super) fn trust_anchor(identity: &IdentityKey) -> Result<RootCertStore, Cert
     let key = identity.to_public().map_err(|_| CertifyError::Key)?;
     // Only the name and the key of an anchor count, so nothing needs to sign its certificate.
     let authority = Authority::new(&key, vec![0; SIGNATURE_BYTES])?;
-    let certificate = named(AUTHORITY).self_signed(&authority)?;
+    let certificate = params_with_name(AUTHORITY).self_signed(&authority)?;
     let mut roots = RootCertStore::empty();
     roots.add(certificate.into())?;
     Ok(roots)
@@ -139,7 +139,7 @@ fn encode(
     identity: &PublicKey,
     signature: Vec<u8>,
 ) -> Result<(Certificate, Vec<u8>), CertifyError> {
-    let issuer = Issuer::new(named(AUTHORITY), Authority::new(identity, signature)?);
+    let issuer = Issuer::new(params_with_name(AUTHORITY), Authority::new(identity, signature)?);
     let certificate = parameters.signed_by(key, &issuer)?;
     Ok((certificate, issuer.key().signed.take()))
 }
@@ -151,7 +151,7 @@ fn parameters(
 ) -> Result<CertificateParams, rcgen::Error> {
     let epoch = date_time_ymd(1970, 1, 1);
     let date = |at: UnixTime| epoch + Duration::from_secs(at.seconds().min(SECONDS_MAX));
-    let mut parameters = named(SUBJECT);
+    let mut parameters = params_with_name(SUBJECT);
     parameters.not_before = date(now.minus(EARLIER));
     parameters.not_after = date(not_after);
     parameters.subject_alt_names = vec![SanType::URI(uri.try_into()?)];
@@ -161,7 +161,7 @@ fn parameters(
     Ok(parameters)
 }
 
-fn named(name: &str) -> CertificateParams {
+fn params_with_name(name: &str) -> CertificateParams {
     let mut parameters = CertificateParams::default();
     parameters.distinguished_name = DistinguishedName::new();
     parameters.distinguished_name.push(DnType::CommonName, name);

@@ -91,7 +91,7 @@ impl Default for PeerLimits {
 
 impl PeerLimits {
     /// Returns the limits in the type that the common server loop of all listeners uses.
-    pub(super) const fn of_listener(&self) -> Limits {
+    pub(super) const fn listener_limits(&self) -> Limits {
         let mut limits = Limits::public();
         limits.drain = self.drain;
         limits

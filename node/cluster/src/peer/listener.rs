@@ -99,7 +99,7 @@ impl<A, S: PeerHandler> PeerServer<A, S> {
         L: Listener,
         A: PeerAcceptor<L::Io>,
     {
-        let listening = self.limits.of_listener();
+        let listening = self.limits.listener_limits();
         let shared = Arc::new(Shared::new(self));
         let (stopping, stopped) = watch::channel(false);
         let mut connections = JoinSet::new();
@@ -146,7 +146,7 @@ struct Counted {
 }
 
 impl Counted {
-    fn one_of(
+    fn try_acquire(
         open: &Arc<Mutex<BTreeMap<NodeId, usize>>>,
         node: NodeId,
         max: usize,
@@ -201,7 +201,7 @@ impl<A, S: PeerHandler> Shared<A, S> {
         A: PeerAcceptor<Raw>,
     {
         let server = &self.server;
-        let welcomed = tokio::time::timeout(server.limits.handshake, self.welcome(raw));
+        let welcomed = tokio::time::timeout(server.limits.handshake, self.accept_peer(raw));
         let welcomed = tokio::select! {
             _ = stop.wait_for(|stop| *stop) => return,
             welcomed = welcomed => welcomed,
@@ -209,7 +209,7 @@ impl<A, S: PeerHandler> Shared<A, S> {
         let refused = |error: &(dyn Error + 'static)| {
             server.meters.handshake_failures.inc();
             let network = match origin {
-                RemoteOrigin::Network(address) => TruncatedAddress::of(address.ip()).to_string(),
+                RemoteOrigin::Network(address) => TruncatedAddress::new(address.ip()).to_string(),
                 RemoteOrigin::Local { .. } => "this machine".to_owned(),
             };
             let cause = error.source().map(ToString::to_string);
@@ -228,7 +228,7 @@ impl<A, S: PeerHandler> Shared<A, S> {
         };
         drop(place);
         let max = server.limits.connections_per_node_max;
-        let Some(counted) = Counted::one_of(&self.open, certified.node, max) else {
+        let Some(counted) = Counted::try_acquire(&self.open, certified.node, max) else {
             server.meters.refused.inc();
             tracing::warn!(node = %certified.node, max, "a node has too many connections");
             return;
@@ -237,7 +237,7 @@ impl<A, S: PeerHandler> Shared<A, S> {
         drop(counted);
     }
 
-    async fn welcome<Raw>(
+    async fn accept_peer<Raw>(
         &self,
         raw: Raw,
     ) -> Result<(A::Io, Certified), Box<dyn Error + Send + Sync>>

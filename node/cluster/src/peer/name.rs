@@ -51,7 +51,7 @@ impl PeerName {
 
     /// Reads the name in a certificate, which must be valid for this end of a connection. This does
     /// not verify the certificate.
-    pub(super) fn of(
+    pub(super) fn from_certificate(
         certificate: &CertificateDer<'_>,
         federation: &str,
         usage: Usage,

@@ -50,7 +50,7 @@ impl Observations {
     }
 
     /// Returns the progress of a node.
-    pub fn of(&self, node: NodeId) -> Witnessed {
+    pub fn progress(&self, node: NodeId) -> Witnessed {
         lock(&self.0).nodes.get(&node).copied().unwrap_or_default()
     }
 

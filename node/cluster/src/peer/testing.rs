@@ -176,7 +176,7 @@ impl World {
             let authority = Authority::new(region.as_str());
             fs::write(world.path(&format!("{region}-ca.pem")), &authority.pem).unwrap();
             world.authorities.insert(region.clone(), authority);
-            world.enlist(number.into(), number);
+            world.add_member(number.into(), number);
         }
         world
     }
@@ -195,7 +195,7 @@ impl World {
     }
 
     /// Makes a node a member of a region, with a key and a certificate.
-    pub(crate) fn enlist(&mut self, node: u64, region: u16) {
+    pub(crate) fn add_member(&mut self, node: u64, region: u16) {
         let id = node_id(node);
         let key = Arc::new(TestKey(Ed25519KeyPair::generate().unwrap()));
         let member = Member {

@@ -100,7 +100,7 @@ impl PeerConnector for TlsConnector {
             .export_keying_material([0; 32], EXPORTER_LABEL, None)
             .map(Fixed)
             .map_err(|source| PeerConnectError::Tls { node, source })?;
-        speaks_our_protocol(tls).map_err(unreachable)?;
+        check_alpn(tls).map_err(unreachable)?;
         Ok(Secured { io, certified: Certified { region, node }, channel })
     }
 }
@@ -139,7 +139,7 @@ where
     async fn secure(&self, raw: Raw) -> Result<Secured<Self::Io>, io::Error> {
         let io = self.inner.accept(raw).await?;
         let (_, tls) = io.get_ref();
-        speaks_our_protocol(tls)?;
+        check_alpn(tls)?;
         let chain = tls.peer_certificates().and_then(<[_]>::split_first);
         let (leaf, intermediates) =
             chain.ok_or_else(|| io::Error::other("the other end sent no certificate"))?;
@@ -159,7 +159,7 @@ where
 }
 
 /// Checks the application protocol, because rustls accepts a connection without one.
-fn speaks_our_protocol(tls: &CommonState) -> io::Result<()> {
+fn check_alpn(tls: &CommonState) -> io::Result<()> {
     if tls.alpn_protocol() == Some(PEER_PROTOCOL) {
         return Ok(());
     }

@@ -54,7 +54,7 @@ impl PeerCredentials {
         usage: Usage,
         now: UnixTime,
     ) -> Result<(PeerName, Certified), Error> {
-        let name = PeerName::of(leaf, &self.federation, usage).map_err(not_a_node)?;
+        let name = PeerName::from_certificate(leaf, &self.federation, usage).map_err(not_a_node)?;
         let authority = self.authorities.get(&name.region);
         let authority = authority.ok_or(CertificateError::UnknownIssuer)?;
         let roots = &authority.roots;
@@ -99,7 +99,8 @@ impl ServerCertVerifier for Dialled {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let federation = &self.credentials.federation;
-        let name = PeerName::of(end_entity, federation, Usage::Server).map_err(not_a_node)?;
+        let name = PeerName::from_certificate(end_entity, federation, Usage::Server)
+            .map_err(not_a_node)?;
         if name != self.name {
             let (got, expected) = (name.uri(federation), self.name.uri(federation));
             return Err(not_a_node(PeerNameError::Other { got, expected }));

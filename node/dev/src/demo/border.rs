@@ -13,7 +13,7 @@ use super::{
     http::{Answer, Credentials},
     journey::{Endpoints, JourneyError, Traveller},
     propagation::ready_within,
-    requests::{claims_of, member},
+    requests::{member, unverified_claims},
 };
 
 /// The tokens of a border grant, and the time until its revocation took effect.
@@ -62,9 +62,9 @@ impl Traveller<'_> {
         Ok(Border {
             region: there.region,
             rule: TRANSFER,
-            global_claims: claims_of("global", &global_token)?,
-            grant_claims: claims_of("border", &grant)?,
-            regional_claims: claims_of("regional", &token)?,
+            global_claims: unverified_claims("global", &global_token)?,
+            grant_claims: unverified_claims("border", &grant)?,
+            regional_claims: unverified_claims("regional", &token)?,
             ended: refused?.1,
         })
     }

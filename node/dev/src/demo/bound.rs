@@ -52,12 +52,13 @@ impl Traveller<'_> {
         holder: &Holder<'_>,
         form: &[(&str, &str)],
     ) -> Result<String, JourneyError> {
-        let answer = self.ask_bound(issuer, holder, form).await?.require(StatusCode::OK)?;
+        let answer =
+            self.request_bound_token(issuer, holder, form).await?.require(StatusCode::OK)?;
         Ok(member(&answer, &answer.object()?, "access_token")?)
     }
 
     /// Sends a token request. It is repeated if the region asks for its nonce, or answers 503.
-    pub(super) async fn ask_bound(
+    pub(super) async fn request_bound_token(
         &self,
         issuer: &str,
         holder: &Holder<'_>,

@@ -2,7 +2,7 @@
 
 use super::configuration::{
     BILLING, BILLING_API, INTROSPECTOR, ORDERS_API, OTHER_REGION, REGION, SCOPE, STOCK, Tables,
-    commented,
+    with_aligned_comment,
 };
 
 /// The id of the transfer rule for calls into [`OTHER_REGION`].
@@ -19,9 +19,9 @@ pub(crate) struct Calls {
 impl Calls {
     /// Returns the settings of a region. Two services are in the first region, and the one that
     /// they call is in the second.
-    pub(crate) fn of(region: &Tables<'_>) -> Self {
+    pub(crate) fn for_region(region: &Tables<'_>) -> Self {
         match region.site.name {
-            REGION => Self { of_orders: of_orders(), tables: billing_service(region) },
+            REGION => Self { of_orders: orders_settings(), tables: billing_service(region) },
             OTHER_REGION => Self { tables: stock_service(region), ..Self::default() },
             _ => Self::default(),
         }
@@ -33,10 +33,11 @@ fn auth(region: &Tables<'_>, client: &str) -> String {
     format!(r#"{{ private_key_jwt = "{}/{client}.jwks" }}"#, region.shared.display())
 }
 
-fn of_orders() -> String {
+fn orders_settings() -> String {
     let exchange_as = format!(r#"exchange_as   = ["{ORDERS_API}"]"#);
-    let exchange_as = commented(&exchange_as, "it exchanges them for the next service");
-    let called = commented("[[resource.calls]]", "a service that it calls for the same user");
+    let exchange_as = with_aligned_comment(&exchange_as, "it exchanges them for the next service");
+    let called =
+        with_aligned_comment("[[resource.calls]]", "a service that it calls for the same user");
     format!(
         r#"
 {exchange_as}
@@ -48,10 +49,12 @@ scopes = {{ "{SCOPE}" = ["invoices:read"], "orders:write" = ["invoices:create"] 
 }
 
 fn billing_service(region: &Tables<'_>) -> String {
-    let service = commented("[[resource]]", "the next service");
-    let called = commented("[[resource.calls]]", "it calls a service in another region");
-    let caller = commented("[[client]]", &format!("the first service; key: {ORDERS_API}.jwk"));
-    let client = commented("[[client]]", &format!("the next service; key: {BILLING_API}.jwk"));
+    let service = with_aligned_comment("[[resource]]", "the next service");
+    let called = with_aligned_comment("[[resource.calls]]", "it calls a service in another region");
+    let caller =
+        with_aligned_comment("[[client]]", &format!("the first service; key: {ORDERS_API}.jwk"));
+    let client =
+        with_aligned_comment("[[client]]", &format!("the next service; key: {BILLING_API}.jwk"));
     let [of_orders, of_billing] = [ORDERS_API, BILLING_API].map(|id| auth(region, id));
     format!(
         r#"
@@ -92,8 +95,9 @@ owner       = "privacy-office"
 }
 
 fn stock_service(region: &Tables<'_>) -> String {
-    let service = commented("[[resource]]", &format!("a service that {BILLING_API} calls"));
-    let client = commented("[[client]]", &format!("a service of {REGION}"));
+    let service =
+        with_aligned_comment("[[resource]]", &format!("a service that {BILLING_API} calls"));
+    let client = with_aligned_comment("[[client]]", &format!("a service of {REGION}"));
     let of_billing = auth(region, BILLING_API);
     format!(
         r#"

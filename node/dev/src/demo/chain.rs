@@ -17,7 +17,7 @@ use super::{
     page::{Cell, Page, Tone},
     propagation::{Abroad, ready_within},
     report::milliseconds,
-    requests::{claims_of, member},
+    requests::{member, unverified_claims},
 };
 
 /// The login of the story's user at the provider.
@@ -84,10 +84,10 @@ impl Traveller<'_> {
         let (acknowledged, ended) = tokio::join!(logout, try_join_all(ended));
         let acknowledged = acknowledged?;
         let hops = tokens.iter().zip(ended?).map(|((_, token), (region, ended))| {
-            Ok(Hop { region, claims: claims_of("regional", token)?, ended })
+            Ok(Hop { region, claims: unverified_claims("regional", token)?, ended })
         });
         let hops = hops.collect::<Result<_, JourneyError>>()?;
-        let refused = self.ask_bound(&home.issuer, &billing, &call_abroad).await?;
+        let refused = self.request_bound_token(&home.issuer, &billing, &call_abroad).await?;
         let refused = refused.require(StatusCode::BAD_REQUEST)?;
         let members = refused.object()?;
         let next_call = member(&refused, &members, "error_id")?;
@@ -98,7 +98,7 @@ impl Traveller<'_> {
 
     /// Returns the provider's logout token for the session of a global token.
     async fn logout_token(&self, global_token: &str) -> Result<String, JourneyError> {
-        let claims = claims_of("global", global_token)?;
+        let claims = unverified_claims("global", global_token)?;
         let session = claims.get("sid").and_then(Value::as_str).unwrap_or_default();
         let url = format!("{}/logout", self.mint_url);
         let answer = self.http.post(&url, None, &[("sid", session)]).await?;
@@ -183,7 +183,7 @@ impl Chain {
         };
         row(page, Tone::Dim, &["service", "region", "scope", "key", "actors"])?;
         for hop in &self.hops {
-            let (key, actors) = (hop.key().unwrap_or_default(), shown(&hop.actors()));
+            let (key, actors) = (hop.key().unwrap_or_default(), shorten_pseudonym(&hop.actors()));
             let texts = [hop.text("aud"), hop.region, hop.text("scope"), key, actors.as_str()];
             row(page, Tone::Plain, &texts)?;
         }
@@ -206,7 +206,7 @@ impl Chain {
 }
 
 /// Shortens the pseudonym of an actor in another region.
-fn shown(actors: &[&str]) -> String {
+fn shorten_pseudonym(actors: &[&str]) -> String {
     let short = |actor: &&str| match actor.strip_prefix("client:") {
         Some(client) => client.to_owned(),
         None => actor.chars().take(6).chain("...".chars()).collect(),

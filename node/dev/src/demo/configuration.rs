@@ -70,7 +70,7 @@ impl Tables<'_> {
             _ => String::new(),
         };
         let Visits { grants, resources, transfers, tables } = self.visits();
-        let Calls { of_orders, tables: others } = Calls::of(&self);
+        let Calls { of_orders, tables: others } = Calls::for_region(&self);
         format!(
             r#"
 [[resource]]                                        # a service that accepts this region's tokens
@@ -154,7 +154,7 @@ struct Visits {
 }
 
 /// Returns a line with a comment in the common column.
-pub(crate) fn commented(line: &str, comment: &str) -> String {
+pub(crate) fn with_aligned_comment(line: &str, comment: &str) -> String {
     format!("{line:<COMMENT_COLUMN$}# {comment}")
 }
 

@@ -21,7 +21,7 @@ use super::{
     http::{Credentials, HttpClient, HttpError},
     program::{Program, ProgramError},
     propagation::{Abroad, Spread},
-    requests::claims_of,
+    requests::unverified_claims,
     rules::{self, RulesError},
     stolen::Stolen,
 };
@@ -150,7 +150,7 @@ impl Traveller<'_> {
     pub(crate) async fn travel(&self) -> Result<Journey, JourneyError> {
         let endpoints = self.discover().await?;
         let global_token = self.mint(&[]).await?;
-        let global_claims = claims_of("global", &global_token)?;
+        let global_claims = unverified_claims("global", &global_token)?;
         let steps = rules::steps(self.layout, &global_claims, self.seams)?;
         let exchange = self.exchange(&endpoints, &global_token).await?;
         let regional = self.verify(&endpoints, &exchange.access_token).await?;

@@ -55,7 +55,7 @@ impl<'o> Page<'o> {
 
     /// Writes an empty line and a heading.
     pub(crate) fn heading(&mut self, text: &str) -> io::Result<()> {
-        let text = self.toned(text, Tone::Bold);
+        let text = self.colourise(text, Tone::Bold);
         writeln!(self.out, "\n{text}")
     }
 
@@ -77,7 +77,7 @@ impl<'o> Page<'o> {
             let text =
                 if index == last { cell.text.to_owned() } else { cut(cell.text, cell.width) };
             let padding = cell.width.saturating_sub(text.chars().count());
-            line.push_str(&self.toned(&text, cell.tone));
+            line.push_str(&self.colourise(&text, cell.tone));
             if index < last {
                 line.push_str(&" ".repeat(padding.saturating_add(2)));
             }
@@ -111,7 +111,7 @@ impl<'o> Page<'o> {
         self.out.flush()
     }
 
-    fn toned(&self, text: &str, tone: Tone) -> String {
+    fn colourise(&self, text: &str, tone: Tone) -> String {
         let code = match tone {
             Tone::Bold => "1",
             Tone::Dim => "2",

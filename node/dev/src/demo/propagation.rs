@@ -95,7 +95,7 @@ impl Traveller<'_> {
             let url = &abroad.introspection;
             let answer = self.http.post(url, Some(&self.clients.introspector), &form).await?;
             let took = self.seams.clock.monotonic().saturating_sub(started);
-            if says(&answer, active)? {
+            if reports_state(&answer, active)? {
                 return Ok((abroad.region, took));
             }
             if took > KNOWN_WITHIN {
@@ -124,7 +124,7 @@ pub(super) async fn ready_within(
 }
 
 /// Returns whether a response reports this state. Returns `false` for an error response.
-fn says(answer: &Answer, active: bool) -> Result<bool, HttpError> {
+fn reports_state(answer: &Answer, active: bool) -> Result<bool, HttpError> {
     if answer.status != StatusCode::OK {
         return Ok(false);
     }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde_json::{Value, json};
 
-use super::{files::Layout, rules::described, stage::StoryResult};
+use super::{files::Layout, rules::describe_action, stage::StoryResult};
 
 /// Returns the report of a journey through these regions.
 pub(crate) fn report<'l>(
@@ -25,7 +25,7 @@ pub(crate) fn report<'l>(
     let rules = journey.steps.iter().map(|step| {
         json!({
             "claim": step.claim,
-            "action": described(step),
+            "action": describe_action(step),
             // `null` for a claim that no rule names.
             "rule": step.line.map(|line| format!("region.toml:{line}")),
         })

@@ -102,15 +102,17 @@ impl Traveller<'_> {
         token: &str,
     ) -> Result<Regional, JourneyError> {
         let answer = self.http.get(&at.jwks).await?.require(StatusCode::OK)?;
-        let keys = JwkSet::parse(&answer.body).map_err(|e| unverified("regional", &e))?;
-        let jws = UnverifiedJws::parse(token).map_err(|e| unverified("regional", &e))?;
-        let verified = RegionalToken::verify(&jws, &keys, &self.layout.issuer)
-            .ok_or_else(|| unverified("regional", &"type, issuer, key or signature is wrong"))?;
+        let keys = JwkSet::parse(&answer.body).map_err(|e| unverified_error("regional", &e))?;
+        let jws = UnverifiedJws::parse(token).map_err(|e| unverified_error("regional", &e))?;
+        let verified =
+            RegionalToken::verify(&jws, &keys, &self.layout.issuer).ok_or_else(|| {
+                unverified_error("regional", &"type, issuer, key or signature is wrong")
+            })?;
         if verified.audience() != RESOURCE {
-            return Err(unverified("regional", &"it is for another resource"));
+            return Err(unverified_error("regional", &"it is for another resource"));
         }
         if verified.expires() <= self.seams.clock.now() {
-            return Err(unverified("regional", &"it has expired"));
+            return Err(unverified_error("regional", &"it has expired"));
         }
         Ok(Regional {
             claims: verified.payload().clone(),
@@ -170,21 +172,21 @@ pub(super) fn member(
 
 /// Returns the claims of a token without verification. They are only displayed, and the regions
 /// verify the token.
-pub(super) fn claims_of(
+pub(super) fn unverified_claims(
     whose: &'static str,
     token: &str,
 ) -> Result<Map<String, Value>, JourneyError> {
-    let jws = UnverifiedJws::parse(token).map_err(|error| unverified(whose, &error))?;
+    let jws = UnverifiedJws::parse(token).map_err(|error| unverified_error(whose, &error))?;
     Ok(jws.into_payload())
 }
 
 /// Returns the id of the key that signed a token.
-pub(super) fn key_of(whose: &'static str, token: &str) -> Result<String, JourneyError> {
-    let jws = UnverifiedJws::parse(token).map_err(|error| unverified(whose, &error))?;
+pub(super) fn signing_key_id(whose: &'static str, token: &str) -> Result<String, JourneyError> {
+    let jws = UnverifiedJws::parse(token).map_err(|error| unverified_error(whose, &error))?;
     Ok(jws.kid().unwrap_or_default().to_owned())
 }
 
-fn unverified(whose: &'static str, reason: &dyn std::fmt::Display) -> JourneyError {
+fn unverified_error(whose: &'static str, reason: &dyn std::fmt::Display) -> JourneyError {
     JourneyError::Unverified { whose, reason: reason.to_string() }
 }
 

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Returns a region that gives fixed responses.
-fn untrue(issuer: &str, answers: &Value) -> Router {
+fn fake_region(issuer: &str, answers: &Value) -> Router {
     let fixed = |name: &str| {
         let body = answers.get(name).cloned().unwrap_or_default();
         move || async move { Json(body) }
@@ -53,7 +53,7 @@ async fn in_region<T>(
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let issuer = format!("http://{}", listener.local_addr().unwrap());
     let server = Server {
-        service: untrue(&issuer, &answers),
+        service: fake_region(&issuer, &answers),
         tls: Tls::Plain,
         limits: Limits::public(),
         meters: Metrics::new().connections("test"),

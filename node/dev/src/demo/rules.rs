@@ -23,7 +23,7 @@ use super::files::Layout;
 pub(crate) enum RulesError {
     #[error(transparent)]
     Entropy(#[from] EntropyError),
-    #[error("the demo's configuration is invalid:{}", listed(.0))]
+    #[error("the demo's configuration is invalid:{}", format_findings(.0))]
     Configuration(Vec<Diagnostic>),
     #[error("the demo's token does not satisfy a rule")]
     Projection(#[from] ProjectionFault),
@@ -40,7 +40,7 @@ pub(crate) fn steps(
     claims: &Map<String, Value>,
     seams: &Seams,
 ) -> Result<Vec<Step>, RulesError> {
-    let policy = compiled(layout)?.policy;
+    let policy = compile_files(layout)?.policy;
     let text = |name| claims.get(name).and_then(Value::as_str).unwrap_or_default();
     let upstream = policy.upstreams.get(text("iss")).ok_or(RulesError::Upstream)?;
     // The region's own key never leaves the region. A random key is sufficient, because no key
@@ -58,7 +58,7 @@ pub(crate) fn steps(
 }
 
 /// Returns the action on a claim, in a word or two.
-pub(crate) fn described(step: &Step) -> &'static str {
+pub(crate) fn describe_action(step: &Step) -> &'static str {
     match (step.rule, step.cause) {
         (Some(_), _) => step.action,
         (None, Some(DropCause::Protocol)) => "protocol",
@@ -66,7 +66,7 @@ pub(crate) fn described(step: &Step) -> &'static str {
     }
 }
 
-fn compiled(layout: &Layout) -> Result<Compiled, RulesError> {
+fn compile_files(layout: &Layout) -> Result<Compiled, RulesError> {
     let region = source(&layout.config, "region.toml")?;
     let federation = source(&layout.federation, "federation.toml")?;
     let read = |path: &str| std::fs::read(path).map_err(|error| error.to_string());
@@ -80,7 +80,7 @@ fn source(path: &Path, name: &str) -> Result<SourceFile, RulesError> {
     }
 }
 
-fn listed(findings: &[Diagnostic]) -> String {
+fn format_findings(findings: &[Diagnostic]) -> String {
     findings.iter().map(|finding| format!("\n{finding}")).collect()
 }
 
@@ -107,9 +107,9 @@ mod tests {
         for plain_http in [false, true] {
             let outer = tempfile::tempdir().unwrap();
             for layout in written(outer.path(), plain_http) {
-                let compiled = compiled(&layout).unwrap();
+                let compiled = compile_files(&layout).unwrap();
                 assert_eq!(compiled.policy.issuer, layout.issuer);
-                assert!(compiled.warnings.is_empty(), "{}", listed(&compiled.warnings));
+                assert!(compiled.warnings.is_empty(), "{}", format_findings(&compiled.warnings));
             }
         }
     }
@@ -128,7 +128,7 @@ mod tests {
             ("/phone_number", "drop"),
             ("/sid", "protocol"),
         ] {
-            assert_eq!(described(of(claim)), action, "{claim}");
+            assert_eq!(describe_action(of(claim)), action, "{claim}");
         }
         let line = of("/email").line.unwrap();
         let rule: Vec<&str> = file.lines().skip(line - 1).take(2).collect();

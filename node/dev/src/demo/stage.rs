@@ -108,7 +108,7 @@ impl Stage<'_> {
         result.and(stopped.map_err(DemoError::from))?;
         if !self.options.once {
             // Ignore errors, because the terminal may have been closed.
-            let _unwritten = story::ended(&mut progress, &directory).is_err();
+            let _unwritten = story::print_last_line(&mut progress, &directory).is_err();
         }
         Ok(())
     }
@@ -116,7 +116,7 @@ impl Stage<'_> {
     /// Writes the files, and forms the federation.
     fn prepare(&self, above: &DemoDirectory, page: &mut Page<'_>) -> Result<Prepared, DemoError> {
         let (program, upstream, hsm) = (&self.program, self.issuer.issuer(), self.options.hsm);
-        story::opening(page)?;
+        story::print_title(page)?;
         story::up(page, "global issuer", upstream, None)?;
         let (gateway, gateway_hash) = new_client(program, GATEWAY)?;
         let (introspector, hash) = new_client(program, INTROSPECTOR)?;
@@ -228,7 +228,7 @@ impl Stage<'_> {
         story::journey(&mut page, journey, mint_url)?;
         story::federation(&mut page, results)?;
         if !self.options.once {
-            story::closing(&mut page, commands)?;
+            story::print_next_commands(&mut page, commands)?;
         }
         page.flush()?;
         Ok(())

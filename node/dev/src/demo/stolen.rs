@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     journey::{Endpoints, JourneyError, Traveller},
-    requests::key_of,
+    requests::signing_key_id,
 };
 
 /// A revoked signing key, and its successor.
@@ -20,7 +20,7 @@ impl Traveller<'_> {
     /// of the next key is active.
     pub(super) async fn lose_key(&self, at: &Endpoints) -> Result<Stolen, JourneyError> {
         let token = self.exchange(at, &self.mint(&[]).await?).await?.access_token;
-        let kid = key_of("regional", &token)?;
+        let kid = signing_key_id("regional", &token)?;
         self.introspect(at, &token, true, "before its key was revoked").await?;
         let started = self.seams.clock.monotonic();
         self.program.run(&["keys", "revoke", "--", &kid]).await?;
@@ -28,6 +28,6 @@ impl Traveller<'_> {
         self.introspect(at, &token, false, "after its key was revoked").await?;
         let next = self.exchange(at, &self.mint(&[]).await?).await?.access_token;
         self.introspect(at, &next, true, "with the next key").await?;
-        Ok(Stolen { kid, successor: key_of("regional", &next)?, took })
+        Ok(Stolen { kid, successor: signing_key_id("regional", &next)?, took })
     }
 }

@@ -14,7 +14,7 @@ use super::{
     journey::{Exchange, Journey},
     page::{COLUMNS, Cell, Page, Tone, cut},
     propagation::Spread,
-    rules::described,
+    rules::describe_action,
     stage::StoryResult,
     stolen::Stolen,
 };
@@ -38,7 +38,7 @@ const SHOWN: [&str; 4] = ["auth_time", "scope", "sid", "sub"];
 const RULES: [usize; 4] = [4, 19, 23, 35];
 
 /// Prints the title of the progress.
-pub(crate) fn opening(page: &mut Page<'_>) -> io::Result<()> {
+pub(crate) fn print_title(page: &mut Page<'_>) -> io::Result<()> {
     page.heading("The demo starts a global identity provider and three regions.")?;
     page.gap()
 }
@@ -126,14 +126,14 @@ pub(crate) fn federation(page: &mut Page<'_>, output: &StoryResult) -> io::Resul
 }
 
 /// Prints the last line, after all processes ended.
-pub(crate) fn ended(page: &mut Page<'_>, directory: &DemoDirectory) -> io::Result<()> {
+pub(crate) fn print_last_line(page: &mut Page<'_>, directory: &DemoDirectory) -> io::Result<()> {
     let files = if directory.is_kept() { "is kept" } else { "is removed" };
     page.heading(&format!("Stopped. {} {files}.", directory.path().display()))?;
     page.flush()
 }
 
 /// Prints commands that continue those of [`exchange`].
-pub(crate) fn closing(page: &mut Page<'_>, commands: Commands<'_>) -> io::Result<()> {
+pub(crate) fn print_next_commands(page: &mut Page<'_>, commands: Commands<'_>) -> io::Result<()> {
     page.heading("After the first commands: introspect and revoke the regional token")?;
     page.gap()?;
     page.verbatim(&commands.revocation())?;
@@ -198,7 +198,7 @@ fn rule(page: &mut Page<'_>, step: &Step, journey: &Journey) -> io::Result<()> {
     page.row(&[
         Cell::new(&format!("{number:>line$}"), Tone::Dim, line),
         Cell::new(&step.claim, Tone::Plain, claim),
-        Cell::new(described(step), Tone::Plain, action),
+        Cell::new(describe_action(step), Tone::Plain, action),
         Cell::new(&cut(&result, width), tone, width),
     ])
 }

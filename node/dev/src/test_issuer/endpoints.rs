@@ -145,7 +145,7 @@ impl TestEndpoints {
             let form: Vec<_> = own.into_iter().chain(asked.forwarded()).collect();
             self.send(&caller, "/token", &form).await
         };
-        self.scope(&asked).behind(age).run_async(work).await
+        self.scope(&asked).with_clock_behind(age).run_async(work).await
     }
 
     /// Returns the scope of a request. The same parameters lead to the same tokens, whatever was
@@ -189,7 +189,7 @@ impl TestEndpoints {
     async fn revoke(&self, request: Request) -> Result<Response, Fault> {
         let (caller, asked) = Parameters::read(request, &["token"]).await?;
         let token = asked.get("token").ok_or_else(|| "`token` is missing".to_owned())?;
-        let answer = self.send(&caller, "/introspect", &about(token, CLIENT)).await?;
+        let answer = self.send(&caller, "/introspect", &token_form(token, CLIENT)).await?;
         if answer.status() != StatusCode::OK {
             return Ok(answer);
         }
@@ -199,7 +199,7 @@ impl TestEndpoints {
             "the token is not active: it has expired, was revoked before, or is of another issuer"
                 .to_owned()
         })?;
-        let answer = self.send(&caller, "/revoke", &about(token, client)).await?;
+        let answer = self.send(&caller, "/revoke", &token_form(token, client)).await?;
         self.parts.isolation.publish().await;
         Ok(answer)
     }
@@ -230,7 +230,7 @@ impl TestEndpoints {
 }
 
 /// Returns the form of a client's request about a token.
-const fn about<'a>(token: &'a str, client: &'a str) -> [(&'a str, &'a str); 3] {
+const fn token_form<'a>(token: &'a str, client: &'a str) -> [(&'a str, &'a str); 3] {
     [("token", token), ("client_id", client), ("client_secret", SECRET)]
 }
 

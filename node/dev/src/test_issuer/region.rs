@@ -90,7 +90,7 @@ pub(super) fn completed(services: &str) -> Option<[String; 2]> {
             toml::Value::from(name)
         );
     }
-    let hash = secret_hash_text(&SecretHash::of([0; 16], SECRET));
+    let hash = secret_hash_text(&SecretHash::compute([0; 16], SECRET));
     for id in listed(&table, "introspect_as").into_iter().chain([CLIENT]).collect::<BTreeSet<_>>() {
         let _written = write!(
             region,

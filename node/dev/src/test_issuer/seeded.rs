@@ -36,7 +36,7 @@ impl Scope {
     }
 
     /// Sets the clock back for the work in this scope.
-    pub(super) fn behind(self, behind: Ttl) -> Self {
+    pub(super) fn with_clock_behind(self, behind: Ttl) -> Self {
         Self { behind, ..self }
     }
 
@@ -115,20 +115,20 @@ mod tests {
 
     use super::*;
 
-    fn drawn(seams: &Seams) -> [u8; 40] {
+    fn random_bytes(seams: &Seams) -> [u8; 40] {
         draw(seams.entropy.as_ref()).unwrap()
     }
 
     #[tokio::test]
     async fn only_the_seed_and_the_label_decide_what_a_scope_draws() {
         let seams = seams(&Seams::system(), None);
-        let of = |seed, label| Scope::new(seed, label).run(|| drawn(&seams));
+        let of = |seed, label| Scope::new(seed, label).run(|| random_bytes(&seams));
         let first = of(7, "a");
-        assert_eq!(Scope::new(7, "a").run_async(async { drawn(&seams) }).await, first);
-        for other in [of(8, "a"), of(7, "b"), drawn(&seams), drawn(&seams)] {
+        assert_eq!(Scope::new(7, "a").run_async(async { random_bytes(&seams) }).await, first);
+        for other in [of(8, "a"), of(7, "b"), random_bytes(&seams), random_bytes(&seams)] {
             assert_ne!(other, first);
         }
-        let twice = Scope::new(7, "a").run(|| [drawn(&seams), drawn(&seams)]);
+        let twice = Scope::new(7, "a").run(|| [random_bytes(&seams), random_bytes(&seams)]);
         assert_eq!(twice[0], first);
         assert_ne!(twice[1], first);
     }
@@ -139,7 +139,7 @@ mod tests {
         let seams = seams(&Seams::system(), Some(at));
         assert_eq!((seams.clock.now(), seams.clock.moment().unix_time()), (at, at));
         let hour = Ttl::from_seconds(3_600);
-        let behind = Scope::new(1, "").behind(hour).run(|| seams.clock.now());
+        let behind = Scope::new(1, "").with_clock_behind(hour).run(|| seams.clock.now());
         assert_eq!(behind, at.minus(hour));
     }
 }

@@ -58,7 +58,7 @@ impl DrillRunner {
             // The counters began after the drill.
             requests: Vec::new(),
             revocations: 0,
-            ..seen.figures(plan, policy, Counts::of(&self.metrics), length)
+            ..seen.figures(plan, policy, Counts::from_metrics(&self.metrics), length)
         };
         self.record(plan.drill, "over", figures).await;
     }
@@ -83,7 +83,8 @@ impl DrillRunner {
             let start = end.saturating_sub(PAGE_RECORDS_MAX.into());
             let page = store.audit_page(start, PAGE_RECORDS_MAX).await.ok()?;
             let mut recent = page.iter().rev().take_while(|record| record.recorded_at >= oldest);
-            if let Some(found) = recent.find_map(|record| commanded(&record.sealed.record)) {
+            if let Some(found) = recent.find_map(|record| parse_begin_record(&record.sealed.record))
+            {
                 return Some(found);
             }
             if page.first().is_none_or(|first| first.recorded_at < oldest) {
@@ -96,7 +97,7 @@ impl DrillRunner {
 }
 
 /// Reads a record, if an operator has begun a drill with it.
-fn commanded(record: &[u8]) -> Option<Commanded> {
+fn parse_begin_record(record: &[u8]) -> Option<Commanded> {
     let read = serde_json::from_slice::<Commanded>(record).ok()?;
     let is_one = read.event == EventKind::OperatorActing.as_str()
         && read.action == Action::BeginDrill.as_str();
@@ -121,7 +122,8 @@ mod tests {
             };
             let mut record = serde_json::to_value(event).unwrap();
             record["at"] = 1_800_000_000_u64.into();
-            commanded(record.to_string().as_bytes()).map(|it| (it.operator, it.at.seconds()))
+            parse_begin_record(record.to_string().as_bytes())
+                .map(|it| (it.operator, it.at.seconds()))
         };
         assert_eq!(read(Action::BeginDrill), Some(("unix:0".to_owned(), 1_800_000_000)));
         assert_eq!(read(Action::EndDrill), None);

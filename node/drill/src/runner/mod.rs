@@ -32,7 +32,7 @@ use exequatur_policy::{
 use exequatur_store::Store;
 use tokio::time::{sleep, timeout};
 
-use self::seen::{Counts, Seen, interrupted};
+use self::seen::{Counts, Seen, interrupted_features};
 use crate::{Figures, rounded};
 
 /// The interval at which the node checks that a drill may continue.
@@ -138,7 +138,7 @@ impl DrillRunner {
         let _unheard = operator.send(left).is_err();
         if !has_left {
             // A command without an answer may still take effect.
-            self.back().await;
+            self.return_to_service().await;
         }
         has_left
     }
@@ -160,7 +160,7 @@ impl DrillRunner {
             began,
             stand_in: stand_in.and_then(|name| self.consensus.region_number(name).ok()),
             served_at: began,
-            seen: Seen::new(running.plan.length, Counts::of(&self.metrics)),
+            seen: Seen::new(running.plan.length, Counts::from_metrics(&self.metrics)),
             running,
         }
     }
@@ -171,7 +171,7 @@ impl DrillRunner {
         loop {
             look.tick().await;
             let state = self.ask(drill).await;
-            drill.seen.count(Counts::of(&self.metrics), self.passed(drill));
+            drill.seen.count(Counts::from_metrics(&self.metrics), self.passed(drill));
             if let Some(obstacle) = self.obstacle(drill, state) {
                 tracing::warn!(%obstacle, "the drill was aborted");
                 return obstacle.as_str();
@@ -212,7 +212,7 @@ impl DrillRunner {
         let consensus = &self.consensus;
         let in_drill = consensus.ledger().drill(consensus.own().region) == Some(region);
         let unserved = self.clock.monotonic().saturating_sub(drill.served_at);
-        let failed_there = drill.seen.failed_there();
+        let failed_there = drill.seen.stand_in_failures();
         LossScene { scene, in_drill, stand_in, unserved, failed_there }.obstacle()
     }
 
@@ -223,7 +223,7 @@ impl DrillRunner {
         let Ok(answer) = self.consensus.ask_region(stand_in, question).await else {
             return StandInState::Silent;
         };
-        let state = StandInState::of(answer.refusal.as_deref(), !answer.faults.is_empty());
+        let state = StandInState::from_answer(answer.refusal.as_deref(), !answer.faults.is_empty());
         if state == StandInState::Serving {
             drill.served_at = self.clock.monotonic();
         }
@@ -235,16 +235,16 @@ impl DrillRunner {
     async fn finish(&self, mut drill: Followed, why: &'static str) {
         let (ended, took) = (self.clock.monotonic(), self.passed(&drill));
         self.end(drill.running.began);
-        let counts = Counts::of(&self.metrics);
+        let counts = Counts::from_metrics(&self.metrics);
         drill.seen.note_refused(&self.region.served_clients(), took);
         let interrupted = if drill.stand_in.is_some() {
-            interrupted(self.region.policy(), self.drills.interrupted())
+            interrupted_features(self.region.policy(), self.drills.interrupted())
         } else {
             Vec::new()
         };
         // An operator who has replaced the drill decides about the return.
         let returns = drill.stand_in.is_some() && why != Obstacle::Replaced.as_str();
-        let mut back = pin!(self.back());
+        let mut back = pin!(self.return_to_service());
         let returned =
             if returns { timeout(BACK_MAX, back.as_mut()).await.ok() } else { Some(false) };
         let back_after = self.clock.monotonic().saturating_sub(ended);
@@ -281,7 +281,7 @@ impl DrillRunner {
     /// Brings the region back into service, however long this takes. Returns false if an operator
     /// keeps it out. Only the answer of the ledger counts, because an earlier command may still
     /// take effect.
-    async fn back(&self) -> bool {
+    async fn return_to_service(&self) -> bool {
         let consensus = &self.consensus;
         let (own, change) = (consensus.own().region, self.change(RegionState::Active, None));
         loop {

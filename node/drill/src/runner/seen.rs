@@ -34,7 +34,7 @@ pub(super) struct Counts {
 }
 
 impl Counts {
-    pub(super) fn of(metrics: &Metrics) -> Self {
+    pub(super) fn from_metrics(metrics: &Metrics) -> Self {
         Self {
             requests: COUNTED.map(|(endpoint, _)| metrics.requests.tally(endpoint)),
             revocations: metrics.revocations.get(),
@@ -116,7 +116,7 @@ impl Seen {
 
     /// Adds an answer of the stand-in that arrived at `at`.
     pub(super) fn note(&mut self, answer: &StandInAnswer, at: Duration) {
-        let (before, is_served) = (self.there(), answer.refusal.is_none());
+        let (before, is_served) = (self.stand_in_tally(), answer.refusal.is_none());
         if is_served {
             let age = Duration::from_millis(answer.view_age_ms.unwrap_or_default());
             self.view_age = self.view_age.max(age);
@@ -127,7 +127,7 @@ impl Seen {
             known.tokens = known.tokens.max(client.tokens);
             known.failed = known.failed.max(client.failed);
         }
-        let now = self.there();
+        let now = self.stand_in_tally();
         // Requests also fail before every node of the stand-in knows that it must serve.
         let is_row = self.is_served && is_served && now.served == before.served;
         self.failed_there = if is_row { self.failed_there + now.failed - before.failed } else { 0 };
@@ -135,12 +135,12 @@ impl Seen {
     }
 
     /// Returns the number of failures in a row at the stand-in while it served.
-    pub(super) const fn failed_there(&self) -> u64 {
+    pub(super) const fn stand_in_failures(&self) -> u64 {
         self.failed_there
     }
 
     /// Returns the token requests that the stand-in has answered.
-    fn there(&self) -> Tally {
+    fn stand_in_tally(&self) -> Tally {
         let clients = || self.clients.values();
         let served: u64 = clients().map(|client| client.tokens).sum();
         Tally { served, failed: clients().map(|client| client.failed).sum() }
@@ -156,7 +156,7 @@ impl Seen {
     /// Adds the token requests since the last call to the period that contains `at`.
     pub(super) fn count(&mut self, now: Counts, at: Duration) {
         let [Tally { served, failed }, ..] = now.since(&self.before).requests;
-        let there = self.there();
+        let there = self.stand_in_tally();
         let now = [served + failed, served, there.served + there.failed, there.served];
         let period = (at.as_secs() / u64::from(self.every)).min(PERIODS_MAX.into());
         let place = usize::try_from(period).unwrap_or_default();
@@ -241,7 +241,7 @@ fn clients(
 
 /// Returns what the stand-in could not do for a region. `counts` contains the numbers of refused
 /// requests.
-pub(super) fn interrupted(
+pub(super) fn interrupted_features(
     policy: &RegionPolicy,
     counts: impl Iterator<Item = (Interruption, u64)>,
 ) -> Vec<Interrupted> {
@@ -281,7 +281,7 @@ mod tests {
         service.introspect_in = vec![RegionId::new("eu-central").unwrap()];
         let to = Callee::Resource(service.id.clone());
         service.calls = vec![Call { to, scopes: BTreeMap::new() }];
-        let found = interrupted(&policy, Interruption::ALL.into_iter().zip(1..));
+        let found = interrupted_features(&policy, Interruption::ALL.into_iter().zip(1..));
         for (of, interruption) in found.iter().zip(Interruption::ALL) {
             assert_eq!((of.what.as_str(), of.affected.len()), (interruption.as_str(), 1));
         }
@@ -380,7 +380,7 @@ mod tests {
             let clients = vec![ServedClient { client, tokens, failed, ..ServedClient::default() }];
             let refusal = refusal.map(str::to_owned);
             seen.note(&StandInAnswer { refusal, clients, ..StandInAnswer::default() }, at(1));
-            assert_eq!(seen.failed_there(), expected, "{tokens} tokens, {failed} failures");
+            assert_eq!(seen.stand_in_failures(), expected, "{tokens} tokens, {failed} failures");
         }
     }
 

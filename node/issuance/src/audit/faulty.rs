@@ -50,7 +50,7 @@ impl FaultyStore {
         let location = Location::Sqlite { path: directory.path().join("region.db") };
         let region = RegionId::new("eu-central").unwrap();
         let log = LogId(1);
-        let binding = Binding::of_node(region, log);
+        let binding = Binding::for_node(region, log);
         create(&location, &binding).await.unwrap();
         let real = open(&location, &binding, OpenMode::Write).await.unwrap();
         Arc::new(Self {
@@ -66,7 +66,7 @@ impl FaultyStore {
 
     /// Returns the store as another node of the region uses it, which has the same notes.
     #[must_use]
-    pub fn of_node(&self, log: LogId) -> Arc<Self> {
+    pub fn for_node(&self, log: LogId) -> Arc<Self> {
         Arc::new(Self {
             real: Arc::clone(&self.real),
             log,

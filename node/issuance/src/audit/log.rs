@@ -45,7 +45,7 @@ pub struct AuditItem {
 
 impl AuditItem {
     /// Creates an item with only a record.
-    pub fn of(record: &AuditRecord) -> Result<Self, serde_json::Error> {
+    pub fn from_record(record: &AuditRecord) -> Result<Self, serde_json::Error> {
         Ok(Self {
             record: Some(record.to_json()?),
             personal: record.personal_to_json()?,
@@ -80,7 +80,7 @@ impl AuditItem {
             expires_at,
             trailer: authorization.trailer.to_bytes(),
             kid: kid.map(|kid| kid.0),
-            abroad: is_for_others(sealed),
+            abroad: has_remote_readers(sealed),
             mac: RowMac::default(),
         });
         self
@@ -120,7 +120,7 @@ impl AuditItem {
 
 /// Returns whether other regions may accept a token with this sealed data. Each region that reads it
 /// has its own part.
-fn is_for_others(sealed: &Value) -> bool {
+fn has_remote_readers(sealed: &Value) -> bool {
     failpoint!("abroad-not-noted", false);
     sealed.as_array().is_some_and(|readers| readers.len() > 1)
 }
@@ -267,7 +267,7 @@ impl AuditLog {
 
     /// Saves a record that needs no further data, and waits until it is durable.
     pub async fn record_only(&self, record: &AuditRecord) -> Result<Saved, RecordError> {
-        self.record(AuditItem::of(record).map_err(|_| RecordError::Unavailable)?).await
+        self.record(AuditItem::from_record(record).map_err(|_| RecordError::Unavailable)?).await
     }
 
     /// Marks a single-use value as used, and waits until this is durable. It writes no record.
@@ -324,7 +324,7 @@ impl AuditLog {
 
     /// Returns the reason why nothing can be recorded now, or `None` if the log works.
     #[must_use]
-    pub fn trouble(&self) -> Option<Trouble> {
+    pub fn fault(&self) -> Option<Trouble> {
         if self.queue.is_closed() {
             return Some(self.state.borrow().trouble.clone().unwrap_or(Trouble::Stopped));
         }
@@ -369,7 +369,7 @@ impl AuditLog {
     /// # Errors
     /// The database fails. The node may still continue when it works again.
     pub async fn accept_losses(&self) -> Result<bool, Trouble> {
-        if let Some(trouble) = self.trouble() {
+        if let Some(trouble) = self.fault() {
             return Err(trouble);
         }
         let (answer, answered) = oneshot::channel();
@@ -387,7 +387,7 @@ impl AuditLog {
     /// Returns true if the log accepts authorizations, as far as the last attempt to write shows.
     #[must_use]
     pub fn authorizes(&self) -> bool {
-        self.halted().is_none() && self.trouble().is_none()
+        self.halted().is_none() && self.fault().is_none()
     }
 
     /// Waits until the head or the trouble changes. Returns `false` if the writer has ended.

@@ -97,7 +97,7 @@ impl CountedRefusals {
     }
 
     /// Adds a count again that could not be recorded.
-    pub fn put_back(&self, taken: RefusalCount) {
+    pub fn restore(&self, taken: RefusalCount) {
         self.add(taken);
     }
 
@@ -175,7 +175,7 @@ mod tests {
         counted.count(MALFORMED, at(5));
         let taken = counted.take(&MALFORMED).unwrap();
         counted.count(MALFORMED, at(12));
-        counted.put_back(taken);
+        counted.restore(taken);
         let both = RefusalCount { what: MALFORMED, count: 2, from: at(5), to: at(12) };
         assert_eq!(all(&counted), [both]);
     }

@@ -182,7 +182,7 @@ impl Sealer {
         ledger: LedgerId,
         Growth { edge, proof }: Growth,
     ) -> Result<(), SealError> {
-        let signer = self.parts.signers.of(KeyPurpose::Audit).ok_or(SealError::NoKey)?;
+        let signer = self.parts.signers.for_purpose(KeyPurpose::Audit).ok_or(SealError::NoKey)?;
         let kid = thumbprint(signer.key_id().as_str()).ok_or(SealError::NoKey)?;
         let head = TreeHead { size: edge.size(), root: Fixed(edge.root()) };
         let body = checkpoint_body(&ledger.cluster, self.name, &head);

@@ -76,7 +76,7 @@ impl Witness {
     /// or the region's witness key is not published yet.
     async fn cosign(&self, last: Option<LogName>) -> Result<Option<Cosign>, LedgerSignError> {
         failpoint!("heads-not-cosigned", Ok(None));
-        let Some(signer) = self.signers.of(KeyPurpose::Witness) else { return Ok(None) };
+        let Some(signer) = self.signers.for_purpose(KeyPurpose::Witness) else { return Ok(None) };
         let Some(kid) = thumbprint(signer.key_id().as_str()) else { return Ok(None) };
         let ledger = self.consensus.ledger();
         let own = self.consensus.own();

@@ -55,16 +55,16 @@ async fn log(store: &Arc<FaultyStore>) -> (AuditLog, AuditWriter) {
 }
 
 /// Runs a test together with the writer, which must not end before the test.
-async fn beside(writer: AuditWriter, test: impl Future<Output = ()>) {
+async fn run_with_writer(writer: AuditWriter, test: impl Future<Output = ()>) {
     tokio::select! {
         () = test => {}
         ended = writer.run() => panic!("the writer ended: {ended:?}"),
     }
 }
 
-async fn until_well(log: &AuditLog) {
+async fn wait_until_healthy(log: &AuditLog) {
     let mut watched = log.clone();
-    while log.trouble().is_some() {
+    while log.fault().is_some() {
         assert!(watched.changed().await);
     }
 }
@@ -82,7 +82,7 @@ fn unavailable() -> StoreError {
 async fn concurrent_records_share_few_transactions() {
     let store = FaultyStore::new().await;
     let (log, writer) = log(&store).await;
-    beside(writer, async {
+    run_with_writer(writer, async {
         let saved = join_all((0..600).map(|n| log.record(item(n)))).await;
         let seqs: Vec<u64> = saved.into_iter().map(|saved| saved.unwrap().seq).collect();
         assert_eq!(seqs, (0..600).collect::<Vec<u64>>());
@@ -106,7 +106,7 @@ async fn a_revocation_is_notified_even_if_its_caller_is_gone() {
     let revoking = |n: u32| once(n, 1).leaving(vec![revoking(n)]);
     let store = FaultyStore::new().await;
     let (log, writer) = log(&store).await;
-    beside(on_revoked(writer), async {
+    run_with_writer(on_revoked(writer), async {
         {
             let mut gone = Box::pin(log.record(revoking(7)));
             assert!(is_pending(&mut gone).await);
@@ -128,16 +128,16 @@ async fn a_revocation_with_an_unknown_outcome_is_notified_only_if_it_was_saved()
     let (log, writer) = log(&store).await;
     let positions = Arc::clone(&notified);
     let writer = writer.on_revoked(Box::new(|rows| panic!("{} rows apply too early", rows.len())));
-    let writer = writer.on_found(Box::new(move |rows: Vec<OutboxRow>| {
+    let writer = writer.on_recovered_revocations(Box::new(move |rows: Vec<OutboxRow>| {
         positions.lock().unwrap().extend(rows.iter().map(|row| row.key.position));
     }));
-    beside(writer, async {
+    run_with_writer(writer, async {
         store.expect([Fault::Forgets(unavailable())]);
         assert_eq!(log.record(revoking(7)).await, Err(RecordError::Unavailable));
-        until_well(&log).await;
+        wait_until_healthy(&log).await;
         store.expect([Fault::Fails(unavailable())]);
         assert_eq!(log.record(revoking(8)).await, Err(RecordError::Unavailable));
-        until_well(&log).await;
+        wait_until_healthy(&log).await;
         assert_eq!(*notified.lock().unwrap(), [7]);
     })
     .await;
@@ -147,7 +147,7 @@ async fn a_revocation_with_an_unknown_outcome_is_notified_only_if_it_was_saved()
 async fn no_two_records_share_a_salt() {
     let store = FaultyStore::new().await;
     let (log, writer) = log(&store).await;
-    beside(writer, async {
+    run_with_writer(writer, async {
         join_all((0..50).map(|_| log.record(item(0)))).await;
         let page = store.audit_page(0, 50).await.unwrap();
         let mut salts: Vec<[u8; 32]> = page
@@ -165,7 +165,7 @@ async fn no_two_records_share_a_salt() {
 async fn what_names_people_is_sealed_for_its_own_record() {
     let store = FaultyStore::new().await;
     let (log, writer) = log(&store).await;
-    beside(writer, async {
+    run_with_writer(writer, async {
         join_all((0..2).map(|n| log.record(item(n)))).await;
         let page = store.audit_page(0, 2).await.unwrap();
         let sealed: Vec<_> = page
@@ -185,7 +185,7 @@ async fn what_names_people_is_sealed_for_its_own_record() {
 async fn nothing_is_issued_on_an_item_without_a_record() {
     let store = FaultyStore::new().await;
     let (log, writer) = log(&store).await;
-    beside(writer, async {
+    run_with_writer(writer, async {
         let issued = log.record_authorization("token", AuditItem { record: None, ..once(0, 1) });
         assert_eq!(issued.await.unwrap_err(), RecordError::Unavailable);
         assert_eq!(log.head().size, 0);
@@ -197,7 +197,7 @@ async fn nothing_is_issued_on_an_item_without_a_record() {
 async fn a_replay_is_refused_alone() {
     let store = FaultyStore::new().await;
     let (log, writer) = log(&store).await;
-    beside(writer, async {
+    run_with_writer(writer, async {
         let batch = [once(0, 1), once(1, 1), item(2)];
         let outcomes = join_all(batch.map(|item| log.record(item))).await;
         assert_eq!(
@@ -223,14 +223,14 @@ async fn a_full_database_refuses_at_once_says_why_and_recovers_by_itself() {
     let (log, writer) = log(&store).await;
     // The first fault is for the record, and the others are for two probes.
     store.expect(vec![Fault::Fails(StoreError::Full); 3]);
-    beside(writer, async {
+    run_with_writer(writer, async {
         assert_eq!(log.record(item(0)).await, Err(RecordError::Full));
-        assert_eq!(log.trouble(), Some(Trouble::Store(StoreError::Full)));
-        assert!(log.trouble().unwrap().to_string().contains("full"));
+        assert_eq!(log.fault(), Some(Trouble::Store(StoreError::Full)));
+        assert!(log.fault().unwrap().to_string().contains("full"));
         let tried = store.appends();
         assert_eq!(log.record(item(1)).await, Err(RecordError::Full));
         assert_eq!(store.appends(), tried);
-        until_well(&log).await;
+        wait_until_healthy(&log).await;
         assert_eq!(log.record(item(2)).await, Ok(Saved { seq: 0 }));
         assert_eq!(verify(&*store, None).await.unwrap().head.size, 1);
     })
@@ -242,9 +242,9 @@ async fn after_a_save_whose_answer_was_lost_the_log_goes_on_behind_it() {
     let store = FaultyStore::new().await;
     let (log, writer) = log(&store).await;
     store.expect([Fault::Forgets(unavailable())]);
-    beside(writer, async {
+    run_with_writer(writer, async {
         assert_eq!(log.record(item(0)).await, Err(RecordError::Unavailable));
-        until_well(&log).await;
+        wait_until_healthy(&log).await;
         assert_eq!(log.head().size, 1);
         assert_eq!(log.record(item(1)).await, Ok(Saved { seq: 1 }));
         assert_eq!(verify(&*store, None).await.unwrap().head, log.head());
@@ -257,14 +257,14 @@ async fn a_database_that_hangs_is_unavailable_within_the_deadline() {
     let store = FaultyStore::new().await;
     let (log, writer) = log(&store).await;
     store.expect([Fault::Hangs]);
-    beside(writer, async {
+    run_with_writer(writer, async {
         assert_eq!(log.record(item(0)).await, Err(RecordError::Unavailable));
         let mut watched = log.clone();
-        while log.trouble().is_none() {
+        while log.fault().is_none() {
             assert!(watched.changed().await);
         }
-        assert_eq!(log.trouble(), Some(Trouble::Deadline));
-        until_well(&log).await;
+        assert_eq!(log.fault(), Some(Trouble::Deadline));
+        wait_until_healthy(&log).await;
         assert_eq!(log.record(item(1)).await, Ok(Saved { seq: 0 }));
     })
     .await;
@@ -280,7 +280,7 @@ async fn a_writer_whose_log_was_taken_over_ends() {
     assert!(ended.unwrap_err().to_string().contains("another process took over this audit log"));
     assert_eq!(log.record(item(1)).await, Err(RecordError::Fenced));
     assert_eq!(store.appends(), 1);
-    assert_eq!(log.trouble(), Some(Trouble::Store(StoreError::Fenced)));
+    assert_eq!(log.fault(), Some(Trouble::Store(StoreError::Fenced)));
 }
 
 #[tokio::test]
@@ -293,7 +293,7 @@ async fn a_disk_that_lost_data_ends_the_writer() {
     assert_eq!(recorded, Err(RecordError::Unavailable));
     assert!(matches!(ended, Err(WriterStopped { .. })), "{ended:?}");
     assert_eq!(log.record(item(1)).await, Err(RecordError::Unavailable));
-    assert_eq!(log.trouble(), Some(Trouble::Store(lost)));
+    assert_eq!(log.fault(), Some(Trouble::Store(lost)));
 }
 
 #[tokio::test]
@@ -301,7 +301,7 @@ async fn without_randomness_nothing_is_recorded() {
     let store = FaultyStore::new().await;
     let (log, writer) =
         open_log(Arc::clone(&store) as Arc<dyn Store>, Arc::new(NoEntropy), keys()).await.unwrap();
-    beside(writer, async {
+    run_with_writer(writer, async {
         assert_eq!(log.record(item(0)).await, Err(RecordError::Unavailable));
         assert_eq!(store.audit_tail().await.unwrap().size(), 0);
     })
@@ -319,7 +319,7 @@ async fn a_full_queue_is_overload() {
         assert!(is_pending(one).await);
     }
     assert_eq!(log.record(item(0)).await, Err(RecordError::Overloaded));
-    beside(writer, async {
+    run_with_writer(writer, async {
         assert!(join_all(waiting).await.iter().all(Result::is_ok));
     })
     .await;
@@ -349,7 +349,7 @@ async fn a_writer_that_is_dropped_leaves_whole_records_only() {
             tokio::task::yield_now().await;
         }
         drop(running);
-        assert_eq!(log.trouble(), Some(Trouble::Stopped));
+        assert_eq!(log.fault(), Some(Trouble::Stopped));
         let size = verify(&*store, None).await.unwrap().head.size;
         assert!(size == before || size == before + 20, "{before} {size}");
     }

@@ -74,7 +74,7 @@ impl Library {
     pub fn token(&self, slot: Slot) -> Result<Token, Error> {
         match &self.functions {
             Some(functions) => functions.token(slot),
-            None => self.pkcs11.get_token_info(slot).map(|info| Token::of(&info)),
+            None => self.pkcs11.get_token_info(slot).map(|info| Token::from_info(&info)),
         }
     }
 
@@ -162,7 +162,7 @@ impl Functions {
 }
 
 impl Token {
-    fn of(info: &TokenInfo) -> Self {
+    fn from_info(info: &TokenInfo) -> Self {
         Self {
             label: info.label().to_owned(),
             manufacturer: info.manufacturer_id().to_owned(),
@@ -180,10 +180,10 @@ impl Token {
         let has = |flag| info.flags & flag != 0;
         let length = |bytes: CK_ULONG| usize::try_from(bytes).unwrap_or(usize::MAX);
         Self {
-            label: unpadded(&info.label),
-            manufacturer: unpadded(&info.manufacturerID),
-            model: unpadded(&info.model),
-            serial: unpadded(&info.serialNumber),
+            label: trim_padding(&info.label),
+            manufacturer: trim_padding(&info.manufacturerID),
+            model: trim_padding(&info.model),
+            serial: trim_padding(&info.serialNumber),
             is_initialized: has(CKF_TOKEN_INITIALIZED),
             is_at_final_try: has(CKF_USER_PIN_FINAL_TRY),
             is_locked: has(CKF_USER_PIN_LOCKED),
@@ -194,7 +194,7 @@ impl Token {
 }
 
 /// Returns a text without the spaces at its end. Some libraries end it with a null byte.
-fn unpadded(field: &[u8]) -> String {
+fn trim_padding(field: &[u8]) -> String {
     let text = field.split(|byte| *byte == 0).next().unwrap_or_default();
     String::from_utf8_lossy(text).trim_end_matches(' ').to_owned()
 }
@@ -214,7 +214,7 @@ mod tests {
             (b"eu\xff ", "eu\u{fffd}"),
         ];
         for (field, text) in cases {
-            assert_eq!(unpadded(field), text, "{field:?}");
+            assert_eq!(trim_padding(field), text, "{field:?}");
         }
     }
 }

@@ -94,7 +94,7 @@ pub(super) enum Access {
 impl Module {
     /// Loads and initializes the library, unless this process has already done so.
     pub(super) fn load(path: &Path) -> Result<Arc<Self>, Pkcs11OpenError> {
-        let (name, said) = (|| path.to_owned(), |error: Error| return_code::described(&error));
+        let (name, said) = (|| path.to_owned(), |error: Error| return_code::describe_error(&error));
         // A library with two names would otherwise be initialized twice. A name without a path is
         // left to the search of the dynamic loader.
         let real = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
@@ -168,11 +168,11 @@ impl Module {
         // The library may have ended by itself, or may fail to initialize. In both cases the next
         // attempt starts here again.
         if let Err(error) = self.pkcs11.clone().finalize() {
-            let error = return_code::described(&error);
+            let error = return_code::describe_error(&error);
             tracing::warn!(%error, "the PKCS#11 library did not shut down cleanly");
         }
         if let Err(error) = initialize(&self.pkcs11) {
-            let error = return_code::described(&error);
+            let error = return_code::describe_error(&error);
             tracing::error!(%error, "the PKCS#11 library failed to initialize");
         }
         *current = life.saturating_add(1);
@@ -182,7 +182,7 @@ impl Module {
 
 impl Entered<'_> {
     /// Returns the number of the library's current life.
-    pub(super) fn life(&self) -> u64 {
+    pub(super) fn generation(&self) -> u64 {
         *self.life
     }
 
@@ -206,7 +206,7 @@ impl Entered<'_> {
         };
         Ok(LiveSession {
             module: Arc::clone(module),
-            life: self.life(),
+            life: self.generation(),
             session: Some(session),
             has_signed: Cell::new(false),
         })
@@ -226,7 +226,7 @@ impl LiveSession {
     pub(super) fn enter(&self) -> Result<EnteredSession<'_>, DeviceError> {
         let entered = self.module.enter();
         match &self.session {
-            Some(session) if entered.life() == self.life => {
+            Some(session) if entered.generation() == self.life => {
                 Ok(EnteredSession { live: self, session, _entered: entered })
             }
             Some(_) | None => Err(DeviceError::Failed("the library was restarted".to_owned())),
@@ -234,7 +234,7 @@ impl LiveSession {
     }
 
     /// Returns whether the session belongs to the library's life `life`.
-    pub(super) const fn is_of(&self, life: u64) -> bool {
+    pub(super) const fn is_from_generation(&self, life: u64) -> bool {
         self.life == life
     }
 }
@@ -246,7 +246,7 @@ impl Drop for LiveSession {
         if let Some(session) = self.session.take().filter(|_| *life == self.life)
             && let Err(error) = session.close()
         {
-            let error = return_code::described(&error);
+            let error = return_code::describe_error(&error);
             tracing::debug!(%error, "a session ended before it was closed");
         }
     }
@@ -307,9 +307,9 @@ impl From<Error> for DeviceError {
                 | Error::NotSupported
         );
         if refused {
-            return Self::MechanismRefused(return_code::described(&error));
+            return Self::MechanismRefused(return_code::describe_error(&error));
         }
-        Self::Failed(return_code::described(&error))
+        Self::Failed(return_code::describe_error(&error))
     }
 }
 

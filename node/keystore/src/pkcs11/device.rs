@@ -95,7 +95,7 @@ impl From<DeviceError> for SignError {
 
 impl DeviceError {
     /// Converts the error of an operation on `key` in the slot labelled `slot`.
-    pub(super) fn concerning(self, key: &str, slot: &str) -> KeyStoreError {
+    pub(super) fn into_key_store_error(self, key: &str, slot: &str) -> KeyStoreError {
         let key = key.to_owned();
         match self {
             Self::Failed(detail) | Self::MechanismRefused(detail) => {

@@ -13,7 +13,7 @@ use super::{
 };
 
 /// Checks the library, the slot and the login, and stops at the first failure.
-pub(in super::super) fn reached(
+pub(in super::super) fn check_reachable(
     examination: &mut Examination<'_>,
     config: &Pkcs11Config,
     clock: &Arc<dyn Clock>,
@@ -41,20 +41,22 @@ pub(in super::super) fn mechanisms_checked(
         .and_then(|m| OpenSlot::find(m, &config.slot, &config.pin_file, Arc::clone(clock)))
         .and_then(|slot| Ok(slot.mechanisms()?));
     let supported = listed.map_err(|error: Pkcs11OpenError| error.to_string()).and_then(|listed| {
-        let mut needed = store_key::needed(&listed).to_vec();
-        for mechanism in algorithms.iter().flat_map(|algorithm| mechanisms::needed(*algorithm)) {
+        let mut needed = store_key::required_mechanisms(&listed).to_vec();
+        for mechanism in
+            algorithms.iter().flat_map(|algorithm| mechanisms::required_mechanisms(*algorithm))
+        {
             if !needed.contains(&mechanism) {
                 needed.push(mechanism);
             }
         }
-        match named(needed.iter().filter(|m| !listed.contains(m))) {
-            missing if missing.is_empty() => Ok(named(needed.iter())),
+        match format_mechanisms(needed.iter().filter(|m| !listed.contains(m))) {
+            missing if missing.is_empty() => Ok(format_mechanisms(needed.iter())),
             missing => Err(format!("the slot does not list {missing}")),
         }
     });
     examination.check("mechanisms", supported, Clone::clone);
 }
 
-fn named<'a>(mechanisms: impl Iterator<Item = &'a MechanismType>) -> String {
+fn format_mechanisms<'a>(mechanisms: impl Iterator<Item = &'a MechanismType>) -> String {
     mechanisms.map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }

@@ -33,7 +33,7 @@ pub(super) fn family(region: &RegionId, purpose: Purpose) -> String {
 }
 
 /// Returns the family of a label: its first three words.
-pub(super) fn family_of(label: &str) -> &str {
+pub(super) fn label_family(label: &str) -> &str {
     let end = label.match_indices(' ').nth(2).map_or(label.len(), |(end, _)| end);
     label.split_at(end).0
 }
@@ -47,7 +47,7 @@ pub(super) fn label(family: &str, algorithm: Algorithm, now: UnixTime) -> String
 
 /// Returns the algorithm and the creation time in the label of a key pair, if the label belongs to
 /// the family. A key without a time counts as the oldest.
-fn described(label: &str, family: &str) -> Option<(Algorithm, UnixTime)> {
+fn parse_label(label: &str, family: &str) -> Option<(Algorithm, UnixTime)> {
     let rest = label.strip_prefix(family)?.strip_prefix(' ')?;
     let (name, time) = rest.split_once(' ').map_or((rest, None), |(name, time)| (name, Some(time)));
     let algorithm = Algorithm::ALL.into_iter().find(|algorithm| algorithm.as_str() == name)?;
@@ -91,15 +91,15 @@ pub(super) fn find(
     slot: &str,
     family: &str,
 ) -> Result<Vec<FoundKey>, KeyStoreError> {
-    let concerning = |error: DeviceError| error.concerning(family, slot);
+    let concerning = |error: DeviceError| error.into_key_store_error(family, slot);
     let private = [Attribute::Class(ObjectClass::PRIVATE_KEY)];
     let objects = session.find_objects(&private).map_err(|error| concerning(error.into()))?;
     let mut found = Vec::new();
     for object in objects {
         let label = bytes(session, object, AttributeType::Label).map_err(concerning)?;
         let Ok(label) = String::from_utf8(label) else { continue };
-        if let Some((algorithm, made_at)) = described(&label, family) {
-            let (key, public) = examined(session, slot, object, &label, algorithm)?;
+        if let Some((algorithm, made_at)) = parse_label(&label, family) {
+            let (key, public) = check_private_key(session, slot, object, &label, algorithm)?;
             found.push(FoundKey { key, public, made_at });
         }
     }
@@ -114,19 +114,20 @@ pub(super) fn reread(
 ) -> Result<Option<PublicKey>, KeyStoreError> {
     let (label, with_id) = (key.label.as_str(), Attribute::Id(key.id.into()));
     let private = only(session, slot, label, ObjectClass::PRIVATE_KEY, with_id)?;
-    let examined = private.map(|private| examined(session, slot, private, label, key.algorithm));
+    let examined =
+        private.map(|private| check_private_key(session, slot, private, label, key.algorithm));
     Ok(examined.transpose()?.map(|(_, public)| public))
 }
 
 /// Checks a private key and returns its public key.
-fn examined(
+fn check_private_key(
     session: &Session,
     slot: &str,
     private: ObjectHandle,
     label: &str,
     algorithm: Algorithm,
 ) -> Result<(KeyReference, PublicKey), KeyStoreError> {
-    let concerning = |error: DeviceError| error.concerning(label, slot);
+    let concerning = |error: DeviceError| error.into_key_store_error(label, slot);
     let not_itself = |detail| KeyStoreError::NotItself { key: label.to_owned(), detail };
     let id = bytes(session, private, AttributeType::Id).map_err(concerning)?;
     let with_id = || Attribute::Id(id.clone());
@@ -170,7 +171,7 @@ pub(super) fn create(
         // No search would find the incomplete pair, and the device has limited space.
         for half in [private, public] {
             if let Err(error) = session.destroy_object(half) {
-                let error = return_code::described(&error);
+                let error = return_code::describe_error(&error);
                 tracing::warn!(%error, "an incomplete key pair remains in the slot");
             }
         }
@@ -246,7 +247,8 @@ pub(super) fn only(
     attribute: Attribute,
 ) -> Result<Option<ObjectHandle>, KeyStoreError> {
     let found = session.find_objects(&[Attribute::Class(class), attribute]);
-    let found = found.map_err(|error| DeviceError::from(error).concerning(label, slot))?;
+    let found =
+        found.map_err(|error| DeviceError::from(error).into_key_store_error(label, slot))?;
     match *found.as_slice() {
         [] => Ok(None),
         [object] => Ok(Some(object)),
@@ -346,13 +348,16 @@ mod tests {
         let made = UnixTime::from_seconds(1_781_524_800);
         let label = label(&family, Algorithm::Es256, made);
         assert_eq!(label, "exequatur eu-central access_token ES256 2026-06-15T12:00:00Z");
-        assert_eq!(described(&label, &family), Some((Algorithm::Es256, made)));
-        assert_eq!((family_of(&label), family_of(&family)), (family.as_str(), family.as_str()));
+        assert_eq!(parse_label(&label, &family), Some((Algorithm::Es256, made)));
+        assert_eq!(
+            (label_family(&label), label_family(&family)),
+            (family.as_str(), family.as_str())
+        );
         let without_time = format!("{family} PS256");
         let first = Some((Algorithm::Ps256, UnixTime::default()));
-        assert_eq!(described(&without_time, &family), first);
+        assert_eq!(parse_label(&without_time, &family), first);
         for other in [&family, "x", &format!("{family} ES512"), &format!("{family} ES256 soon")] {
-            assert_eq!(described(other, &family), None, "{other}");
+            assert_eq!(parse_label(other, &family), None, "{other}");
         }
         assert_eq!(store_label(&region), "exequatur eu-central store");
     }

@@ -76,7 +76,7 @@ pub(super) fn sign(
 }
 
 /// Returns the mechanisms that create keys of `algorithm` and sign with them.
-pub(super) const fn needed(algorithm: Algorithm) -> [MechanismType; 2] {
+pub(super) const fn required_mechanisms(algorithm: Algorithm) -> [MechanismType; 2] {
     match algorithm {
         Algorithm::EdDsa => [MechanismType::ECC_EDWARDS_KEY_PAIR_GEN, MechanismType::EDDSA],
         Algorithm::Es256 => [MechanismType::ECC_KEY_PAIR_GEN, MechanismType::ECDSA],

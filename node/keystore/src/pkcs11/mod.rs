@@ -65,7 +65,7 @@ use super::{
     Secret32, Signer, checked_secret_name,
 };
 
-pub(super) use inspect::{mechanisms_checked, reached};
+pub(super) use inspect::{check_reachable, mechanisms_checked};
 pub use open_error::{PinRefusal, Pkcs11OpenError};
 pub use probe::{ProbeStep, probe};
 pub(super) use trial::{Trial, TrialKey};
@@ -154,7 +154,7 @@ impl Pkcs11KeyStore {
         access: Access,
         act: impl FnOnce(&EnteredSession<'_>) -> Result<T, KeyStoreError>,
     ) -> Result<T, KeyStoreError> {
-        let concerning = |error: DeviceError| error.concerning(label, self.slot.label());
+        let concerning = |error: DeviceError| error.into_key_store_error(label, self.slot.label());
         let session = self.slot.session(access).map_err(concerning)?;
         match act(&session.enter().map_err(concerning)?) {
             Err(KeyStoreError::Unavailable { detail }) => {
@@ -172,7 +172,7 @@ impl Pkcs11KeyStore {
         public: &PublicKey,
     ) -> Result<(), KeyStoreError> {
         let (label, algorithm) = (&key.label, key.algorithm);
-        let concerning = |error: DeviceError| error.concerning(label, self.slot.label());
+        let concerning = |error: DeviceError| error.into_key_store_error(label, self.slot.label());
         let handle = keys::find_again(session, key).map_err(concerning)?;
         let input = signer::input(algorithm, PROOF);
         let proof = mechanisms::sign(session, handle, algorithm, &input).map_err(concerning)?;
@@ -241,9 +241,10 @@ impl Pkcs11KeyStore {
             if libraries::needs_first_object(&self.library) {
                 self.secrets.prepare(session)?;
             }
-            let made_at = HeldKey::made_after(&self.held_in(session, &family)?, now);
+            let made_at = HeldKey::next_creation_time(&self.held_in(session, &family)?, now);
             let label = keys::label(&family, algorithm, made_at);
-            let concerning = |error: DeviceError| error.concerning(&label, self.slot.label());
+            let concerning =
+                |error: DeviceError| error.into_key_store_error(&label, self.slot.label());
             // A device may list mechanisms that it refuses to use.
             let refused = |error: DeviceError| {
                 if let DeviceError::MechanismRefused(detail) = error {
@@ -274,8 +275,8 @@ impl Pkcs11KeyStore {
 
     fn refuse_unsupported(&self, label: &str, algorithm: Algorithm) -> Result<(), KeyStoreError> {
         let known = self.slot.mechanisms();
-        let known = known.map_err(|error| error.concerning(label, self.slot.label()))?;
-        let mut needed = mechanisms::needed(algorithm).into_iter();
+        let known = known.map_err(|error| error.into_key_store_error(label, self.slot.label()))?;
+        let mut needed = mechanisms::required_mechanisms(algorithm).into_iter();
         let Some(missing) = needed.find(|mechanism| !known.contains(mechanism)) else {
             return Ok(());
         };
@@ -294,7 +295,7 @@ impl KeyStore for Pkcs11KeyStore {
         let region = self.region.as_str();
         self.in_session(region, Access::Read, |session| {
             let names = revision::names(session);
-            names.map_err(|error| error.concerning(region, self.slot.label()))
+            names.map_err(|error| error.into_key_store_error(region, self.slot.label()))
         })
         .map(|names| Some(Revision(names)))
     }
@@ -317,7 +318,7 @@ impl KeyStore for Pkcs11KeyStore {
 
     fn destroy(&self, key: &KeyId) -> Result<(), KeyStoreError> {
         let label = key.as_str();
-        let concerning = |error: DeviceError| error.concerning(label, self.slot.label());
+        let concerning = |error: DeviceError| error.into_key_store_error(label, self.slot.label());
         let id = from_base64url(label).and_then(|id| id.try_into().ok());
         let id: [u8; 32] = id.ok_or_else(|| concerning(DeviceError::KeyAbsent))?;
         self.in_session(label, Access::Write, |session| {
@@ -336,7 +337,7 @@ impl KeyStore for Pkcs11KeyStore {
     }
 
     fn put_lost_secrets_aside(&self) -> Result<Option<PathBuf>, KeyStoreError> {
-        self.secrets.put_aside_if_lost()
+        self.secrets.move_aside_if_lost()
     }
 
     fn secret(&self, name: &str) -> Result<Option<Secret32>, KeyStoreError> {
@@ -363,8 +364,9 @@ impl KeyStore for Pkcs11KeyStore {
                 let public = keys::reread(session, self.slot.label(), key)?;
                 let Some(public) = public else {
                     // Another node has replaced and destroyed the key, or the whole slot is lost.
-                    let next = self.held_in(session, keys::family_of(&key.label))?;
-                    let absent = DeviceError::KeyAbsent.concerning(&key.label, self.slot.label());
+                    let next = self.held_in(session, keys::label_family(&key.label))?;
+                    let absent =
+                        DeviceError::KeyAbsent.into_key_store_error(&key.label, self.slot.label());
                     return if next.is_empty() { Err(absent) } else { Ok(()) };
                 };
                 self.prove(session, key, &public)
@@ -385,7 +387,7 @@ impl KeyStore for Pkcs11KeyStore {
     }
 
     fn records(&self) -> Option<Arc<dyn Records>> {
-        Some(Arc::new(SlotRecords::of(&self.slot)))
+        Some(Arc::new(SlotRecords::new(&self.slot)))
     }
 
     fn health(&self) -> KeyStoreHealth {

@@ -50,7 +50,7 @@ pub enum Pkcs11OpenError {
     PinMissing { path: PathBuf },
     #[error("slot `{slot}` refused the PIN in `{}` ({}): {reason}", path.display(), reason.code())]
     PinRefused { slot: String, path: PathBuf, reason: PinRefusal },
-    #[error("{} slots match `{name}`: write one of {} as `slot`", choices.len(), listed(choices))]
+    #[error("{} slots match `{name}`: write one of {} as `slot`", choices.len(), format_names(choices))]
     SlotAmbiguous { name: String, choices: Vec<String> },
     #[error("no slot matches `{name}`; the library lists {seen}")]
     SlotMissing { name: String, seen: String },
@@ -109,6 +109,6 @@ impl From<DeviceError> for Pkcs11OpenError {
     }
 }
 
-fn listed(names: &[String]) -> String {
+fn format_names(names: &[String]) -> String {
     names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
 }

@@ -25,7 +25,7 @@ pub(super) struct SlotRecords {
 }
 
 impl SlotRecords {
-    pub(super) fn of(slot: &Arc<OpenSlot>) -> Self {
+    pub(super) fn new(slot: &Arc<OpenSlot>) -> Self {
         Self { slot: Arc::clone(slot) }
     }
 
@@ -37,7 +37,7 @@ impl SlotRecords {
         label: &str,
         act: impl Fn(&Session) -> Result<T, DeviceError>,
     ) -> Result<T, KeyStoreError> {
-        let failed = |error: DeviceError| error.concerning(label, self.slot.label());
+        let failed = |error: DeviceError| error.into_key_store_error(label, self.slot.label());
         let mut left = ATTEMPTS;
         loop {
             left = left.saturating_sub(1);

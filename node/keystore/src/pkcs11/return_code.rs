@@ -4,7 +4,7 @@
 use cryptoki::error::{Error, RvError};
 
 /// Returns the function and its return code, for example `C_Sign: CKR_DEVICE_ERROR`.
-pub(super) fn described(error: &Error) -> String {
+pub(super) fn describe_error(error: &Error) -> String {
     let Error::Pkcs11(code, function) = error else { return error.to_string() };
     format!("C_{function:?}: {}", name(*code))
 }
@@ -40,7 +40,7 @@ mod tests {
             (RvError::VendorDefined(0x8000_0001), Function::Sign, "C_Sign: 0x80000001"),
         ];
         for (code, function, expected) in cases {
-            assert_eq!(described(&Error::Pkcs11(code, function)), expected);
+            assert_eq!(describe_error(&Error::Pkcs11(code, function)), expected);
         }
     }
 }

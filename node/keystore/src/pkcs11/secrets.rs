@@ -61,7 +61,7 @@ impl SealedSecrets {
         let Some(sealed) = file.secrets.get(name) else { return Ok(None) };
         let live = self.session(Access::Read)?;
         let session = live.enter().map_err(|error| self.failed(error))?;
-        let key = self.store_key(&session)?.ok_or_else(|| self.of_another_slot())?;
+        let key = self.store_key(&session)?.ok_or_else(|| self.wrong_slot_error())?;
         self.unseal(&session, &key, name, sealed).map(Some)
     }
 
@@ -71,14 +71,14 @@ impl SealedSecrets {
 
     /// Renames the file if the slot does not contain the key that decrypts it. Returns the new
     /// path.
-    pub(super) fn put_aside_if_lost(&self) -> Result<Option<PathBuf>, KeyStoreError> {
+    pub(super) fn move_aside_if_lost(&self) -> Result<Option<PathBuf>, KeyStoreError> {
         let replacement = Replacement::begin(&self.path)?;
         let live = self.session(Access::Read)?;
         let session = live.enter().map_err(|error| self.failed(error))?;
         if self.load()?.secrets.is_empty() || self.store_key(&session)?.is_some() {
             return Ok(None);
         }
-        replacement.put_aside().map(Some).map_err(Into::into)
+        replacement.move_aside().map(Some).map_err(Into::into)
     }
 
     /// Creates the key in the slot before the first secret, if there is neither.
@@ -107,7 +107,7 @@ impl SealedSecrets {
             Some(key) => key,
             None if file.secrets.is_empty() => self.create_store_key(&session)?,
             // The key of the secrets in the file is missing. A new key would hide the loss.
-            None => return Err(self.of_another_slot()),
+            None => return Err(self.wrong_slot_error()),
         };
         let sealed = self.seal(&session, &key, name, secret, draw(entropy)?)?;
         // Check that the secret can be decrypted before relying on it.
@@ -126,7 +126,7 @@ impl SealedSecrets {
         self.load()?.secrets.keys().try_for_each(|name| self.open(name).map(drop))
     }
 
-    fn of_another_slot(&self) -> KeyStoreError {
+    fn wrong_slot_error(&self) -> KeyStoreError {
         let (key, slot) = (self.label(), self.slot.label().to_owned());
         KeyStoreError::SecretsOfAnotherSlot { path: self.path.clone(), key, slot }
     }
@@ -194,7 +194,7 @@ impl SealedSecrets {
     }
 
     fn failed(&self, error: impl Into<DeviceError>) -> KeyStoreError {
-        error.into().concerning(&self.label(), self.slot.label())
+        error.into().into_key_store_error(&self.label(), self.slot.label())
     }
 
     fn label(&self) -> String {

@@ -347,7 +347,7 @@ impl State {
     /// Records that worker `id` is back from the device. Returns whether it is still needed:
     /// always, unless it was abandoned and replaced.
     fn returns_to_work(&mut self, id: u64, settings: PoolSettings, now: Duration) -> bool {
-        let short = self.at_work() < settings.workers;
+        let short = self.active_workers() < settings.workers;
         let Some(worker) = self.workers.get_mut(&id) else { return false };
         worker.abandoned = worker.abandoned && !short;
         let is_needed = !worker.abandoned;
@@ -368,7 +368,7 @@ impl State {
         is_needed
     }
 
-    fn at_work(&self) -> usize {
+    fn active_workers(&self) -> usize {
         self.workers.values().filter(|w| !w.abandoned).count()
     }
 }
@@ -401,7 +401,7 @@ fn replace_stuck_workers(shared: &Arc<Shared>) {
         worker.abandoned = worker.abandoned || stuck;
     }
     let threads_max = settings.workers.saturating_add(WORKERS_HUNG_MAX);
-    while state.at_work() < settings.workers && state.workers.len() < threads_max {
+    while state.active_workers() < settings.workers && state.workers.len() < threads_max {
         if let Err(error) = start_worker(shared, &mut state) {
             tracing::error!(%error, "no thread can be started to replace one stuck in the HSM");
             return;

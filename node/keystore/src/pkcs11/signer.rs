@@ -179,7 +179,7 @@ impl Connection for SlotConnection {
         } else {
             let _turn = self.copies.then(|| self.slot.turn_to_copy());
             let found = keys::find_again(&session, key)?;
-            let copy = if self.copies { copied(&session, found, key) } else { None };
+            let copy = if self.copies { copy_key_to_session(&session, found, key) } else { None };
             let handle = copy.unwrap_or(found);
             self.keys.push(SessionKey { key: key.clone(), handle, is_copy: copy.is_some() });
             handle
@@ -191,7 +191,7 @@ impl Connection for SlotConnection {
 
 /// Returns a copy of a key that exists until the session ends. Returns `None` if the device cannot
 /// create a copy with the same protection.
-pub(super) fn copied(
+pub(super) fn copy_key_to_session(
     session: &Session,
     key: ObjectHandle,
     of: &KeyReference,

@@ -75,7 +75,7 @@ impl OpenSlot {
     ) -> Result<Self, Pkcs11OpenError> {
         let entered = module.enter();
         let (slot, token) = search(&module, &entered, name)?;
-        let found = (entered.life(), slot);
+        let found = (entered.generation(), slot);
         drop(entered);
         let login =
             Arc::clone(lock(&module.logins).entry((token.label, token.serial)).or_default());
@@ -145,7 +145,7 @@ impl OpenSlot {
     /// sessions do not sign.
     pub(super) fn session(&self, access: Access) -> Result<LiveSession, DeviceError> {
         let entered = self.module.enter();
-        let life = entered.life();
+        let life = entered.generation();
         // A library that has lost its slot may still open sessions, so the device itself must
         // answer first.
         let token = self.token(&entered);
@@ -155,7 +155,7 @@ impl OpenSlot {
             Ok(token) => return self.logged_in(&entered, token, access),
         };
         drop(entered);
-        let is_restarted = self.begins_another_life(life, cause);
+        let is_restarted = self.restart_library_if_needed(life, cause);
         match token {
             Err(lost) if !is_restarted => Err(lost),
             Ok(_) | Err(_) => {
@@ -169,12 +169,12 @@ impl OpenSlot {
     /// threads were inside the library at each attempt.
     #[expect(clippy::disallowed_methods, reason = "the caller's thread may block")]
     pub(super) fn free_memory(&self) -> bool {
-        let life = self.module.enter().life();
+        let life = self.module.enter().generation();
         (0..FREE_ATTEMPTS).any(|attempt| {
             if attempt > 0 {
                 std::thread::sleep(FREE_PAUSE);
             }
-            self.begins_another_life(life, Cause::NothingCreated)
+            self.restart_library_if_needed(life, Cause::NothingCreated)
         })
     }
 
@@ -197,7 +197,11 @@ impl OpenSlot {
         let live = entered.open(&self.module, slot, access)?;
         let mut login = lock(&self.login);
         login.log_in(&*live.enter()?, token, &self.pin, self.clock.monotonic())?;
-        if !login.anchor.as_ref().is_some_and(|anchor| anchor.is_of(entered.life())) {
+        if !login
+            .anchor
+            .as_ref()
+            .is_some_and(|anchor| anchor.is_from_generation(entered.generation()))
+        {
             login.anchor = Some(entered.open(&self.module, slot, Access::Read)?);
         }
         Ok(live)
@@ -206,17 +210,17 @@ impl OpenSlot {
     /// Returns the slot's number in the current life of the library.
     fn number(&self, entered: &Entered<'_>) -> Result<Slot, DeviceError> {
         let mut found = lock(&self.found);
-        if found.0 != entered.life() {
+        if found.0 != entered.generation() {
             let slot = search(&self.module, entered, &self.name);
             let (slot, _) = slot.map_err(|error| DeviceError::Failed(error.to_string()))?;
-            *found = (entered.life(), slot);
+            *found = (entered.generation(), slot);
         }
         Ok(found.1)
     }
 
     /// Returns whether the library has a life other than `life`. Restarts the library if necessary.
-    fn begins_another_life(&self, life: u64, cause: Cause) -> bool {
-        if self.module.enter().life() != life {
+    fn restart_library_if_needed(&self, life: u64, cause: Cause) -> bool {
+        if self.module.enter().generation() != life {
             return true;
         }
         let mut restarts = lock(&self.restarts);

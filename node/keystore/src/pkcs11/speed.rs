@@ -30,7 +30,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Returns the signatures per second if each session sends its next request as soon as it has a
 /// response.
-pub(super) fn of_sessions(
+pub(super) fn measure_sessions(
     device: &SlotDevice,
     key: &KeyReference,
     sessions: u8,
@@ -71,7 +71,7 @@ pub(super) fn of_sessions(
 }
 
 /// Returns the signatures per second of a node's session pool with this number of sessions.
-pub(super) fn of_pool(
+pub(super) fn measure_pool(
     device: Arc<SlotDevice>,
     key: &KeyReference,
     sessions: u8,

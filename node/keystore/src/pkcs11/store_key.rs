@@ -40,11 +40,11 @@ pub(super) enum StoreKey {
 }
 
 /// Returns the mechanisms that the slot must support for this key.
-pub(super) fn needed(listed: &[MechanismType]) -> [MechanismType; 2] {
+pub(super) fn required_mechanisms(listed: &[MechanismType]) -> [MechanismType; 2] {
     if listed.contains(&MechanismType::AES_GCM) {
         DEVICE_SEALS
     } else {
-        mechanisms::needed(Algorithm::Rs256)
+        mechanisms::required_mechanisms(Algorithm::Rs256)
     }
 }
 
@@ -56,7 +56,7 @@ impl StoreKey {
         label: &str,
     ) -> Result<Option<Self>, KeyStoreError> {
         let only = |class| keys::only(session, slot, label, class, Attribute::Label(label.into()));
-        let concerning = |error: DeviceError| error.concerning(label, slot);
+        let concerning = |error: DeviceError| error.into_key_store_error(label, slot);
         if let Some(key) = only(ObjectClass::SECRET_KEY)? {
             keys::check_attributes(session, key).map_err(concerning)?;
             return Ok(Some(Self::Sealing(key)));
@@ -76,7 +76,7 @@ impl StoreKey {
         listed: &[MechanismType],
         label: &str,
     ) -> Result<Self, DeviceError> {
-        if needed(listed) == DEVICE_SEALS {
+        if required_mechanisms(listed) == DEVICE_SEALS {
             let mut template = mechanisms::template_for_life(label);
             template.extend([
                 Attribute::ValueLen(KEY_BYTES.into()),

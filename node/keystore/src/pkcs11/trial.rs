@@ -39,7 +39,7 @@ pub(in super::super) struct TrialKey(KeyReference);
 
 impl Trial {
     /// Prepares trials in the slot of a key store.
-    pub(in super::super) fn of(store: &Pkcs11KeyStore) -> Self {
+    pub(in super::super) fn new(store: &Pkcs11KeyStore) -> Self {
         let entropy = Arc::clone(&store.entropy);
         // Without randomness, the trial of a secret reports the failure.
         let random = draw(&*entropy).map(u32::from_be_bytes).unwrap_or_default();
@@ -98,7 +98,7 @@ impl Trial {
 
     /// Stores a record and reads it.
     pub(in super::super) fn record(&self) -> Result<(), String> {
-        let (records, label) = (SlotRecords::of(&self.slot), format!("{} record", self.label));
+        let (records, label) = (SlotRecords::new(&self.slot), format!("{} record", self.label));
         let written = step("store a data object", records.write(&label, PROOF));
         let found = written.and_then(|()| step("read a data object", records.read(&label)));
         let tried = found.and_then(|found| match found.as_slice() {
@@ -112,7 +112,7 @@ impl Trial {
     pub(in super::super) fn copies(&self, key: &TrialKey) -> bool {
         let copy = self.in_session(|session| {
             let found = step("find a key", keys::find_again(session, &key.0))?;
-            Ok(signer::copied(session, found, &key.0))
+            Ok(signer::copy_key_to_session(session, found, &key.0))
         });
         matches!(copy, Ok(Some(_)))
     }
@@ -126,9 +126,9 @@ impl Trial {
         copies: bool,
     ) -> Result<[f64; 2], String> {
         let device = Arc::new(SlotDevice { slot: Arc::clone(&self.slot), copies });
-        let bare = speed::of_sessions(&device, &key.0, sessions, &*self.clock);
+        let bare = speed::measure_sessions(&device, &key.0, sessions, &*self.clock);
         let bare = bare.map_err(|error| error.to_string())?;
-        Ok([bare, speed::of_pool(device, &key.0, sessions, &self.clock)?])
+        Ok([bare, speed::measure_pool(device, &key.0, sessions, &self.clock)?])
     }
 
     fn in_session<T>(

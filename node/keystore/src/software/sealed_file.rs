@@ -106,7 +106,7 @@ impl SealedFile {
         let mut sealed = sealed.map_err(unread)?;
         let malformed = || KeyStoreError::Sealed { path: self.path.clone() };
         let (header, body) = sealed.split_at_mut_checked(HEADER_BYTES).ok_or_else(malformed)?;
-        let salt = salt_of(header).ok_or_else(malformed)?;
+        let salt = header_salt(header).ok_or_else(malformed)?;
         let key = key(&passphrase, salt).ok_or_else(malformed)?;
         let json = key
             .open_in_place(nonce(), Aad::from(self.authenticated(header)), body)
@@ -187,7 +187,7 @@ fn unread(error: PrivateFileError) -> KeyStoreError {
     }
 }
 
-fn salt_of(header: &[u8]) -> Option<&[u8]> {
+fn header_salt(header: &[u8]) -> Option<&[u8]> {
     header.strip_prefix(MAGIC)?.strip_prefix(&[VERSION])
 }
 

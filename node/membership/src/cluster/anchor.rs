@@ -39,8 +39,8 @@ impl Remembering {
     }
 
     /// Returns the anchor that lacks the last vote, and the reason.
-    pub(super) fn behind(&self) -> Option<String> {
-        self.anchors.behind()
+    pub(super) fn lagging_anchor(&self) -> Option<String> {
+        self.anchors.lagging_anchor()
     }
 }
 

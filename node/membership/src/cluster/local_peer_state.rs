@@ -123,7 +123,7 @@ impl LocalPeerState for NodePeerState {
     fn may_vote(&self, node: NodeId) -> bool {
         let Some(region) = self.region_of(node) else { return false };
         let view = self.shared.load();
-        let known = voters::voting(&view.membership);
+        let known = voters::all_voters(&view.membership);
         let members = view.membership.nodes.items().iter();
         let of_voters = members.filter(|(id, _)| known.contains(id)).map(|(_, it)| it.region);
         // Before the first membership is applied, every pinned node may lead.

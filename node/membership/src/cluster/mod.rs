@@ -182,7 +182,7 @@ impl ClusterPart {
         tasks.push(("the update of the anchors", Box::pin(anchoring)));
         tasks.push(("the reload of certificates", credentials));
         let peer = port.as_ref().map(|port| port.address);
-        let view_age = port.as_ref().map(|_| Arc::new(ViewAge::of_member(Arc::clone(clock))));
+        let view_age = port.as_ref().map(|_| Arc::new(ViewAge::for_member(Arc::clone(clock))));
         if let (Some(port), Some(age), Some(acceptor)) = (port, &view_age, acceptor) {
             let prober = Prober {
                 leader: Arc::<Consensus>::clone(&consensus),
@@ -207,7 +207,7 @@ impl ClusterPart {
             let serving = server.serve(port.listener, stopped).map(drop);
             tasks.push(("the peer port", Box::pin(serving)));
         }
-        let parts = spawned(tasks, runtime.as_ref());
+        let parts = spawn_tasks(tasks, runtime.as_ref());
         Self {
             consensus,
             runtime,
@@ -333,7 +333,10 @@ pub async fn hand_over(consensus: &Consensus) {
 }
 
 /// Starts tasks on the runtime for Raft, or on the present one. Each returns its name when it ends.
-fn spawned(tasks: Vec<(&'static str, Task)>, runtime: Option<&Runtime>) -> JoinSet<&'static str> {
+fn spawn_tasks(
+    tasks: Vec<(&'static str, Task)>,
+    runtime: Option<&Runtime>,
+) -> JoinSet<&'static str> {
     let handle = &runtime.map_or_else(Handle::current, |own| own.handle().clone());
     let mut parts = JoinSet::new();
     for (name, task) in tasks {
@@ -349,7 +352,7 @@ fn spawned(tasks: Vec<(&'static str, Task)>, runtime: Option<&Runtime>) -> JoinS
 /// Keeps the anchors up to date with the position of the Raft log, and reports those that fall
 /// behind. Never returns.
 async fn keep_anchor(consensus: Arc<Consensus>, anchors: Arc<Remembering>) {
-    match consensus.keep_anchor(|| anchors.behind()).await {}
+    match consensus.keep_anchor(|| anchors.lagging_anchor()).await {}
 }
 
 impl Drop for ClusterPart {

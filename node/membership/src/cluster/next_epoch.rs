@@ -20,7 +20,7 @@ use exequatur_ledger::{
     IdentityKey, LogState,
     membership::{
         EpochNotice, FollowRefused, FollowerFacts, Greeting, LEADERLESS_MIN, LEVELS, Losses,
-        NodeId, PeerStatus, voters::voting,
+        NodeId, PeerStatus, voters::all_voters,
     },
 };
 use exequatur_platform::{
@@ -142,7 +142,7 @@ impl EpochWatch {
         let revoked = view.ledger.region(notice.start.region).is_some_and(|row| row.revoked);
         FollowerFacts {
             last: self.consensus.last_entry(),
-            votes: voting(&view.membership).contains(&self.consensus.own().node),
+            votes: all_voters(&view.membership).contains(&self.consensus.own().node),
             leaderless,
             identity: facts.identity.filter(|_| !revoked),
             ..facts
@@ -219,7 +219,7 @@ pub async fn follow_epoch<M: MemberMachine>(
     machine: &Arc<M>,
     metrics: &Arc<Metrics>,
 ) -> Result<(), ClusterError> {
-    let (membership, machine) = (Membership::of(configured)?, machine.as_ref());
+    let (membership, machine) = (Membership::from_config(configured)?, machine.as_ref());
     let identity = open_identity_with(&membership, keys.as_ref())?;
     let OpenIdentity { directory, node, anchors, pin, region: signer } = identity;
     let (given, decided) = (directory.ballot()?, directory.next_epoch()?);
@@ -266,11 +266,11 @@ pub async fn follow_epoch<M: MemberMachine>(
         },
         (None, None) => return Ok(()),
     };
-    move_on(configured, machine, &following, &found, &notice).await
+    enter_next_epoch(configured, machine, &following, &found, &notice).await
 }
 
 /// Creates the directory of the next epoch, with an empty log, and puts it in place of the old one.
-async fn move_on<M: MemberMachine>(
+async fn enter_next_epoch<M: MemberMachine>(
     configured: &Configured,
     machine: &M,
     following: &Following,
@@ -280,7 +280,8 @@ async fn move_on<M: MemberMachine>(
     let Following { directory, pin, .. } = following;
     let start = &notice.start;
     let (begins, kept) = (EpochDocument::Notice(notice), stored_policies::KEPT);
-    let next = directory.beside(pin.genesis, begins, start.epoch.saturating_sub(1), &kept)?;
+    let next =
+        directory.create_for_epoch(pin.genesis, begins, start.epoch.saturating_sub(1), &kept)?;
     let log = LogState {
         node: found.node,
         starts: found.starts,

@@ -112,7 +112,7 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
         let keys = machine
             .open_keys(configured)
             .map_err(|error| refused(IdentityError::KeyStore(error.into())))?;
-        let membership = Membership::of(configured).map_err(refused)?;
+        let membership = Membership::from_config(configured).map_err(refused)?;
         let open = open_identity_with(&membership, keys.as_ref()).map_err(refused)?;
         let description = open.description();
         let OpenIdentity { directory, node, anchors, region: signer, pin } = open;
@@ -129,7 +129,7 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
         let facts = facts(&node, &pin, Some(found));
         remembering.examine(&facts).map_err(ClusterError::Refused)?;
         let (_, state) = open_state(machine, data, &store, pin.genesis, &fault)?;
-        let (head, ledger) = state.to_the_end().map_err(ClusterError::Machine)?;
+        let (head, ledger) = state.replay_whole_log().map_err(ClusterError::Machine)?;
         // A machine that began after the loss of the quorum has no ledger. It can only yield.
         let id = ledger.id().unwrap_or(pin.ledger);
         let last = head.last.unwrap_or(LogId { term: 0, leader: facts.node, index: 0 });
@@ -210,7 +210,7 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
     ///
     /// # Errors
     /// The ballot cannot be created or written. In that case, the node has not yielded.
-    pub fn yield_up(&self, yielding: Yielding) -> Result<PathBuf, RecoverError> {
+    pub fn yield_epoch(&self, yielding: Yielding) -> Result<PathBuf, RecoverError> {
         if self.given.is_none() {
             // This counts as a start, so that the anchor rejects a copy of the directory without
             // the ballot.
@@ -229,7 +229,7 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
     ///
     /// # Errors
     /// See [`RecoverError`]. Unless the message says otherwise, nothing has changed.
-    pub async fn go_on(self, mandate: &Mandate) -> Result<NextEpoch, RecoverError> {
+    pub async fn found_next_epoch(self, mandate: &Mandate) -> Result<NextEpoch, RecoverError> {
         let Self { directory, description, signer, .. } = &self;
         let ticket = make_ticket(signer.as_ref(), *description).await?;
         let genesis = self.ledger.next_genesis(ticket)?;
@@ -273,7 +273,7 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
             LogState { node, starts, genesis: pinned, vote, committed: last, purged: last, last };
         send_again(self.configured, self.machine, node, epoch, committed).await?;
         let (before, ends) = (self.ledger.genesis(), epoch.saturating_sub(1));
-        let next = directory.beside(
+        let next = directory.create_for_epoch(
             before,
             EpochDocument::Genesis(&genesis),
             ends,

@@ -74,7 +74,7 @@ pub(super) async fn assemble<M: MemberMachine>(
     metrics: Arc<Metrics>,
 ) -> Result<Assembled<M::Acceptor>, ClusterError> {
     let clock = &machine.seams().clock;
-    let membership = Membership::of(&configured)?;
+    let membership = Membership::from_config(&configured)?;
     let federation = membership.federation();
     let identity = open_identity_with(&membership, keys.as_ref())?;
     if let Some(ballot) = identity.directory.ballot()? {
@@ -85,9 +85,9 @@ pub(super) async fn assemble<M: MemberMachine>(
     let (registered, gossip) = (registry.nodes(), registry.gossip());
     let description = identity.description();
     let OpenIdentity { directory, node, anchors, region: signer, .. } = identity;
-    let policies = Policies::of(&configured, gossip.clone())?;
+    let policies = Policies::new(&configured, gossip.clone())?;
     let fault = FaultSignal::default();
-    let joins_with = joining(&directory, signer.as_ref(), description).await?;
+    let joins_with = join_ticket(&directory, signer.as_ref(), description).await?;
     let Disk { store, snapshots, state, starts, anchors } =
         open_disk(machine.as_ref(), &node, directory.path(), anchors, &place, &fault)?;
     let local_peer_state: Arc<dyn LocalPeerState> = Arc::new(NodePeerState {
@@ -101,7 +101,7 @@ pub(super) async fn assemble<M: MemberMachine>(
         None if is_only_member(&place, &state.shared()) => None,
         None => return Err(ClusterError::NoPeerPort),
     };
-    let (connector, acceptor, credentials) = parts_of(links);
+    let (connector, acceptor, credentials) = split_peer_links(links);
     let greeter = Arc::new(Greeter {
         local_peer_state: Arc::clone(&local_peer_state),
         key: Arc::new(LocalKey(node.key)),
@@ -112,7 +112,7 @@ pub(super) async fn assemble<M: MemberMachine>(
         own: place.own,
         ledger: place.pin.ledger,
         founders: place.founders(),
-        genesis: place.genesis.as_ref().and_then(Batch::of),
+        genesis: place.genesis.as_ref().and_then(Batch::from_proposal),
         starts,
         signer,
         clock: Arc::clone(clock),
@@ -141,7 +141,7 @@ pub(super) async fn assemble<M: MemberMachine>(
 }
 
 /// Returns the parts of the connections with other nodes. The only node has none.
-fn parts_of<C, A>(links: Option<PeerLinks<C, A>>) -> (Option<C>, Option<A>, Task) {
+fn split_peer_links<C, A>(links: Option<PeerLinks<C, A>>) -> (Option<C>, Option<A>, Task) {
     match links {
         Some(links) => (Some(links.connector), Some(links.acceptor), links.credential_refresh),
         None => (None, None, Box::pin(std::future::pending())),
@@ -150,7 +150,7 @@ fn parts_of<C, A>(links: Option<PeerLinks<C, A>>) -> (Option<C>, Option<A>, Task
 
 /// Returns the ticket of a node that the leader may not know yet: a new machine of the region, or a
 /// node that has followed into the next epoch.
-async fn joining(
+async fn join_ticket(
     directory: &ClusterDirectory,
     signer: &dyn Signer,
     description: NodeDescription,

@@ -16,7 +16,7 @@ use super::{
     lab::{Lab, OPERATOR, VIEWER, id},
 };
 
-fn unmet<T: std::fmt::Debug>(outcome: Result<T, CallError>) -> (Cause, String) {
+fn expect_failure<T: std::fmt::Debug>(outcome: Result<T, CallError>) -> (Cause, String) {
     match outcome.unwrap_err() {
         CallError::Unmet { cause, message } => (cause, message),
         other @ (CallError::Broken { .. } | CallError::NotUnderstood { .. }) => panic!("{other}"),
@@ -32,7 +32,7 @@ async fn until(mut holds: impl AsyncFnMut() -> bool) {
 #[tokio::test]
 async fn an_action_is_durable_before_it_takes_effect_and_its_outcome_after() {
     let lab = Lab::remote().await;
-    let mut client = lab.as_holder_of(OPERATOR).await;
+    let mut client = lab.connect_as(OPERATOR).await;
     let request = id();
     client.remove(request, node(3)).await.unwrap();
     assert_eq!(lab.cluster.last().records, 1, "one record was durable when it took effect");
@@ -66,7 +66,7 @@ async fn what_the_cluster_refuses_is_recorded_as_its_outcome_and_told() {
     ];
     for (error, cause, part) in cases {
         lab.cluster.fail(error);
-        let (got, message) = unmet(client.remove(id(), node(3)).await);
+        let (got, message) = expect_failure(client.remove(id(), node(3)).await);
         assert_eq!(got, cause);
         assert!(message.contains(part), "{message}");
         assert_eq!(lab.records().await.last().unwrap()["outcome"], cause.as_str());
@@ -76,11 +76,11 @@ async fn what_the_cluster_refuses_is_recorded_as_its_outcome_and_told() {
 #[tokio::test]
 async fn refused_operators_are_recorded_and_reading_is_not() {
     let lab = Lab::remote().await;
-    let mut viewer = lab.as_holder_of(VIEWER).await;
+    let mut viewer = lab.connect_as(VIEWER).await;
     viewer.status().await.unwrap();
     assert!(lab.records().await.is_empty());
     let request = id();
-    let (cause, message) = unmet(viewer.remove(request, node(9)).await);
+    let (cause, message) = expect_failure(viewer.remove(request, node(9)).await);
     assert_eq!(cause, Cause::NotPermitted);
     assert_eq!(message, "the role `viewer` may not remove: ask an operator");
     let records = lab.records().await;
@@ -95,17 +95,17 @@ async fn refused_operators_are_recorded_and_reading_is_not() {
 #[tokio::test]
 async fn without_the_audit_log_nothing_is_done() {
     let lab = Lab::remote().await;
-    let mut operator = lab.as_holder_of(OPERATOR).await;
-    let mut viewer = lab.as_holder_of(VIEWER).await;
+    let mut operator = lab.connect_as(OPERATOR).await;
+    let mut viewer = lab.connect_as(VIEWER).await;
     let down = || Fault::Fails(StoreError::Unavailable { code: "gone".to_owned() });
     lab.store.expect(std::iter::repeat_with(down).take(1_000));
-    let (cause, message) = unmet(operator.drain(id()).await);
+    let (cause, message) = expect_failure(operator.drain(id()).await);
     assert_eq!(cause, Cause::AuditUnavailable);
     assert!(
         message.starts_with("nothing was done, because the audit log cannot record the action: "),
         "{message}"
     );
-    let (cause, _) = unmet(viewer.drain(id()).await);
+    let (cause, _) = expect_failure(viewer.drain(id()).await);
     assert_eq!(cause, Cause::AuditUnavailable);
     assert!(lab.cluster.asked().is_empty());
     operator.status().await.unwrap();
@@ -129,7 +129,7 @@ async fn an_action_whose_outcome_cannot_be_recorded_keeps_its_first_record() {
     assert_eq!(records.len(), 1, "{records:?}");
     assert_eq!(records[0]["event"], "operator_acting");
     let mut audit = lab.audit.clone();
-    while audit.trouble().is_some() {
+    while audit.fault().is_some() {
         assert!(audit.changed().await);
     }
     lab.cluster.open_gate(1);
@@ -139,18 +139,18 @@ async fn an_action_whose_outcome_cannot_be_recorded_keeps_its_first_record() {
 #[tokio::test]
 async fn one_request_id_is_carried_out_once() {
     let lab = Lab::remote().await;
-    let mut client = lab.as_holder_of(OPERATOR).await;
+    let mut client = lab.connect_as(OPERATOR).await;
     let request = id();
     assert!(!client.remove(request, node(9)).await.unwrap().repeated);
     assert!(client.remove(request, node(9)).await.unwrap().repeated);
     assert_eq!(lab.cluster.asked().len(), 1);
     assert_eq!(lab.records().await.len(), 2);
-    let (cause, _) = unmet(client.remove(request, node(8)).await);
+    let (cause, _) = expect_failure(client.remove(request, node(8)).await);
     assert_eq!(cause, Cause::RequestIdReused);
     // A failed request can be repeated with the same id.
     let request = id();
     lab.cluster.fail(ControlError::NoQuorum);
-    assert_eq!(unmet(client.drain(request).await).0, Cause::NoQuorum);
+    assert_eq!(expect_failure(client.drain(request).await).0, Cause::NoQuorum);
     assert_eq!(client.drain(request).await, Ok(Done { repeated: false }));
     assert_eq!(lab.cluster.asked().len(), 3);
 }
@@ -234,7 +234,7 @@ async fn an_action_that_does_not_end_in_time_is_unknown_and_recorded_so() {
         tokio::time::resume();
     };
     let (outcome, ()) = tokio::join!(client.remove(id(), node(3)), late);
-    let (cause, message) = unmet(outcome);
+    let (cause, message) = expect_failure(outcome);
     assert_eq!(cause, Cause::Deadline);
     assert!(message.contains("within 30 s and may or may not take effect"), "{message}");
     let records = lab.records().await;

@@ -24,7 +24,7 @@ use super::{
 
 /// Returns whether a client with this certificate can make a call. With TLS 1.3, the client learns
 /// of a refusal at its first read.
-async fn is_let_in(lab: &Lab, pair: &Pair) -> bool {
+async fn is_admitted(lab: &Lab, pair: &Pair) -> bool {
     let mut client = match lab.with(pair).await {
         Ok(client) => client,
         Err(ConnectError::Unreachable { .. } | ConnectError::Protocol(_)) => return false,
@@ -41,7 +41,7 @@ async fn is_let_in(lab: &Lab, pair: &Pair) -> bool {
 async fn only_a_valid_certificate_of_the_operators_authority_is_let_in() {
     let lab = Lab::remote().await;
     let good = lab.authority.sign(OPERATOR);
-    assert!(is_let_in(&lab, &good).await);
+    assert!(is_admitted(&lab, &good).await);
     let stranger = Authority::new("operators");
     let cases = [
         ("another authority", stranger.sign(OPERATOR)),
@@ -55,7 +55,7 @@ async fn only_a_valid_certificate_of_the_operators_authority_is_let_in() {
         ),
     ];
     for (what, pair) in cases {
-        assert!(!is_let_in(&lab, &pair).await, "{what}");
+        assert!(!is_admitted(&lab, &pair).await, "{what}");
     }
     assert!(lab.records().await.is_empty() && lab.counted.kinds().is_empty());
 }
@@ -118,7 +118,7 @@ async fn each_connection_proves_its_certificate_again() {
 #[tokio::test]
 async fn an_authority_that_is_taken_away_ends_also_connections_that_are_open() {
     let lab = Lab::remote().await;
-    let mut client = lab.as_holder_of(OPERATOR).await;
+    let mut client = lab.connect_as(OPERATOR).await;
     client.status().await.unwrap();
     let another = Authority::new("operators");
     fs::write(lab.path("clients.pem"), &another.pem).unwrap();
@@ -133,7 +133,7 @@ async fn an_authority_that_is_taken_away_ends_also_connections_that_are_open() {
         }
     };
     assert!(matches!(refused, CallError::Unmet { cause: Cause::NoRole, .. }), "{refused}");
-    assert!(is_let_in(&lab, &another.sign(OPERATOR)).await);
+    assert!(is_admitted(&lab, &another.sign(OPERATOR)).await);
 }
 
 #[tokio::test]

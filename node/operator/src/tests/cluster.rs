@@ -195,7 +195,7 @@ fn revocation(index: u64) -> LogEntry {
     let target = Target::Status(StatusTarget { list: ListId::new(0xab), index: 7 });
     let revoke = Revoke { owner: region, target, mode: Mode::Cutoff, expires_at: proposed_at };
     let proposal = Proposal::unsigned(header, Command::Revoke(revoke)).unwrap();
-    let payload = EntryPayload::Batch(Batch::of(&proposal).unwrap());
+    let payload = EntryPayload::Batch(Batch::from_proposal(&proposal).unwrap());
     LogEntry { id: LogId { term: 7, leader: node, index }, payload }
 }
 

@@ -131,7 +131,7 @@ impl Lab {
     }
 
     /// Connects with a certificate of the operators' CA for this SAN URI.
-    pub(super) async fn as_holder_of(&self, uri: &str) -> AdminClient {
+    pub(super) async fn connect_as(&self, uri: &str) -> AdminClient {
         self.with(&self.authority.sign(uri)).await.unwrap()
     }
 

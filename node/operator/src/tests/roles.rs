@@ -110,7 +110,7 @@ async fn the_nodes_own_user_may_do_everything_on_the_socket() {
 async fn an_operator_may_do_everything_and_a_viewer_only_look() {
     let lab = Lab::remote().await;
     for (uri, role) in [(VIEWER, Role::Viewer), (OPERATOR, Role::Operator)] {
-        let mut client = lab.as_holder_of(uri).await;
+        let mut client = lab.connect_as(uri).await;
         for action in Action::ALL {
             let expected = (!role.may(action)).then_some(Cause::NotPermitted);
             assert_eq!(call(&mut client, action).await, expected, "{role} {action}");
@@ -144,7 +144,7 @@ async fn a_caller_that_is_not_listed_is_refused_even_if_it_is_a_node() {
 #[tokio::test]
 async fn one_operator_cannot_crowd_out_the_audit_log() {
     let lab = Lab::remote().await;
-    let mut client = lab.as_holder_of(VIEWER).await;
+    let mut client = lab.connect_as(VIEWER).await;
     let mut refused = None;
     for _ in 0..1_000 {
         // Reading the status needs no disk, so the calls are faster than the rate limit.
@@ -158,7 +158,7 @@ async fn one_operator_cannot_crowd_out_the_audit_log() {
     assert_eq!(refused, Some(Cause::RateLimited));
     assert_eq!(lab.counted.kinds(), [Counted::Stranger("admin_rate_limited")]);
     // The rate limit of the other operator is not affected.
-    assert_eq!(call(&mut lab.as_holder_of(OPERATOR).await, Action::Drain).await, None);
+    assert_eq!(call(&mut lab.connect_as(OPERATOR).await, Action::Drain).await, None);
 }
 
 #[tokio::test]

@@ -34,11 +34,11 @@ pub fn next_tick(period: Duration) -> Instant {
 
 fn period_start(period: Duration) -> Instant {
     let now = Instant::now();
-    ORIGIN.get().map_or(now, |origin| now - passed(now - *origin, period))
+    ORIGIN.get().map_or(now, |origin| now - elapsed_in_period(now - *origin, period))
 }
 
 /// Returns the part of the current period that has passed.
-fn passed(since_origin: Duration, period: Duration) -> Duration {
+fn elapsed_in_period(since_origin: Duration, period: Duration) -> Duration {
     let nanos = since_origin.as_nanos().checked_rem(period.as_nanos()).unwrap_or_default();
     Duration::from_nanos(u64::try_from(nanos).unwrap_or_default())
 }

@@ -84,7 +84,7 @@ impl Activity {
     }
 
     /// Returns a receiver that is notified when [`Self::end`] is called.
-    pub(crate) fn ending(&self) -> watch::Receiver<Option<Duration>> {
+    pub(crate) fn end_signal(&self) -> watch::Receiver<Option<Duration>> {
         self.ending.subscribe()
     }
 
@@ -142,7 +142,7 @@ impl Activity {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(NEVER - 1)
     }
 
-    fn bytes_came(&self) {
+    fn note_bytes_received(&self) {
         if self.bytes_are_heads.load(Ordering::Relaxed)
             && self.in_flight.load(Ordering::Relaxed) == 0
             && self.head_since.load(Ordering::Relaxed) == NEVER
@@ -179,7 +179,7 @@ impl<Io> Watched<Io> {
         Self { io, activity }
     }
 
-    fn wrote<T>(&self, progress: Poll<T>) -> Poll<T> {
+    fn note_write<T>(&self, progress: Poll<T>) -> Poll<T> {
         self.activity.write_waits(progress.is_pending());
         progress
     }
@@ -194,7 +194,7 @@ impl<Io: AsyncRead + Unpin> AsyncRead for Watched<Io> {
         let before = buf.filled().len();
         let progress = Pin::new(&mut self.io).poll_read(cx, buf);
         if buf.filled().len() > before {
-            self.activity.bytes_came();
+            self.activity.note_bytes_received();
         }
         progress
     }
@@ -207,17 +207,17 @@ impl<Io: AsyncWrite + Unpin> AsyncWrite for Watched<Io> {
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         let progress = Pin::new(&mut self.io).poll_write(cx, buf);
-        self.wrote(progress)
+        self.note_write(progress)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let progress = Pin::new(&mut self.io).poll_flush(cx);
-        self.wrote(progress)
+        self.note_write(progress)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let progress = Pin::new(&mut self.io).poll_shutdown(cx);
-        self.wrote(progress)
+        self.note_write(progress)
     }
 
     fn poll_write_vectored(
@@ -226,7 +226,7 @@ impl<Io: AsyncWrite + Unpin> AsyncWrite for Watched<Io> {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let progress = Pin::new(&mut self.io).poll_write_vectored(cx, bufs);
-        self.wrote(progress)
+        self.note_write(progress)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -271,7 +271,7 @@ mod tests {
         let (idle, lapse) = activity.deadline(&limits).unwrap();
         assert!(idle >= activity.started + limits.idle);
         assert_eq!(lapse, Lapse::Idle);
-        activity.bytes_came();
+        activity.note_bytes_received();
         let (head, lapse) = activity.deadline(&limits).unwrap();
         assert!(head < idle);
         assert_eq!(lapse, Lapse::Slow);
@@ -282,7 +282,7 @@ mod tests {
         let limits = Limits::public();
         let activity = activity_after_a_request(Version::HTTP_2);
         let idle = activity.deadline(&limits);
-        activity.bytes_came();
+        activity.note_bytes_received();
         assert_eq!(activity.deadline(&limits), idle);
     }
 }

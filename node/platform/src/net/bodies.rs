@@ -28,7 +28,7 @@ pub(crate) struct Bodies {
 #[derive(Debug, Default)]
 struct Table {
     next: u64,
-    under_way: BTreeMap<u64, UnderWay>,
+    in_progress: BTreeMap<u64, UnderWay>,
 }
 
 #[derive(Debug)]
@@ -57,13 +57,13 @@ impl Bodies {
     pub(crate) fn slot(self: &Arc<Self>, connection: &Arc<Activity>) -> Slot {
         let (sender, kept) = oneshot::channel();
         let mut table = lock(&self.table);
-        if table.under_way.len() >= self.max {
+        if table.in_progress.len() >= self.max {
             table.make_room(connection, self.per_connection);
         }
         let number = table.next;
         table.next += 1;
         let connection = Arc::clone(connection);
-        table.under_way.insert(number, UnderWay { connection, _kept: sender });
+        table.in_progress.insert(number, UnderWay { connection, _kept: sender });
         Slot { bodies: Arc::clone(self), number, kept }
     }
 }
@@ -73,10 +73,10 @@ impl Table {
     /// oldest body.
     fn make_room(&mut self, connection: &Arc<Activity>, share: usize) {
         let is_own = |body: &UnderWay| Arc::ptr_eq(&body.connection, connection);
-        let has_share = self.under_way.values().filter(|body| is_own(body)).count() >= share;
-        let oldest = self.under_way.iter().find(|(_, body)| !has_share || is_own(body));
+        let has_share = self.in_progress.values().filter(|body| is_own(body)).count() >= share;
+        let oldest = self.in_progress.iter().find(|(_, body)| !has_share || is_own(body));
         if let Some(number) = oldest.map(|(number, _)| *number) {
-            self.under_way.remove(&number);
+            self.in_progress.remove(&number);
         }
     }
 }
@@ -90,7 +90,7 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        lock(&self.bodies.table).under_way.remove(&self.number);
+        lock(&self.bodies.table).in_progress.remove(&self.number);
     }
 }
 

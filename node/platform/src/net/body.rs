@@ -118,7 +118,7 @@ impl RequestBody {
 
     /// Returns whether the rest of the body is no longer awaited: its time has expired, or another
     /// body took its slot.
-    fn is_given_up(&mut self, cx: &mut Context<'_>) -> bool {
+    fn is_abandoned(&mut self, cx: &mut Context<'_>) -> bool {
         let Self { deadline, bodies, connection, wait, .. } = self;
         let Wait { timer, slot } = wait.get_or_insert_with(|| Wait {
             timer: Box::pin(tokio::time::sleep_until(*deadline)),
@@ -145,7 +145,7 @@ impl http_body::Body for RequestBody {
         }
         let frame = match Pin::new(&mut self.incoming).poll_frame(cx) {
             Poll::Ready(frame) => frame,
-            Poll::Pending if self.is_given_up(cx) => {
+            Poll::Pending if self.is_abandoned(cx) => {
                 self.wait = None;
                 let left = self.deadline.saturating_duration_since(Instant::now());
                 let read_time = self.read_time.saturating_sub(left);

@@ -24,7 +24,7 @@ use crate::net::body::RequestBody;
 use crate::net::limits::Limits;
 use crate::net::listener::{Remote, RemoteOrigin};
 use crate::net::protocol::builder;
-use crate::net::streaming::kept;
+use crate::net::streaming::track_long_lived;
 use crate::net::target::names_one_addressee;
 use crate::net::tls::{ALPN_HTTP2, Tls};
 use crate::telemetry::metrics::ConnectionMeters;
@@ -80,7 +80,7 @@ pub(crate) async fn serve_connection<S: Answers>(
         let remote = Remote { origin, certificates: None };
         return serve_http(&shared, &shared.either, boxed(io), remote, activity).await;
     };
-    let mut ending = activity.ending();
+    let mut ending = activity.end_signal();
     let handshake = tokio::time::timeout(shared.limits.handshake, acceptor.accept(io));
     let stream = tokio::select! {
         _ = ending.wait_for(Option::is_some) => return,
@@ -165,7 +165,7 @@ fn serve_http<'a, S: Answers>(
         let activity = Arc::clone(&session.activity);
         let in_flight = activity.begin(request.version());
         let answer = answer(&session, request);
-        async move { answer.await.map(|response| kept(response, in_flight, &activity)) }
+        async move { answer.await.map(|response| track_long_lived(response, in_flight, &activity)) }
     });
     let connection = builder.serve_connection(io, service);
     Box::pin(async move { drive(connection, &activity, shared).await })
@@ -185,12 +185,12 @@ fn answer<S: Answers>(
     async move {
         match routed {
             Some(routed) => routed.await,
-            None => Ok(misaddressed()),
+            None => Ok(bad_host_response()),
         }
     }
 }
 
-fn misaddressed() -> Response<Body> {
+fn bad_host_response() -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::BAD_REQUEST;
     let close = header::HeaderValue::from_static("close");
@@ -205,7 +205,7 @@ where
     C::Error: std::fmt::Debug,
 {
     let mut connection = pin!(connection);
-    let (mut ending, mut is_ending) = (activity.ending(), false);
+    let (mut ending, mut is_ending) = (activity.end_signal(), false);
     let mut farewell: Option<Instant> = None;
     loop {
         // An incomplete head always expires a full `header_read` after it started, so checking at

@@ -65,7 +65,7 @@ impl fmt::Display for RemoteOrigin {
     /// Formats the origin for logs. An address is reduced to its network.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Network(address) => TruncatedAddress::of(address.ip()).fmt(f),
+            Self::Network(address) => TruncatedAddress::new(address.ip()).fmt(f),
             Self::Local { uid } => write!(f, "user {uid}"),
         }
     }

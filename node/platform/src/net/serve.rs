@@ -110,7 +110,7 @@ pub async fn next_connection<L: Listener>(
     loop {
         match listener.accept().await {
             Ok(accepted) => return accepted,
-            Err(error) if is_of_one_connection(&error) => {}
+            Err(error) if is_connection_error(&error) => {}
             Err(error) => {
                 // The system is out of file descriptors or memory until other connections end.
                 if !logged {
@@ -124,7 +124,7 @@ pub async fn next_connection<L: Listener>(
 }
 
 /// Returns whether the error concerns a single lost connection and not the listener.
-fn is_of_one_connection(error: &std::io::Error) -> bool {
+fn is_connection_error(error: &std::io::Error) -> bool {
     use std::io::ErrorKind as Kind;
     matches!(
         error.kind(),

@@ -25,7 +25,7 @@ pub struct LongLived;
 
 /// Returns the response. If it is marked as long-lived, its request counts as in progress until the
 /// body ends.
-pub(crate) fn kept(
+pub(crate) fn track_long_lived(
     response: Response<Body>,
     in_flight: InFlight,
     activity: &Arc<Activity>,

@@ -42,7 +42,7 @@ pub struct Ownership {
 
 impl Ownership {
     /// Reads the ownership of an open file.
-    pub(super) fn of(file: &File) -> io::Result<Self> {
+    pub(super) fn from_file(file: &File) -> io::Result<Self> {
         Ok(Self::new(&file.metadata()?, fstatvfs(file)))
     }
 
@@ -85,7 +85,7 @@ impl Ownership {
     }
 
     /// Returns the command or setting that gives this process access to a file of another user.
-    pub(super) fn way_in(self, path: &Path) -> String {
+    pub(super) fn access_remedy(self, path: &Path) -> String {
         if self.read_only {
             return SET_AT_MOUNT.to_owned();
         }
@@ -186,9 +186,9 @@ mod tests {
         ] {
             assert_eq!(found.remedy(path), remedy, "{found:?}");
         }
-        assert_eq!(mounted(ROOT).way_in(path), SET_AT_MOUNT);
+        assert_eq!(mounted(ROOT).access_remedy(path), SET_AT_MOUNT);
         let way_in = "run `chown 998 /etc/pin` as root, or run this command as uid 1000";
-        assert_eq!(file(OTHER, 0o600).way_in(path), way_in);
+        assert_eq!(file(OTHER, 0o600).access_remedy(path), way_in);
     }
 
     #[test]

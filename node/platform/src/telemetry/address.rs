@@ -18,7 +18,7 @@ pub struct TruncatedAddress(IpAddr);
 impl TruncatedAddress {
     /// Returns the network of `address`. An IPv4-mapped address is treated as IPv4.
     #[must_use]
-    pub fn of(address: IpAddr) -> Self {
+    pub fn new(address: IpAddr) -> Self {
         Self(match address.to_canonical() {
             IpAddr::V4(v4) => IpAddr::V4(Ipv4Addr::from_bits(
                 v4.to_bits() & (u32::MAX << (u32::BITS - IPV4_BITS_KEPT)),
@@ -49,7 +49,7 @@ mod tests {
             ("2001:db8:1:2:3:4:5:6", "2001:db8:1::/48"),
             ("::1", "::/48"),
         ] {
-            assert_eq!(TruncatedAddress::of(address.parse().unwrap()).to_string(), shown);
+            assert_eq!(TruncatedAddress::new(address.parse().unwrap()).to_string(), shown);
         }
     }
 }

@@ -26,7 +26,7 @@ impl TraceParent {
     /// Reads the trace of a request. Returns `None` if the header is missing, repeated or invalid,
     /// as section 4.3 requires. Of a later version, only the known fields are used.
     #[must_use]
-    pub fn of(headers: &HeaderMap) -> Option<Self> {
+    pub fn from_headers(headers: &HeaderMap) -> Option<Self> {
         let mut values = headers.get_all(TRACEPARENT).iter();
         let (Some(value), None) = (values.next(), values.next()) else { return None };
         let mut fields = value.to_str().ok()?.split('-');
@@ -82,7 +82,7 @@ mod tests {
     fn read(values: &[&str]) -> Option<TraceParent> {
         let headers =
             values.iter().map(|value| (TRACEPARENT, value.parse::<HeaderValue>().unwrap()));
-        TraceParent::of(&headers.collect())
+        TraceParent::from_headers(&headers.collect())
     }
 
     #[test]

@@ -228,12 +228,12 @@ impl Following {
             let as_of = kept.as_of(read.2);
             (read, as_of)
         };
-        let mut at = position.back(events.len());
+        let mut at = position.rewind(events.len());
         if reset {
             position::write_reset(text, at);
         }
         for status in &events {
-            at = at.forth();
+            at = at.advance();
             position::write_event(text, at, &self.feed.lists, *status);
         }
         self.position = Some(position);

@@ -28,13 +28,13 @@ impl Position {
     }
 
     /// Returns the position this many events earlier.
-    pub(super) fn back(self, events: usize) -> Self {
+    pub(super) fn rewind(self, events: usize) -> Self {
         let events = u64::try_from(events).unwrap_or(u64::MAX);
         Self { number: self.number.saturating_sub(events), ..self }
     }
 
     /// Returns the position one event later.
-    pub(super) const fn forth(self) -> Self {
+    pub(super) const fn advance(self) -> Self {
         Self { number: self.number.saturating_add(1), ..self }
     }
 }
@@ -103,8 +103,8 @@ mod tests {
         let at = Position { epoch: 1, number: 7 };
         write_reset(&mut text, at);
         let status = StatusReference { list: ListId::new(0xab), index: 5 };
-        write_event(&mut text, at.forth(), "https://eu.example/statuslists/", status);
-        write_as_of(&mut text, at.forth(), UnixTime::from_seconds(100));
+        write_event(&mut text, at.advance(), "https://eu.example/statuslists/", status);
+        write_as_of(&mut text, at.advance(), UnixTime::from_seconds(100));
         let expected = "event: reset\nid: 0000000000000001-7\ndata: {}\n\n\
              event: revoked\nid: 0000000000000001-8\n\
              data: {\"list\":\"https://eu.example/statuslists/00000000000000ab\",\"index\":5}\n\n\

@@ -30,7 +30,7 @@ impl Access {
         Some(Self { said, since: None })
     }
 
-    pub(crate) fn since_when(self, since: u64) -> Self {
+    pub(crate) fn with_since(self, since: u64) -> Self {
         Self { since: Some(since), ..self }
     }
 

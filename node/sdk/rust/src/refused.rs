@@ -204,11 +204,11 @@ impl Refused {
         Self { due, ..self }
     }
 
-    pub(crate) fn since_when(self, since: Option<u64>) -> Self {
+    pub(crate) fn with_since(self, since: Option<u64>) -> Self {
         Self { since, ..self }
     }
 
-    pub(crate) fn under(self, scheme: Scheme) -> Self {
+    pub(crate) fn with_scheme(self, scheme: Scheme) -> Self {
         Self { scheme, ..self }
     }
 

@@ -143,7 +143,7 @@ impl Service {
             proof.map_or(Ok(()), |proof| lock(&self.proofs).add(proof, now))?;
             Ok((access, due))
         });
-        verified.map_err(|refused| refused.under(scheme))
+        verified.map_err(|refused| refused.with_scheme(scheme))
     }
 
     /// Returns a verified token. One that was seen before is not verified again.
@@ -273,7 +273,7 @@ impl Service {
         now: UnixTime,
         tried: &[Due],
     ) -> Result<(Access, Vec<Due>), Refused> {
-        let (status, due) = self.status_of(token.issuer, token.begins, token.status, now)?;
+        let (status, due) = self.token_status(token.issuer, token.begins, token.status, now)?;
         let access = match status {
             Status::Valid => token.access.clone(),
             Status::Revoked => return Err(Reason::Revoked.into()),
@@ -282,9 +282,9 @@ impl Service {
                     Due { issuer: token.issuer, document: Document::List(token.status.list) };
                 let needed = due.contains(&list).then_some(list);
                 if !self.accept_unknown || needed.is_some_and(|list| !tried.contains(&list)) {
-                    return Err(Refused::from(Reason::Unknown).since_when(since).until(needed));
+                    return Err(Refused::from(Reason::Unknown).with_since(since).until(needed));
                 }
-                token.access.clone().since_when(since.unwrap_or_default())
+                token.access.clone().with_since(since.unwrap_or_default())
             }
         };
         Ok((access, due))
@@ -304,11 +304,11 @@ impl Service {
         let status = claims.get("status");
         let status = status.and_then(|status| StatusReference::from_claim(status, &issuer.issuer));
         let begins = claims.get("iat").map_or(Some(now), numeric_date).ok_or(Reason::Malformed)?;
-        self.status_of(position, begins, status.ok_or(Reason::Malformed)?, now)
+        self.token_status(position, begins, status.ok_or(Reason::Malformed)?, now)
     }
 
     /// Checks what depends on the age of documents. The list is the first one that is due.
-    fn status_of(
+    fn token_status(
         &self,
         position: usize,
         begins: UnixTime,

@@ -201,7 +201,7 @@ impl Documents {
             ttl: LIST_TTL,
             as_of: Some(state.cut_off.unwrap_or(now)),
         };
-        let payload = publication.payload(&StatusArray::of_marks(&state.revoked)).unwrap();
+        let payload = publication.payload(&StatusArray::from_marks(&state.revoked)).unwrap();
         self.sign(TYP_STATUS_LIST, &payload)
     }
 

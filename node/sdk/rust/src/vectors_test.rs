@@ -68,12 +68,12 @@ fn take(service: &Service, vectors: &Value, step: &Value, now: UnixTime) {
 fn ask(service: &Service, step: &Value, now: UnixTime) -> Map<String, Value> {
     let mut given = match step["claims"].as_object() {
         Some(claims) => match service.status(claims, now) {
-            Ok((status, due)) => of_status(service, status, &due),
-            Err(refused) => of_refused(service, &refused, false),
+            Ok((status, due)) => describe_status(service, status, &due),
+            Err(refused) => describe_rejection(service, &refused, false),
         },
         None => match verify(service, step, now) {
-            Ok((access, due)) => of_access(service, &access, &due),
-            Err(refused) => of_refused(service, &refused, true),
+            Ok((access, due)) => describe_access(service, &access, &due),
+            Err(refused) => describe_rejection(service, &refused, true),
         },
     };
     given.retain(|_, value| !value.is_null());
@@ -113,7 +113,7 @@ fn object(value: Value) -> Map<String, Value> {
     members
 }
 
-fn of_status(service: &Service, status: Status, due: &[Due]) -> Map<String, Value> {
+fn describe_status(service: &Service, status: Status, due: &[Due]) -> Map<String, Value> {
     let (answer, since) = match status {
         Status::Valid => ("valid", None),
         Status::Revoked => ("revoked", None),
@@ -122,7 +122,11 @@ fn of_status(service: &Service, status: Status, due: &[Due]) -> Map<String, Valu
     object(json!({ "answer": answer, "since": since, "due": named(service, due) }))
 }
 
-fn of_refused(service: &Service, refused: &Refused, is_request: bool) -> Map<String, Value> {
+fn describe_rejection(
+    service: &Service,
+    refused: &Refused,
+    is_request: bool,
+) -> Map<String, Value> {
     let mut given = object(json!({
         "answer": refused.reason().as_str(),
         "since": refused.since(),
@@ -130,13 +134,13 @@ fn of_refused(service: &Service, refused: &Refused, is_request: bool) -> Map<Str
     }));
     if is_request {
         given.insert("status".to_owned(), refused.status().as_u16().into());
-        given.insert("headers".to_owned(), of_headers(&refused.headers()));
+        given.insert("headers".to_owned(), describe_headers(&refused.headers()));
     }
     given
 }
 
 /// Returns headers with their names as the vectors write them.
-fn of_headers(headers: &HeaderMap) -> Value {
+fn describe_headers(headers: &HeaderMap) -> Value {
     let names =
         [(header::RETRY_AFTER, "Retry-After"), (header::WWW_AUTHENTICATE, "WWW-Authenticate")];
     assert_eq!(headers.len(), 1);
@@ -145,7 +149,7 @@ fn of_headers(headers: &HeaderMap) -> Value {
     json!({ *name: value.to_str().unwrap() })
 }
 
-fn of_access(service: &Service, access: &Access, due: &[Due]) -> Map<String, Value> {
+fn describe_access(service: &Service, access: &Access, due: &[Due]) -> Map<String, Value> {
     let scopes: BTreeSet<&str> = access.scopes().collect();
     object(json!({
         "answer": "valid",

@@ -124,8 +124,8 @@ impl Verifier {
     /// # Errors
     /// Returns the reason why the request must not be served.
     pub async fn verify(&self, request: &Request<'_>, scopes: &[&str]) -> Result<Access, Refused> {
-        let authorization = joined(request.headers, header::AUTHORIZATION);
-        let proof = joined(request.headers, PROOF);
+        let authorization = joined_header(request.headers, header::AUTHORIZATION);
+        let proof = joined_header(request.headers, PROOF);
         let presented = Presented {
             authorization: &authorization,
             proof: &proof,
@@ -154,7 +154,7 @@ impl Verifier {
         let Some(renewal) = renewals.into_iter().next().filter(|_| status != Status::Valid) else {
             return Ok(status);
         };
-        finished(renewal, Instant::now() + WAIT).await;
+        wait_for_renewal(renewal, Instant::now() + WAIT).await;
         service.status(claims, now()).map(|(status, _)| status)
     }
 
@@ -188,7 +188,7 @@ impl Verifier {
                 return Err(refused);
             };
             tried.push(due);
-            finished(self.renew(due), deadline).await;
+            wait_for_renewal(self.renew(due), deadline).await;
         }
     }
 
@@ -327,13 +327,13 @@ impl Known {
 }
 
 /// Waits until a renewal is finished, but not after the deadline.
-async fn finished(mut renewal: Renewal, deadline: Instant) {
+async fn wait_for_renewal(mut renewal: Renewal, deadline: Instant) {
     drop(timeout_at(deadline, renewal.wait_for(Option::is_some)).await);
 }
 
 /// Returns a header. Several with the same name are joined (RFC 9110 section 5.3), and then are no
 /// valid token.
-fn joined(headers: &HeaderMap, name: HeaderName) -> Cow<'_, str> {
+fn joined_header(headers: &HeaderMap, name: HeaderName) -> Cow<'_, str> {
     let mut values = headers.get_all(name).iter().map(|value| value.to_str().unwrap_or_default());
     let first = values.next().unwrap_or_default();
     values.fold(Cow::Borrowed(first), |all, value| Cow::Owned(format!("{all}, {value}")))

@@ -29,7 +29,7 @@ fn headers(token: &str) -> HeaderMap {
 /// has the region's documents. It answers without them after two seconds.
 async fn refused(verifier: &Verifier, token: &str) -> Option<Reason> {
     for _ in 0..600 {
-        let reason = refused_now(verifier, token).await;
+        let reason = current_refusal(verifier, token).await;
         if reason != Some(Reason::Unavailable) {
             return reason;
         }
@@ -38,7 +38,7 @@ async fn refused(verifier: &Verifier, token: &str) -> Option<Reason> {
     Some(Reason::Unavailable)
 }
 
-async fn refused_now(verifier: &Verifier, token: &str) -> Option<Reason> {
+async fn current_refusal(verifier: &Verifier, token: &str) -> Option<Reason> {
     let (method, uri, headers) = (Method::GET, Uri::from_static("/orders"), headers(token));
     let request = Request { method: &method, uri: &uri, headers: &headers, certificate: None };
     verifier.verify(&request, &[]).await.err().map(|refused| refused.reason())
@@ -129,7 +129,7 @@ async fn without_its_region_a_service_answers_that_it_is_unavailable() {
     let (issuer, token) = (region.issuer.clone(), region.token(""));
     drop(region);
     let verifier = Verifier::new(&Config::new(&issuer, AUDIENCE)).unwrap();
-    assert_eq!(refused_now(&verifier, &token).await, Some(Reason::Unavailable));
+    assert_eq!(current_refusal(&verifier, &token).await, Some(Reason::Unavailable));
 }
 
 #[tokio::test]
@@ -151,7 +151,7 @@ async fn the_answer_of_the_home_region_decides_about_the_token_of_a_stand_in() {
         let mut answers = Vec::new();
         while answers.last() != Some(&expected) {
             assert!(answers.len() < 10, "{status}: {answers:?}");
-            answers.push(refused_now(&verifier(&home.issuer), &token).await);
+            answers.push(current_refusal(&verifier(&home.issuer), &token).await);
         }
     }
     assert_eq!(refused(&verifier("http://127.0.0.1:1"), &token).await, None);

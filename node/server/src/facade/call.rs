@@ -157,7 +157,7 @@ impl<'f> Call<'f> {
         let (name, endpoint) = (&client.client().id, self.endpoint.name());
         // A node that cannot keep up must not write a record for each request. A gateway asks about
         // requests of others, who must not cause a record each.
-        let is_of_others = id.is_about_text() || self.endpoint == Endpoint::Verify;
+        let is_of_others = id.concerns_presented_token() || self.endpoint == Endpoint::Verify;
         // A blocked service continues to ask about each request that it gets.
         let is_blocked = id == refusal::CLIENT_BLOCKED && self.endpoint != Endpoint::Token;
         let is_counted = is_of_others || is_blocked || id == refusal::OVERLOADED;
@@ -193,12 +193,12 @@ impl<'f> Call<'f> {
         let SharedState { audit, counted, .. } = self.shared;
         if let Some(kind) = kind.clone().filter(|kind| !counted.reserve_record(kind)) {
             if let Some(replay) = replay {
-                audit.use_up(replay).await.map_err(|e| unrecorded(&e))?;
+                audit.use_up(replay).await.map_err(|e| audit_refusal(&e))?;
             }
             counted.count(kind, self.now);
             return Ok(());
         }
-        let item = AuditItem::of(record).map_err(|_| refusal::INTERNAL_FAULT)?;
+        let item = AuditItem::from_record(record).map_err(|_| refusal::INTERNAL_FAULT)?;
         let item = match replay {
             Some(replay) => item.once(replay),
             None => item,
@@ -206,7 +206,7 @@ impl<'f> Call<'f> {
         match (audit.record(item).await, kind) {
             (Ok(_), _) => {}
             (Err(_), Some(kind)) if replay.is_none() => counted.count(kind, self.now),
-            (Err(error), _) => return Err(unrecorded(&error)),
+            (Err(error), _) => return Err(audit_refusal(&error)),
         }
         Ok(())
     }
@@ -218,7 +218,7 @@ pub(super) fn fresh_nonce(facade: &Facade) -> String {
 }
 
 /// Returns the refusal of a request whose record could not be saved.
-pub(super) fn unrecorded(error: &RecordError) -> Refused {
+pub(super) fn audit_refusal(error: &RecordError) -> Refused {
     match error {
         RecordError::Replayed { .. } => refusal::CLIENT_ASSERTION_REPLAYED
             .because("an earlier request has used the assertion, and it is valid once")
@@ -233,6 +233,6 @@ pub(super) fn unrecorded(error: &RecordError) -> Refused {
 }
 
 /// Returns the refusal of a request for which the key store made no signature.
-pub(super) const fn unsigned(error: &IssueError) -> RefusalId {
+pub(super) const fn signing_refusal(error: &IssueError) -> RefusalId {
     if error.is_overload() { refusal::OVERLOADED } else { refusal::SIGNING_UNAVAILABLE }
 }

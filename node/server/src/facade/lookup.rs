@@ -28,7 +28,7 @@ pub(super) async fn find(
     facade: &Facade,
     text: &str,
 ) -> Result<Option<Arc<RegionalToken>>, StoredTokenError> {
-    if OpaqueToken::is_one(OpaqueUse::Access, text) {
+    if OpaqueToken::is_well_formed(OpaqueUse::Access, text) {
         find_opaque(facade, text, LookupSender::Client).await
     } else {
         Ok(find_signed(facade, text).0)
@@ -48,7 +48,7 @@ pub(super) async fn find_opaque(
     // A stand-in stores the tokens of all its issuers in one database.
     let issuer = facade.policy.issuer.as_str();
     let stored = stored.filter(|stored| stored.get("iss").and_then(Value::as_str) == Some(issuer));
-    let token = stored.and_then(|stored| RegionalToken::of_stored(&stored, issuer));
+    let token = stored.and_then(|stored| RegionalToken::from_stored(&stored, issuer));
     let Some(token) = token else { return Ok(None) };
     let token = Arc::new(token.open(&facade.seal));
     facade.tokens.keep(&digest, &token);
@@ -56,7 +56,7 @@ pub(super) async fn find_opaque(
 }
 
 /// Adds the stored claims to a token. If they were deleted, the token is no longer active.
-pub(super) async fn completed(
+pub(super) async fn add_stored_claims(
     facade: &Facade,
     text: &str,
     token: Arc<RegionalToken>,
@@ -75,7 +75,7 @@ pub(super) async fn find_login(
     facade: &Facade,
     refresh_token: &str,
 ) -> Result<Option<StoredLogin>, StoredTokenError> {
-    if !OpaqueToken::is_one(OpaqueUse::Refresh, refresh_token) {
+    if !OpaqueToken::is_well_formed(OpaqueUse::Refresh, refresh_token) {
         return Ok(None);
     }
     let stored =
@@ -134,7 +134,7 @@ fn verify(facade: &Facade, jws: &UnverifiedJws, digest: &[u8; 32]) -> Option<Arc
     let jwk = facade.issuer.keys().verifying_token(jws.kid()?)?;
     let issuer = &facade.policy.issuer;
     let token = match facade.issuer.recognise(jws) {
-        Some(genuine) => RegionalToken::of_genuine(genuine, issuer)?,
+        Some(genuine) => RegionalToken::from_genuine(genuine, issuer)?,
         None => RegionalToken::verify(jws, &JwkSet::from_keys([jwk]), issuer)?,
     };
     let token = Arc::new(token.open(&facade.seal));

@@ -33,7 +33,7 @@ pub use message::{
     form, request_id,
 };
 pub(crate) use neighbours::Neighbours;
-pub use router::{keys_router, router, unserved};
+pub use router::{keys_router, router, stack_refusal_response};
 pub use state::{
     Facade,
     documents::{Documents, DocumentsError},

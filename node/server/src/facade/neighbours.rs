@@ -50,11 +50,11 @@ impl Neighbours {
     ) -> Result<StandInAnswer, ControlError> {
         let mut known = self.facade.policy().region_numbers.iter();
         let Some((name, _)) = known.find(|(_, number)| **number == from) else {
-            return Err(refused("this region does not know the region that asks"));
+            return Err(local_error("this region does not know the region that asks"));
         };
         if *name == self.facade.policy().region {
             let runs = self.drills.is_region_lost().then(StandInAnswer::default);
-            return runs.ok_or_else(|| refused("this node runs no drill of its region"));
+            return runs.ok_or_else(|| local_error("this node runs no drill of its region"));
         }
         let statement = match question.attest {
             Some(digest) => Some(self.attest(name, from, &digest).await?),
@@ -66,7 +66,7 @@ impl Neighbours {
             None if statement.is_some() => {
                 Ok(StandInAnswer { statement, ..StandInAnswer::default() })
             }
-            None => Err(refused("this region has no `[[stand_in]]` for the region that asks")),
+            None => Err(local_error("this region has no `[[stand_in]]` for the region that asks")),
         }
     }
 
@@ -79,10 +79,10 @@ impl Neighbours {
     ) -> Result<String, ControlError> {
         let SharedState { audit, store, clock, .. } = &self.facade.shared;
         if audit.halted().is_some() {
-            return Err(refused("the audit log of the region that was asked is halted"));
+            return Err(local_error("the audit log of the region that was asked is halted"));
         }
         if !self.may_sign(from, clock.monotonic()) {
-            return Err(refused(&format!(
+            return Err(local_error(&format!(
                 "a region signs one report of another in {} s: repeat the command after that time",
                 SIGNED_INTERVAL.as_secs()
             )));
@@ -123,6 +123,6 @@ impl Neighbours {
     }
 }
 
-fn refused(text: &str) -> ControlError {
+fn local_error(text: &str) -> ControlError {
     ControlError::Local(text.to_owned())
 }

@@ -50,7 +50,7 @@ pub(super) async fn serve(facade: &Facade, endpoint: Endpoint, request: Request)
     let body = read_body(body).await;
     facade.shared.view_age.catch_up().await;
     let call = Call::begin(facade, endpoint, started, &parts);
-    let trace = TraceParent::of(&parts.headers);
+    let trace = TraceParent::from_headers(&parts.headers);
     let outcome = traced(trace.clone(), call.run(&parts, body)).await;
     let refused = outcome.as_ref().err().map(|refused| refused.refusal.id);
     let mut response = match outcome {
@@ -167,7 +167,7 @@ impl<'f> Call<'f> {
 
     async fn admit(&self, parts: &Parts, form: &Form) -> Result<AuthenticatedClient<'f>, Refused> {
         let mut credentials = if self.is_asked_by_url(parts) {
-            credentials::of_gateway(&parts.headers)?
+            credentials::from_gateway_headers(&parts.headers)?
         } else {
             credentials::collect(&parts.headers, form)?
         };
@@ -233,7 +233,7 @@ impl<'f> Call<'f> {
         if shared.client_keys.is_empty() && !policy.authenticates_workloads() {
             return Ok(None);
         }
-        let Some(claimed) = ClaimedKey::of(policy, assertion) else { return Ok(None) };
+        let Some(claimed) = ClaimedKey::from_assertion(policy, assertion) else { return Ok(None) };
         let (issuers, address, unavailable) = match claimed.source {
             KeySource::Client(url) => (&shared.client_keys, url, refusal::CLIENT_KEYS_UNAVAILABLE),
             KeySource::Provider(iss) => (&shared.keys, iss, refusal::ISSUER_KEYS_UNAVAILABLE),
@@ -268,7 +268,7 @@ impl<'f> Call<'f> {
     fn unauthenticated(&self, credentials: &ClientCredentials, refusal: Refusal) -> Refusal {
         let id = refusal.id;
         let introspects = self.endpoint == Endpoint::Introspect;
-        let goes_by_time = match credentials {
+        let depends_on_time = match credentials {
             ClientCredentials::Assertion { .. } => id == refusal::CLIENT_ASSERTION_TIME,
             // These refusals do not say if the cause was the time.
             ClientCredentials::Attestation(_) | ClientCredentials::Certificate { .. } => true,
@@ -278,7 +278,7 @@ impl<'f> Call<'f> {
         };
         if introspects && id == refusal::CLIENT_AUTHENTICATION_MISSING {
             refusal::INTROSPECTION_UNAUTHENTICATED.into()
-        } else if goes_by_time {
+        } else if depends_on_time {
             self.judged_by_clock(refusal)
         } else {
             refusal

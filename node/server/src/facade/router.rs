@@ -37,7 +37,7 @@ pub fn router(facade: Arc<Facade>) -> Router {
         .fallback(unknown_address)
         .method_not_allowed_fallback(wrong_method);
     if !foreign.is_empty() {
-        routes = routes.layer(from_fn_with_state((Arc::clone(&facade), foreign), right_region));
+        routes = routes.layer(from_fn_with_state((Arc::clone(&facade), foreign), check_host));
     }
     routes.with_state(facade)
 }
@@ -80,7 +80,7 @@ fn endpoints(facade: &Arc<Facade>) -> Router<Arc<Facade>> {
 }
 
 /// Creates the response for a request that reached no handler.
-pub fn unserved(facade: &Facade, why: Unserved, id: Option<&RequestId>) -> Response {
+pub fn stack_refusal_response(facade: &Facade, why: Unserved, id: Option<&RequestId>) -> Response {
     let refusal = match why {
         Unserved::ContentEncoded => refusal::CONTENT_TYPE_UNSUPPORTED,
         Unserved::Overloaded | Unserved::TimedOut => refusal::OVERLOADED,
@@ -100,7 +100,7 @@ async fn wrong_method(State(facade): State<Arc<Facade>>, request: Request) -> Re
 }
 
 /// Refuses a request for another region's host, because its sender expects that region's policy.
-async fn right_region(
+async fn check_host(
     State((facade, foreign)): State<(Arc<Facade>, Arc<[Host]>)>,
     request: Request,
     next: Next,
@@ -121,7 +121,7 @@ struct Host {
 }
 
 impl Host {
-    fn of(issuer: &str) -> Option<Self> {
+    fn from_issuer(issuer: &str) -> Option<Self> {
         let uri = issuer.parse::<Uri>().ok()?;
         let default_port = if uri.scheme() == Some(&Scheme::HTTP) { 80 } else { 443 };
         Some(Self { authority: uri.authority()?.clone(), default_port })
@@ -135,8 +135,8 @@ impl Host {
 }
 
 fn foreign_hosts(facade: &Facade) -> Arc<[Host]> {
-    let own = Host::of(&facade.policy.issuer);
+    let own = Host::from_issuer(&facade.policy.issuer);
     let is_own = |host: &Host| own.as_ref().is_some_and(|own| own.is(&host.authority));
-    let all = facade.policy.region_issuers.values().filter_map(|issuer| Host::of(issuer));
+    let all = facade.policy.region_issuers.values().filter_map(|issuer| Host::from_issuer(issuer));
     all.filter(|host| !is_own(host)).collect()
 }

@@ -46,7 +46,7 @@ pub(super) struct Serving {
 }
 
 /// Creates the tasks that every node runs.
-pub(super) fn of_region(serving: &Serving) -> Tasks {
+pub(super) fn region_tasks(serving: &Serving) -> Tasks {
     let Serving { facade, state, store, key_rotator, health, seams, audit, .. } = serving;
     let mut parts = Tasks::default();
     for issuer in std::iter::once(facade).chain(facade.stand_ins()) {

@@ -55,7 +55,9 @@ impl OperatorsView {
         let stand_in = self.consensus.region_number(stand_in)?;
         let question = StandInQuestion { begins, attest: None };
         let state = match self.consensus.ask_region(stand_in, question).await {
-            Ok(answer) => StandInState::of(answer.refusal.as_deref(), !answer.faults.is_empty()),
+            Ok(answer) => {
+                StandInState::from_answer(answer.refusal.as_deref(), !answer.faults.is_empty())
+            }
             Err(_) => StandInState::Silent,
         };
         Ok(state.obstacle())
@@ -64,7 +66,7 @@ impl OperatorsView {
 
 impl Cluster for OperatorsView {
     fn status(&self) -> ClusterStatus {
-        let view = ViewStatus::of(&self.bounds, &self.view_age.facts());
+        let view = ViewStatus::new(&self.bounds, &self.view_age.facts());
         let drill = self.drills.status();
         let mut status = ClusterStatus { view: Some(view), drill, ..self.consensus.status() };
         for other in self.facade.stand_ins() {
@@ -143,14 +145,14 @@ impl Cluster for OperatorsView {
         let operator = operator.to_owned();
         Box::pin(async move {
             if self.drills.current().is_some() {
-                return Err(ControlError::DrillUnderWay);
+                return Err(ControlError::DrillInProgress);
             }
             if let Some(obstacle) = self.obstacle(&plan, true).await? {
                 return Err(ControlError::Obstacle(obstacle));
             }
             let leaves = plan.stand_in.is_some();
             let departure = self.drills.begin(plan, &operator);
-            let departure = departure.ok_or(ControlError::DrillUnderWay)?;
+            let departure = departure.ok_or(ControlError::DrillInProgress)?;
             if !leaves {
                 return Ok(());
             }

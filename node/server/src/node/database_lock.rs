@@ -22,7 +22,7 @@ const CLOCK: &str = "clock of the database";
 pub(super) fn view_age(hold: Option<&Hold>, clock: &Arc<dyn Clock>) -> Arc<ViewAge> {
     let clock = Arc::clone(clock);
     Arc::new(match hold {
-        Some(_) => ViewAge::of_holder(clock),
+        Some(_) => ViewAge::for_database_holder(clock),
         None => ViewAge::alone(clock),
     })
 }

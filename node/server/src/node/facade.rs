@@ -104,7 +104,7 @@ impl Prepared {
         let client_keys = client_keys(policies, machine)?;
         let other = |home: &RegionPolicy| {
             let (pairwise, seal) = stand_in_keys(keys, &seal, home)?;
-            let served = served(home, pairwise, seal, &held, configured, machine)?;
+            let served = build_served_region(home, pairwise, seal, &held, configured, machine)?;
             Ok((served, issuer_keys(home, configured, machine)?))
         };
         let stand_ins = stand_ins.iter().map(other).collect::<Result<_, StartError>>()?;
@@ -112,7 +112,7 @@ impl Prepared {
             (Arc::clone(&machine.seams().entropy), metrics.status_lists.clone());
         Ok(Self {
             feed: Arc::new(Feed::new(&policy.issuer, entropy, meters)?),
-            own: served(policy, pairwise, seal, &held, configured, machine)?,
+            own: build_served_region(policy, pairwise, seal, &held, configured, machine)?,
             stand_ins,
             client_keys,
             neighbours,
@@ -181,7 +181,7 @@ impl Prepared {
 }
 
 /// Prepares the parts for the users of a region: this one, or one that it stands in for.
-fn served(
+fn build_served_region(
     policy: &RegionPolicy,
     pairwise: PairwiseKey,
     seal: SealKeys,
@@ -199,7 +199,7 @@ fn served(
     Ok(Served {
         introspector: introspector(policy, configured, machine)?,
         documents: Documents { certificates: keys.certificates, ..documents },
-        authorities: ClientAuthorities::of(policy)?,
+        authorities: ClientAuthorities::load(policy)?,
         rates: rates(policy, machine.seams()),
         policy: Arc::new(policy.clone()),
         pairwise,

@@ -65,7 +65,7 @@ impl HealthExchange {
     fn answer_others(&self) {
         let (health, age) = (Arc::clone(&self.health), Arc::clone(&self.age));
         let (asked, own) = (Arc::clone(&self.asked), self.consensus.own().region);
-        self.consensus.tell_health(Box::new(move |region| {
+        self.consensus.set_health_source(Box::new(move |region| {
             if region == own {
                 asked.notify_one();
             }

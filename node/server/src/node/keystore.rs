@@ -33,7 +33,7 @@ pub(super) fn open_running_key_store(
     tracing::warn!(
         "access tokens are signed by a key in memory, which a key in the key store certifies"
     );
-    let store = Delegating::over(store);
+    let store = Delegating::new(store);
     store.create(Purpose::AccessTokenDelegated, keys.algorithm, seams.clock.now())?;
     Ok(Arc::new(store))
 }

@@ -27,7 +27,7 @@ use super::{Machine, shutdown::OPERATIONS_MAX};
 use crate::facade::{
     Facade, keys_router,
     stack::{StackLimits, StackParts, stack},
-    unserved,
+    stack_refusal_response,
 };
 
 /// The reason why a listener cannot be opened.
@@ -173,7 +173,7 @@ impl<L: Listener> Listeners<L> {
             entropy: self.entropy,
             metrics: Arc::clone(&metrics),
             draining,
-            render: move |why, id: Option<&_>| unserved(&renderer, why, id),
+            render: move |why, id: Option<&_>| stack_refusal_response(&renderer, why, id),
         };
         let public = Server {
             service: stack(endpoints, parts),

@@ -96,14 +96,14 @@ impl MemberMachine for Host {
         exequatur_store::enter(location).await
     }
 
-    async fn occupants(
+    async fn region_nodes(
         &self,
         location: &Location,
         region: &RegionId,
         entrance: Option<&mut Entrance>,
     ) -> Result<Occupants, OpenError> {
         if let Some(entrance) = entrance {
-            return Ok(entrance.occupants(region).await?.unwrap_or_default());
+            return Ok(entrance.region_nodes(region).await?.unwrap_or_default());
         }
         let registrations = exequatur_store::registered(location, region).await?;
         Ok(Occupants { registrations, in_use: false })
@@ -115,7 +115,7 @@ impl MemberMachine for Host {
         region: &RegionId,
     ) -> Result<bool, OpenError> {
         exequatur_store::check_free(location)?;
-        let any = Binding::of_node(region.clone(), LogId(0));
+        let any = Binding::for_node(region.clone(), LogId(0));
         match exequatur_store::open(location, &any, OpenMode::Read).await {
             Ok(store) => {
                 store.close().await;

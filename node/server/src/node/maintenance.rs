@@ -85,7 +85,7 @@ impl Maintenance {
             look.tick().await;
             let status = self.issuer_keys.status();
             fetches.update(&status);
-            self.look(&status);
+            self.poll(&status);
         }
     }
 
@@ -117,14 +117,14 @@ impl Maintenance {
                     self.metrics.ledger_logouts_used_ratio.set(used);
                 }
                 Some(erased) = erasing.join_next() => log_erased(erased),
-                _ = give_back.tick() => memory::give_back(),
+                _ = give_back.tick() => memory::release_free_memory(),
             }
         }
     }
 
-    fn look(&self, status: &[IssuerStatus]) {
+    fn poll(&self, status: &[IssuerStatus]) {
         let audit = &self.audit;
-        match (audit.halted(), audit.trouble()) {
+        match (audit.halted(), audit.fault()) {
             (None, None) => self.conditions.audit.ready(),
             (Some(halt), _) => self.conditions.audit.cannot_issue(halt.to_string()),
             (None, Some(trouble)) => self.conditions.audit.cannot_issue(trouble.to_string()),
@@ -257,7 +257,7 @@ pub(super) async fn flush_counts(counted: &CountedRefusals, audit: &AuditLog) {
 async fn flush_count(counted: &CountedRefusals, audit: &AuditLog, kind: Counted) {
     let Some(row) = counted.take(&kind) else { return };
     if audit.record_only(&row.to_record()).await.is_err() {
-        counted.put_back(row);
+        counted.restore(row);
     }
 }
 

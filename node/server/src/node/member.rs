@@ -56,7 +56,7 @@ pub(super) fn gate_of_member(
 ) -> IssuanceGate {
     let (shared, region) = (consensus.shared(), consensus.own().region);
     let (keys, clock, drills) = (Arc::clone(keys), Arc::clone(&seams.clock), Arc::clone(drills));
-    IssuanceGate::of_member(shared, region, keys, policy.digest, clock, drills)
+    IssuanceGate::for_member(shared, region, keys, policy.digest, clock, drills)
 }
 
 impl Member {

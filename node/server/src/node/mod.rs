@@ -173,7 +173,7 @@ impl<M: Machine> Node<M> {
         let wanted = wanted_policy(&configured)?;
         let metrics = Arc::new(Metrics::new());
         let prepared = Prepared::new(&configured, keys.as_ref(), &metrics, machine.as_ref())?;
-        let (location, sharing) = (location(settings, directory), sharing(settings));
+        let (location, sharing) = (location(settings, directory), sharing_mode(settings));
         let hold = machine.hold_database(&location, sharing).await?;
         Box::pin(follow_epoch(&configured, &keys, &machine, &metrics)).await?;
         let listeners = listen::bind(settings, directory, machine.as_ref(), &metrics).await?;
@@ -209,7 +209,7 @@ impl<M: Machine> Node<M> {
             outbox,
             view_age,
             list,
-            issued_at: IssuedAt::of(Arc::clone(consensus)),
+            issued_at: IssuedAt::new(Arc::clone(consensus)),
             signers,
             issuance_gate: issuance_gate.clone(),
             store: Arc::clone(&store),
@@ -338,8 +338,8 @@ impl<M: Machine> Node<M> {
         let Serving { facade, state, key_rotator, health, drills, .. } = &serving;
         let SharedState { revocations: view, view_age: age, feed, .. } = state;
         let store = Arc::clone(&serving.store);
-        let mut cascade = cascade_of(&serving);
-        if let Err(error) = cascade.look().await {
+        let mut cascade = build_cascade(&serving);
+        if let Err(error) = cascade.poll().await {
             cluster.stop().await;
             store.close().await;
             return Err(NodeFault::Issued(error));
@@ -352,7 +352,7 @@ impl<M: Machine> Node<M> {
         // The writer ends by itself once every handle is dropped, so it is not among the tasks that
         // are cancelled when the node stops.
         let mut writing = JoinSet::from_iter([writer.run()]);
-        let mut parts = background_tasks::of_region(&serving);
+        let mut parts = background_tasks::region_tasks(&serving);
         parts.forever(notifier.run());
         parts.forever(cascade.run());
         parts.forever(publisher.run());
@@ -405,7 +405,7 @@ impl<M: Machine> Node<M> {
     }
 }
 
-fn cascade_of(serving: &Serving) -> Cascade {
+fn build_cascade(serving: &Serving) -> Cascade {
     let Serving { facade, state, rules, .. } = serving;
     let SharedState { store, revocations, view_age, clock, outbox, .. } = state;
     let (store, clock, versions) = (Arc::clone(store), Arc::clone(clock), facade.rules());
@@ -420,7 +420,7 @@ fn cascade_of(serving: &Serving) -> Cascade {
 
 /// Returns the nodes that may share the database. A node without connections does not receive the
 /// revocations of others.
-const fn sharing(settings: &NodeSettings) -> Sharing {
+const fn sharing_mode(settings: &NodeSettings) -> Sharing {
     if settings.listen.peer.is_some() { Sharing::Members } else { Sharing::Alone }
 }
 

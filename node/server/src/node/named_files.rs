@@ -149,7 +149,7 @@ pub async fn check_files(configured: &Configured, now: UnixTime) -> Vec<FileFaul
             faults.push(unusable("certificate", certificate, with_causes(&error)));
         }
     }
-    if let Err(error) = ClientAuthorities::of(&configured.compiled.policy) {
+    if let Err(error) = ClientAuthorities::load(&configured.compiled.policy) {
         faults.push(unusable("id", error.client().as_str(), with_causes(&error)));
     }
     faults

@@ -123,7 +123,7 @@ impl OperatorsRevoker {
     async fn record(&self, id: OperatorRequestId, event: Event) -> Result<(), RevokeError> {
         let record = AuditRecord::new(self.clock.now(), Some(id.to_string()), event);
         let outbox = self.outbox.as_ref().ok_or(ControlError::NoQuorum)?;
-        outbox.record_eventually(&self.audit, AuditItem::of(&record)?).await?;
+        outbox.record_eventually(&self.audit, AuditItem::from_record(&record)?).await?;
         Ok(())
     }
 }

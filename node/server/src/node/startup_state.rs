@@ -111,7 +111,9 @@ impl Opened {
         let mut writer = writer
             .metered(metrics.audit.clone(), Arc::clone(&seams.clock))
             .on_revoked(Box::new(move |rows| view.hold(revokes(rows))))
-            .on_found(Box::new(move |rows| resumed.resume(revokes(rows).collect())));
+            .on_recovered_revocations(Box::new(move |rows| {
+                resumed.resume(revokes(rows).collect())
+            }));
         let (anchoring, continuity) =
             Anchoring::open(consensus, signers, store, &audit, seams).await?;
         let files = resolve(directory, &compiled.settings.cluster.directory);

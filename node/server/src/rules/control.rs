@@ -185,7 +185,7 @@ impl RulesControl {
 
     /// Reads the current state, which another node may have changed just now.
     async fn state(&self) -> Result<(Option<Rollout>, u64), ControlError> {
-        let notes = answered(self.store.notes()).await?;
+        let notes = with_deadline(self.store.notes()).await?;
         let Some(note) = notes.into_iter().find(|note| note.name == ROLLOUT) else {
             return Ok((None, 0));
         };
@@ -196,7 +196,7 @@ impl RulesControl {
 
     /// Saves a state. Returns false if another one has this revision.
     async fn save(&self, changed: &Rollout, revision: u64) -> Result<bool, ControlError> {
-        let saved = answered(self.store.write_note(state(Some(changed), revision))).await?;
+        let saved = with_deadline(self.store.write_note(state(Some(changed), revision))).await?;
         if saved {
             self.changed.notify_one();
         }
@@ -224,7 +224,7 @@ fn changed_by_others() -> ControlError {
     ControlError::Rules(text.to_owned())
 }
 
-async fn answered<T>(
+async fn with_deadline<T>(
     request: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, ControlError> {
     let answer = within(ANSWER_MAX, request).await.map_err(|_| {

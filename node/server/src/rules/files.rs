@@ -50,13 +50,13 @@ impl Watched {
                 return Changed::Now(Err(format!("`{}` cannot be read: {error}", path.display())));
             }
         };
-        if self.digest == Some(self.digest_of(path, &text)) {
+        if self.digest == Some(self.content_digest(path, &text)) {
             return Changed::Nothing;
         }
         let named = RefCell::new(Vec::new());
         let load = |file: &str| {
             named.borrow_mut().push(file.to_owned());
-            read_file(&beside(path, file)).map_err(|error| error.to_string())
+            read_file(&sibling_path(path, file)).map_err(|error| error.to_string())
         };
         let name = path.display().to_string();
         let region = String::from_utf8_lossy(&text).into_owned();
@@ -65,7 +65,7 @@ impl Watched {
             SourceFile { name: "federation.toml".to_owned(), text: federation.to_owned() };
         let compiled = compile(&region, &federation, &load);
         self.named = named.into_inner();
-        self.digest = Some(self.digest_of(path, &text));
+        self.digest = Some(self.content_digest(path, &text));
         Changed::Now(match compiled {
             Ok(Compiled { policy, .. }) => Ok(Box::new(policy)),
             Err(found) => {
@@ -80,17 +80,17 @@ impl Watched {
     }
 
     /// Returns a digest of the file and the files that it named when it was last compiled.
-    fn digest_of(&self, path: &Path, text: &[u8]) -> [u8; 32] {
+    fn content_digest(&self, path: &Path, text: &[u8]) -> [u8; 32] {
         let mut parts = sha256(text).to_vec();
         for file in &self.named {
             // A file that cannot be read has the digest of nothing.
-            parts.extend(sha256(&read_file(&beside(path, file)).unwrap_or_default()));
+            parts.extend(sha256(&read_file(&sibling_path(path, file)).unwrap_or_default()));
         }
         sha256(&parts)
     }
 }
 
-fn beside(path: &Path, file: &str) -> PathBuf {
+fn sibling_path(path: &Path, file: &str) -> PathBuf {
     path.parent().unwrap_or(Path::new("")).join(file)
 }
 
@@ -99,7 +99,7 @@ pub(super) fn drift(path: &Path, applied: &Version, found: &RegionPolicy) -> Opt
     if found.own_digest == applied.policy.own_digest {
         return None;
     }
-    let (path, version, applied) = (path.display(), RulesVersion::of(found), &applied.id);
+    let (path, version, applied) = (path.display(), RulesVersion::from_policy(found), &applied.id);
     Some(if version == *applied {
         format!(
             "a client's file that `{path}` names has changed: restart the node, or restore the file"

@@ -120,7 +120,7 @@ impl View {
 
 impl Version {
     fn new(policy: Arc<RegionPolicy>) -> Self {
-        Self { id: RulesVersion::of(&policy), policy }
+        Self { id: RulesVersion::from_policy(&policy), policy }
     }
 }
 

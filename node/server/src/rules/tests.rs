@@ -91,7 +91,7 @@ impl RuleVersions {
 
     /// Shows that rules apply to all subjects that the node lacks.
     pub(crate) fn show_missing(&self, next: &RegionPolicy) {
-        let rollout = Some(complete(&self.installed.id, &RulesVersion::of(next)));
+        let rollout = Some(complete(&self.installed.id, &RulesVersion::from_policy(next)));
         let revision = self.revision() + 1;
         self.show(View { rollout, revision, agreed: true, ..View::default() });
     }
@@ -199,7 +199,7 @@ impl Node {
     fn assigned(&self, bucket: u16) -> Result<RulesVersion, String> {
         let selected = self.control.versions.select(self.now(), |_| RolloutSubject(bucket.into()));
         let selected = selected.map_err(|refusal| refusal.as_str().to_owned())?;
-        Ok(RulesVersion::of(&selected.policy))
+        Ok(RulesVersion::from_policy(&selected.policy))
     }
 
     /// Returns the time of the boot clock.
@@ -242,9 +242,9 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 }
 
 /// Lets a node look at the state until it assigns versions. A slow disk may need several times.
-async fn look(node: &Node, watch: &mut RulesWatch) {
+async fn poll_until_assigned(node: &Node, watch: &mut RulesWatch) {
     while node.assigned(0).is_err() {
-        watch.look().await;
+        watch.poll().await;
     }
 }
 
@@ -253,8 +253,8 @@ async fn a_node_assigns_no_version_before_it_knows_the_state() {
     let region = Region::new().await;
     let (node, mut watch) = region.prepare(false).await;
     assert_eq!(node.assigned(0), Err("rules_changing".to_owned()));
-    look(&node, &mut watch).await;
-    assert_eq!(node.assigned(0), Ok(RulesVersion::of(&region.installed())));
+    poll_until_assigned(&node, &mut watch).await;
+    assert_eq!(node.assigned(0), Ok(RulesVersion::from_policy(&region.installed())));
 }
 
 #[tokio::test]
@@ -361,7 +361,7 @@ async fn a_node_without_the_database_stops_before_others_continue_without_it() {
     let region = Region::with_next().await;
     region.store.share();
     let (node, mut watch) = region.prepare(false).await;
-    look(&node, &mut watch).await;
+    poll_until_assigned(&node, &mut watch).await;
     // Other nodes also wait no longer for a machine that is suspended.
     for stop in [HandClock::pass, HandClock::sleep] {
         let selected =
@@ -370,7 +370,7 @@ async fn a_node_without_the_database_stops_before_others_continue_without_it() {
         assert_eq!(node.assigned(0), Err("rules_changing".to_owned()));
         let checked = node.control.versions.check(&selected, node.now());
         assert!(checked.is_err(), "a token in progress is not sent");
-        look(&node, &mut watch).await;
+        poll_until_assigned(&node, &mut watch).await;
     }
 }
 
@@ -392,12 +392,12 @@ async fn a_node_that_starts_applies_what_it_reads_after_others_wait_for_it() {
     let region = Region::with_next().await;
     region.store.share();
     let (node, mut watch) = region.prepare(false).await;
-    let installed = RulesVersion::of(&region.installed());
+    let installed = RulesVersion::from_policy(&region.installed());
     region.write("other.toml", &next());
-    let next = RulesVersion::of(&region.policy("other.toml"));
+    let next = RulesVersion::from_policy(&region.policy("other.toml"));
     // The other nodes do not know this one yet, so the change is complete at once.
     region.store.note_earlier(state(Some(&complete(&installed, &next)), 1));
-    look(&node, &mut watch).await;
+    poll_until_assigned(&node, &mut watch).await;
     assert_eq!(node.assigned(0), Ok(next));
 }
 
@@ -417,7 +417,7 @@ async fn no_subject_gets_two_versions_at_a_time() {
         let machines = [(1, 0), (2, 0), (3, 10)].map(|(log, behind)| {
             let clock = Arc::new(HandClock::default());
             clock.set_back(Duration::from_secs(behind));
-            (region.store.of_node(LogId(log)), clock)
+            (region.store.for_node(LogId(log)), clock)
         });
         let start = |at: usize| {
             let (store, clock) = &machines[at];
@@ -442,7 +442,7 @@ async fn no_subject_gets_two_versions_at_a_time() {
                     let share = [500, 5_000, BUCKETS][draw(3)];
                     drop(node.control.set_share(next, share, LIMITS).await);
                 }
-                _ => watch.look().await,
+                _ => watch.poll().await,
             }
             for bucket in [0, 499, 500, 4_999, BUCKETS - 1] {
                 let found = nodes.iter().filter_map(|(node, _)| node.assigned(bucket).ok());
@@ -462,14 +462,14 @@ async fn a_node_that_compares_other_versions_withdraws_nothing() {
     region.write("region.toml", &next());
     region.write("region.next.toml", REGION);
     let (node, mut watch) = region.prepare(false).await;
-    watch.look().await;
+    watch.poll().await;
     let (new, old) = node.versions();
     region.note_of_other(&old, Some(&new), 1).await;
     let rollout = complete(&old, &new);
     assert!(region.store.write_note(state(Some(&rollout), 1)).await.unwrap());
-    watch.look().await;
+    watch.poll().await;
     node.control.versions.add_slow_subjects();
-    watch.look().await;
+    watch.poll().await;
     assert_eq!(node.control.report(false).rollout, Some(rollout));
 }
 
@@ -548,7 +548,7 @@ async fn a_third_version_on_every_node_ends_a_roll_out() {
     drop(node);
     region.write("region.toml", &REGION.replacen("years = 18", "years = 21", 1));
     fs::remove_file(region.path("region.next.toml")).unwrap();
-    let third = RulesVersion::of(&region.installed());
+    let third = RulesVersion::from_policy(&region.installed());
     let node = region.start().await;
     until("the installed version", || node.assigned(0) == Ok(third.clone())).await;
 }
@@ -643,7 +643,7 @@ async fn a_changed_file_of_a_condition_is_another_version() {
         })
         .await;
         known.extend(node.control.report(false).next);
-        assert_eq!(node.assigned(0), Ok(RulesVersion::of(&region.installed())));
+        assert_eq!(node.assigned(0), Ok(RulesVersion::from_policy(&region.installed())));
     }
     assert_eq!(known.len(), 2);
 }

@@ -106,7 +106,7 @@ impl RulesWatch {
                 self.read_files().await;
                 self.show();
             } else {
-                self.look().await;
+                self.poll().await;
             }
             let pause = if self.view.is_staged() { LOOK_INTERVAL } else { FILES_INTERVAL };
             let changed = Arc::clone(&self.parts.changed);
@@ -115,7 +115,7 @@ impl RulesWatch {
     }
 
     /// Reads what has changed, and shows it to requests.
-    pub(crate) async fn look(&mut self) {
+    pub(crate) async fn poll(&mut self) {
         let now = self.parts.clock.monotonic();
         let is_due = |at| now.saturating_sub(at) >= FILES_INTERVAL;
         if !self.view.is_staged() || self.files_read_at.is_none_or(is_due) {
@@ -162,7 +162,7 @@ impl RulesWatch {
             Changed::Absent => (self.view.next, self.view.next_fault) = (None, None),
             Changed::Now(found) => {
                 let staged = found.and_then(|found| {
-                    applied.policy.with_rules_of(&found).map_err(|fault| fault.to_string())
+                    applied.policy.with_rules_from(&found).map_err(|fault| fault.to_string())
                 });
                 (self.view.next, self.view.next_fault) = match staged {
                     Ok(policy) => {
@@ -190,7 +190,7 @@ impl RulesWatch {
     async fn read_state(&mut self) -> Result<(), StoreError> {
         // While other nodes wait for this one, they apply no state after the one that is read now.
         let until = self.awaited_until;
-        let mut notes = answered(self.parts.store.notes()).await?;
+        let mut notes = with_deadline(self.parts.store.notes()).await?;
         let now = self.parts.clock.moment();
         self.view.until = until;
         let rollout = notes.iter().find(|note| note.name == ROLLOUT);
@@ -246,7 +246,7 @@ impl RulesWatch {
         let known = notes.iter().find(|note| note.name == name).map_or(0, |note| note.revision);
         let value = serde_json::to_vec(&own).unwrap_or_default();
         let note = Note { name, revision: known + 1, value };
-        if answered(store.write_note(note.clone())).await? {
+        if with_deadline(store.write_note(note.clone())).await? {
             self.confirmed_at = Some(started);
             self.awaited_until = Some(until);
             self.confirmed = Some(own);
@@ -287,13 +287,13 @@ impl RulesWatch {
             _ => None,
         };
         if let Some(end) = end.filter(|_| *agreed) {
-            answered(self.parts.store.write_note(end)).await?;
+            with_deadline(self.parts.store.write_note(end)).await?;
             return Ok(());
         }
         let Some(why) = versions.exceeded_limit(rollout) else { return Ok(()) };
         let version = rollout.version.to_string();
         let back = rollout.to_share(0, *agreed, Some(why.clone()));
-        if answered(self.parts.store.write_note(state(Some(&back), revision + 1))).await? {
+        if with_deadline(self.parts.store.write_note(state(Some(&back), revision + 1))).await? {
             tracing::warn!(version, why, "withdrew the new version of the rules");
             let event = Event::RulesWithdrawn { version, why };
             let record = AuditRecord::new(self.parts.clock.now(), None, event);
@@ -336,7 +336,7 @@ pub(super) fn state(rollout: Option<&Rollout>, revision: u64) -> Note {
 }
 
 /// Limits the time of a database request.
-async fn answered<T>(
+async fn with_deadline<T>(
     request: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, StoreError> {
     let late = || StoreError::Unavailable { code: "no answer in time".to_owned() };

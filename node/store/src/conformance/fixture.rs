@@ -123,7 +123,7 @@ impl Fixture {
 }
 
 pub(super) fn binding(region: &str, log: u64) -> Binding {
-    Binding::of_node(RegionId::new(region).unwrap(), LogId(log))
+    Binding::for_node(RegionId::new(region).unwrap(), LogId(log))
 }
 
 pub(super) const fn at(seconds: u64) -> UnixTime {

@@ -18,7 +18,7 @@ const QUEUED: &str = "SELECT pid::text FROM pg_locks WHERE locktype = 'advisory'
 const CUT: &str = "SELECT pg_terminate_backend(pid)::text FROM pg_locks \
      WHERE locktype = 'advisory' AND granted";
 
-async fn until_there_is(fixture: &Fixture, query: &'static str) {
+async fn wait_for_row(fixture: &Fixture, query: &'static str) {
     while fixture.texts(query).await.is_empty() {
         tokio::task::yield_now().await;
     }
@@ -48,7 +48,7 @@ async fn nodes_of_a_federation_share_a_database_and_one_without_waits_for_their_
         let first = held(fixture, Sharing::Members).await;
         let second = held(fixture, Sharing::Members).await;
         let ending = async {
-            until_there_is(fixture, WAITING).await;
+            wait_for_row(fixture, WAITING).await;
             first.release().await;
             second.release().await;
         };
@@ -84,7 +84,7 @@ async fn a_node_that_lost_its_connection_takes_the_lock_again_unless_another_has
              WHERE locktype = 'advisory' LIMIT 1",
         );
         let cutting = async {
-            until_there_is(fixture, QUEUED).await;
+            wait_for_row(fixture, QUEUED).await;
             fixture.texts(CUT).await;
         };
         let (taken, ()) = tokio::join!(taking.execute(&mut rival), cutting);
@@ -114,10 +114,10 @@ async fn machines_enter_a_region_one_after_the_other_and_see_its_nodes() {
     let test = async |fixture: &Fixture| {
         let region = RegionId::new("eu-central").unwrap();
         let mut first = enter(&fixture.location).await.unwrap().unwrap();
-        assert_eq!(first.occupants(&region).await.unwrap(), None);
+        assert_eq!(first.region_nodes(&region).await.unwrap(), None);
         let document = b"a signed document".to_vec();
         let beginning = async {
-            until_there_is(fixture, WAITING).await;
+            wait_for_row(fixture, WAITING).await;
             let store = fixture.created().await;
             for (node, document) in [(1, document.clone()), (2, Vec::new())] {
                 store.register(StoredRegistration { node, document }).await.unwrap();
@@ -127,12 +127,12 @@ async fn machines_enter_a_region_one_after_the_other_and_see_its_nodes() {
         let (second, ()) = tokio::join!(enter(&fixture.location), beginning);
         let mut second = second.unwrap().unwrap();
         let stopped = Occupants { registrations: vec![document], in_use: false };
-        assert_eq!(second.occupants(&region).await.unwrap(), Some(stopped.clone()));
+        assert_eq!(second.region_nodes(&region).await.unwrap(), Some(stopped.clone()));
         let node = held(fixture, Sharing::Members).await;
         let running = Occupants { in_use: true, ..stopped };
-        assert_eq!(second.occupants(&region).await.unwrap(), Some(running));
+        assert_eq!(second.region_nodes(&region).await.unwrap(), Some(running));
         node.release().await;
-        let other = second.occupants(&RegionId::new("us-east").unwrap()).await.unwrap_err();
+        let other = second.region_nodes(&RegionId::new("us-east").unwrap()).await.unwrap_err();
         assert!(matches!(other, OpenError::OtherRegion { .. }), "{other:?}");
     };
     Fixture::postgres().await.run(test).await;

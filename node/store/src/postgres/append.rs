@@ -104,12 +104,12 @@ impl PostgresStore {
         .bind(self.own.id().0.cast_signed())
         .bind(seqs)
         .bind(times)
-        .bind(of_each(records, |r| r.record.as_slice()))
-        .bind(of_each(records, |r| r.salt.as_slice()))
-        .bind(of_each(records, |r| r.personal.as_ref().map(|p| p.bytes.as_slice())))
-        .bind(of_each(records, |r| r.personal.as_ref().map(|p| p.salt.as_slice())))
-        .bind(of_each(records, |r| r.personal_digest.as_slice()))
-        .bind(of_each(records, |r| r.leaf.as_slice()))
+        .bind(column_values(records, |r| r.record.as_slice()))
+        .bind(column_values(records, |r| r.salt.as_slice()))
+        .bind(column_values(records, |r| r.personal.as_ref().map(|p| p.bytes.as_slice())))
+        .bind(column_values(records, |r| r.personal.as_ref().map(|p| p.salt.as_slice())))
+        .bind(column_values(records, |r| r.personal_digest.as_slice()))
+        .bind(column_values(records, |r| r.leaf.as_slice()))
         .execute(&mut **tx)
         .await
         .map_err(classify_insert)?;
@@ -329,7 +329,10 @@ async fn insert_outbox(
     Ok(())
 }
 
-fn of_each<'a, T>(records: &'a [StoredRecord], column: impl Fn(&'a SealedRecord) -> T) -> Vec<T> {
+fn column_values<'a, T>(
+    records: &'a [StoredRecord],
+    column: impl Fn(&'a SealedRecord) -> T,
+) -> Vec<T> {
     records.iter().map(|record| column(&record.sealed)).collect()
 }
 

@@ -50,7 +50,7 @@ impl Status {
         } else if self.is_read_only && access == OpenMode::Write {
             Some(Fault::ReadOnly)
         } else {
-            outdated(self.identity.timeline, timelines)
+            timeline_fault(self.identity.timeline, timelines)
         }
     }
 }
@@ -76,11 +76,11 @@ pub(super) fn reason_to_leave(
     let best = choose(servers, OpenMode::Write, timelines);
     let is_replaced = best.is_some_and(|(at, status)| status.identity != identity && at <= rank);
     own.and_then(|(_, status)| status.fault(OpenMode::Write, timelines))
-        .or_else(|| outdated(identity.timeline, timelines))
+        .or_else(|| timeline_fault(identity.timeline, timelines))
         .or_else(|| is_replaced.then_some(Fault::Replaced))
 }
 
-fn outdated(own: Timeline, timelines: &[Timeline]) -> Option<Fault> {
+fn timeline_fault(own: Timeline, timelines: &[Timeline]) -> Option<Fault> {
     let newest = timelines.iter().filter(|other| other.system == own.system).max()?.number;
     (newest > own.number).then_some(Fault::OldTimeline { found: own.number, newest })
 }

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 
 use super::{
     hold::{LOCK_CLASS as NODES, unlock},
-    open::failed,
+    open::to_open_error,
     route::Route,
     session::Session,
 };
@@ -52,7 +52,7 @@ pub(crate) async fn enter(url: &str, files: &LoginFiles) -> Result<Entrance, Ope
         .bind(LOCK_CLASS)
         .fetch_one(&mut *session)
         .await
-        .map_err(|error| failed(&location, error))?;
+        .map_err(|error| to_open_error(&location, error))?;
         if locked {
             return Ok(Entrance { location, session });
         }
@@ -66,13 +66,13 @@ impl Entrance {
     ///
     /// # Errors
     /// The database belongs to another region, or does not respond.
-    pub fn occupants<'a>(
+    pub fn region_nodes<'a>(
         &'a mut self,
         region: &'a RegionId,
     ) -> BoxFuture<'a, Result<Option<Occupants>, OpenError>> {
         Box::pin(async move {
             let (location, session) = (self.location.as_str(), &mut *self.session);
-            let error = |error| failed(location, error);
+            let error = |error| to_open_error(location, error);
             let (has_region, has_nodes): (bool, bool) = sqlx::query_as(
                 "SELECT to_regclass('region') IS NOT NULL, to_regclass('registration') IS NOT NULL",
             )

@@ -2,7 +2,7 @@
 
 use std::{fmt, io};
 
-use super::{classify, login::Login, open::unopened};
+use super::{classify, login::Login, open::open_error};
 use crate::{
     OpenError, StoreError,
     error::{OLD_TIMELINE, POOL_MODE, READ_ONLY, REPLACED, is_login_refused},
@@ -149,7 +149,7 @@ impl Faults {
                 OpenError::Unavailable { location, code: found }
             }
             Fault::Tls(reason) => OpenError::NoTls { address, reason },
-            Fault::Failed(error) => unopened(&location, error),
+            Fault::Failed(error) => open_error(&location, error),
             Fault::OldTimeline { .. } | Fault::ReadOnly | Fault::Standby => {
                 OpenError::NoPrimary { location, found }
             }

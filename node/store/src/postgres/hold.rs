@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 
 use super::{
     classify,
-    open::failed,
+    open::to_open_error,
     route::{ANSWER_MAX, Route},
     session::Session,
 };
@@ -68,7 +68,7 @@ pub(crate) async fn hold(
     let route = Route::shared(url, files, OpenMode::Write).await?;
     let location = route.location();
     let mut session = route.open().await?;
-    session.apply(&KEEPALIVE).await.map_err(|error| failed(&location, error))?;
+    session.apply(&KEEPALIVE).await.map_err(|error| to_open_error(&location, error))?;
     let mut watch = JoinSet::new();
     watch.spawn(Arc::clone(&route).watch());
     let mut tries = 0_u32;
@@ -77,7 +77,8 @@ pub(crate) async fn hold(
             route.check(&mut session).await?;
             try_lock(&mut session, sharing).await.map_err(classify)
         });
-        let (locked, backend) = tried.await.map_err(|error| OpenError::of(&location, error))?;
+        let (locked, backend) =
+            tried.await.map_err(|error| OpenError::from_store_error(&location, error))?;
         match locked {
             None => return Err(OpenError::Missing { location }),
             Some(true) if tries == 0 => {
@@ -116,7 +117,7 @@ impl Hold {
             let session = match &mut self.session {
                 Some(session) => session,
                 None => {
-                    let session = self.take_again().await?;
+                    let session = self.reacquire().await?;
                     self.session.insert(session)
                 }
             };
@@ -152,7 +153,7 @@ impl Hold {
         }
     }
 
-    async fn take_again(&mut self) -> Result<Session, HoldError> {
+    async fn reacquire(&mut self) -> Result<Session, HoldError> {
         let mut session = self.route.connect().await?;
         let term = session.term;
         let tried = self.route.ask(term, async {

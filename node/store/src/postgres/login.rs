@@ -180,7 +180,7 @@ async fn read_line(file: Option<&Path>) -> Result<Option<Zeroizing<String>>, Pri
     let Some(file) = file else { return Ok(None) };
     let bytes = private_file::read_async(file, 1, CREDENTIAL_BYTES_MAX).await?;
     let text = std::str::from_utf8(&bytes)
-        .map_err(|error| PrivateFileError::of(file, "read", io::Error::other(error)))?;
+        .map_err(|error| PrivateFileError::from_io(file, "read", io::Error::other(error)))?;
     Ok(Some(Zeroizing::new(text.trim_end_matches(['\r', '\n']).to_owned())))
 }
 

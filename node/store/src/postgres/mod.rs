@@ -248,12 +248,12 @@ impl Backend for PostgresStore {
 }
 
 /// Returns the SQLSTATE of an error, and the server's message if it contains no data.
-fn reported(error: &sqlx::Error) -> Option<String> {
+fn server_error_text(error: &sqlx::Error) -> Option<String> {
     let error = error.as_database_error()?;
-    Some(described(&error.code()?, error.message()))
+    Some(describe_server_error(&error.code()?, error.message()))
 }
 
-fn described(code: &str, message: &str) -> String {
+fn describe_server_error(code: &str, message: &str) -> String {
     if !code.get(..2).is_some_and(|class| WITHOUT_DATA.contains(&class)) {
         return code.to_owned();
     }
@@ -269,7 +269,7 @@ fn described(code: &str, message: &str) -> String {
 /// Returns the error for an SQLSTATE code. The first two characters of a code are its class.
 #[expect(clippy::needless_pass_by_value, reason = "the shape that map_err wants")]
 fn classify(error: sqlx::Error) -> StoreError {
-    let Some(code) = reported(&error) else { return without_code(&error) };
+    let Some(code) = server_error_text(&error) else { return without_code(&error) };
     match (code.get(..5).unwrap_or_default(), code.get(..2).unwrap_or_default()) {
         ("53100", _) => StoreError::Full,
         ("XX001" | "XX002", _) => StoreError::damaged("PostgreSQL reports corrupted data"),
@@ -284,7 +284,7 @@ fn classify(error: sqlx::Error) -> StoreError {
 
 #[cfg(test)]
 mod tests {
-    use super::described;
+    use super::describe_server_error;
 
     #[test]
     fn the_servers_message_is_shown_unless_it_can_contain_data() {
@@ -300,10 +300,11 @@ mod tests {
             ("P0001", "anna@example.com is not allowed", "P0001"),
             ("", "?", ""),
         ] {
-            assert_eq!(described(code, message), shown);
+            assert_eq!(describe_server_error(code, message), shown);
         }
-        assert_eq!(described("57P03", &"x".repeat(9_999)).len(), 207);
-        let pooled = described("42P05", "prepared statement \"sqlx_s_1\" already exists");
+        assert_eq!(describe_server_error("57P03", &"x".repeat(9_999)).len(), 207);
+        let pooled =
+            describe_server_error("42P05", "prepared statement \"sqlx_s_1\" already exists");
         assert!(pooled.ends_with("must pool sessions, not transactions"), "{pooled}");
     }
 }

@@ -33,7 +33,7 @@ pub(crate) async fn create(
     let mut connection = route.open().await?;
     migrate(&mut connection, &location).await?;
     let made = bind(&mut connection, binding, &location).await;
-    connection.close().await.map_err(|e| failed(&location, e))?;
+    connection.close().await.map_err(|e| to_open_error(&location, e))?;
     if made? { Ok(()) } else { Err(OpenError::Exists { location }) }
 }
 
@@ -58,10 +58,10 @@ pub(crate) async fn open(
                      `pg_control_system` and `pg_current_wal_lsn`, or replicate synchronously"
                 );
             }
-            take_over(&mut connection, log).await.map_err(|e| failed(&location, e))?
+            take_over(&mut connection, log).await.map_err(|e| to_open_error(&location, e))?
         }
     };
-    connection.close().await.map_err(|e| failed(&location, e))?;
+    connection.close().await.map_err(|e| to_open_error(&location, e))?;
     Ok(PostgresStore { pool: Pool::new(route), own: OwnLog::new(log, epoch, started) })
 }
 
@@ -70,7 +70,7 @@ pub(super) async fn migrate(
     location: &str,
 ) -> Result<(), OpenError> {
     let done = migrator(MIGRATIONS).run(connection).await;
-    done.map_err(|error| not_migrated(error, location, failed))
+    done.map_err(|error| not_migrated(error, location, to_open_error))
 }
 
 /// Writes the region and the log to the database. Returns false if the log existed already.
@@ -79,7 +79,7 @@ async fn bind(
     binding: &Binding,
     location: &str,
 ) -> Result<bool, OpenError> {
-    let error = |e| failed(location, e);
+    let error = |e| to_open_error(location, e);
     let mut tx = connection.begin().await.map_err(error)?;
     sqlx::query("INSERT INTO region (id, name) VALUES (1, $1) ON CONFLICT DO NOTHING")
         .bind(binding.region.as_str())
@@ -110,7 +110,7 @@ async fn check(
     access: OpenMode,
     location: &str,
 ) -> Result<LogId, OpenError> {
-    let error = |e| failed(location, e);
+    let error = |e| to_open_error(location, e);
     let made: bool = sqlx::query_scalar("SELECT to_regclass('region') IS NOT NULL")
         .fetch_one(&mut *connection)
         .await
@@ -149,7 +149,7 @@ async fn check_synchronous(connection: &mut PgConnection, location: &str) -> Res
     let setting: String = sqlx::query_scalar("SHOW synchronous_commit")
         .fetch_one(connection)
         .await
-        .map_err(|e| failed(location, e))?;
+        .map_err(|e| to_open_error(location, e))?;
     if setting == "off" {
         return Err(OpenError::NotSynchronous { location: location.to_owned() });
     }
@@ -172,13 +172,13 @@ async fn take_over(connection: &mut PgConnection, log: LogId) -> Result<(i64, i6
     .await
 }
 
-pub(super) fn failed(location: &str, error: sqlx::Error) -> OpenError {
-    unopened(location, classify(error))
+pub(super) fn to_open_error(location: &str, error: sqlx::Error) -> OpenError {
+    open_error(location, classify(error))
 }
 
-pub(super) fn unopened(location: &str, source: StoreError) -> OpenError {
+pub(super) fn open_error(location: &str, source: StoreError) -> OpenError {
     if matches!(&source, StoreError::Unavailable { code } if code.starts_with(NO_DATABASE)) {
         return OpenError::NoDatabase { location: location.to_owned() };
     }
-    OpenError::of(location, source)
+    OpenError::from_store_error(location, source)
 }

@@ -247,11 +247,11 @@ mod tests {
     use crate::{AppendOutcome, Binding, Store, statements::ISSUED};
 
     /// Creates a new database and returns it with its directory.
-    async fn made() -> (tempfile::TempDir, SqliteStore) {
+    async fn new_database() -> (tempfile::TempDir, SqliteStore) {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("region.db");
         let region = RegionId::new("eu-central").unwrap();
-        let binding = Binding::of_node(region, crate::LogId(1));
+        let binding = Binding::for_node(region, crate::LogId(1));
         create(&path, &binding).await.unwrap();
         let store = open(&path, &binding, OpenMode::Write).await.unwrap();
         (directory, store)
@@ -268,7 +268,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_full_database_saves_nothing_and_recovers_when_there_is_space() {
-        let (_directory, store) = made().await;
+        let (_directory, store) = new_database().await;
         let limit = |pages: &'static str| sqlx::query(pages).execute(&store.writer);
         limit("PRAGMA max_page_count = 40").await.unwrap();
 
@@ -301,7 +301,7 @@ mod tests {
 
     #[tokio::test]
     async fn every_save_is_synced_and_what_is_erased_is_overwritten() {
-        let (_directory, store) = made().await;
+        let (_directory, store) = new_database().await;
         let pragma = async |query: &'static str| {
             sqlx::query_scalar::<_, i64>(query).fetch_one(&store.writer).await.unwrap()
         };
@@ -315,18 +315,18 @@ mod tests {
     /// `VACUUM INTO` writes a backup without a write-ahead log.
     #[tokio::test]
     async fn a_backup_in_another_journal_mode_can_be_read() {
-        let (directory, store) = made().await;
+        let (directory, store) = new_database().await;
         let copy = directory.path().join("copy.db");
         let make = AssertSqlSafe(format!("VACUUM INTO '{}'", copy.display()));
         sqlx::query(make).execute(&store.writer).await.unwrap();
-        let binding = Binding::of_node(RegionId::new("eu-central").unwrap(), crate::LogId(1));
+        let binding = Binding::for_node(RegionId::new("eu-central").unwrap(), crate::LogId(1));
         open(&copy, &binding, OpenMode::Read).await.unwrap();
     }
 
     /// The cost of a batch must depend on its size only, not on the size of the database.
     #[tokio::test]
     async fn no_statement_of_a_batch_walks_through_a_table() {
-        let (_directory, store) = made().await;
+        let (_directory, store) = new_database().await;
         let tables: Vec<String> =
             sqlx::query_scalar("SELECT name FROM sqlite_schema WHERE type = 'table'")
                 .fetch_all(&store.writer)

@@ -75,10 +75,11 @@ pub(crate) async fn create(path: &Path, binding: &Binding) -> Result<(), OpenErr
     let location = path.display().to_string();
     let _lock = FileLock::take(path)?;
     open_private(path)?;
-    let mut connection = writing(path).connect().await.map_err(|e| failed(&location, e))?;
+    let mut connection =
+        writer_options(path).connect().await.map_err(|e| to_open_error(&location, e))?;
     migrate(&mut connection, &location).await?;
     let made = bind(&mut connection, binding, &location).await;
-    connection.close().await.map_err(|e| failed(&location, e))?;
+    connection.close().await.map_err(|e| to_open_error(&location, e))?;
     if made? { Ok(()) } else { Err(OpenError::Exists { location }) }
 }
 
@@ -89,14 +90,14 @@ pub(crate) async fn open(
     access: OpenMode,
 ) -> Result<SqliteStore, OpenError> {
     let location = path.display().to_string();
-    if !path.try_exists().map_err(|error| PrivateFileError::of(path, "read", error))? {
-        return Err(missing(path));
+    if !path.try_exists().map_err(|error| PrivateFileError::from_io(path, "read", error))? {
+        return Err(missing_file_error(path));
     }
     let lock = match access {
         OpenMode::Write => {
             let lock = FileLock::take(path)?;
             for extension in ["", "-wal", "-shm"] {
-                protect(&beside(path, extension));
+                protect(&with_added_extension(path, extension));
             }
             Some(lock)
         }
@@ -105,19 +106,23 @@ pub(crate) async fn open(
     let readers = pool(READERS).connect_lazy_with(options(path).read_only(true));
     let writer = pool(1).connect_lazy_with(match access {
         OpenMode::Read => options(path).read_only(true),
-        OpenMode::Write => writing(path),
+        OpenMode::Write => writer_options(path),
     });
     let log = check(&writer, binding, access, &location).await?;
     let epoch = match access {
         OpenMode::Read => -1,
-        OpenMode::Write => take_over(&writer, log).await.map_err(|e| failed(&location, e))?,
+        OpenMode::Write => {
+            take_over(&writer, log).await.map_err(|e| to_open_error(&location, e))?
+        }
     };
-    let (changes, tokens) = last_numbers(&writer).await.map_err(|e| failed(&location, e))?;
+    let (changes, tokens) = last_numbers(&writer).await.map_err(|e| to_open_error(&location, e))?;
     let search_index = match access {
         OpenMode::Read => None,
-        OpenMode::Write => {
-            Some(SearchIndex::read(&writer).await.map_err(|e| OpenError::of(&location, e))?)
-        }
+        OpenMode::Write => Some(
+            SearchIndex::read(&writer)
+                .await
+                .map_err(|e| OpenError::from_store_error(&location, e))?,
+        ),
     };
     Ok(SqliteStore {
         writer,
@@ -133,8 +138,8 @@ pub(crate) async fn open(
 
 /// Implements [`store::registered`](crate::registered) for SQLite.
 pub(crate) async fn registered(path: &Path) -> Result<Vec<Vec<u8>>, OpenError> {
-    let error = |e| failed(&path.display().to_string(), e);
-    if !path.try_exists().map_err(|error| PrivateFileError::of(path, "read", error))? {
+    let error = |e| to_open_error(&path.display().to_string(), e);
+    if !path.try_exists().map_err(|error| PrivateFileError::from_io(path, "read", error))? {
         return Ok(Vec::new());
     }
     let mut connection = options(path).read_only(true).connect().await.map_err(error)?;
@@ -153,7 +158,7 @@ pub(crate) async fn registered(path: &Path) -> Result<Vec<Vec<u8>>, OpenError> {
 
 impl FileLock {
     fn take(path: &Path) -> Result<Self, OpenError> {
-        let lock_path = beside(path, ".lock");
+        let lock_path = with_added_extension(path, ".lock");
         let file = open_private(&lock_path)?;
         match file.try_lock() {
             Ok(()) => Ok(Self(file)),
@@ -161,7 +166,7 @@ impl FileLock {
                 Err(OpenError::InUse { location: path.display().to_string() })
             }
             Err(TryLockError::Error(error)) => {
-                Err(PrivateFileError::of(&lock_path, "locked", error).into())
+                Err(PrivateFileError::from_io(&lock_path, "locked", error).into())
             }
         }
     }
@@ -174,11 +179,11 @@ fn open_private(path: &Path) -> Result<File, PrivateFileError> {
         .append(true)
         .mode(FILE_MODE)
         .open(path)
-        .map_err(|error| PrivateFileError::of(path, "written", error))
+        .map_err(|error| PrivateFileError::from_io(path, "written", error))
 }
 
 /// Returns the path with an additional extension.
-fn beside(path: &Path, extension: &str) -> PathBuf {
+fn with_added_extension(path: &Path, extension: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(extension);
     name.into()
@@ -205,8 +210,8 @@ fn protect(path: &Path) {
 
 /// Returns the error for a file that does not exist. If its directory does not exist either, `init`
 /// would fail, too.
-fn missing(path: &Path) -> OpenError {
-    let error = PrivateFileError::of(path, "read", io::ErrorKind::NotFound.into());
+fn missing_file_error(path: &Path) -> OpenError {
+    let error = PrivateFileError::from_io(path, "read", io::ErrorKind::NotFound.into());
     if matches!(error, PrivateFileError::NoDirectory { .. }) {
         error.into()
     } else {
@@ -216,7 +221,7 @@ fn missing(path: &Path) -> OpenError {
 
 /// Returns the options of a connection that writes. A backup may be in another journal mode, which a
 /// connection that only reads cannot change.
-fn writing(path: &Path) -> SqliteConnectOptions {
+fn writer_options(path: &Path) -> SqliteConnectOptions {
     options(path)
         .journal_mode(SqliteJournalMode::Wal)
         .pragma("cache_size", WRITER_CACHE)
@@ -249,7 +254,7 @@ fn pool(connections: u32) -> SqlitePoolOptions {
 
 async fn migrate(connection: &mut SqliteConnection, location: &str) -> Result<(), OpenError> {
     let done = migrator(MIGRATIONS).run(connection).await;
-    done.map_err(|error| not_migrated(error, location, failed))
+    done.map_err(|error| not_migrated(error, location, to_open_error))
 }
 
 /// Writes the region and the log to the database. Returns false if the log existed already.
@@ -258,7 +263,7 @@ async fn bind(
     binding: &Binding,
     location: &str,
 ) -> Result<bool, OpenError> {
-    let error = |e| failed(location, e);
+    let error = |e| to_open_error(location, e);
     let mut tx = connection.begin_with("BEGIN IMMEDIATE").await.map_err(error)?;
     sqlx::query("INSERT INTO region (id, name) VALUES (1, ?1) ON CONFLICT DO NOTHING")
         .bind(binding.region.as_str())
@@ -289,7 +294,7 @@ async fn check(
     access: OpenMode,
     location: &str,
 ) -> Result<LogId, OpenError> {
-    let error = |e| failed(location, e);
+    let error = |e| to_open_error(location, e);
     let mut connection = writer.acquire().await.map_err(error)?;
     let made: bool =
         sqlx::query_scalar("SELECT count(*) > 0 FROM sqlite_schema WHERE name = 'region'")
@@ -339,6 +344,6 @@ async fn last_numbers(writer: &SqlitePool) -> Result<(i64, i64), sqlx::Error> {
     sqlx::query_as(text).fetch_one(writer).await
 }
 
-fn failed(location: &str, error: sqlx::Error) -> OpenError {
-    OpenError::of(location, classify(error))
+fn to_open_error(location: &str, error: sqlx::Error) -> OpenError {
+    OpenError::from_store_error(location, classify(error))
 }

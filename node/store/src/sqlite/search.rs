@@ -42,7 +42,7 @@ impl SearchIndex {
         let mut rows = sqlx::query_as::<_, (i64, i64, Vec<u8>)>(text).fetch(pool);
         while let Some((id, expires_at, trailer)) = rows.try_next().await.map_err(classify)? {
             // `Store::issued` returns a token whose trailer has the wrong length.
-            let keys = trailer.try_into().map(|trailer| crate::search_keys_of(&trailer));
+            let keys = trailer.try_into().map(|trailer| crate::trailer_search_keys(&trailer));
             index.insert(keys.unwrap_or_default(), (expires_at, id));
         }
         Ok(index)

@@ -39,7 +39,7 @@ impl Clients {
     pub(crate) fn start(machine: String, subject: String) -> Self {
         let region = Arc::new(Region { machines: Mutex::new(vec![machine]), ..Region::default() });
         let shared = Arc::clone(&region);
-        let caller = std::thread::spawn(move || shared.use_it(&subject));
+        let caller = std::thread::spawn(move || shared.generate_traffic(&subject));
         Self { region, caller: Some(caller) }
     }
 
@@ -73,7 +73,7 @@ impl Drop for Clients {
 }
 
 impl Region {
-    fn use_it(&self, subject: &str) {
+    fn generate_traffic(&self, subject: &str) {
         while !self.over.load(Ordering::Relaxed) {
             let issued = self.ask("/token", &exchange_of(subject));
             let token = issued.json["access_token"].as_str().unwrap();

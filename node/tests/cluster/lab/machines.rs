@@ -11,7 +11,7 @@ const NEXT_POLICY: &str = "the federation's policy has changed: restarting";
 
 impl Lab {
     /// The first machine of a region whose database is at `url`.
-    pub(crate) fn of_one_region(issuer: &str, url: &str) -> Self {
+    pub(crate) fn single_region(issuer: &str, url: &str) -> Self {
         Self::prepare(Plan { regions: 1, ..Plan::PRODUCT }, issuer, Some(url))
     }
 

@@ -108,7 +108,7 @@ impl Lab {
 
     /// Gives a node whose directory is gone another one, as a refusal says, and starts it.
     pub(crate) fn rejoin(&mut self, node: usize) {
-        self.sites[node].move_away();
+        self.sites[node].move_state_aside();
         self.sites[node].init();
         self.start(node);
     }
@@ -236,7 +236,7 @@ impl Lab {
     }
 
     /// Runs a node where it must end by itself with exit code 1, and returns what it said.
-    pub(crate) fn start_in_vain(&mut self, node: usize) -> String {
+    pub(crate) fn start_expecting_failure(&mut self, node: usize) -> String {
         let mut command = self.run_command(node);
         let log = self.sites[node].path("refused.log");
         fs::remove_file(&log).ok();
@@ -322,7 +322,7 @@ impl Lab {
     }
 
     /// Proposes at a node until it is acknowledged.
-    pub(crate) fn revoke_for_sure(&self, node: usize) -> u64 {
+    pub(crate) fn revoke_until_acknowledged(&self, node: usize) -> u64 {
         wait_for("an acknowledged revocation", || match self.revoke(node) {
             Answer::Decided(index) => Some(index),
             Answer::Failed(_) | Answer::Unknown => None,

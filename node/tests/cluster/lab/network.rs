@@ -70,7 +70,7 @@ impl Network {
     }
 
     /// `node` hears nothing more of `other`, though `other` may hear `node`.
-    pub(crate) fn deafen(&self, node: usize, other: usize) {
+    pub(crate) fn block_inbound(&self, node: usize, other: usize) {
         let other = self.host(other);
         self.nodes[node]
             .nft(&format!("add rule inet faults heard ip saddr {other} counter drop\n"));
@@ -78,8 +78,8 @@ impl Network {
 
     /// Nothing passes between the two.
     pub(crate) fn cut(&self, one: usize, other: usize) {
-        self.deafen(one, other);
-        self.deafen(other, one);
+        self.block_inbound(one, other);
+        self.block_inbound(other, one);
     }
 
     /// Nothing passes between the node and all others.
@@ -92,7 +92,7 @@ impl Network {
     /// `node` hears nothing more of anybody.
     pub(crate) fn clog(&self, node: usize) {
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
-            self.deafen(node, other);
+            self.block_inbound(node, other);
         }
     }
 
@@ -117,7 +117,7 @@ impl Network {
 
     /// How many packets `node` did not hear since the last [`heal`](Self::heal): whether a fault was
     /// one.
-    pub(crate) fn unheard(&self, node: usize) -> u64 {
+    pub(crate) fn dropped_packets(&self, node: usize) -> u64 {
         let rules = self.nodes[node].run("nft", "list chain inet faults heard");
         let counts = rules.split("packets ").skip(1);
         counts.filter_map(|rest| rest.split(' ').next()?.parse::<u64>().ok()).sum()

@@ -94,6 +94,6 @@ impl Lab {
 
     /// Waits until a node has logged a text.
     pub(crate) fn wait_for_log(&mut self, node: usize, text: &str) {
-        self.node(node).says(text);
+        self.node(node).wait_for_line(text);
     }
 }

@@ -43,7 +43,7 @@ pub(super) fn share_key(lab: &Lab, from: usize, to: usize) {
 }
 
 /// What a region says of a token, once it has heard of the key and knows how old its view is.
-fn said(world: &World, node: usize, issued: &Issued) -> Value {
+fn introspect_when_known(world: &World, node: usize, issued: &Issued) -> Value {
     let reply = world.ask_until(node, "/introspect", &[("token", &issued.token)], |reply| {
         !["view_stale", "region_key_unknown"].contains(&reply.error_id())
     });
@@ -52,7 +52,7 @@ fn said(world: &World, node: usize, issued: &Issued) -> Value {
 }
 
 fn is_dead(world: &World, node: usize, issued: &Issued) -> bool {
-    said(world, node, issued) == json!({"active": false})
+    introspect_when_known(world, node, issued) == json!({"active": false})
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn a_login_that_its_client_ends_takes_its_tokens_with_it_in_every_region() {
     let (issued, refresh_token) = world.exchange_and_keep(HOME, "ada");
     let other = world.exchange(HOME, "ada");
     assert!(!is_dead(&world, ABROAD, &issued));
-    let ended = world.revoke_for_sure(HOME, &refresh_token);
+    let ended = world.revoke_until_acknowledged(HOME, &refresh_token);
     assert_eq!(ended.status, 200, "{ended:?}");
     assert!(!world.is_active(HOME, &issued));
     wait_until("the end of a login abroad", || is_dead(&world, ABROAD, &issued));
@@ -77,7 +77,7 @@ fn a_token_of_another_region_is_judged_from_what_is_replicated() {
     let world = World::form_after(open_the_border);
     let (first, second, third) =
         (world.exchange(HOME, "ada"), world.exchange(HOME, "grace"), world.exchange(HOME, "ada"));
-    let answer = said(&world, ABROAD, &first);
+    let answer = introspect_when_known(&world, ABROAD, &first);
     let mut names: Vec<&str> = answer.as_object().unwrap().keys().map(String::as_str).collect();
     names.sort_unstable();
     let protocol = ["active", "aud", "client_id", "exp", "iat", "iss", "token_type"];
@@ -90,7 +90,7 @@ fn a_token_of_another_region_is_judged_from_what_is_replicated() {
     let theirs = world.exchange(ABROAD, "edsger");
     assert!(is_dead(&world, HOME, &theirs));
 
-    assert_eq!(world.revoke_for_sure(HOME, &first.token).status, 200);
+    assert_eq!(world.revoke_until_acknowledged(HOME, &first.token).status, 200);
     wait_until("the end of a token abroad", || is_dead(&world, ABROAD, &first));
     assert!(!is_dead(&world, ABROAD, &second) && !is_dead(&world, ABROAD, &third));
     // By the digest that the home region made for this reader.

@@ -25,13 +25,13 @@ const RULE: &str = "support-abroad";
 
 /// One region lets its people out, another takes them in.
 fn open_the_border(lab: &Lab) {
-    let_out(lab, HOME, RULE, ABROAD);
-    take_in(lab, ABROAD, HOME);
+    add_transfer_rule(lab, HOME, RULE, ABROAD);
+    add_import_rule(lab, ABROAD, HOME);
     share_key(lab, HOME, ABROAD);
 }
 
 /// Writes the rule by which people leave a region for another.
-fn let_out(lab: &Lab, node: usize, rule: &str, to: usize) {
+fn add_transfer_rule(lab: &Lab, node: usize, rule: &str, to: usize) {
     let to = REGIONS[to].name;
     let upstream_ids = "upstream_ids = [\"gateway\"]\n";
     lab.edit(node, |text| {
@@ -55,7 +55,7 @@ owner       = "privacy-office"
 }
 
 /// Writes the rule by which people from another region come.
-fn take_in(lab: &Lab, node: usize, from: usize) {
+fn add_import_rule(lab: &Lab, node: usize, from: usize) {
     let from = REGIONS[from].name;
     lab.edit(node, |text| {
         let grants = "\"client-credentials\"]";
@@ -73,7 +73,7 @@ scopes   = ["orders:read"]
 }
 
 /// Lets the orders service call a billing service; `more` is the rest of the latter's table.
-pub(super) fn let_orders_call(lab: &Lab, node: usize, more: &str) {
+pub(super) fn allow_billing_call(lab: &Lab, node: usize, more: &str) {
     let billing = "https://billing.example";
     let readers = format!("introspect_as = [\"{CLIENT}\"]\n");
     let tables = format!(
@@ -175,7 +175,7 @@ fn a_person_crosses_a_border_and_home_ends_what_came_of_it() {
     // The client that got the grant ends it, and with it the token.
     let ((of_grace, grace), (_, edsger), (_, barbara)) =
         (world.cross("grace"), world.cross("edsger"), world.cross("barbara"));
-    let revoked = world.revoke_for_sure(HOME, &of_grace);
+    let revoked = world.revoke_until_acknowledged(HOME, &of_grace);
     assert_eq!(revoked.status, 200, "{revoked:?}");
     world.dies(&grace);
     // A person is logged out at home.
@@ -206,19 +206,19 @@ fn a_person_crosses_a_border_and_home_ends_what_came_of_it() {
 }
 
 /// Lets the orders service call a billing service, and that one a service of the other region.
-fn let_calls_cross(lab: &Lab) {
+fn allow_cross_region_calls(lab: &Lab) {
     open_the_border(lab);
     let to = REGIONS[ABROAD].name;
     let calls = format!(
         "exchange_as = [\"{CLIENT}\"]\n\
          calls = [{{ to = \"{to}\", scopes = {{ \"invoices:read\" = [\"orders:read\"] }} }}]\n"
     );
-    let_orders_call(lab, HOME, &calls);
+    allow_billing_call(lab, HOME, &calls);
 }
 
 #[test]
 fn a_token_whose_key_is_revoked_can_still_be_revoked_with_its_chain() {
-    let world = World::form_after(let_calls_cross);
+    let world = World::form_after(allow_cross_region_calls);
     let billing = world.exchange_token(HOME, &world.exchange(HOME, "ada").token);
     let grant = world.grant(HOME, ABROAD, &billing.token, TokenType::AccessToken);
     let third = world.redeem(ABROAD, &text(&grant.json, "access_token"));
@@ -227,7 +227,7 @@ fn a_token_whose_key_is_revoked_can_still_be_revoked_with_its_chain() {
     world.lab.sites[HOME].exequatur(&["keys", "revoke", "--", &kid]).done();
     assert!(!world.is_active(HOME, &billing));
     assert_eq!(world.introspected(&third)["active"], true, "the key did not sign this token");
-    assert_eq!(world.revoke_for_sure(HOME, &billing.token).status, 200);
+    assert_eq!(world.revoke_until_acknowledged(HOME, &billing.token).status, 200);
     world.dies(&third);
     world.lab.finish();
 }
@@ -239,7 +239,7 @@ fn a_grant_whose_key_is_revoked_can_still_be_revoked_with_its_token() {
     let kid = text(&header_of(&by_client.0), "kid");
     world.lab.sites[HOME].exequatur(&["keys", "revoke", "--", &kid]).done();
     assert_eq!(world.introspected(&by_client.1)["active"], true, "the key did not sign this token");
-    let answer = world.revoke_for_sure(HOME, &by_client.0);
+    let answer = world.revoke_until_acknowledged(HOME, &by_client.0);
     assert_eq!(answer.status, 200, "{answer:?}");
     assert_ne!(answer.header("exequatur-receipt"), "");
     world.dies(&by_client.1);
@@ -259,10 +259,13 @@ fn an_opaque_token_is_not_reported_as_revoked_by_another_region() {
     let subject = world.sign(&world.claims("ada", REGIONS[HOME].name, 60));
     let issued = world.ask_until(HOME, "/token", &exchange_of(&subject), |it| it.status == 200);
     let token = text(&issued.json, "access_token");
-    assert_eq!(world.revoke_for_sure(ABROAD, &token).error_id(), "token_type_not_revocable");
+    assert_eq!(
+        world.revoke_until_acknowledged(ABROAD, &token).error_id(),
+        "token_type_not_revocable"
+    );
     let said = world.operate(ABROAD, &token, &["token", "--from", "value"]).refused(3);
     assert!(said.contains("another region or a provider"), "{said}");
-    assert_eq!(world.revoke_for_sure(HOME, &token).status, 200);
+    assert_eq!(world.revoke_until_acknowledged(HOME, &token).status, 200);
     assert_eq!(world.introspected_at(HOME, &token), json!({"active": false}));
     world.lab.finish();
 }
@@ -270,7 +273,7 @@ fn an_opaque_token_is_not_reported_as_revoked_by_another_region() {
 /// The ledger has no digest of the session that the other region could read.
 #[test]
 fn a_logout_at_home_ends_what_another_region_issued() {
-    let world = World::form_after(let_calls_cross);
+    let world = World::form_after(allow_cross_region_calls);
     // A chain of calls: two services at home, and a third one abroad.
     let orders = world.exchange(HOME, "ada");
     let billing = world.exchange_token(HOME, &orders.token);
@@ -294,8 +297,8 @@ fn a_logout_at_home_ends_what_another_region_issued() {
 fn a_region_that_does_not_agree_to_a_crossing_refuses_it() {
     let world = World::form_after(|lab| {
         open_the_border(lab);
-        let_out(lab, ABROAD, "support-further", ELSEWHERE);
-        let_out(lab, ELSEWHERE, "support-back", ABROAD);
+        add_transfer_rule(lab, ABROAD, "support-further", ELSEWHERE);
+        add_transfer_rule(lab, ELSEWHERE, "support-back", ABROAD);
         share_key(lab, ABROAD, ELSEWHERE);
         share_key(lab, ELSEWHERE, ABROAD);
     });

@@ -31,7 +31,7 @@ fn an_expired_certificate_is_refused_and_a_new_one_is_accepted_without_a_restart
     });
     certificate.write(site.directory(), "peer");
     lab.start_all();
-    lab.revoke_for_sure(expiring);
+    lab.revoke_until_acknowledged(expiring);
     while now() <= until {
         pause();
     }
@@ -45,7 +45,7 @@ fn an_expired_certificate_is_refused_and_a_new_one_is_accepted_without_a_restart
         lab.start(*other);
     }
     lab.leader_among(&others);
-    lab.revoke_for_sure(others[0]);
+    lab.revoke_until_acknowledged(others[0]);
     lab.status_when(expiring, "that it hears no leader", |status| status.leader.is_none());
     let leader = lab.leader_among(&others);
     let seen = lab.status(leader).unwrap();
@@ -53,7 +53,7 @@ fn an_expired_certificate_is_refused_and_a_new_one_is_accepted_without_a_restart
     assert!(behind.applied < seen.applied, "{behind:?}, {seen:?}");
     // It cannot be started again either, and says why.
     lab.kill(expiring);
-    let said = lab.start_in_vain(expiring);
+    let said = lab.start_expecting_failure(expiring);
     assert!(said.contains("the certificate is valid from"), "{said}");
 
     lab.sites[expiring].certify(&lab.authorities[expiring]);

@@ -18,7 +18,7 @@ const FULL: &str = "cluster` is full";
 /// Returns a region of three machines, each with a small disk for its ledger and its anchor.
 fn region(name: &str) -> World {
     let url = database(name);
-    let mut world = World::of_one_region(&url);
+    let mut world = World::single_region(&url);
     world.lab.grow(&url, 3, |lab, machine| lab.run_on_small_disk(machine, SIZE));
     world
 }
@@ -26,7 +26,7 @@ fn region(name: &str) -> World {
 fn revoke_everywhere(world: &World) {
     for machine in world.lab.running() {
         let issued = world.exchange(machine, "ada");
-        assert_eq!(world.revoke_for_sure(machine, &issued.token).status, 200);
+        assert_eq!(world.revoke_until_acknowledged(machine, &issued.token).status, 200);
     }
 }
 
@@ -86,7 +86,7 @@ fn with_every_disk_full_nothing_is_acknowledged_and_all_resumes_when_there_is_sp
     assert!(!world.is_active(leader, &issued));
 
     fillers.iter().for_each(|filler| fs::remove_file(filler).unwrap());
-    assert_eq!(world.revoke_for_sure(leader, &issued.token).status, 200);
+    assert_eq!(world.revoke_until_acknowledged(leader, &issued.token).status, 200);
     revoke_everywhere(&world);
     world.lab.pass_gate(leader);
     world.lab.finish();
@@ -104,7 +104,7 @@ fn a_follower_without_room_delays_no_other_and_catches_up_without_a_restart() {
     let filler = fill(&mut lab, small);
     let mut last = 0;
     for _ in 0..20 {
-        last = lab.revoke_for_sure(others[0]);
+        last = lab.revoke_until_acknowledged(others[0]);
     }
     lab.node(small).require_running();
     fs::remove_file(&filler).unwrap();

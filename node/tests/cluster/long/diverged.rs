@@ -18,7 +18,7 @@ fn newest(lab: &Lab, node: usize) -> PathBuf {
 fn a_node_that_differs_from_the_majority_stops_and_the_others_go_on() {
     let mut lab = Lab::form(Plan::DRIVEN);
     let odd = lab.others(lab.running()[0])[0];
-    lab.revoke_for_sure(odd);
+    lab.revoke_until_acknowledged(odd);
     lab.sites[odd].exequatur(&["cluster", "snapshot"]).done();
     lab.status_when(odd, "a snapshot", |status| status.snapshot.is_some());
     lab.stop(odd);
@@ -36,16 +36,16 @@ fn a_node_that_differs_from_the_majority_stops_and_the_others_go_on() {
     };
     let only_here = Proposal { header, command: Command::Tick(Tick {}), signature: None };
     let before = ledger.digest();
-    ledger.apply(head.last.unwrap().index, &Batch::of(&only_here).unwrap());
+    ledger.apply(head.last.unwrap().index, &Batch::from_proposal(&only_here).unwrap());
     assert_ne!(ledger.digest(), before);
     fs::write(&file, ledger.snapshot(&head)).unwrap();
 
-    let said = lab.start_in_vain(odd);
+    let said = lab.start_expecting_failure(odd);
     assert!(said.contains("differs from that of most voters"), "{said}");
     assert!(said.contains("(I-C3)") && said.contains("join as a new node"), "{said}");
     // The node cannot know which side lost data, so it names both causes.
     assert!(said.contains("this node is faulty, or the other voters were restored"), "{said}");
     let running = lab.running();
-    lab.revoke_for_sure(running[0]);
+    lab.revoke_until_acknowledged(running[0]);
     lab.finish();
 }

@@ -48,7 +48,7 @@ fn a_region_issues_nothing_while_a_drill_lasts_and_no_longer() {
     let said = drill(&world, &["status"]).done();
     assert!(said.starts_with("evacuation: 35"), "{said}");
     assert!(world.is_active(HOME, &before), "issued tokens stay valid");
-    assert_eq!(world.revoke_for_sure(HOME, &before.token).status, 200);
+    assert_eq!(world.revoke_until_acknowledged(HOME, &before.token).status, 200);
     drill(&world, &["stop"]).done();
     assert!(issues(&world));
     drill(&world, &["stop"]).refused(3);

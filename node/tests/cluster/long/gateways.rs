@@ -62,7 +62,7 @@ const FORGED: [&str; 7] = [
 /// Gives the region a certificate, lets it refuse when it is cut off, and gives its service a
 /// second scope.
 fn configure(lab: &Lab) {
-    let (region, authority) = (Region::of(lab), Authority::new("one test"));
+    let (region, authority) = (Region::from_lab(lab), Authority::new("one test"));
     // Caddy and HAProxy get an address for the region's host, because no DNS has its name. HAProxy
     // compares it with DNS names only.
     let certified = authority.sign_after(HOST, |params| {
@@ -89,7 +89,7 @@ struct Region {
 }
 
 impl Region {
-    fn of(lab: &Lab) -> Self {
+    fn from_lab(lab: &Lab) -> Self {
         let site = &lab.sites[HOME];
         let authority = site.path("ca.pem").display().to_string();
         Self { address: site.public().parse().unwrap(), authority }
@@ -376,7 +376,7 @@ fn require_protection_by(gateways: &[&'static str]) {
     service.put("/orders?x=1", &json!({"orders": []}));
     let directory = tempfile::tempdir().unwrap();
     let credentials = basic(CLIENT, SECRET).strip_prefix("Basic ").unwrap().to_owned();
-    let region = Region::of(&world.lab);
+    let region = Region::from_lab(&world.lab);
     let page = Page {
         text: fs::read_to_string(root().join("node/docs/gateways.md")).unwrap(),
         directory: directory.path(),

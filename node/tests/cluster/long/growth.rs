@@ -23,7 +23,7 @@ impl Kept {
     /// Revokes a token and blocks a person.
     fn begin(world: &World) -> Self {
         let (revoked, valid) = (world.exchange(0, "ada"), world.exchange(0, "grace"));
-        assert_eq!(world.revoke_for_sure(0, &revoked.token).status, 200);
+        assert_eq!(world.revoke_until_acknowledged(0, &revoked.token).status, 200);
         // Without a token of this person, the command warns that it may match nothing.
         world.exchange(0, "barbara");
         let block = [&OF_PERSON[..], &["--mode", "block", "--for", "30d"]].concat();
@@ -63,7 +63,7 @@ fn status_says(world: &World, text: &str) {
 
 #[test]
 fn a_region_that_starts_after_the_next_change_gets_the_policy_from_the_others() {
-    let mut world = World::of_one_region("sqlite:region.db");
+    let mut world = World::single_region("sqlite:region.db");
     world.lab.start(0);
     world.exchange(0, "ada");
     let late = world.lab.admit_region(1, None);
@@ -77,7 +77,7 @@ fn a_region_that_starts_after_the_next_change_gets_the_policy_from_the_others() 
 
 #[test]
 fn one_machine_becomes_a_federation_of_three_regions_while_clients_use_it() {
-    let mut world = World::of_one_region("sqlite:region.db");
+    let mut world = World::single_region("sqlite:region.db");
     world.lab.start(0);
     let kept = Kept::begin(&world);
     let subject = world.sign(&world.claims("joan", "eu-central", 60));
@@ -107,7 +107,7 @@ fn one_machine_becomes_a_federation_of_three_regions_while_clients_use_it() {
     let abroad = world.exchange(second, "edsger");
     world.lab.kill(second);
     let other = world.exchange(1, "ada");
-    assert_eq!(world.revoke_for_sure(1, &other.token).status, 200);
+    assert_eq!(world.revoke_until_acknowledged(1, &other.token).status, 200);
     clients.are_served();
     world.lab.start(second);
     assert!(is_valid(&world, second, &abroad));

@@ -59,7 +59,7 @@ fn a_stolen_key_is_ended_everywhere_while_requests_go_on() {
     assert!(!world.is_active(HOME, &stolen));
     let next = world.exchange(HOME, "ada");
     assert!(kid(&next.token) != kid_stolen && world.is_active(HOME, &next));
-    let set = world.ask_openly(HOME, "/jwks").unwrap().body;
+    let set = world.get_public(HOME, "/jwks").unwrap().body;
     assert!(set.contains(&kid(&next.token)) && !set.contains(&kid_stolen), "{set}");
     wait_until("the end of the key abroad", || {
         let keys = listed(&world, ABROAD);
@@ -118,7 +118,7 @@ fn a_key_in_memory_signs_for_a_key_store_that_is_too_slow() {
         of(&world, &kid(&kept.token)),
         Some(("access_token".to_owned(), "active".to_owned()))
     );
-    let metadata = world.ask_openly(HOME, "/.well-known/oauth-authorization-server").unwrap().json;
+    let metadata = world.get_public(HOME, "/.well-known/oauth-authorization-server").unwrap().json;
     assert_eq!(metadata["access_token_signing"], "delegated");
     let at_once = format!("{DELEGATED_AT_ONCE}=return;issuance-not-checked=return");
     world.lab.kill(HOME);

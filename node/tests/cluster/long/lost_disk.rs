@@ -19,14 +19,14 @@ fn assert_way_out(said: &str) {
 #[test]
 fn a_wiped_node_is_refused_and_comes_back_as_another_in_place_of_the_old() {
     let mut lab = Lab::form(Plan::DRIVEN);
-    lab.revoke_for_sure(0);
+    lab.revoke_until_acknowledged(0);
     let leader = lab.leader();
     // Not the first node: the final check needs its file with the genesis.
     let wiped = lab.others(leader)[1];
     let old = lab.sites[wiped].id().unwrap().to_owned();
     lab.kill(wiped);
     fs::remove_dir_all(lab.sites[wiped].path("cluster")).unwrap();
-    let said = lab.start_in_vain(wiped);
+    let said = lab.start_expecting_failure(wiped);
     assert!(said.contains("wiped") && said.contains(&old), "{said}");
     assert_way_out(&said);
 
@@ -45,14 +45,14 @@ fn a_wiped_node_is_refused_and_comes_back_as_another_in_place_of_the_old() {
                 && status.survives_any_region
         });
     }
-    lab.revoke_for_sure(wiped);
+    lab.revoke_until_acknowledged(wiped);
     lab.finish();
 }
 
 #[test]
 fn a_directory_from_a_backup_is_refused_though_the_old_leader_is_dead() {
     let mut lab = Lab::form(Plan::DRIVEN);
-    lab.revoke_for_sure(0);
+    lab.revoke_until_acknowledged(0);
     let leader = lab.leader();
     let restored = lab.others(leader)[0];
     let witness = lab.others(leader)[1];
@@ -99,7 +99,7 @@ fn a_directory_from_a_backup_is_refused_though_the_old_leader_is_dead() {
     fs::remove_dir_all(&anchor).unwrap();
     copy_directory(&backup, &directory);
     fs::rename(&newest_anchor, &anchor).unwrap();
-    let said = lab.start_in_vain(restored);
+    let said = lab.start_expecting_failure(restored);
     assert!(said.contains("rolled back"), "{said}");
     assert_way_out(&said);
 
@@ -108,6 +108,6 @@ fn a_directory_from_a_backup_is_refused_though_the_old_leader_is_dead() {
     lab.status_when(leader, "the loss, also after a restart", reports);
     lab.sites[leader].exequatur(&["cluster", "acknowledge-loss", &id]).done();
     lab.status_when(leader, "no more report", |status| !reports(status));
-    lab.revoke_for_sure(witness);
+    lab.revoke_until_acknowledged(witness);
     lab.finish();
 }

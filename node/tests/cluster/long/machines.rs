@@ -15,7 +15,7 @@ const MADE: [&str; 3] = ["keys.sealed", "cluster", "anchor/node"];
 #[test]
 fn of_two_machines_that_begin_at_once_one_founds_the_region() {
     let url = database("twice");
-    let mut world = World::of_one_region(&database("unused"));
+    let mut world = World::single_region(&database("unused"));
     let both = [world.lab.add_files(&url), world.lab.add_files(&url)];
     let begun = both.map(|machine| {
         let mut init = world.lab.sites[machine].command(&["init"]);
@@ -40,7 +40,7 @@ fn of_two_machines_that_begin_at_once_one_founds_the_region() {
 #[test]
 fn a_machine_that_does_not_fit_makes_nothing_and_says_why() {
     let (url, mut relay) = relayed_database("refused");
-    let mut world = World::of_one_region(&url);
+    let mut world = World::single_region(&url);
     let machine = world.lab.add_files(&url);
     world.lab.copy_keys(0, machine);
     let refused = |world: &World, why: &str| {
@@ -68,7 +68,7 @@ fn a_machine_that_does_not_fit_makes_nothing_and_says_why() {
     refused(&world, "federation.toml has another policy");
     fs::write(world.lab.sites[machine].path("federation.toml"), federation).unwrap();
 
-    let strange = World::of_one_region(&database("strange"));
+    let strange = World::single_region(&database("strange"));
     for file in ["keys.sealed", "passphrase"] {
         let [own, kept] = [file.to_owned(), format!("{file}.kept")]
             .map(|name| world.lab.sites[machine].path(&name));
@@ -89,7 +89,7 @@ fn a_machine_that_does_not_fit_makes_nothing_and_says_why() {
 #[test]
 fn a_removed_machine_ends_and_joins_again_as_a_new_node() {
     let url = database("removed");
-    let mut world = World::of_one_region(&url);
+    let mut world = World::single_region(&url);
     world.lab.start(0);
     world.exchange(0, "ada");
     for _ in 0..2 {
@@ -111,9 +111,9 @@ fn a_removed_machine_ends_and_joins_again_as_a_new_node() {
     world.lab.status_when(leader, "one voter of two machines", |status| {
         status.voters.len() == 1 && status.learners.len() == 1
     });
-    let said = world.lab.start_in_vain(gone);
+    let said = world.lab.start_expecting_failure(gone);
     assert!(said.contains("no longer belongs to its region"), "{said}");
-    world.lab.sites[gone].move_away();
+    world.lab.sites[gone].move_state_aside();
     world.lab.sites[gone].init();
     world.lab.start(gone);
     world.lab.status_when(leader, three, |status| status.voters.len() == 3);
@@ -122,7 +122,7 @@ fn a_removed_machine_ends_and_joins_again_as_a_new_node() {
 
 #[test]
 fn the_only_voter_cannot_be_removed() {
-    let mut world = World::of_one_region(&database("only_voter"));
+    let mut world = World::single_region(&database("only_voter"));
     world.lab.start(0);
     world.exchange(0, "ada");
     let id = world.lab.sites[0].id().unwrap().to_owned();
@@ -136,7 +136,7 @@ fn the_only_voter_cannot_be_removed() {
 #[test]
 fn a_paused_machine_whose_region_continued_without_it_accepts_no_revoked_token() {
     let url = database("continued");
-    let mut world = World::of_one_region(&url);
+    let mut world = World::single_region(&url);
     world.lab.start(0);
     let ada = world.exchange(0, "ada");
     world.lab.node(0).pause();
@@ -155,7 +155,7 @@ fn a_paused_machine_whose_region_continued_without_it_accepts_no_revoked_token()
     world.lab.sites[machine].exequatur(&["init", "--others-lost"]).done();
     world.lab.sites[machine].init();
     world.lab.start(machine);
-    assert_eq!(world.revoke_for_sure(machine, &ada.token).status, 200);
+    assert_eq!(world.revoke_until_acknowledged(machine, &ada.token).status, 200);
 
     // Until then, the view of the paused machine is recent enough by the region's own limit.
     wait_until("an old view", || wall_seconds() > paused_at + 11);
@@ -180,7 +180,7 @@ fn a_paused_machine_whose_region_continued_without_it_accepts_no_revoked_token()
 #[test]
 fn a_lost_machine_does_not_return_with_a_restored_database() {
     let url = database("restored");
-    let mut world = World::of_one_region(&url);
+    let mut world = World::single_region(&url);
     world.lab.start(0);
     world.exchange(0, "ada");
     world.lab.stop(0);
@@ -190,19 +190,19 @@ fn a_lost_machine_does_not_return_with_a_restored_database() {
     execute(&url, "DELETE FROM registration WHERE length(document) = 0");
     world.lab.start(machine);
     world.exchange(machine, "grace");
-    let said = world.lab.start_in_vain(0);
+    let said = world.lab.start_expecting_failure(0);
     assert!(said.contains("no longer belongs to its region"), "{said}");
 }
 
 #[test]
 fn a_machine_whose_clock_is_wrong_reports_it_and_issues_nothing() {
     let url = database("clocks");
-    let mut world = World::of_one_region(&url);
-    clocks::give(&mut world.lab, 0, "+0s");
+    let mut world = World::single_region(&url);
+    clocks::set_own_clock(&mut world.lab, 0, "+0s");
     world.lab.start(0);
     world.exchange(0, "ada");
     let machine = world.lab.add_machine(&url);
-    clocks::give(&mut world.lab, machine, "+0s");
+    clocks::set_own_clock(&mut world.lab, machine, "+0s");
     world.lab.start(machine);
     world.lab.status_when(0, "another machine", |status| status.learners.len() == 1);
     let reports = |world: &World, machine: usize| {
@@ -229,7 +229,7 @@ fn a_machine_whose_clock_is_wrong_reports_it_and_issues_nothing() {
 
     // The ledger would purge the revocation if it took the time of this leader.
     let revoked = world.exchange(0, "joan");
-    assert_eq!(world.revoke_for_sure(0, &revoked.token).status, 200);
+    assert_eq!(world.revoke_until_acknowledged(0, &revoked.token).status, 200);
     wait_until("no report of the right clock", || !reports(&world, 0));
     clocks::set(&world.lab, 0, "+7200s");
     wait_until("a leader that refuses its own time", || reports(&world, 0));
@@ -244,13 +244,13 @@ fn a_machine_whose_clock_is_wrong_reports_it_and_issues_nothing() {
 #[test]
 fn a_leader_with_a_wrong_clock_gives_way_to_machines_that_agree_with_the_database() {
     let url = database("leader_clock");
-    let mut world = World::of_one_region(&url);
-    clocks::give(&mut world.lab, 0, "+0s");
+    let mut world = World::single_region(&url);
+    clocks::set_own_clock(&mut world.lab, 0, "+0s");
     world.lab.start(0);
     world.exchange(0, "ada");
     for _ in 0..2 {
         let machine = world.lab.add_machine(&url);
-        clocks::give(&mut world.lab, machine, "+0s");
+        clocks::set_own_clock(&mut world.lab, machine, "+0s");
         world.lab.start(machine);
     }
     for machine in 0..3 {

@@ -30,14 +30,14 @@ fn wait_for_voters(lab: &mut Lab, nodes: [usize; 3]) {
 fn a_fourth_node_learns_without_a_vote_and_cannot_return_after_its_removal() {
     let (mut world, fourth) = World::form_with_second_machine(Plan::DRIVEN, &database("fourth"));
     let lab = &mut world.lab;
-    let (id, last) = (id(lab, fourth), lab.revoke_for_sure(fourth));
+    let (id, last) = (id(lab, fourth), lab.revoke_until_acknowledged(fourth));
     let status = lab.status_when(fourth, "the whole log", |status| status.applied >= Some(last));
     assert!(status.voters.len() == 3 && status.learners.contains(&id), "{status:?}");
 
     lab.stop(fourth);
     lab.sites[0].exequatur(&["cluster", "remove", &id, "--yes-permanently", &id]).done();
     wait_for_voters(lab, [0, 1, 2]);
-    let said = lab.start_in_vain(fourth);
+    let said = lab.start_expecting_failure(fourth);
     assert!(said.contains("removed"), "{said}");
     world.lab.finish();
 }
@@ -97,7 +97,7 @@ fn a_new_node_joins_a_ledger_whose_snapshot_has_many_parts() {
     }
     // A log keeps its entries back to the snapshot before the newest. Every founder may lead.
     for node in founders.iter().chain(&founders) {
-        let last = lab.revoke_for_sure(*node);
+        let last = lab.revoke_until_acknowledged(*node);
         lab.status_when(*node, "all of it", |status| status.applied >= Some(last));
         lab.sites[*node].exequatur(&["cluster", "snapshot"]).done();
         lab.status_when(*node, "a snapshot", |status| status.snapshot >= Some(last));
@@ -117,6 +117,6 @@ fn a_new_node_joins_a_ledger_whose_snapshot_has_many_parts() {
     // The node also starts from what it has received. At the end, all ledgers must be equal.
     lab.stop(new);
     lab.start(new);
-    lab.revoke_for_sure(new);
+    lab.revoke_until_acknowledged(new);
     lab.finish();
 }

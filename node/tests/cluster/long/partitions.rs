@@ -11,7 +11,7 @@ const LONG: Duration = Duration::from_secs(5);
 const TERMS_MAX: u64 = 2;
 
 /// Lets time pass in which the load must continue, and few terms begin.
-fn endure(lab: &mut Lab, nodes: &[usize]) {
+fn run_under_load(lab: &mut Lab, nodes: &[usize]) {
     let highest = |lab: &mut Lab| {
         nodes.iter().filter_map(|node| lab.status(*node)).map(|status| status.term).max().unwrap()
     };
@@ -27,7 +27,7 @@ fn endure(lab: &mut Lab, nodes: &[usize]) {
 #[test]
 fn a_leader_that_is_cut_off_is_replaced_and_acknowledges_nothing() {
     let mut lab = Lab::form(Plan::NETWORKS);
-    lab.revoke_for_sure(0);
+    lab.revoke_until_acknowledged(0);
     let cut_off = lab.leader();
     let majority = lab.others(cut_off);
     let before = lab.status(cut_off).unwrap();
@@ -37,9 +37,9 @@ fn a_leader_that_is_cut_off_is_replaced_and_acknowledges_nothing() {
 
     lab.leader_among(&majority);
     let load = lab.load_at(&majority);
-    endure(&mut lab, &majority);
+    run_under_load(&mut lab, &majority);
     assert_eq!(minority.join().unwrap(), Answer::Failed("no-quorum".to_owned()));
-    assert!(lab.network().unheard(cut_off) > 0, "nothing was cut");
+    assert!(lab.network().dropped_packets(cut_off) > 0, "nothing was cut");
     load.stop();
 
     lab.network().heal();
@@ -55,13 +55,13 @@ fn a_follower_that_never_hears_its_leader_again_neither_rises_nor_disturbs() {
     let leader = lab.leader();
     let followers = lab.others(leader);
     let load = lab.load_at(&[leader, followers[1]]);
-    lab.network().deafen(followers[0], leader);
+    lab.network().block_inbound(followers[0], leader);
     let nodes = lab.running();
-    endure(&mut lab, &nodes);
-    assert!(lab.network().unheard(followers[0]) > 0, "nothing was lost");
+    run_under_load(&mut lab, &nodes);
+    assert!(lab.network().dropped_packets(followers[0]) > 0, "nothing was lost");
     // The other way round as well, on top of it: the leader hears neither.
-    lab.network().deafen(leader, followers[0]);
-    endure(&mut lab, &nodes);
+    lab.network().block_inbound(leader, followers[0]);
+    run_under_load(&mut lab, &nodes);
     load.stop();
     lab.finish();
 }
@@ -72,12 +72,12 @@ fn a_leader_that_receives_no_answers_gives_way() {
     let deaf = lab.leader();
     let others = lab.others(deaf);
     for other in &others {
-        lab.network().deafen(deaf, *other);
+        lab.network().block_inbound(deaf, *other);
     }
     lab.leader_among(&others);
     let load = lab.load_at(&others);
-    endure(&mut lab, &others);
-    assert!(lab.network().unheard(deaf) > 0, "nothing was lost");
+    run_under_load(&mut lab, &others);
+    assert!(lab.network().dropped_packets(deaf) > 0, "nothing was lost");
     load.stop();
     lab.finish();
 }
@@ -91,12 +91,12 @@ fn two_regions_that_reach_each_other_only_through_a_third_go_on() {
     lab.network().cut(leader, far);
     let load = lab.load_at(&[leader, bridge]);
     let nodes = lab.running();
-    endure(&mut lab, &nodes);
-    assert!(lab.network().unheard(far) > 0, "nothing was cut");
+    run_under_load(&mut lab, &nodes);
+    assert!(lab.network().dropped_packets(far) > 0, "nothing was cut");
     load.stop();
     // Now the one that both reach leads, and every node has everything despite the cut.
     lab.hand_over(bridge);
-    let last = lab.revoke_for_sure(leader);
+    let last = lab.revoke_until_acknowledged(leader);
     lab.status_when(far, "all of it", |status| status.applied >= Some(last));
     lab.finish();
 }
@@ -114,7 +114,7 @@ fn a_link_that_comes_and_goes_starts_no_storm_of_elections() {
     while Instant::now() < until {
         lab.network().cut(leader, followers[0]);
         std::thread::park_timeout(FLAP);
-        lost += lab.network().unheard(followers[0]);
+        lost += lab.network().dropped_packets(followers[0]);
         lab.network().heal();
         std::thread::park_timeout(FLAP);
         lab.acknowledged.wait_for_more(1);
@@ -138,7 +138,7 @@ fn nodes_that_go_deaf_one_after_another_and_hear_again_in_another_order_go_on() 
             std::thread::park_timeout(APART);
         }
         for node in hearing {
-            assert!(lab.network().unheard(node) > 0, "node {node} was never deaf");
+            assert!(lab.network().dropped_packets(node) > 0, "node {node} was never deaf");
             lab.network().unclog(node);
             std::thread::park_timeout(APART);
         }
@@ -163,7 +163,7 @@ fn a_snapshot_arrives_over_a_slow_link_that_loses_packets() {
     // killed node is back must have lost the beginning of its log.
     let others = lab.running();
     for node in others.iter().chain(&others) {
-        let last = lab.revoke_for_sure(*node);
+        let last = lab.revoke_until_acknowledged(*node);
         lab.status_when(*node, "all of it", |status| status.applied >= Some(last));
         lab.sites[*node].exequatur(&["cluster", "snapshot"]).done();
         lab.status_when(*node, "a snapshot", |status| status.snapshot >= Some(last));
@@ -179,6 +179,6 @@ fn a_snapshot_arrives_over_a_slow_link_that_loses_packets() {
     lab.network().lose(behind, 5);
     lab.start(behind);
     lab.status_when(behind, "a snapshot", |status| status.snapshot >= purged);
-    assert!(lab.network().unheard(behind) > 0, "nothing was lost");
+    assert!(lab.network().dropped_packets(behind) > 0, "nothing was lost");
     lab.finish();
 }

@@ -43,7 +43,7 @@ fn a_staged_policy_comes_into_force_everywhere_when_two_regions_ask() {
     let (next, version) = with_next_version(&same).unwrap();
     world.lab.stop(0);
     world.lab.sites[0].write_federation(&same);
-    let said = world.lab.start_in_vain(0);
+    let said = world.lab.start_expecting_failure(0);
     assert!(said.contains(&format!("give it a version above {}", version - 1)), "{said}");
 
     for node in 0..3 {

@@ -52,13 +52,13 @@ fn one_survivor_goes_on_with_every_revocation_and_the_others_come_back_as_new_no
     lab.status_when(survivor, "that it leads alone", |status| {
         status.leader.as_ref() == Some(&id) && status.voters == [id.clone()]
     });
-    lab.revoke_for_sure(survivor);
+    lab.revoke_until_acknowledged(survivor);
 
     // A node that still has the old epoch is a stranger and does not disturb the new federation.
     let stranger = lost[0];
     lab.start(stranger);
     lab.wait_for_log(stranger, "belongs to another federation or epoch");
-    lab.revoke_for_sure(survivor);
+    lab.revoke_until_acknowledged(survivor);
     lab.kill(stranger);
 
     // Their databases have only the old epoch, so the new nodes begin there, and then follow.
@@ -89,7 +89,7 @@ fn survivor(lab: &Lab, node: usize) -> ([u64; 2], String, usize) {
 fn of_two_survivors_one_yields_for_good_and_follows_into_the_epoch_of_the_other() {
     // Of three voters, two survivors would be a majority.
     let mut lab = Lab::form(Plan { regions: 5, ..Plan::DRIVEN });
-    lab.revoke_for_sure(0);
+    lab.revoke_until_acknowledged(0);
     let lost = [1, 3, 4];
     for node in lost {
         lab.kill(node);
@@ -130,7 +130,7 @@ fn of_two_survivors_one_yields_for_good_and_follows_into_the_epoch_of_the_other(
     let yielded = lab.sites[yields].path("yielded");
     fs::rename(&directory, &yielded).unwrap();
     fs::rename(&before, &directory).unwrap();
-    let said = lab.start_in_vain(yields);
+    let said = lab.start_expecting_failure(yields);
     assert!(said.contains("rolled back"), "{said}");
     fs::rename(&directory, &before).unwrap();
     fs::rename(&yielded, &directory).unwrap();
@@ -149,7 +149,7 @@ fn of_two_survivors_one_yields_for_good_and_follows_into_the_epoch_of_the_other(
         lab.status_when(node, "one voter and one learner", |status| {
             status.voters == [founding.clone()] && status.learners == [yielding.clone()]
         });
-        lab.revoke_for_sure(node);
+        lab.revoke_until_acknowledged(node);
     }
     let kept = lab.sites[yields].path("cluster.before-epoch-1/ballot");
     assert_eq!(fs::read(kept).unwrap(), given);
@@ -169,7 +169,7 @@ fn a_node_that_did_not_vote_follows_while_it_runs() {
         lost.iter().map(|node| lab.sites[*node].id().unwrap().to_owned()).collect();
     for node in lost {
         lab.kill(node);
-        lab.sites[node].move_away();
+        lab.sites[node].move_state_aside();
     }
     lab.stop(founds);
     let recover = alone(&ids.iter().map(String::as_str).collect::<Vec<_>>());

@@ -13,7 +13,7 @@ use crate::harness::postgres::database;
 /// Returns a region of several machines, and its database.
 fn region(name: &str, machines: usize, prepare: impl Fn(&mut Lab, usize)) -> (World, String) {
     let url = database(name);
-    let mut world = World::of_one_region(&url);
+    let mut world = World::single_region(&url);
     world.lab.grow(&url, machines, prepare);
     (world, url)
 }
@@ -23,7 +23,7 @@ fn id(lab: &Lab, machine: usize) -> String {
 }
 
 fn return_empty(lab: &mut Lab, machine: usize) {
-    lab.sites[machine].move_away();
+    lab.sites[machine].move_state_aside();
     lab.sites[machine].init();
     lab.start(machine);
 }
@@ -35,7 +35,7 @@ fn token(world: &World, machine: usize, person: &str) -> Issued {
 
 fn revoked(world: &World, machine: usize, person: &str) -> Issued {
     let issued = token(world, machine, person);
-    assert_eq!(world.revoke_for_sure(machine, &issued.token).status, 200);
+    assert_eq!(world.revoke_until_acknowledged(machine, &issued.token).status, 200);
     issued
 }
 
@@ -154,7 +154,7 @@ fn the_id_of_a_replaced_machine_is_removed_without_an_operator() {
 }
 
 /// Returns the command in the advice for voters that are permanently lost.
-fn advised(text: &str) -> Option<String> {
+fn advised_command(text: &str) -> Option<String> {
     let (_, advice) = text.split_once("stop the node on every machine that remains, and run `")?;
     Some(advice.split_once("` on each")?.0.to_owned())
 }
@@ -193,9 +193,9 @@ fn the_printed_advice_leads_out_of_a_lost_quorum() {
     let mut advice = Vec::new();
     for machine in [lost[0], lost[1], survivor] {
         let (addresses, site) = (lab.addresses(machine), &lab.sites[machine]);
-        advice.push(wait_for("advice in /readyz", || advised(&addresses.readiness().body)));
-        advice.push(advised(&site.shell("exequatur cluster status").out).unwrap());
-        advice.push(advised(&site.shell(&remove).refused(2)).unwrap());
+        advice.push(wait_for("advice in /readyz", || advised_command(&addresses.readiness().body)));
+        advice.push(advised_command(&site.shell("exequatur cluster status").out).unwrap());
+        advice.push(advised_command(&site.shell(&remove).refused(2)).unwrap());
     }
     advice.dedup();
     let [recover] = &advice[..] else { panic!("{advice:?}") };

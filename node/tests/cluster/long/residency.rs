@@ -94,7 +94,7 @@ fn no_other_region_holds_anything_of_a_person() {
     }
 
     // Everything that regions tell each other of people.
-    assert_eq!(world.revoke_for_sure(0, &regional.token).status, 200);
+    assert_eq!(world.revoke_until_acknowledged(0, &regional.token).status, 200);
     world.operate(0, marker("sub"), &OF_PERSON).done();
     let session = ["session", "--upstream", "global", "--from", "value"];
     world.operate(0, marker("sid"), &session).done();

@@ -39,7 +39,7 @@ fn a_leader_that_is_drained_hands_over_and_refuses_proposals_of_its_own() {
     assert_ne!(leader, drained);
     let answer = lab.revoke(drained);
     assert!(matches!(&answer, super::super::lab::load::Answer::Failed(_)), "{answer:?}");
-    lab.revoke_for_sure(leader);
+    lab.revoke_until_acknowledged(leader);
     let status = lab.status(drained).unwrap();
     assert!(status.warnings.iter().any(|w| w.contains("drained")), "{status:?}");
     lab.finish();

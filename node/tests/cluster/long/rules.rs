@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::super::{
     lab::{Plan, site::Said, wait_for, wait_until},
-    long::borders::let_orders_call,
+    long::borders::allow_billing_call,
     revocation::World,
 };
 use crate::harness::postgres::database;
@@ -92,7 +92,7 @@ fn a_chain_covers_the_logs_of_all_nodes() {
         World::form_with_second_machine(Plan::PRODUCT, &database("chain_in_two_logs"));
     for node in [0, second] {
         world.lab.kill(node);
-        let_orders_call(&world.lab, node, "");
+        allow_billing_call(&world.lab, node, "");
     }
     for node in [0, second] {
         world.lab.start(node);

@@ -46,7 +46,7 @@ fn ask(node: &Addresses) -> Answer {
 }
 
 /// Waits until a node knows everything that was revoked before now.
-fn fresh_again(node: &Addresses) {
+fn wait_until_fresh(node: &Addresses) {
     let now = wall_seconds();
     wait_for("a fresh view", || node.introspect().as_of().filter(|as_of| *as_of > now));
 }
@@ -83,7 +83,7 @@ fn a_leader_that_lost_its_quorum_cannot_confirm_itself_and_refuses_what_it_canno
         lab.node(*other).resume();
     }
     for node in &addresses {
-        fresh_again(node);
+        wait_until_fresh(node);
     }
     wait_until("a ready node", || !cut_off.readiness().body.contains("too old"));
     lab.finish();
@@ -98,16 +98,16 @@ fn a_follower_that_hears_no_leader_refuses_too_and_a_majority_goes_on() {
     lab.node(leader).pause();
     lab.leader_among(&[first, second]);
     for node in [first, second] {
-        fresh_again(&addresses[node]);
+        wait_until_fresh(&addresses[node]);
     }
     // Without a second one there is no leader at all.
     lab.node(second).pause();
     wait_until("a refusal", || ask(&addresses[first]).is_stale());
     lab.node(leader).resume();
-    fresh_again(&addresses[first]);
+    wait_until_fresh(&addresses[first]);
     lab.node(second).resume();
     for node in &addresses {
-        fresh_again(node);
+        wait_until_fresh(node);
     }
     lab.finish();
 }
@@ -139,7 +139,7 @@ fn in_local_mode_a_region_goes_on_for_a_while_and_says_how_long() {
     for other in &others {
         lab.node(*other).resume();
     }
-    fresh_again(node);
+    wait_until_fresh(node);
     lab.finish();
 }
 
@@ -165,7 +165,7 @@ fn a_node_that_is_started_without_a_quorum_serves_no_client_even_in_local_mode()
     for other in &others {
         lab.node(*other).resume();
     }
-    fresh_again(&restarted);
+    wait_until_fresh(&restarted);
     lab.finish();
 }
 
@@ -192,6 +192,6 @@ fn a_node_that_was_stopped_does_not_answer_with_what_it_knew_before() {
     for other in &others {
         lab.node(*other).resume();
     }
-    fresh_again(&node);
+    wait_until_fresh(&node);
     lab.finish();
 }

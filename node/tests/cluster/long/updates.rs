@@ -45,7 +45,7 @@ fn an_update_of_one_machine_after_the_other_refuses_no_client() {
     let url = database("updates");
     let certificates = tempfile::tempdir().unwrap();
     let authority = certify(certificates.path());
-    let mut world = World::of_one_region(&url);
+    let mut world = World::single_region(&url);
     configure(&world.lab, 0, certificates.path());
     world.lab.start(0);
     wait_until_updated(&world.lab.sites[0]);
@@ -129,7 +129,7 @@ impl Clients {
         let region = Arc::new(region);
         let callers = (0..CLIENTS).map(|_| {
             let region = Arc::clone(&region);
-            std::thread::spawn(move || region.use_it())
+            std::thread::spawn(move || region.generate_traffic())
         });
         let watched = Arc::clone(&region);
         let watcher = Some(std::thread::spawn(move || watched.has_paused()));
@@ -176,7 +176,7 @@ impl Region {
     }
 
     /// Exchanges a global token, and asks about the result, until the test ends.
-    fn use_it(&self) {
+    fn generate_traffic(&self) {
         while !self.over.load(Ordering::Relaxed) {
             let issued = self.ask("/token", &exchange_of(&self.subject));
             if let Some(issued) = issued.last() {

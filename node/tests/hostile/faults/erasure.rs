@@ -23,7 +23,7 @@ fn what_names_people_is_erased_in_time_and_the_log_stays_whole() {
         // An erasure may have run before the ledger's time followed the clock.
         lab.clock.advance(ERASE_INTERVAL);
         // Reading the log verifies it.
-        let log = Log::of(lab.directory());
-        (log.personal, log.of_event("token_authorized").len()) == (1, 2)
+        let log = Log::read_directory(lab.directory());
+        (log.personal, log.with_event("token_authorized").len()) == (1, 2)
     });
 }

@@ -12,7 +12,7 @@ use crate::harness::region::{arguments, serve};
 /// A lab for a program that listens at addresses which are free now.
 pub(super) fn lab(variation: Variation) -> Lab {
     let listen = Some([free_port().unwrap(), free_port().unwrap()]);
-    Lab::prepare_at(LabClock::of_the_machine(), Variation { listen, ..variation })
+    Lab::prepare_at(LabClock::at_system_time(), Variation { listen, ..variation })
 }
 
 /// The program with the lab's files.

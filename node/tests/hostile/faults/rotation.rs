@@ -69,7 +69,7 @@ fn an_old_key_is_replaced_without_an_interruption() {
         log.matches("key_destroyed").count() == ROTATED
     });
     let log = lab.stop();
-    let events = |event: &str| log.of_event(event).len();
+    let events = |event: &str| log.with_event(event).len();
     assert_eq!((events("key_made"), events("key_destroyed")), (ROTATED, ROTATED));
     // A restart finds the same keys and makes none.
     lab.run();

@@ -79,7 +79,7 @@ impl RemoteHsm {
             assert_eq!(self.lab.send(&exchange(&self.lab)).status, 503);
             self.node.log().contains(text)
         });
-        self.node.says(text)
+        self.node.wait_for_line(text)
     }
 
     fn wait_for_token(&self) {
@@ -128,7 +128,7 @@ mod long {
         assert_eq!(asked.status.code(), Some(4));
         assert!(String::from_utf8_lossy(&asked.stderr).contains("restart the node"), "{asked:?}");
 
-        remote.node.says("the PKCS#11 library is stuck: restarting");
+        remote.node.wait_for_line("the PKCS#11 library is stuck: restarting");
         wait_until("a second start", || remote.starts() == 2);
         remote.wait_for_token();
         assert_eq!(remote.liveness().status, 200);
@@ -153,7 +153,7 @@ mod long {
             assert!(!arguments.contains(PIN));
             arguments.contains("hsm\0probe")
         });
-        assert!(remote.node.says(NO_RESTART).contains("no answer within"));
+        assert!(remote.node.wait_for_line(NO_RESTART).contains("no answer within"));
         assert!(!probe.exists(), "the probe is killed and collected");
         assert_eq!(remote.liveness().status, 200);
         assert!(remote.lab.is_active(&token));

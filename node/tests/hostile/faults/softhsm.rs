@@ -53,9 +53,9 @@ fn without_its_hsm_nothing_is_issued_and_with_it_all_is_well_again() {
     );
     assert_eq!(lab.send(&lab.introspect(&token).header("Accept", SIGNED)).status, 200);
     process.require_running();
-    let log = Log::of(lab.directory());
-    let failed = log.of_event("signing_failed");
-    let authorized = log.of_event("token_authorized");
+    let log = Log::read_directory(lab.directory());
+    let failed = log.with_event("signing_failed");
+    let authorized = log.with_event("token_authorized");
     assert!(failed.len() >= 3, "each token that was not issued is recorded");
     assert_eq!(authorized.len(), failed.len() + 3, "and each other one was issued");
     for record in failed {

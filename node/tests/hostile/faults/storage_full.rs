@@ -66,8 +66,8 @@ fn without_space_nothing_is_issued_and_with_space_all_is_well_again() {
     assert_eq!(lab.send(&lab.introspect(&ended)).body, r#"{"active":false}"#);
     process.require_running();
     let log = log_after_a_crash(&lab, &small, process);
-    assert_eq!(log.of_event("token_authorized").len(), issued, "one record for each token");
-    assert_eq!(log.of_event("token_revoked").len(), 1);
+    assert_eq!(log.with_event("token_authorized").len(), issued, "one record for each token");
+    assert_eq!(log.with_event("token_revoked").len(), 1);
 }
 
 /// Ends the node at once and reads its log. The file system goes with the process, but not before

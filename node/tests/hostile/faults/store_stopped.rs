@@ -46,7 +46,7 @@ fn without_its_server_nothing_is_issued_and_with_it_all_is_well_again() {
     assert_eq!(lab.send(&unused).error_id(), "client_assertion_replayed");
     assert_eq!(lab.send(&lab.introspect(&ended)).body, r#"{"active":false}"#);
     let log = lab.stop();
-    assert_eq!(log.of_event("token_authorized").len(), 4, "one record for each token");
-    assert_eq!(log.of_event("token_revoked").len(), 1, "recorded later");
+    assert_eq!(log.with_event("token_authorized").len(), 4, "one record for each token");
+    assert_eq!(log.with_event("token_revoked").len(), 1, "recorded later");
     assert_eq!(log.counted("client_authentication_missing"), 1, "counted over the outage");
 }

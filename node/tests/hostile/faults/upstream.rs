@@ -38,8 +38,8 @@ fn an_issuer_that_is_down_at_the_start_stops_only_its_own_people() {
     // The parts of a node that has just started report one after the other.
     wait_until("ready", || readiness(&lab).status == 200);
     let log = lab.stop();
-    assert_eq!(log.of_event("refused").len(), 1);
-    assert_eq!(log.of_event("token_authorized").len(), 1);
+    assert_eq!(log.with_event("refused").len(), 1);
+    assert_eq!(log.with_event("token_authorized").len(), 1);
 }
 
 #[test]

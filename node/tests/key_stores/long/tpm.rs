@@ -21,7 +21,7 @@ use exequatur_verify::jose::Algorithm;
 
 use crate::key_stores::{
     conformance::conforms,
-    softhsm::{Lab, PIN, SLOT, again},
+    softhsm::{Lab, PIN, SLOT, rerun_in_child},
 };
 
 const MODULE: &str = "/usr/lib/x86_64-linux-gnu/libtpm2_pkcs11.so.1";
@@ -133,7 +133,7 @@ fn a_tpm_does_what_every_key_store_must_do() {
     let pin = ["--token-label", SLOT, "--login", "--init-pin", "--pin", PIN];
     assert!(pkcs11_tool(&environment, &slot) && pkcs11_tool(&environment, &pin));
     let test = "key_stores::long::tpm::a_tpm_does_what_every_key_store_must_do";
-    again(test, &environment, "with a TPM");
+    rerun_in_child(test, &environment, "with a TPM");
 }
 
 fn examined(lab: &Lab) {

@@ -54,7 +54,7 @@ fn a_job_of_each_platform_gets_a_database_credential_that_ends_with_it() {
     let pages = Pages::start();
     let now = SystemClock::start().now().seconds();
     let parties = Parties::new(pages.url(""), pages.url("/elsewhere"), move || now);
-    for (path, keys) in parties.keys.of_issuers() {
+    for (path, keys) in parties.keys.issuer_key_sets() {
         pages.publish(path, &keys);
     }
 
@@ -93,7 +93,7 @@ fn a_job_of_each_platform_gets_a_database_credential_that_ends_with_it() {
     for (script, platform) in SCRIPTS.into_iter().zip(PLATFORMS) {
         let token = issued(&parties, platform, &issuer);
         let mut job = shell(directory, &[&["job.sh", script][..], &psql].concat());
-        give_token(&mut job, directory, &pages, &issuer, &token);
+        place_job_token(&mut job, directory, &pages, &issuer, &token);
         let said = run_to_end(&mut job);
         assert!(said.contains("v-jwt-") && said.contains(" as orders_owner"), "{script}: {said}");
         wait_until("the end of the database role", || count_roles(&database) == "0");
@@ -103,14 +103,14 @@ fn a_job_of_each_platform_gets_a_database_credential_that_ends_with_it() {
     // A job whose token is for another region gets nothing, and learns why.
     let mut job = shell(directory, &["job.sh", "kubernetes.sh", "true"]);
     let token = issued(&parties, PLATFORMS[2], "https://us-east.id.example");
-    give_token(&mut job, directory, &pages, &issuer, &token);
+    place_job_token(&mut job, directory, &pages, &issuer, &token);
     let refused = job.output().unwrap();
     let said = String::from_utf8(refused.stderr).unwrap();
     assert!(!refused.status.success() && said.contains("client_assertion_audience"), "{said}");
 }
 
 /// Puts the token of a job where each platform has it.
-fn give_token(job: &mut Command, directory: &Path, pages: &Pages, issuer: &str, token: &str) {
+fn place_job_token(job: &mut Command, directory: &Path, pages: &Pages, issuer: &str, token: &str) {
     let question = "/token?api-version=2.0";
     pages.put(&format!("{question}&audience={issuer}"), &json!({ "value": token }));
     job.env("ACTIONS_ID_TOKEN_REQUEST_URL", pages.url(question));

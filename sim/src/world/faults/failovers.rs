@@ -27,7 +27,7 @@ pub(crate) fn failovers(seed: u64, machines: usize, until: Duration) -> Vec<Plan
         table.planned = plan(draws.random(), machines, until, false);
         // A recorded loss has the times of its node's clock.
         table.planned.retain(|planned| !matches!(planned.fault, Fault::Clock { .. }));
-        table.planned.retain(|planned| machines > 1 || !planned.fault.is_of_links());
+        table.planned.retain(|planned| machines > 1 || !planned.fault.affects_links());
     }
     let mut from = draws.random_range(FIRST_MS.0..FIRST_MS.1);
     let mut region = draws.random_range(0..machines);

@@ -125,7 +125,7 @@ impl Gateway {
         let Shared { tokens, trace, homes, .. } = self.shared.as_ref();
         let answer = send(&self.shared, self.shared.machine_of(region), request).await;
         let Ok(Answer { status: 200, body, machine }) = answer else {
-            self.unserved("single-use value", &answer);
+            self.report_unserved("single-use value", &answer);
             return None;
         };
         let token = tokens.issued(region, person, session.to_owned(), token_in(&body), homes.len());
@@ -139,7 +139,7 @@ impl Gateway {
         let Shared { tokens, trace, failovers, .. } = self.shared.as_ref();
         let SpentValue { person, session, region, request, token, next } = value;
         tokens.sentence(*person);
-        tokens.asked(&tokens.of_session(session), elapsed());
+        tokens.asked(&tokens.for_session(session), elapsed());
         trace.count("value presented again");
         let (again, _) = self.obtain(*region, *person, session, request).await?;
         trace.note(format_args!("the value of token {token} has worked again"));
@@ -185,7 +185,7 @@ impl Gateway {
 
     /// Checks that the region's tokens without a record, and those in `doomed`, are inactive and
     /// marked in their status lists by `deadline`.
-    pub(crate) async fn look_at_the_lost(&self, doomed: &[TokenIndex], deadline: Duration) {
+    pub(crate) async fn check_unrecorded_tokens(&self, doomed: &[TokenIndex], deadline: Duration) {
         let Shared { tokens, trace, failovers, .. } = self.shared.as_ref();
         let mut ended = Vec::new();
         let open = loop {

@@ -24,7 +24,7 @@ impl Gateway {
         let answer = send(&self.shared, self.shared.machine_of(other), &request).await;
         trace.count("exchange elsewhere");
         let Ok(Answer { status: 200, body, machine }) = answer else {
-            self.unserved("exchange elsewhere", &answer);
+            self.report_unserved("exchange elsewhere", &answer);
             return None;
         };
         let (person, session) = ((self.region, person), login.session.clone());

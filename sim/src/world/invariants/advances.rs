@@ -19,7 +19,7 @@ pub(in super::super) struct Reached {
 }
 
 impl Reached {
-    pub(in super::super) const fn of(status: &ClusterStatus) -> Self {
+    pub(in super::super) const fn from_status(status: &ClusterStatus) -> Self {
         Self { term: status.term, committed: status.committed_index, applied: status.applied_index }
     }
 }

@@ -14,7 +14,7 @@ pub(crate) static IS: Invariant = Invariant {
 /// Returns whether a region's new keys may be used before another region knows them, according to a
 /// node's ledger: the other region is out of service, or the new key replaces a revoked one, for
 /// which a majority is enough.
-pub(in super::super) fn does_without(
+pub(in super::super) fn may_skip_acknowledgement(
     ledger: &Ledger,
     home: RegionNumber,
     other: RegionNumber,

@@ -31,7 +31,7 @@ impl Committed {
     }
 
     /// Returns the last entry that was committed before a time.
-    fn before(&self, epoch: u32, time: Duration) -> Option<u64> {
+    fn last_before(&self, epoch: u32, time: Duration) -> Option<u64> {
         let mut latest_first = self.0.get(&epoch)?.iter().rev();
         latest_first.find(|(at, _)| *at < time).map(|(_, index)| *index)
     }
@@ -43,7 +43,7 @@ pub(in super::super) fn check(
     until: Duration,
     committed: &Committed,
 ) -> Option<String> {
-    let missing = committed.before(status.epoch, until)?;
+    let missing = committed.last_before(status.epoch, until)?;
     let applied = status.applied_index.unwrap_or_default();
     (applied < missing).then(|| {
         let region = &status.region;

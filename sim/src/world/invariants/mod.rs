@@ -21,7 +21,7 @@ pub(super) mod one_record;
 pub(super) mod one_refresh;
 pub(super) mod one_token_a_grant;
 pub(super) mod recovery;
-pub(super) mod refused_for_good;
+pub(super) mod refusal_is_final;
 pub(super) mod remembered;
 pub(super) mod replaced;
 pub(super) mod residency;
@@ -54,7 +54,7 @@ type Check = fn(&Said<'_>) -> Option<String>;
 
 pub(crate) const ALL: [&Invariant; 31] = [
     &revoked_at_home::IS,
-    &refused_for_good::IS,
+    &refusal_is_final::IS,
     &revoked_everywhere::IS,
     &lists::IS,
     &logged_out::IS,
@@ -103,7 +103,7 @@ pub(super) struct Said<'a> {
 
 /// The checks that judge every answer about a token at once.
 pub(super) const OF_ANSWERS: [(&Invariant, Check); 3] = [
-    (&refused_for_good::IS, refused_for_good::check),
+    (&refusal_is_final::IS, refusal_is_final::check),
     (&revoked_at_home::IS, revoked_at_home::check),
     (&revoked_everywhere::IS, revoked_everywhere::check),
 ];

@@ -27,10 +27,10 @@ pub(in super::super) fn check(
         return None;
     }
     let applied = |of: &LedgerView| {
-        RevocationView::united(region, &of.ledger, Arc::default(), Arc::default())
+        RevocationView::combine(region, &of.ledger, Arc::default(), Arc::default())
     };
     let (lacking, overlay) =
-        (applied(before).news_since(&applied(now)), now.overlay.pending().news());
+        (applied(before).delta_since(&applied(now)), now.overlay.pending().delta());
     // The revocation of a client or a region has no keys.
     let forgotten = lacking.keys.difference(&overlay.keys).count();
     (forgotten > 0 && !overlay.everything).then(|| {

@@ -26,7 +26,7 @@ use super::{
         ledger::{self, region},
         world::{Ask, GLOBAL, ISSUER, US_ISSUER, World, read, signed_by, with},
     },
-    ARCHIVE, BANK, BILLING, EXPORTS, ONE, ORDERS, PARCELS, Region, Regions, VAULT, aged,
+    ARCHIVE, BANK, BILLING, EXPORTS, ONE, ORDERS, PARCELS, Region, Regions, VAULT, view_aged,
 };
 
 /// A case: its number and input, the expected refusal or an empty text, and the function that
@@ -131,7 +131,7 @@ const ROWS: &[Row] = &[
     ("25 a revocation at the same moment", "", at_the_same_moment),
     ("26 a fifth call, abroad", "chain_too_long", |r| {
         let calls = [("orders-api", BILLING), ("billing-api", ORDERS), ("orders-api", BILLING)];
-        let token = r.abroad(&r.grant(&r.chain(&calls).unwrap()));
+        let token = r.remote_token(&r.grant(&r.chain(&calls).unwrap()));
         r.us.refusal("stock-api", &token, |ask| ask.request.resource = vec![PARCELS.to_owned()])
     }),
     ("27 services that call each other", "chain_too_long", |r| {
@@ -222,16 +222,16 @@ const ROWS: &[Row] = &[
         refused_by("orders-api", r, |ask| ask.request.subject_token_type.clear())
     }),
     ("39 a view that is too old", "view_stale", |r| {
-        refused_by("orders-api", r, |ask| ask.view = aged(600))
+        refused_by("orders-api", r, |ask| ask.view = view_aged(600))
     }),
     ("39 a view that is somewhat old", "", |r| {
-        refused_by("orders-api", r, |ask| ask.view = aged(20))
+        refused_by("orders-api", r, |ask| ask.view = view_aged(20))
     }),
     ("39 a view that is somewhat old, and a user from abroad", "view_stale", |r| {
         let token = visitor(r);
         r.us.refusal("stock-api", &token, |ask| {
             ask.request.resource = vec![PARCELS.to_owned()];
-            ask.view = aged(20);
+            ask.view = view_aged(20);
         })
     }),
     ("40 a service that requires a stronger login", "authentication_insufficient", |r| {
@@ -276,7 +276,7 @@ const ROWS: &[Row] = &[
         r.us.refusal("stock-api", &token, |ask| ask.request.resource = vec![ISSUER.to_owned()])
     }),
     ("45 a border for a service's own token", "transfer_of_service", |r| {
-        let mut ask = r.eu.world.ask(&person()).by_client("nightly").drawing(r.eu.draw());
+        let mut ask = r.eu.world.ask(&person()).by_client("nightly").with_random_byte(r.eu.draw());
         ask.request.grant_type = GRANT_CLIENT_CREDENTIALS.to_owned();
         let own = r.eu.deliver(&ask.decide_by(GrantInput::Nothing).unwrap());
         let token = r.eu.call("orders-api", &own, BILLING).unwrap();
@@ -322,7 +322,7 @@ fn issued_by(regions: &Regions, signer: &str, change: &Value) -> &'static str {
 /// Returns a token for the first service that is bound to the gateway's key.
 fn bound(regions: &Regions) -> String {
     let region = &regions.eu;
-    let mut ask = region.world.ask(&person()).drawing(region.draw());
+    let mut ask = region.world.ask(&person()).with_random_byte(region.draw());
     ask.proved = Some(key("k-1"));
     region.deliver(&ask.decide().unwrap())
 }
@@ -338,7 +338,7 @@ fn bound_grant(regions: &Regions) -> String {
 
 /// Returns the token of a user from `eu-central` for a service in `us-east`.
 fn visitor(regions: &Regions) -> String {
-    regions.abroad(&regions.grant(&regions.chain(&[("orders-api", BILLING)]).unwrap()))
+    regions.remote_token(&regions.grant(&regions.chain(&[("orders-api", BILLING)]).unwrap()))
 }
 
 /// Returns the id with which a region refuses the second of two requests with the same proof or
@@ -355,7 +355,7 @@ fn session() -> Target {
     DigestKey::new(&[4; 32]).session(region(1), &session).target()
 }
 
-fn of_watcher(regions: &mut Regions) -> &'static str {
+fn watcher_case(regions: &mut Regions) -> &'static str {
     let token = regions.first();
     let valid = regions.eu.refusal("watcher", &token, |_| ());
     regions.revoke_token(&token);
@@ -369,7 +369,7 @@ fn for_detail(regions: &Regions, is_limited: bool, service: &str, next: &str) ->
     let details = json!([{"type": "export", "actions": ["list"]}]);
     let region = &regions.eu;
     let claims = with(&person(), &json!({ "authorization_details": details }));
-    let mut ask = region.world.ask(&claims).drawing(region.draw()).to(&[service], &[]);
+    let mut ask = region.world.ask(&claims).with_random_byte(region.draw()).to(&[service], &[]);
     ask.request.authorization_details = is_limited.then(|| details.to_string());
     let token = region.deliver(&ask.decide().unwrap());
     assert!(!region.payload(&token).contains_key("scope"));
@@ -377,11 +377,12 @@ fn for_detail(regions: &Regions, is_limited: bool, service: &str, next: &str) ->
 }
 
 /// The gateway is the only client that may act for the user, and it sends the user to `us-east`.
-fn of_named_actor(regions: &mut Regions) -> &'static str {
+fn named_actor_case(regions: &mut Regions) -> &'static str {
     let refused = |claims: &Value| {
         let claims = with(&person(), claims);
-        let ask = regions.eu.world.ask(&claims).drawing(regions.eu.draw()).to(&[US_ISSUER], &[]);
-        let token = regions.abroad(&regions.eu.deliver(&ask.decide().unwrap()));
+        let ask =
+            regions.eu.world.ask(&claims).with_random_byte(regions.eu.draw()).to(&[US_ISSUER], &[]);
+        let token = regions.remote_token(&regions.eu.deliver(&ask.decide().unwrap()));
         regions.us.refusal("stock-api", &token, |ask| {
             ask.request.resource = vec![PARCELS.to_owned()];
         })
@@ -391,7 +392,7 @@ fn of_named_actor(regions: &mut Regions) -> &'static str {
 }
 
 /// No exchange extends the lifetime, however often and however far it is repeated.
-fn a_hundred_times(regions: &mut Regions) -> &'static str {
+fn repeat_100_times(regions: &mut Regions) -> &'static str {
     let first = regions.first();
     let expires = |region: &Region, text: &str| region.payload(text)["exp"].clone();
     let expected = expires(&regions.eu, &first);
@@ -416,7 +417,7 @@ fn undecided(regions: &mut Regions) -> &'static str {
 }
 
 /// A node that does not know of a revocation yet issues a token, and the revocation covers it.
-fn at_the_same_moment(regions: &mut Regions) -> &'static str {
+fn token_racing_revocation(regions: &mut Regions) -> &'static str {
     let first = regions.first();
     let second = regions.eu.call("orders-api", &first, BILLING).unwrap();
     regions.revoke_token(&first);

@@ -18,7 +18,7 @@ use super::{
 
 fn bucket_in(region: &Region, client: &str, grant_input: &GrantInput<'_>) -> u16 {
     let policy = &region.world.policy;
-    let (key, version) = (PairwiseKey::new(&[3; 32]), RulesVersion::of(policy));
+    let (key, version) = (PairwiseKey::new(&[3; 32]), RulesVersion::from_policy(policy));
     rollout_subject(policy, client, grant_input, &key, &version).bucket()
 }
 
@@ -37,7 +37,7 @@ fn a_subject_keeps_its_bucket_in_a_chain_of_calls() {
         let called = bucket_of_call(region, &regions.first_of(&claims));
         assert_eq!(called, bucket_in(region, "gateway-eu", &asked), "{claims}");
     }
-    let mut ask = region.world.ask(&person()).by_client("nightly").drawing(region.draw());
+    let mut ask = region.world.ask(&person()).by_client("nightly").with_random_byte(region.draw());
     ask.request.grant_type = GRANT_CLIENT_CREDENTIALS.to_owned();
     let own = region.deliver(&ask.decide_by(GrantInput::Nothing).unwrap());
     assert_eq!(bucket_of_call(region, &own), bucket_in(region, "nightly", &GrantInput::Nothing));

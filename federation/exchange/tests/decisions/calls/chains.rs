@@ -37,7 +37,8 @@ fn tokens(regions: &Regions) -> [String; 4] {
         ask.request.scope = scope.map(str::to_owned);
         eu.deliver(&eu.decide(&ask).unwrap())
     };
-    let orders = bound(eu.world.ask(&person()).drawing(eu.draw()), "k-1", Some("orders:write"));
+    let orders =
+        bound(eu.world.ask(&person()).with_random_byte(eu.draw()), "k-1", Some("orders:write"));
     let ask = eu.ask("orders-api", &orders).to(&[BILLING], &[]);
     let billing = bound(ask, "k-2", Some("invoices:create"));
     let ask = eu.ask("billing-api", &billing).to(&[], &[US_ISSUER]);
@@ -110,7 +111,7 @@ fn opaque_and_wrapped_tokens_are_exchanged_as_others_are() {
 fn a_service_calls_another_in_its_own_name_too() {
     let regions = Regions::new();
     let eu = &regions.eu;
-    let mut ask = eu.world.ask(&person()).by_client("nightly").drawing(eu.draw());
+    let mut ask = eu.world.ask(&person()).by_client("nightly").with_random_byte(eu.draw());
     ask.request.grant_type = GRANT_CLIENT_CREDENTIALS.to_owned();
     let own = eu.deliver(&ask.decide_by(GrantInput::Nothing).unwrap());
     let token = read(&eu.call("orders-api", &own, BILLING).unwrap());

@@ -13,7 +13,7 @@ use super::{
 };
 
 /// Returns the regions with one policy for tokens for the billing service.
-fn under(principal: &str, condition: &str) -> Regions {
+fn with_policy(principal: &str, condition: &str) -> Regions {
     Regions::with(&format!(
         "{EU_CENTRAL}\n[[condition]]\nid = \"test\"\npolicies = '''\n\
          forbid ({principal}, action, resource == Resource::\"{BILLING}\")\n\
@@ -36,7 +36,7 @@ fn a_condition_reads_facts_that_the_presented_token_lacks() {
         (domain, json!({}), json!({ "email": null })),
         (methods, json!({"amr": ["pwd", "sms"]}), json!({"amr": ["pwd", "otp"]})),
     ] {
-        let regions = under("principal is Person", condition);
+        let regions = with_policy("principal is Person", condition);
         assert_eq!(called(&regions, &applies), "condition_not_met", "{condition}");
         assert_eq!(called(&regions, &other), "", "{condition}");
     }
@@ -45,9 +45,10 @@ fn a_condition_reads_facts_that_the_presented_token_lacks() {
 #[test]
 fn a_condition_on_a_client_covers_what_services_do_with_its_token() {
     for (client, expected) in [("nightly", "condition_not_met"), ("orders-api", "")] {
-        let regions = under(&format!("principal == Client::\"{client}\""), "true");
+        let regions = with_policy(&format!("principal == Client::\"{client}\""), "true");
         let region = &regions.eu;
-        let mut ask = region.world.ask(&person()).by_client("nightly").drawing(region.draw());
+        let mut ask =
+            region.world.ask(&person()).by_client("nightly").with_random_byte(region.draw());
         ask.request.grant_type = GRANT_CLIENT_CREDENTIALS.to_owned();
         let own = region.deliver(&ask.decide_by(GrantInput::Nothing).unwrap());
         assert_eq!(region.refusal("orders-api", &own, |_| ()), expected, "{client}");
@@ -83,7 +84,7 @@ fn an_unknown_method_refuses_a_user_from_another_region() {
              forbid (principal, action, resource) when {{ context.authentication.{fact} }};\n'''\n",
             include_str!("us-east.toml"),
         ));
-        regions.look();
+        regions.poll();
         let grant = regions.grant(&regions.chain(&[("orders-api", BILLING)]).unwrap());
         assert_eq!(refused(regions.redeem(&grant, |_| ())), expected, "{fact}");
     }
@@ -98,7 +99,7 @@ fn a_claim_stays_unreadable_in_a_chain() {
         (EDITOR, json!({"realm_access": {"roles": [["EU-EDIT"]]}})),
         (sms, json!({"amr": ["otp", ["sms"]]})),
     ] {
-        let regions = under("principal is Person", condition);
+        let regions = with_policy("principal is Person", condition);
         assert_eq!(called(&regions, &claims), "condition_not_met", "{condition}");
     }
 }
@@ -120,7 +121,7 @@ fn a_claim_stays_unreadable_in_another_region() {
              forbid (principal is Person, action, resource) when {{ {condition} }};\n'''\n",
             include_str!("us-east.toml"),
         ));
-        regions.look();
+        regions.poll();
         let first = regions.first_of(&with(&person(), &claims));
         let grant = regions.grant(&regions.eu.call("orders-api", &first, BILLING).unwrap());
         assert_eq!(refused(regions.redeem(&grant, |_| ())), expected, "{claims}");

@@ -65,7 +65,7 @@ struct Region {
 
 impl Region {
     fn new(file: &str) -> Self {
-        let mut world = World::of(file, &numbered_federation());
+        let mut world = World::from_files(file, &numbered_federation());
         world.now = UnixTime::from_seconds(ledger::NOW);
         Self { world, stored: RefCell::default(), drawn: Cell::new(10) }
     }
@@ -96,7 +96,7 @@ impl Region {
     fn find(&self, text: &str) -> Option<RegionalToken> {
         let issuer = &self.world.policy.issuer;
         let token = if let Some(opaque) = OpaqueToken::parse(OpaqueUse::Access, text) {
-            RegionalToken::of_stored(self.stored.borrow().get(&opaque.stored_id())?, issuer)
+            RegionalToken::from_stored(self.stored.borrow().get(&opaque.stored_id())?, issuer)
         } else {
             let jws = UnverifiedJws::parse(text).ok()?;
             RegionalToken::verify(&jws, &jwks(&[issuer.as_str()]), issuer)
@@ -106,10 +106,11 @@ impl Region {
 
     /// Returns the request of a service that exchanges a token, as the node reads it.
     fn ask(&self, client: &'static str, token: &str) -> Ask<'_> {
-        let ask = self.world.ask_with(token).by_client(client).drawing(self.draw());
+        let ask = self.world.ask_with(token).by_client(client).with_random_byte(self.draw());
         let mut ask = ask.to(&[], &[]);
         let registered = &self.world.policy.clients[&ClientId::new(client)];
-        ask.received = RegionalSubject::of(&self.world.policy, registered, token, &ask.subject);
+        ask.received =
+            RegionalSubject::classify(&self.world.policy, registered, token, &ask.subject);
         if let Some(RegionalSubject::Own(found)) = &mut ask.received {
             *found = self.find(token).map(Arc::new);
         }
@@ -178,12 +179,12 @@ impl Regions {
         // The token ids of two regions differ.
         us.drawn.set(100);
         let mut regions = Self { eu, us, ledger };
-        regions.look();
+        regions.poll();
         regions
     }
 
     /// Updates both regions' views of the ledger.
-    fn look(&mut self) {
+    fn poll(&mut self) {
         for (number, region) in (1..).zip([&mut self.eu, &mut self.us]) {
             show(&self.ledger, number, &mut region.world);
         }
@@ -193,7 +194,7 @@ impl Regions {
     fn revoke(&mut self, target: Target, mode: Mode) {
         let command = revoke(1, target, mode, ledger::NOW + 3_600);
         assert_eq!(self.ledger.propose(1, command), Outcome::Applied);
-        self.look();
+        self.poll();
     }
 
     /// Revokes a token of `eu-central`.
@@ -209,7 +210,7 @@ impl Regions {
     }
 
     fn first_of(&self, claims: &Value) -> String {
-        let ask = self.eu.world.ask(claims).drawing(self.eu.draw());
+        let ask = self.eu.world.ask(claims).with_random_byte(self.eu.draw());
         self.eu.deliver(&ask.decide().unwrap())
     }
 
@@ -230,7 +231,8 @@ impl Regions {
         grant: &str,
         change: impl FnOnce(&mut Ask<'_>),
     ) -> Result<Authorization, Refusal> {
-        let mut ask = self.us.world.ask_with(grant).by_client("billing-eu").drawing(self.us.draw());
+        let mut ask =
+            self.us.world.ask_with(grant).by_client("billing-eu").with_random_byte(self.us.draw());
         ask.request = ExchangeRequest {
             grant_type: GRANT_JWT_BEARER.to_owned(),
             ..ExchangeRequest::default()
@@ -241,13 +243,13 @@ impl Regions {
     }
 
     /// Returns the token that `us-east` issues for a grant.
-    fn abroad(&self, grant: &str) -> String {
+    fn remote_token(&self, grant: &str) -> String {
         self.us.deliver(&self.redeem(grant, |_| ()).unwrap())
     }
 }
 
 /// Returns the facts of a view that was last confirmed so many seconds ago.
-fn aged(seconds: u64) -> ViewFacts {
+fn view_aged(seconds: u64) -> ViewFacts {
     let moment = |seconds| Moment {
         boottime: std::time::Duration::from_secs(seconds),
         wall: std::time::Duration::from_secs(ledger::NOW + seconds),

@@ -74,7 +74,7 @@ proptest! {
     #[test]
     fn a_chain_only_shrinks(steps in prop::collection::vec(step(), 1..12), bound in any::<bool>()) {
         let mut regions = Regions::new();
-        let mut ask = regions.eu.world.ask(&person()).drawing(regions.eu.draw());
+        let mut ask = regions.eu.world.ask(&person()).with_random_byte(regions.eu.draw());
         ask.proved = bound.then(|| key("k-1"));
         let mut token = regions.eu.deliver(&ask.decide().unwrap());
         let mut now = ledger::NOW;

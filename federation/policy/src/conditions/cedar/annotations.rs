@@ -37,13 +37,13 @@ impl Effect {
                 "max_age" => effect.max_age = duration(&mut mistakes),
                 "acr" => {
                     let known = names.map(|names| &names.classes);
-                    mistakes.extend(unknown("acr", value, known, "class of a login"));
+                    mistakes.extend(check_known("acr", value, known, "class of a login"));
                     effect.acr = Some(value.to_owned());
                 }
                 "drop" => {
                     let known = names.map(|names| &names.scopes);
                     for scope in value.split(' ') {
-                        mistakes.extend(unknown("drop", scope, known, "scope"));
+                        mistakes.extend(check_known("drop", scope, known, "scope"));
                         effect.dropped.insert(scope.to_owned());
                     }
                 }
@@ -59,7 +59,7 @@ impl Effect {
 }
 
 /// Returns the mistake if `value` is not in `known`.
-fn unknown(
+fn check_known(
     annotation: &str,
     value: &str,
     known: Option<&BTreeSet<String>>,

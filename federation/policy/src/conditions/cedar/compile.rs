@@ -51,7 +51,8 @@ impl Compiler {
         let parsed = match PolicySet::from_str_with_depth_limit(&source.text, DEPTH_MAX) {
             Ok(parsed) => parsed,
             Err(errors) => {
-                let found = errors.iter().map(|error| Finding::of(at, source, error, false));
+                let found =
+                    errors.iter().map(|error| Finding::from_diagnostic(at, source, error, false));
                 self.findings.extend(found);
                 return;
             }
@@ -81,7 +82,7 @@ impl Compiler {
         name: String,
     ) {
         let text = policy.to_cedar().unwrap_or_default();
-        let line = line_of(&source.text, source.text.find(&text));
+        let line = line_number(&source.text, source.text.find(&text));
         let mut mistake = |(message, hint): Mistake| {
             let message = format!("`{name}`: {message}");
             self.findings.insert(Finding { hint, ..Finding::error(at, line, message) });
@@ -148,7 +149,9 @@ fn check(
         let name: &str = policy.as_ref();
         let id = name.split('/').next().unwrap_or_default();
         let found = sources.iter().enumerate().find(|(_, source)| source.id == id);
-        findings.extend(found.map(|(at, source)| Finding::of(at, source, error, is_warning)));
+        findings.extend(
+            found.map(|(at, source)| Finding::from_diagnostic(at, source, error, is_warning)),
+        );
     };
     result.validation_errors().for_each(|error| add(error.policy_id(), error, false));
     result.validation_warnings().for_each(|warning| add(warning.policy_id(), warning, true));
@@ -156,16 +159,21 @@ fn check(
 
 impl Finding {
     /// Converts an error of Cedar.
-    fn of(at: usize, source: &Source, error: &dyn Diagnostic, is_warning: bool) -> Self {
+    fn from_diagnostic(
+        at: usize,
+        source: &Source,
+        error: &dyn Diagnostic,
+        is_warning: bool,
+    ) -> Self {
         let label = error.labels().and_then(|mut labels| labels.next());
-        let line = line_of(&source.text, label.map(|label| label.offset()));
+        let line = line_number(&source.text, label.map(|label| label.offset()));
         let hint = error.help().map(|help| help.to_string());
         Self { source: at, line, is_warning, message: error.to_string(), hint }
     }
 }
 
 /// Returns the line of a byte, from 1.
-fn line_of(text: &str, byte: Option<usize>) -> Option<usize> {
+fn line_number(text: &str, byte: Option<usize>) -> Option<usize> {
     let before = text.as_bytes().get(..byte?)?;
     Some(before.iter().filter(|byte| **byte == b'\n').count() + 1)
 }

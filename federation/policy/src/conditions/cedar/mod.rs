@@ -55,7 +55,7 @@ impl Evaluation {
     ) -> Result<Vec<usize>, NotEvaluated> {
         let evaluated = || self.evaluate(policies, vocabulary, facts);
         match ReadFacts::new(facts, &self.reads).digest() {
-            Some(digest) => self.results.of(digest, evaluated),
+            Some(digest) => self.results.get_or_evaluate(digest, evaluated),
             None => evaluated(),
         }
     }

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::guard::marker;
 use crate::{
-    claims::{elements, text_of},
+    claims::{elements, to_text},
     conditions::{
         AttributeType, Facts, LoginFacts, Principal, RequestedTarget, Vocabulary, reads::Reads,
     },
@@ -175,7 +175,7 @@ impl Names {
                 None => {}
             }
         }
-        attributes.extend(unreadable.iter().map(|name| marked(name)));
+        attributes.extend(unreadable.iter().map(|name| unreadable_marker(name)));
         let subject = Entity::new_with_tags(principal.clone(), attributes, [], []).ok()?;
         let entities = Entities::from_entities([subject], None).ok()?;
         let context = self.context(read)?;
@@ -222,7 +222,7 @@ impl Names {
         let members = [("age", login.age.and_then(long)), ("class", class), ("methods", methods)];
         let members = members.into_iter().filter_map(|(name, value)| {
             if read.unreadable_login().any(|(member, _)| member == name) {
-                return Some(marked(name));
+                return Some(unreadable_marker(name));
             }
             Some((name.to_owned(), value?))
         });
@@ -248,7 +248,7 @@ impl AttributeType {
             ValueKind::Text => match value {
                 Value::String(text) => Some(RestrictedExpression::new_string(text.clone())),
                 Value::Bool(_) | Value::Number(_) if self.is_set => {
-                    Some(RestrictedExpression::new_string(text_of(value).into_owned()))
+                    Some(RestrictedExpression::new_string(to_text(value).into_owned()))
                 }
                 Value::Null
                 | Value::Bool(_)
@@ -282,7 +282,7 @@ fn record<const N: usize>(
 }
 
 /// Returns the attribute that stands in place of an unreadable one.
-fn marked(name: &str) -> (String, RestrictedExpression) {
+fn unreadable_marker(name: &str) -> (String, RestrictedExpression) {
     (marker(name), RestrictedExpression::new_bool(true))
 }
 

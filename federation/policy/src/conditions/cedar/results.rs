@@ -21,7 +21,7 @@ pub(super) struct Results(Arc<Mutex<Table>>);
 impl Results {
     /// Returns the result for the facts with this digest. Calls `evaluate` if it is not known.
     /// Errors are not remembered.
-    pub(super) fn of<E>(
+    pub(super) fn get_or_evaluate<E>(
         &self,
         digest: [u8; 32],
         evaluate: impl FnOnce() -> Result<Vec<usize>, E>,
@@ -53,7 +53,8 @@ mod tests {
     #[test]
     fn results_are_remembered_up_to_a_limit_and_errors_are_not() {
         let results = Results::default();
-        let of = |facts: usize, result| results.of(sha256(&facts.to_be_bytes()), || result);
+        let of =
+            |facts: usize, result| results.get_or_evaluate(sha256(&facts.to_be_bytes()), || result);
         assert_eq!(of(0, Err("first")), Err("first"));
         assert_eq!(of(0, Ok(vec![1])), Ok(vec![1]));
         assert_eq!(of(0, Err("not evaluated")), Ok(vec![1]));

@@ -50,13 +50,13 @@ impl Vocabulary {
         }));
         json!({"": {
             "entityTypes": {
-                "Class": one_of(&self.classes),
-                "Client": one_of(&self.clients),
-                "Destination": one_of(&self.destinations),
+                "Class": enumeration_type(&self.classes),
+                "Client": enumeration_type(&self.clients),
+                "Destination": enumeration_type(&self.destinations),
                 "Person": subject,
-                "Purpose": one_of(&self.purposes),
-                "Resource": one_of(&self.resources),
-                "Scope": one_of(&self.scopes),
+                "Purpose": enumeration_type(&self.purposes),
+                "Resource": enumeration_type(&self.resources),
+                "Scope": enumeration_type(&self.scopes),
                 "Workload": subject,
             },
             "actions": {"issue": {"appliesTo": {
@@ -70,7 +70,7 @@ impl Vocabulary {
 
 /// Returns the definition of an entity type with these ids. Cedar has no enumeration without
 /// elements, so a type without ids accepts every id.
-fn one_of(ids: &BTreeSet<String>) -> Value {
+fn enumeration_type(ids: &BTreeSet<String>) -> Value {
     if ids.is_empty() { json!({}) } else { json!({ "enum": ids }) }
 }
 

@@ -54,7 +54,8 @@ pub(crate) fn read_append(
     let mut entries = Vec::with_capacity(message.entries.len());
     let mut before = prev_log_id;
     for frame in &message.entries {
-        let record = LogEntry::open(frame).map_err(|error| WireError::of("an entry", error))?;
+        let record = LogEntry::open(frame)
+            .map_err(|error| WireError::from_envelope_error("an entry", error))?;
         let membership = WireError::Field { what: "the membership in an entry" };
         let entry = to_entry(&record).map_err(|_| membership)?;
         let id = entry.log_id();
@@ -73,7 +74,9 @@ pub(crate) fn read_append(
 }
 
 /// Returns the last entry that a receiver has after it has accepted the whole append.
-pub(crate) fn last_of(request: &AppendEntriesRequest<TypeConfig>) -> Option<LogIdOf<TypeConfig>> {
+pub(crate) fn last_appended(
+    request: &AppendEntriesRequest<TypeConfig>,
+) -> Option<LogIdOf<TypeConfig>> {
     request.entries.last().map(|entry| entry.log_id()).or(request.prev_log_id)
 }
 

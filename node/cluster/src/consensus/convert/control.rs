@@ -50,7 +50,7 @@ pub(crate) fn wire_done(done: &Result<(), ControlError>) -> proto::ControlRespon
             | ControlError::NotNextLevel { .. }
             | ControlError::LevelUnsupported { .. }
             | ControlError::Obstacle(_)
-            | ControlError::DrillUnderWay
+            | ControlError::DrillInProgress
             | ControlError::NoDrill
             | ControlError::Rules(_)
             | ControlError::Local(_)),

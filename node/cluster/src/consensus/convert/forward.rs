@@ -39,7 +39,8 @@ pub(crate) fn wire_proposals(batch: &Batch) -> proto::ProposeRequest {
 /// # Errors
 /// The batch is empty, has too many proposals, or is invalid.
 pub(crate) fn read_proposals(message: &proto::ProposeRequest) -> Result<Batch, WireError> {
-    Batch::open(&message.batch).map_err(|error| WireError::of("a batch of proposals", error))
+    Batch::open(&message.batch)
+        .map_err(|error| WireError::from_envelope_error("a batch of proposals", error))
 }
 
 /// Encodes the response to forwarded proposals.

@@ -50,7 +50,7 @@ pub struct GossipAnswer {
 /// Encodes a call.
 pub(crate) fn wire_gossip(call: &GossipCall) -> proto::GossipRequest {
     proto::GossipRequest {
-        registrations: sealed(&call.registrations),
+        registrations: encode_registrations(&call.registrations),
         policy: call.policy.map(|digest| Bytes::copy_from_slice(digest.bytes())),
         asks_health: call.asks_health,
     }
@@ -66,7 +66,7 @@ pub(crate) fn read_gossip(message: &proto::GossipRequest) -> Result<GossipCall, 
         digest.map_err(|_| WireError::Field { what: "the digest of a policy" })
     };
     Ok(GossipCall {
-        registrations: opened(&message.registrations),
+        registrations: decode_registrations(&message.registrations),
         policy: message.policy.as_ref().map(digest).transpose()?,
         asks_health: message.asks_health,
     })
@@ -84,7 +84,12 @@ pub(crate) fn wire_gossip_answer(answer: GossipAnswer) -> proto::GossipResponse 
         capability: (0..).zip(CAPABILITIES).find(|(_, it)| *it == capability).map_or(0, |it| it.0),
         confirmed_for_ms: milliseconds(confirmed_for),
     });
-    proto::GossipResponse { registrations: sealed(&registrations), policy, election, health }
+    proto::GossipResponse {
+        registrations: encode_registrations(&registrations),
+        policy,
+        election,
+        health,
+    }
 }
 
 /// Decodes an answer.
@@ -98,15 +103,15 @@ pub(crate) fn read_gossip_answer(message: proto::GossipResponse) -> GossipAnswer
         let capability = *CAPABILITIES.get(usize::try_from(capability).ok()?)?;
         Some(PeerHealth { capability, confirmed_for: Duration::from_millis(confirmed_for_ms) })
     });
-    GossipAnswer { registrations: opened(&registrations), policy, election, health }
+    GossipAnswer { registrations: decode_registrations(&registrations), policy, election, health }
 }
 
-fn sealed(registrations: &[Registration]) -> Vec<Bytes> {
+fn encode_registrations(registrations: &[Registration]) -> Vec<Bytes> {
     registrations.iter().map(|registration| registration.seal().into()).collect()
 }
 
 /// Returns the registrations that this release can read. A later release may add others.
-fn opened(frames: &[Bytes]) -> Vec<Registration> {
+fn decode_registrations(frames: &[Bytes]) -> Vec<Registration> {
     let opened = frames.iter().take(NODES_MAX).map(|frame| Registration::open(frame));
     opened.filter_map(Result::ok).collect()
 }

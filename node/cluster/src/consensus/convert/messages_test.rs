@@ -36,12 +36,12 @@ fn vote(term: u64, committed: bool) -> openraft::alias::VoteOf<TypeConfig> {
     to_vote(&Vote { term, node: node(2), committed })
 }
 
-fn travelled<M: prost::Message + Default>(message: &M) -> M {
+fn round_trip<M: prost::Message + Default>(message: &M) -> M {
     M::decode(message.encode_to_vec().as_slice()).unwrap()
 }
 
 fn append() -> AppendEntriesRequest<TypeConfig> {
-    let batch = Batch::of(&tick(1)).unwrap();
+    let batch = Batch::from_proposal(&tick(1)).unwrap();
     let entry = |index, payload| to_entry(&LogEntry { id: id(5, index), payload }).unwrap();
     AppendEntriesRequest {
         vote: vote(5, true),
@@ -54,10 +54,10 @@ fn append() -> AppendEntriesRequest<TypeConfig> {
 #[test]
 fn an_append_and_its_answers_say_the_same_after_travelling() {
     let request = append();
-    let read = read_append(&travelled(&wire_append(&request).unwrap())).unwrap();
+    let read = read_append(&round_trip(&wire_append(&request).unwrap())).unwrap();
     assert_eq!(format!("{read:?}"), format!("{request:?}"));
     let empty = AppendEntriesRequest { prev_log_id: None, entries: vec![], ..append() };
-    let read = read_append(&travelled(&wire_append(&empty).unwrap())).unwrap();
+    let read = read_append(&round_trip(&wire_append(&empty).unwrap())).unwrap();
     assert_eq!(format!("{read:?}"), format!("{empty:?}"));
     for result in [
         Ok(None),
@@ -65,7 +65,7 @@ fn an_append_and_its_answers_say_the_same_after_travelling() {
         Err(StreamAppendError::Conflict(to_log_id(&id(4, 6)))),
         Err(StreamAppendError::HigherVote(vote(6, false))),
     ] {
-        let read = read_append_result(travelled(&wire_append_result(&result))).unwrap();
+        let read = read_append_result(round_trip(&wire_append_result(&result))).unwrap();
         assert_eq!(read, result);
     }
 }
@@ -91,21 +91,21 @@ fn ballots_and_transfers_say_the_same_after_travelling() {
     let mut request = VoteRequest::new(vote(6, false), Some(to_log_id(&id(5, 8))));
     for leadership_transfer in [false, true] {
         request.leadership_transfer = leadership_transfer;
-        assert_eq!(read_ballot(&travelled(&wire_ballot(&request))), Ok(request.clone()));
+        assert_eq!(read_ballot(&round_trip(&wire_ballot(&request))), Ok(request.clone()));
     }
     for granted in [false, true] {
         let answer = VoteResponse::new(vote(6, false), None, granted);
-        assert_eq!(read_ballot_answer(&travelled(&wire_ballot_answer(&answer))), Ok(answer));
+        assert_eq!(read_ballot_answer(&round_trip(&wire_ballot_answer(&answer))), Ok(answer));
     }
     let last = Some(to_log_id(&id(5, 8)));
     let request = TransferLeaderRequest::new(vote(5, true), RaftId(node(3)), last);
-    assert_eq!(read_transfer(&travelled(&wire_transfer(&request))), Ok(request.clone()));
+    assert_eq!(read_transfer(&round_trip(&wire_transfer(&request))), Ok(request.clone()));
     for answer in [
         Ok(()),
         Err(TransferLeaderError::VoteChanged { expected: vote(5, true), actual: vote(6, true) }),
         Err(TransferLeaderError::LogNotFlushed { expected: last, actual: None }),
     ] {
-        let read = read_transfer_answer(travelled(&wire_transfer_answer(&answer)), &request);
+        let read = read_transfer_answer(round_trip(&wire_transfer_answer(&answer)), &request);
         assert_eq!(read, Ok(answer));
     }
 }
@@ -128,7 +128,7 @@ fn an_offer_says_the_same_after_travelling() {
         SnapshotMetaOf::<TypeConfig>::default(),
     ] {
         let offer = Offer { vote: vote(5, true), digest: Fixed([7; 32]), length: 9, meta };
-        assert_eq!(read_offer(&travelled(&wire_offer(&offer).unwrap())), Ok(offer));
+        assert_eq!(read_offer(&round_trip(&wire_offer(&offer).unwrap())), Ok(offer));
     }
 }
 

@@ -72,7 +72,8 @@ fn read_stored_membership(frame: &[u8]) -> Result<StoredMembershipOf<TypeConfig>
     if frame.is_empty() {
         return Ok(StoredMembershipOf::<TypeConfig>::default());
     }
-    let entry = LogEntry::open(frame).map_err(|error| WireError::of(what, error))?;
+    let entry =
+        LogEntry::open(frame).map_err(|error| WireError::from_envelope_error(what, error))?;
     match entry.payload {
         EntryPayload::Membership(membership) => Ok(StoredMembershipOf::<TypeConfig>::new(
             Some(to_log_id(&entry.id)),

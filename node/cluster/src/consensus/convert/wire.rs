@@ -25,7 +25,7 @@ impl WireError {
     /// Distinguishes messages of a newer release from damaged ones. An unknown format counts as
     /// damaged: it is read before the checksum, and a wrong first byte must not stop a node. New
     /// formats come with a new feature level, which the handshake checks.
-    pub(super) fn of(what: &'static str, error: EnvelopeError) -> Self {
+    pub(super) fn from_envelope_error(what: &'static str, error: EnvelopeError) -> Self {
         match error {
             EnvelopeError::Kind { got } if Kind::from_number(got).is_none() => {
                 Self::Later { what, error }
@@ -46,7 +46,9 @@ pub(crate) fn wire_vote(vote: &VoteOf<TypeConfig>) -> Bytes {
 }
 
 pub(crate) fn read_vote(what: &'static str, frame: &[u8]) -> Result<VoteOf<TypeConfig>, WireError> {
-    Vote::open(frame).map(|vote| to_vote(&vote)).map_err(|error| WireError::of(what, error))
+    Vote::open(frame)
+        .map(|vote| to_vote(&vote))
+        .map_err(|error| WireError::from_envelope_error(what, error))
 }
 
 pub(super) fn wire_log_id(id: &LogIdOf<TypeConfig>) -> proto::LogId {

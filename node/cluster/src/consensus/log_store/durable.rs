@@ -44,7 +44,11 @@ impl ReadError {
 }
 
 /// Returns the log's state after the changes.
-pub(super) fn after(state: &LogState, changes: &[LogChange], committed: Option<LogId>) -> LogState {
+pub(super) fn state_after(
+    state: &LogState,
+    changes: &[LogChange],
+    committed: Option<LogId>,
+) -> LogState {
     let mut next = *state;
     for change in changes {
         match change {

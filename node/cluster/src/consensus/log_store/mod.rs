@@ -231,6 +231,6 @@ fn gone() -> io::Error {
 }
 
 /// Returns the error for a call after the store was closed.
-fn closed() -> io::Error {
+fn closed_error() -> io::Error {
     io::Error::other("the log is closed")
 }

@@ -161,7 +161,7 @@ impl From<ReadError> for Unopened {
 }
 
 /// Returns the reason for an error of the database.
-fn unopened(error: DatabaseError) -> Unopened {
+fn classify_open_error(error: DatabaseError) -> Unopened {
     if matches!(error, DatabaseError::DatabaseAlreadyOpen) {
         return Unopened::InUse;
     }
@@ -180,7 +180,7 @@ fn read(bytes: Box<dyn LogBytes>) -> Result<(Database, LogState), Unopened> {
     let mut options = Builder::new();
     // This verifies every page. The file is small, and a flipped bit must be detected now.
     options.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
-    let database = bytes.database(&options).map_err(unopened)?;
+    let database = bytes.database(&options).map_err(classify_open_error)?;
     let state = durable::read_state(&database)?;
     durable::verify(&database, &state)?;
     Ok((database, state))

@@ -74,7 +74,7 @@ impl LogReader {
                 return Ok(kept);
             }
             let guard = self.shared.database.read().unwrap_or_else(PoisonError::into_inner);
-            let Some(database) = guard.as_ref() else { return Err(super::closed()) };
+            let Some(database) = guard.as_ref() else { return Err(super::closed_error()) };
             (in_memory_from, kept, durable::begin_read(database), from, until)
         };
         let read = catch_unwind(AssertUnwindSafe(|| {

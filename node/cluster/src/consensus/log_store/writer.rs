@@ -90,7 +90,7 @@ impl Shared {
     /// Makes changes durable and updates the anchor after a vote. Returns the last entry.
     fn write(&self, changes: &[LogChange], committed: Option<LogId>) -> io::Result<Option<LogId>> {
         let mut writer = self.writer();
-        let next = durable::after(&writer.state, changes, committed);
+        let next = durable::state_after(&writer.state, changes, committed);
         self.lower_anchor(&mut writer, changes)?;
         if !is_only_anchor(changes)
             && (next != writer.state || changes.iter().any(|change| change.bytes() > 0))
@@ -158,7 +158,7 @@ impl Shared {
         failpoint!("log-not-written", Ok(()));
         let guard = self.database.read().unwrap_or_else(PoisonError::into_inner);
         let Some(database) = guard.as_ref() else {
-            return Err(super::closed());
+            return Err(super::closed_error());
         };
         let committed = catch_unwind(AssertUnwindSafe(|| {
             durable::commit(database, changes, next).map_err(|error| error.to_string())

@@ -91,8 +91,8 @@ where
                 Err(connection.error_of_follower(RPCTypes::AppendEntries, &error).await)
             }
         };
-        let goes_on = matches!(answer, Ok(Ok(_)));
-        Some((answer, goes_on.then_some(answers)))
+        let continues = matches!(answer, Ok(Ok(_)));
+        Some((answer, continues.then_some(answers)))
     })))
 }
 

@@ -31,7 +31,7 @@ use crate::{
     consensus::{
         RaftId, RaftMember, SnapshotFile, TypeConfig,
         convert::{
-            last_of, read_append_result, read_ballot_answer, read_transfer_answer,
+            last_appended, read_append_result, read_ballot_answer, read_transfer_answer,
             to_single_answer, wire_append, wire_ballot, wire_transfer,
         },
     },
@@ -219,7 +219,7 @@ impl<C: PeerConnector> RaftNetworkV2<TypeConfig> for Connection<C> {
             .map_err(failed)?;
         let result = read_append_result(answer).map_err(|error| failed(error.into()))?;
         self.acknowledged(&result, request.leader_commit.map(|id| id.index));
-        Ok(to_single_answer(&result, last_of(&request).as_ref()))
+        Ok(to_single_answer(&result, last_appended(&request).as_ref()))
     }
 
     fn stream_append<'s, S>(

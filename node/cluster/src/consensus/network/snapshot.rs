@@ -64,8 +64,10 @@ pub(super) async fn send<C: PeerConnector>(
     match &sent {
         Ok(_) => lane.alive(),
         Err(CallError::TimedOut(waited)) => lane.silent(*waited),
-        Err(CallError::Read(_)) => snapshot.doubt(),
-        Err(CallError::Refused(status)) if status.code() == Code::DataLoss => snapshot.doubt(),
+        Err(CallError::Read(_)) => snapshot.mark_suspect(),
+        Err(CallError::Refused(status)) if status.code() == Code::DataLoss => {
+            snapshot.mark_suspect()
+        }
         Err(CallError::Refused(_) | CallError::Answer(_)) => {}
     }
     sent.map(SnapshotResponse::new)

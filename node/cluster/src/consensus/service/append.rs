@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tonic::{Status, Streaming};
 
 use super::{
-    OlderThanLedger, RoomCheck, gate::Gate, refuse_from_leader, refuse_without_room, stopped,
+    OlderThanLedger, RoomCheck, gate::Gate, refuse_from_leader, refuse_without_room, stopped_status,
 };
 use crate::consensus::{
     SnapshotFile, TypeConfig,
@@ -56,7 +56,7 @@ impl Appends {
         };
         let Some(message) = message? else { return Ok(None) };
         // Check the membership for each append, because it may change during a call.
-        self.gate.still(self.leader)?;
+        self.gate.recheck_leader(self.leader)?;
         let append = read_append(&message)
             .map_err(|error| refuse_from_leader(&self.older, self.leader.node, &error))?;
         self.gate.leads(self.leader, &append.vote)?;
@@ -94,7 +94,7 @@ where
             }
             Ok(wire_append_result(&result))
         }
-        Err(fatal) => Err(stopped(&fatal)),
+        Err(fatal) => Err(stopped_status(&fatal)),
     });
     // Read the refusal only after the last response, when the input has ended.
     let last = stream::once(async move { lock(&refusal).take().map(Err) });

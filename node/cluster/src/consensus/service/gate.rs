@@ -65,7 +65,7 @@ impl Gate {
     /// Returns the calling leader.
     pub(super) fn leader<T>(&self, request: &Request<T>) -> Result<Certified, Status> {
         let caller = self.member(request)?;
-        self.still(caller)?;
+        self.recheck_leader(caller)?;
         Ok(caller)
     }
 
@@ -75,7 +75,7 @@ impl Gate {
     /// can lead too, because the entries that made it a voter may be the ones that it sends.
     /// Otherwise this node could never catch up. A node that is in contact with its leader, or that
     /// leads with a quorum, uses its own list of voters.
-    pub(super) fn still(&self, caller: Certified) -> Result<(), Status> {
+    pub(super) fn recheck_leader(&self, caller: Certified) -> Result<(), Status> {
         self.belongs(caller)?;
         let followed = match self.contact.present() {
             Some(leader) => leader == caller.node,
@@ -91,7 +91,7 @@ impl Gate {
 
     /// Checks that the caller leads with its own vote.
     pub(super) fn leads(&self, caller: Certified, vote: &VoteOf<TypeConfig>) -> Result<(), Status> {
-        self.speaks_for_itself(caller, vote)?;
+        self.check_vote_sender(caller, vote)?;
         if from_vote(vote).committed {
             return Ok(());
         }
@@ -104,7 +104,7 @@ impl Gate {
         caller: Certified,
         vote: &VoteOf<TypeConfig>,
     ) -> Result<(), Status> {
-        self.speaks_for_itself(caller, vote)?;
+        self.check_vote_sender(caller, vote)?;
         if from_vote(vote).committed {
             return Err(Status::invalid_argument("a candidate's vote must not be granted"));
         }
@@ -112,7 +112,7 @@ impl Gate {
     }
 
     #[expect(clippy::unused_self, reason = "all questions are asked of the gate")]
-    fn speaks_for_itself(
+    fn check_vote_sender(
         &self,
         caller: Certified,
         vote: &VoteOf<TypeConfig>,

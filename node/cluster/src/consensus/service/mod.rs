@@ -34,7 +34,7 @@ use super::{
     StandInAnswer, StandInQuestion, TypeConfig,
     control::ControlError,
     convert::{
-        Forwarded, WireError, last_of,
+        Forwarded, WireError, last_appended,
         proto::{self, peer_server::PeerServer},
         read_append, read_ballot, read_gossip, read_probe, read_proposals, read_question,
         read_successor, read_transfer, to_stream_result, wire_append_result, wire_ballot_answer,
@@ -221,7 +221,7 @@ fn refuse(error: &WireError) -> Status {
     }
 }
 
-fn stopped(error: &(impl std::error::Error + ?Sized)) -> Status {
+fn stopped_status(error: &(impl std::error::Error + ?Sized)) -> Status {
     Status::unavailable(format!("Raft has stopped on this node: {error}"))
 }
 
@@ -245,8 +245,9 @@ where
             .map_err(|error| refuse_from_leader(&self.older, leader.node, &error))?;
         self.gate.leads(leader, &append.vote)?;
         refuse_without_room(&append, &self.room)?;
-        let (previous, last) = (append.prev_log_id, last_of(&append));
-        let answer = self.raft.append_entries(append).await.map_err(|error| stopped(&error))?;
+        let (previous, last) = (append.prev_log_id, last_appended(&append));
+        let answer =
+            self.raft.append_entries(append).await.map_err(|error| stopped_status(&error))?;
         if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
             self.gate.follows(leader);
         }
@@ -277,7 +278,7 @@ where
         let candidate = self.gate.voter(&request)?;
         let ballot = read_ballot(request.get_ref()).map_err(|error| refuse(&error))?;
         self.gate.campaigns(candidate, &ballot.vote)?;
-        let answer = self.raft.pre_vote(ballot).await.map_err(|error| stopped(&error))?;
+        let answer = self.raft.pre_vote(ballot).await.map_err(|error| stopped_status(&error))?;
         Ok(Response::new(wire_ballot_answer(&answer)))
     }
 
@@ -288,7 +289,7 @@ where
         let candidate = self.gate.voter(&request)?;
         let ballot = read_ballot(request.get_ref()).map_err(|error| refuse(&error))?;
         self.gate.campaigns(candidate, &ballot.vote)?;
-        let answer = self.raft.vote(ballot).await.map_err(|error| stopped(&error))?;
+        let answer = self.raft.vote(ballot).await.map_err(|error| stopped_status(&error))?;
         Ok(Response::new(wire_ballot_answer(&answer)))
     }
 
@@ -304,7 +305,7 @@ where
             return Err(Status::resource_exhausted(NO_ROOM));
         }
         let answer = self.raft.handle_transfer_leader(transfer).await;
-        let answer = answer.map_err(|error: Fatal<TypeConfig>| stopped(&error))?;
+        let answer = answer.map_err(|error: Fatal<TypeConfig>| stopped_status(&error))?;
         Ok(Response::new(wire_transfer_answer(&answer)))
     }
 
@@ -321,11 +322,11 @@ where
         if own > offer.vote {
             // Respond before the snapshot is transferred, because this node has seen a later
             // leader.
-            return Ok(Response::new(snapshot::outvoted(&own)));
+            return Ok(Response::new(snapshot::stale_leader_response(&own)));
         }
         let transfer = self.incoming.begin(offer, pieces)?;
         let gate = self.gate.clone();
-        Ok(Response::new(transfer.run(self.raft.clone(), move || gate.still(leader))))
+        Ok(Response::new(transfer.run(self.raft.clone(), move || gate.recheck_leader(leader))))
     }
 
     async fn propose(

@@ -20,7 +20,7 @@ use openraft::{
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
-use super::{RoomCheck, stopped};
+use super::{RoomCheck, stopped_status};
 use crate::consensus::{
     SnapshotBytes, SnapshotFile, Snapshots, TypeConfig,
     convert::{
@@ -103,11 +103,11 @@ pub(super) async fn offer(
 }
 
 /// Returns the response to an offer from a leader that was replaced.
-pub(super) fn outvoted(own: &VoteOf<TypeConfig>) -> Progresses {
-    Box::pin(stream::iter([Ok(ended(own))]))
+pub(super) fn stale_leader_response(own: &VoteOf<TypeConfig>) -> Progresses {
+    Box::pin(stream::iter([Ok(final_progress(own))]))
 }
 
-fn ended(vote: &VoteOf<TypeConfig>) -> SnapshotProgress {
+fn final_progress(vote: &VoteOf<TypeConfig>) -> SnapshotProgress {
     SnapshotProgress { progress: Some(Progress::Vote(wire_vote(vote))) }
 }
 
@@ -170,7 +170,7 @@ impl Partial {
     }
 
     /// Checks that a chunk is the next one, and returns the number of received bytes after it.
-    fn end_of(&self, chunk: &SnapshotChunk, length: u64) -> Result<u64, Status> {
+    fn check_next_chunk(&self, chunk: &SnapshotChunk, length: u64) -> Result<u64, Status> {
         let received = self.received;
         if chunk.offset != received {
             return Err(Status::invalid_argument(format!(
@@ -189,11 +189,11 @@ impl Partial {
 }
 
 impl Transfer {
-    /// Receives, verifies and installs the snapshot. `may_go_on` is called for every chunk.
+    /// Receives, verifies and installs the snapshot. `may_continue` is called for every chunk.
     pub(super) fn run<SM>(
         self,
         raft: Raft<TypeConfig, SM>,
-        may_go_on: impl Fn() -> Result<(), Status> + Send + Sync + 'static,
+        may_continue: impl Fn() -> Result<(), Status> + Send + Sync + 'static,
     ) -> Progresses
     where
         SM: RaftStateMachine<TypeConfig, SnapshotData = SnapshotFile>,
@@ -201,20 +201,23 @@ impl Transfer {
         struct State<SM: RaftStateMachine<TypeConfig>, M> {
             transfer: Transfer,
             raft: Raft<TypeConfig, SM>,
-            may_go_on: M,
+            may_continue: M,
             began: bool,
         }
-        let state = State { transfer: self, raft, may_go_on, began: false };
+        let state = State { transfer: self, raft, may_continue, began: false };
         Box::pin(stream::unfold(Some(state), |state| async {
             let mut state = state?;
             let step = async {
                 let transfer = &mut state.transfer;
                 if state.began && !transfer.is_complete()? {
-                    (state.may_go_on)()?;
+                    (state.may_continue)()?;
                     transfer.receive().await?;
                 }
                 if transfer.is_complete()? && state.began {
-                    return transfer.install(&state.raft).await.map(|vote| (ended(&vote), true));
+                    return transfer
+                        .install(&state.raft)
+                        .await
+                        .map(|vote| (final_progress(&vote), true));
                 }
                 state.began = true;
                 let received = Progress::Received(transfer.received()?);
@@ -252,7 +255,7 @@ impl Transfer {
         let Some(Piece::Chunk(chunk)) = piece.piece else {
             return Err(Status::invalid_argument("expected a chunk, received another message"));
         };
-        let end = self.partial()?.end_of(&chunk, self.offered.length)?;
+        let end = self.partial()?.check_next_chunk(&chunk, self.offered.length)?;
         let file = Arc::clone(&self.file);
         let written = self.incoming.snapshots.receive(file, chunk.offset, chunk.data).await;
         let mut partial = self.partial()?;
@@ -284,6 +287,6 @@ impl Transfer {
         let meta = self.offered.meta.clone();
         let snapshot = SnapshotOf::<TypeConfig, SnapshotFile> { meta, snapshot };
         let installed = raft.install_full_snapshot(self.vote, snapshot).await;
-        installed.map(|answer| answer.vote).map_err(|error| stopped(&error))
+        installed.map(|answer| answer.vote).map_err(|error| stopped_status(&error))
     }
 }

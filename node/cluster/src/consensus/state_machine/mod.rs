@@ -83,7 +83,7 @@ impl StateMachine {
 
     /// Returns the index of the next entry to apply.
     fn next(&self) -> u64 {
-        covered(&self.head)
+        entries_covered(&self.head)
     }
 
     fn publish(&mut self) {
@@ -224,7 +224,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let cause = format!("it ends at {:?}, not at {:?}", head.last, meta.last_log_id);
             return Err(self.failed(refused(cause)));
         }
-        let (offered, applied) = (covered(head), covered(&self.head));
+        let (offered, applied) = (entries_covered(head), entries_covered(&self.head));
         if offered < applied {
             return Err(self.failed(StorageFault::OldSnapshot { offered, applied }));
         }
@@ -256,6 +256,6 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 }
 
 /// Returns the number of entries up to a position.
-fn covered(head: &SnapshotHead) -> u64 {
+fn entries_covered(head: &SnapshotHead) -> u64 {
     head.last.map_or(0, |id| id.index + 1)
 }

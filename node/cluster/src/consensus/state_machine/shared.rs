@@ -143,7 +143,7 @@ impl SharedLedger {
         for ((node, region), proposed_at) in nodes.into_iter().zip(times) {
             let header = Header { region, node, serial: 0, level: 1, proposed_at };
             let tick = Proposal::unsigned(header, Command::Tick(Tick {})).unwrap();
-            ledger.apply(1, &Batch::of(&tick).unwrap());
+            ledger.apply(1, &Batch::from_proposal(&tick).unwrap());
         }
         Self::new(LedgerView { ledger, ..LedgerView::empty(Fixed([0; 32])) })
     }

@@ -68,7 +68,7 @@ impl StateMachine {
     ///
     /// # Errors
     /// An entry cannot be read or applied.
-    pub fn to_the_end(mut self) -> Result<(SnapshotHead, Ledger), RestoreError> {
+    pub fn replay_whole_log(mut self) -> Result<(SnapshotHead, Ledger), RestoreError> {
         let (_, last) = self.parts.log.ends();
         self.replay(last)?;
         Ok((self.head, self.ledger))

@@ -77,7 +77,7 @@ async fn nodes_speak_over_any_transport_and_still_prove_their_keys() {
         greeter: Arc::clone(&client.greeter),
         limits: PeerLimits::default(),
     };
-    let mut calls = Calls::over(dialer(1).dial(node_id(2)).await.unwrap()).await;
+    let mut calls = Calls::from_io(dialer(1).dial(node_id(2)).await.unwrap()).await;
     assert_eq!(calls.call().await.unwrap(), "0000000000000001");
     let error = dialer(3).dial(node_id(2)).await.unwrap_err();
     let DialError::Greet { source: GreetError::RefusedByPeer(refused), .. } = error else {

@@ -121,7 +121,7 @@ async fn a_node_that_forgot_what_it_held_or_runs_twice_is_refused() {
     let losses = server.greeter.observations.losses();
     let loss = losses.nodes[&node_id(1)];
     assert_eq!((loss.had.starts, loss.has.starts, loss.had.held), (4, 3, 10));
-    assert_eq!(Observations::remembering(losses).of(node_id(1)), loss.had);
+    assert_eq!(Observations::remembering(losses).progress(node_id(1)), loss.had);
     // It ends once the node has everything again.
     client.local_peer_state.change(|known| known.own.starts = 5);
     client.dialer().dial(node_id(2)).await.unwrap();
@@ -160,7 +160,7 @@ async fn a_node_of_an_earlier_epoch_gets_the_notice_of_the_next_one() {
 #[tokio::test]
 async fn the_live_connection_of_a_removed_node_is_cut() {
     let (_world, client, server, _serving) = two().await;
-    let mut calls = Calls::over(client.dialer().dial(node_id(2)).await.unwrap()).await;
+    let mut calls = Calls::from_io(client.dialer().dial(node_id(2)).await.unwrap()).await;
     calls.call().await.unwrap();
     server.local_peer_state.change(|known| {
         known.members.remove(&node_id(1));

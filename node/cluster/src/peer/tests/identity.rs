@@ -34,7 +34,7 @@ async fn only_the_identity_key_of_its_region_certifies_a_node() {
         let serving = server.serve(PeerLimits::default(), whoami()).await;
         world.settle(2, serving.address);
         let client = world.node(1).await;
-        let mut calls = Calls::over(client.dialer().dial(node_id(2)).await.unwrap()).await;
+        let mut calls = Calls::from_io(client.dialer().dial(node_id(2)).await.unwrap()).await;
         assert_eq!(calls.call().await.unwrap(), "0000000000000001", "{regions:?}");
 
         for region in regions {

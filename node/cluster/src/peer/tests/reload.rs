@@ -14,7 +14,7 @@ use crate::peer::{
 #[tokio::test]
 async fn a_new_certificate_is_used_by_new_connections_and_the_old_ones_stay() {
     let (world, mut client, mut server, serving) = two().await;
-    let mut calls = Calls::over(client.dialer().dial(node_id(2)).await.unwrap()).await;
+    let mut calls = Calls::from_io(client.dialer().dial(node_id(2)).await.unwrap()).await;
     calls.call().await.unwrap();
     for (node, region) in [(1, 1), (2, 2)] {
         let pair = world.authority(region).sign_after(&World::uri(region, node), |params| {
@@ -30,7 +30,7 @@ async fn a_new_certificate_is_used_by_new_connections_and_the_old_ones_stay() {
     assert_eq!(server.metrics.peer_certificate_not_after_seconds.get(), 4_102_444_800);
 
     assert_eq!(calls.call().await.unwrap(), "0000000000000001", "the old connection");
-    let mut new = Calls::over(client.dialer().dial(node_id(2)).await.unwrap()).await;
+    let mut new = Calls::from_io(client.dialer().dial(node_id(2)).await.unwrap()).await;
     assert_eq!(new.call().await.unwrap(), "0000000000000001");
     assert_eq!(serving.meters.handshake_failures.get(), 0);
 }
@@ -38,7 +38,7 @@ async fn a_new_certificate_is_used_by_new_connections_and_the_old_ones_stay() {
 #[tokio::test]
 async fn an_authority_follows_another_without_a_connection_lost() {
     let (world, mut client, mut server, serving) = two().await;
-    let mut calls = Calls::over(client.dialer().dial(node_id(2)).await.unwrap()).await;
+    let mut calls = Calls::from_io(client.dialer().dial(node_id(2)).await.unwrap()).await;
     let next = Authority::new("r1 next");
     let both = format!("{}{}", world.authority(1).pem, next.pem);
     let old_pair = || world.authority(1).sign(&World::uri(1, 1));
@@ -49,14 +49,14 @@ async fn an_authority_follows_another_without_a_connection_lost() {
     assert!(client.credentials.reload_if_changed().await.unwrap());
     world.certify(1, &next.sign(&World::uri(1, 1)));
     assert!(client.credentials.reload_if_changed().await.unwrap());
-    Calls::over(client.dialer().dial(node_id(2)).await.unwrap()).await.call().await.unwrap();
+    Calls::from_io(client.dialer().dial(node_id(2)).await.unwrap()).await.call().await.unwrap();
     let old = Stranger::with(old_pair());
     assert!(old.answered(&serving, &client, &server).await, "both are trusted");
 
     fs::write(world.path("r1-ca.pem"), &next.pem).unwrap();
     assert!(server.credentials.reload_if_changed().await.unwrap());
     assert!(client.credentials.reload_if_changed().await.unwrap());
-    Calls::over(client.dialer().dial(node_id(2)).await.unwrap()).await.call().await.unwrap();
+    Calls::from_io(client.dialer().dial(node_id(2)).await.unwrap()).await.call().await.unwrap();
     let old = Stranger::with(old_pair());
     assert!(!old.answered(&serving, &client, &server).await, "the old one is not trusted");
     assert_eq!(calls.call().await.unwrap(), "0000000000000001", "the first connection");
@@ -92,7 +92,7 @@ async fn files_that_other_nodes_would_refuse_are_not_taken_and_the_old_go_on() {
     fs::remove_file(world.path("r2-ca.pem")).unwrap();
     let error = client.credentials.reload_if_changed().await.unwrap_err();
     assert!(matches!(error, CredentialError::Authority { .. }), "{error}");
-    Calls::over(client.dialer().dial(node_id(2)).await.unwrap()).await.call().await.unwrap();
+    Calls::from_io(client.dialer().dial(node_id(2)).await.unwrap()).await.call().await.unwrap();
 }
 
 #[tokio::test]

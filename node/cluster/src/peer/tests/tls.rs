@@ -17,7 +17,7 @@ use crate::peer::{
 #[tokio::test]
 async fn nodes_of_two_regions_speak_and_the_server_knows_who_calls() {
     let (_world, client, _server, mut serving) = two().await;
-    let mut calls = Calls::over(client.dialer().dial(node_id(2)).await.unwrap()).await;
+    let mut calls = Calls::from_io(client.dialer().dial(node_id(2)).await.unwrap()).await;
     assert_eq!(calls.call().await.unwrap(), "0000000000000001");
     assert_eq!(serving.meters.open.get(), 1);
     assert_eq!(serving.stop().await.cut, 0);
@@ -81,7 +81,7 @@ async fn strangers_with_any_other_certificate_are_not_answered() {
     }
     until("counted", || serving.meters.handshake_failures.get() == count).await;
     assert_eq!(
-        Calls::over(client.dialer().dial(node_id(2)).await.unwrap()).await.call().await.unwrap(),
+        Calls::from_io(client.dialer().dial(node_id(2)).await.unwrap()).await.call().await.unwrap(),
         "0000000000000001"
     );
 }
@@ -154,14 +154,14 @@ async fn a_node_has_only_so_many_connections() {
     world.settle(2, serving.address);
     let client = world.node(1).await;
     let dialer = client.dialer();
-    let mut first = Calls::over(dialer.dial(node_id(2)).await.unwrap()).await;
-    let _second = Calls::over(dialer.dial(node_id(2)).await.unwrap()).await;
-    let mut third = Calls::over(dialer.dial(node_id(2)).await.unwrap()).await;
+    let mut first = Calls::from_io(dialer.dial(node_id(2)).await.unwrap()).await;
+    let _second = Calls::from_io(dialer.dial(node_id(2)).await.unwrap()).await;
+    let mut third = Calls::from_io(dialer.dial(node_id(2)).await.unwrap()).await;
     third.ended().await;
     assert_eq!(first.call().await.unwrap(), "0000000000000001");
     drop(first);
     until("one went", || serving.meters.open.get() == 1).await;
-    let mut fourth = Calls::over(dialer.dial(node_id(2)).await.unwrap()).await;
+    let mut fourth = Calls::from_io(dialer.dial(node_id(2)).await.unwrap()).await;
     assert_eq!(fourth.call().await.unwrap(), "0000000000000001");
 }
 

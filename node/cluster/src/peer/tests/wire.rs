@@ -55,7 +55,7 @@ pub(super) struct Calls {
 }
 
 impl Calls {
-    pub(super) async fn over(io: impl PeerIo) -> Self {
+    pub(super) async fn from_io(io: impl PeerIo) -> Self {
         let (sender, connection) = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .handshake(TokioIo::new(io))

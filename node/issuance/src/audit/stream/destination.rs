@@ -42,7 +42,7 @@ impl Destination {
             Self::File { path, open } => {
                 let file = match open.take().filter(|file| is_at(file, path)) {
                     Some(file) => file,
-                    None => opened(path)?,
+                    None => open_at_line_start(path)?,
                 };
                 append(&file, lines)?;
                 *open = Some(file);
@@ -64,7 +64,7 @@ fn is_at(file: &File, path: &Path) -> bool {
 }
 
 /// Opens a file so that the next line begins a line of the file.
-fn opened(path: &Path) -> io::Result<File> {
+fn open_at_line_start(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     let mut file = options.read(true).append(true).create(true).mode(MODE).open(path)?;
     let found = file.metadata()?;

@@ -245,7 +245,7 @@ impl StreamCopier {
     fn lines(&self, records: &[PublicRecord]) -> Vec<u8> {
         let mut lines = Vec::new();
         for record in records {
-            match ExportedEvent::of(&self.parts.region, record) {
+            match ExportedEvent::from_record(&self.parts.region, record) {
                 Ok(event) if self.selects(&event) => {
                     lines.extend_from_slice(self.line(&event).as_bytes());
                 }

@@ -42,7 +42,7 @@ impl StreamReport {
     /// rotation. Never returns.
     pub async fn run(mut self, condition: Condition) -> Infallible {
         loop {
-            let late = self.look();
+            let late = self.poll();
             if late.is_empty() {
                 condition.ready();
             } else {
@@ -53,14 +53,14 @@ impl StreamReport {
     }
 
     /// Updates the metrics, and describes the streams that are late.
-    pub(super) fn look(&mut self) -> Vec<String> {
+    pub(super) fn poll(&mut self) -> Vec<String> {
         let (size, now) = (self.log.head().size, self.clock.monotonic());
-        self.streams.iter_mut().filter_map(|stream| stream.look(size, now)).collect()
+        self.streams.iter_mut().filter_map(|stream| stream.poll(size, now)).collect()
     }
 }
 
 impl Watched {
-    fn look(&mut self, size: u64, now: Duration) -> Option<String> {
+    fn poll(&mut self, size: u64, now: Duration) -> Option<String> {
         let Progress { stream, next, fault, meters } = self.progress.as_ref();
         let next = next.load(Ordering::Relaxed);
         // A log that continues another one is shorter.

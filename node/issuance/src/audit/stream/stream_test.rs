@@ -114,9 +114,9 @@ async fn records_wait_in_the_log_while_the_destination_fails() {
         lab.record(&["refused"; 600]).await;
         let error = copier.copy().await.unwrap_err();
         copier.progress.note(Some(&error));
-        assert_eq!(report.look(), [""; 0], "it is not late yet");
+        assert_eq!(report.poll(), [""; 0], "it is not late yet");
         lab.clock.pass(Duration::from_secs(300));
-        let late = report.look().concat();
+        let late = report.poll().concat();
         assert!(late.contains("`soc` is more than 5 min behind: cannot write"), "{late}");
         let metrics = lab.parts.metrics.text().unwrap();
         for line in [
@@ -128,7 +128,7 @@ async fn records_wait_in_the_log_while_the_destination_fails() {
         fs::remove_dir(lab.file()).unwrap();
         copier.copy().await.unwrap();
         assert_eq!(lab.copied(), Vec::from_iter(0..600));
-        assert_eq!(report.look(), [""; 0]);
+        assert_eq!(report.poll(), [""; 0]);
     })
     .await;
 }

@@ -127,7 +127,7 @@ impl AuditWriter {
 
     /// Writes the first record of a log whose writer ended before it could.
     async fn record_predecessor(&mut self, log: LogId) -> Result<(), Trouble> {
-        let look = self.look().await?;
+        let look = self.survey_logs().await?;
         let Some((stored, anchored)) = look.logs.iter().find(|(stored, _)| stored.log == log)
         else {
             return Ok(());
@@ -213,7 +213,7 @@ impl AuditWriter {
     }
 
     /// Looks at the logs of the region's other nodes, if that is due.
-    pub(super) async fn look_at_others(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn check_other_logs(&mut self) -> Result<(), Trouble> {
         let Some(losses) = self.losses.as_ref().filter(|_| self.halt.is_none()) else {
             return Ok(());
         };
@@ -226,7 +226,7 @@ impl AuditWriter {
 
     /// Closes the logs that have no writer, and records their gaps or halts for them.
     async fn close_others(&mut self, on_loss: OnLoss, grace: Grace) -> Result<(), Trouble> {
-        let (look, mut suspension) = (self.look().await?, None);
+        let (look, mut suspension) = (self.survey_logs().await?, None);
         for (stored, gap) in self.others.observe(&look, grace) {
             let mut record = None;
             match (gap, on_loss) {
@@ -249,7 +249,7 @@ impl AuditWriter {
         Ok(())
     }
 
-    async fn look(&self) -> Result<Look, Trouble> {
+    async fn survey_logs(&self) -> Result<Look, Trouble> {
         let losses = self.losses()?;
         // INVARIANT: read the anchors before the rows. A log that grows has later anchors.
         let mut anchors = losses.federation.anchors();
@@ -372,7 +372,7 @@ impl AuditWriter {
         event: Event,
         rows: Vec<OutboxRow>,
     ) -> Result<Vec<KeptItem>, Trouble> {
-        let item = AuditItem::of(&AuditRecord::new(now, None, event));
+        let item = AuditItem::from_record(&AuditRecord::new(now, None, event));
         self.seal(vec![item.map_err(|_| Trouble::Encoding)?.leaving(rows)])
     }
 

@@ -177,7 +177,7 @@ impl AuditWriter {
     /// and those of the writer itself. They must not apply earlier: if they were not saved, their
     /// tokens would become active again.
     #[must_use]
-    pub fn on_found(self, on_found: OnRevoked) -> Self {
+    pub fn on_recovered_revocations(self, on_found: OnRevoked) -> Self {
         Self { on_found: Some(on_found), ..self }
     }
 
@@ -192,7 +192,7 @@ impl AuditWriter {
         loop {
             let done = tokio::select! {
                 _ = checks.tick(), if self.losses.is_some() => self.check().await,
-                Some(command) = self.commands.recv() => self.obey(command).await,
+                Some(command) = self.commands.recv() => self.handle_command(command).await,
                 received = self.queue.recv_many(&mut jobs, BATCH_MAX) => {
                     if received == 0 {
                         self.close().await;
@@ -218,7 +218,7 @@ impl AuditWriter {
         if store.is_shared() { KEPT_BYTES_MAX } else { 0 }
     }
 
-    async fn obey(&mut self, command: Command) -> Result<(), Trouble> {
+    async fn handle_command(&mut self, command: Command) -> Result<(), Trouble> {
         match command {
             Command::Contradiction(history) => {
                 self.compare().await?;

@@ -52,7 +52,7 @@ impl AuditWriter {
             self.compare().await?;
             self.confirm(self.server).await?;
         }
-        self.look_at_others().await
+        self.check_other_logs().await
     }
 
     /// Repairs the log if the database has another end, or is another server.
@@ -76,7 +76,7 @@ impl AuditWriter {
             found = self.save_missing(server).await?;
         }
         if found != *self.kept.edge() {
-            self.give_up(&found, has_failed_over).await?;
+            self.handle_divergence(&found, has_failed_over).await?;
             if self.save_missing(server).await? != *self.kept.edge() {
                 return Err(StoreError::Behind.into());
             }
@@ -188,7 +188,11 @@ impl AuditWriter {
     }
 
     /// Handles a log that the kept items do not continue.
-    async fn give_up(&mut self, found: &Frontier, has_failed_over: bool) -> Result<(), Trouble> {
+    async fn handle_divergence(
+        &mut self,
+        found: &Frontier,
+        has_failed_over: bool,
+    ) -> Result<(), Trouble> {
         let first = self.kept.first_seq();
         let mut leaves = Vec::new();
         let end = found.size().min(self.kept.edge().size());

@@ -129,9 +129,9 @@ async fn begin(server: &Running) -> TcpStream {
     let mut stream = server.connect().await;
     let head = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\nExpect: 100-continue\r\n\r\n";
     stream.write_all(head).await.unwrap();
-    let mut goes_on = [0; 25];
-    stream.read_exact(&mut goes_on).await.unwrap();
-    assert_eq!(goes_on, *b"HTTP/1.1 100 Continue\r\n\r\n");
+    let mut interim = [0; 25];
+    stream.read_exact(&mut interim).await.unwrap();
+    assert_eq!(interim, *b"HTTP/1.1 100 Continue\r\n\r\n");
     stream
 }
 

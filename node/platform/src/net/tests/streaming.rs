@@ -109,7 +109,7 @@ async fn a_long_answer_that_is_read_goes_on() {
     let server = start(Limits { write_stall: limit, header_read: limit, ..patient() }).await;
     // If the machine pauses, this peer does not read either.
     for _ in 0..10 {
-        if Box::pin(goes_on(&server, limit * 2)).await {
+        if Box::pin(stream_stays_open(&server, limit * 2)).await {
             return;
         }
     }
@@ -117,7 +117,7 @@ async fn a_long_answer_that_is_read_goes_on() {
 }
 
 /// Reads a response without end for this time. Returns false if it ends.
-async fn goes_on(server: &Running, time: Duration) -> bool {
+async fn stream_stays_open(server: &Running, time: Duration) -> bool {
     let mut stream = server.connect().await;
     stream.write_all(b"GET /endless HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
     let began = std::time::Instant::now();

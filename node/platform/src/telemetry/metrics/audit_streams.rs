@@ -34,7 +34,7 @@ impl StreamFamilies {
 
     /// Returns the metrics of a stream. Its name is in the configuration, so that clients cannot
     /// create time series.
-    pub(super) fn of(&self, stream: &str) -> StreamMeters {
+    pub(super) fn for_stream(&self, stream: &str) -> StreamMeters {
         let labels = StreamLabels { stream: stream.to_owned() };
         StreamMeters {
             lag_records: self.lag_records.get_or_create_owned(&labels),

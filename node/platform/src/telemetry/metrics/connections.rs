@@ -43,7 +43,7 @@ impl ConnectionFamilies {
         }
     }
 
-    pub(super) fn of(&self, listener: &'static str) -> ConnectionMeters {
+    pub(super) fn for_listener(&self, listener: &'static str) -> ConnectionMeters {
         let labels = ListenerLabels { listener };
         ConnectionMeters {
             open: self.open.get_or_create_owned(&labels),

@@ -230,13 +230,13 @@ impl Metrics {
     /// Returns the metrics of the audit stream named `stream`.
     #[must_use]
     pub fn audit_stream(&self, stream: &str) -> StreamMeters {
-        self.audit_streams.of(stream)
+        self.audit_streams.for_stream(stream)
     }
 
     /// Returns the metrics of the listener named `listener`. Callers should store them.
     #[must_use]
     pub fn connections(&self, listener: &'static str) -> ConnectionMeters {
-        self.connections.of(listener)
+        self.connections.for_listener(listener)
     }
 }
 

@@ -90,7 +90,7 @@ fn question(attributes: wire::Attributes) -> HttpRequest {
     }
     let raw = http.header_map.unwrap_or_default().headers;
     for name in [AUTHORIZATION, PROOF] {
-        for value in sent(&http.headers, &raw, &name) {
+        for value in header_values(&http.headers, &raw, &name) {
             headers.append(&name, value);
         }
     }
@@ -98,7 +98,7 @@ fn question(attributes: wire::Attributes) -> HttpRequest {
 }
 
 /// Returns the values of a header of the client's request, which Envoy sends in one of two forms.
-fn sent(
+fn header_values(
     joined: &HashMap<String, String>,
     raw: &[wire::Header],
     name: &HeaderName,

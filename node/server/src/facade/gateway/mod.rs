@@ -15,8 +15,8 @@ use exequatur_core::{
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
     gateway::{
-        Denial, GatewayConditions, Presentation, depends_on_clock, forwarded_url, is_of_region,
-        reusable_until,
+        Denial, GatewayConditions, Presentation, claims_regional_issuer, depends_on_clock,
+        forwarded_url, reusable_until,
     },
     introspection::Introspection,
 };
@@ -107,9 +107,9 @@ pub(super) async fn answer(
     };
     let sent = if is_form { in_form(parts, form)? } else { in_header(parts)? };
     let judged = if swaps && !sent.is_dpop {
-        swapped(call, client, &conditions, &sent).await?
+        exchange_if_global(call, client, &conditions, &sent).await?
     } else {
-        judge(call, client, &sent, &TokenLookup::of(call.facade, sent.text).await?)?
+        judge(call, client, &sent, &TokenLookup::find(call.facade, sent.text).await?)?
     };
     check(call, &conditions, &judged.token, &sent, &parts.headers)?;
     call.save_replay(client).await?;
@@ -176,18 +176,18 @@ fn judge(
 }
 
 /// Returns the regional token for a global one. A regional token passes unchanged.
-async fn swapped(
+async fn exchange_if_global(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
     conditions: &GatewayConditions<'_>,
     sent: &SentToken<'_>,
 ) -> Result<Judged, Refused> {
     let key = conditions.cache_key(client, &decision_digest(call, sent.text));
-    if let Some(judged) = cached(call, client, &key)? {
+    if let Some(judged) = cached_verdict(call, client, &key)? {
         return Ok(judged);
     }
-    let found = TokenLookup::of(call.facade, sent.text).await?;
-    if found.token().is_some() || is_of_region(call.policy(), sent.text) {
+    let found = TokenLookup::find(call.facade, sent.text).await?;
+    if found.token().is_some() || claims_regional_issuer(call.policy(), sent.text) {
         return judge(call, client, sent, &found);
     }
     let turn = call.facade.swapped.turn(key).ok_or(refusal::OVERLOADED)?;
@@ -196,14 +196,15 @@ async fn swapped(
         return Err(refused.clone());
     }
     // The request before this one may have exchanged the token.
-    if let Some(judged) = cached(call, client, &key)? {
+    if let Some(judged) = cached_verdict(call, client, &key)? {
         return Ok(judged);
     }
     let outcome = Box::pin(exchange(call, client, conditions, key, sent.text)).await;
     turn.end();
     // A fault of this request alone does not concern the others.
     let shared = outcome.as_ref().err();
-    *refused = shared.filter(|r| Denial::of(r.refusal.id) != Denial::Misconfigured).cloned();
+    *refused =
+        shared.filter(|r| Denial::from_refusal(r.refusal.id) != Denial::Misconfigured).cloned();
     outcome
 }
 
@@ -223,13 +224,13 @@ fn decision_digest(call: &Call<'_>, global_token: &str) -> [u8; 32] {
 }
 
 /// Returns a cached token, unless it has ended in the meantime.
-fn cached(
+fn cached_verdict(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
     key: &[u8; 32],
 ) -> Result<Option<Judged>, Refused> {
     let Some(known) = call.facade.swapped.find(key, call.now) else { return Ok(None) };
-    let found = TokenLookup::again(call.facade, &known.token);
+    let found = TokenLookup::from_cached(call.facade, &known.token);
     let (token, as_of) = found.judge(call, client, "")?;
     Ok(token.is_active().then(|| Judged { token, as_of, headers: known.headers.clone() }))
 }
@@ -257,7 +258,7 @@ async fn exchange(
         refused
     })?;
     let text = issued.token.as_str();
-    let found = TokenLookup::of(call.facade, text).await?;
+    let found = TokenLookup::find(call.facade, text).await?;
     let (token, as_of) = found.judge(call, client, text)?;
     let headers = headers(&token, authorization("Bearer", text)?)?;
     if let Some(regional) = found.token().filter(|_| token.is_active()) {
@@ -292,7 +293,7 @@ fn check(
             return Err(refusal::PROOF_INVALID.because(text));
         }
         let value = headers.get(&name).and_then(|value| value.to_str().ok());
-        value.ok_or_else(|| refusal::PARAMETER_MISSING.of_parameter(name.as_str()))
+        value.ok_or_else(|| refusal::PARAMETER_MISSING.for_parameter(name.as_str()))
     };
     let [scheme, host, path] = [FORWARDED_PROTO, FORWARDED_HOST, FORWARDED_URI].map(forwarded);
     let digest = sha256(sent.text.as_bytes());
@@ -312,10 +313,10 @@ fn check(
 /// Returns the headers for the service. Each request has all of them, and none is empty.
 fn headers(token: &Introspection, authorization: HeaderValue) -> Result<HeaderMap, RefusalId> {
     let claims = serde_json::to_vec(token.members()).map_err(|_| refusal::INTERNAL_FAULT)?;
-    let roles: Vec<String> = token.roles().map(escaped).collect();
+    let roles: Vec<String> = token.roles().map(percent_encode_name).collect();
     let texts = [
-        (SUBJECT, escaped(token.text("sub"))),
-        (CLIENT, escaped(token.text("client_id"))),
+        (SUBJECT, percent_encode_name(token.text("sub"))),
+        (CLIENT, percent_encode_name(token.text("client_id"))),
         (SCOPE, token.text("scope").to_owned()),
         (ROLES, roles.join(",")),
         (CLAIMS, base64url(&claims)),
@@ -332,7 +333,7 @@ fn headers(token: &Introspection, authorization: HeaderValue) -> Result<HeaderMa
 }
 
 /// Percent-encodes a name, so that a header and a list with commas can contain it.
-fn escaped(name: &str) -> String {
+fn percent_encode_name(name: &str) -> String {
     let mut escaped = String::with_capacity(name.len());
     for byte in name.bytes() {
         if byte.is_ascii_graphic() && !b"\"%,".contains(&byte) {

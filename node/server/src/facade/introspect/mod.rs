@@ -24,8 +24,8 @@ use exequatur_verify::jose::{UnverifiedJws, sha256};
 use http::{HeaderMap, header::ACCEPT};
 
 use super::{
-    call::{Call, unsigned},
-    lookup::{completed, find_opaque, find_signed, refuse_unreadable},
+    call::{Call, signing_refusal},
+    lookup::{add_stored_claims, find_opaque, find_signed, refuse_unreadable},
     message::{
         answer::{Answer, JSON},
         form::Form,
@@ -47,13 +47,13 @@ pub(super) async fn answer(
     // (RFC 7662 section 2.1).
     let text = form.required("token")?;
     call.save_replay(client).await?;
-    let found = TokenLookup::of(call.facade, text).await?;
+    let found = TokenLookup::find(call.facade, text).await?;
     let (answer, as_of) = found.judge(call, client, text)?;
     if let Some(refusal) = answer.refusal() {
         call.log(Some(&client.client().id), &refusal);
     }
     let (media, body) = if wants_signed(headers) {
-        (SIGNED, signed(call, client, &answer, as_of).await?)
+        (SIGNED, sign_response(call, client, &answer, as_of).await?)
     } else {
         let body = serde_json::to_vec(answer.members()).map_err(|_| refusal::INTERNAL_FAULT)?;
         (JSON, body)
@@ -73,14 +73,14 @@ pub(super) struct TokenLookup {
 
 impl TokenLookup {
     /// Looks a text up.
-    pub(super) async fn of(facade: &Facade, text: &str) -> Result<Self, Refused> {
-        let (found, read) = if OpaqueToken::is_one(OpaqueUse::Access, text) {
+    pub(super) async fn find(facade: &Facade, text: &str) -> Result<Self, Refused> {
+        let (found, read) = if OpaqueToken::is_well_formed(OpaqueUse::Access, text) {
             (find_opaque(facade, text, LookupSender::Stranger).await?, None)
         } else {
             find_signed(facade, text)
         };
         let token = match found {
-            Some(token) => completed(facade, text, token).await?,
+            Some(token) => add_stored_claims(facade, text, token).await?,
             None => None,
         };
         refuse_unreadable(token.as_deref())?;
@@ -89,7 +89,7 @@ impl TokenLookup {
     }
 
     /// Returns the result for a token that was found before. Its key may have been revoked since.
-    pub(super) fn again(facade: &Facade, token: &Arc<RegionalToken>) -> Self {
+    pub(super) fn from_cached(facade: &Facade, token: &Arc<RegionalToken>) -> Self {
         let keys = facade.issuer.keys();
         let is_valid = token.key().is_none_or(|kid| keys.verifying_token(kid).is_some());
         Self { token: is_valid.then(|| Arc::clone(token)), read: None }
@@ -143,7 +143,7 @@ impl TokenLookup {
     }
 }
 
-async fn signed(
+async fn sign_response(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
     answer: &Introspection,
@@ -152,7 +152,7 @@ async fn signed(
     let (issuer, caller) = (&call.facade.issuer, client.client().id.as_str());
     match issuer.sign_introspection(call.policy(), caller, answer, call.now, as_of).await {
         Ok(signed) => Ok(signed.as_str().as_bytes().to_vec()),
-        Err(error) => Err(Refused::because(unsigned(&error), &error)),
+        Err(error) => Err(Refused::because(signing_refusal(&error), &error)),
     }
 }
 

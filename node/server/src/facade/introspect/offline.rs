@@ -46,7 +46,7 @@ pub(crate) async fn feed(
     may_follow(call.policy(), client)?;
     // A region that stands in for another serves that region's feed only while it is asked to do
     // so.
-    if let Some(refusal) = call.facade.issuance_gate.refusal_unasked() {
+    if let Some(refusal) = call.facade.issuance_gate.not_serving_refusal() {
         return Err(refusal.into());
     }
     call.save_replay(client).await?;

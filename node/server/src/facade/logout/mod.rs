@@ -22,7 +22,7 @@ use futures_util::future::join;
 use tokio::time::Instant;
 
 use super::{
-    call::{Call, unrecorded},
+    call::{Call, audit_refusal},
     issuer_keys::issuer_keys,
     message::{answer::Answer, form::Form, refused::Refused},
     state::forwarded_logouts::FORWARDED,
@@ -46,16 +46,16 @@ pub(super) async fn answer(call: &Call<'_>, form: &Form) -> Result<Answer, Refus
     let Presented::Read(read) = presented else { return Err(refusal::INTERNAL_FAULT.into()) };
     let present = shared.revocations.present(shared.view_age.facts().age(), call.now);
     let logout = logged_out(call.policy(), read, keys.as_ref(), present)
-        .map_err(|refused| reported(call, refused))?;
+        .map_err(|refused| report_and_refuse(call, refused))?;
     // Until this region is asked to stand in, only the home region may end its users' logins.
-    if let Some(refusal) = facade.issuance_gate.refusal_unasked() {
+    if let Some(refusal) = facade.issuance_gate.not_serving_refusal() {
         return Err(refusal.into());
     }
     let named = logout.named();
     let mode = RevocationMode::Cutoff;
     let revocations = revocation::order(call.policy(), &facade.seal, named, mode, present);
     let mut revocations = revocations.map_err(|_| refusal::INTERNAL_FAULT)?;
-    let abroad = abroad(call, outbox, &revocations).await;
+    let abroad = remote_revocations(call, outbox, &revocations).await;
     revocations.extend(abroad);
     let draft = outbox.draft(revocations).map_err(|_| refusal::INTERNAL_FAULT)?;
     let nowhere = BTreeMap::new();
@@ -67,7 +67,7 @@ pub(super) async fn answer(call: &Call<'_>, form: &Form) -> Result<Answer, Refus
         to: receivers.keys().cloned().collect(),
     };
     let record = AuditRecord::new(call.now, Some(call.request_id.clone()), event);
-    let item = AuditItem::of(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
+    let item = AuditItem::from_record(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
     let forward = forward(call, receivers, token, logout.replay.key);
     let item = draft.attach(item).once(logout.replay);
     // Save the record first: a repeated token must not cause another proposal.
@@ -97,7 +97,7 @@ async fn deliver(
 ) -> Result<(), Refused> {
     let sent = if let Some(fault) = fault {
         let sent = outbox.send_unrecorded(draft, item, &call.shared.view_age).await;
-        sent.filter(|sent| *sent != Sent::Unsaved).ok_or_else(|| unrecorded(&fault))?
+        sent.filter(|sent| *sent != Sent::Unsaved).ok_or_else(|| audit_refusal(&fault))?
     } else {
         let (saved, mut delivery) = (Instant::now(), outbox.deliver(draft));
         delivery.propose().await;
@@ -108,11 +108,13 @@ async fn deliver(
 
 /// Returns the revocations of the login's tokens that other regions accept. If the database does
 /// not answer in time, the node adds them afterwards.
-async fn abroad(call: &Call<'_>, outbox: &Outbox, ended: &[Revoke]) -> Vec<Revoke> {
+async fn remote_revocations(call: &Call<'_>, outbox: &Outbox, ended: &[Revoke]) -> Vec<Revoke> {
     let past = call.shared.revocations.past(call.now);
     let entries = entries_abroad(call.shared.store.as_ref(), ended, past);
     match within(LOOK_MAX, entries).await {
-        Ok(Ok(entries)) => entries.into_iter().map(|entry| outbox.of_token(entry)).collect(),
+        Ok(Ok(entries)) => {
+            entries.into_iter().map(|entry| outbox.token_revocation(entry)).collect()
+        }
         Ok(Err(error)) => {
             tracing::warn!(%error, "cannot look up the tokens of a login that has ended");
             Vec::new()
@@ -132,7 +134,7 @@ fn report_accepted(call: &Call<'_>, logout: &Logout<'_>) {
 }
 
 /// Returns the refusal of a logout token. Reports a fault that an operator must repair.
-fn reported(call: &Call<'_>, refused: RefusedLogout<'_>) -> Refusal {
+fn report_and_refuse(call: &Call<'_>, refused: RefusedLogout<'_>) -> Refusal {
     let RefusedLogout { refusal, fault } = refused;
     let Some((upstream, fault)) = fault else { return refusal };
     let id = refusal.id;

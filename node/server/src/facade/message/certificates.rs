@@ -48,7 +48,7 @@ impl AuthorityError {
 
 impl ClientAuthorities {
     /// Loads the certificate authorities that the policy names.
-    pub fn of(policy: &RegionPolicy) -> Result<Self, AuthorityError> {
+    pub fn load(policy: &RegionPolicy) -> Result<Self, AuthorityError> {
         let mut known = BTreeMap::new();
         for (id, client) in &policy.clients {
             let ClientAuth::Certificate(KnownCertificate::SignedFor { authorities, .. }) =

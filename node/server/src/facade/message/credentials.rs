@@ -46,13 +46,17 @@ pub(crate) fn collect(headers: &HeaderMap, form: &Form) -> Result<ClientCredenti
         (None, None, None) => attestation(headers, client_id),
         (Some((id, secret)), None, None) => {
             if client_id.is_some_and(|named| named != id) {
-                return Err(failed("`client_id` is not the id in the Authorization header"));
+                return Err(authentication_failure(
+                    "`client_id` is not the id in the Authorization header",
+                ));
             }
             Ok(ClientCredentials::Secret { client_id: id, secret, in_body: false })
         }
         (None, Some(secret), None) => Ok(ClientCredentials::Secret {
             client_id: client_id
-                .ok_or_else(|| failed("the body has `client_secret` without `client_id`"))?
+                .ok_or_else(|| {
+                    authentication_failure("the body has `client_secret` without `client_id`")
+                })?
                 .to_owned(),
             secret: Zeroizing::new(secret.to_owned()),
             in_body: true,
@@ -72,7 +76,7 @@ pub(crate) fn collect(headers: &HeaderMap, form: &Form) -> Result<ClientCredenti
 ///
 /// # Errors
 /// The `Proxy-Authorization` header cannot be read.
-pub(crate) fn of_gateway(headers: &HeaderMap) -> Result<ClientCredentials, Refusal> {
+pub(crate) fn from_gateway_headers(headers: &HeaderMap) -> Result<ClientCredentials, Refusal> {
     let basic = basic(headers, &PROXY_AUTHORIZATION)?;
     Ok(basic.map_or(ClientCredentials::Absent, |(client_id, secret)| ClientCredentials::Secret {
         client_id,
@@ -81,7 +85,7 @@ pub(crate) fn of_gateway(headers: &HeaderMap) -> Result<ClientCredentials, Refus
     }))
 }
 
-fn failed(cause: &'static str) -> Refusal {
+fn authentication_failure(cause: &'static str) -> Refusal {
     refusal::CLIENT_AUTHENTICATION_FAILED.because(cause)
 }
 
@@ -94,7 +98,9 @@ fn attestation(headers: &HeaderMap, client_id: Option<&str>) -> Result<ClientCre
             (None, _) => Ok(None),
             (Some(value), None) => {
                 let text = value.to_str();
-                let text = text.map_err(|_| failed("the attestation or its proof is not a JWT"))?;
+                let text = text.map_err(|_| {
+                    authentication_failure("the attestation or its proof is not a JWT")
+                })?;
                 Ok(Some(text.to_owned()))
             }
             (Some(_), Some(_)) => Err(Refusal::from(refusal::CLIENT_AUTHENTICATION_REPEATED)),
@@ -102,7 +108,8 @@ fn attestation(headers: &HeaderMap, client_id: Option<&str>) -> Result<ClientCre
     };
     let Some(attestation) = sole(&ATTESTATION)? else { return Ok(ClientCredentials::Absent) };
     let proof = sole(&ATTESTATION_PROOF)?;
-    let proof = proof.ok_or_else(|| failed("the attestation came without a proof"))?;
+    let proof =
+        proof.ok_or_else(|| authentication_failure("the attestation came without a proof"))?;
     Ok(ClientCredentials::Attestation(Attestation {
         attestation,
         proof,
@@ -125,7 +132,7 @@ fn basic(
         (Some(_), Some(_)) => return Err(refusal::CLIENT_AUTHENTICATION_REPEATED.into()),
     };
     let unreadable = "the header with its credentials is not `Basic` with an encoded id and secret";
-    read_basic(value.as_bytes()).map(Some).ok_or_else(|| failed(unreadable))
+    read_basic(value.as_bytes()).map(Some).ok_or_else(|| authentication_failure(unreadable))
 }
 
 fn read_basic(header: &[u8]) -> Option<(String, Zeroizing<String>)> {
@@ -191,14 +198,14 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.insert(AUTHORIZATION, "Bearer x".parse().unwrap());
         headers.insert(ATTESTATION, "a.b.c".parse().unwrap());
-        assert!(matches!(of_gateway(&headers), Ok(ClientCredentials::Absent)));
+        assert!(matches!(from_gateway_headers(&headers), Ok(ClientCredentials::Absent)));
         headers.insert(PROXY_AUTHORIZATION, basic_header("a:b").parse().unwrap());
         assert!(matches!(
-            of_gateway(&headers),
+            from_gateway_headers(&headers),
             Ok(ClientCredentials::Secret { in_body: false, .. })
         ));
         headers.insert(PROXY_AUTHORIZATION, "Bearer x".parse().unwrap());
-        let refusal = of_gateway(&headers).unwrap_err();
+        let refusal = from_gateway_headers(&headers).unwrap_err();
         assert_eq!(refusal.id, refusal::CLIENT_AUTHENTICATION_FAILED);
     }
 

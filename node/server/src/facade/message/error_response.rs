@@ -45,7 +45,7 @@ pub struct ErrorBody<'a> {
 
 impl<'a> ErrorBody<'a> {
     /// Creates the members of an error response. A dry run has no `request_id`.
-    pub fn of(issuer: &str, refusal: &'a Refusal, request_id: Option<&'a str>) -> Self {
+    pub fn new(issuer: &str, refusal: &'a Refusal, request_id: Option<&'a str>) -> Self {
         let id = refusal.id;
         let mut body = Self {
             error: id.code().as_str(),
@@ -88,7 +88,7 @@ pub(crate) fn render(
     retry_after_seconds: Option<u32>,
 ) -> Response {
     let id = refusal.id;
-    let body = ErrorBody::of(issuer, refusal, Some(request_id));
+    let body = ErrorBody::new(issuer, refusal, Some(request_id));
     let mut response = respond(id.status(), &body, retry_after_seconds);
     if id.code() == ErrorCode::InvalidClient {
         let challenge = HeaderValue::from_static("Basic realm=\"exequatur\"");
@@ -104,13 +104,13 @@ pub(crate) fn render_denial(
     request_id: &str,
     retry_after_seconds: Option<u32>,
 ) -> Response {
-    let denial = Denial::of(refusal.id);
+    let denial = Denial::from_refusal(refusal.id);
     let error = match denial {
         Denial::Unauthorized(code) => code,
         Denial::Forbidden => ErrorCode::InsufficientScope,
         Denial::Misconfigured | Denial::Unavailable => refusal.id.code(),
     };
-    let mut body = ErrorBody::of(issuer, refusal, Some(request_id));
+    let mut body = ErrorBody::new(issuer, refusal, Some(request_id));
     body.error = error.as_str();
     let mut response = respond(denial.status(), &body, retry_after_seconds);
     if matches!(denial, Denial::Unauthorized(_) | Denial::Forbidden)

@@ -78,7 +78,7 @@ impl Form {
         let mut values = self.all(name);
         match (values.next(), values.next()) {
             (first, None) => Ok(first),
-            (_, Some(_)) => Err(refusal::PARAMETER_REPEATED.of_parameter(name)),
+            (_, Some(_)) => Err(refusal::PARAMETER_REPEATED.for_parameter(name)),
         }
     }
 
@@ -87,7 +87,7 @@ impl Form {
     /// # Errors
     /// Returns [`refusal::PARAMETER_MISSING`] or [`refusal::PARAMETER_REPEATED`].
     pub fn required<'f>(&'f self, name: &'f str) -> Result<&'f str, Refusal> {
-        self.optional(name)?.ok_or_else(|| refusal::PARAMETER_MISSING.of_parameter(name))
+        self.optional(name)?.ok_or_else(|| refusal::PARAMETER_MISSING.for_parameter(name))
     }
 
     /// Returns all values of a parameter that may occur several times.
@@ -122,12 +122,12 @@ pub(crate) fn decode(text: &[u8]) -> Option<String> {
     // Tokens are long, and contain none of these bytes.
     let bytes = match memchr3(b'%', b'+', 0, text) {
         None => text.to_vec(),
-        Some(_) => unescaped(text).filter(|bytes| !bytes.contains(&0))?,
+        Some(_) => unescape(text).filter(|bytes| !bytes.contains(&0))?,
     };
     String::from_utf8(bytes).ok()
 }
 
-fn unescaped(text: &[u8]) -> Option<Vec<u8>> {
+fn unescape(text: &[u8]) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.iter();
     while let Some(byte) = rest.next() {
@@ -159,9 +159,9 @@ mod tests {
         assert_eq!(form.all("resource").collect::<Vec<_>>(), ["x", "y"]);
         assert_eq!(form.optional("empty"), Ok(None));
         assert_eq!(form.optional("flag"), Ok(None));
-        let missing = refusal::PARAMETER_MISSING.of_parameter("token");
+        let missing = refusal::PARAMETER_MISSING.for_parameter("token");
         assert_eq!(form.required("token"), Err(missing));
-        let repeated = refusal::PARAMETER_REPEATED.of_parameter("resource");
+        let repeated = refusal::PARAMETER_REPEATED.for_parameter("resource");
         assert_eq!(form.optional("resource"), Err(repeated));
     }
 

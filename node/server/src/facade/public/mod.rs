@@ -69,7 +69,7 @@ pub(super) async fn error_text(
     request: Request,
 ) -> Response {
     match RefusalId::find(&id) {
-        Some(found) => explained(found),
+        Some(found) => explanation_response(found),
         None => refuse(&facade, &request, refusal::NOT_FOUND),
     }
 }
@@ -81,10 +81,10 @@ pub(super) async fn error_text(
 pub(super) async fn authorize(State(facade): State<Arc<Facade>>) -> Response {
     let refused = refusal::LOGIN_NOT_OFFERED;
     facade.shared.counted.count(Counted::Stranger(refused.as_str()), facade.shared.clock.now());
-    (StatusCode::BAD_REQUEST, explained(refused)).into_response()
+    (StatusCode::BAD_REQUEST, explanation_response(refused)).into_response()
 }
 
-fn explained(id: RefusalId) -> Response {
+fn explanation_response(id: RefusalId) -> Response {
     let text = format!("{id}\n\n{}\n{}\n", id.description(), id.remedy());
     document(text.into(), "text/plain; charset=utf-8")
 }

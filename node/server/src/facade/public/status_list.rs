@@ -28,7 +28,7 @@ pub(crate) async fn answer(
         return refuse(&facade, &request, refusal::STATUS_LIST_HISTORY);
     }
     // The lists lack what was revoked in a pause. If no newer ones come, their `as_of` says so.
-    if let Some(woke) = facade.shared.view_age.woke_lately() {
+    if let Some(woke) = facade.shared.view_age.recent_wake_time() {
         facade.shared.lists.wait_for(woke).await;
     }
     let (lists, view) = (&facade.shared.lists, facade.shared.view_age.facts());

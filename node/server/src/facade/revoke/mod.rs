@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use self::revocable::{RevocableText, find_revocable};
 use super::{
-    call::{Call, unrecorded},
+    call::{Call, audit_refusal},
     lookup::find_login,
     message::{answer::Answer, form::Form, refused::Refused},
 };
@@ -68,10 +68,11 @@ async fn end_login(
     if *login.client() != client.client().id {
         return Err(refusal::TOKEN_OF_ANOTHER_CLIENT.into());
     }
-    send(call, client, login.revocation(), item(call, client, ended(login, false))?).await
+    send(call, client, login.revocation(), item(call, client, login_ended_event(login, false))?)
+        .await
 }
 
-fn ended(login: &StoredLogin, reused: bool) -> Event {
+fn login_ended_event(login: &StoredLogin, reused: bool) -> Event {
     let parent_sha256 = base64url(login.parent());
     Event::LoginEnded { client: login.client().clone().into(), parent_sha256, reused }
 }
@@ -79,12 +80,13 @@ fn ended(login: &StoredLogin, reused: bool) -> Event {
 /// Ends the login of a refresh token that was used twice.
 pub(super) async fn end_reused(call: &Call<'_>, refresh_token: &str) -> Result<(), Refused> {
     let Some(login) = find_login(call.facade, refresh_token).await? else { return Ok(()) };
-    let record = AuditRecord::new(call.now, Some(call.request_id.clone()), ended(&login, true));
-    let item = AuditItem::of(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
+    let record =
+        AuditRecord::new(call.now, Some(call.request_id.clone()), login_ended_event(&login, true));
+    let item = AuditItem::from_record(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
     let outbox = call.shared.outbox.as_ref().ok_or(refusal::INTERNAL_FAULT)?;
-    let draft = outbox.draft(vec![outbox.of_token(login.revocation())]);
+    let draft = outbox.draft(vec![outbox.token_revocation(login.revocation())]);
     let draft = draft.map_err(|_| refusal::INTERNAL_FAULT)?;
-    call.shared.audit.record(draft.attach(item)).await.map_err(|e| unrecorded(&e))?;
+    call.shared.audit.record(draft.attach(item)).await.map_err(|e| audit_refusal(&e))?;
     let mut delivery = outbox.deliver(&draft);
     delivery.propose().await;
     delivery.end(Instant::now()).await;
@@ -97,7 +99,7 @@ fn item(
     event: Event,
 ) -> Result<AuditItem, Refused> {
     let record = AuditRecord::new(call.now, Some(call.request_id.clone()), event);
-    let item = AuditItem::of(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
+    let item = AuditItem::from_record(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
     Ok(match client.replay() {
         Some(replay) => item.once(replay),
         None => item,
@@ -105,7 +107,7 @@ fn item(
 }
 
 async fn record(call: &Call<'_>, item: AuditItem) -> Result<Instant, Refused> {
-    call.shared.audit.record(item).await.map_err(|e| unrecorded(&e))?;
+    call.shared.audit.record(item).await.map_err(|e| audit_refusal(&e))?;
     call.assertion_is_used();
     Ok(Instant::now())
 }
@@ -118,7 +120,7 @@ async fn send(
     item: AuditItem,
 ) -> Result<Answer, Refused> {
     let outbox = call.shared.outbox.as_ref().ok_or(refusal::INTERNAL_FAULT)?;
-    let draft = outbox.draft(vec![outbox.of_token(revocation)]);
+    let draft = outbox.draft(vec![outbox.token_revocation(revocation)]);
     let draft = draft.map_err(|_| refusal::INTERNAL_FAULT)?;
     let item = draft.attach(item);
     // If the client used an assertion, save the record first: a repeated assertion must not cause a
@@ -133,7 +135,7 @@ async fn send(
     } else {
         let (audit, age) = (&call.shared.audit, &call.shared.view_age);
         let sent = Box::pin(outbox.send(&draft, item, Requester::Client, audit, age)).await;
-        sent.map_err(|e| unrecorded(&e))?
+        sent.map_err(|e| audit_refusal(&e))?
     };
     outcome(call, outbox, &draft, sent)
 }

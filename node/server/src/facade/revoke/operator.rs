@@ -28,7 +28,7 @@ const COUNT_MAX: Duration = Duration::from_secs(10);
 
 impl Facade {
     /// Returns the state for the given home region: this region, or one that it stands in for.
-    fn of_home(self: &Arc<Self>, home: Option<&str>) -> Result<&Arc<Self>, RevokeError> {
+    fn for_home(self: &Arc<Self>, home: Option<&str>) -> Result<&Arc<Self>, RevokeError> {
         let Some(home) = home.filter(|home| *home != self.policy.region.as_str()) else {
             return Ok(self);
         };
@@ -45,7 +45,7 @@ impl Facade {
         revocation: &RequestedRevocation<'_>,
         store: &dyn Store,
     ) -> Result<Revoked, RevokeError> {
-        let (measure, facade) = (revocation.measure, self.of_home(revocation.home)?);
+        let (measure, facade) = (revocation.measure, self.for_home(revocation.home)?);
         let shared = &facade.shared;
         let outbox = shared.outbox.as_ref().ok_or(ControlError::NoQuorum)?;
         let found;
@@ -86,7 +86,7 @@ impl Facade {
             receipt: draft.receipt(),
         };
         let record = AuditRecord::new(now, Some(id.to_string()), event);
-        let item = draft.attach(AuditItem::of(&record)?);
+        let item = draft.attach(AuditItem::from_record(&record)?);
         let agreed = deliver(shared, outbox, &draft, item, is_lift).await?;
         shared.metrics.revocations.inc();
         let may_return = revocation::may_return(&facade.policy, &named, measure);

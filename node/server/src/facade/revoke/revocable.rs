@@ -52,19 +52,19 @@ pub(super) async fn find_revocable(
     if let Some(reason) = Unrevocable::by_form(&facade.policy, own, text, read.as_ref()) {
         return Ok(Nothing(reason));
     }
-    if OpaqueToken::is_one(OpaqueUse::Refresh, text) {
+    if OpaqueToken::is_well_formed(OpaqueUse::Refresh, text) {
         let stored = find_stored(facade, sha256(text.as_bytes()), LookupSender::Client).await?;
         return Ok(match stored.as_ref().map(StoredLogin::from_stored) {
             Some(Some(login)) => Login(Box::new(login)),
             Some(None) => Nothing(Unrevocable::Unconfirmed),
-            None => unknown(facade).await?,
+            None => confirm_unknown(facade).await?,
         });
     }
     if let Some(token) = find(facade, text).await? {
         return Ok(Token(token));
     }
-    if OpaqueToken::is_one(OpaqueUse::Access, text) {
-        return unknown(facade).await;
+    if OpaqueToken::is_well_formed(OpaqueUse::Access, text) {
+        return confirm_unknown(facade).await;
     }
     let (issuer, keys) = (&facade.policy.issuer, facade.issuer.keys());
     let Some(jws) = read.filter(|jws| jws.issuer() == Some(issuer)) else {
@@ -82,7 +82,7 @@ pub(super) async fn find_revocable(
 
 /// Confirms that a token which the database lacks is unknown. After a failover, the machine that
 /// issued it may be about to save it again.
-async fn unknown(facade: &Facade) -> Result<RevocableText, StoredTokenError> {
+async fn confirm_unknown(facade: &Facade) -> Result<RevocableText, StoredTokenError> {
     let store = facade.shared.store.as_ref();
     if store.is_shared() {
         let read = async { Ok((store.log_state().await?.server, store.audit_logs().await?)) };
@@ -106,7 +106,7 @@ async fn find_recorded(
 ) -> Result<RevocableText, StoredTokenError> {
     use RevocableText::{Nothing, Token};
     let shared = &facade.shared;
-    let claimed = RegionalToken::of_stored(jws.payload(), &facade.policy.issuer);
+    let claimed = RegionalToken::from_stored(jws.payload(), &facade.policy.issuer);
     let Some(token) = claimed.map(|token| token.open(&facade.seal)) else {
         return Ok(Nothing(Unrevocable::Unknown));
     };

@@ -164,7 +164,7 @@ where
                     // The whole request is read above the limits, so that a slow sender does not
                     // count.
                     let answer = service.oneshot(whole(request).await).await;
-                    answer.map_err(|error| unserved(&error))
+                    answer.map_err(|error| classify_layer_error(&error))
                 }
             };
             let mut response = answer.unwrap_or_else(|unserved| render(unserved, id.as_ref()));
@@ -202,7 +202,7 @@ async fn answer(
 }
 
 /// Returns the outcome for an error of a layer.
-fn unserved(error: &BoxError) -> Unserved {
+fn classify_layer_error(error: &BoxError) -> Unserved {
     if error.is::<Elapsed>() {
         Unserved::TimedOut
     } else if error.is::<HandlerPanicked>() {

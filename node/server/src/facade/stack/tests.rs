@@ -217,9 +217,9 @@ async fn bodies_that_do_not_come_take_nobodys_place() {
     };
     let head = "POST /echo HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: 3\r\n";
     let mut silent = send(&format!("{head}Expect: 100-continue\r\n\r\n")).await;
-    let mut goes_on = [0; 25];
-    silent.read_exact(&mut goes_on).await.unwrap();
-    assert_eq!(goes_on, *b"HTTP/1.1 100 Continue\r\n\r\n", "the body is waited for");
+    let mut interim = [0; 25];
+    silent.read_exact(&mut interim).await.unwrap();
+    assert_eq!(interim, *b"HTTP/1.1 100 Continue\r\n\r\n", "the body is waited for");
 
     let document = "GET /jwks HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n".to_owned();
     for (request, end) in [(format!("{head}\r\nabc"), "abc"), (document, "keys")] {

@@ -50,14 +50,14 @@ impl<T> TokenCache<T> {
     /// Caches a verified token if this is not its first use.
     pub(crate) fn keep(&self, digest: &[u8; 32], token: &Arc<T>) {
         let mut kept = lock(&self.kept);
-        if kept.comes_again(digest) {
+        if kept.was_seen_before(digest) {
             kept.tokens.put(*digest, Arc::clone(token));
         }
     }
 }
 
 impl<T> Kept<T> {
-    fn comes_again(&mut self, digest: &[u8; 32]) -> bool {
+    fn was_seen_before(&mut self, digest: &[u8; 32]) -> bool {
         let [slot, mark] = [0, 8].map(|at| {
             let part = digest.get(at..at + 8).and_then(|bytes| bytes.try_into().ok());
             part.map_or(0, u64::from_be_bytes)

@@ -63,7 +63,7 @@ fn interruption(asked: &Asked<'_>, assertion: Option<&str>) -> Option<Interrupti
         }
         Asked::Redemption(_) => Some(Interruption::Arrivals),
         Asked::Exchange(_)
-            if asked.is_for_outside() || asked.key_purpose() == KeyPurpose::BorderGrant =>
+            if asked.is_for_external_server() || asked.key_purpose() == KeyPurpose::BorderGrant =>
         {
             Some(Interruption::BorderCrossings)
         }
@@ -194,7 +194,7 @@ impl Facade {
     /// Returns why this issuer does not serve its users now: the refusal that every token request
     /// would get.
     pub(crate) fn out_of_service(&self) -> Option<RefusalId> {
-        self.blocked().or_else(|| self.issuance_gate.refusal_unasked())
+        self.blocked().or_else(|| self.issuance_gate.not_serving_refusal())
     }
 
     /// Returns why this node cannot issue tokens now, even if it is asked to stand in.
@@ -219,7 +219,7 @@ impl Facade {
 
     /// Returns whether this region can serve the users of the other one.
     pub(crate) fn stand_in_status(&self) -> StandInStatus {
-        match self.issuance_gate.check_asked() {
+        match self.issuance_gate.check_must_serve() {
             Ok(()) if self.blocked().is_none() => StandInStatus::Serving,
             Err(NoStandIn::Outdated) => StandInStatus::Outdated,
             Err(NoStandIn::NotAsked) if self.stand_in_faults().is_empty() => StandInStatus::Ready,

@@ -56,7 +56,7 @@ impl UsedProofs {
         subject: &str,
         now: UnixTime,
     ) -> Result<(), Refusal> {
-        let group = self.group_of(subject);
+        let group = self.group_index(subject);
         let mut table = lock(&self.table);
         let Table { used, groups } = &mut *table;
         let group = groups.get_mut(group).ok_or(refusal::INTERNAL_FAULT)?;
@@ -74,7 +74,7 @@ impl UsedProofs {
         Ok(())
     }
 
-    fn group_of(&self, subject: &str) -> usize {
+    fn group_index(&self, subject: &str) -> usize {
         let [group, ..] = self.groups.hash_one(subject).to_le_bytes();
         group.into()
     }
@@ -145,7 +145,7 @@ mod tests {
     fn a_flood_that_is_dated_ahead_refuses_no_proof_of_another_group() {
         let used = UsedProofs::default();
         let mut names = (0..).map(|number: u32| number.to_string());
-        let other = names.find(|name| used.group_of(name) != used.group_of("eve")).unwrap();
+        let other = names.find(|name| used.group_index(name) != used.group_index("eve")).unwrap();
         assert!(used.use_up(&proof(0, 1_060), &other, NOW).is_ok());
         let flood = (1..PROOFS_MAX + 9).map(|n| used.use_up(&proof(n, 1_120), "eve", NOW));
         assert_eq!(flood.flatten().count(), PROOFS_MAX);

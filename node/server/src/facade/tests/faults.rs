@@ -26,7 +26,7 @@ use tower::ServiceExt as _;
 use super::lab::{Lab, ORDERS, PAYROLL, RELAY, read, seal_keys};
 use crate::facade::{
     pipeline::serve,
-    router::{router, unserved},
+    router::{router, stack_refusal_response},
     stack::{StackLimits, StackParts, stack},
 };
 
@@ -153,7 +153,7 @@ async fn a_request_above_the_limit_gets_retry_after() {
         entropy: Arc::clone(&facade.shared.entropy),
         metrics: Arc::clone(&facade.shared.metrics),
         draining: watch::channel(false).1,
-        render: move |why, id: Option<&_>| unserved(&renderer, why, id),
+        render: move |why, id: Option<&_>| stack_refusal_response(&renderer, why, id),
     };
     let request = Request::post("/token").body(Body::empty()).unwrap();
     let answer = stack(router(facade), parts).oneshot(request).await.unwrap();

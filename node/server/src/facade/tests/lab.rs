@@ -278,7 +278,7 @@ impl Lab {
             store: Arc::<FaultyStore>::clone(&store),
             issued_at: IssuedAt::default(),
             revocations: Arc::new(SharedView::new(region, ledger)),
-            view_age: Arc::new(ViewAge::of_member(Arc::clone(&time))),
+            view_age: Arc::new(ViewAge::for_member(Arc::clone(&time))),
             outbox: None,
             refused_logouts: Arc::default(),
             neighbours: None,
@@ -404,7 +404,7 @@ impl Lab {
         let metrics = Arc::clone(&self.facade.shared.metrics);
         let drills = Arc::new(Drills::new(Arc::clone(&time), metrics));
         let (keys, policy) = (Arc::clone(self.facade.issuer.keys()), Fixed([0; 32]));
-        IssuanceGate::of_member(ledger, RegionNumber::FIRST, keys, policy, time, drills)
+        IssuanceGate::for_member(ledger, RegionNumber::FIRST, keys, policy, time, drills)
     }
 
     /// Returns the records of an event from the audit log.

@@ -22,7 +22,7 @@ use exequatur_providers::Unanswered;
 use exequatur_verify::jose::{JwsError, UnverifiedJws, sha256};
 
 use crate::facade::{
-    call::{Call, unrecorded},
+    call::{Call, audit_refusal},
     issuer_keys::{find_keys, issuer_keys},
     lookup::{find, find_login, find_parsed, find_subject, refuse_unreadable},
     message::{form::Form, refused::Refused},
@@ -54,7 +54,8 @@ impl SubjectToken {
         }
         let Some(text) = form.optional("subject_token")? else { return Ok(None) };
         let presented = read(call.facade, text);
-        let mut regional = RegionalSubject::of(call.policy(), client.client(), text, &presented);
+        let mut regional =
+            RegionalSubject::classify(call.policy(), client.client(), text, &presented);
         if let Some(RegionalSubject::Own(token)) = &mut regional {
             *token = if let Presented::Read(Ok(jws)) = &presented {
                 find_parsed(call.facade, jws)
@@ -178,12 +179,12 @@ async fn earlier_use(call: &Call<'_>, login: &StoredLogin) -> Result<Option<Earl
     // before this request returns the same one.
     match call.shared.audit.use_up(login.returned_again()).await {
         Ok(()) | Err(RecordError::Replayed { .. }) => {}
-        Err(error) => return Err(unrecorded(&error)),
+        Err(error) => return Err(audit_refusal(&error)),
     }
     let Some(next) = find_next(call.facade, login).await? else { return Ok(None) };
     let is_next_used = find_next(call.facade, &next).await?.is_some();
     failpoint!("used-long-ago", Ok(Some(EarlierUse { at: Default::default(), is_next_used })));
-    Ok(Some(EarlierUse { at: next.made(), is_next_used }))
+    Ok(Some(EarlierUse { at: next.rotated_at(), is_next_used }))
 }
 
 /// Finds the login that is stored for the next refresh token.
@@ -211,10 +212,10 @@ async fn gather_token(
 ) -> Result<TokenFacts, Refused> {
     if let (Some(introspector), Some(upstream), Presented::Read(read)) =
         (&call.facade.introspector, call.policy().introspected_upstream(), &presented)
-        && may_be_of(upstream, text, read)
+        && may_belong_to_provider(upstream, text, read)
     {
         let asked = introspector.ask(upstream, client, text).await;
-        let token = asked.map_err(|error| unanswered(&error))?;
+        let token = asked.map_err(|error| introspection_refusal(&error))?;
         return Ok(TokenFacts { presented: Presented::Introspected(token), keys: None });
     }
     let keys = find_keys(call, &presented, None).await?;
@@ -231,7 +232,7 @@ async fn gather_token(
 
 /// Returns the refusal of a token that its provider did not introspect. `/readyz` and the log name
 /// the fault of the provider.
-fn unanswered(error: &Unanswered) -> Refused {
+fn introspection_refusal(error: &Unanswered) -> Refused {
     match error {
         Unanswered::Busy => Refused::because(refusal::ISSUER_SILENT, error),
         Unanswered::Fetch(_) | Unanswered::NoAnswer(_) => refusal::ISSUER_SILENT.into(),
@@ -244,9 +245,14 @@ fn unanswered(error: &Unanswered) -> Refused {
 /// Returns true if a text may be sent to a provider for introspection: it is a JWT of that
 /// provider, or not a JWT. So no provider receives a JWT of another one. Opaque and encrypted
 /// tokens do not name their provider.
-fn may_be_of(upstream: &Upstream, text: &str, read: &Result<UnverifiedJws, JwsError>) -> bool {
-    let is_ours =
-        [OpaqueUse::Access, OpaqueUse::Refresh].iter().any(|used| OpaqueToken::is_one(*used, text));
+fn may_belong_to_provider(
+    upstream: &Upstream,
+    text: &str,
+    read: &Result<UnverifiedJws, JwsError>,
+) -> bool {
+    let is_ours = [OpaqueUse::Access, OpaqueUse::Refresh]
+        .iter()
+        .any(|used| OpaqueToken::is_well_formed(*used, text));
     match read {
         Ok(jws) => jws.issuer() == Some(&upstream.issuer),
         Err(_) => !is_ours && text.len() <= OPAQUE_BYTES_MAX && text.matches('.').count() != 2,

@@ -36,10 +36,10 @@ use http::HeaderMap;
 use self::{
     grant_input::{Sent, SubjectToken, gather},
     parameters::{parse, render},
-    staged::{Prechecked, decide_staged, note_rules, permit_to_leave, precheck_staged, select},
+    staged::{Prechecked, check_deliverable, decide_staged, note_rules, precheck_staged, select},
 };
 use super::{
-    call::{Call, PROOF, unrecorded, unsigned},
+    call::{Call, PROOF, audit_refusal, signing_refusal},
     message::{answer::Answer, form::Form, refused::Refused},
     revoke::end_reused,
     state::Facade,
@@ -124,20 +124,20 @@ async fn issue_checked(
         facade.count_unserved(&client.client().id, &asked, form.optional("assertion")?);
         return Err(refusal.into());
     }
-    let proved = headers.map(|headers| proved(call, client, headers)).transpose()?.flatten();
+    let proved = headers.map(|headers| proved_key(call, client, headers)).transpose()?.flatten();
     let sent = gather(call, client, form, &asked, subject).await?;
     let first_seen = sent.is_first_seen();
     let keeps_login = headers.is_some() && client.client().refresh_for.is_some();
     let Decided { rules, signed_by, authorization } =
         decide(call, client, request, checked, sent, proved.as_ref(), keeps_login)?;
     let is_opaque = authorization.token.form == TokenForm::Opaque;
-    let opaque = is_opaque.then(|| drawn(facade, OpaqueUse::Access)).transpose()?;
+    let opaque = is_opaque.then(|| random_opaque_token(facade, OpaqueUse::Access)).transpose()?;
     failpoint!("token-record");
     let item = audit_item(call, client, &rules, &authorization, opaque.as_ref())?;
     let issued = record_and_issue(call, authorization, item, opaque).await?;
     note(facade, &issued.authorization.origin, first_seen);
     // This is the last check, so nothing that takes time may follow it.
-    match permit_to_leave(call, &rules, signed_by, &issued) {
+    match check_deliverable(call, &rules, signed_by, &issued) {
         Ok(()) => {
             failpoint!("token-leave");
             facade.count_issued(&client.client().id);
@@ -211,7 +211,7 @@ fn decide(
     count_unreadable(facade, &decided);
     let mut authorization = Box::new(decided?);
     note_rules(&rules, &mut authorization);
-    if let Some(refusal) = facade.issuance_gate.refusal_unasked() {
+    if let Some(refusal) = facade.issuance_gate.not_serving_refusal() {
         return Err(refusal.into());
     }
     assign(status, login, &authorization);
@@ -230,8 +230,11 @@ fn count_unreadable(facade: &Facade, decided: &Result<Authorization, Refusal>) {
 /// Returns the key that will sign the requested token.
 fn signing_key(facade: &Facade, asked: &Asked<'_>) -> Result<(KeyId, Algorithm), RefusalId> {
     let (keys, purpose) = (facade.issuer.keys(), asked.key_purpose());
-    let signing =
-        if asked.is_for_outside() { keys.signing_kept(purpose) } else { keys.signing(purpose) };
+    let signing = if asked.is_for_external_server() {
+        keys.signing_kept(purpose)
+    } else {
+        keys.signing(purpose)
+    };
     signing.ok_or(refusal::SIGNING_KEY_WAITS)
 }
 
@@ -257,7 +260,7 @@ type DrawnLogin<'f> = (ReservedIndex<'f>, [OpaqueToken; 2]);
 
 fn draw_login(facade: &Facade) -> Result<DrawnLogin<'_>, RefusalId> {
     let index = facade.shared.indexes.reserve().map_err(|_| refusal::INTERNAL_FAULT)?;
-    let token = || drawn(facade, OpaqueUse::Refresh);
+    let token = || random_opaque_token(facade, OpaqueUse::Refresh);
     Ok((index, [token()?, token()?]))
 }
 
@@ -268,13 +271,13 @@ fn assign(status: ReservedIndex<'_>, login: Option<DrawnLogin<'_>>, authorizatio
     used.for_each(ReservedIndex::assign);
 }
 
-fn drawn(facade: &Facade, used: OpaqueUse) -> Result<OpaqueToken, RefusalId> {
+fn random_opaque_token(facade: &Facade, used: OpaqueUse) -> Result<OpaqueToken, RefusalId> {
     let bytes = draw(facade.shared.entropy.as_ref()).map_err(|_| refusal::INTERNAL_FAULT)?;
     Ok(OpaqueToken::new(used, &facade.opaque_origin().mark(bytes)))
 }
 
 /// Returns the key that the request proves with DPoP, or the key of the client's certificate.
-fn proved(
+fn proved_key(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
     headers: &HeaderMap,
@@ -327,7 +330,7 @@ fn audit_item(
     let subject = shared.stored_tokens.seal_subject(authorization, opaque);
     let stored = stored.and_then(|stored| Ok(stored.into_iter().chain(login?).chain(subject?)));
     let stored = stored.map_err(|_| refusal::INTERNAL_FAULT)?;
-    let item = AuditItem::of(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
+    let item = AuditItem::from_record(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
     let mut item = item.storing(stored).issuing(authorization);
     for replay in &authorization.replays {
         item = item.once(*replay);
@@ -351,7 +354,7 @@ async fn record_and_issue(
             let refused = used.map_or_else(|| refusal::INTERNAL_FAULT.into(), Replay::refused);
             return Err(refused.into());
         }
-        Err(error) => return Err(unrecorded(&error)),
+        Err(error) => return Err(audit_refusal(&error)),
     };
     call.assertion_is_used();
     match facade.issuer.issue(recorded, opaque).await {
@@ -370,8 +373,8 @@ async fn signing_failed(
         token_id: authorization.token.id.to_string(),
         kid: authorization.key.clone(),
     };
-    let refused = Refused::because(unsigned(error), error);
-    undelivered(call, event, authorization, refused).await
+    let refused = Refused::because(signing_refusal(error), error);
+    record_undelivered(call, event, authorization, refused).await
 }
 
 /// Records that a signed token was not delivered, because the view had become stale.
@@ -380,13 +383,13 @@ async fn withheld(call: &Call<'_>, issued: &Issued, refusal: Refusal) -> Refused
         token_id: issued.authorization.token.id.to_string(),
         error_id: refusal.id.as_str(),
     };
-    undelivered(call, event, &issued.authorization, refusal.into()).await
+    record_undelivered(call, event, &issued.authorization, refusal.into()).await
 }
 
 /// Records that a token was not delivered, although the log contains its authorization, and makes
 /// the border grant or refresh token of the request valid again. Returns `refused`, or the fault of
 /// the audit log.
-async fn undelivered(
+async fn record_undelivered(
     call: &Call<'_>,
     event: Event,
     authorization: &Authorization,
@@ -394,7 +397,7 @@ async fn undelivered(
 ) -> Refused {
     let (audit, now) = (&call.shared.audit, call.shared.clock.now());
     let record = AuditRecord::new(now, Some(call.request_id.clone()), event);
-    let Ok(item) = AuditItem::of(&record) else { return refusal::INTERNAL_FAULT.into() };
+    let Ok(item) = AuditItem::from_record(&record) else { return refusal::INTERNAL_FAULT.into() };
     let saved = match audit.record(item.clone().taking_back(authorization)).await {
         // Another request has returned the next refresh token in the meantime, so it stays valid.
         Err(RecordError::Replayed { .. }) => audit.record(item).await,
@@ -402,6 +405,6 @@ async fn undelivered(
     };
     match saved {
         Ok(_) => refused,
-        Err(error) => unrecorded(&error),
+        Err(error) => audit_refusal(&error),
     }
 }

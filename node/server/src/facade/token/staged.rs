@@ -72,7 +72,7 @@ pub(super) fn select(
 /// Notes in the stored subject of a token whether a revert can withdraw the rules that issued it.
 pub(super) fn note_rules(selection: &Selection, authorization: &mut Authorization) {
     if let Some(subject) = &mut authorization.stored {
-        subject.rolled_out = selection.is_new.then(|| RulesVersion::of(&selection.policy));
+        subject.rolled_out = selection.is_new.then(|| RulesVersion::from_policy(&selection.policy));
     }
 }
 
@@ -95,9 +95,9 @@ pub(super) fn decide_staged(
     if selection.is_new
         && let (Ok(decided), Ok(compared)) = (&mut decided, &compared)
     {
-        decided.keep_scopes_of(compared);
+        decided.adopt_scopes(compared);
     }
-    let (ours, others) = (measured(&decided, took), measured(&compared, other_took));
+    let (ours, others) = (timed_decision(&decided, took), timed_decision(&compared, other_took));
     let (installed, next) = if selection.is_installed { (ours, others) } else { (others, ours) };
     let client = context.client.client().id.as_str();
     call.facade.rules.compare(&call.request_id, client, selection, &installed, &next);
@@ -106,15 +106,15 @@ pub(super) fn decide_staged(
 
 /// Checks whether a signed token may still be sent. The view of revocations may have become stale,
 /// the region taken out of service, or the rules changed.
-pub(super) fn permit_to_leave(
+pub(super) fn check_deliverable(
     call: &Call<'_>,
     rules: &Selection,
     signed_by: KeyPurpose,
     issued: &Issued,
 ) -> Result<(), Refusal> {
-    issued.authorization.permit_to_leave(&rules.policy, &call.view())?;
+    issued.authorization.check_freshness(&rules.policy, &call.view())?;
     let gate = &call.facade.issuance_gate;
-    if let Some(refusal) = gate.refusal(signed_by).or_else(|| gate.refusal_unasked()) {
+    if let Some(refusal) = gate.refusal(signed_by).or_else(|| gate.not_serving_refusal()) {
         return Err(refusal.into());
     }
     Ok(call.facade.rules.check(rules, call.shared.clock.moment().boottime)?)
@@ -130,7 +130,7 @@ fn decide_by(
     decide(asked, grant_input, IssueContext { policy, ..context })
 }
 
-fn measured(outcome: &Result<Authorization, Refusal>, took: Duration) -> Decided<'_> {
+fn timed_decision(outcome: &Result<Authorization, Refusal>, took: Duration) -> Decided<'_> {
     Decided { outcome: outcome.as_ref().map(|authorization| &authorization.token), took }
 }
 

@@ -34,7 +34,7 @@ pub async fn check_machine(
     if files.is_empty()
         && let Err(error) = load_keys(configured, seams)
     {
-        let (key, value) = setting_of(configured, &error);
+        let (key, value) = faulty_setting(configured, &error);
         faults.push(fault(key, value.to_owned(), with_causes(&error)));
     }
     if let AdminAddress::Unix(path) = &settings.listen.admin
@@ -60,7 +60,7 @@ fn load_keys(configured: &Configured, seams: Seams) -> Result<(), StartError> {
 }
 
 /// Returns the key and the value in the region file at which an error of [`load_keys`] is shown.
-fn setting_of<'c>(configured: &'c Configured, error: &StartError) -> (&'static str, &'c str) {
+fn faulty_setting<'c>(configured: &'c Configured, error: &StartError) -> (&'static str, &'c str) {
     let secret = configured.compiled.files.iter().find(|file| file.key == "secret_file");
     match (secret, &configured.compiled.settings.keys.provider) {
         (Some(file), _) if matches!(error, StartError::Introspector(_)) => (file.key, &file.path),
@@ -75,7 +75,7 @@ async fn open_database(configured: &Configured) -> Result<(), OpenError> {
     // Without a node, the database has no log for it, which the error says.
     let binding = match node_id(configured) {
         Ok(node) => log_binding(region, node),
-        Err(_) => Binding::of_node(region.clone(), LogId(0)),
+        Err(_) => Binding::for_node(region.clone(), LogId(0)),
     };
     let place = location(&configured.compiled.settings, &configured.directory);
     match open(&place, &binding, OpenMode::Read).await {

@@ -86,7 +86,7 @@ fn a_service_gets_a_token_for_the_next_one_and_each_refusal_names_its_cause() {
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 
     // The records lead from each token to the one before it.
-    let records = log.of_event("token_authorized");
+    let records = log.with_event("token_authorized");
     for (before, after) in std::iter::once(&token).chain(&chain).zip(&chain) {
         let [before, after] = [before, after].map(|token| payload_of(token));
         let record = records.iter().find(|record| record["token_id"] == after["jti"]).unwrap();
@@ -96,7 +96,7 @@ fn a_service_gets_a_token_for_the_next_one_and_each_refusal_names_its_cause() {
     }
     // A refused call is recorded in the chain of its token.
     for (answer, presented) in answers[1..=3].iter().zip([&token, &chain[3], &revoked]) {
-        let record = log.of_request(answer.header("x-request-id"))[0];
+        let record = log.with_request_id(answer.header("x-request-id"))[0];
         let presented = payload_of(presented);
         assert_eq!(record["parent_token_id"], presented["jti"]);
         assert_eq!(record["txn"], presented["txn"]);

@@ -178,8 +178,8 @@ fn of_fifty_requests_at_once_with_one_assertion_exactly_one_passes() {
     let replayed = answers.iter().filter(|answer| answer.error_id() == REPLAYED).count();
     assert_eq!((passed, replayed), (1, AT_ONCE - 1), "{answers:?}");
     let log = lab.stop();
-    assert_eq!(log.of_event("token_authorized").len(), 1);
-    assert_eq!(log.of_event("refused").len(), AT_ONCE - 1);
+    assert_eq!(log.with_event("token_authorized").len(), 1);
+    assert_eq!(log.with_event("refused").len(), AT_ONCE - 1);
 }
 
 #[test]

@@ -61,7 +61,7 @@ fn send(lab: &Lab, request: &HttpRequest, as_whom: Option<&Pair>) -> std::io::Re
     };
     let name = ServerName::try_from("localhost").unwrap();
     let connection = ClientConnection::new(Arc::new(config), name).unwrap();
-    request.over(StreamOwned::new(connection, TcpStream::connect(lab.certified()).unwrap()))
+    request.send_over(StreamOwned::new(connection, TcpStream::connect(lab.certified()).unwrap()))
 }
 
 fn exchange(lab: &Lab, client: &str, subject_token: &str) -> OAuthRequest {

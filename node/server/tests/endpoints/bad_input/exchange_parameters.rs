@@ -42,8 +42,8 @@ fn a_client_that_asks_too_often_waits_and_no_other_can_use_up_its_limit() {
     lab.clock.advance(1);
     assert_eq!(lab.send(&slow(&lab)).status, 200);
     let log = lab.stop();
-    assert_eq!(log.of_event("refused").len(), 0, "none of them buys a record");
-    let counted = log.of_event("refused_counted");
+    assert_eq!(log.with_event("refused").len(), 0, "none of them buys a record");
+    let counted = log.with_event("refused_counted");
     let limited = counted.iter().filter(|record| record["error_id"] == "rate_limited");
     let limited = limited.inspect(|record| assert_eq!(record["client"], "slow"));
     assert_eq!(limited.filter_map(|record| record["count"].as_u64()).sum::<u64>(), 3);

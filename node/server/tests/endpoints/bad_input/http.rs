@@ -202,7 +202,7 @@ fn documents_are_public_equal_and_without_anything_of_the_request() {
         assert_eq!((answer.status, answer.header("access-control-allow-origin")), (200, "*"));
         assert_eq!(answer.header("access-control-allow-credentials"), "");
         assert!(answer.header("cache-control").starts_with("public"), "{answer:?}");
-        assert!(!answer.everything().contains(MARKER), "{answer:?}");
+        assert!(!answer.searchable_text().contains(MARKER), "{answer:?}");
         let head = fetch("HEAD", path);
         assert_eq!((head.status, head.body.len()), (200, 0));
         assert_eq!(head.header("content-length"), answer.body.len().to_string());
@@ -239,7 +239,7 @@ fn metadata_has_what_libraries_require_although_the_region_has_no_login() {
         let answer = request.send(lab.public());
         assert_eq!((answer.status, answer.header("location")), (400, ""), "{method}");
         assert!(answer.body.starts_with("login_not_offered\n"), "{answer:?}");
-        assert!(!answer.everything().contains(MARKER), "{answer:?}");
+        assert!(!answer.searchable_text().contains(MARKER), "{answer:?}");
     }
 }
 

@@ -48,7 +48,7 @@ fn the_audit_log_accounts_for_all_junk_once_the_node_has_stopped() {
         assert_eq!(answer.error_id(), "subject_token_malformed");
     }
     let log = lab.stop();
-    assert!(log.of_event("refused").len() < JUNK, "each of them has a record");
+    assert!(log.with_event("refused").len() < JUNK, "each of them has a record");
     assert_eq!(log.requests(), u64::try_from(JUNK).unwrap());
     assert!(!log.text().contains(MARKER));
 }
@@ -77,7 +77,7 @@ mod long {
             for case in &cases {
                 let answer = lab.send(&(&case.request).into());
                 assert!(expected.contains(&answer.error_id()), "{}: {answer:?}", case.name);
-                assert!(!answer.everything().contains(MARKER), "{}: {answer:?}", case.name);
+                assert!(!answer.searchable_text().contains(MARKER), "{}: {answer:?}", case.name);
             }
             lab.clock.advance(30);
         }

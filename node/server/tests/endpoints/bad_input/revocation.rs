@@ -49,7 +49,7 @@ fn a_revocation_stands_over_a_restart_and_a_repetition() {
         assert_eq!(lab.send(&lab.introspect(&token)).body, r#"{"active":false}"#);
         assert!(lab.is_active(&other));
     }
-    assert_eq!(lab.stop().of_event("token_revoked").len(), 2);
+    assert_eq!(lab.stop().with_event("token_revoked").len(), 2);
 }
 
 #[test]

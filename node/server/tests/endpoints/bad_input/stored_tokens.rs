@@ -64,7 +64,7 @@ fn an_opaque_token_says_nothing_and_introspection_everything() {
     assert_eq!(lab.send(&lab.revoke(&token)).status, 200);
     assert!(is_dead(&lab.send(&lab.introspect(&token))));
     let log = lab.stop();
-    let records = log.of_event("token_authorized");
+    let records = log.with_event("token_authorized");
     assert_eq!((&records[0]["form"], records[0].get("kid")), (&json!("opaque"), None));
 }
 
@@ -89,5 +89,5 @@ fn a_wrapped_token_keeps_the_claims_of_a_person_back() {
     lab.clock.advance(400);
     assert!(is_dead(&lab.send(&lab.introspect(&token))), "it has expired");
     let log = lab.stop();
-    assert_eq!(log.of_event("token_authorized")[0]["form"], "wrapped");
+    assert_eq!(log.with_event("token_authorized")[0]["form"], "wrapped");
 }

@@ -72,7 +72,7 @@ fn each_alert_fires_for_a_fault_of_running_nodes() {
         }
         drill.read().fires(&before, ".+", &[])
     });
-    drill.step(&["ExequaturSlow", "ExequaturHandlerPanicked"], Drill::meet_defects);
+    drill.step(&["ExequaturSlow", "ExequaturHandlerPanicked"], Drill::cause_internal_fault);
     drill.step(&["ExequaturConnectionsRefused"], Drill::use_up_connections);
     drop(drill.step(&["ExequaturNotReady", "ExequaturRequestsFail"], Drill::lock_database));
     drill.step(&["ExequaturAuditStreamLate"], Drill::remove_directory_of_stream);
@@ -133,7 +133,7 @@ impl Drill {
     }
 
     fn read(&self) -> Reading {
-        Reading::of(&self.targets)
+        Reading::scrape(&self.targets)
     }
 
     fn lab(&mut self) -> &mut Lab {
@@ -168,7 +168,7 @@ impl Drill {
         self.lab().status_when(node, "the last entry", |status| status.applied >= applied);
     }
 
-    fn meet_defects(&mut self) {
+    fn cause_internal_fault(&mut self) {
         self.revoke_until(&self.token(HOME), "internal_fault");
     }
 
@@ -187,7 +187,7 @@ impl Drill {
         let mut python = Command::new("python3");
         python.args(["-c", LOCK]).arg(site.path("region.db"));
         let mut lock = Process::start(&mut python, &site.path("lock.log"));
-        lock.says("locked");
+        lock.wait_for_line("locked");
         self.ask_for_token(HOME, |answer| answer.error_id() == "audit_unavailable");
         lock
     }

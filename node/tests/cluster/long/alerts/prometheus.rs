@@ -25,7 +25,7 @@ pub(super) struct Reading(BTreeMap<(String, String), f64>);
 impl Reading {
     /// Collects the metrics that the rules name, and adds `up`, `job` and `instance` as Prometheus
     /// does.
-    pub(super) fn of(targets: &[Addresses]) -> Self {
+    pub(super) fn scrape(targets: &[Addresses]) -> Self {
         let rules = fs::read_to_string(root().join(RULES)).unwrap();
         let now = Duration::from_secs(wall_seconds()).as_secs_f64();
         let mut values = BTreeMap::new();

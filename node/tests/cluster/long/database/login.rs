@@ -87,7 +87,7 @@ impl Vault {
         command.args(["server", "-dev", "-dev-no-store-token", "-dev-root-token-id=root"]);
         command.arg(format!("-dev-listen-address={address}")).current_dir(&directory);
         let mut process = Process::start(&mut command, &directory.path().join("log"));
-        process.says("Development mode should NOT be used");
+        process.wait_for_line("Development mode should NOT be used");
         let vault = Self { _process: process, address, directory };
         vault.run("vault secrets enable database");
         vault.run(&format!(
@@ -164,7 +164,7 @@ mod interop {
         machines.all_refuse("the region's database refuses the login");
         vault.lease();
         machines.all_issue("the third lease");
-        machines.all_hold(&server);
+        machines.wait_for_locks(&server);
         machines.finish(&server);
     }
 }

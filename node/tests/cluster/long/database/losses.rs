@@ -116,7 +116,7 @@ fn the_log_of_a_new_machine_that_a_failover_loses_as_a_whole_is_noticed() {
     let mut region = ReplicatedRegion::start(3, "");
     let standby = region.lagging_standby();
     region.world.lab.kill(2);
-    region.world.lab.sites[2].move_away();
+    region.world.lab.sites[2].move_state_aside();
     region.world.lab.sites[2].init();
     region.world.lab.start(2);
     let lost = region.world.exchange(2, "ada");

@@ -19,7 +19,7 @@ pub(super) struct Machines {
 impl Machines {
     /// Starts a region of one or three machines, and lets each issue a token.
     pub(super) fn start(url: &str, count: usize) -> Self {
-        let mut world = World::of_one_region(url);
+        let mut world = World::single_region(url);
         world.lab.start(0);
         world.exchange(0, "ada");
         for _ in 1..count {
@@ -62,7 +62,7 @@ impl Machines {
     }
 
     /// Waits until each machine has its lock on this server.
-    pub(super) fn all_hold(&self, server: &PostgresServer) {
+    pub(super) fn wait_for_locks(&self, server: &PostgresServer) {
         let machines = self.world.lab.running().len().to_string();
         let locks = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND granted";
         wait_until("the lock of each machine", || server.query(locks).unwrap() == machines);
@@ -83,7 +83,7 @@ impl Machines {
 }
 
 /// Waits until no node has a connection to this server.
-pub(super) fn all_leave(server: &PostgresServer) {
+pub(super) fn wait_until_disconnected(server: &PostgresServer) {
     let sessions = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'exequatur'";
     wait_until("a server without sessions", || server.query(sessions).unwrap() == "0");
 }

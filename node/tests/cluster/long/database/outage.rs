@@ -56,7 +56,7 @@ impl BalancedRegion {
     fn start(urls: [&str; 3], hsm: Option<&SoftHsm>) -> Self {
         let certificates = tempfile::tempdir().unwrap();
         let authority = certify(certificates.path());
-        let mut world = World::of_one_region("sqlite:unused.db");
+        let mut world = World::single_region("sqlite:unused.db");
         let machines = urls.map(|url| world.lab.add_files(url));
         for machine in machines {
             configure(&world.lab, machine, certificates.path());
@@ -372,7 +372,7 @@ fn a_machine_that_cannot_issue_leaves_rotation_only_while_another_one_can() {
 #[test]
 fn the_only_machine_serves_keys_and_lists_without_the_database() {
     let server = PostgresServer::start_primary().unwrap();
-    let mut world = World::of_one_region(&server.url());
+    let mut world = World::single_region(&server.url());
     world.lab.start(0);
     let (issued, node) = (world.exchange(0, "ada"), world.lab.addresses(0));
     server.crash().unwrap();
@@ -403,7 +403,7 @@ fn revocations_without_the_database_hold_everywhere_and_are_recorded_later() {
     server.crash().unwrap();
 
     for _ in 0..2 {
-        let answer = world.revoke_for_sure(1, &by_client.token);
+        let answer = world.revoke_until_acknowledged(1, &by_client.token);
         assert!(!answer.header("exequatur-receipt").is_empty(), "{answer:?}");
     }
     let token = logout(&world, 0, &json!({"aud": REGIONS[0].name}));

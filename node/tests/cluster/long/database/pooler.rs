@@ -92,13 +92,13 @@ fn a_region_behind_pgbouncer_survives_restarts_and_a_failover() {
 
     pooler.restart("session");
     machines.all_issue("the restart of the pooler");
-    machines.all_hold(&old);
+    machines.wait_for_locks(&old);
 
     switch_over(&mut old, &mut new);
     machines.all_refuse("the region's database is read-only");
     name.move_to(new.address());
     machines.all_issue("the name has moved");
-    machines.all_hold(&new);
+    machines.wait_for_locks(&new);
     machines.finish(&new);
 }
 
@@ -115,6 +115,6 @@ fn every_node_names_a_pooler_that_changes_to_transaction_mode() {
     machines.all_refuse("set `pool_mode = session`, and restart the pooler");
     pooler.restart("session");
     machines.all_issue("the restart of the pooler");
-    machines.all_hold(&server);
+    machines.wait_for_locks(&server);
     machines.finish(&server);
 }

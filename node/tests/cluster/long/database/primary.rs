@@ -21,7 +21,7 @@ use super::{
         },
         revocation::World,
     },
-    machines::{Machines, all_leave, set, switch_over},
+    machines::{Machines, set, switch_over, wait_until_disconnected},
 };
 
 const READ_ONLY: &str = "the region's database is read-only";
@@ -44,10 +44,10 @@ fn nodes_leave_an_old_primary_that_returns_read_only_and_follow_the_name() {
     let mut machines = Machines::start(&url_at(name.address()), 3);
     switch_over(&mut old, &mut new);
     machines.all_refuse(READ_ONLY);
-    all_leave(&old);
+    wait_until_disconnected(&old);
     name.move_to(new.address());
     machines.all_issue("the name has moved");
-    machines.all_hold(&new);
+    machines.wait_for_locks(&new);
     machines.finish(&new);
 }
 
@@ -57,11 +57,11 @@ fn nodes_with_two_hosts_follow_a_switchover_and_the_way_back() {
     let mut machines = Machines::start(&url_with(first.address(), second.address()), 3);
     switch_over(&mut first, &mut second);
     machines.all_issue("the switchover");
-    machines.all_hold(&second);
-    all_leave(&first);
+    machines.wait_for_locks(&second);
+    wait_until_disconnected(&first);
     switch_over(&mut second, &mut first);
     machines.all_issue("the way back");
-    machines.all_hold(&first);
+    machines.wait_for_locks(&first);
     machines.finish(&first);
 }
 
@@ -71,7 +71,7 @@ fn an_idle_node_leaves_a_primary_that_is_set_to_read_only() {
     let mut machines = Machines::start(&server.url(), 1);
     set(&server, "default_transaction_read_only = on");
     machines.world.lab.wait_for_log(0, READ_ONLY);
-    all_leave(&server);
+    wait_until_disconnected(&server);
     machines.all_refuse("default_transaction_read_only is on");
     machines.world.lab.sites[0].exequatur(&["audit", "verify"]).done();
     set(&server, "default_transaction_read_only = off");
@@ -79,7 +79,7 @@ fn an_idle_node_leaves_a_primary_that_is_set_to_read_only() {
 
     // This setting reaches only new sessions.
     server.query("ALTER DATABASE postgres SET default_transaction_read_only = on").unwrap();
-    all_leave(&server);
+    wait_until_disconnected(&server);
     let reset = "BEGIN READ WRITE; ALTER DATABASE postgres RESET ALL; COMMIT";
     server.query(reset).unwrap();
     machines.all_issue("the setting is reset");
@@ -102,7 +102,7 @@ fn nodes_leave_a_primary_that_vanishes_without_a_reset() {
         new.promote().unwrap();
         name.move_to(new.address());
         machines.all_issue("the promotion");
-        machines.all_hold(&new);
+        machines.wait_for_locks(&new);
         machines.finish(&new);
     }
 }
@@ -113,8 +113,8 @@ fn of_two_primaries_all_machines_take_the_newer_one_and_do_not_go_back() {
     let mut machines = Machines::start(&url_with(old.address(), new.address()), 3);
     wait_until("a standby that has caught up", || new.has_caught_up(&old).unwrap());
     new.promote().unwrap();
-    machines.all_hold(&new);
-    all_leave(&old);
+    machines.wait_for_locks(&new);
+    wait_until_disconnected(&old);
     let records = old.query(RECORDS).unwrap();
     machines.all_issue("the move");
     new.stop().unwrap();
@@ -139,7 +139,7 @@ fn a_node_starts_while_the_first_host_is_read_only_or_down() {
     lab.stop(0);
 
     primary.stop().unwrap();
-    let said = lab.start_in_vain(0);
+    let said = lab.start_expecting_failure(0);
     let found = format!("a read-only standby at {first}; nothing listens at {second}");
     assert!(said.contains("has no primary that can write") && said.contains(&found), "{said}");
     assert!(lab.sites[0].exequatur(&["audit", "verify"]).refused(1).contains(&found));
@@ -161,7 +161,7 @@ fn a_failover_to_a_synchronous_standby_under_load_loses_nothing() {
     wait_until("a synchronous standby", || old.query(state).unwrap() == "sync");
     let mut machines = Machines::start(&url_with(old.address(), new.address()), 3);
     let revoked = machines.world.exchange(0, "grace");
-    assert_eq!(machines.world.revoke_for_sure(0, &revoked.token).status, 200);
+    assert_eq!(machines.world.revoke_until_acknowledged(0, &revoked.token).status, 200);
 
     let (subject, got, stop) = (machines.subject_token(), Mutex::default(), AtomicBool::new(false));
     let got: &Mutex<Vec<_>> = &got;

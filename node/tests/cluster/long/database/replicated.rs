@@ -28,7 +28,7 @@ impl ReplicatedRegion {
         let primary = PostgresServer::start_primary().unwrap();
         let names: Vec<Relay> =
             (0..machines).map(|_| Relay::start(primary.address()).unwrap()).collect();
-        let mut world = World::of_one_region(&url_at(names[0].address()));
+        let mut world = World::single_region(&url_at(names[0].address()));
         for (machine, name) in names.iter().enumerate() {
             if machine > 0 {
                 world.lab.add_files(&url_at(name.address()));

@@ -21,7 +21,7 @@ fn two_failovers_to_standbys_that_lag_lose_nothing() {
     let (_, successor) = region.refresh(1, &spent);
     let (refreshed, newest) = region.refresh(2, &successor);
     let (revoked, of_joan) = (region.world.exchange(0, "ida"), region.world.exchange(1, "joan"));
-    assert_eq!(region.world.revoke_for_sure(2, &revoked.token).status, 200);
+    assert_eq!(region.world.revoke_until_acknowledged(2, &revoked.token).status, 200);
     region.world.operate(0, "joan", &OF_PERSON).done();
     (0..3).for_each(|machine| region.wait_for_anchor(machine));
 
@@ -78,7 +78,7 @@ fn a_stored_token_is_not_unknown_before_it_is_saved_again() {
 
     let unlock = format!("SELECT pg_terminate_backend(pid) {locks} AND granted");
     region.primary.query(&unlock).unwrap();
-    assert_eq!(region.world.revoke_for_sure(0, &login).status, 200);
+    assert_eq!(region.world.revoke_until_acknowledged(0, &login).status, 200);
     region.wait_until_ended(&issued);
     region.world.lab.finish();
 }
@@ -116,7 +116,7 @@ fn a_refresh_token_that_two_primaries_accept_ends_its_login() {
     assert!(ended.len() == 1 && ended[0]["reused"] == true, "{ended:?}");
     assert!(region.has_record(&on_old) && region.world.is_active(1, &of_grace));
     region.refresh(1, &once);
-    assert_eq!(region.world.revoke_for_sure(1, &unknown).status, 200);
+    assert_eq!(region.world.revoke_until_acknowledged(1, &unknown).status, 200);
     assert_eq!(region.try_refresh(0, &unknown).error_id(), "refresh_token_unacceptable");
     region.world.lab.finish();
 }

@@ -26,7 +26,7 @@ const COPIES: usize = 10;
 
 /// Starts a region of three machines that all vote and issue.
 pub(super) fn three_machines(urls: [&str; 3]) -> World {
-    let mut world = World::of_one_region(urls[0]);
+    let mut world = World::single_region(urls[0]);
     world.lab.start(0);
     world.exchange(0, "first");
     for url in &urls[1..] {
@@ -146,7 +146,7 @@ fn a_machine_that_wakes_without_the_database_answers_by_the_ledger() {
         let paused = world.lab.others(leader)[0];
         world.lab.node(paused).pause();
         let paused_at = wall_seconds();
-        assert_eq!(world.revoke_for_sure(leader, &revoked.token).status, 200);
+        assert_eq!(world.revoke_until_acknowledged(leader, &revoked.token).status, 200);
         wake(&mut world, paused, (paused_at, seconds), revoked, None);
         assert!(world.is_active(paused, &kept));
         wait_until("a list with the revocation", || world.is_listed(paused, revoked.status));

@@ -99,7 +99,7 @@ pub(crate) fn revoke(term: u64, index: u64, client: u32) -> EntryOf<TypeConfig> 
     let proposal = Proposal::unsigned(header, Command::Revoke(revocation(client))).unwrap();
     EntryOf::<TypeConfig> {
         log_id: log_id(term, index),
-        payload: EntryPayloadOf::<TypeConfig>::Normal(Batch::of(&proposal).unwrap()),
+        payload: EntryPayloadOf::<TypeConfig>::Normal(Batch::from_proposal(&proposal).unwrap()),
     }
 }
 

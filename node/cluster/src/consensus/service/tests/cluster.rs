@@ -11,7 +11,7 @@ use super::{
     proxy::Path,
 };
 use crate::{
-    consensus::{Answer, ENTRIES_MAX, ForwardError, Forwarded, leader::replaced},
+    consensus::{Answer, ENTRIES_MAX, ForwardError, Forwarded, leader::wait_for_leader_change},
     peer::testing::{node_id, until},
 };
 
@@ -19,12 +19,12 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
 async fn three_nodes_elect_and_every_entry_reaches_all() {
-    let federation = Federation::calm().await;
+    let federation = Federation::with_stable_leader().await;
     federation.write(0).await;
     let leader = federation.leader().await;
     let raft = federation.raft(leader);
     let writes = (1..=500_u64).map(|serial| {
-        let batch = Batch::of(&tick(1, 1, serial)).unwrap();
+        let batch = Batch::from_proposal(&tick(1, 1, serial)).unwrap();
         async move { raft.client_write(batch).await.map(|written| written.log_id.index) }
     });
     let indexes = futures_util::future::try_join_all(writes).await.unwrap();
@@ -35,10 +35,10 @@ async fn three_nodes_elect_and_every_entry_reaches_all() {
     let observations = &federation.members[&leader].node.greeter.observations;
     let follower = if leader == 1 { 2 } else { 1 };
     until("the leader has witnessed what the follower holds", || {
-        observations.of(node_id(follower)).held > 0
+        observations.progress(node_id(follower)).held > 0
     })
     .await;
-    assert!(observations.of(node_id(follower)).held <= last);
+    assert!(observations.progress(node_id(follower)).held <= last);
 }
 
 #[tokio::test]
@@ -65,8 +65,10 @@ async fn who_waits_for_a_leader_that_is_gone_hears_of_the_next_one() {
     let leader = federation.leader().await;
     let waits = if leader == 1 { 2 } else { 1 };
     federation.applied(waits, index).await;
-    let mut gone =
-        std::pin::pin!(replaced(federation.raft(waits).server_metrics(), node_id(leader)));
+    let mut gone = std::pin::pin!(wait_for_leader_change(
+        federation.raft(waits).server_metrics(),
+        node_id(leader)
+    ));
     assert!(gone.as_mut().now_or_never().is_none(), "it leads");
     federation.raft(leader).shutdown().await.unwrap();
     gone.await;
@@ -107,7 +109,7 @@ async fn keeps_its_leader(federation: &Federation, first: u64) -> bool {
 
 #[tokio::test]
 async fn the_largest_append_fits_a_message_so_that_no_follower_is_stuck() {
-    let federation = Federation::calm().await;
+    let federation = Federation::with_stable_leader().await;
     federation.write(0).await;
     let leader = federation.leader().await;
     let behind = if leader == 1 { 2 } else { 1 };
@@ -131,7 +133,7 @@ async fn the_largest_append_fits_a_message_so_that_no_follower_is_stuck() {
 
 #[tokio::test]
 async fn proposals_are_handed_to_the_leader_and_their_outcomes_come_back() {
-    let federation = Federation::calm().await;
+    let federation = Federation::with_stable_leader().await;
     let index = federation.write(0).await;
     let leader = federation.leader().await;
     let from = if leader == 1 { 2 } else { 1 };

@@ -159,7 +159,7 @@ impl Federation {
     }
 
     /// Starts three nodes whose leader remains, even if the machine stands still for ten seconds.
-    pub(super) async fn calm() -> Self {
+    pub(super) async fn with_stable_leader() -> Self {
         Self::with_heartbeat(&[1, 2, 3], 3_000).await
     }
 
@@ -208,7 +208,7 @@ impl Federation {
     pub(super) async fn write(&self, serial: u64) -> u64 {
         for _ in 0..600 {
             let leader = self.leader().await;
-            let batch = Batch::of(&tick(1, 1, serial)).unwrap();
+            let batch = Batch::from_proposal(&tick(1, 1, serial)).unwrap();
             if let Ok(written) = self.raft(leader).client_write(batch).await {
                 return written.log_id.index;
             }

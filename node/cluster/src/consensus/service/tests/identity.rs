@@ -17,7 +17,7 @@ use crate::{
 /// Returns a federation, the number of its leader, and that of a follower whose connection the test
 /// misuses.
 async fn disturbed() -> (Federation, u64, u64) {
-    let federation = Federation::calm().await;
+    let federation = Federation::with_stable_leader().await;
     federation.write(0).await;
     let leader = federation.leader().await;
     let follower = if leader == 1 { 2 } else { 1 };

@@ -36,7 +36,7 @@ async fn streams_on_which_nothing_comes_end_and_do_not_hold_up_other_connections
 
 #[tokio::test]
 async fn a_call_on_a_silent_lane_ends_and_the_next_one_passes_after_healing() {
-    let federation = Federation::calm().await;
+    let federation = Federation::with_stable_leader().await;
     federation.write(0).await;
     let leader = federation.leader().await;
     let from = if leader == 1 { 2 } else { 1 };

@@ -27,7 +27,7 @@ fn entry(index: u64, payload: EntryPayload) -> LogEntry {
 }
 
 fn batch(index: u64) -> LogEntry {
-    entry(index, EntryPayload::Batch(Batch::of(&tick(2, 2, index)).unwrap()))
+    entry(index, EntryPayload::Batch(Batch::from_proposal(&tick(2, 2, index)).unwrap()))
 }
 
 /// Returns the response of node 3 to entries from node 2, and true if node 3 must stop.
@@ -45,7 +45,7 @@ async fn answer(federation: &Federation, entries: Vec<Bytes>) -> (Code, bool) {
 }
 
 /// Replaces the kind of a frame, and corrects the checksum.
-fn of_kind(frame: &[u8], kind: u16) -> Vec<u8> {
+fn with_kind(frame: &[u8], kind: u16) -> Vec<u8> {
     let mut frame = frame.to_vec();
     frame[1..3].copy_from_slice(&kind.to_be_bytes());
     let covered = frame.len() - 4;
@@ -76,15 +76,15 @@ async fn entries_that_it_knows_are_taken() {
 async fn an_entry_of_a_later_release_stops_the_node_and_is_not_skipped() {
     let federation = waiting().await;
     let known = batch(0).seal();
-    assert_eq!(of_kind(&known, Kind::LogEntry.number()), known, "the checksum is the same");
-    let unknown = of_kind(&known, 4_000);
+    assert_eq!(with_kind(&known, Kind::LogEntry.number()), known, "the checksum is the same");
+    let unknown = with_kind(&known, 4_000);
     let entries = vec![unknown.into()];
     assert_eq!(answer(&federation, entries).await, (Code::FailedPrecondition, true));
     let found = federation.members[&3].older.borrow().clone().unwrap();
     assert_eq!(found.leader, node_id(2));
     assert!(found.to_string().contains("upgrade this node"), "{found}");
 
-    let proposal = of_kind(&tick(2, 2, 0).seal(), 4_001);
+    let proposal = with_kind(&tick(2, 2, 0).seal(), 4_001);
     let within = sealed_batch(&proposal);
     let federation = waiting().await;
     assert_eq!(answer(&federation, vec![within]).await, (Code::FailedPrecondition, true));
@@ -107,7 +107,7 @@ async fn an_entry_that_is_broken_or_holds_a_text_is_refused_and_stops_nothing() 
     flipped[20] ^= 1;
     let text = sealed_batch(b"jane.doe@example.com");
     let behind = [tick(2, 2, 0).seal(), b"jane.doe@example.com".to_vec()].concat();
-    let known_kind = of_kind(&good, Kind::Vote.number());
+    let known_kind = with_kind(&good, Kind::Vote.number());
     for frame in [
         Bytes::new(),
         Bytes::from_static(b"jane.doe@example.com"),

@@ -42,7 +42,7 @@ impl Federation {
 
 #[tokio::test]
 async fn a_leader_says_how_far_the_ledger_goes_and_others_say_who_leads() {
-    let federation = Federation::calm().await;
+    let federation = Federation::with_stable_leader().await;
     let (leader, [asking, other]) = roles(&federation).await;
     let index = federation.write(1).await;
     let probed = federation.probe(asking, leader).await.unwrap();

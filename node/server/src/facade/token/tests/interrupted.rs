@@ -80,7 +80,7 @@ async fn in_drill(policy: RegionPolicy) -> (Lab, Arc<Drills>, String) {
     let (keys, policy) = (Arc::clone(lab.facade.issuer.keys()), Fixed([0; 32]));
     // By a ledger without entries, no region may issue tokens.
     let (ledger, region) = (SharedLedger::empty(), RegionNumber::FIRST);
-    let gate = IssuanceGate::of_member(ledger, region, keys, policy, time, Arc::clone(&drills));
+    let gate = IssuanceGate::for_member(ledger, region, keys, policy, time, Arc::clone(&drills));
     lab.facade.issuance_gate = gate;
     let plan = DrillPlan {
         drill: Drill::RegionLoss,
