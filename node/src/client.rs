@@ -9,7 +9,7 @@ use exequatur_exchange::authenticate::SECRET_CHARS;
 use exequatur_platform::entropy::{Entropy, EntropyError, SystemEntropy, draw};
 use exequatur_policy::{
     client::SecretHash,
-    config::{Compiled, secret_hash_text},
+    config::{CompiledConfig, secret_hash_text},
     trust::{Marker, ServicesHome, Upstream, UserHome},
 };
 use serde::Serialize;
@@ -63,7 +63,7 @@ impl Client {
 }
 
 /// Returns the content of the file for client libraries.
-fn federation(compiled: &Compiled) -> Value {
+fn federation(compiled: &CompiledConfig) -> Value {
     let (issuers, upstreams) = (&compiled.policy.region_issuers, &compiled.policy.upstreams);
     let regions = issuers.iter().map(|(region, issuer)| {
         let settings = compiled.federation.regions.get(region);

@@ -119,14 +119,14 @@ pub(super) struct Stop {
 
 /// The plan of a drill.
 #[derive(Serialize)]
-struct Planned<'a> {
+struct PlanOutput<'a> {
     drill: &'static str,
     seconds: u32,
     region: &'a str,
     /// The clients of the region that the drill affects.
     clients: Vec<&'a str>,
     /// What the stand-in cannot do, and whom it affects.
-    does_not_survive: Vec<Lost<'a>>,
+    does_not_survive: Vec<LostFeature<'a>>,
     /// The region whose audit log keeps personal data of the users that it serves in the drill.
     records_remain_in: Option<&'a str>,
     /// The reason why the drill may not start.
@@ -135,7 +135,7 @@ struct Planned<'a> {
 
 /// Something that the stand-in cannot do.
 #[derive(Serialize)]
-struct Lost<'a> {
+struct LostFeature<'a> {
     arguments: &'static str,
     affected: Vec<&'a str>,
 }
@@ -192,7 +192,7 @@ impl Plan {
         let policy = self.connection.files().load()?.compiled.policy;
         let status = self.connection.ask(async |node| node.status().await)?;
         let obstacle = self.connection.ask(async |node| node.plan_drill(&plan).await)?;
-        let planned = Planned {
+        let planned = PlanOutput {
             drill: kind.as_str(),
             seconds: plan.length.seconds(),
             region: &status.region,
@@ -226,7 +226,7 @@ impl Plan {
     }
 }
 
-impl Planned<'_> {
+impl PlanOutput<'_> {
     fn effect(&self, plan: &DrillPlan) -> String {
         let Self { seconds, region, .. } = self;
         match plan.drill {
@@ -274,14 +274,14 @@ impl Start {
 }
 
 /// Returns what the stand-in of a region cannot do.
-fn lost(policy: &RegionPolicy) -> Vec<Lost<'_>> {
+fn lost(policy: &RegionPolicy) -> Vec<LostFeature<'_>> {
     let all = Interruption::ALL.into_iter();
-    let all = all.map(|it| Lost { arguments: it.as_str(), affected: it.affected(policy) });
+    let all = all.map(|it| LostFeature { arguments: it.as_str(), affected: it.affected(policy) });
     all.filter(|lost| !lost.affected.is_empty()).collect()
 }
 
-fn write_lost(out: &mut dyn Write, all: &[Lost<'_>]) -> io::Result<()> {
-    for Lost { arguments, affected } in all {
+fn write_lost(out: &mut dyn Write, all: &[LostFeature<'_>]) -> io::Result<()> {
+    for LostFeature { arguments, affected } in all {
         writeln!(out, "is lost    {arguments}: {}", affected.join(", "))?;
     }
     Ok(())

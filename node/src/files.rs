@@ -7,10 +7,10 @@ use std::{
 
 use clap::Args;
 use exequatur_membership::{
-    Configured, NextPolicy, RulesFile, StoredPolicies, read_named_file, resolve,
+    LoadedConfig, NextPolicy, RulesFile, StoredPolicies, read_named_file, resolve,
 };
 use exequatur_policy::config::{
-    Compiled, Diagnostic, Severity, SourceFile, compile, compile_federation,
+    CompiledConfig, Diagnostic, Severity, SourceFile, compile, compile_federation,
 };
 use exequatur_server::node::{check_file_access, fingerprint_authorities};
 
@@ -62,7 +62,7 @@ impl Files {
     ///
     /// # Errors
     /// Returns every finding if at least one of them is an error.
-    pub fn load(&self) -> Result<Configured, CliError> {
+    pub fn load(&self) -> Result<LoadedConfig, CliError> {
         self.read()?.compile()
     }
 
@@ -77,7 +77,7 @@ impl Sources {
     ///
     /// # Errors
     /// Returns every finding if at least one of them is an error.
-    pub fn compile(self) -> Result<Configured, CliError> {
+    pub fn compile(self) -> Result<LoadedConfig, CliError> {
         let compiled = compile(&self.region, &self.federation, &|path| self.named_file(path));
         match compiled {
             Ok(compiled) => Ok(self.configured(compiled)),
@@ -86,9 +86,9 @@ impl Sources {
     }
 
     /// Adds the directories of the files to what they were compiled to.
-    pub(super) fn configured(self, compiled: Compiled) -> Configured {
+    pub(super) fn configured(self, compiled: CompiledConfig) -> LoadedConfig {
         let path = PathBuf::from(self.region.name);
-        let mut configured = Configured {
+        let mut configured = LoadedConfig {
             compiled,
             directory: self.directory,
             federation_directory: self.federation_directory,
@@ -109,7 +109,7 @@ impl Sources {
     /// # Errors
     /// Returns every finding if at least one of them is an error. Also fails if files of the node
     /// belong to another user, or if the federation file cannot be the next policy.
-    pub fn follow(self) -> Result<Configured, CliError> {
+    pub fn follow(self) -> Result<LoadedConfig, CliError> {
         let mut sources = self.clone();
         let wanted = self.compile()?;
         check_file_access(&wanted)?;
@@ -135,14 +135,14 @@ impl Sources {
             );
             CliError::new(Exit::Local, text)
         })?;
-        let policy = |configured: &Configured| configured.compiled.federation.policy;
+        let policy = |configured: &LoadedConfig| configured.compiled.federation.policy;
         let (in_force, policy) = (policy(&configured), policy(&wanted));
         let latest = in_force.version.max(policy.version);
         let accepted = kept.accepted(latest)?;
         if in_force.digest == policy.digest {
             // Addresses and certificate authorities are not part of the rules: take them from the
             // new file.
-            return Ok(Configured { next: accepted, ..wanted });
+            return Ok(LoadedConfig { next: accepted, ..wanted });
         }
         if policy.version < in_force.version {
             let copy = kept.in_force_path();
@@ -151,7 +151,7 @@ impl Sources {
                  its copy, `{}`",
                 copy.display()
             );
-            return Ok(Configured { next: accepted, ..configured });
+            return Ok(LoadedConfig { next: accepted, ..configured });
         }
         kept.check(&file, policy, in_force)?;
         let next = accepted.unwrap_or(NextPolicy {
@@ -159,7 +159,7 @@ impl Sources {
             text: wanted.federation_text,
             is_accepted: false,
         });
-        Ok(Configured { next: Some(next), ..configured })
+        Ok(LoadedConfig { next: Some(next), ..configured })
     }
 
     /// Reads a file whose path is in the region file.

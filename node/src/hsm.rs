@@ -33,7 +33,7 @@ pub(super) struct Doctor {
 }
 
 #[derive(Serialize)]
-struct Examined<'a> {
+struct DoctorOutput<'a> {
     healthy: bool,
     checks: &'a [Check],
     /// The measured speeds of an HSM.
@@ -80,7 +80,7 @@ impl Doctor {
         };
         let report = examine_key_store(&self.files.load()?, &system_seams(), &mut progress);
         written?;
-        let examined = Examined {
+        let examined = DoctorOutput {
             healthy: report.is_healthy(),
             checks: &report.checks,
             speeds: &report.speeds,

@@ -10,7 +10,9 @@ use clap::{Args, Subcommand};
 use exequatur_cluster::identity::read_document;
 use exequatur_keystore::Purpose;
 use exequatur_ledger::membership::{RegionInvite, RegionRequest, fingerprint};
-use exequatur_membership::{Beginning, Configured, MadeIdentity, has_database, resolve};
+use exequatur_membership::{
+    FoundingGuard, InitialisedIdentity, LoadedConfig, has_database, resolve,
+};
 use exequatur_platform::seams::Seams;
 use exequatur_policy::config::KeyProvider;
 use exequatur_server::node::{
@@ -64,7 +66,7 @@ enum InitTarget {
 }
 
 #[derive(Serialize)]
-struct Made {
+struct InitOutput {
     region: String,
     keys: Vec<String>,
     /// Present if keys were created in an HSM.
@@ -125,7 +127,8 @@ impl Init {
         let (host, runtime) = (Host::new(seams.clone()), runtime()?);
         check_file_access(&configured)?;
         let others_lost = self.others_lost || self.renames_every_subject;
-        let mut beginning = runtime.block_on(Beginning::new(&configured, &host, others_lost))?;
+        let mut beginning =
+            runtime.block_on(FoundingGuard::new(&configured, &host, others_lost))?;
         if let Some(invite) = invite(&configured)? {
             beginning = beginning.invited(invite);
         }
@@ -145,7 +148,7 @@ impl Init {
             runtime.block_on(beginning.initialise_node(&configured, &host, store.as_ref()))?;
         let request =
             made.request.map(|(request, policy)| self.ask(&configured, &request, &policy));
-        let made = Made {
+        let made = InitOutput {
             region: configured.compiled.policy.region.to_string(),
             keys,
             ceremony,
@@ -164,7 +167,7 @@ impl Init {
     /// policy that it has once it is admitted.
     fn ask(
         &self,
-        configured: &Configured,
+        configured: &LoadedConfig,
         request: &RegionRequest,
         policy: &str,
     ) -> Result<Request, CliError> {
@@ -181,7 +184,7 @@ impl Init {
     /// exists.
     fn ceremony(
         &self,
-        configured: &Configured,
+        configured: &LoadedConfig,
         made: &[String],
         seams: &Seams,
     ) -> Result<Option<Ceremony>, CliError> {
@@ -206,7 +209,7 @@ impl Init {
 }
 
 /// Reads the invite that `exequatur init region --invite` has put next to the region file.
-fn invite(configured: &Configured) -> Result<Option<RegionInvite>, CliError> {
+fn invite(configured: &LoadedConfig) -> Result<Option<RegionInvite>, CliError> {
     let name = format!("{}.invite", configured.compiled.policy.region);
     let path = configured.directory.join(name);
     if !path.exists() {
@@ -216,7 +219,7 @@ fn invite(configured: &Configured) -> Result<Option<RegionInvite>, CliError> {
     open_invite(&path, &frame).map(Some)
 }
 
-impl Made {
+impl InitOutput {
     fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
         write_keys(&self.keys, out)?;
         if let Some(Ceremony { record, sha256 }) = &self.ceremony {
@@ -288,7 +291,7 @@ fn name(text: &str) -> Result<String, &'static str> {
 }
 
 impl NodeReport {
-    fn new(made: &MadeIdentity) -> Self {
+    fn new(made: &InitialisedIdentity) -> Self {
         let id = made.ticket.description.node.to_string();
         Self { id, identity: made.region.to_string(), made: made.made }
     }

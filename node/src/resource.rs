@@ -9,7 +9,7 @@ use exequatur_policy::{
     region_policy::{self, RegionPolicy},
     url::sanitise,
 };
-use exequatur_providers::{Fetch as _, RemoteUrl};
+use exequatur_providers::{DocumentFetcher as _, RemoteUrl};
 use exequatur_verify::jose::parse_object;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -60,7 +60,7 @@ pub(super) struct Metadata {
 }
 
 #[derive(Serialize)]
-struct Published {
+struct MetadataOutput {
     /// The address at which the service must serve the document.
     address: String,
     /// The `WWW-Authenticate` header of the answer to a request without a token.
@@ -88,7 +88,7 @@ impl Metadata {
             CliError::new(Exit::Local, text)
         })?;
         let address = address(&resource.id)?;
-        let published = Published {
+        let published = MetadataOutput {
             challenge: challenge(policy, resource, &address),
             address: address.to_string(),
             metadata: metadata(policy, resource),

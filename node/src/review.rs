@@ -4,7 +4,7 @@
 use std::{io, path::PathBuf};
 
 use clap::Args;
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_exchange::policy_tests::PolicyTests;
 use exequatur_policy::{
     change::{Difference, Summary},
@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use super::{
     CliError, Exit, Files, Output,
-    cluster::connection::{Connection, Remote},
+    cluster::connection::{Connection, RemoteArguments},
     files::Sources,
     policy::report,
     run::system_seams,
@@ -44,20 +44,20 @@ pub(super) struct Diff {
     #[arg(long)]
     running: bool,
     #[command(flatten)]
-    remote: Remote,
+    remote: RemoteArguments,
     /// The federation file. The default is `federation.toml` in the directory of each region file.
     #[arg(long, value_name = "FILE")]
     federation: Option<PathBuf>,
 }
 
 #[derive(Serialize)]
-struct Tested {
+struct TestOutput {
     passed: usize,
-    failed: Vec<Failed>,
+    failed: Vec<FailedCase>,
 }
 
 #[derive(Serialize)]
-struct Failed {
+struct FailedCase {
     file: String,
     case: String,
     found: Vec<String>,
@@ -67,7 +67,7 @@ impl Test {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let policy = self.files.load()?.compiled.policy;
         let now = system_seams().clock.now();
-        let mut tested = Tested { passed: 0, failed: Vec::new() };
+        let mut tested = TestOutput { passed: 0, failed: Vec::new() };
         for path in &self.cases {
             let file = path.display().to_string();
             let local = |error: &dyn std::fmt::Display| {
@@ -81,12 +81,12 @@ impl Test {
                     tested.passed += 1;
                 } else {
                     let (file, case) = (file.clone(), case.name.clone());
-                    tested.failed.push(Failed { file, case, found });
+                    tested.failed.push(FailedCase { file, case, found });
                 }
             }
         }
         output.result(&tested, |out| {
-            for Failed { file, case, found } in &tested.failed {
+            for FailedCase { file, case, found } in &tested.failed {
                 writeln!(out, "{file}: {case}")?;
                 found.iter().try_for_each(|line| writeln!(out, "  {line}"))?;
             }
@@ -142,7 +142,7 @@ fn drift(running: &RulesReport, policy: &RegionPolicy) -> Option<String> {
              roll-out, or run `exequatur policy revert`"
         ));
     }
-    if running.installed_sha256 == Fixed(policy.own_digest).to_string() {
+    if running.installed_sha256 == FixedBytes(policy.own_digest).to_string() {
         return None;
     }
     Some(if running.installed == version {

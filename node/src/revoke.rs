@@ -71,7 +71,7 @@ pub(super) struct Client {
     #[arg(value_name = "CLIENT")]
     client: String,
     #[command(flatten)]
-    how: How,
+    how: RevokeOptions,
     #[command(flatten)]
     home: Home,
     #[command(flatten)]
@@ -120,7 +120,7 @@ pub(super) struct Region {
     #[arg(value_name = "REGION")]
     region: String,
     #[command(flatten)]
-    why: Why,
+    why: ReasonArguments,
     #[command(flatten)]
     change: Change,
 }
@@ -128,7 +128,7 @@ pub(super) struct Region {
 #[derive(Debug, Args)]
 pub(super) struct Session {
     #[command(flatten)]
-    of: Of,
+    of: ProviderArguments,
     #[command(flatten)]
     home: Home,
     #[command(flatten)]
@@ -138,12 +138,12 @@ pub(super) struct Session {
 #[derive(Debug, Args)]
 pub(super) struct Subject {
     #[command(flatten)]
-    of: Of,
+    of: ProviderArguments,
     /// The subject is a service, by its client id at the provider.
     #[arg(long)]
     service: bool,
     #[command(flatten)]
-    how: How,
+    how: RevokeOptions,
     #[command(flatten)]
     home: Home,
     #[command(flatten)]
@@ -161,7 +161,7 @@ pub(super) struct Token {
 
 /// Information for auditors.
 #[derive(Debug, Args)]
-pub(super) struct Why {
+pub(super) struct ReasonArguments {
     /// Reason, in one line. Only the region that receives the request records it, in its audit log.
     #[arg(long, value_name = "TEXT")]
     pub(super) reason: Option<String>,
@@ -177,7 +177,7 @@ struct Home {
 
 /// A value at an identity provider.
 #[derive(Debug, Args)]
-struct Of {
+struct ProviderArguments {
     /// Name of the `[[upstream]]`.
     #[arg(long, value_name = "NAME")]
     upstream: String,
@@ -190,7 +190,7 @@ struct Of {
 }
 
 #[derive(Debug, Args)]
-struct How {
+struct RevokeOptions {
     /// Effect of the revocation.
     #[arg(long, value_enum, default_value_t = Mode::Cutoff)]
     mode: Mode,
@@ -264,7 +264,7 @@ pub(super) const fn cutoff(target: RevocationTarget<'_>) -> RequestedRevocation<
     RequestedRevocation { target, measure: RevocationMode::Cutoff, home: None, reason: None }
 }
 
-impl How {
+impl RevokeOptions {
     fn measure(&self) -> Result<RevocationMode, CliError> {
         match (self.mode, self.length) {
             (Mode::Cutoff, None) => Ok(RevocationMode::Cutoff),
@@ -278,7 +278,7 @@ impl How {
     }
 }
 
-impl Of {
+impl ProviderArguments {
     fn read<'a>(
         &'a self,
         service: bool,

@@ -3,13 +3,13 @@
 use std::io;
 
 use exequatur_exchange::revocation::{RevocationMode, RevocationTarget, RevokedParty};
-use exequatur_operator::{RequestedRevocation, RevocationEffect, Revoked};
+use exequatur_operator::{RequestedRevocation, RevocationEffect, RevocationReceipt};
 use serde::Serialize;
 
 use super::{CliError, Exit, Output, output::count_with_noun};
 
 #[derive(Serialize)]
-struct Said<'a> {
+struct RevokeOutput<'a> {
     agreed: bool,
     #[serde(skip_serializing_if = "str::is_empty")]
     receipt: &'a str,
@@ -23,10 +23,11 @@ struct Said<'a> {
 pub(super) fn answer(
     output: &mut Output<'_>,
     revocation: &RequestedRevocation<'_>,
-    revoked: &Revoked,
+    revoked: &RevocationReceipt,
 ) -> Result<(), CliError> {
-    let Revoked { receipt, agreed, may_return, effect } = revoked;
-    let said = Said { agreed: *agreed, receipt, may_return: *may_return, effect: effect.as_ref() };
+    let RevocationReceipt { receipt, agreed, may_return, effect } = revoked;
+    let said =
+        RevokeOutput { agreed: *agreed, receipt, may_return: *may_return, effect: effect.as_ref() };
     output.result(&said, |out| write(out, revocation, revoked))?;
     let pending = (!agreed).then(|| {
         "the revocation is in force in this region, but the other regions do not have it yet: the node \
@@ -48,9 +49,9 @@ pub(super) fn answer(
 fn write(
     out: &mut dyn io::Write,
     revocation: &RequestedRevocation<'_>,
-    revoked: &Revoked,
+    revoked: &RevocationReceipt,
 ) -> io::Result<()> {
-    let Revoked { receipt, agreed, may_return, effect } = revoked;
+    let RevocationReceipt { receipt, agreed, may_return, effect } = revoked;
     let known = effect.as_ref().filter(|effect| effect.known);
     match known.map(|effect| effect.ended) {
         None => {}
@@ -60,11 +61,8 @@ fn write(
         )?,
         Some(Some(0)) => writeln!(out, "no token of it that this region issued was still valid")?,
         Some(Some(tokens)) => {
-            writeln!(
-                out,
-                "ended {} that this region had issued",
-                count_with_noun(tokens, "token")
-            )?;
+            let tokens = count_with_noun(tokens, "token");
+            writeln!(out, "ended {tokens} that this region had issued")?;
         }
     }
     match effect {
@@ -237,7 +235,7 @@ mod tests {
         may_return: bool,
     ) -> (String, String) {
         let revocation = RequestedRevocation { target, measure, home: None, reason: None };
-        let revoked = Revoked { receipt: "r-1".to_owned(), agreed, may_return, effect };
+        let revoked = RevocationReceipt { receipt: "r-1".to_owned(), agreed, may_return, effect };
         let mut out = Vec::new();
         let ended = answer(&mut Output::new(format, &mut out), &revocation, &revoked);
         let error = ended.err().map_or_else(String::new, |error| {

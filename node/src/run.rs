@@ -3,7 +3,7 @@
 use std::{os::unix::process::CommandExt as _, pin::Pin, time::Duration};
 
 use clap::{Args, ValueEnum};
-use exequatur_membership::Configured;
+use exequatur_membership::LoadedConfig;
 use exequatur_platform::{
     seams::Seams,
     telemetry::logs::{LogFormat, install},
@@ -87,14 +87,14 @@ impl Run {
                     Ok(Some(Ok(node))) => node,
                     Ok(Some(Err(StartError::StoreOpen(OpenError::Released { location })))) => {
                         tracing::info!(database = location, "the other node has stopped: restarting");
-                        return Ok(After::Restart(Duration::ZERO));
+                        return Ok(NextStep::Restart(Duration::ZERO));
                     }
                     Ok(Some(Err(error))) => return Err(CliError::local(&error)),
-                    Ok(None) => return Ok(After::End),
+                    Ok(None) => return Ok(NextStep::End),
                     Err(panicked) => return Err(CliError::local(&panicked)),
                 },
                 // Nothing was served yet, so nothing has to be finished.
-                () = &mut stop => return Ok(After::End),
+                () = &mut stop => return Ok(NextStep::End),
             };
             tracing::info!(
                 public = %node.public_address(),
@@ -106,8 +106,8 @@ impl Run {
         // A call that hangs in an HSM's library must not prevent the exit.
         runtime.0.shutdown_timeout(STUCK_MAX);
         match outcome? {
-            After::End => Ok(()),
-            After::Restart(after) => Err(restart(after)),
+            NextStep::End => Ok(()),
+            NextStep::Restart(after) => Err(restart(after)),
         }
     }
 
@@ -116,7 +116,7 @@ impl Run {
         &self,
         node: Node,
         signal: impl Future<Output = ()> + Send,
-    ) -> Result<After, CliError> {
+    ) -> Result<NextStep, CliError> {
         let library_stuck = node.watch_library(probe_command(&self.files));
         let mut is_stuck = false;
         let stop = Box::pin(async {
@@ -129,19 +129,19 @@ impl Run {
         match node.serve(stop).await {
             Ok(()) if is_stuck => {
                 tracing::warn!("the PKCS#11 library is stuck: restarting");
-                Ok(After::Restart(Duration::ZERO))
+                Ok(NextStep::Restart(Duration::ZERO))
             }
             Ok(()) => {
                 tracing::info!("stopped after a signal");
-                Ok(After::End)
+                Ok(NextStep::End)
             }
             Err(NodeFault::Restart(reason)) => {
                 tracing::info!("{reason}: restarting");
-                Ok(After::Restart(Duration::ZERO))
+                Ok(NextStep::Restart(Duration::ZERO))
             }
             Err(NodeFault::Gone(time)) => {
                 tracing::warn!(seconds = time.as_secs(), "a drill stops this node");
-                Ok(After::Restart(time))
+                Ok(NextStep::Restart(time))
             }
             Err(fault) => Err(CliError::local(&fault)),
         }
@@ -152,7 +152,7 @@ impl Run {
 /// earlier. An HSM's library may hang, so the start has its own thread, and SIGTERM still ends the
 /// process.
 fn start(
-    configured: Configured,
+    configured: LoadedConfig,
     seams: Seams,
     after: Duration,
     unwanted: oneshot::Receiver<()>,
@@ -175,7 +175,7 @@ fn start(
 }
 
 /// The next step after a node has stopped normally.
-enum After {
+enum NextStep {
     End,
     Restart(Duration),
 }

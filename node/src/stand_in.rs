@@ -73,7 +73,7 @@ pub(super) struct Check {
 }
 
 #[derive(Serialize)]
-struct Checked<'a> {
+struct StandInCheckOutput<'a> {
     region: &'a str,
     issuer: &'a str,
     state: &'static str,
@@ -120,7 +120,7 @@ impl Check {
         let status = Connection::local(&self.files).ask(async |node| node.status().await)?;
         let region = status.regions.iter().find(|region| region.region == self.region.as_str());
         let state = region.and_then(|region| region.stand_in).unwrap_or(StandInStatus::Outdated);
-        let checked = Checked {
+        let checked = StandInCheckOutput {
             region: self.region.as_str(),
             issuer: &policy.issuer,
             state: stand_in_name(state),
@@ -157,7 +157,7 @@ impl Check {
     }
 }
 
-impl Checked<'_> {
+impl StandInCheckOutput<'_> {
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "{}: {}", self.region, self.state)?;
         writeln!(out, "its clients use {}", self.issuer)?;

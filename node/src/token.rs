@@ -64,7 +64,7 @@ pub(super) struct Verify {
 }
 
 #[derive(Serialize)]
-struct Inspected<'a> {
+struct InspectOutput<'a> {
     verified: bool,
     algorithm: VerifiableAlgorithm,
     typ: Option<&'a str>,
@@ -153,7 +153,7 @@ pub(super) fn read_jwks(path: &Path) -> Result<JwkSet, CliError> {
 }
 
 fn show(token: &UnverifiedJws, verified: bool, output: &mut Output<'_>) -> Result<(), CliError> {
-    let inspected = Inspected {
+    let inspected = InspectOutput {
         verified,
         algorithm: token.claimed_algorithm(),
         typ: token.typ(),
@@ -163,7 +163,7 @@ fn show(token: &UnverifiedJws, verified: bool, output: &mut Output<'_>) -> Resul
     output.result(&inspected, |out| text(&inspected, out))
 }
 
-fn text(token: &Inspected<'_>, out: &mut dyn Write) -> io::Result<()> {
+fn text(token: &InspectOutput<'_>, out: &mut dyn Write) -> io::Result<()> {
     let verified = if token.verified { "yes" } else { "no: do not trust the values below" };
     writeln!(out, "verified   {verified}")?;
     writeln!(out, "algorithm  {}", token.algorithm.as_str())?;

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_exchange::revocation::{RevocationMode, RevocationTarget};
 use exequatur_operator::RequestedRevocation;
-use exequatur_policy::config::Compiled;
+use exequatur_policy::config::CompiledConfig;
 use serde::Serialize;
 
 use super::{
@@ -148,7 +148,7 @@ const fn revocation(rule: &str, measure: RevocationMode) -> RequestedRevocation<
 }
 
 impl<'a> Borders<'a> {
-    fn new(compiled: &'a Compiled) -> Self {
+    fn new(compiled: &'a CompiledConfig) -> Self {
         let policy = &compiled.policy;
         let transfers = policy.transfers.values().map(|rule| Entry {
             id: &rule.id,
@@ -277,8 +277,8 @@ impl<'a> Borders<'a> {
 }
 
 /// Returns the stand-ins of the region, and the regions that it is a stand-in of.
-fn stand_ins(compiled: &Compiled) -> Vec<StandInEntry<'_>> {
-    let Compiled { policy, federation, settings, .. } = compiled;
+fn stand_ins(compiled: &CompiledConfig) -> Vec<StandInEntry<'_>> {
+    let CompiledConfig { policy, federation, settings, .. } = compiled;
     let jurisdiction =
         |region| policy.region_jurisdictions.get(region).map_or("", |it| it.as_str());
     let mut entries = Vec::new();

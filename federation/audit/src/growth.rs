@@ -24,7 +24,7 @@ impl Frontier {
     pub fn grow(&self, leaves: &[[u8; 32]]) -> Growth {
         let mut edge = self.clone();
         leaves.iter().for_each(|leaf| edge.push(*leaf));
-        let known = Known { old: self, leaves };
+        let known = KnownSubtrees { old: self, leaves };
         // An empty tree needs no proof. If the proof cannot be made, the result is empty too, and
         // verifiers reject it.
         let proof = prove_tree(edge.size(), self.size(), &known).unwrap_or_default();
@@ -34,12 +34,12 @@ impl Frontier {
 
 /// The tree nodes that a consistency proof can need: complete subtrees at the right edge of the old
 /// tree, and subtrees of the new leaves.
-struct Known<'a> {
+struct KnownSubtrees<'a> {
     old: &'a Frontier,
     leaves: &'a [[u8; 32]],
 }
 
-impl Known<'_> {
+impl KnownSubtrees<'_> {
     fn subtree(&self, level: u8, n: u64) -> Option<[u8; 32]> {
         let width = 1_u64.checked_shl(level.into())?;
         let start = n.checked_mul(width)?;
@@ -54,7 +54,7 @@ impl Known<'_> {
     }
 }
 
-impl HashReader for Known<'_> {
+impl HashReader for KnownSubtrees<'_> {
     fn read_hashes(&self, indexes: &[u64]) -> Result<Vec<Hash>, Error> {
         let missing = || Error::InvalidInput("a node that no proof from the old size needs".into());
         let read = |index: &u64| {

@@ -30,7 +30,7 @@ pub struct SealedRecord {
     /// The public part as JSON, which may be shown to an auditor.
     pub record: Vec<u8>,
     /// The personal part; `None` if it was erased or never existed.
-    pub personal: Option<Personal>,
+    pub personal: Option<PersonalPart>,
     /// Salt of the leaf.
     pub salt: [u8; SALT_BYTES],
     /// SHA-256 over the personal part's salt and bytes; zeros if there never was a personal part.
@@ -41,7 +41,7 @@ pub struct SealedRecord {
 
 /// The personal part of a record. Its `Debug` output is redacted.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Personal {
+pub struct PersonalPart {
     /// The salt of the personal digest, erased together with the bytes.
     pub salt: [u8; SALT_BYTES],
     /// The personal data as JSON.
@@ -62,8 +62,8 @@ pub enum LeafError {
 /// Seals a record, so that later changes to its bytes are detected.
 #[must_use]
 pub fn seal(record: Vec<u8>, personal: Option<Vec<u8>>, salts: &Salts) -> SealedRecord {
-    let personal = personal.map(|bytes| Personal { salt: salts.personal, bytes });
-    let personal_digest = personal.as_ref().map_or([0; 32], Personal::digest);
+    let personal = personal.map(|bytes| PersonalPart { salt: salts.personal, bytes });
+    let personal_digest = personal.as_ref().map_or([0; 32], PersonalPart::digest);
     let leaf = leaf(&salts.record, &personal_digest, &record);
     SealedRecord { record, personal, salt: salts.record, personal_digest, leaf }
 }
@@ -89,7 +89,7 @@ impl SealedRecord {
     }
 }
 
-impl Personal {
+impl PersonalPart {
     fn digest(&self) -> [u8; 32] {
         let mut context = Context::new(&SHA256);
         context.update(&self.salt);
@@ -116,9 +116,9 @@ impl fmt::Debug for SealedRecord {
     }
 }
 
-impl fmt::Debug for Personal {
+impl fmt::Debug for PersonalPart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Personal(..)")
+        f.write_str("PersonalPart(..)")
     }
 }
 
@@ -132,7 +132,7 @@ fn leaf(salt: &[u8; SALT_BYTES], personal_digest: &[u8; 32], record: &[u8]) -> [
 
 #[cfg(test)]
 mod tests {
-    use exequatur_core::fixed::Fixed;
+    use exequatur_core::fixed::FixedBytes;
 
     use super::*;
 
@@ -190,10 +190,10 @@ mod tests {
         // Computed independently: printf '\0' | cat - <32 x 01> <32 x 00> <(printf '{}') |
         // sha256sum
         let plain = seal(b"{}".to_vec(), None, &salts(1));
-        assert_eq!(Fixed(plain.leaf).to_string(), EXPECTED_PLAIN);
+        assert_eq!(FixedBytes(plain.leaf).to_string(), EXPECTED_PLAIN);
         // ... with the digest of <32 x fe> || "alice" in place of the zeros.
         let personal = seal(b"{}".to_vec(), Some(b"alice".to_vec()), &salts(1));
-        assert_eq!(Fixed(personal.leaf).to_string(), EXPECTED_PERSONAL);
+        assert_eq!(FixedBytes(personal.leaf).to_string(), EXPECTED_PERSONAL);
     }
 
     const EXPECTED_PLAIN: &str = "f095225298df930ef387bc411e483e91b84e5e015016cb577d3005bd4a331681";

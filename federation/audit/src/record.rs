@@ -33,7 +33,7 @@ struct Record {
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Event {
     /// A token is about to be signed. Written before the signature.
-    TokenAuthorized(Box<TokenAuthorized>),
+    TokenAuthorized(Box<AuthorizedToken>),
     /// A recorded token could not be signed; the client did not receive it.
     SigningFailed {
         /// `jti` of the token.
@@ -251,7 +251,7 @@ pub enum Event {
 
 /// The recorded data of a token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct TokenAuthorized {
+pub struct AuthorizedToken {
     /// `jti`
     pub token_id: String,
     /// The region of the client and the user, if this region is its stand-in.

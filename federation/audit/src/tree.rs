@@ -132,7 +132,7 @@ fn parent(left: [u8; 32], right: [u8; 32]) -> [u8; 32] {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_core::fixed::Fixed;
+    use exequatur_core::fixed::FixedBytes;
     use proptest::prelude::*;
     use tlog_tiles::{Error, HashReader, record_hash, stored_hashes, tree_hash};
 
@@ -235,12 +235,12 @@ mod tests {
         ];
         let mut frontier = Frontier::empty();
         assert_eq!(
-            Fixed(frontier.root()).to_string(),
+            FixedBytes(frontier.root()).to_string(),
             "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
         );
         for (leaf, root) in leaves.iter().zip(roots) {
             frontier.push(record_hash(leaf).0);
-            assert_eq!(Fixed(frontier.root()).to_string(), root, "size {}", frontier.size());
+            assert_eq!(FixedBytes(frontier.root()).to_string(), root, "size {}", frontier.size());
         }
     }
 

@@ -11,10 +11,10 @@ use serde::{
 
 /// An array of `N` bytes, serialised without a length prefix.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Fixed<const N: usize>(pub [u8; N]);
+pub struct FixedBytes<const N: usize>(pub [u8; N]);
 
 /// A SHA-256 digest.
-pub type Digest = Fixed<32>;
+pub type Digest = FixedBytes<32>;
 
 /// A list of at most `MAX` items. Their order is part of the value.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -23,14 +23,14 @@ pub struct List<T, const MAX: usize>(Vec<T>);
 /// The error for a list with more items than its maximum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too many items: {got}, at most {max} are allowed")]
-pub struct TooMany {
+pub struct CapacityError {
     /// The number of items given.
     pub got: usize,
     /// The maximum number of items.
     pub max: usize,
 }
 
-impl<const N: usize> Fixed<N> {
+impl<const N: usize> FixedBytes<N> {
     /// Returns the bytes.
     #[must_use]
     pub const fn bytes(&self) -> &[u8; N] {
@@ -46,19 +46,19 @@ impl<const N: usize> Fixed<N> {
     }
 }
 
-impl<const N: usize> fmt::Display for Fixed<N> {
+impl<const N: usize> fmt::Display for FixedBytes<N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
     }
 }
 
-impl<const N: usize> fmt::Debug for Fixed<N> {
+impl<const N: usize> fmt::Debug for FixedBytes<N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
-impl<const N: usize> Serialize for Fixed<N> {
+impl<const N: usize> Serialize for FixedBytes<N> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut tuple = serializer.serialize_tuple(N)?;
         for byte in &self.0 {
@@ -68,11 +68,11 @@ impl<const N: usize> Serialize for Fixed<N> {
     }
 }
 
-impl<'de, const N: usize> Deserialize<'de> for Fixed<N> {
+impl<'de, const N: usize> Deserialize<'de> for FixedBytes<N> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Bytes<const N: usize>;
         impl<'de, const N: usize> Visitor<'de> for Bytes<N> {
-            type Value = Fixed<N>;
+            type Value = FixedBytes<N>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, "{N} bytes")
@@ -84,7 +84,7 @@ impl<'de, const N: usize> Deserialize<'de> for Fixed<N> {
                     let missing = || Error::invalid_length(index, &self);
                     *byte = seq.next_element()?.ok_or_else(missing)?;
                 }
-                Ok(Fixed(bytes))
+                Ok(FixedBytes(bytes))
             }
         }
         deserializer.deserialize_tuple(N, Bytes)
@@ -96,9 +96,9 @@ impl<T, const MAX: usize> List<T, MAX> {
     ///
     /// # Errors
     /// There are more than `MAX` items.
-    pub fn new(items: Vec<T>) -> Result<Self, TooMany> {
+    pub fn new(items: Vec<T>) -> Result<Self, CapacityError> {
         if items.len() > MAX {
-            return Err(TooMany { got: items.len(), max: MAX });
+            return Err(CapacityError { got: items.len(), max: MAX });
         }
         Ok(Self(items))
     }
@@ -167,18 +167,18 @@ mod tests {
 
     #[test]
     fn fixed_bytes_are_written_without_a_length() {
-        let bytes = postcard::to_stdvec(&Fixed([1_u8, 2, 3])).unwrap();
+        let bytes = postcard::to_stdvec(&FixedBytes([1_u8, 2, 3])).unwrap();
         assert_eq!(bytes, [1, 2, 3]);
-        assert_eq!(postcard::from_bytes::<Fixed<3>>(&bytes).unwrap(), Fixed([1, 2, 3]));
-        assert!(postcard::from_bytes::<Fixed<4>>(&bytes).is_err());
+        assert_eq!(postcard::from_bytes::<FixedBytes<3>>(&bytes).unwrap(), FixedBytes([1, 2, 3]));
+        assert!(postcard::from_bytes::<FixedBytes<4>>(&bytes).is_err());
     }
 
     #[test]
     fn hexadecimal_text_is_lower_case_and_exact() {
-        assert_eq!(Fixed::<2>::from_hex("0aff"), Some(Fixed([0x0a, 0xff])));
-        assert_eq!(Fixed([0x0a, 0xff]).to_string(), "0aff");
+        assert_eq!(FixedBytes::<2>::from_hex("0aff"), Some(FixedBytes([0x0a, 0xff])));
+        assert_eq!(FixedBytes([0x0a, 0xff]).to_string(), "0aff");
         for text in ["", "0a", "0AFF", "0aff0", "0aff00", "0agf"] {
-            assert_eq!(Fixed::<2>::from_hex(text), None, "{text}");
+            assert_eq!(FixedBytes::<2>::from_hex(text), None, "{text}");
         }
     }
 
@@ -187,7 +187,7 @@ mod tests {
         let three = postcard::to_stdvec(&vec![1_u8, 2, 3]).unwrap();
         assert_eq!(postcard::from_bytes::<List<u8, 3>>(&three).unwrap().items(), [1, 2, 3]);
         assert!(postcard::from_bytes::<List<u8, 2>>(&three).is_err());
-        assert_eq!(List::<u8, 1>::new(vec![1, 2]), Err(TooMany { got: 2, max: 1 }));
+        assert_eq!(List::<u8, 1>::new(vec![1, 2]), Err(CapacityError { got: 2, max: 1 }));
         // A length of 2^28 without items allocates no memory.
         assert!(postcard::from_bytes::<List<u64, 3>>(&[0xff, 0xff, 0xff, 0x7f]).is_err());
     }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::{
-    fixed::{Fixed, List},
+    fixed::{FixedBytes, List},
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
@@ -115,7 +115,7 @@ impl Replicable for u64 {}
 impl Replicable for RegionNumber {}
 impl Replicable for Ttl {}
 impl Replicable for UnixTime {}
-impl<const N: usize> Replicable for Fixed<N> {}
+impl<const N: usize> Replicable for FixedBytes<N> {}
 impl<T: Replicable> Replicable for Option<T> {}
 impl<T: Replicable> Replicable for Box<T> {}
 impl<T: Replicable, const MAX: usize> Replicable for List<T, MAX> {}

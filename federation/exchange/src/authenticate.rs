@@ -22,7 +22,9 @@ use exequatur_policy::{
     region_policy::RegionPolicy,
     trust::{TimeFault, check_times},
 };
-use exequatur_verify::jose::{JwkSet, KeyId, NotVerified, UnverifiedJws, VerifiableAlgorithm};
+use exequatur_verify::jose::{
+    JwkSet, KeyId, UnverifiedJws, VerifiableAlgorithm, VerificationError,
+};
 use serde_json::Value;
 use zeroize::Zeroizing;
 
@@ -93,7 +95,7 @@ impl<'policy> ClaimedKey<'policy> {
 pub fn needs_newer_keys(policy: &RegionPolicy, assertion: &str, keys: &JwkSet) -> bool {
     let Ok(jws) = UnverifiedJws::parse(assertion) else { return false };
     let verified = keys.verify(&jws, accepted_algorithms(policy, &jws));
-    !matches!(verified, Ok(_) | Err(NotVerified::Algorithm))
+    !matches!(verified, Ok(_) | Err(VerificationError::Algorithm))
 }
 
 /// Returns the algorithms of the party that an assertion or attestation names.

@@ -29,7 +29,7 @@ use crate::{
     stored_login::Continuation,
     stored_subject::StoredSubject,
     token::{Authentication, TokenId, TokenKind, UnsignedToken},
-    verified::{Admitted, Party, VerifiedToken},
+    verified::{AdmittedToken, Party, VerifiedToken},
 };
 
 /// The parts of a token that depend on its grant. All others follow from the context and the
@@ -85,18 +85,18 @@ pub struct Authorization {
 #[derive(Clone, Debug)]
 pub enum Origin {
     /// A global token.
-    Exchange(Box<Exchanged>),
+    Exchange(Box<ExchangeOrigin>),
     /// A token of this region that a service has received.
-    Call(Box<Called>),
+    Call(Box<CallOrigin>),
     /// The border grant of another region.
-    Grant(Redeemed),
+    Grant(RedemptionOrigin),
     /// The client's own request, without a user.
     Own,
 }
 
 /// A global token that was exchanged.
 #[derive(Clone, Debug)]
-pub struct Exchanged {
+pub struct ExchangeOrigin {
     /// The verified subject token, which the caller may cache.
     pub subject_token: Arc<VerifiedToken>,
     /// Name of the upstream that issued the subject token.
@@ -117,7 +117,7 @@ pub struct Exchanged {
 
 /// A token of this region that was exchanged for the next service.
 #[derive(Clone)]
-pub struct Called {
+pub struct CallOrigin {
     /// The `jti` of the exchanged token.
     pub parent: String,
     /// The chain of calls. A border grant does not contain it.
@@ -141,7 +141,7 @@ pub struct Called {
 
 /// A border grant that was redeemed.
 #[derive(Clone)]
-pub struct Redeemed {
+pub struct RedemptionOrigin {
     /// SHA-256 of the grant's text.
     pub digest: [u8; 32],
     /// The region that issued it.
@@ -220,12 +220,12 @@ impl Origin {
     /// Returns the origin of a token for global tokens. `rule` is the transfer rule, if the token
     /// leaves the region.
     pub(crate) fn exchange(
-        subject: Admitted<'_>,
-        actor: Option<Admitted<'_>>,
+        subject: AdmittedToken<'_>,
+        actor: Option<AdmittedToken<'_>>,
         effects: Vec<RuleEffect>,
         rule: Option<&TransferRule>,
     ) -> Self {
-        Self::Exchange(Box::new(Exchanged {
+        Self::Exchange(Box::new(ExchangeOrigin {
             upstream: subject.upstream.name.clone(),
             names_session: subject.session().is_some(),
             party: subject.party,
@@ -244,14 +244,14 @@ impl std::fmt::Debug for Authorization {
     }
 }
 
-impl std::fmt::Debug for Called {
+impl std::fmt::Debug for CallOrigin {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Called").field("parent", &self.parent).finish_non_exhaustive()
+        f.debug_struct("CallOrigin").field("parent", &self.parent).finish_non_exhaustive()
     }
 }
 
-impl std::fmt::Debug for Redeemed {
+impl std::fmt::Debug for RedemptionOrigin {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Redeemed").field("region", &self.region).finish_non_exhaustive()
+        f.debug_struct("RedemptionOrigin").field("region", &self.region).finish_non_exhaustive()
     }
 }

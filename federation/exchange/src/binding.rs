@@ -173,7 +173,7 @@ pub const fn token_type(bound_to: Option<&Confirmation>) -> &'static str {
 
 /// The key that a token is bound to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Bound {
+pub enum KeyBinding {
     /// A bearer token: no key is needed to use it.
     No,
     /// The token is bound to this key.
@@ -182,7 +182,7 @@ pub enum Bound {
     Otherwise,
 }
 
-impl Bound {
+impl KeyBinding {
     /// Reads the claim `cnf` of a token.
     #[must_use]
     pub fn from_claims(payload: &Map<String, Value>) -> Self {

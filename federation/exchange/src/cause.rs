@@ -10,7 +10,7 @@ use exequatur_policy::{
     residency::ProjectionFault,
     trust::{TimeFault, Upstream},
 };
-use exequatur_verify::jose::{JwkSet, NotVerified, UnverifiedJws, VerifiableAlgorithm};
+use exequatur_verify::jose::{JwkSet, UnverifiedJws, VerifiableAlgorithm, VerificationError};
 use serde_json::{Map, Value};
 
 /// The maximum number of names in a cause, because a region can have a thousand.
@@ -38,13 +38,13 @@ pub(crate) fn for_unknown_issuer(policy: &RegionPolicy) -> RefusalCause {
 
 /// Returns the cause for a signature that does not verify. `accepted` are the accepted algorithms.
 pub(crate) fn for_signature(
-    fault: NotVerified,
+    fault: VerificationError,
     jws: &UnverifiedJws,
     accepted: &[VerifiableAlgorithm],
     keys: &JwkSet,
 ) -> RefusalCause {
     match fault {
-        NotVerified::Signature => {
+        VerificationError::Signature => {
             // The name comes from the published keys. A token without `kid` may fit several.
             let name = jws.kid().and_then(|kid| keys.select(Some(kid))?.kid.as_ref());
             name.map_or_else(
@@ -52,15 +52,15 @@ pub(crate) fn for_signature(
                 |kid| format!("the signature does not verify under the key `{kid}`").into(),
             )
         }
-        NotVerified::Algorithm | NotVerified::KeyUnknown | NotVerified::TooManyKeys => {
-            for_key(fault, accepted)
-        }
+        VerificationError::Algorithm
+        | VerificationError::KeyUnknown
+        | VerificationError::TooManyKeys => for_key(fault, accepted),
     }
 }
 
 /// Returns the cause for a signature that no published key verifies.
-pub(crate) fn for_key(fault: NotVerified, accepted: &[VerifiableAlgorithm]) -> RefusalCause {
-    if fault == NotVerified::Algorithm {
+pub(crate) fn for_key(fault: VerificationError, accepted: &[VerifiableAlgorithm]) -> RefusalCause {
+    if fault == VerificationError::Algorithm {
         return for_algorithm(accepted);
     }
     RefusalCause::from(fault.to_string()).at(["kid", "alg"])

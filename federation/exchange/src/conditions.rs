@@ -10,7 +10,7 @@ use exequatur_policy::{
 };
 
 use crate::{
-    authorization::{Exchanged, Origin, TokenContent},
+    authorization::{ExchangeOrigin, Origin, TokenContent},
     checks::{
         TokenTarget,
         authentication::{Floor, Login, methods},
@@ -120,7 +120,7 @@ impl<'a> Subject<'a> {
         let policy = context.policy;
         match origin {
             Origin::Exchange(exchanged) => {
-                let Exchanged { subject_token, party, .. } = &**exchanged;
+                let ExchangeOrigin { subject_token, party, .. } = &**exchanged;
                 let principal = match party {
                     Party::Person(_) => Principal::Person,
                     Party::Service(_) => Principal::Workload,

@@ -40,7 +40,7 @@ pub struct IssueContext<'a> {
     /// The token's status list index.
     pub status: StatusReference,
     /// The random values for a stored login; `None` if the client gets no refresh tokens.
-    pub login: Option<Drawn<'a>>,
+    pub login: Option<LoginIds<'a>>,
     /// The age of the view of revocations.
     pub view: ViewFacts,
     /// The address from which the client sent the request; `None` if it is unknown.
@@ -48,21 +48,21 @@ pub struct IssueContext<'a> {
     /// The key that the client proved. The token is bound to it.
     pub proved: Option<&'a ProvedKey>,
     /// The id of the signing key: see
-    /// [`Asked::key_purpose`](crate::requested_grant::Asked::key_purpose).
+    /// [`RequestedGrant::key_purpose`](crate::requested_grant::RequestedGrant::key_purpose).
     pub key: &'a KeyId,
     /// The algorithm of the signing key.
     pub algorithm: Algorithm,
     /// The key for pseudonyms.
     pub pairwise: &'a PairwiseKey,
     /// The keys and the ledger position with which the token is sealed.
-    pub sealing: Sealing<'a>,
+    pub sealing: SealingContext<'a>,
     /// The view of revocations, which must be read after the ledger position in `sealing`.
     pub revocations: &'a RevocationView,
 }
 
 /// The keys and the ledger position with which a token is sealed.
 #[derive(Clone, Copy, Debug)]
-pub struct Sealing<'a> {
+pub struct SealingContext<'a> {
     /// The region's keys, with one for each region that may be asked about the token.
     pub keys: &'a SealKeys,
     /// The position of the ledger by which the request is judged.
@@ -71,7 +71,7 @@ pub struct Sealing<'a> {
 
 /// The random values for a login, in case one is stored.
 #[derive(Clone, Copy, Debug)]
-pub struct Drawn<'a> {
+pub struct LoginIds<'a> {
     /// The status list index of a new login.
     pub reference: StatusReference,
     /// The first two refresh tokens of a new login. For a stored login, the first element is the

@@ -21,11 +21,11 @@ use crate::{
         identity_assertion, refresh_token,
         token_exchange::{self, Scopes},
     },
-    requested_grant::{Asked, AskedExchange},
+    requested_grant::{RequestedExchange, RequestedGrant},
     stored_login::{EarlierUse, StoredLogin},
     stored_subject::StoredSubject,
     token::RegionalToken,
-    verified::{Admitted, IssuerKeys, TokenFacts, TokenRole, admit, is_identity_assertion},
+    verified::{AdmittedToken, IssuerKeys, TokenFacts, TokenRole, admit, is_identity_assertion},
 };
 
 /// The tokens or grants with which a request asks for a token.
@@ -85,13 +85,13 @@ impl GrantInput<'_> {
 /// # Errors
 /// Returns the refusal of the first check that fails.
 pub fn decide(
-    asked: Asked<'_>,
+    asked: RequestedGrant<'_>,
     grant_input: GrantInput<'_>,
     context: IssueContext<'_>,
 ) -> Result<Authorization, Refusal> {
     let context = &context;
     match (asked, grant_input) {
-        (Asked::Exchange(asked), GrantInput::Tokens { subject, actor }) => {
+        (RequestedGrant::Exchange(asked), GrantInput::Tokens { subject, actor }) => {
             if asked.actor_type.is_some() != actor.is_some() {
                 return Err(refusal::ACTOR_TOKEN_TYPE_UNSUPPORTED.into());
             }
@@ -107,35 +107,35 @@ pub fn decide(
             }
             exchange(context, asked, subject, actor)
         }
-        (Asked::Redemption(resource), GrantInput::Grant { assertion, keys, .. })
+        (RequestedGrant::Redemption(resource), GrantInput::Grant { assertion, keys, .. })
             if is_identity_assertion(&assertion) =>
         {
             identity_assertion::redeem(context, resource, assertion, keys.as_ref())
         }
-        (Asked::Redemption(resource), GrantInput::Grant { assertion, ledger, .. }) => {
+        (RequestedGrant::Redemption(resource), GrantInput::Grant { assertion, ledger, .. }) => {
             revocation_check::check(context, [])?;
             let grant = border_redemption::accept(context, assertion, ledger)?;
             border_redemption::redeem(context, resource, &grant)
         }
-        (Asked::Call(asked), GrantInput::Call { token, subject, has_actor }) => {
+        (RequestedGrant::Call(asked), GrantInput::Call { token, subject, has_actor }) => {
             if has_actor {
                 return Err(refusal::ACTOR_TOKEN_TYPE_UNSUPPORTED.into());
             }
             call::issue(context, asked, &token, subject)
         }
-        (Asked::Refresh(resource), GrantInput::Login { login, used }) => {
+        (RequestedGrant::Refresh(resource), GrantInput::Login { login, used }) => {
             refresh_token::refresh(context, resource, login, used)
         }
-        (Asked::Own(resource), GrantInput::Nothing) => {
+        (RequestedGrant::Own(resource), GrantInput::Nothing) => {
             revocation_check::check(context, [])?;
             client_credentials::issue(context, resource)
         }
         (
-            Asked::Exchange(_)
-            | Asked::Call(_)
-            | Asked::Redemption(_)
-            | Asked::Own(_)
-            | Asked::Refresh(_),
+            RequestedGrant::Exchange(_)
+            | RequestedGrant::Call(_)
+            | RequestedGrant::Redemption(_)
+            | RequestedGrant::Own(_)
+            | RequestedGrant::Refresh(_),
             _,
         ) => Err(refusal::INTERNAL_FAULT.into()),
     }
@@ -145,9 +145,9 @@ pub fn decide(
 /// have one.
 pub(crate) fn exchange(
     context: &IssueContext<'_>,
-    asked: AskedExchange<'_>,
-    subject: Admitted<'_>,
-    actor: Option<Admitted<'_>>,
+    asked: RequestedExchange<'_>,
+    subject: AdmittedToken<'_>,
+    actor: Option<AdmittedToken<'_>>,
 ) -> Result<Authorization, Refusal> {
     actor::check_may_act(context.client.client(), &subject, actor.as_ref())?;
     requester::check_tenants(context.client, &asked.target, subject.upstream.tenant.as_ref())?;

@@ -5,7 +5,7 @@
 use std::fmt;
 
 use exequatur_core::{
-    fixed::Fixed,
+    fixed::FixedBytes,
     oauth::{TYP_BORDER_GRANT, TYPS_ACCESS_TOKEN},
     region::RegionNumber,
     time::{Ttl, UnixTime},
@@ -14,7 +14,7 @@ use exequatur_ledger::{CLOCK_SECONDS_APART_MAX, KeyPurpose, KeyThumbprint, Ledge
 use exequatur_policy::{region_policy::RegionPolicy, trust::issued_at};
 use exequatur_verify::jose::{UnverifiedJws, from_base64url};
 
-use crate::{revocation::Revocable, seal::SealKeys, token::RegionalToken};
+use crate::{revocation::RevocableToken, seal::SealKeys, token::RegionalToken};
 
 /// The maximum difference between the clocks of two regions. The leader's clock is between them.
 const CLOCKS_APART_MAX: u64 = 2 * CLOCK_SECONDS_APART_MAX;
@@ -37,7 +37,7 @@ pub struct ForeignToken {
 
 /// The reason why a token is not a valid [`ForeignToken`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotForeign {
+pub enum ForeignTokenError {
     /// The token may be from another region, but this node does not know its key, which may be too
     /// new.
     #[error(
@@ -57,7 +57,7 @@ impl ForeignToken {
         policy: &RegionPolicy,
         ledger: &Ledger,
         now: UnixTime,
-    ) -> Result<Self, NotForeign> {
+    ) -> Result<Self, ForeignTokenError> {
         Self::verify_as(jws, &KeyPurpose::OF_TOKENS, &TYPS_ACCESS_TOKEN, policy, ledger, now)
     }
 
@@ -67,7 +67,7 @@ impl ForeignToken {
         policy: &RegionPolicy,
         ledger: &Ledger,
         now: UnixTime,
-    ) -> Result<Self, NotForeign> {
+    ) -> Result<Self, ForeignTokenError> {
         Self::verify_as(jws, &[KeyPurpose::BorderGrant], &[TYP_BORDER_GRANT], policy, ledger, now)
     }
 
@@ -78,8 +78,8 @@ impl ForeignToken {
         policy: &RegionPolicy,
         ledger: &Ledger,
         now: UnixTime,
-    ) -> Result<Self, NotForeign> {
-        let invalid = NotForeign::NoToken;
+    ) -> Result<Self, ForeignTokenError> {
+        let invalid = ForeignTokenError::NoToken;
         let (source, issuer) = source(jws, policy).ok_or_else(|| {
             invalid(if jws.issuer().is_some_and(|issuer| policy.upstreams.contains_key(issuer)) {
                 "`iss` is an `[[upstream]]`: exchange the token first, or set `swap=true` at `/verify`"
@@ -88,11 +88,12 @@ impl ForeignToken {
             })
         })?;
         let kid = jws.kid().and_then(from_base64url).and_then(|kid| kid.try_into().ok());
-        let kid = Fixed(kid.ok_or(invalid("`kid` is missing or is not the thumbprint of a key"))?);
+        let kid =
+            FixedBytes(kid.ok_or(invalid("`kid` is missing or is not the thumbprint of a key"))?);
         if ledger.key(source, kid).is_none() {
             let may_be_new = may_have_new_key(jws, policy, now);
             let unknown = invalid("`kid` is not a key of the issuing region");
-            return Err(if may_be_new { NotForeign::KeyUnknown } else { unknown });
+            return Err(if may_be_new { ForeignTokenError::KeyUnknown } else { unknown });
         }
         let row = ledger.verifying_key(source, kid, now).ok_or(invalid(KEY_ENDED))?;
         if !purposes.contains(&row.purpose) {
@@ -128,8 +129,8 @@ impl ForeignToken {
 
     /// Returns the attributes that a revocation can match.
     #[must_use]
-    pub fn revocable(&self) -> Revocable<'_> {
-        Revocable { issuer: Some(self.source), ..self.token.revocable() }
+    pub fn revocable(&self) -> RevocableToken<'_> {
+        RevocableToken { issuer: Some(self.source), ..self.token.revocable() }
     }
 }
 

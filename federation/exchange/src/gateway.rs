@@ -12,7 +12,7 @@ use exequatur_verify::jose::{ProofRequest, UnverifiedJws, numeric_date, sha256};
 use crate::{
     authenticate::AuthenticatedClient,
     authorization::{Authorization, Origin},
-    binding::{Bound, Confirmation, prove_to_service},
+    binding::{Confirmation, KeyBinding, prove_to_service},
     cause,
     checks::scope,
     introspection::{Introspection, may_ask},
@@ -197,14 +197,14 @@ fn check_binding(
     token: &Introspection,
     presented: &Presentation<'_>,
 ) -> Result<Option<Replay>, Refusal> {
-    let bound = Bound::from_claims(token.members());
+    let bound = KeyBinding::from_claims(token.members());
     match (&bound, presented) {
-        (Bound::No, Presentation::Bearer) => Ok(None),
-        (Bound::No, Presentation::Dpop { .. }) => {
+        (KeyBinding::No, Presentation::Bearer) => Ok(None),
+        (KeyBinding::No, Presentation::Dpop { .. }) => {
             let text = "the token was sent as `DPoP`, but it is not bound to a key";
             Err(refusal::ACCESS_TOKEN_INVALID.because(text))
         }
-        (Bound::To(Confirmation::Key(_)), Presentation::Dpop { proofs, request }) => {
+        (KeyBinding::To(Confirmation::Key(_)), Presentation::Dpop { proofs, request }) => {
             let proved = prove_to_service(proofs, request)?;
             if !bound.is_held(proved.as_ref()) {
                 let text = "the proof is missing, or is signed with another key";
@@ -212,11 +212,11 @@ fn check_binding(
             }
             Ok(proved.and_then(|key| key.replay))
         }
-        (Bound::To(Confirmation::Key(_)), Presentation::Bearer) => {
+        (KeyBinding::To(Confirmation::Key(_)), Presentation::Bearer) => {
             let text = "the token is bound to a key, but it was sent as `Bearer`";
             Err(refusal::ACCESS_TOKEN_BOUND.because(text))
         }
-        (Bound::To(Confirmation::Certificate(_)) | Bound::Otherwise, _) => {
+        (KeyBinding::To(Confirmation::Certificate(_)) | KeyBinding::Otherwise, _) => {
             let text = "the token is bound to a certificate, or in a way that is not supported";
             Err(refusal::ACCESS_TOKEN_BOUND.because(text))
         }

@@ -19,11 +19,11 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     authenticate::AuthenticatedClient,
-    binding::{Bound, token_type},
+    binding::{KeyBinding, token_type},
     checks::revocation_check::has_registered_clients,
     foreign::{ForeignToken, KEY_ENDED},
     grants::border_redemption::carried_scopes,
-    revocation::{Revocable, RevocationView},
+    revocation::{RevocableToken, RevocationView},
     token::{HOME_CLAIM, OpaqueToken, OpaqueUse, RegionalToken},
 };
 
@@ -148,7 +148,8 @@ pub fn introspect(
     let mut members = token.payload().clone();
     members.retain(|name, _| is_answered(name));
     members.insert("active".to_owned(), Value::Bool(true));
-    members.insert("token_type".to_owned(), json!(token_type(Bound::from_claims(&members).to())));
+    members
+        .insert("token_type".to_owned(), json!(token_type(KeyBinding::from_claims(&members).to())));
     Introspection { members, cause: None }
 }
 
@@ -182,7 +183,8 @@ pub fn introspect_foreign(
         members.insert("scope".to_owned(), json!(scopes.join(" ")));
     }
     members.insert("active".to_owned(), Value::Bool(true));
-    members.insert("token_type".to_owned(), json!(token_type(Bound::from_claims(&members).to())));
+    members
+        .insert("token_type".to_owned(), json!(token_type(KeyBinding::from_claims(&members).to())));
     Introspection { members, cause: None }
 }
 
@@ -216,7 +218,7 @@ pub fn introspect_unknown(
 /// Returns the cause if a token has ended, or may have.
 fn inactive_cause(
     token: &RegionalToken,
-    revocable: &Revocable<'_>,
+    revocable: &RevocableToken<'_>,
     revocations: &RevocationView,
     now: UnixTime,
 ) -> Option<&'static str> {

@@ -14,15 +14,18 @@ use crate::{
     conditions,
     context::IssueContext,
     party::token_subject,
-    sealing::Sealed,
+    sealing::SealedData,
     signing_input::build_signing_input,
     token::UnsignedToken,
-    verified::Admitted,
+    verified::AdmittedToken,
 };
 
 impl IssueContext<'_> {
     /// Returns the input of the claim rules.
-    pub(crate) fn projection_input<'s>(&'s self, subject: &'s Admitted<'_>) -> ProjectionInput<'s> {
+    pub(crate) fn projection_input<'s>(
+        &'s self,
+        subject: &'s AdmittedToken<'_>,
+    ) -> ProjectionInput<'s> {
         ProjectionInput {
             upstream: &subject.upstream.name,
             subject: token_subject(subject),
@@ -33,7 +36,7 @@ impl IssueContext<'_> {
 
     /// Applies the claim rules to a global token, and marks the facts of its login that cannot be
     /// read.
-    pub(crate) fn project(&self, subject: &Admitted<'_>) -> Result<Projection, Refusal> {
+    pub(crate) fn project(&self, subject: &AdmittedToken<'_>) -> Result<Projection, Refusal> {
         let input = self.projection_input(subject);
         let Projection { claims, effects } =
             project(&self.policy.rules, subject.token.claims(), &input).map_err(|fault| {
@@ -48,7 +51,7 @@ impl IssueContext<'_> {
         &self,
         target: TokenTarget<'_>,
         content: TokenContent,
-        sealed: Sealed,
+        sealed: SealedData,
         freshness: Freshness,
         data_scope: DataScope,
         origin: Origin,

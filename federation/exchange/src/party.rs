@@ -1,6 +1,6 @@
 //! The names of the parties in a token: pseudonyms for users, plain names for services and clients.
 
-use exequatur_core::{fixed::Fixed, region::RegionNumber};
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
 use exequatur_ledger::trailer::{SessionDigest, SubjectDigest};
 use exequatur_policy::{
     client::ClientId,
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::{
     seal::DigestKey,
-    verified::{Admitted, Party, SUBJECT_BYTES_MAX},
+    verified::{AdmittedToken, Party, SUBJECT_BYTES_MAX},
 };
 
 /// The key and the sector from which pseudonyms are derived, and the form of all names.
@@ -35,7 +35,7 @@ impl<'a> Pseudonyms<'a> {
     }
 
     /// Returns a person's pseudonym, or the name of a service.
-    pub(crate) fn party(&self, admitted: &Admitted<'_>) -> String {
+    pub(crate) fn party(&self, admitted: &AdmittedToken<'_>) -> String {
         match &admitted.party {
             Party::Person(_) => self.person(&token_subject(admitted)),
             Party::Service(id) => {
@@ -80,7 +80,7 @@ impl<'a> Pseudonyms<'a> {
             SubjectForm::Lowercase => {
                 match name.strip_prefix("client:").filter(|id| is_plain(id)) {
                     Some(id) => format!("client-{id}"),
-                    None => format!("client.{}", Fixed(sha256(name.as_bytes()))),
+                    None => format!("client.{}", FixedBytes(sha256(name.as_bytes()))),
                 }
             }
         }
@@ -92,7 +92,7 @@ fn is_plain(id: &str) -> bool {
 }
 
 /// Returns the input of pseudonyms and digests: the person, or the service by its client id.
-pub(crate) fn token_subject<'s>(subject: &'s Admitted<'_>) -> Subject<'s> {
+pub(crate) fn token_subject<'s>(subject: &'s AdmittedToken<'_>) -> Subject<'s> {
     Subject {
         issuer: &subject.upstream.issuer,
         tenant: subject.upstream.tenant.as_deref(),
@@ -111,7 +111,7 @@ pub(crate) struct Identity<'a> {
 }
 
 impl<'a> Identity<'a> {
-    pub(crate) fn from_token(admitted: &'a Admitted<'_>) -> Self {
+    pub(crate) fn from_token(admitted: &'a AdmittedToken<'_>) -> Self {
         Self {
             subject: token_subject(admitted),
             is_service: matches!(admitted.party, Party::Service(_)),
@@ -134,7 +134,7 @@ pub(crate) enum KnownParty {
 
 impl KnownParty {
     /// Returns the subject of a global token.
-    pub(crate) fn from_token(admitted: &Admitted<'_>) -> Self {
+    pub(crate) fn from_token(admitted: &AdmittedToken<'_>) -> Self {
         let Subject { issuer, tenant, value } = token_subject(admitted);
         let (issuer, tenant) = (issuer.to_owned(), tenant.map(str::to_owned));
         let value = value.to_owned();

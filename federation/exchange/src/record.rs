@@ -1,6 +1,6 @@
 //! Builds the audit records of token requests.
 
-use exequatur_audit::{AuditRecord, Border, Event, PersonalActor, PersonalData, TokenAuthorized};
+use exequatur_audit::{AuditRecord, AuthorizedToken, Border, Event, PersonalActor, PersonalData};
 use exequatur_core::{refusal::RefusalId, region::RegionId, time::UnixTime};
 use exequatur_policy::{
     client::ClientId,
@@ -10,7 +10,7 @@ use exequatur_policy::{
 use exequatur_verify::jose::base64url;
 
 use crate::{
-    authorization::{Actor, Authorization, Called, Exchanged, Origin, Redeemed},
+    authorization::{Actor, Authorization, CallOrigin, ExchangeOrigin, Origin, RedemptionOrigin},
     party::KnownParty,
     token::{RegionalToken, TokenId},
     verified::Party,
@@ -50,7 +50,7 @@ pub fn authorization_record(
         let to = to.map(|to| to.as_str().to_owned());
         Border { to, from, client, rule, purpose: purpose.name.clone(), legal_basis }
     });
-    let event = Event::TokenAuthorized(Box::new(TokenAuthorized {
+    let event = Event::TokenAuthorized(Box::new(AuthorizedToken {
         token_id: token.id.to_string(),
         home: token.home.clone(),
         client: client.clone().into(),
@@ -125,7 +125,7 @@ impl Source {
             Origin::Exchange(exchanged) => exchanged,
             Origin::Own => return Self::default(),
             Origin::Call(called) => {
-                let Called { parent, upstream, tenant, party, transfer, .. } = &**called;
+                let CallOrigin { parent, upstream, tenant, party, transfer, .. } = &**called;
                 let personal = party.subject().map(|subject| PersonalData {
                     issuer: subject.issuer.to_owned(),
                     subject: subject.value.to_owned(),
@@ -142,7 +142,7 @@ impl Source {
                     ..Self::default()
                 };
             }
-            Origin::Grant(Redeemed { digest, region, issuer, subject, .. }) => {
+            Origin::Grant(RedemptionOrigin { digest, region, issuer, subject, .. }) => {
                 let (issuer, subject) = (issuer.clone(), subject.clone());
                 return Self {
                     parent: Some(*digest),
@@ -152,7 +152,7 @@ impl Source {
                 };
             }
         };
-        let Exchanged { subject_token, upstream, party, actor, effects, transfer, .. } =
+        let ExchangeOrigin { subject_token, upstream, party, actor, effects, transfer, .. } =
             &**exchanged;
         let carried = |rule: usize| {
             policy.rules.get(rule).is_some_and(|r| token.claims.members().contains_key(&r.to))

@@ -29,16 +29,17 @@ use crate::{
     authenticate::AuthenticatedClient,
     authorization::Authorization,
     checks::requester,
-    context::{IssueContext, Sealing},
+    context::{IssueContext, SealingContext},
     decision::{GrantInput, decide, exchange},
     grants::RegionalSubject,
     request::ExchangeRequest,
-    requested_grant::{Asked, AskedExchange, precheck},
+    requested_grant::{RequestedExchange, RequestedGrant, precheck},
     revocation::RevocationView,
     seal::{DigestKey, ReaderKey, SealKeys, Versions},
     token::{RegionalToken, TokenId, UnsignedToken},
     verified::{
-        Admitted, IssuerKeys, Party, Presented, TokenFacts, TokenRole, admit, admit_unsigned,
+        AdmittedToken, IssuerKeys, Party, PresentedToken, TokenFacts, TokenRole, admit,
+        admit_unsigned,
     },
 };
 
@@ -129,7 +130,7 @@ pub fn rehearse(
         key: &KeyId::new("rehearsal"),
         algorithm: Algorithm::Es256,
         pairwise,
-        sealing: Sealing { keys: &seal, position: LedgerPosition::default() },
+        sealing: SealingContext { keys: &seal, position: LedgerPosition::default() },
         revocations: &RevocationView::default(),
     };
     let explained = admitted.as_ref().ok().map(|subject| AdmittedSubject {
@@ -251,13 +252,14 @@ fn call(
     )
 }
 
-fn without_actor(asked: Asked<'_>) -> Result<AskedExchange<'_>, Refusal> {
+fn without_actor(asked: RequestedGrant<'_>) -> Result<RequestedExchange<'_>, Refusal> {
     match asked {
-        Asked::Exchange(asked) if asked.actor_type.is_none() => Ok(asked),
-        Asked::Exchange(_) => Err(refusal::ACTOR_TOKEN_TYPE_UNSUPPORTED.into()),
-        Asked::Call(_) | Asked::Redemption(_) | Asked::Own(_) | Asked::Refresh(_) => {
-            Err(refusal::GRANT_TYPE_UNSUPPORTED.into())
-        }
+        RequestedGrant::Exchange(asked) if asked.actor_type.is_none() => Ok(asked),
+        RequestedGrant::Exchange(_) => Err(refusal::ACTOR_TOKEN_TYPE_UNSUPPORTED.into()),
+        RequestedGrant::Call(_)
+        | RequestedGrant::Redemption(_)
+        | RequestedGrant::Own(_)
+        | RequestedGrant::Refresh(_) => Err(refusal::GRANT_TYPE_UNSUPPORTED.into()),
     }
 }
 
@@ -267,12 +269,12 @@ fn admit_subject(
     subject: Result<UnverifiedJws, JwsError>,
     keys: Option<Arc<JwkSet>>,
     now: UnixTime,
-) -> Result<Admitted<'_>, Refusal> {
+) -> Result<AdmittedToken<'_>, Refusal> {
     match keys {
         None => admit_unsigned(policy, kind, subject, now),
         Some(keys) => {
             let keys = Some(IssuerKeys::Available(keys));
-            let token = TokenFacts { presented: Presented::Read(subject), keys };
+            let token = TokenFacts { presented: PresentedToken::Read(subject), keys };
             admit(policy, TokenRole::Subject, kind, token, now)
         }
     }

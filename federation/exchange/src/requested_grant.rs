@@ -17,17 +17,17 @@ use exequatur_policy::{
 use crate::{
     authenticate::AuthenticatedClient,
     checks::{Crossing, TokenTarget, scope, target},
-    grants::{AskedCall, RegionalSubject, call},
+    grants::{RegionalSubject, RequestedCall, call},
     request::ExchangeRequest,
 };
 
 /// The token that a request asks for, by grant type.
 #[derive(Clone, Copy, Debug)]
-pub enum Asked<'policy> {
+pub enum RequestedGrant<'policy> {
     /// A token for a presented global token.
-    Exchange(AskedExchange<'policy>),
+    Exchange(RequestedExchange<'policy>),
     /// A token for the next service, for a token that a service has received.
-    Call(AskedCall<'policy>),
+    Call(RequestedCall<'policy>),
     /// An access token for this resource, for a border grant or an identity assertion.
     Redemption(&'policy Resource),
     /// An access token for this resource, for the client itself.
@@ -38,7 +38,7 @@ pub enum Asked<'policy> {
 
 /// The parameters of a token exchange.
 #[derive(Clone, Copy, Debug)]
-pub struct AskedExchange<'policy> {
+pub struct RequestedExchange<'policy> {
     /// Declared kind of the subject token.
     pub subject_type: TokenType,
     /// Declared kind of the actor token.
@@ -47,19 +47,19 @@ pub struct AskedExchange<'policy> {
     pub target: TokenTarget<'policy>,
 }
 
-impl Asked<'_> {
+impl RequestedGrant<'_> {
     /// Judges whether the view of revocations is fresh enough for this request.
     #[must_use]
     pub fn freshness(&self, policy: &RegionPolicy, view: &ViewFacts) -> Freshness {
         let (bounds, data_scope) = match self {
-            Self::Exchange(AskedExchange { target: TokenTarget::Resource(resource), .. }) => {
-                (&resource.freshness, DataScope::Resident)
-            }
-            Self::Call(call @ AskedCall { target: TokenTarget::Resource(resource), .. }) => {
+            Self::Exchange(RequestedExchange {
+                target: TokenTarget::Resource(resource), ..
+            }) => (&resource.freshness, DataScope::Resident),
+            Self::Call(call @ RequestedCall { target: TokenTarget::Resource(resource), .. }) => {
                 (&resource.freshness, call.data_scope())
             }
-            Self::Exchange(AskedExchange { target: TokenTarget::Beyond(_), .. })
-            | Self::Call(AskedCall { target: TokenTarget::Beyond(_), .. }) => {
+            Self::Exchange(RequestedExchange { target: TokenTarget::Beyond(_), .. })
+            | Self::Call(RequestedCall { target: TokenTarget::Beyond(_), .. }) => {
                 (&policy.freshness, DataScope::Border)
             }
             // A refresh does not ask the provider. It therefore needs a current view of the other
@@ -79,7 +79,7 @@ impl Asked<'_> {
     pub const fn is_for_external_server(&self) -> bool {
         matches!(
             self,
-            Self::Exchange(AskedExchange {
+            Self::Exchange(RequestedExchange {
                 target: TokenTarget::Beyond(Crossing { there: None, .. }),
                 ..
             })
@@ -90,18 +90,20 @@ impl Asked<'_> {
     #[must_use]
     pub fn key_purpose(&self) -> KeyPurpose {
         match self {
-            Self::Exchange(AskedExchange { target: TokenTarget::Beyond(crossing), .. })
-            | Self::Call(AskedCall { target: TokenTarget::Beyond(crossing), .. })
+            Self::Exchange(RequestedExchange { target: TokenTarget::Beyond(crossing), .. })
+            | Self::Call(RequestedCall { target: TokenTarget::Beyond(crossing), .. })
                 if crossing.there.is_some() =>
             {
                 KeyPurpose::BorderGrant
             }
-            Self::Exchange(AskedExchange { target: TokenTarget::Beyond(_), .. })
-            | Self::Call(AskedCall { target: TokenTarget::Beyond(_), .. }) => {
+            Self::Exchange(RequestedExchange { target: TokenTarget::Beyond(_), .. })
+            | Self::Call(RequestedCall { target: TokenTarget::Beyond(_), .. }) => {
                 KeyPurpose::AccessToken
             }
-            Self::Exchange(AskedExchange { target: TokenTarget::Resource(resource), .. })
-            | Self::Call(AskedCall { target: TokenTarget::Resource(resource), .. })
+            Self::Exchange(RequestedExchange {
+                target: TokenTarget::Resource(resource), ..
+            })
+            | Self::Call(RequestedCall { target: TokenTarget::Resource(resource), .. })
             | Self::Redemption(resource)
             | Self::Own(resource)
             | Self::Refresh(resource) => KeyPurpose::for_tokens(resource.algorithm),
@@ -122,7 +124,7 @@ pub fn precheck<'policy>(
     client: &AuthenticatedClient<'policy>,
     request: &ExchangeRequest,
     subject: Option<&RegionalSubject>,
-) -> Result<Asked<'policy>, Refusal> {
+) -> Result<RequestedGrant<'policy>, Refusal> {
     if request.grant_type == GRANT_REFRESH_TOKEN {
         return refresh(policy, client, request);
     }
@@ -142,16 +144,16 @@ pub fn precheck<'policy>(
     let asked = match grant {
         Grant::TokenExchange => match subject {
             Some(subject) => {
-                Asked::Call(call::precheck(policy, client.client(), request, subject)?)
+                RequestedGrant::Call(call::precheck(policy, client.client(), request, subject)?)
             }
-            None => Asked::Exchange(exchange(policy, client, request)?),
+            None => RequestedGrant::Exchange(exchange(policy, client, request)?),
         },
         Grant::JwtBearer | Grant::ClientCredentials => {
             match target::resolve(policy, client.client(), request)? {
                 TokenTarget::Resource(resource) if grant == Grant::JwtBearer => {
-                    Asked::Redemption(resource)
+                    RequestedGrant::Redemption(resource)
                 }
-                TokenTarget::Resource(resource) => Asked::Own(resource),
+                TokenTarget::Resource(resource) => RequestedGrant::Own(resource),
                 // Only a token exchange can lead to another region.
                 TokenTarget::Beyond(_) => return Err(refusal::TRANSFER_NOT_ALLOWED.into()),
             }
@@ -165,7 +167,7 @@ fn refresh<'policy>(
     policy: &'policy RegionPolicy,
     client: &AuthenticatedClient<'policy>,
     request: &ExchangeRequest,
-) -> Result<Asked<'policy>, Refusal> {
+) -> Result<RequestedGrant<'policy>, Refusal> {
     if policy.clients.values().all(|client| client.refresh_for.is_none()) {
         return Err(refusal::GRANT_TYPE_UNSUPPORTED.into());
     }
@@ -176,14 +178,14 @@ fn refresh<'policy>(
         return Err(refusal::TRANSFER_NOT_ALLOWED.into());
     };
     scope::check_grammar(request.scope.as_deref())?;
-    Ok(Asked::Refresh(resource))
+    Ok(RequestedGrant::Refresh(resource))
 }
 
 fn exchange<'policy>(
     policy: &'policy RegionPolicy,
     client: &AuthenticatedClient<'policy>,
     request: &ExchangeRequest,
-) -> Result<AskedExchange<'policy>, Refusal> {
+) -> Result<RequestedExchange<'policy>, Refusal> {
     let subject_type = request.subject_type()?;
     let actor_type = match request.actor_token_type.as_deref().map(TokenType::from_urn) {
         None => None,
@@ -201,5 +203,5 @@ fn exchange<'policy>(
     if request.requested_token_type.as_ref().is_some_and(|requested| requested != issued) {
         return Err(refusal::REQUESTED_TOKEN_TYPE_UNSUPPORTED.into());
     }
-    Ok(AskedExchange { subject_type, actor_type, target })
+    Ok(RequestedExchange { subject_type, actor_type, target })
 }

@@ -12,7 +12,7 @@ use exequatur_verify::jose::UnverifiedJws;
 use crate::{
     decision::GrantInput,
     party::KnownParty,
-    verified::{Presented, VerifiedToken, subject_at_home},
+    verified::{PresentedToken, VerifiedToken, subject_at_home},
 };
 
 /// Returns the digest of the subject. It is the same for all tokens of a person, and for the
@@ -46,9 +46,9 @@ pub fn rollout_subject(
     };
     let found = match grant_input {
         GrantInput::Tokens { subject, .. } => match &subject.presented {
-            Presented::Read(read) => read.as_ref().ok().and_then(of_jws),
-            Presented::Verified(token) | Presented::Known(token) => of_token(token),
-            Presented::Introspected(token) => token.as_deref().and_then(of_token),
+            PresentedToken::Read(read) => read.as_ref().ok().and_then(of_jws),
+            PresentedToken::Verified(token) | PresentedToken::Known(token) => of_token(token),
+            PresentedToken::Introspected(token) => token.as_deref().and_then(of_token),
         },
         GrantInput::Grant { assertion, .. } => assertion.as_ref().ok().and_then(of_jws),
         GrantInput::Call { subject, .. } => subject.as_ref().map(|stored| match &stored.party {

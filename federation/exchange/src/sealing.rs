@@ -15,15 +15,15 @@ use serde_json::Value;
 
 use crate::{
     checks::{TokenTarget, revocation_check::login_time},
-    context::{IssueContext, Sealing},
+    context::{IssueContext, SealingContext},
     party::{Identity, digests},
     seal::TokenName,
     token::RegionalToken,
-    verified::Admitted,
+    verified::AdmittedToken,
 };
 
 /// The sealed data of a token: the claim, and its content for this region.
-pub(crate) struct Sealed {
+pub(crate) struct SealedData {
     pub(crate) claim: Value,
     pub(crate) own: Trailer,
 }
@@ -31,9 +31,9 @@ pub(crate) struct Sealed {
 /// Returns the sealed data of a token for a login, or for the client itself.
 pub(crate) fn seal_for_login(
     context: &IssueContext<'_>,
-    subject: Option<&Admitted<'_>>,
+    subject: Option<&AdmittedToken<'_>>,
     target: TokenTarget<'_>,
-) -> Result<Sealed, Refusal> {
+) -> Result<SealedData, Refusal> {
     let client = client_reference(context);
     let region = context.policy.region_number;
     let login = context.login.map(|of| Ancestor { region, status: of.reference, client });
@@ -58,7 +58,7 @@ pub(crate) fn seal_for_call(
     trailer: &Trailer,
     subject: Option<Identity<'_>>,
     target: TokenTarget<'_>,
-) -> Result<Sealed, Refusal> {
+) -> Result<SealedData, Refusal> {
     // The issuing region, which may stand in for the region of the policy.
     let region = context.sealing.keys.region;
     let parent = Ancestor { region, status: parent.status(), client: trailer.client };
@@ -102,8 +102,8 @@ fn seal_for_resident(
     ancestors: Vec<Ancestor>,
     rule: Option<RuleReference>,
     others: impl IntoIterator<Item = RegionNumber>,
-) -> Result<Sealed, Refusal> {
-    let Sealing { keys, position } = context.sealing;
+) -> Result<SealedData, Refusal> {
+    let SealingContext { keys, position } = context.sealing;
     let (home, client) = (context.policy.region_number, client_reference(context));
     let ancestors = List::new(ancestors).map_err(|_| refusal::CHAIN_TOO_LONG)?;
     let (_, key) = keys.digest.newest();
@@ -135,7 +135,7 @@ pub(crate) fn seal_for_grant(
     context: &IssueContext<'_>,
     grant: Ancestor,
     trailer: &Trailer,
-) -> Result<Sealed, Refusal> {
+) -> Result<SealedData, Refusal> {
     let ancestors = std::iter::once(grant).chain(trailer.ancestors.items().iter().copied());
     let ancestors = List::new(ancestors.collect()).map_err(|_| refusal::CHAIN_TOO_LONG)?;
     let (position, client) = (context.sealing.position, client_reference(context));
@@ -155,9 +155,9 @@ fn seal_trailers(
     context: &IssueContext<'_>,
     own: Trailer,
     others: &BTreeMap<RegionNumber, Trailer>,
-) -> Result<Sealed, Refusal> {
+) -> Result<SealedData, Refusal> {
     let token = TokenName { issuer: &context.policy.issuer, id: context.token_id.as_str() };
     // A node that lacks a key does not start, so only the cryptographic library can fail here.
     let claim = context.sealing.keys.seal(token, &own, others);
-    Ok(Sealed { claim: claim.map_err(|_| refusal::INTERNAL_FAULT)?, own })
+    Ok(SealedData { claim: claim.map_err(|_| refusal::INTERNAL_FAULT)?, own })
 }

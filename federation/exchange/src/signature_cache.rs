@@ -14,16 +14,16 @@ const WAYS: usize = 8;
 
 /// The SHA-256 digests of signed tokens. A newer digest replaces the oldest one with the same index.
 /// The table uses 2 MiB of memory when it is full.
-pub struct SignedHere {
+pub struct SignatureCache {
     slots: Vec<[u8; 32]>,
 }
 
-/// A JWS that is known to be signed with the key that it names. Only [`SignedHere`] can create this
-/// value without the key.
+/// A JWS that is known to be signed with the key that it names. Only [`SignatureCache`] can create
+/// this value without the key.
 #[derive(Clone, Copy, Debug)]
 pub struct GenuineJws<'a>(&'a UnverifiedJws);
 
-impl SignedHere {
+impl SignatureCache {
     /// Creates an empty table.
     #[must_use]
     pub fn new() -> Self {
@@ -56,15 +56,15 @@ impl<'a> GenuineJws<'a> {
     }
 }
 
-impl Default for SignedHere {
+impl Default for SignatureCache {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl fmt::Debug for SignedHere {
+impl fmt::Debug for SignatureCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SignedHere").finish_non_exhaustive()
+        f.debug_struct("SignatureCache").finish_non_exhaustive()
     }
 }
 
@@ -87,13 +87,13 @@ mod tests {
         input.unwrap().with_signature(&[signature; 64])
     }
 
-    fn recognised(signed: &SignedHere, token: &SignedToken) -> bool {
+    fn recognised(signed: &SignatureCache, token: &SignedToken) -> bool {
         signed.recognise(&UnverifiedJws::parse(token.as_str()).unwrap()).is_some()
     }
 
     #[test]
     fn only_the_very_text_is_recognised() {
-        let mut signed = SignedHere::new();
+        let mut signed = SignatureCache::new();
         assert!(!recognised(&signed, &token(1, 1)));
         signed.remember(&token(1, 1));
         assert!(recognised(&signed, &token(1, 1)));
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn a_table_that_is_a_quarter_full_has_lost_almost_nothing() {
-        let mut signed = SignedHere::new();
+        let mut signed = SignatureCache::new();
         let tokens: Vec<_> = (0..16_384).map(|subject| token(subject, 1)).collect();
         tokens.iter().for_each(|token| signed.remember(token));
         let lost = tokens.iter().filter(|token| !recognised(&signed, token)).count();

@@ -12,7 +12,7 @@ use exequatur_verify::{
 use serde_json::{Map, Value, json};
 
 use crate::{
-    binding::{Bound, Confirmation},
+    binding::{Confirmation, KeyBinding},
     checks::scope,
     revocation::Revocation,
     single_use::{Replay, replay_key},
@@ -194,11 +194,11 @@ impl StoredLogin {
             list: ListId::new(number("list")?),
             index: number("index")?.try_into().ok()?,
         };
-        let bound_to = match Bound::from_claims(stored) {
-            Bound::No => None,
-            Bound::To(key) => Some(key),
+        let bound_to = match KeyBinding::from_claims(stored) {
+            KeyBinding::No => None,
+            KeyBinding::To(key) => Some(key),
             // A later release stored this binding, and this release cannot check it.
-            Bound::Otherwise => return None,
+            KeyBinding::Otherwise => return None,
         };
         let trailer = from_base64url(text("trailer")?)?.try_into().ok()?;
         Some(Self {

@@ -22,7 +22,7 @@ use crate::{
     },
     party::KnownParty,
     token::TokenId,
-    verified::Admitted,
+    verified::AdmittedToken,
 };
 
 /// The subject of a token, with the limits of all tokens that are derived from it. It is personal
@@ -73,7 +73,7 @@ impl StoredSubject {
     }
 
     /// Adds the login that a global token describes.
-    pub(crate) fn with_login(mut self, subject: &Admitted<'_>, login: &Login<'_>) -> Self {
+    pub(crate) fn with_login(mut self, subject: &AdmittedToken<'_>, login: &Login<'_>) -> Self {
         self.session = subject.session().map(str::to_owned);
         self.acr = login.acr.map(str::to_owned);
         self.authenticated = login.time;

@@ -27,7 +27,7 @@ use serde_json::{Map, Value};
 
 use crate::{
     binding::Confirmation,
-    revocation::Revocable,
+    revocation::RevocableToken,
     seal::{SEALED_CLAIM, SealKeys, TokenName, UnsealError},
     signature_cache::GenuineJws,
 };
@@ -419,10 +419,10 @@ impl RegionalToken {
 
     /// Returns the attributes that a revocation can match.
     #[must_use]
-    pub fn revocable(&self) -> Revocable<'_> {
+    pub fn revocable(&self) -> RevocableToken<'_> {
         match &self.sealed {
-            Ok(trailer) => Revocable::from_trailer(self.status, trailer),
-            Err(_) => Revocable::from_status(self.status),
+            Ok(trailer) => RevocableToken::from_trailer(self.status, trailer),
+            Err(_) => RevocableToken::from_status(self.status),
         }
     }
 

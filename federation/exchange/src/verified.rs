@@ -1,7 +1,7 @@
 //! Global tokens in three stages: parsed, verified, admitted.
 //!
 //! An [`UnverifiedJws`] becomes a [`VerifiedToken`] only by a signature check with a key of the
-//! exact issuer. It becomes [`Admitted`] only if it has the declared type, is valid now, is
+//! exact issuer. It becomes [`AdmittedToken`] only if it has the declared type, is valid now, is
 //! intended for this federation, and its subject's home region is this one. The home region is
 //! checked before any other claim of a user is read.
 
@@ -26,7 +26,7 @@ use exequatur_policy::{
     trust::{TimeFault, Upstream, check_expiry, check_times},
 };
 use exequatur_verify::jose::{
-    JwkSet, JwsError, NotVerified, PublicKey, UnverifiedJws, VerifiableAlgorithm,
+    JwkSet, JwsError, PublicKey, UnverifiedJws, VerifiableAlgorithm, VerificationError,
 };
 use serde_json::Value;
 
@@ -35,14 +35,14 @@ use self::{
     kind::check_kind,
     refusals::Ids,
 };
-use crate::{binding::Bound, cause};
+use crate::{binding::KeyBinding, cause};
 
 pub(crate) use self::{assertion::admit_assertion, home::is_token_of_service};
 pub use self::{
     assertion::{is_identity_assertion, resources_of_assertion},
     introspected::NoAnswer,
     logout::{Logout, LogoutFault, RefusedLogout, logged_out, takes_logouts},
-    presented::{Presented, TokenFacts},
+    presented::{PresentedToken, TokenFacts},
 };
 
 /// Longest accepted subject, in bytes (OpenID Connect Core section 2 allows 255 characters).
@@ -116,14 +116,14 @@ impl VerifiedToken {
 
     /// Checks that the issuer still publishes the key that verified the signature, and that the
     /// region still accepts the algorithm.
-    fn check_key(&self, upstream: &Upstream, keys: &JwkSet) -> Result<(), NotVerified> {
-        let (key, algorithm) = self.verified_by.as_ref().ok_or(NotVerified::KeyUnknown)?;
+    fn check_key(&self, upstream: &Upstream, keys: &JwkSet) -> Result<(), VerificationError> {
+        let (key, algorithm) = self.verified_by.as_ref().ok_or(VerificationError::KeyUnknown)?;
         if !upstream.algorithms.contains(algorithm) {
-            return Err(NotVerified::Algorithm);
+            return Err(VerificationError::Algorithm);
         }
         let mut named = keys.named(self.kid.as_deref());
         let is_published = named.any(|jwk| jwk.key == *key && jwk.verifies(*algorithm));
-        if is_published { Ok(()) } else { Err(NotVerified::KeyUnknown) }
+        if is_published { Ok(()) } else { Err(VerificationError::KeyUnknown) }
     }
 }
 
@@ -147,7 +147,7 @@ pub enum TokenRole {
 
 /// A verified token that may be acted on in this region.
 #[derive(Clone, Debug)]
-pub struct Admitted<'policy> {
+pub struct AdmittedToken<'policy> {
     /// The provider that issued the token.
     pub upstream: &'policy Upstream,
     /// The token.
@@ -159,7 +159,7 @@ pub struct Admitted<'policy> {
     /// The declared type of the token.
     pub kind: TokenType,
     /// The key that a user of the token must prove.
-    pub bound: Bound,
+    pub bound: KeyBinding,
 }
 
 /// The subject of a token: a user or a service.
@@ -189,9 +189,9 @@ impl std::fmt::Debug for Party {
     }
 }
 
-impl Admitted<'_> {
+impl AdmittedToken<'_> {
     /// Returns the expiry time of this token or of the actor token, whichever is earlier.
-    pub(crate) fn expires_with(&self, actor: Option<&Admitted<'_>>) -> UnixTime {
+    pub(crate) fn expires_with(&self, actor: Option<&AdmittedToken<'_>>) -> UnixTime {
         actor.map_or(self.expires, |actor| self.expires.min(actor.expires))
     }
 
@@ -235,7 +235,7 @@ pub fn admit(
     kind: TokenType,
     token: TokenFacts,
     now: UnixTime,
-) -> Result<Admitted<'_>, Refusal> {
+) -> Result<AdmittedToken<'_>, Refusal> {
     let ids = Ids::for_role(role);
     let (upstream, token) = verify(policy, token, &ids)?;
     admit_verified(policy, &ids, kind, upstream, token, now)
@@ -253,7 +253,7 @@ pub(crate) fn admit_unsigned(
     kind: TokenType,
     read: Result<UnverifiedJws, JwsError>,
     now: UnixTime,
-) -> Result<Admitted<'_>, Refusal> {
+) -> Result<AdmittedToken<'_>, Refusal> {
     let ids = Ids::for_role(TokenRole::Subject);
     let jws = read.map_err(|fault| ids.parse_refusal(fault))?;
     let upstream = policy.upstreams.get(jws.issuer().unwrap_or_default());
@@ -272,7 +272,7 @@ pub(crate) fn admit_kept(
     kind: TokenType,
     token: Arc<VerifiedToken>,
     expires: UnixTime,
-) -> Result<Admitted<'_>, Refusal> {
+) -> Result<AdmittedToken<'_>, Refusal> {
     let ids = Ids::for_role(TokenRole::Subject);
     let upstream = policy.upstreams.get(token.issuer());
     let upstream =
@@ -280,7 +280,7 @@ pub(crate) fn admit_kept(
     let service = check_addressing(policy, &ids, kind, upstream, &token, |_| Ok(()))?;
     let party = party(upstream, token.claims(), service);
     let party = party.map_err(|cause| ids.claims.because(cause))?;
-    Ok(Admitted { upstream, token, expires, party, kind, bound: Bound::No })
+    Ok(AdmittedToken { upstream, token, expires, party, kind, bound: KeyBinding::No })
 }
 
 /// Returns the value that names the subject of a provider's token. If the subject's home region is
@@ -334,7 +334,7 @@ fn admit_verified<'policy>(
     upstream: &'policy Upstream,
     token: Arc<VerifiedToken>,
     now: UnixTime,
-) -> Result<Admitted<'policy>, Refusal> {
+) -> Result<AdmittedToken<'policy>, Refusal> {
     let service = check_addressing(policy, ids, kind, upstream, &token, |claims| {
         check_expiry(claims.members(), now)
             .map(drop)
@@ -352,8 +352,8 @@ fn admit_verified<'policy>(
         let is_named = service || claims.first(&upstream.profile.subject).is_some();
         if is_named { ids.claims.because(cause) } else { ids.nameless.because(cause) }
     })?;
-    let bound = Bound::from_claims(claims.members());
-    Ok(Admitted { upstream, token, expires, party, kind, bound })
+    let bound = KeyBinding::from_claims(claims.members());
+    Ok(AdmittedToken { upstream, token, expires, party, kind, bound })
 }
 
 fn verify<'policy>(
@@ -362,10 +362,10 @@ fn verify<'policy>(
     ids: &Ids,
 ) -> Result<(&'policy Upstream, Arc<VerifiedToken>), Refusal> {
     let untrusted = || ids.untrusted.because(cause::for_unknown_issuer(policy));
-    if let Presented::Read(Err(fault)) = &presented {
+    if let PresentedToken::Read(Err(fault)) = &presented {
         return Err(ids.parse_refusal(*fault));
     }
-    if let Presented::Introspected(token) = presented {
+    if let PresentedToken::Introspected(token) = presented {
         let inactive = "the provider's introspection response says that the token is not active";
         let token = token.ok_or_else(|| ids.expired.because(inactive))?;
         let upstream =
@@ -382,14 +382,14 @@ fn verify<'policy>(
         return Err(refusal::ISSUER_KEYS_UNAVAILABLE.into());
     };
     match presented {
-        Presented::Known(token) | Presented::Verified(token) => {
+        PresentedToken::Known(token) | PresentedToken::Verified(token) => {
             let checked = token.check_key(upstream, keys);
             let because = |fault| cause::for_key(fault, &upstream.algorithms);
             checked.map_err(|fault| ids.signature_refusal(fault, because(fault)))?;
             Ok((upstream, token))
         }
-        Presented::Introspected(_) => Err(ids.untrusted.into()),
-        Presented::Read(read) => {
+        PresentedToken::Introspected(_) => Err(ids.untrusted.into()),
+        PresentedToken::Read(read) => {
             let jws = read.map_err(|fault| ids.parse_refusal(fault))?;
             let token = signed_by(jws, upstream, keys);
             let token = token.map_err(|(fault, cause)| ids.signature_refusal(fault, cause))?;
@@ -404,7 +404,7 @@ fn signed_by(
     jws: UnverifiedJws,
     upstream: &Upstream,
     keys: &JwkSet,
-) -> Result<VerifiedToken, (NotVerified, RefusalCause)> {
+) -> Result<VerifiedToken, (VerificationError, RefusalCause)> {
     let accepted = &upstream.algorithms;
     let (key, algorithm) = keys
         .verify(&jws, accepted)

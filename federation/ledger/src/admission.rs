@@ -43,7 +43,7 @@ pub fn admit(proposal: &Proposal, bearer: Bearer, now: UnixTime) -> Result<(), R
 
 #[cfg(test)]
 mod tests {
-    use exequatur_core::fixed::Fixed;
+    use exequatur_core::fixed::FixedBytes;
 
     use super::*;
     use crate::{Command, Header, RaiseLevel, Tick};
@@ -63,7 +63,7 @@ mod tests {
     }
 
     fn proposal(of: u16, by: u64, seconds: u64, command: Command) -> Proposal {
-        let signature = command.is_signed().then_some(Fixed([0; 64]));
+        let signature = command.is_signed().then_some(FixedBytes([0; 64]));
         let proposed_at = UnixTime::from_seconds(seconds);
         let header =
             Header { region: region(of), node: node(by), serial: 1, level: 1, proposed_at };

@@ -40,11 +40,11 @@ pub enum DigestVerdict {
 /// The state digests that a leader has received in one term.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Agreement {
-    reports: BTreeMap<NodeId, Reported>,
+    reports: BTreeMap<NodeId, DigestReport>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reported {
+enum DigestReport {
     /// The digests were equal after this entry, and therefore after all earlier ones.
     Same(u64),
     /// The digests differed after this entry, and therefore differ after all later ones.
@@ -58,12 +58,14 @@ impl Agreement {
         let Some(own) = own else { return };
         let index = state.index;
         let now = match (self.reports.get(&node), own == state.digest) {
-            (Some(Reported::Same(known)), true) => Reported::Same(index.max(*known)),
+            (Some(DigestReport::Same(known)), true) => DigestReport::Same(index.max(*known)),
             // A snapshot has replaced the node's ledger since. This older report arrived late.
-            (Some(Reported::Same(known)), false) if index <= *known => Reported::Same(*known),
-            (_, true) => Reported::Same(index),
-            (Some(Reported::Differs(known)), false) => Reported::Differs(index.min(*known)),
-            (_, false) => Reported::Differs(index),
+            (Some(DigestReport::Same(known)), false) if index <= *known => {
+                DigestReport::Same(*known)
+            }
+            (_, true) => DigestReport::Same(index),
+            (Some(DigestReport::Differs(known)), false) => DigestReport::Differs(index.min(*known)),
+            (_, false) => DigestReport::Differs(index),
         };
         self.reports.insert(node, now);
     }
@@ -78,12 +80,12 @@ impl Agreement {
     ) -> DigestVerdict {
         let index = match self.reports.get(&node) {
             None => return DigestVerdict::Unknown,
-            Some(Reported::Same(_)) => return DigestVerdict::Same,
-            Some(Reported::Differs(index)) => *index,
+            Some(DigestReport::Same(_)) => return DigestVerdict::Same,
+            Some(DigestReport::Differs(index)) => *index,
         };
         let agrees = |voter: &&NodeId| {
             **voter == leader
-                || matches!(self.reports.get(voter), Some(Reported::Same(known)) if *known >= index)
+                || matches!(self.reports.get(voter), Some(DigestReport::Same(known)) if *known >= index)
         };
         if is_voter_majority(voters.iter().filter(agrees).count(), voters) {
             DigestVerdict::Minority { index }
@@ -99,8 +101,8 @@ impl Agreement {
             self.reports.iter().filter(|(node, _)| voters.contains(node) && **node != leader);
         let differing: Vec<u64> = others
             .filter_map(|(_, report)| match report {
-                Reported::Differs(index) => Some(*index),
-                Reported::Same(_) => None,
+                DigestReport::Differs(index) => Some(*index),
+                DigestReport::Same(_) => None,
             })
             .collect();
         match differing.iter().max() {
@@ -118,7 +120,7 @@ fn is_voter_majority(count: usize, voters: &BTreeSet<NodeId>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_core::fixed::Fixed;
+    use exequatur_core::fixed::FixedBytes;
 
     use super::*;
 
@@ -136,8 +138,8 @@ mod tests {
     fn agreement_of(reports: &[(u64, u64, bool)]) -> Agreement {
         let mut agreement = Agreement::default();
         for (number, index, same) in reports {
-            let own = Fixed([7; 32]);
-            let digest = if *same { own } else { Fixed([8; 32]) };
+            let own = FixedBytes([7; 32]);
+            let digest = if *same { own } else { FixedBytes([8; 32]) };
             agreement.note(node(*number), &StateDigest { index: *index, digest }, Some(own));
         }
         agreement
@@ -214,7 +216,7 @@ mod tests {
     fn what_the_leader_cannot_compare_changes_nothing() {
         let mut agreement = agreement_of(&[(2, 10, true)]);
         let before = agreement.clone();
-        let unknown = StateDigest { index: 11, digest: Fixed([9; 32]) };
+        let unknown = StateDigest { index: 11, digest: FixedBytes([9; 32]) };
         agreement.note(node(2), &unknown, None);
         agreement.note(node(3), &unknown, None);
         assert_eq!(agreement, before);

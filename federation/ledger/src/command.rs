@@ -4,7 +4,7 @@
 //! end, under a new kind or behind a higher feature level.
 
 use exequatur_core::{
-    fixed::{Digest, Fixed, List},
+    fixed::{Digest, FixedBytes, List},
     region::RegionNumber,
     replicable,
     time::UnixTime,
@@ -97,9 +97,9 @@ replicable! {
         /// One token.
         Status(StatusTarget),
         /// One login session, by the digest that the home region computes for one reading region.
-        Session(Fixed<16>),
+        Session(FixedBytes<16>),
         /// One person, by the digest that the home region computes for one reading region.
-        Subject(Fixed<16>),
+        Subject(FixedBytes<16>),
         /// A client of the owner, by its number in that region.
         Client(u32),
         /// A transfer rule of the owner, by its number in that region.

@@ -5,7 +5,7 @@ use exequatur_core::region::RegionNumber;
 use super::{
     Ledger,
     rules::may_sign,
-    state::{KeyRow, KeyState, Staged},
+    state::{KeyRow, KeyState, StagedPolicy},
 };
 
 /// A difference between regions.
@@ -51,7 +51,7 @@ impl Ledger {
         let staged = |region: RegionNumber| {
             self.config(region)
                 .and_then(|row| row.staged.as_ref())
-                .map(|Staged { policy, .. }| *policy)
+                .map(|StagedPolicy { policy, .. }| *policy)
         };
         let away = self.regions().filter(|(_, row)| !row.serves());
         let away = away.map(|(region, row)| Drift::OutOfService { region, stand_in: row.stand_in });

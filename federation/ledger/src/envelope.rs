@@ -76,8 +76,8 @@ pub enum Kind {
     Anchor = 290,
     /// A [`crate::membership::Hello`].
     Hello = 291,
-    /// A [`crate::membership::HelloRefused`].
-    HelloRefused = 292,
+    /// A [`crate::membership::HelloRefusal`].
+    HelloRefusal = 292,
     /// A [`crate::membership::Ballot`].
     Ballot = 293,
     /// A [`crate::membership::EpochNotice`].
@@ -177,7 +177,7 @@ impl Kind {
         Self::Invite,
         Self::Anchor,
         Self::Hello,
-        Self::HelloRefused,
+        Self::HelloRefusal,
         Self::Ballot,
         Self::EpochNotice,
         Self::Losses,

@@ -58,11 +58,11 @@ impl ReturnDelay {
 /// What a node remembers of its region's drill. A new node remembers nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DrillWitness {
-    last: Option<Seen>,
+    last: Option<ObservedState>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Seen {
+enum ObservedState {
     InService,
     Drill(ReturnDelay),
 }
@@ -73,18 +73,26 @@ impl DrillWitness {
     pub const fn poll(&mut self, in_drill: bool, runs_here: bool) -> ReturnDelay {
         let hold = match (in_drill, runs_here, self.last) {
             (_, true, _) => ReturnDelay::Here,
-            (true, false, Some(Seen::InService | Seen::Drill(ReturnDelay::Elsewhere))) => {
-                ReturnDelay::Elsewhere
-            }
             (
                 true,
                 false,
-                Some(Seen::Drill(ReturnDelay::Here | ReturnDelay::NoAuditLog | ReturnDelay::None))
+                Some(ObservedState::InService | ObservedState::Drill(ReturnDelay::Elsewhere)),
+            ) => ReturnDelay::Elsewhere,
+            (
+                true,
+                false,
+                Some(ObservedState::Drill(
+                    ReturnDelay::Here | ReturnDelay::NoAuditLog | ReturnDelay::None,
+                ))
                 | None,
             )
             | (false, false, _) => ReturnDelay::None,
         };
-        self.last = Some(if in_drill || runs_here { Seen::Drill(hold) } else { Seen::InService });
+        self.last = Some(if in_drill || runs_here {
+            ObservedState::Drill(hold)
+        } else {
+            ObservedState::InService
+        });
         hold
     }
 }

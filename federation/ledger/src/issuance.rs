@@ -15,7 +15,7 @@ use super::{
 
 /// The reason why a region may not issue tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum IssuanceBlocked {
+pub enum IssuanceBlock {
     /// The node's clock is wrong. It would accept expired logins or issue tokens that live too
     /// long.
     #[error(
@@ -52,7 +52,7 @@ pub enum IssuanceBlocked {
     },
 }
 
-impl IssuanceBlocked {
+impl IssuanceBlock {
     /// Returns the refusal that a client receives.
     #[must_use]
     pub const fn refusal(self) -> RefusalId {
@@ -111,19 +111,19 @@ impl Ledger {
         kid: KeyThumbprint,
         policy: &Digest,
         now: UnixTime,
-    ) -> Result<(), IssuanceBlocked> {
+    ) -> Result<(), IssuanceBlock> {
         let key = self.key(region, kid);
         let answers = key.is_some_and(|row| row.purpose == KeyPurpose::Response);
         if !answers && self.region(region).is_some_and(|row| !row.serves()) {
-            return Err(IssuanceBlocked::OutOfService);
+            return Err(IssuanceBlock::OutOfService);
         }
         if !answers && !self.is_in_step(region, now) {
-            return Err(IssuanceBlocked::ClockApart);
+            return Err(IssuanceBlock::ClockApart);
         }
         match key.map(|row| row.state) {
-            None | Some(KeyState::Published) => return Err(IssuanceBlocked::KeyWaits),
+            None | Some(KeyState::Published) => return Err(IssuanceBlock::KeyWaits),
             Some(KeyState::Retired(_) | KeyState::Revoked(_)) => {
-                return Err(IssuanceBlocked::KeyEnded);
+                return Err(IssuanceBlock::KeyEnded);
             }
             Some(KeyState::Active) => {}
         }
@@ -131,7 +131,7 @@ impl Ledger {
         if in_force.digest == *policy {
             Ok(())
         } else {
-            Err(IssuanceBlocked::OtherPolicy { version: in_force.version })
+            Err(IssuanceBlock::OtherPolicy { version: in_force.version })
         }
     }
 }

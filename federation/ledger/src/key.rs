@@ -2,28 +2,28 @@
 
 use std::fmt;
 
-use exequatur_core::{fixed::Fixed, replicable};
+use exequatur_core::{fixed::FixedBytes, replicable};
 use exequatur_verify::jose::{Algorithm, JwkError, PublicKey, base64url, from_base64url};
 use serde::{Deserialize, Serialize};
 
 /// A signature of P-256 (`r || s`, `s` in the lower half of the order) or Ed25519.
-pub type Signature = Fixed<64>;
+pub type Signature = FixedBytes<64>;
 
 /// A key's id: the SHA-256 of its RFC 7638 thumbprint input, as bytes.
-pub type KeyThumbprint = Fixed<32>;
+pub type KeyThumbprint = FixedBytes<32>;
 
 replicable! {
     /// A public key that verifies tokens, documents or checkpoints.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub enum LedgerKey {
         /// P-256, compressed point (SEC 1 section 2.3.3).
-        P256(Fixed<33>),
+        P256(FixedBytes<33>),
         /// Ed25519 (RFC 8032).
-        Ed25519(Fixed<32>),
+        Ed25519(FixedBytes<32>),
         /// RSA of 2048 bits with exponent 65537: the modulus.
-        Rsa2048(Box<Fixed<256>>),
+        Rsa2048(Box<FixedBytes<256>>),
         /// RSA of 3072 bits with exponent 65537: the modulus.
-        Rsa3072(Box<Fixed<384>>),
+        Rsa3072(Box<FixedBytes<384>>),
     }
 }
 
@@ -33,9 +33,9 @@ replicable! {
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
     pub enum IdentityKey {
         /// P-256, compressed point.
-        P256(Fixed<33>),
+        P256(FixedBytes<33>),
         /// Ed25519.
-        Ed25519(Fixed<32>),
+        Ed25519(FixedBytes<32>),
     }
 }
 
@@ -198,8 +198,9 @@ impl LedgerKey {
                 if e != RSA_EXPONENT {
                     return None;
                 }
-                let rsa2048 = n.try_into().ok().map(|n| Self::Rsa2048(Box::new(Fixed(n))));
-                rsa2048.or_else(|| n.try_into().ok().map(|n| Self::Rsa3072(Box::new(Fixed(n)))))
+                let rsa2048 = n.try_into().ok().map(|n| Self::Rsa2048(Box::new(FixedBytes(n))));
+                rsa2048
+                    .or_else(|| n.try_into().ok().map(|n| Self::Rsa3072(Box::new(FixedBytes(n)))))
             }
         }
     }
@@ -241,8 +242,8 @@ impl IdentityKey {
     /// Converts a public key to an identity key. Returns `None` for an RSA key.
     #[must_use]
     pub fn from_public(key: &PublicKey) -> Option<Self> {
-        let p256 = key.p256_compressed().map(|point| Self::P256(Fixed(point)));
-        p256.or_else(|| key.ed25519_bytes().map(|x| Self::Ed25519(Fixed(x))))
+        let p256 = key.p256_compressed().map(|point| Self::P256(FixedBytes(point)));
+        p256.or_else(|| key.ed25519_bytes().map(|x| Self::Ed25519(FixedBytes(x))))
     }
 
     /// Parses the text that [`fmt::Display`] writes: `p256:` with the compressed point, or
@@ -252,9 +253,9 @@ impl IdentityKey {
     /// Returns an error if the text has another form, or if the bytes are not a point on the curve.
     pub fn parse(text: &str) -> Result<Self, IdentityKeyError> {
         let key = if let Some(point) = text.strip_prefix(P256_PREFIX) {
-            Self::P256(Fixed(decode_key_bytes(point)?))
+            Self::P256(FixedBytes(decode_key_bytes(point)?))
         } else if let Some(x) = text.strip_prefix(ED25519_PREFIX) {
-            Self::Ed25519(Fixed(decode_key_bytes(x)?))
+            Self::Ed25519(FixedBytes(decode_key_bytes(x)?))
         } else {
             return Err(IdentityKeyError::Form);
         };
@@ -348,7 +349,7 @@ mod tests {
 
     fn signed(pair: &EcdsaKeyPair, message: &[u8]) -> Signature {
         let signature = pair.sign(&SystemRandom::new(), message).unwrap();
-        Fixed(signature.as_ref().try_into().unwrap())
+        FixedBytes(signature.as_ref().try_into().unwrap())
     }
 
     #[test]
@@ -374,7 +375,7 @@ mod tests {
         let pair = Ed25519KeyPair::generate().unwrap();
         let public = PublicKey::ed25519(pair.public_key().as_ref().try_into().unwrap()).unwrap();
         let key = IdentityKey::from_public(&public).unwrap();
-        let signature = Fixed(pair.sign(b"message").as_ref().try_into().unwrap());
+        let signature = FixedBytes(pair.sign(b"message").as_ref().try_into().unwrap());
         assert!(key.verify(b"message", &signature));
         assert!(!p256().1.verify(b"message", &signature));
         assert_eq!(IdentityKey::parse(&key.to_string()), Ok(key));
@@ -400,11 +401,11 @@ mod tests {
         assert_eq!(IdentityKey::parse(&off_curve), Err(IdentityKeyError::Point));
     }
 
-    fn compressed(point: &[u8]) -> Fixed<33> {
+    fn compressed(point: &[u8]) -> FixedBytes<33> {
         let mut bytes = [0; 33];
         bytes.copy_from_slice(&point[..33]);
         bytes[0] = 0x02 | (point[64] & 1);
-        Fixed(bytes)
+        FixedBytes(bytes)
     }
 
     #[test]
@@ -421,7 +422,7 @@ mod tests {
         for n in 0_u32..64 {
             let message = n.to_be_bytes();
             let made: [u8; 64] = pair.sign(&random, &message).unwrap().as_ref().try_into().unwrap();
-            let made = Fixed(made);
+            let made = FixedBytes(made);
             let low = with_low_s(&made);
             // Both s and n - s are valid. Negating the low value again gives the high one.
             let high = if low == made { negated(&low) } else { made };
@@ -451,7 +452,7 @@ mod tests {
             borrow = i16::from(difference < 0);
             bytes[at] = u8::try_from(difference.rem_euclid(256)).unwrap();
         }
-        Fixed(bytes)
+        FixedBytes(bytes)
     }
 
     #[test]
@@ -459,7 +460,7 @@ mod tests {
         let with_s = |s: &[u8; 32]| {
             let mut bytes = [1; 64];
             bytes[32..].copy_from_slice(s);
-            Fixed(bytes)
+            FixedBytes(bytes)
         };
         assert!(is_low(&with_s(&P256_HALF_ORDER)));
         let mut above = P256_HALF_ORDER;
@@ -476,15 +477,15 @@ mod tests {
             modulus[bytes - 1] |= 1;
             modulus
         };
-        let key = LedgerKey::Rsa2048(Box::new(Fixed(modulus(256).try_into().unwrap())));
+        let key = LedgerKey::Rsa2048(Box::new(FixedBytes(modulus(256).try_into().unwrap())));
         assert_eq!(key.to_public().unwrap(), PublicKey::rsa(&modulus(256), &RSA_EXPONENT).unwrap());
-        let key = LedgerKey::Rsa3072(Box::new(Fixed(modulus(384).try_into().unwrap())));
+        let key = LedgerKey::Rsa3072(Box::new(FixedBytes(modulus(384).try_into().unwrap())));
         assert_eq!(key.to_public().unwrap(), PublicKey::rsa(&modulus(384), &RSA_EXPONENT).unwrap());
-        assert!(!key.verify(b"", &Fixed([0; 64])));
+        assert!(!key.verify(b"", &FixedBytes([0; 64])));
         // A modulus without its leading bit belongs to a smaller key.
-        let short = LedgerKey::Rsa2048(Box::new(Fixed([0; 256])));
+        let short = LedgerKey::Rsa2048(Box::new(FixedBytes([0; 256])));
         assert_eq!(short.to_public(), Err(JwkError::OutOfRange));
-        assert!(LedgerKey::Ed25519(Fixed([0; 32])).to_public().is_err());
-        assert!(IdentityKey::P256(Fixed([0; 33])).to_public().is_err());
+        assert!(LedgerKey::Ed25519(FixedBytes([0; 32])).to_public().is_err());
+        assert!(IdentityKey::P256(FixedBytes([0; 33])).to_public().is_err());
     }
 }

@@ -7,7 +7,7 @@
 use std::{convert::Infallible, sync::Arc};
 
 use exequatur_core::{
-    fixed::{Digest, Fixed},
+    fixed::{Digest, FixedBytes},
     region::RegionNumber,
     time::UnixTime,
 };
@@ -16,7 +16,7 @@ use exequatur_verify::jose::sha256;
 use super::{
     Batch, KeyThumbprint, Kind, LedgerId, LogName, Objection, Outcome, PolicyVersion, Proposal,
     rules::{self, Admission, BatchTime, Verdict},
-    snapshot::{self, Begin, SnapshotError, SnapshotHead},
+    snapshot::{self, SnapshotError, SnapshotHead, SnapshotHeader},
     state::{
         ConfigRow, KeyRow, KeyState, LogRow, MemberRow, Owner, RegionRow, SharedRevocations, State,
     },
@@ -73,9 +73,9 @@ impl Ledger {
 
     fn apply_one(&mut self, index: u64, proposal: &Proposal, times: &mut BatchTime) -> Outcome {
         let (now, judgement) = match self.judge(index, proposal, times) {
-            Judged::Refused(objection) => return Outcome::Refused(objection),
-            Judged::Duplicate => return Outcome::Duplicate,
-            Judged::Admitted(now, judgement) => (now, judgement),
+            ProposalVerdict::Refused(objection) => return Outcome::Refused(objection),
+            ProposalVerdict::Duplicate => return Outcome::Duplicate,
+            ProposalVerdict::Admitted(now, judgement) => (now, judgement),
         };
         let (outcome, verdict) = match judgement {
             Ok(verdict) => (verdict.outcome, Some(verdict)),
@@ -89,19 +89,19 @@ impl Ledger {
         outcome
     }
 
-    fn judge(&self, index: u64, proposal: &Proposal, times: &mut BatchTime) -> Judged {
+    fn judge(&self, index: u64, proposal: &Proposal, times: &mut BatchTime) -> ProposalVerdict {
         let Some(federation) = &self.state.federation else {
             return match rules::judge_genesis(&self.genesis, proposal) {
-                Ok(verdict) => Judged::Admitted(proposal.header.proposed_at, Ok(verdict)),
-                Err(objection) => Judged::Refused(objection),
+                Ok(verdict) => ProposalVerdict::Admitted(proposal.header.proposed_at, Ok(verdict)),
+                Err(objection) => ProposalVerdict::Refused(objection),
             };
         };
         match Admission::check(&self.state, federation, proposal, index, times) {
             Ok(Admission::Admitted(case)) => {
-                Judged::Admitted(case.now, rules::judge(&case, &proposal.command))
+                ProposalVerdict::Admitted(case.now, rules::judge(&case, &proposal.command))
             }
-            Ok(Admission::Duplicate) => Judged::Duplicate,
-            Err(objection) => Judged::Refused(objection),
+            Ok(Admission::Duplicate) => ProposalVerdict::Duplicate,
+            Err(objection) => ProposalVerdict::Refused(objection),
         }
     }
 
@@ -115,7 +115,7 @@ impl Ledger {
         bytes.extend_from_slice(&position.to_be_bytes());
         bytes.extend_from_slice(&kind.number().to_be_bytes());
         bytes.extend_from_slice(&outcome.code().to_be_bytes());
-        self.digest = Fixed(sha256(&bytes));
+        self.digest = FixedBytes(sha256(&bytes));
     }
 
     /// Returns a snapshot of the ledger in canonical form.
@@ -138,7 +138,8 @@ impl Ledger {
         head: &SnapshotHead,
         write: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let begin = Begin { head: head.clone(), genesis: self.genesis, digest: self.digest };
+        let begin =
+            SnapshotHeader { head: head.clone(), genesis: self.genesis, digest: self.digest };
         snapshot::seal(&begin, &self.state, write)
     }
 
@@ -209,7 +210,7 @@ impl Ledger {
     /// Returns the policy in force; before genesis, version 0 with a digest of zeros.
     #[must_use]
     pub fn policy(&self) -> PolicyVersion {
-        let none = PolicyVersion { digest: Fixed([0; 32]), version: 0 };
+        let none = PolicyVersion { digest: FixedBytes([0; 32]), version: 0 };
         self.state.federation.map_or(none, |federation| federation.policy)
     }
 
@@ -278,7 +279,7 @@ impl Ledger {
     /// it before the revocation.
     pub fn revoked_keys(&self, region: RegionNumber) -> impl Iterator<Item = KeyThumbprint> {
         let revoked = |row: &KeyRow| matches!(row.state, KeyState::Revoked(_));
-        let range = (region, Fixed([0; 32]))..=(region, Fixed([0xff; 32]));
+        let range = (region, FixedBytes([0; 32]))..=(region, FixedBytes([0xff; 32]));
         let keys = self.state.keys.range(range);
         keys.filter(move |(_, row)| revoked(row)).map(|((_, kid), _)| *kid)
     }
@@ -297,7 +298,7 @@ impl Ledger {
         now: UnixTime,
     ) -> impl Iterator<Item = (KeyThumbprint, &KeyRow)> {
         let trusted = self.region(region).is_some_and(|row| !row.revoked);
-        let range = (region, Fixed([0; 32]))..=(region, Fixed([0xff; 32]));
+        let range = (region, FixedBytes([0; 32]))..=(region, FixedBytes([0xff; 32]));
         let keys = self.state.keys.range(range).map(|((_, kid), row)| (*kid, row));
         keys.filter(move |(_, row)| trusted && row.verifies(now))
     }
@@ -362,13 +363,15 @@ impl Checks<'_> {
     pub fn check(&mut self, proposal: &Proposal) -> Result<(), Objection> {
         // The index of the entry is not known yet, but no objection depends on it.
         match self.ledger.judge(u64::MAX, proposal, &mut self.times) {
-            Judged::Refused(objection) | Judged::Admitted(_, Err(objection)) => Err(objection),
-            Judged::Admitted(_, Ok(_)) | Judged::Duplicate => Ok(()),
+            ProposalVerdict::Refused(objection) | ProposalVerdict::Admitted(_, Err(objection)) => {
+                Err(objection)
+            }
+            ProposalVerdict::Admitted(_, Ok(_)) | ProposalVerdict::Duplicate => Ok(()),
         }
     }
 }
 
-enum Judged {
+enum ProposalVerdict {
     /// The proposal was not admitted.
     Refused(Objection),
     /// The proposal took effect before.

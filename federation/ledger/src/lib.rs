@@ -50,7 +50,7 @@ pub use entry::{
 };
 pub use envelope::{EnvelopeError, Kind};
 pub use failover::{DRILL_MAX, DRILL_SILENCE_MAX, DrillWitness, LOST_AFTER, ReturnDelay};
-pub use issuance::{IssuanceBlocked, NoStandIn};
+pub use issuance::{IssuanceBlock, NoStandIn};
 pub use key::{
     IdentityKey, IdentityKeyError, KeyPurpose, KeyThumbprint, LedgerKey, Signature, with_low_s,
 };
@@ -59,7 +59,7 @@ pub use note::{FinalHead, log_verifier_key, read_checkpoint, witness_verifier_ke
 pub use outcome::{Objection, Outcome, Rejection};
 pub use proposal::{Header, LedgerId, PROPOSAL_BYTES_MAX, Proposal};
 pub use recovery::RecoveryFault;
-pub use required_proposals::{HeadToCosign, Own, OwnKey};
+pub use required_proposals::{HeadToCosign, OwnKey, OwnState};
 pub use rules::{
     ACTIVATION_WAIT, CLIENTS_PER_REGION_MAX, FOREIGN_REVOCATIONS_PER_HOUR_MAX,
     INDEXES_PER_REGION_MAX, KEY_LIFETIME_MAX, KEYS_PER_REGION_MAX, LOGOUT_HOURS_MAX,
@@ -71,7 +71,7 @@ pub use snapshot::{SnapshotError, SnapshotHead, TABLE_BYTES_MAX};
 pub use state::{
     ConfigRow, Cosigner, CutRow, EndedLogin, FederationRow, Head, Indexes, KeyRow, KeyState,
     LedgerPosition, ListRow, LogRow, Logouts, MarkedHead, MemberRow, Owner, PendingAction,
-    PendingRow, Quota, ROWS_PER_SHARD_MAX, RegionRow, SHARDS, Sharded, SharedRevocations, Spread,
-    Staged, Window, login_key,
+    PendingRow, Quota, ROWS_PER_SHARD_MAX, RegionRow, SHARDS, ShardedMap, SharedRevocations,
+    Spread, StagedPolicy, Window, login_key,
 };
 pub use usage::TableUsage;

@@ -4,7 +4,7 @@
 //! C2SP has no signature type for P-256 that covers both. A region whose key store lacks Ed25519 has
 //! signatures of types with names of their own, which other programs skip.
 
-use exequatur_core::{fixed::Fixed, region::RegionNumber, time::UnixTime};
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
 use exequatur_verify::jose::{base64_padded, sha256};
 use tlog_tiles::Checkpoint;
 
@@ -56,7 +56,7 @@ pub fn read_checkpoint(note: &str) -> Option<(LogName, TreeHead)> {
     let mut parts = checkpoint.origin().rsplit('/');
     let log = parts.next()?.parse().ok()?;
     let region = RegionNumber::new(parts.next()?.parse().ok()?)?;
-    let head = TreeHead { size: checkpoint.size(), root: Fixed(checkpoint.hash().0) };
+    let head = TreeHead { size: checkpoint.size(), root: FixedBytes(checkpoint.hash().0) };
     Some((LogName { region, log }, head))
 }
 
@@ -158,14 +158,14 @@ mod tests {
         for (published, role, key) in keys {
             let (name, _) = published.split_once('+').unwrap();
             let key = from_base64url(key).unwrap().try_into().unwrap();
-            let key = IdentityKey::Ed25519(Fixed(key));
+            let key = IdentityKey::Ed25519(FixedBytes(key));
             assert_eq!(verifier_key(name, role, &key), published);
         }
     }
 
     #[test]
     fn keys_on_p256_have_types_that_others_skip() {
-        let key = IdentityKey::P256(Fixed([2; 33]));
+        let key = IdentityKey::P256(FixedBytes([2; 33]));
         for role in [Role::Log, Role::Witness] {
             assert!(
                 verifier_key("example.com/log", role, &key).contains("+/2V4ZXF1YXR1ci9wMjU2L2")

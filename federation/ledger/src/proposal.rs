@@ -3,7 +3,7 @@
 //! The frame's body contains the header, the command and, unless the command needs none, the
 //! signature of the proposing region's identity key. Only the canonical encoding is accepted.
 
-use exequatur_core::{fixed::Fixed, region::RegionNumber, replicable, time::UnixTime};
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber, replicable, time::UnixTime};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
@@ -130,7 +130,7 @@ impl Proposal {
         let (command, rest) = read_command(frame.kind, rest)?;
         let signature = if command.is_signed() {
             let bytes: [u8; 64] = rest.try_into().map_err(|_| EnvelopeError::Body)?;
-            Some(Fixed(bytes))
+            Some(FixedBytes(bytes))
         } else if rest.is_empty() {
             None
         } else {
@@ -242,7 +242,7 @@ fn read_command(kind: Kind, bytes: &[u8]) -> Result<(Command, &[u8]), EnvelopeEr
         | Kind::Invite
         | Kind::Anchor
         | Kind::Hello
-        | Kind::HelloRefused
+        | Kind::HelloRefusal
         | Kind::Ballot
         | Kind::EpochNotice
         | Kind::Losses

@@ -8,7 +8,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use exequatur_core::fixed::{Digest, Fixed, List, TooMany};
+use exequatur_core::fixed::{CapacityError, Digest, FixedBytes, List};
 use exequatur_verify::jose::sha256;
 
 use super::{Command, Genesis, Ledger, LedgerId, Objection, Proposal, RegionEntry, rules};
@@ -36,7 +36,7 @@ pub enum RecoveryFault {
     Notice,
     /// The ledger has more regions than a genesis can contain.
     #[error("regions: {0}")]
-    Regions(#[from] TooMany),
+    Regions(#[from] CapacityError),
 }
 
 impl Ledger {
@@ -84,14 +84,14 @@ impl Ledger {
         if self.next_genesis(*survivor)? != *begins {
             return Err(other);
         }
-        let pinned: Digest = Fixed(sha256(&genesis.seal()));
+        let pinned: Digest = FixedBytes(sha256(&genesis.seal()));
         rules::judge_genesis(&pinned, genesis).map_err(RecoveryFault::Genesis)?;
         self.check_notice(survivor, &pinned, notice)?;
         let mut state = self.state.clone();
         rules::begin_next_epoch(&mut state, begins, lost);
         Arc::make_mut(&mut state.epochs).insert(begins.epoch, *notice);
         // The new digest covers the previous epoch.
-        let digest = Fixed(sha256(&[*pinned.bytes(), *self.digest().bytes()].concat()));
+        let digest = FixedBytes(sha256(&[*pinned.bytes(), *self.digest().bytes()].concat()));
         Ok(Self { genesis: pinned, digest, state })
     }
 

@@ -13,7 +13,7 @@ use std::{
 };
 
 use exequatur_core::{
-    fixed::{Digest, Fixed},
+    fixed::{Digest, FixedBytes},
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
@@ -24,7 +24,7 @@ use super::{
     ConfigScope, KeyPurpose, KeyThumbprint, Ledger, LedgerKey, LogName, PolicyVersion, PublishKey,
     RetireKey, TreeHead,
     rules::may_sign,
-    state::{KeyRow, KeyState, LogRow, MemberRow, RegionRow, Staged},
+    state::{KeyRow, KeyState, LogRow, MemberRow, RegionRow, StagedPolicy},
 };
 use crate::{
     membership::{Build, LevelRange, NodeDescription, NodeId},
@@ -70,7 +70,7 @@ pub struct OwnKey {
 
 /// A node's description of itself, from which its required proposals follow.
 #[derive(Clone, Copy, Debug)]
-pub struct Own<'a> {
+pub struct OwnState<'a> {
     /// The node and its region.
     pub bearer: Bearer,
     /// The keys in the node's key store. Keys of one purpose are ordered from the oldest to the
@@ -86,7 +86,7 @@ pub struct Own<'a> {
     pub configuration: Option<Digest>,
     /// The policy in the node's `federation.toml`, with its regions; `None` once the node has
     /// announced it since it started.
-    pub policy: Option<&'a Staged>,
+    pub policy: Option<&'a StagedPolicy>,
     /// The time of the node's clock. It becomes the version of an announced configuration.
     pub now: UnixTime,
 }
@@ -96,7 +96,7 @@ impl OwnKey {
     #[must_use]
     pub fn new(purpose: KeyPurpose, key: &PublicKey) -> Option<Self> {
         let kid = from_base64url(key.thumbprint().as_str())?.try_into().ok()?;
-        Some(Self { purpose, key: LedgerKey::from_public(key)?, kid: Fixed(kid) })
+        Some(Self { purpose, key: LedgerKey::from_public(key)?, kid: FixedBytes(kid) })
     }
 }
 
@@ -104,7 +104,7 @@ impl Ledger {
     /// Returns the commands that the node must propose now; none before the genesis. They do not
     /// depend on each other.
     #[must_use]
-    pub fn due(&self, own: &Own<'_>) -> Vec<Command> {
+    pub fn due(&self, own: &OwnState<'_>) -> Vec<Command> {
         if self.id().is_none() {
             return Vec::new();
         }
@@ -139,7 +139,7 @@ impl Ledger {
     /// Returns whether the key at this position must be published: the newest key of its purpose,
     /// and the one before it if there must be a spare. If the ledger knows a newer key, the key has
     /// ended, and the ledger has removed it.
-    fn is_unpublished(&self, own: &Own<'_>, position: usize) -> bool {
+    fn is_unpublished(&self, own: &OwnState<'_>, position: usize) -> bool {
         let Some(key) = own.keys.get(position) else { return false };
         let newer = own.keys.iter().skip(position.saturating_add(1));
         let newer: Vec<_> = newer.filter(|newer| newer.purpose == key.purpose).collect();
@@ -150,7 +150,7 @@ impl Ledger {
     }
 
     /// Returns whether a published key of this node's key store signs next.
-    fn is_next(&self, own: &Own<'_>, kid: KeyThumbprint, row: &KeyRow) -> bool {
+    fn is_next(&self, own: &OwnState<'_>, kid: KeyThumbprint, row: &KeyRow) -> bool {
         let held = own.keys.iter().filter_map(|key| {
             let held = self.key(own.bearer.region, key.kid)?;
             held.is_current().then_some((key.kid, held))
@@ -189,7 +189,7 @@ impl Ledger {
     /// Returns the commands that retire replaced keys. A key of this node's key store is retired
     /// when a newer one signs. A key of another key store is retired only when it counts as
     /// abandoned, so that two nodes with different key stores do not retire each other's keys.
-    fn replaced<'a>(&'a self, own: &'a Own<'_>) -> impl Iterator<Item = Command> + 'a {
+    fn replaced<'a>(&'a self, own: &'a OwnState<'_>) -> impl Iterator<Item = Command> + 'a {
         let region = own.bearer.region;
         let held = move || {
             let row = move |own: &'a OwnKey| Some((own.kid, self.key(region, own.kid)?));
@@ -258,7 +258,7 @@ impl Ledger {
 
     /// Announces the region's configuration if it has changed. A region that is out of service
     /// announces nothing, because its stand-in uses its last announcement.
-    fn announcement(&self, own: &Own<'_>) -> Option<Command> {
+    fn announcement(&self, own: &OwnState<'_>) -> Option<Command> {
         let digest = own.configuration.filter(|_| self.serves(own.bearer.region))?;
         let before = self.config(own.bearer.region).and_then(|row| row.own);
         if before.is_some_and(|before| before.digest == digest) {
@@ -295,8 +295,8 @@ impl Ledger {
 
     /// Stages the policy of the node's file, or withdraws a staged policy if the file has the one
     /// in force.
-    fn staging(&self, own: &Own<'_>) -> Option<Command> {
-        let Staged { policy, regions } = own.policy?;
+    fn staging(&self, own: &OwnState<'_>) -> Option<Command> {
+        let StagedPolicy { policy, regions } = own.policy?;
         let staged = self.config(own.bearer.region).and_then(|row| row.staged.as_ref());
         let due = if *policy == self.policy() {
             staged.is_some()
@@ -310,7 +310,7 @@ impl Ledger {
 
     /// Activates the staged policy if the node is the only member. Otherwise operators do it,
     /// because each region must have the file.
-    fn activation(&self, own: &Own<'_>) -> Option<Command> {
+    fn activation(&self, own: &OwnState<'_>) -> Option<Command> {
         let staged = self.config(own.bearer.region)?.staged.as_ref()?.policy;
         let is_wanted = own.policy.is_none_or(|wanted| wanted.policy == staged);
         let is_only_member = self.members().all(|(node, _)| node == own.bearer.node);

@@ -78,7 +78,7 @@ pub struct RotationSteps {
 
 /// A key in a key store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Kept {
+pub struct KeyFacts {
     /// The state of the key; `None` if the federation does not know it.
     pub state: Option<KeyState>,
     /// The time at which the key was created.
@@ -108,7 +108,7 @@ pub struct Schedule {
 #[must_use]
 pub fn next_steps(
     purpose: KeyPurpose,
-    keys: &[Kept],
+    keys: &[KeyFacts],
     elsewhere: &[UnixTime],
     schedule: &Schedule,
 ) -> RotationSteps {
@@ -141,8 +141,8 @@ pub fn next_steps(
 /// later.
 fn is_due(
     purpose: KeyPurpose,
-    keys: &[Kept],
-    newest: &Kept,
+    keys: &[KeyFacts],
+    newest: &KeyFacts,
     elsewhere: &[UnixTime],
     schedule: &Schedule,
 ) -> bool {

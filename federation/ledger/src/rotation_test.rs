@@ -31,26 +31,26 @@ fn the_newest_that_may_sign_does() {
     );
 }
 
-fn kept(state: Option<KeyState>, since: u64) -> Kept {
-    Kept { state, made_at: at(since), since: at(since), outdated: false }
+fn kept(state: Option<KeyState>, since: u64) -> KeyFacts {
+    KeyFacts { state, made_at: at(since), since: at(since), outdated: false }
 }
 
-fn signs(since: u64) -> Kept {
+fn signs(since: u64) -> KeyFacts {
     kept(Some(KeyState::Active), since)
 }
 
-fn waits(since: u64) -> Kept {
+fn waits(since: u64) -> KeyFacts {
     kept(Some(KeyState::Published), since)
 }
 
-const fn outdated(key: Kept) -> Kept {
-    Kept { outdated: true, ..key }
+const fn outdated(key: KeyFacts) -> KeyFacts {
+    KeyFacts { outdated: true, ..key }
 }
 
 /// Returns the next steps if keys are replaced after a day.
 fn daily_rotation_steps(
     purpose: KeyPurpose,
-    keys: &[Kept],
+    keys: &[KeyFacts],
     elsewhere: &[UnixTime],
     now: u64,
 ) -> RotationSteps {
@@ -59,7 +59,7 @@ fn daily_rotation_steps(
     next_steps(purpose, keys, elsewhere, &schedule)
 }
 
-fn is_due_at(purpose: KeyPurpose, keys: &[Kept], now: u64) -> bool {
+fn is_due_at(purpose: KeyPurpose, keys: &[KeyFacts], now: u64) -> bool {
     daily_rotation_steps(purpose, keys, &[], now).due
 }
 
@@ -128,7 +128,7 @@ fn what_is_over_is_destroyed_and_what_is_unknown_has_its_time() {
     // A region that joined a federation in between has published only its newest keys. They may be
     // old, but the ledger has known them only since then.
     for made_at in [at(0), at(1_000)] {
-        let keys = [kept(None, 0), Kept { made_at, ..next }];
+        let keys = [kept(None, 0), KeyFacts { made_at, ..next }];
         let unknown = |now| daily_rotation_steps(PLAIN, &keys, &[], now).over;
         assert_eq!(unknown(1_000 + 900 + 3_600), [0; 0]);
         assert_eq!(unknown(1_000 + 900 + 3_601), [0]);

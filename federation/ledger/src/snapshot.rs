@@ -90,7 +90,7 @@ enum Number {
 
 /// The first frame of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Begin {
+pub(super) struct SnapshotHeader {
     /// The consensus metadata.
     pub head: SnapshotHead,
     /// SHA-256 of the pinned genesis frame.
@@ -101,7 +101,7 @@ pub(super) struct Begin {
 
 /// Passes the frames of a snapshot to `write`, in their order.
 pub(super) fn seal<E>(
-    begin: &Begin,
+    begin: &SnapshotHeader,
     state: &State,
     mut write: impl FnMut(&[u8]) -> Result<(), E>,
 ) -> Result<(), E> {
@@ -133,7 +133,7 @@ pub(super) fn open<E: From<SnapshotError>>(
     length: u64,
     mut read: impl FnMut(u64, usize) -> Result<Vec<u8>, E>,
     genesis: Digest,
-) -> Result<(Begin, State), E> {
+) -> Result<(SnapshotHeader, State), E> {
     let end = length.checked_sub(END_BYTES as u64).ok_or(TRUNCATED)?;
     let last = read(end, END_BYTES)?;
     let digest = envelope::open_only(&last, Kind::SnapshotEnd, 32).map_err(SnapshotError::from)?;
@@ -172,8 +172,9 @@ fn table<T: Serialize + Replicable>(number: Number, rows: &T) -> Vec<u8> {
 }
 
 /// Reads the first frame of a snapshot of the ledger that `genesis` pins.
-fn read_header(frame: &[u8], genesis: Digest) -> Result<Begin, SnapshotError> {
-    let begin: Begin = only(envelope::open_only(frame, Kind::SnapshotHead, BODY_BYTES_MAX)?)?;
+fn read_header(frame: &[u8], genesis: Digest) -> Result<SnapshotHeader, SnapshotError> {
+    let begin: SnapshotHeader =
+        only(envelope::open_only(frame, Kind::SnapshotHead, BODY_BYTES_MAX)?)?;
     if begin.genesis != genesis {
         return Err(SnapshotError::Genesis { expected: genesis, got: begin.genesis });
     }

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, fmt};
 
 use exequatur_core::{
-    fixed::{Fixed, List},
+    fixed::{FixedBytes, List},
     region::RegionNumber,
     time::UnixTime,
 };
@@ -58,23 +58,23 @@ pub struct Trailer {
 /// The digest of a person or a service of a global issuer, for one region. It is pseudonymous: it
 /// is compared, replicated when the user is revoked, and never logged.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SubjectDigest(Fixed<DIGEST_BYTES>);
+pub struct SubjectDigest(FixedBytes<DIGEST_BYTES>);
 
 /// The digest of a login session at a global issuer, for one region. It is as pseudonymous as a
 /// [`SubjectDigest`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SessionDigest(Fixed<DIGEST_BYTES>);
+pub struct SessionDigest(FixedBytes<DIGEST_BYTES>);
 
 impl SubjectDigest {
     /// Takes the bytes of an existing digest.
     #[must_use]
-    pub const fn from_fixed(bytes: Fixed<DIGEST_BYTES>) -> Self {
+    pub const fn from_fixed(bytes: FixedBytes<DIGEST_BYTES>) -> Self {
         Self(bytes)
     }
 
     /// Returns the digest in the ledger's form.
     #[must_use]
-    pub const fn fixed(self) -> Fixed<DIGEST_BYTES> {
+    pub const fn fixed(self) -> FixedBytes<DIGEST_BYTES> {
         self.0
     }
 
@@ -88,13 +88,13 @@ impl SubjectDigest {
 impl SessionDigest {
     /// Takes the bytes of an existing digest.
     #[must_use]
-    pub const fn from_fixed(bytes: Fixed<DIGEST_BYTES>) -> Self {
+    pub const fn from_fixed(bytes: FixedBytes<DIGEST_BYTES>) -> Self {
         Self(bytes)
     }
 
     /// Returns the digest in the ledger's form.
     #[must_use]
-    pub const fn fixed(self) -> Fixed<DIGEST_BYTES> {
+    pub const fn fixed(self) -> FixedBytes<DIGEST_BYTES> {
         self.0
     }
 
@@ -195,8 +195,8 @@ impl Trailer {
             index: u64::from_be_bytes(reader.take()?),
         };
         let home = region(&mut reader)?;
-        let subject = SubjectDigest::from_fixed(Fixed(reader.take()?));
-        let session = SessionDigest::from_fixed(Fixed(reader.take()?));
+        let subject = SubjectDigest::from_fixed(FixedBytes(reader.take()?));
+        let session = SessionDigest::from_fixed(FixedBytes(reader.take()?));
         let client = client(&mut reader)?;
         let rule = rule(&mut reader)?;
         let seconds = u32::from_be_bytes(reader.take()?);

@@ -33,7 +33,7 @@ pub struct PointerError {
 /// The error for a path that leads through a value which is neither an object nor `null`. Whether
 /// the member exists is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct NotAnObject;
+pub(crate) struct ClaimsShapeError;
 
 impl Pointer {
     /// Reads a pointer.
@@ -60,11 +60,11 @@ impl Pointer {
     pub(crate) fn read<'v>(
         &self,
         object: &'v Map<String, Value>,
-    ) -> Result<Option<&'v Value>, NotAnObject> {
+    ) -> Result<Option<&'v Value>, ClaimsShapeError> {
         let Some((first, rest)) = self.members.split_first() else { return Ok(None) };
         rest.iter().try_fold(object.get(first), |value, member| match value {
             None | Some(Value::Null) => Ok(None),
-            Some(value) => Ok(value.as_object().ok_or(NotAnObject)?.get(member)),
+            Some(value) => Ok(value.as_object().ok_or(ClaimsShapeError)?.get(member)),
         })
     }
 

@@ -78,7 +78,7 @@ pub struct Client {
     /// The client's names in global tokens. One must be the token's audience or authorized party.
     pub upstream_ids: UpstreamIds,
     /// Controls whether tokens name the client as actor.
-    pub acts_as: ActsAs,
+    pub acts_as: ActorMode,
     /// The key-bound global tokens that the client may exchange.
     pub bound_subject: BoundSubject,
     /// The maximum time after a login for which the client may refresh tokens. `None` if the client
@@ -255,7 +255,7 @@ impl UpstreamIds {
 /// Controls whether tokens from an exchange name the client as actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum ActsAs {
+pub enum ActorMode {
     /// The token has an `act` claim with the client (RFC 8693 section 4.1).
     Delegate,
     /// The token names only the subject.

@@ -51,7 +51,7 @@ pub enum DataScope {
 
 /// The time up to which the view is known to be complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AsOf {
+pub enum ViewCompleteness {
     /// There are no other regions, so only this region revokes anything.
     Alone,
     /// Another node of the region may have made revocations that this one has not read.
@@ -68,7 +68,7 @@ pub struct ViewFacts {
     /// The current time.
     pub now: Moment,
     /// The time up to which the view is complete.
-    pub as_of: AsOf,
+    pub as_of: ViewCompleteness,
 }
 
 /// The requests that a view of this age allows.
@@ -91,9 +91,9 @@ pub enum Freshness {
 #[must_use]
 pub fn judge(bounds: &Bounds, data_scope: DataScope, facts: &ViewFacts) -> Freshness {
     let probed = match facts.as_of {
-        AsOf::Alone => return Freshness::Fresh,
-        AsOf::Unheld | AsOf::Never => return Freshness::Stale,
-        AsOf::Probe(at) => at,
+        ViewCompleteness::Alone => return Freshness::Fresh,
+        ViewCompleteness::Unheld | ViewCompleteness::Never => return Freshness::Stale,
+        ViewCompleteness::Probe(at) => at,
     };
     // The boot clock never jumps, so a probe in the future must come from another machine's clock.
     let Some(age) = facts.now.boottime.checked_sub(probed.boottime) else {
@@ -118,16 +118,16 @@ impl ViewFacts {
     /// Returns the values for the only node of a ledger, or for a dry run.
     #[must_use]
     pub const fn alone(now: Moment) -> Self {
-        Self { now, as_of: AsOf::Alone }
+        Self { now, as_of: ViewCompleteness::Alone }
     }
 
     /// Returns the age of the view, or `None` if it is unknown.
     #[must_use]
     pub fn age(&self) -> Option<Duration> {
         match self.as_of {
-            AsOf::Alone => Some(Duration::ZERO),
-            AsOf::Unheld | AsOf::Never => None,
-            AsOf::Probe(at) => self.now.boottime.checked_sub(at.boottime),
+            ViewCompleteness::Alone => Some(Duration::ZERO),
+            ViewCompleteness::Unheld | ViewCompleteness::Never => None,
+            ViewCompleteness::Probe(at) => self.now.boottime.checked_sub(at.boottime),
         }
     }
 
@@ -136,9 +136,9 @@ impl ViewFacts {
     #[must_use]
     pub const fn as_of(&self) -> Option<UnixTime> {
         match self.as_of {
-            AsOf::Alone => Some(self.now.unix_time()),
-            AsOf::Unheld | AsOf::Never => None,
-            AsOf::Probe(at) => Some(at.unix_time()),
+            ViewCompleteness::Alone => Some(self.now.unix_time()),
+            ViewCompleteness::Unheld | ViewCompleteness::Never => None,
+            ViewCompleteness::Probe(at) => Some(at.unix_time()),
         }
     }
 }

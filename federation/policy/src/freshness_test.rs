@@ -18,7 +18,7 @@ fn moment(boottime: Duration) -> Moment {
 /// Returns a view whose last successful probe was sent `age` ago.
 fn view_aged(age: Duration) -> ViewFacts {
     let sent = seconds(500);
-    ViewFacts { now: moment(sent + age), as_of: AsOf::Probe(moment(sent)) }
+    ViewFacts { now: moment(sent + age), as_of: ViewCompleteness::Probe(moment(sent)) }
 }
 
 const LOCAL: Bounds = Bounds {
@@ -66,14 +66,16 @@ fn local_mode_ends_when_the_view_is_as_old_as_local_max() {
 #[test]
 fn a_region_alone_is_always_fresh_and_a_node_that_was_never_confirmed_never() {
     let now = moment(seconds(1));
-    for (as_of, expected) in [(AsOf::Alone, Freshness::Fresh), (AsOf::Never, Freshness::Stale)] {
+    for (as_of, expected) in
+        [(ViewCompleteness::Alone, Freshness::Fresh), (ViewCompleteness::Never, Freshness::Stale)]
+    {
         for data_scope in [DataScope::Resident, DataScope::Border] {
             assert_eq!(judge(&LOCAL, data_scope, &ViewFacts { now, as_of }), expected);
         }
     }
     assert_eq!(ViewFacts::alone(now).as_of(), Some(now.unix_time()));
-    assert_eq!(ViewFacts { now, as_of: AsOf::Never }.as_of(), None);
-    assert_eq!(ViewFacts { now, as_of: AsOf::Never }.age(), None);
+    assert_eq!(ViewFacts { now, as_of: ViewCompleteness::Never }.as_of(), None);
+    assert_eq!(ViewFacts { now, as_of: ViewCompleteness::Never }.age(), None);
 }
 
 #[test]
@@ -103,7 +105,7 @@ fn a_wall_clock_that_was_set_neither_lengthens_nor_shortens_local_mode() {
 #[test]
 fn clocks_that_differ_between_machines_do_not_matter() {
     let mut facts = view_aged(seconds(1));
-    let AsOf::Probe(probed) = &mut facts.as_of else { unreachable!("it was probed") };
+    let ViewCompleteness::Probe(probed) = &mut facts.as_of else { unreachable!("it was probed") };
     probed.wall -= seconds(600);
     facts.now.wall -= seconds(600);
     assert_eq!(judge(&LOCAL, DataScope::Border, &facts), Freshness::Fresh);
@@ -169,7 +171,7 @@ fn views() -> impl Strategy<Value = ViewFacts> {
         let now = sent + Duration::from_millis(age);
         ViewFacts {
             now: Moment { boottime: now, wall: seconds(wall) },
-            as_of: AsOf::Probe(Moment { boottime: sent, wall: seconds(20_000) }),
+            as_of: ViewCompleteness::Probe(Moment { boottime: sent, wall: seconds(20_000) }),
         }
     })
 }

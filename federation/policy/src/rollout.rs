@@ -10,7 +10,7 @@ mod limits;
 
 use std::fmt;
 
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -34,7 +34,7 @@ impl RulesVersion {
     #[must_use]
     pub fn from_policy(policy: &RegionPolicy) -> Self {
         let [a, b, c, d, e, f, g, h, ..] = policy.rules_digest;
-        Self(Fixed([a, b, c, d, e, f, g, h]).to_string())
+        Self(FixedBytes([a, b, c, d, e, f, g, h]).to_string())
     }
 
     /// Returns the id as text.
@@ -73,7 +73,7 @@ pub struct Rollout {
 
 /// The version that applies to a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Assigned {
+pub enum Assignment {
     /// The version before the roll-out.
     Base,
     /// The new version.
@@ -108,12 +108,12 @@ impl Rollout {
     /// Returns the version for a bucket. `agreed` says that every node has confirmed the last
     /// change.
     #[must_use]
-    pub const fn assign(&self, bucket: u16, agreed: bool) -> Assigned {
+    pub const fn assign(&self, bucket: u16, agreed: bool) -> Assignment {
         let (low, high) = self.changing;
         if !agreed && low <= bucket && bucket < high {
-            return Assigned::Undecided;
+            return Assignment::Undecided;
         }
-        if bucket < self.share { Assigned::New } else { Assigned::Base }
+        if bucket < self.share { Assignment::New } else { Assignment::Base }
     }
 
     /// Returns the state with another share. `agreed` says that every node has confirmed the
@@ -140,7 +140,7 @@ impl Rollout {
 
 /// The reason why a version cannot be rolled out to a share of the subjects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotStaged {
+pub enum StagingError {
     /// The versions differ in tables that cannot depend on the subject.
     #[error(
         "only `claim`, `condition`, `transfer`, `import` and `resource` tables can differ from the \
@@ -167,9 +167,9 @@ pub enum NotStaged {
 impl RegionPolicy {
     /// Returns this policy with the rules of another version, for a part of its subjects. Clients,
     /// providers and the other tables stay as they are.
-    pub fn with_rules_from(&self, next: &Self) -> Result<Self, NotStaged> {
+    pub fn with_rules_from(&self, next: &Self) -> Result<Self, StagingError> {
         if self.fixed_digest != next.fixed_digest {
-            return Err(NotStaged::OtherTables);
+            return Err(StagingError::OtherTables);
         }
         let is_alike = |(known, next): (&Resource, &Resource)| {
             known.id == next.id
@@ -181,11 +181,11 @@ impl RegionPolicy {
         };
         let are_as_many = self.resources.len() == next.resources.len();
         if !are_as_many || !self.resources.values().zip(next.resources.values()).all(is_alike) {
-            return Err(NotStaged::Resources);
+            return Err(StagingError::Resources);
         }
         let readers = self.foreign_readers();
         if next.foreign_readers().keys().any(|region| !readers.contains_key(region)) {
-            return Err(NotStaged::Regions);
+            return Err(StagingError::Regions);
         }
         Ok(Self {
             rules: next.rules.clone(),
@@ -235,14 +235,14 @@ mod tests {
     #[test]
     fn subjects_between_two_shares_wait_until_every_node_agrees() {
         for (before, share, bucket, early, agreed) in [
-            (0, 0, 7, Assigned::Base, Assigned::Base),
-            (0, 500, 499, Assigned::Undecided, Assigned::New),
-            (0, 500, 500, Assigned::Base, Assigned::Base),
-            (500, 5_000, 499, Assigned::New, Assigned::New),
-            (500, 5_000, 500, Assigned::Undecided, Assigned::New),
-            (5_000, 0, 4_999, Assigned::Undecided, Assigned::Base),
-            (5_000, 0, 5_000, Assigned::Base, Assigned::Base),
-            (5_000, BUCKETS, BUCKETS - 1, Assigned::Undecided, Assigned::New),
+            (0, 0, 7, Assignment::Base, Assignment::Base),
+            (0, 500, 499, Assignment::Undecided, Assignment::New),
+            (0, 500, 500, Assignment::Base, Assignment::Base),
+            (500, 5_000, 499, Assignment::New, Assignment::New),
+            (500, 5_000, 500, Assignment::Undecided, Assignment::New),
+            (5_000, 0, 4_999, Assignment::Undecided, Assignment::Base),
+            (5_000, 0, 5_000, Assignment::Base, Assignment::Base),
+            (5_000, BUCKETS, BUCKETS - 1, Assignment::Undecided, Assignment::New),
         ] {
             let rollout = rollout(before, share);
             let found = (rollout.assign(bucket, false), rollout.assign(bucket, true));
@@ -265,10 +265,14 @@ mod tests {
         let abroad = format!("{readers}\nintrospect_in = [\"ap-southeast\"]");
         let stricter = format!("{readers}\non_stale = \"refuse\"");
         for (from, to, fault) in [
-            ("upstream_ids = [\"gateway\"]", "upstream_ids = [\"mail\"]", NotStaged::OtherTables),
-            (readers, "introspect_as = [\"orders-gateway\"]", NotStaged::Resources),
-            (readers, stricter.as_str(), NotStaged::Resources),
-            (readers, abroad.as_str(), NotStaged::Regions),
+            (
+                "upstream_ids = [\"gateway\"]",
+                "upstream_ids = [\"mail\"]",
+                StagingError::OtherTables,
+            ),
+            (readers, "introspect_as = [\"orders-gateway\"]", StagingError::Resources),
+            (readers, stricter.as_str(), StagingError::Resources),
+            (readers, abroad.as_str(), StagingError::Regions),
         ] {
             assert_eq!(change(from, to), Err(fault), "{to}");
         }
@@ -309,9 +313,9 @@ mod tests {
                 known.push((last.to_share(share, agreed, None), false));
             }
             let is_new = |(known, agreed): &(Rollout, bool)| match known.assign(bucket, *agreed) {
-                Assigned::New => Some(true),
-                Assigned::Base => Some(false),
-                Assigned::Undecided => None,
+                Assignment::New => Some(true),
+                Assignment::Base => Some(false),
+                Assignment::Undecided => None,
             };
             let mut decided = known.iter().filter_map(is_new);
             let first = decided.next();

@@ -7,7 +7,7 @@
 use std::fmt;
 
 use aws_lc_rs::hmac;
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_verify::jose::base64url;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -67,7 +67,7 @@ impl PairwiseKey {
     /// as 64 hexadecimal digits.
     #[must_use]
     pub fn lowercase_subject(&self, sector: &str, subject: &Subject<'_>) -> String {
-        Fixed(self.subject_digest(sector, subject)).to_string()
+        FixedBytes(self.subject_digest(sector, subject)).to_string()
     }
 
     fn subject_digest(&self, sector: &str, subject: &Subject<'_>) -> [u8; 32] {
@@ -155,7 +155,7 @@ mod tests {
         let key = PairwiseKey::new(&[7; 32]);
         let bytes = from_base64url(&key.subject("shop", &ADA)).unwrap();
         let name = key.lowercase_subject("shop", &ADA);
-        assert_eq!(Fixed::<32>::from_hex(&name).unwrap().bytes().as_slice(), bytes);
+        assert_eq!(FixedBytes::<32>::from_hex(&name).unwrap().bytes().as_slice(), bytes);
         assert!(!name.bytes().any(|b| b.is_ascii_uppercase()), "{name}");
     }
 

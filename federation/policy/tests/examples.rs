@@ -1,6 +1,6 @@
 //! Tests of the example configurations, and of the error messages for invalid ones.
 
-use exequatur_policy::config::{Compiled, Diagnostic, Severity, SourceFile, compile};
+use exequatur_policy::config::{CompiledConfig, Diagnostic, Severity, SourceFile, compile};
 
 const FEDERATION: &str = include_str!("../../../region-configs/federation.toml");
 
@@ -30,7 +30,7 @@ fn read(path: &str) -> Result<Vec<u8>, String> {
     Ok(text.as_bytes().to_vec())
 }
 
-fn compiled(name: &str, text: &str) -> Result<Compiled, Vec<Diagnostic>> {
+fn compiled(name: &str, text: &str) -> Result<CompiledConfig, Vec<Diagnostic>> {
     compile(&source(name, text), &source("federation.toml", FEDERATION), &read)
 }
 
@@ -98,7 +98,7 @@ macro_rules! cases {
     };
 }
 
-fn assert_said(name: &str, answer: Result<Compiled, Vec<Diagnostic>>, expected: &str) {
+fn assert_said(name: &str, answer: Result<CompiledConfig, Vec<Diagnostic>>, expected: &str) {
     let found = match answer {
         Ok(compiled) => compiled.warnings,
         Err(findings) => {

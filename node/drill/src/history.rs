@@ -23,11 +23,11 @@ struct PastDrill {
     verdict: Verdict,
     recovery_s: Vec<f64>,
     visible_ms: Option<Percentiles>,
-    live: Option<PastLive>,
+    live: Option<PastLiveReport>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct PastLive {
+struct PastLiveReport {
     region: String,
 }
 
@@ -38,7 +38,7 @@ pub struct History(BTreeMap<String, Vec<PastDrill>>);
 
 /// A promise that no recent drill has proved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Overdue {
+pub struct OverduePromise {
     /// The drill that tests it.
     pub drill: String,
     /// The promise.
@@ -123,18 +123,18 @@ impl History {
     /// Returns the promises that no drill since `time` has proved: those in the reports, and those
     /// of `promises` that were never tested. Each of these is a drill with its promise.
     #[must_use]
-    pub fn overdue(&self, promises: &[(&str, &str)], time: UnixTime) -> Vec<Overdue> {
+    pub fn overdue(&self, promises: &[(&str, &str)], time: UnixTime) -> Vec<OverduePromise> {
         let held = self.0.iter().filter_map(|(drill, held)| {
             let promise = held.last().map(|past| past.hypothesis.clone())?;
             let proved = held.iter().rfind(|past| past.verdict == Verdict::Pass);
             let proved_at = proved.map(|past| past.held_at);
             let is_overdue = !promise.is_empty() && proved_at.is_none_or(|at| at < time);
-            is_overdue.then(|| Overdue { drill: drill.clone(), promise, proved_at })
+            is_overdue.then(|| OverduePromise { drill: drill.clone(), promise, proved_at })
         });
         let is_new = |drill: &str| !self.0.values().flatten().any(|past| past.drill == drill);
         let new = promises.iter().filter(|(drill, _)| is_new(drill)).map(|(drill, promise)| {
             let (drill, promise) = ((*drill).to_owned(), (*promise).to_owned());
-            Overdue { drill, promise, proved_at: None }
+            OverduePromise { drill, promise, proved_at: None }
         });
         held.chain(new).collect()
     }

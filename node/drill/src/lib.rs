@@ -12,10 +12,12 @@ mod runner;
 mod text;
 
 pub use charts::{Charts, Traffic};
-pub use history::{History, Overdue, date, files};
-pub use live::{ClientFigures, Figures, Interrupted, Live, Observation, PROMISES, RequestFigures};
+pub use history::{History, OverduePromise, date, files};
+pub use live::{
+    ClientFigures, Figures, InterruptedFeature, LiveReport, Observation, PROMISES, RequestFigures,
+};
 pub use report::{
-    Availability, Class, Control, Criterion, Line, Lost, Objective, Percentiles, Report,
+    Availability, Class, Control, Criterion, DataLoss, Line, Objective, Percentiles, Report,
     ReportFiles, Verdict, milliseconds_at, rounded,
 };
 pub use runner::{DrillRunner, DrilledRegion};

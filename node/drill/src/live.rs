@@ -7,7 +7,7 @@ use exequatur_core::time::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Availability, Charts, Class, Control, Criterion, Line, Lost, Objective, Report, Traffic,
+    Availability, Charts, Class, Control, Criterion, DataLoss, Line, Objective, Report, Traffic,
     Verdict, rounded,
 };
 
@@ -64,7 +64,7 @@ pub struct Figures {
     /// The requests during the drill, by region and class.
     pub requests: Vec<RequestFigures>,
     /// What the stand-in could not do.
-    pub interrupted: Vec<Interrupted>,
+    pub interrupted: Vec<InterruptedFeature>,
     /// The number of revocations that the region acknowledged during the drill.
     pub revocations: u64,
     /// The number of the region's revocations during the drill that did not reach the ledger.
@@ -115,7 +115,7 @@ pub struct RequestFigures {
 
 /// Something that did not survive the loss of the region.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Interrupted {
+pub struct InterruptedFeature {
     /// The description.
     pub what: String,
     /// The clients, regions or services that it affects.
@@ -127,7 +127,7 @@ pub struct Interrupted {
 
 /// The part of a report that only drills with real clients have.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Live {
+pub struct LiveReport {
     /// The region that was in the drill.
     pub region: String,
     /// The region that served the users meanwhile.
@@ -144,7 +144,7 @@ pub struct Live {
     /// The figures of each client.
     pub clients: Vec<ClientFigures>,
     /// What the stand-in could not do.
-    pub did_not_survive: Vec<Interrupted>,
+    pub did_not_survive: Vec<InterruptedFeature>,
 }
 
 /// The time without a token that a client has observed, as its library writes it.
@@ -294,7 +294,7 @@ impl Figures {
             noticed_s: Vec::new(),
             elected_s: self.elected_s.into_iter().collect(),
             recovery_s: self.served_after().into_iter().chain(self.back_after_s).collect(),
-            lost: Lost {
+            lost: DataLoss {
                 revocations: usize::try_from(self.revocations_lost.unwrap_or_default())
                     .unwrap_or(usize::MAX),
                 seconds: 0.0,
@@ -318,8 +318,8 @@ impl Figures {
         }
     }
 
-    fn live(&self) -> Live {
-        Live {
+    fn live(&self) -> LiveReport {
+        LiveReport {
             region: self.region.clone(),
             stand_in: self.stand_in.clone(),
             began_by: self.began_by.clone(),
@@ -423,7 +423,7 @@ mod tests {
             view_age_max_s: 10,
             every_s: 3,
             issued: vec![[5, 4, 0, 0], [3, 0, 9, 9]],
-            interrupted: vec![Interrupted {
+            interrupted: vec![InterruptedFeature {
                 what: "introspection in other regions".to_owned(),
                 affected: vec!["https://api.example.com/orders".to_owned()],
                 requests: None,

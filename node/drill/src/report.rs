@@ -10,7 +10,7 @@ use std::{
 use exequatur_core::time::UnixTime;
 use serde::{Deserialize, Serialize};
 
-use super::{Charts, Live};
+use super::{Charts, LiveReport};
 
 /// The service level objective: the share of requests that succeed within a number of days.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -69,7 +69,7 @@ pub enum Class {
 
 /// The recovery point: acknowledged revocations that were lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-pub struct Lost {
+pub struct DataLoss {
     /// Their number.
     pub revocations: usize,
     /// The longest time in seconds from the acknowledgement of one of them until the next fault.
@@ -152,7 +152,7 @@ pub struct Report {
     /// The time from each fault until clients were served again, in seconds.
     pub recovery_s: Vec<f64>,
     /// Acknowledged revocations that were lost.
-    pub lost: Lost,
+    pub lost: DataLoss,
     /// The time from an acknowledged revocation until another region refused the token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub visible_ms: Option<Percentiles>,
@@ -166,7 +166,7 @@ pub struct Report {
     pub limits: String,
     /// The figures of a drill with real clients.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub live: Option<Live>,
+    pub live: Option<LiveReport>,
 }
 
 /// The report that a region signs, and the path of the signed statement.

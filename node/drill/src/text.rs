@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 
 use super::{
-    Availability, Charts, ClientFigures, Criterion, Interrupted, Line, Live, Percentiles, Report,
-    Verdict, date,
+    Availability, Charts, ClientFigures, Criterion, InterruptedFeature, Line, LiveReport,
+    Percentiles, Report, Verdict, date,
 };
 
 /// Returns a text for HTML and XML.
@@ -12,7 +12,7 @@ pub(super) fn escape_markup(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
-impl Live {
+impl LiveReport {
     /// Returns the tables about clients, and about what did not survive: for each table its head
     /// and its rows.
     fn tables(&self) -> [(Vec<&'static str>, Vec<Vec<String>>); 2] {
@@ -22,8 +22,8 @@ impl Live {
             let [waited, observed] = [waited_s, observed_s].map(|time| seconds(*time));
             vec![client.clone(), waited, observed, tokens.to_string(), failed.to_string()]
         };
-        let interrupted = |of: &Interrupted| {
-            let Interrupted { what, affected, requests } = of;
+        let interrupted = |of: &InterruptedFeature| {
+            let InterruptedFeature { what, affected, requests } = of;
             let requests = requests.map_or_else(|| "not counted".to_owned(), |it| it.to_string());
             vec![what.clone(), affected.join(", "), requests]
         };
@@ -101,7 +101,7 @@ impl Report {
             let _written =
                 writeln!(text, "| {region} | {} | {served:.1} % | {used:.1} % |", class.word());
         }
-        text.push_str(&self.live.as_ref().map_or_else(String::new, Live::markdown));
+        text.push_str(&self.live.as_ref().map_or_else(String::new, LiveReport::markdown));
         let _written = writeln!(text, "\n{}\n\nLimits: {}", self.summary(), self.limits);
         text
     }
@@ -194,7 +194,7 @@ impl Report {
             reasons = reasons,
             rows = rows,
             charts = charts.all(),
-            live = self.live.as_ref().map_or_else(String::new, Live::html),
+            live = self.live.as_ref().map_or_else(String::new, LiveReport::html),
             served = served_rows,
             summary = self.summary(),
             limits = escape_markup(&self.limits),

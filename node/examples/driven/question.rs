@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 
 use exequatur_cluster::consensus::{Answer, Consensus, PROPOSALS_PER_CALL_MAX, ProposeError};
 use exequatur_core::{
-    fixed::Fixed,
+    fixed::FixedBytes,
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
@@ -99,7 +99,7 @@ async fn sessions(consensus: &Consensus, first: u64, count: u64) -> String {
         let targets = (next..call).map(|number| {
             // Spread the values evenly, as digests are.
             let spread = u128::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
-            Target::Session(Fixed(spread.to_be_bytes()))
+            Target::Session(FixedBytes(spread.to_be_bytes()))
         });
         said = revoke(consensus, targets.collect()).await;
         if !said.starts_with("decided") {

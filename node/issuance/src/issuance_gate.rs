@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use exequatur_cluster::consensus::SharedLedger;
 use exequatur_core::{
-    fixed::{Digest, Fixed},
+    fixed::{Digest, FixedBytes},
     refusal::{self, RefusalId},
     region::RegionNumber,
 };
-use exequatur_ledger::{IssuanceBlocked, KeyPurpose, NoStandIn};
+use exequatur_ledger::{IssuanceBlock, KeyPurpose, NoStandIn};
 use exequatur_platform::{clock::Clock, failpoint, telemetry::health::Condition};
 use exequatur_policy::{drill::Interruption, region_policy::RegionPolicy};
 
@@ -56,7 +56,7 @@ impl IssuanceGate {
     /// Creates the conditions for serving users of another region, under that region's policy.
     #[must_use]
     pub fn standing_in_for(&self, home: &RegionPolicy) -> Self {
-        let instead_of = Some((home.region_number, Fixed(home.own_digest)));
+        let instead_of = Some((home.region_number, FixedBytes(home.own_digest)));
         Self(self.0.clone().map(|member| Member { instead_of, ..member }))
     }
 
@@ -88,19 +88,19 @@ impl IssuanceGate {
     ///
     /// # Errors
     /// The reason why the region may not sign.
-    pub fn check(&self, purpose: KeyPurpose) -> Result<(), IssuanceBlocked> {
+    pub fn check(&self, purpose: KeyPurpose) -> Result<(), IssuanceBlock> {
         failpoint!("issuance-not-checked", Ok(()));
         let Some(Member { shared, region, keys, policy, clock, drills, .. }) = &self.0 else {
             return Ok(());
         };
         if purpose != KeyPurpose::Response && drills.is_evacuated() {
-            return Err(IssuanceBlocked::Drill);
+            return Err(IssuanceBlock::Drill);
         }
-        let kid = keys.signing_thumbprint(purpose).ok_or(IssuanceBlocked::KeyEnded)?;
+        let kid = keys.signing_thumbprint(purpose).ok_or(IssuanceBlock::KeyEnded)?;
         let checked = shared.load().ledger.check_issuance(*region, kid, policy, clock.now());
         let is_apart = purpose != KeyPurpose::Response && !shared.agrees_with_database();
-        if is_apart && checked != Err(IssuanceBlocked::OutOfService) {
-            return Err(IssuanceBlocked::DatabaseClock);
+        if is_apart && checked != Err(IssuanceBlock::OutOfService) {
+            return Err(IssuanceBlock::DatabaseClock);
         }
         checked
     }
@@ -123,13 +123,13 @@ impl IssuanceGate {
         }
     }
 
-    fn check_all(&self) -> Result<(), IssuanceBlocked> {
+    fn check_all(&self) -> Result<(), IssuanceBlock> {
         ISSUED_UNDER.into_iter().try_for_each(|purpose| self.check(purpose))
     }
 
     /// Checks the keys for services that require a certain algorithm. If one of these keys is
     /// missing, the region still serves all other services.
-    fn check_extra_algorithms(&self) -> Result<(), IssuanceBlocked> {
+    fn check_extra_algorithms(&self) -> Result<(), IssuanceBlock> {
         let keys = self.0.as_ref().map(|member| &member.keys);
         let is_there = |of: &KeyPurpose| keys.is_some_and(|keys| keys.signing(*of).is_some());
         ISSUED_BESIDE.into_iter().filter(is_there).try_for_each(|purpose| self.check(purpose))
@@ -138,7 +138,7 @@ impl IssuanceGate {
     /// Returns the refusal for a client if [`Self::check`] fails.
     #[must_use]
     pub fn refusal(&self, purpose: KeyPurpose) -> Option<RefusalId> {
-        self.check(purpose).err().map(IssuanceBlocked::refusal)
+        self.check(purpose).err().map(IssuanceBlock::refusal)
     }
 
     /// Updates the condition in `/readyz` on every change.
@@ -156,7 +156,7 @@ impl IssuanceGate {
                 },
                 // The region still introspects and revokes the tokens that it has issued, so it
                 // must receive requests.
-                Err(error @ (IssuanceBlocked::OutOfService | IssuanceBlocked::Drill)) => {
+                Err(error @ (IssuanceBlock::OutOfService | IssuanceBlock::Drill)) => {
                     condition.degraded(error.to_string());
                 }
                 Err(error) if has_started => condition.cannot_issue(error.to_string()),

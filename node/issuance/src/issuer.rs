@@ -1,7 +1,7 @@
 //! Signs tokens and responses. No other module has access to the signers.
 //!
-//! A token is signed only for a [`Recorded`] authorization, and only a durable write creates one.
-//! Code that issues a token without a record does not compile.
+//! A token is signed only for a [`RecordedValue`] authorization, and only a durable write creates
+//! one. Code that issues a token without a record does not compile.
 
 use std::sync::{Arc, Mutex};
 
@@ -12,10 +12,10 @@ use exequatur_core::{
 use exequatur_exchange::{
     authorization::Authorization,
     introspection::Introspection,
-    signature_cache::{GenuineJws, SignedHere},
+    signature_cache::{GenuineJws, SignatureCache},
     token::OpaqueToken,
 };
-use exequatur_keystore::{Outage, SignError, Signer, Signing};
+use exequatur_keystore::{Outage, SignError, SignFuture, Signer};
 use exequatur_ledger::KeyPurpose;
 use exequatur_platform::{clock::Clock, failpoint, sync::lock, telemetry::metrics::SignerMeters};
 use exequatur_policy::region_policy::RegionPolicy;
@@ -24,7 +24,7 @@ use futures_util::future::join_all;
 use prometheus_client::metrics::gauge::Gauge;
 
 use crate::{
-    audit::Recorded,
+    audit::RecordedValue,
     keyring::{KeyRing, Signers},
     statement::{Evidence, Statement},
 };
@@ -34,20 +34,20 @@ pub struct Issuer {
     signers: Signers,
     meters: SignerMeters,
     clock: Arc<dyn Clock>,
-    signed: Mutex<SignedHere>,
+    signed: Mutex<SignatureCache>,
 }
 
 /// Counts a signature in the gauge until it ends, even if no caller waits for it.
-struct Pending<'m>(&'m Gauge);
+struct PendingSignature<'m>(&'m Gauge);
 
-impl<'m> Pending<'m> {
+impl<'m> PendingSignature<'m> {
     fn begin(gauge: &'m Gauge) -> Self {
         gauge.inc();
         Self(gauge)
     }
 }
 
-impl Drop for Pending<'_> {
+impl Drop for PendingSignature<'_> {
     fn drop(&mut self) {
         self.0.dec();
     }
@@ -97,7 +97,7 @@ impl TokenText {
 
 /// A token that may be sent, with its authorization.
 #[derive(Debug)]
-pub struct Issued {
+pub struct SignedAuthorization {
     /// The token.
     pub token: TokenText,
     /// The authorization for the token.
@@ -136,15 +136,15 @@ impl Issuer {
     /// See [`IssueError`]. The record remains, and the caller records the failure.
     pub async fn issue(
         &self,
-        recorded: Recorded<Box<Authorization>>,
+        recorded: RecordedValue<Box<Authorization>>,
         opaque: Option<OpaqueToken>,
-    ) -> Result<Issued, (Box<Authorization>, IssueError)> {
+    ) -> Result<SignedAuthorization, (Box<Authorization>, IssueError)> {
         let authorization = recorded.into_inner();
         if let Some(opaque) = opaque {
-            return Ok(Issued { token: TokenText::Opaque(opaque), authorization });
+            return Ok(SignedAuthorization { token: TokenText::Opaque(opaque), authorization });
         }
         match self.sign(&authorization).await {
-            Ok(token) => Ok(Issued { token: TokenText::Signed(token), authorization }),
+            Ok(token) => Ok(SignedAuthorization { token: TokenText::Signed(token), authorization }),
             Err(error) => Err((authorization, error)),
         }
     }
@@ -208,9 +208,9 @@ impl Issuer {
         })
     }
 
-    async fn measured(&self, signing: Signing<'_>) -> Result<Vec<u8>, SignError> {
+    async fn measured(&self, signing: SignFuture<'_>) -> Result<Vec<u8>, SignError> {
         let started = self.clock.monotonic();
-        let pending = Pending::begin(&self.meters.pending);
+        let pending = PendingSignature::begin(&self.meters.pending);
         let signed = signing.await;
         drop(pending);
         match &signed {

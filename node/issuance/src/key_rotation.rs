@@ -17,7 +17,7 @@ use exequatur_core::time::Ttl;
 use exequatur_keystore::{KeyStore, KeyStoreError, Purpose, Revision};
 use exequatur_ledger::{ActivateKey, Command, KeyPurpose, KeyState, KeyThumbprint};
 use exequatur_platform::{
-    blocking::{self, BrokeOff},
+    blocking::{self, JobError},
     clock::every,
     error_chain::with_causes,
     failpoint,
@@ -92,7 +92,7 @@ enum KeyRotationError {
     #[error(transparent)]
     Store(#[from] KeyStoreError),
     #[error("the operation on the key store was interrupted")]
-    BrokeOff(#[from] BrokeOff),
+    BrokeOff(#[from] JobError),
     #[error("the key store does not answer")]
     Silent,
 }
@@ -177,8 +177,8 @@ impl KeyRotator {
         let replacement = async {
             let (granted, successor) = oneshot::channel();
             let sent = self.replacements.0.send(Replacement { purpose, ended, granted }).await;
-            sent.map_err(|_| BrokeOff)?;
-            let successor = successor.await.map_err(|_| BrokeOff)??;
+            sent.map_err(|_| JobError)?;
+            let successor = successor.await.map_err(|_| JobError)??;
             self.activate(consensus, successor).await;
             // Wait until requests that were decided earlier have been signed.
             tokio::time::sleep(IN_FLIGHT_GRACE).await;

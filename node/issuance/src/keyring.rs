@@ -9,14 +9,14 @@ use std::{
 use arc_swap::ArcSwap;
 use exequatur_cluster::consensus::SharedLedger;
 use exequatur_core::{
-    fixed::Fixed,
+    fixed::FixedBytes,
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
 use exequatur_keystore::{HeldKey, KeyStore, KeyStoreError, Purpose, Signer};
 use exequatur_ledger::{
     KeyPurpose, KeyRow, KeyState, KeyThumbprint, OwnKey,
-    rotation::{self, Kept, RotationSteps, Schedule},
+    rotation::{self, KeyFacts, RotationSteps, Schedule},
 };
 use exequatur_platform::{clock::Clock, failpoint};
 use exequatur_verify::jose::{Algorithm, KeyId, PublicKey, from_base64url};
@@ -335,7 +335,7 @@ impl KeyRing {
             let elsewhere: Vec<_> = elsewhere.map(|(_, since)| *since).collect();
             let kept = self.kept(&held, purpose).map(|(kept, key)| {
                 let outdated = !wanted.accepts(*algorithm, key.held.signer.algorithm());
-                Kept { outdated, ..kept }
+                KeyFacts { outdated, ..kept }
             });
             let kept: Vec<_> = kept.collect();
             let RotationSteps { due, over } =
@@ -362,12 +362,12 @@ impl KeyRing {
         &self,
         held: &'a HeldKeys,
         purpose: KeyPurpose,
-    ) -> impl DoubleEndedIterator<Item = (Kept, &'a RingKey)> + use<'a> {
+    ) -> impl DoubleEndedIterator<Item = (KeyFacts, &'a RingKey)> + use<'a> {
         let (view, region) = (self.ledger.load(), self.region);
         held.for_purpose(purpose).map(move |key| {
             let (row, made_at) = (view.ledger.key(region, key.kid), key.held.made_at);
             let since = row.map_or(made_at, |row| row.published_at);
-            (Kept { state: row.map(|row| row.state), made_at, since, outdated: false }, key)
+            (KeyFacts { state: row.map(|row| row.state), made_at, since, outdated: false }, key)
         })
     }
 
@@ -392,7 +392,7 @@ impl KeyRing {
     fn delegated<'a>(&self, held: &'a HeldKeys) -> Option<&'a RingKey> {
         let purpose = KeyPurpose::AccessTokenDelegated;
         failpoint!("delegated-at-once", held.for_purpose(purpose).next_back());
-        let signs = |kept: &Kept| {
+        let signs = |kept: &KeyFacts| {
             kept.state == Some(KeyState::Active)
                 && self.clock.now() < kept.since.plus(rotation::DELEGATED_SIGNS)
         };
@@ -440,7 +440,7 @@ fn others(held: &HeldKeys, row: &KeyRow) -> Option<(Algorithm, PublicKey)> {
 
 /// Converts a key id into the ledger's format.
 pub fn thumbprint(kid: &str) -> Option<KeyThumbprint> {
-    Some(Fixed(from_base64url(kid)?.try_into().ok()?))
+    Some(FixedBytes(from_base64url(kid)?.try_into().ok()?))
 }
 
 #[cfg(test)]

@@ -19,14 +19,14 @@ use super::{
 };
 
 /// A key store with additional keys in memory.
-pub struct Delegating {
+pub struct DelegatingKeyStore {
     inner: Arc<dyn KeyStore>,
     /// The keys in memory, oldest first.
     keys: Mutex<Vec<HeldKey>>,
     rejected: Arc<AtomicU64>,
 }
 
-impl Delegating {
+impl DelegatingKeyStore {
     /// Creates a key store without keys in memory.
     #[must_use]
     pub fn new(inner: Arc<dyn KeyStore>) -> Self {
@@ -34,7 +34,7 @@ impl Delegating {
     }
 }
 
-impl KeyStore for Delegating {
+impl KeyStore for DelegatingKeyStore {
     fn held(&self, purpose: Purpose) -> Result<Vec<HeldKey>, KeyStoreError> {
         if purpose != Purpose::AccessTokenDelegated {
             return self.inner.held(purpose);

@@ -148,7 +148,7 @@ impl fmt::Display for Purpose {
 }
 
 /// The pending result of [`Signer::sign`].
-pub type Signing<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, SignError>> + Send + 'a>>;
+pub type SignFuture<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, SignError>> + Send + 'a>>;
 
 /// A private key that signs.
 pub trait Signer: Send + Sync {
@@ -162,7 +162,7 @@ pub trait Signer: Send + Sync {
     fn public_key(&self) -> &PublicKey;
 
     /// Signs `message`, which must be the whole signing input and not its digest.
-    fn sign<'a>(&'a self, message: &'a [u8]) -> Signing<'a>;
+    fn sign<'a>(&'a self, message: &'a [u8]) -> SignFuture<'a>;
 
     /// Returns whether so many messages wait that a new request should be refused. A signature that
     /// the region needs for itself is still made.

@@ -34,7 +34,7 @@ pub struct BackUp {
 
 /// The result of restoring a copy.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Restored {
+pub struct RestoredSecrets {
     /// The names of the secrets that were missing and are now restored.
     pub restored: Vec<String>,
     /// The names of the secrets that already existed.
@@ -147,9 +147,9 @@ impl OpenCopy {
 pub fn restore(
     store: &dyn KeyStore,
     OpenCopy(secrets): OpenCopy,
-) -> Result<Restored, RecoveryError> {
+) -> Result<RestoredSecrets, RecoveryError> {
     let mut missing = Vec::new();
-    let mut outcome = Restored::default();
+    let mut outcome = RestoredSecrets::default();
     for (name, secret) in secrets {
         match store.secret(&name)? {
             None => missing.push((name, secret)),
@@ -257,7 +257,7 @@ mod tests {
         region: &RegionId,
         sealed: &[u8],
         shares: [&[u8]; 2],
-    ) -> Result<Restored, RecoveryError> {
+    ) -> Result<RestoredSecrets, RecoveryError> {
         restore(store, OpenCopy::new(region, sealed, shares)?)
     }
 
@@ -275,10 +275,10 @@ mod tests {
         assert_eq!(made.names, names);
         let [first, second] = shares(&made);
         let outcome = restore_from_copy(&next, &eu, &made.sealed, [second, first]).unwrap();
-        assert_eq!(outcome, Restored { restored: names.clone(), present: Vec::new() });
+        assert_eq!(outcome, RestoredSecrets { restored: names.clone(), present: Vec::new() });
         assert_eq!(next.secret("pairwise").unwrap().unwrap().expose(), pairwise.expose());
         let again = restore_from_copy(&next, &eu, &made.sealed, [first, second]).unwrap();
-        assert_eq!(again, Restored { restored: Vec::new(), present: names });
+        assert_eq!(again, RestoredSecrets { restored: Vec::new(), present: names });
     }
 
     #[test]

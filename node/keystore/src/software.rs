@@ -28,7 +28,7 @@ use self::{
 };
 use super::{
     Custody, Defect, HeldKey, KeyStore, KeyStoreError, KeyStoreHealth, Purpose, Revision, Secret32,
-    SignError, Signer, Signing, checked_secret_name,
+    SignError, SignFuture, Signer, checked_secret_name,
 };
 
 /// One in this number of signatures is verified before it is returned.
@@ -285,7 +285,7 @@ impl Signer for SoftwareSigner {
         &self.public_key
     }
 
-    fn sign<'a>(&'a self, message: &'a [u8]) -> Signing<'a> {
+    fn sign<'a>(&'a self, message: &'a [u8]) -> SignFuture<'a> {
         // An ES256 signature takes about 20 µs, which is less than passing it to another thread.
         Box::pin(async move { self.sign_now(message) })
     }

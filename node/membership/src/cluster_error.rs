@@ -3,12 +3,12 @@
 use std::{fmt, io, net::SocketAddr};
 
 use exequatur_cluster::{
-    consensus::{OlderThanLedger, OpenLogError, RestoreError, StartRaftError},
-    identity::{DirectoryError, StartRefused},
+    consensus::{OpenLogError, OutdatedProgram, RestoreError, StartRaftError},
+    identity::{DirectoryError, StartRefusal},
     peer::CredentialError,
 };
-use exequatur_ledger::membership::HasYielded;
-use exequatur_revocation::Diverged;
+use exequatur_ledger::membership::YieldedError;
+use exequatur_revocation::Divergence;
 use exequatur_store::{OpenError, StoreError};
 
 use crate::identity::IdentityError;
@@ -30,7 +30,7 @@ pub enum ClusterError {
     #[error(transparent)]
     Directory(#[from] DirectoryError),
     #[error(transparent)]
-    HasYielded(#[from] HasYielded),
+    HasYielded(#[from] YieldedError),
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error("cannot listen on `{address}` (`listen.peer`)")]
@@ -56,7 +56,7 @@ pub enum ClusterError {
     #[error(transparent)]
     Raft(#[from] StartRaftError),
     #[error(transparent)]
-    Refused(#[from] StartRefused),
+    Refused(#[from] StartRefusal),
     #[error(transparent)]
     Registrations(OpenError),
     #[error("cannot start a thread for Raft")]
@@ -93,10 +93,10 @@ pub enum ClusterFault {
     Storage(String),
     /// The ledger requires a newer release.
     #[error(transparent)]
-    Older(OlderThanLedger),
+    Older(OutdatedProgram),
     /// The ledger differs from that of most voters.
     #[error(transparent)]
-    Diverged(Diverged),
+    Diverged(Divergence),
     /// The region has removed the node.
     #[error(
         "the region has removed this node, or has continued without it, so this node has stopped. To \

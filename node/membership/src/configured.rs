@@ -7,7 +7,7 @@ use std::{
 
 use exequatur_core::region::RegionId;
 use exequatur_ledger::membership::NodeId;
-use exequatur_policy::config::{Compiled, FederationSettings, NodeSettings, StoreEngine};
+use exequatur_policy::config::{CompiledConfig, FederationSettings, NodeSettings, StoreEngine};
 use exequatur_store::{Binding, Location, LogId, LoginFiles};
 
 /// The maximum size of a region file, and of a file that it names.
@@ -15,9 +15,9 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// A configuration with the directories of its files, which its relative paths refer to.
 #[derive(Clone, Debug)]
-pub struct Configured {
+pub struct LoadedConfig {
     /// The compiled configuration files.
-    pub compiled: Compiled,
+    pub compiled: CompiledConfig,
     /// The directory of the region file.
     pub directory: PathBuf,
     /// The directory of the federation file.

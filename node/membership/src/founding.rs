@@ -10,7 +10,7 @@ use std::{path::PathBuf, time::Duration};
 
 use exequatur_cluster::identity::{FoundingError, LedgerSignError, make_genesis, make_invite};
 use exequatur_core::{
-    fixed::{Fixed, TooMany},
+    fixed::{CapacityError, FixedBytes},
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
@@ -18,7 +18,8 @@ use exequatur_keystore::{KeyStore, KeyStoreError};
 use exequatur_ledger::{
     EnvelopeError, LedgerId,
     membership::{
-        Arrival, Home, NoPlace, Place, RegionInvitation, RegionInvite, RegionRequest, Registration,
+        Arrival, Home, Place, PlacementError, RegionInvitation, RegionInvite, RegionRequest,
+        Registration,
     },
 };
 use exequatur_platform::{
@@ -28,17 +29,17 @@ use exequatur_platform::{
     private_file::PrivateFileError,
     seams::Seams,
 };
-use exequatur_policy::config::Compiled;
+use exequatur_policy::config::CompiledConfig;
 use exequatur_store::{
-    Binding, Entrance, Hold, Location, LogId, Occupants, OpenError, Sharing, Store, StoreError,
-    StoredRegistration,
+    Binding, FoundingLock, Hold, Location, LogId, OpenError, RegionNodes, SharingMode, Store,
+    StoreError, StoredRegistration,
 };
 
 use crate::{
-    configured::{Configured, location, log_binding},
+    configured::{LoadedConfig, location, log_binding},
     identity::{
-        IdentityError, MadeIdentity, Membership, initialise_identity, node_id, open_identity_with,
-        with_own_identity,
+        IdentityError, InitialisedIdentity, Membership, initialise_identity, node_id,
+        open_identity_with, with_own_identity,
     },
     key_store::open_key_store,
     machine::MemberMachine,
@@ -53,8 +54,8 @@ const RELEASED_WITHIN: Duration = Duration::from_secs(5);
 const INVITATION_TTL: Ttl = Ttl::from_seconds(86_400);
 
 /// The beginning of a node. While it exists, no other machine begins in the same region.
-pub struct Beginning {
-    entrance: Option<Entrance>,
+pub struct FoundingGuard {
+    entrance: Option<FoundingLock>,
     /// True if other machines can use the region's database.
     is_shared: bool,
     others_lost: bool,
@@ -63,9 +64,9 @@ pub struct Beginning {
 
 /// The parts that [`initialise_node`] created or found.
 #[derive(Clone, Debug)]
-pub struct MadeNode {
+pub struct InitialisedNode {
     /// The node's identity.
-    pub identity: MadeIdentity,
+    pub identity: InitialisedIdentity,
     /// True if the node's log was created.
     pub log: bool,
     /// True if the node joins a ledger of other machines when it runs.
@@ -78,7 +79,7 @@ pub struct MadeNode {
 }
 
 /// The nodes that a region's database has, and whether one of them uses it now.
-struct Known {
+struct KnownNodes {
     nodes: Vec<Registration>,
     in_use: bool,
 }
@@ -122,7 +123,7 @@ pub enum InitialiseError {
     #[error(transparent)]
     NewRegion(#[from] NewRegionFault),
     #[error(transparent)]
-    Place(#[from] NoPlace),
+    Place(#[from] PlacementError),
     #[error("cannot save a copy of federation.toml in `cluster.directory`")]
     Policy(#[from] PrivateFileError),
     #[error(transparent)]
@@ -135,22 +136,22 @@ pub enum InitialiseError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
-    TooMany(#[from] TooMany),
+    TooMany(#[from] CapacityError),
 }
 
 /// Creates the node if it does not exist: its identity, its log and, for a region without others, its
 /// ledger. The keys must exist.
 pub async fn initialise_node(
-    configured: &Configured,
+    configured: &LoadedConfig,
     machine: &impl MemberMachine,
-) -> Result<MadeNode, InitialiseError> {
-    let beginning = Beginning::new(configured, machine, false).await?;
+) -> Result<InitialisedNode, InitialiseError> {
+    let beginning = FoundingGuard::new(configured, machine, false).await?;
     let keys = open_key_store(configured, machine.seams())
         .map_err(|error| IdentityError::KeyStore(Box::new(error)))?;
     Box::pin(beginning.initialise_node(configured, machine, keys.as_ref())).await
 }
 
-impl Beginning {
+impl FoundingGuard {
     /// Waits until no other machine begins in the region. Call this before the keys are created.
     /// `others_lost` is true if the operator says that the region's other machines are permanently
     /// lost.
@@ -158,7 +159,7 @@ impl Beginning {
     /// # Errors
     /// The region's database does not respond, or another machine does not finish.
     pub async fn new(
-        configured: &Configured,
+        configured: &LoadedConfig,
         machine: &impl MemberMachine,
         others_lost: bool,
     ) -> Result<Self, OpenError> {
@@ -180,7 +181,7 @@ impl Beginning {
     ///
     /// # Errors
     /// The keys belong to another machine.
-    pub fn refuse_copied_keys(&self, configured: &Configured) -> Result<(), InitialiseError> {
+    pub fn refuse_copied_keys(&self, configured: &LoadedConfig) -> Result<(), InitialiseError> {
         let membership = Membership::from_config(configured)?;
         let may_begin = self.is_shared || self.others_lost;
         if may_begin || membership.has_files()? { Ok(()) } else { Err(InitialiseError::NotShared) }
@@ -189,10 +190,10 @@ impl Beginning {
     /// Does the same as [`initialise_node`].
     pub async fn initialise_node(
         mut self,
-        configured: &Configured,
+        configured: &LoadedConfig,
         machine: &impl MemberMachine,
         keys: &dyn KeyStore,
-    ) -> Result<MadeNode, InitialiseError> {
+    ) -> Result<InitialisedNode, InitialiseError> {
         let seams = machine.seams();
         let entropy = seams.entropy.as_ref();
         let configured = with_own_identity(configured.clone(), keys)?;
@@ -246,34 +247,34 @@ impl Beginning {
         if let Some(entrance) = self.entrance {
             entrance.release().await;
         }
-        Ok(MadeNode { identity, log, joins, before, request })
+        Ok(InitialisedNode { identity, log, joins, before, request })
     }
 
     /// Reads the nodes in the region's database. Another machine cannot use an SQLite database, so
     /// such a database has only those of other regions.
     async fn known(
         &mut self,
-        configured: &Configured,
+        configured: &LoadedConfig,
         machine: &impl MemberMachine,
-    ) -> Result<Known, InitialiseError> {
-        let Compiled { policy, settings, federation, .. } = &configured.compiled;
+    ) -> Result<KnownNodes, InitialiseError> {
+        let CompiledConfig { policy, settings, federation, .. } = &configured.compiled;
         let place = location(settings, &configured.directory);
-        let Occupants { registrations, in_use } =
+        let RegionNodes { registrations, in_use } =
             machine.region_nodes(&place, &policy.region, self.entrance.as_mut()).await?;
         let nodes = registrations.iter().map(|document| Registration::open(document));
         let mut nodes: Vec<Registration> = nodes.collect::<Result<_, _>>()?;
         let own = federation.regions.get(&policy.region).and_then(|region| region.number);
         nodes.retain(|known| self.is_shared || Some(known.node.region()) != own);
-        Ok(Known { nodes, in_use })
+        Ok(KnownNodes { nodes, in_use })
     }
 
     /// Returns the region's invite if the region still joins with it. Another machine may have done
     /// so, and a region that has asked to join needs the invite no more.
     fn invite_to_follow(
         &mut self,
-        configured: &Configured,
+        configured: &LoadedConfig,
         keys: &dyn KeyStore,
-        known: &Known,
+        known: &KnownNodes,
         now: UnixTime,
     ) -> Result<Option<RegionInvite>, InitialiseError> {
         let Some(invite) = self.invite.take() else { return Ok(None) };
@@ -295,17 +296,17 @@ impl Beginning {
         &self,
         membership: &Membership<'_>,
         keys: &dyn KeyStore,
-        known: Known,
+        known: KnownNodes,
         invitation: Option<&RegionInvitation>,
     ) -> Result<Step, InitialiseError> {
-        let Known { mut nodes, in_use } = known;
+        let KnownNodes { mut nodes, in_use } = known;
         if membership.is_pinned(keys, invitation.and_then(invited_ledger))? {
             // A previous `init` may have been interrupted.
             let is_registered = !self.is_shared || in_use || !nodes.is_empty();
             return Ok(if is_registered { Step::Nothing } else { Step::Register });
         }
         nodes.extend(invitation.into_iter().flat_map(|invitation| invitation.nodes.clone()));
-        let Compiled { policy, federation, .. } = &membership.configured().compiled;
+        let CompiledConfig { policy, federation, .. } = &membership.configured().compiled;
         let arrival = Arrival {
             region: membership.number,
             identities: &federation.identities(),
@@ -314,7 +315,7 @@ impl Beginning {
             has_peers: membership.has_peers(),
             others_lost: self.others_lost,
             policy: federation.policy.digest,
-            configuration: Fixed(policy.own_digest),
+            configuration: FixedBytes(policy.own_digest),
         };
         Ok(match arrival.place()? {
             Place::Founds => Step::Found,
@@ -347,7 +348,7 @@ async fn join(
 /// well. Other machines can also reach an SQLite database later, after `exequatur store copy`.
 async fn register(
     membership: &Membership<'_>,
-    configured: &Configured,
+    configured: &LoadedConfig,
     keys: &dyn KeyStore,
     machine: &impl MemberMachine,
     place: &Location,
@@ -366,14 +367,14 @@ async fn register(
 
 /// Founds a ledger with this node as its only member. The node's identity must exist.
 async fn found_alone(
-    configured: &Configured,
+    configured: &LoadedConfig,
     keys: &dyn KeyStore,
     seams: &Seams,
     epoch: u32,
 ) -> Result<(), InitialiseError> {
     let membership = Membership::from_config(configured)?;
     let open = open_identity_with(&membership, keys)?;
-    let ledger = LedgerId { cluster: Fixed(draw(seams.entropy.as_ref())?), epoch };
+    let ledger = LedgerId { cluster: FixedBytes(draw(seams.entropy.as_ref())?), epoch };
     let (settings, now) = (membership.federation(), seams.clock.now());
     let genesis =
         make_genesis(open.region.as_ref(), settings, open.node.ticket, ledger, now).await?;
@@ -431,11 +432,11 @@ async fn take(
     place: &Location,
 ) -> Result<Option<Hold>, InitialiseError> {
     loop {
-        match within(RELEASED_WITHIN, machine.hold_database(place, Sharing::Alone)).await {
+        match within(RELEASED_WITHIN, machine.hold_database(place, SharingMode::Alone)).await {
             // The other node has just ended.
             Ok(Err(OpenError::Released { .. })) => {}
             Ok(taken) => return Ok(taken?),
-            Err(_late) => return Err(NoPlace::InUse.into()),
+            Err(_late) => return Err(PlacementError::InUse.into()),
         }
     }
 }
@@ -445,7 +446,7 @@ async fn take(
 /// # Errors
 /// Another process uses the SQLite file, or the database cannot be used.
 pub async fn has_database(
-    configured: &Configured,
+    configured: &LoadedConfig,
     machine: &impl MemberMachine,
 ) -> Result<bool, OpenError> {
     let place = location(&configured.compiled.settings, &configured.directory);

@@ -10,7 +10,7 @@ use std::{
 use exequatur_cluster::identity::{
     AnchorChange, AnchorError, AnchorStore, Anchors, ClusterDirectory, Contents, DirectoryError,
     DirectoryFacts, DirectoryState, FileAnchor, LedgerSignError, NodeIdentity, Pin, Rejoin,
-    SlotAnchor, StartRefused, build, draw_node_id, federation_digest, make_ticket,
+    SlotAnchor, StartRefusal, build, draw_node_id, federation_digest, make_ticket,
 };
 use exequatur_core::{
     fixed::Digest,
@@ -26,17 +26,17 @@ use exequatur_platform::{
     entropy::{Entropy, EntropyError},
     seams::Seams,
 };
-use exequatur_policy::config::{ClusterSettings, Compiled, FederationSettings};
+use exequatur_policy::config::{ClusterSettings, CompiledConfig, FederationSettings};
 use exequatur_verify::jose::Algorithm;
 
 use crate::{
-    configured::{Configured, resolve},
+    configured::{LoadedConfig, resolve},
     key_store::open_key_store,
 };
 
 /// The part of a configuration that makes a region a member of a federation.
 pub struct Membership<'c> {
-    configured: &'c Configured,
+    configured: &'c LoadedConfig,
     cluster: &'c ClusterSettings,
     /// The region's number in the ledger.
     pub number: RegionNumber,
@@ -58,7 +58,7 @@ pub struct OpenIdentity {
 
 /// The identity that `init` created or found.
 #[derive(Clone, Debug)]
-pub struct MadeIdentity {
+pub struct InitialisedIdentity {
     /// The node's ticket.
     pub ticket: NodeTicket,
     /// The region's identity.
@@ -95,7 +95,7 @@ pub enum IdentityError {
     )]
     NotMoved { path: PathBuf, source: io::Error },
     #[error(transparent)]
-    Refused(#[from] StartRefused),
+    Refused(#[from] StartRefusal),
     #[error("the region's identity key cannot sign the node's ticket")]
     Sign(#[from] LedgerSignError),
     #[error(
@@ -107,8 +107,8 @@ pub enum IdentityError {
 
 impl<'c> Membership<'c> {
     /// Returns the membership in this configuration.
-    pub fn from_config(configured: &'c Configured) -> Result<Self, IdentityError> {
-        let Compiled { policy, settings, federation, .. } = &configured.compiled;
+    pub fn from_config(configured: &'c LoadedConfig) -> Result<Self, IdentityError> {
+        let CompiledConfig { policy, settings, federation, .. } = &configured.compiled;
         let known = federation.regions.get(&policy.region).and_then(|region| region.number);
         let number = known.ok_or_else(|| IdentityError::NoNumber(policy.region.clone()))?;
         Ok(Self { configured, cluster: &settings.cluster, number })
@@ -120,7 +120,7 @@ impl<'c> Membership<'c> {
         self.configured.compiled.settings.listen.peer.is_some()
     }
 
-    pub(crate) const fn configured(&self) -> &'c Configured {
+    pub(crate) const fn configured(&self) -> &'c LoadedConfig {
         self.configured
     }
 
@@ -267,7 +267,7 @@ pub async fn initialise_identity(
     membership: &Membership<'_>,
     keys: &dyn KeyStore,
     entropy: &dyn Entropy,
-) -> Result<MadeIdentity, IdentityError> {
+) -> Result<InitialisedIdentity, IdentityError> {
     let (signer, region) = membership.region_key(keys)?;
     let directory = membership.directory();
     let made = match directory.contents()? {
@@ -303,22 +303,22 @@ pub async fn initialise_identity(
         if pinned {
             let place = missing.iter().map(|store| store.place()).collect::<Vec<_>>().join(", ");
             let rejoin = Rejoin::AnchorMissing { node: id };
-            return Err(StartRefused::Rejoin { place, rejoin }.into());
+            return Err(StartRefusal::Rejoin { place, rejoin }.into());
         }
         anchors.remember(&new_facts(&node, None), AnchorChange::Promise)?;
     }
-    Ok(MadeIdentity { ticket: node.ticket, region, made })
+    Ok(InitialisedIdentity { ticket: node.ticket, region, made })
 }
 
 /// Adds the region's identity key to the settings of the federation, if federation.toml has none
 /// for it. Without a key in the key store, nothing changes.
 pub fn with_own_identity(
-    mut configured: Configured,
+    mut configured: LoadedConfig,
     keys: &dyn KeyStore,
-) -> Result<Configured, KeyStoreError> {
+) -> Result<LoadedConfig, KeyStoreError> {
     let signer = keys.find(Purpose::Identity, IDENTITY_ALGORITHM)?;
     let ours = signer.and_then(|signer| IdentityKey::from_public(signer.public_key()));
-    let Compiled { policy, federation, .. } = &mut configured.compiled;
+    let CompiledConfig { policy, federation, .. } = &mut configured.compiled;
     let next = configured.next.as_mut().map(|next| &mut next.settings);
     for settings in std::iter::once(federation).chain(next) {
         if let Some(region) = settings.regions.get_mut(&policy.region) {
@@ -332,7 +332,7 @@ pub fn with_own_identity(
 ///
 /// # Errors
 /// `init` has not created the node.
-pub fn node_id(configured: &Configured) -> Result<NodeId, IdentityError> {
+pub fn node_id(configured: &LoadedConfig) -> Result<NodeId, IdentityError> {
     let directory = Membership::from_config(configured)?.directory();
     Ok(directory.open()?.ticket.description.node)
 }
@@ -411,7 +411,7 @@ fn refuse_wiped(
         None => Ok(()),
         Some(remembered) => {
             let (place, node) = (anchor.place(), remembered.node);
-            Err(StartRefused::Rejoin { place, rejoin: Rejoin::DirectoryMissing { node } }.into())
+            Err(StartRefusal::Rejoin { place, rejoin: Rejoin::DirectoryMissing { node } }.into())
         }
     }
 }

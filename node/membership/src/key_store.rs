@@ -11,7 +11,7 @@ use exequatur_keystore::{
 use exequatur_platform::seams::Seams;
 use exequatur_policy::config::KeyProvider;
 
-use crate::configured::{Configured, resolve};
+use crate::configured::{LoadedConfig, resolve};
 
 /// The settings for one type of key store.
 pub enum KeyStoreConfig {
@@ -21,8 +21,8 @@ pub enum KeyStoreConfig {
     Software(SoftwareConfig),
 }
 
-impl From<&Configured> for KeyStoreConfig {
-    fn from(configured: &Configured) -> Self {
+impl From<&LoadedConfig> for KeyStoreConfig {
+    fn from(configured: &LoadedConfig) -> Self {
         let (region, directory) = (&configured.compiled.policy.region, &configured.directory);
         match &configured.compiled.settings.keys.provider {
             KeyProvider::Software { file, passphrase_file } => Self::Software(SoftwareConfig {
@@ -49,7 +49,7 @@ impl From<&Configured> for KeyStoreConfig {
 
 /// Opens the key store in the settings. There is no fallback to another key store.
 pub fn open_key_store(
-    configured: &Configured,
+    configured: &LoadedConfig,
     seams: &Seams,
 ) -> Result<Arc<dyn KeyStore>, RegionKeysError> {
     let entropy = Arc::clone(&seams.entropy);

@@ -24,11 +24,13 @@ pub use cluster::{
 };
 pub use cluster_error::{ClusterError, ClusterFault, Restart};
 pub use configured::{
-    Configured, NextPolicy, RulesFile, location, log_binding, read_file, read_named_file, resolve,
+    LoadedConfig, NextPolicy, RulesFile, location, log_binding, read_file, read_named_file, resolve,
 };
-pub use founding::{Beginning, InitialiseError, MadeNode, has_database, initialise_node};
+pub use founding::{
+    FoundingGuard, InitialiseError, InitialisedNode, has_database, initialise_node,
+};
 pub use identity::{
-    IdentityError, MadeIdentity, Membership, OpenIdentity, initialise_identity, node_id,
+    IdentityError, InitialisedIdentity, Membership, OpenIdentity, initialise_identity, node_id,
     open_identity, open_identity_with, with_own_identity,
 };
 pub use key_store::{KeyStoreConfig, open_key_store};

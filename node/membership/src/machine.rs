@@ -14,10 +14,12 @@ use exequatur_core::region::RegionId;
 use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_keystore::KeyStore;
 use exequatur_platform::{net::listener::Listener, seams::Seams, telemetry::metrics::Metrics};
-use exequatur_store::{Binding, Entrance, Hold, Location, Occupants, OpenError, Sharing, Store};
+use exequatur_store::{
+    Binding, FoundingLock, Hold, Location, OpenError, RegionNodes, SharingMode, Store,
+};
 use tokio::runtime::Runtime;
 
-use crate::{cluster_error::ClusterError, configured::Configured};
+use crate::{cluster_error::ClusterError, configured::LoadedConfig};
 
 /// The machine that consensus runs on. A simulator provides its own.
 pub trait MemberMachine: Send + Sync + 'static {
@@ -40,14 +42,14 @@ pub trait MemberMachine: Send + Sync + 'static {
     ) -> impl Future<Output = io::Result<(Self::Listener, SocketAddr)>> + Send;
 
     /// Opens the key store that the settings name.
-    fn open_keys(&self, configured: &Configured) -> Result<Arc<dyn KeyStore>, RegionKeysError>;
+    fn open_keys(&self, configured: &LoadedConfig) -> Result<Arc<dyn KeyStore>, RegionKeysError>;
 
     /// Takes the lock that one machine has while it begins to use the region's database, if the
     /// database has one.
     fn enter_database(
         &self,
         location: &Location,
-    ) -> impl Future<Output = Result<Option<Entrance>, OpenError>>;
+    ) -> impl Future<Output = Result<Option<FoundingLock>, OpenError>>;
 
     /// Returns the nodes in the region's database. Only with the lock `entrance` does the result
     /// show whether one of them uses the database now.
@@ -55,8 +57,8 @@ pub trait MemberMachine: Send + Sync + 'static {
         &self,
         location: &Location,
         region: &RegionId,
-        entrance: Option<&mut Entrance>,
-    ) -> impl Future<Output = Result<Occupants, OpenError>>;
+        entrance: Option<&mut FoundingLock>,
+    ) -> impl Future<Output = Result<RegionNodes, OpenError>>;
 
     /// Returns true if the region's database exists, with any logs and of any version.
     ///
@@ -84,7 +86,7 @@ pub trait MemberMachine: Send + Sync + 'static {
     fn hold_database(
         &self,
         location: &Location,
-        sharing: Sharing,
+        sharing: SharingMode,
     ) -> impl Future<Output = Result<Option<Hold>, OpenError>>;
 
     /// Opens the region's database for writing by this node.

@@ -23,7 +23,7 @@ use exequatur_policy::config::{
 use exequatur_store::{OpenError, StoreError, StoredRegistration};
 
 use crate::{
-    configured::{Configured, location, log_binding},
+    configured::{LoadedConfig, location, log_binding},
     identity::{IdentityError, Membership, OpenIdentity, open_identity_with, with_own_identity},
     machine::MemberMachine,
     registry::{RegisterError, Registry, reachable_at, registrations},
@@ -124,17 +124,17 @@ pub struct Admission {
 }
 
 /// This region's part of the federation, as one of its machines knows it.
-struct Own {
-    configured: Configured,
+struct OwnMembership {
+    configured: LoadedConfig,
     open: OpenIdentity,
     number: RegionNumber,
     in_force: SourceFile,
     nodes: Vec<Registration>,
 }
 
-impl Own {
+impl OwnMembership {
     async fn open(
-        configured: &Configured,
+        configured: &LoadedConfig,
         keys: &dyn KeyStore,
         machine: &impl MemberMachine,
     ) -> Result<Self, NewRegionFault> {
@@ -167,12 +167,12 @@ impl Own {
 
 /// Returns an invite for a region.
 pub async fn invite_region(
-    configured: &Configured,
+    configured: &LoadedConfig,
     keys: &dyn KeyStore,
     machine: &impl MemberMachine,
     region: InvitedRegion,
 ) -> Result<RegionInvite, NewRegionFault> {
-    let own = Own::open(configured, keys, machine).await?;
+    let own = OwnMembership::open(configured, keys, machine).await?;
     let pin = own.open.pin.ok_or(NewRegionFault::NotPinned)?;
     let InvitedRegion { name, number, jurisdiction, issuer, users } = region;
     let number = number.or_else(|| own.next_number()).ok_or(NewRegionFault::NoNumber)?;
@@ -206,12 +206,12 @@ pub async fn invite_region(
 
 /// Checks a region's request, and returns the policy that admits the region. Nothing is changed.
 pub async fn examine_request(
-    configured: &Configured,
+    configured: &LoadedConfig,
     keys: &dyn KeyStore,
     machine: &impl MemberMachine,
     request: RegionRequest,
 ) -> Result<Admission, NewRegionFault> {
-    let own = Own::open(configured, keys, machine).await?;
+    let own = OwnMembership::open(configured, keys, machine).await?;
     let pin = own.open.pin.ok_or(NewRegionFault::NotPinned)?;
     let checked = request.check(&HostFederation {
         federation: federation_digest(&own.configured.compiled.federation.name),
@@ -265,11 +265,11 @@ fn admitted_by(policy: &SourceFile, applicant: &Applicant) -> Option<PolicyVersi
 
 /// Returns the configuration of an invited region with the policy that admits it.
 pub(crate) async fn with_invitation(
-    configured: Configured,
+    configured: LoadedConfig,
     invite: &RegionInvite,
     keys: &dyn KeyStore,
     now: UnixTime,
-) -> Result<Configured, NewRegionFault> {
+) -> Result<LoadedConfig, NewRegionFault> {
     invite.check(now)?;
     let RegionInvitation { region, federation, .. } = &invite.invitation;
     let here = configured.compiled.policy.region.as_str();
@@ -284,13 +284,13 @@ pub(crate) async fn with_invitation(
     let (_, identity) = Membership::from_config(&configured)?.region_key(keys)?;
     let policy = with_identity(&federation_file(federation), &region.name, &identity)?.text;
     let compiled = compiled_with(&configured, &policy).map_err(NewRegionFault::RegionFile)?;
-    Ok(Configured { compiled, federation_text: policy, ..configured })
+    Ok(LoadedConfig { compiled, federation_text: policy, ..configured })
 }
 
 /// Registers the first node of an invited region, and returns the region's request.
 pub(crate) async fn ask_to_join(
     membership: &Membership<'_>,
-    configured: &Configured,
+    configured: &LoadedConfig,
     keys: &dyn KeyStore,
     machine: &impl MemberMachine,
     invitation: RegionInvitation,

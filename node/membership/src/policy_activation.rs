@@ -13,9 +13,9 @@ use std::{
 
 use exequatur_cluster::consensus::{Consensus, Gossip, SharedLedger, control::ControlError};
 use exequatur_core::fixed::Digest;
-use exequatur_ledger::{Ledger, Objection, PolicyVersion, Staged};
+use exequatur_ledger::{Ledger, Objection, PolicyVersion, StagedPolicy};
 use exequatur_platform::{
-    blocking::{self, Blocking},
+    blocking::{self, BlockingExecutor},
     error_chain::with_causes,
     private_file::PrivateFileError,
     sync::lock,
@@ -29,7 +29,7 @@ use tokio::{
 
 use crate::{
     cluster_error::Restart,
-    configured::{Configured, NextPolicy},
+    configured::{LoadedConfig, NextPolicy},
     identity::{IdentityError, Membership},
     stored_policies::{StoredPolicies, compiled_with, federation_file},
 };
@@ -61,7 +61,7 @@ const IN_FORCE_MAX: Duration = Duration::from_secs(3);
 /// The policies that a node starts with.
 pub(crate) struct Policies {
     texts: Arc<Texts>,
-    configured: Arc<Configured>,
+    configured: Arc<LoadedConfig>,
     gossip: Gossip,
 }
 
@@ -74,7 +74,7 @@ struct Texts {
 }
 
 impl Policies {
-    pub(crate) fn new(configured: &Configured, gossip: Gossip) -> Result<Self, IdentityError> {
+    pub(crate) fn new(configured: &LoadedConfig, gossip: Gossip) -> Result<Self, IdentityError> {
         let (policy, text) =
             (configured.compiled.federation.policy.digest, &configured.federation_text);
         gossip.keep_policy(policy, text);
@@ -96,7 +96,7 @@ impl Policies {
         self,
         consensus: &Arc<Consensus>,
         restarts: watch::Sender<Option<Restart>>,
-        blocking: &Arc<dyn Blocking>,
+        blocking: &Arc<dyn BlockingExecutor>,
     ) -> PolicyActivation {
         let Self { texts, configured, gossip } = self;
         let (consensus, blocking) = (Arc::clone(consensus), Arc::clone(blocking));
@@ -137,7 +137,7 @@ impl Texts {
     async fn save_with_retries(
         self: &Arc<Self>,
         policy: Digest,
-        blocking: &Arc<dyn Blocking>,
+        blocking: &Arc<dyn BlockingExecutor>,
         report: impl Fn(Option<String>),
     ) -> bool {
         let mut reported = None;
@@ -171,12 +171,12 @@ pub struct PolicyActivation {
     consensus: Arc<Consensus>,
     texts: Arc<Texts>,
     /// The configuration with the policy that the node applies.
-    configured: Arc<Configured>,
+    configured: Arc<LoadedConfig>,
     gossip: Gossip,
     /// A signal that the node must be restarted.
     restarts: watch::Sender<Option<Restart>>,
     /// Runs the access to files, which must not delay the heartbeats of Raft.
-    blocking: Arc<dyn Blocking>,
+    blocking: Arc<dyn BlockingExecutor>,
 }
 
 impl PolicyActivation {
@@ -315,7 +315,7 @@ impl PolicyActivation {
     }
 
     /// Saves a policy that the region accepts, and returns what the ledger needs of it.
-    async fn save(&self, next: NextPolicy) -> Result<Staged, ControlError> {
+    async fn save(&self, next: NextPolicy) -> Result<StagedPolicy, ControlError> {
         let policy = next.settings.policy;
         let regions = next.settings.regions_table();
         let regions = regions.map_err(|error| ControlError::Local(with_causes(&error)))?;
@@ -328,7 +328,7 @@ impl PolicyActivation {
             Ok(())
         })
         .await?;
-        Ok(Staged { policy, regions })
+        Ok(StagedPolicy { policy, regions })
     }
 
     /// Activates a version of the policy, once operators of the other regions have done the same.
@@ -368,7 +368,7 @@ impl PolicyActivation {
         if is_staged {
             let regions = own.regions_table();
             let regions = regions.map_err(|error| ControlError::Local(with_causes(&error)))?;
-            self.consensus.stage_policy(Staged { policy: own.policy, regions }).await?;
+            self.consensus.stage_policy(StagedPolicy { policy: own.policy, regions }).await?;
         }
         // A command that was interrupted has saved a policy that the region never staged.
         let texts = Arc::clone(&self.texts);
@@ -469,7 +469,7 @@ fn first_valid<T, E>(
 }
 
 /// Checks that this node can apply a policy with its region file.
-fn validate_policy(configured: &Configured, text: String) -> Result<NextPolicy, ControlError> {
+fn validate_policy(configured: &LoadedConfig, text: String) -> Result<NextPolicy, ControlError> {
     let next = compiled_with(configured, &text).map_err(|error| {
         ControlError::Local(format!("this region cannot apply the policy: {error}"))
     })?;
@@ -493,13 +493,13 @@ fn keeps_own_settings(own: &FederationSettings, next: &FederationSettings) -> bo
 mod tests {
     use std::{collections::BTreeMap, fs, path::PathBuf};
 
-    use exequatur_core::fixed::Fixed;
+    use exequatur_core::fixed::FixedBytes;
     use exequatur_platform::blocking::BlockingPool;
 
     use super::*;
 
     fn texts(directory: PathBuf) -> Arc<Texts> {
-        let policy = PolicyVersion { digest: Fixed([2; 32]), version: 2 };
+        let policy = PolicyVersion { digest: FixedBytes([2; 32]), version: 2 };
         let settings = FederationSettings {
             name: "example".to_owned(),
             policy,
@@ -509,14 +509,14 @@ mod tests {
         let next = NextPolicy { settings, text: "version 2".to_owned(), is_accepted: false };
         Arc::new(Texts {
             kept: StoredPolicies::new(directory),
-            own: (Fixed([1; 32]), "version 1".to_owned()),
+            own: (FixedBytes([1; 32]), "version 1".to_owned()),
             next: Mutex::new(Some(next)),
         })
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_policy_is_saved_as_soon_as_the_disk_allows_it() {
-        let blocking: Arc<dyn Blocking> = Arc::new(BlockingPool);
+        let blocking: Arc<dyn BlockingExecutor> = Arc::new(BlockingPool);
         for (policy, text, is_new) in [([1; 32], "version 1", false), ([2; 32], "version 2", true)]
         {
             let directory = tempfile::tempdir().unwrap();
@@ -531,7 +531,10 @@ mod tests {
                 }
                 reports.lock().unwrap().push(problem.is_some());
             };
-            assert_eq!(texts.save_with_retries(Fixed(policy), &blocking, report).await, is_new);
+            assert_eq!(
+                texts.save_with_retries(FixedBytes(policy), &blocking, report).await,
+                is_new
+            );
             assert_eq!(*reports.lock().unwrap(), [true, false]);
             assert_eq!(texts.kept.in_force().unwrap().unwrap().text, text);
         }
@@ -539,7 +542,7 @@ mod tests {
 
     #[test]
     fn no_policy_is_accepted_if_regions_have_different_ones_with_its_version() {
-        let policy = |digest| PolicyVersion { digest: Fixed([digest; 32]), version: 2 };
+        let policy = |digest| PolicyVersion { digest: FixedBytes([digest; 32]), version: 2 };
         assert_eq!(common_staged_policy(Vec::new(), 1), Ok(None));
         assert_eq!(common_staged_policy(vec![policy(1), policy(1)], 1), Ok(Some(policy(1))));
         assert!(common_staged_policy(vec![policy(1), policy(2)], 1).is_err());

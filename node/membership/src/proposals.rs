@@ -13,7 +13,7 @@ use exequatur_core::{fixed::Digest, time::Ttl};
 use exequatur_issuance::{audit::AuditLog, drills::Drills, keyring::KeyRing};
 use exequatur_ledger::{
     AcknowledgeKey, ActivateKey, Command, DrillWitness, Join, KeyThumbprint, Kind, Ledger, Outcome,
-    Own, PublishKey, RetireKey, ReturnDelay, Staged,
+    OwnState, PublishKey, RetireKey, ReturnDelay, StagedPolicy,
     membership::{LEVELS, NodeTicket},
 };
 use exequatur_platform::{
@@ -48,26 +48,26 @@ enum End {
 }
 
 /// The subject of a command. A repeated command has the same subject, even if its times differ.
-type Matter = (Kind, Option<KeyThumbprint>);
+type CommandSubject = (Kind, Option<KeyThumbprint>);
 
 /// The refused commands, with the times at which they were refused. Other commands do not wait for
 /// them.
 #[derive(Default)]
-struct LeftAlone(BTreeMap<Matter, Instant>);
+struct RefusedCommands(BTreeMap<CommandSubject, Instant>);
 
-impl LeftAlone {
+impl RefusedCommands {
     /// Returns those of the due commands that may be proposed now.
     fn retain_proposable(&mut self, due: Vec<Command>) -> Vec<Command> {
         self.0.retain(|_, since| since.elapsed() < REFUSED_PAUSE);
         due.into_iter().filter(|command| !self.0.contains_key(&command_subject(command))).collect()
     }
 
-    fn note(&mut self, refused: Matter) {
+    fn note(&mut self, refused: CommandSubject) {
         self.0.insert(refused, Instant::now());
     }
 }
 
-fn command_subject(command: &Command) -> Matter {
+fn command_subject(command: &Command) -> CommandSubject {
     let kid = if let Command::PublishKey(PublishKey { kid, .. })
     | Command::AcknowledgeKey(AcknowledgeKey { kid, .. })
     | Command::ActivateKey(ActivateKey { kid })
@@ -95,7 +95,7 @@ pub struct RequiredProposals {
     /// The digest of the region's configuration.
     pub configuration: Digest,
     /// The policy in `federation.toml`.
-    pub policy: Staged,
+    pub policy: StagedPolicy,
     /// The drill that runs on this node.
     pub drills: Arc<Drills>,
     /// The audit log. The region returns to service only while it can be written.
@@ -107,7 +107,7 @@ impl RequiredProposals {
     pub async fn run(self) {
         let mut announced = false;
         let mut renewed = None;
-        let mut left_alone = LeftAlone::default();
+        let mut left_alone = RefusedCommands::default();
         let mut witness = DrillWitness::default();
         let mut confirmed_at = self.clock.monotonic();
         loop {
@@ -116,7 +116,7 @@ impl RequiredProposals {
             let ledger = self.consensus.ledger();
             // Only one machine may have a new file, so the policy in force withdraws no other one.
             let is_news = self.policy.policy != ledger.policy();
-            let own = Own {
+            let own = OwnState {
                 bearer: self.consensus.own(),
                 keys: &keys,
                 rotate_every: self.rotate_every,
@@ -138,7 +138,8 @@ impl RequiredProposals {
             // federation requires dozens.
             let in_progress = iter(left_alone.retain_proposable(due))
                 .map(|command| async { (command_subject(&command), self.propose(command).await) });
-            let ends: Vec<(Matter, End)> = in_progress.buffer_unordered(TOGETHER).collect().await;
+            let ends: Vec<(CommandSubject, End)> =
+                in_progress.buffer_unordered(TOGETHER).collect().await;
             let held = ends.iter().filter(|(_, end)| *end == End::Committed).count();
             let failed = held < owed;
             // With other nodes, this one may not have applied the committed commands yet.
@@ -213,16 +214,16 @@ impl RequiredProposals {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_core::fixed::Fixed;
+    use exequatur_core::fixed::FixedBytes;
     use exequatur_ledger::Tick;
 
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn what_is_refused_waits_alone() {
-        let activate = |kid| Command::ActivateKey(ActivateKey { kid: Fixed([kid; 32]) });
+        let activate = |kid| Command::ActivateKey(ActivateKey { kid: FixedBytes([kid; 32]) });
         let due = || vec![activate(1), activate(2), Command::Tick(Tick {})];
-        let mut left_alone = LeftAlone::default();
+        let mut left_alone = RefusedCommands::default();
         assert_eq!(left_alone.retain_proposable(due()), due());
         left_alone.note(command_subject(&activate(1)));
         assert_eq!(left_alone.retain_proposable(due()), due()[1..]);

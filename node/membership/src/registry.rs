@@ -15,7 +15,7 @@ use exequatur_cluster::{
     peer::{NodeEntry, RegisteredNodes},
 };
 use exequatur_core::{
-    fixed::Fixed,
+    fixed::FixedBytes,
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
@@ -29,13 +29,13 @@ use exequatur_platform::{
     failpoint,
     sync::lock,
 };
-use exequatur_policy::config::{Compiled, FederationSettings};
+use exequatur_policy::config::{CompiledConfig, FederationSettings};
 use exequatur_revocation::ViewAge;
 use exequatur_store::{OpenError, Store, StoreError, StoredRegistration, local_address};
 use tokio::sync::watch;
 
 use crate::{
-    configured::{Configured, location},
+    configured::{LoadedConfig, location},
     identity::OpenIdentity,
     known_regions::KnownRegions,
     machine::MemberMachine,
@@ -90,12 +90,12 @@ pub struct Registry {
 
 impl Registry {
     pub(crate) fn new(
-        configured: &Configured,
+        configured: &LoadedConfig,
         open: &OpenIdentity,
         pin: &Pin,
         clock: &Arc<dyn Clock>,
     ) -> Self {
-        let Compiled { policy, settings, federation, .. } = &configured.compiled;
+        let CompiledConfig { policy, settings, federation, .. } = &configured.compiled;
         let own = RegisteredNode {
             ticket: open.node.ticket,
             cluster: pin.ledger.cluster,
@@ -103,7 +103,7 @@ impl Registry {
             genesis: pin.genesis,
             address: String::new(),
             policy: federation.policy.digest,
-            configuration: Fixed(policy.own_digest),
+            configuration: FixedBytes(policy.own_digest),
             registered_at: clock.now(),
         };
         Self {
@@ -375,7 +375,7 @@ fn is_accepted(
 /// Returns the address at which other nodes reach this one, or `None` if it has no peer port or
 /// does not know its address.
 pub async fn own_address(
-    configured: &Configured,
+    configured: &LoadedConfig,
     consensus: &Consensus,
     peer: Option<SocketAddr>,
 ) -> Option<String> {
@@ -390,7 +390,7 @@ pub async fn own_address(
 }
 
 /// Returns the address at which other nodes reach the peer port of this machine, if it is known.
-pub(crate) async fn reachable_at(configured: &Configured, peer: SocketAddr) -> Option<String> {
+pub(crate) async fn reachable_at(configured: &LoadedConfig, peer: SocketAddr) -> Option<String> {
     let settings = &configured.compiled.settings;
     if let Some(address) = &settings.cluster.address {
         return Some(address.clone());
@@ -405,10 +405,10 @@ pub(crate) async fn reachable_at(configured: &Configured, peer: SocketAddr) -> O
 /// Returns the registrations in the region's database that the identity keys of their regions have
 /// signed. The region's identity key must be in the settings. The node may be running.
 pub async fn registrations(
-    configured: &Configured,
+    configured: &LoadedConfig,
     machine: &impl MemberMachine,
 ) -> Result<Vec<Registration>, OpenError> {
-    let Compiled { policy, settings, federation, .. } = &configured.compiled;
+    let CompiledConfig { policy, settings, federation, .. } = &configured.compiled;
     let place = location(settings, &configured.directory);
     let documents = machine.region_nodes(&place, &policy.region, None).await?.registrations;
     Ok(KnownRegions::new(federation).verified(documents.iter().map(Vec::as_slice)))
@@ -443,21 +443,21 @@ mod tests {
         RegisteredNode {
             ticket: NodeTicket {
                 description: NodeDescription {
-                    federation: Fixed([0; 32]),
+                    federation: FixedBytes([0; 32]),
                     region: RegionNumber::new(1).unwrap(),
                     node: NodeId::new(id).unwrap(),
-                    key: IdentityKey::Ed25519(Fixed([0; 32])),
+                    key: IdentityKey::Ed25519(FixedBytes([0; 32])),
                     levels: LEVELS,
                     build: build(),
                 },
-                signature: Fixed([0; 64]),
+                signature: FixedBytes([0; 64]),
             },
-            cluster: Fixed([0; 16]),
+            cluster: FixedBytes([0; 16]),
             epoch: 0,
-            genesis: Fixed([0; 32]),
+            genesis: FixedBytes([0; 32]),
             address: address.to_owned(),
-            policy: Fixed([0; 32]),
-            configuration: Fixed([0; 32]),
+            policy: FixedBytes([0; 32]),
+            configuration: FixedBytes([0; 32]),
             registered_at: UnixTime::from_seconds(7),
         }
     }
@@ -474,14 +474,14 @@ mod tests {
     }
 
     fn stored(node: RegisteredNode) -> StoredRegistration {
-        let (id, registration) = (node.id(), Registration { node, signature: Fixed([0; 64]) });
+        let (id, registration) = (node.id(), Registration { node, signature: FixedBytes([0; 64]) });
         StoredRegistration { node: id.bits(), document: registration.seal() }
     }
 
     #[test]
     fn a_row_without_the_signature_of_its_region_or_under_another_id_is_forged() {
         let name = RegionId::new("eu-central").unwrap();
-        let identity = IdentityKey::Ed25519(Fixed([7; 32]));
+        let identity = IdentityKey::Ed25519(FixedBytes([7; 32]));
         let regions = KnownRegions([(number(1), (name, identity))].into());
         let of_unknown_region = stored(registered(1, 2, 7));
         assert!(regions.is_authentic(&of_unknown_region));
@@ -504,7 +504,7 @@ mod tests {
             registered(2, 1, 7),
             registered(2, 2, 68),
             RegisteredNode { epoch: 9, ..right.clone() },
-            RegisteredNode { genesis: Fixed([9; 32]), ..right },
+            RegisteredNode { genesis: FixedBytes([9; 32]), ..right },
         ] {
             assert!(!is_right(&wrong), "{wrong:?}");
         }

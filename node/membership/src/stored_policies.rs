@@ -6,11 +6,11 @@ use std::{fs, io, path::PathBuf};
 use exequatur_ledger::PolicyVersion;
 use exequatur_platform::private_file::{self, PrivateFileError, Replacement};
 use exequatur_policy::config::{
-    Compiled, Diagnostic, Severity, SourceFile, compile, compile_federation,
+    CompiledConfig, Diagnostic, Severity, SourceFile, compile, compile_federation,
 };
 use exequatur_store::ROLLOUT_FILE;
 
-use crate::configured::{Configured, NextPolicy, read_named_file};
+use crate::configured::{LoadedConfig, NextPolicy, read_named_file};
 
 /// The file with the text of the policy in force, in the directory of the node.
 const IN_FORCE: &str = "policy.toml";
@@ -139,7 +139,10 @@ pub(crate) fn federation_file(text: &str) -> SourceFile {
 }
 
 /// Compiles the region file with another `federation.toml`, or returns the first error in them.
-pub(crate) fn compiled_with(configured: &Configured, federation: &str) -> Result<Compiled, String> {
+pub(crate) fn compiled_with(
+    configured: &LoadedConfig,
+    federation: &str,
+) -> Result<CompiledConfig, String> {
     let region =
         SourceFile { name: "region.toml".to_owned(), text: configured.region_text.clone() };
     let read = |path: &str| read_named_file(&configured.directory, path);

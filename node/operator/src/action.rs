@@ -4,7 +4,7 @@ use std::fmt;
 
 use exequatur_cluster::consensus::control::{Cluster, ControlError, RegionChange};
 use exequatur_core::{
-    fixed::{Digest, Fixed},
+    fixed::{Digest, FixedBytes},
     region::RegionId,
     time::Ttl,
 };
@@ -16,7 +16,7 @@ use exequatur_policy::{
 };
 
 use super::{
-    cause::{Cause, Unmet},
+    cause::{ActionFailure, Cause},
     convert,
     wire::{self, act_request::Action as Message},
 };
@@ -52,7 +52,7 @@ pub(super) enum Order {
 
 /// What an action returns to its operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Returned {
+pub(super) struct ActionOutput {
     /// The statement that another region has signed.
     pub(super) statement: Option<String>,
 }
@@ -114,11 +114,11 @@ impl Order {
         self,
         cluster: &dyn Cluster,
         operator: &str,
-    ) -> Result<Returned, ControlError> {
+    ) -> Result<ActionOutput, ControlError> {
         match self {
             Self::Attest { digest, by: region } => {
                 let statement = Some(cluster.attest_in(region, digest).await?);
-                return Ok(Returned { statement });
+                return Ok(ActionOutput { statement });
             }
             Self::Remove(node) => cluster.remove(node).await,
             Self::TransferLeader(to) => cluster.transfer_leader(to).await,
@@ -138,12 +138,12 @@ impl Order {
             // The audit record is the whole effect of this action.
             Self::HandOver(..) => Ok(()),
         }?;
-        Ok(Returned::default())
+        Ok(ActionOutput::default())
     }
 }
 
 /// Parses an action. Its kind is known even if its details are invalid.
-pub(super) fn read(message: Message) -> (Action, Result<Order, Unmet>) {
+pub(super) fn read(message: Message) -> (Action, Result<Order, ActionFailure>) {
     match message {
         Message::Remove(node) => (Action::Remove, self::node(node).map(Order::Remove)),
         Message::TransferLeader(to) => {
@@ -177,25 +177,25 @@ pub(super) fn read(message: Message) -> (Action, Result<Order, Unmet>) {
     }
 }
 
-fn hand_over(action: Action, keys: String) -> (Action, Result<Order, Unmet>) {
+fn hand_over(action: Action, keys: String) -> (Action, Result<Order, ActionFailure>) {
     let is_line = !keys.is_empty() && !keys.contains(char::is_control);
     let order = is_line.then_some(Order::HandOver(action, keys));
     (action, order.ok_or_else(|| malformed("one line of text must name the keys")))
 }
 
-fn malformed(message: impl fmt::Display) -> Unmet {
-    Unmet::new(Cause::Malformed, message)
+fn malformed(message: impl fmt::Display) -> ActionFailure {
+    ActionFailure::new(Cause::Malformed, message)
 }
 
-fn region(name: &str) -> Result<RegionId, Unmet> {
+fn region(name: &str) -> Result<RegionId, ActionFailure> {
     RegionId::new(name).map_err(malformed)
 }
 
-fn node(bits: u64) -> Result<NodeId, Unmet> {
+fn node(bits: u64) -> Result<NodeId, ActionFailure> {
     NodeId::new(bits).ok_or_else(|| malformed("the request names no node"))
 }
 
-fn roll_out(message: wire::RollOut) -> Result<Order, Unmet> {
+fn roll_out(message: wire::RollOut) -> Result<Order, ActionFailure> {
     let wire::RollOut { version, share, refusals_max, delay_us_max, errors_max } = message;
     let hundredths = |number: u32| {
         let number = u16::try_from(number).ok().filter(|number| *number <= BUCKETS);
@@ -212,7 +212,7 @@ fn roll_out(message: wire::RollOut) -> Result<Order, Unmet> {
     Ok(Order::RollOut { version, share: hundredths(share)?, limits })
 }
 
-fn set_region(message: &wire::RegionChange) -> Result<Order, Unmet> {
+fn set_region(message: &wire::RegionChange) -> Result<Order, ActionFailure> {
     let state = match message.state() {
         wire::RegionState::Active => RegionState::Active,
         wire::RegionState::Draining => RegionState::Draining,
@@ -228,14 +228,14 @@ fn set_region(message: &wire::RegionChange) -> Result<Order, Unmet> {
     Ok(Order::SetRegion(RegionChange { region: region(&message.region)?, state, stand_in }))
 }
 
-fn attest(message: &wire::Attestation) -> Result<Order, Unmet> {
+fn attest(message: &wire::Attestation) -> Result<Order, ActionFailure> {
     let by = region(&message.region)?;
-    let digest = message.digest.as_ref().try_into().map(Fixed);
+    let digest = message.digest.as_ref().try_into().map(FixedBytes);
     Ok(Order::Attest { digest: digest.map_err(|_| malformed("a digest has 32 bytes"))?, by })
 }
 
 /// Parses the plan of a drill.
-pub(super) fn drill_plan(message: &wire::DrillPlan) -> Result<DrillPlan, Unmet> {
+pub(super) fn drill_plan(message: &wire::DrillPlan) -> Result<DrillPlan, ActionFailure> {
     let drill = convert::read_drill(message.drill());
     let drill = drill.ok_or_else(|| malformed("the request names no drill"))?;
     let max = drill.length_max().seconds();

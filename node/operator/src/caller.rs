@@ -2,13 +2,17 @@
 //! socket, or by the only SAN URI of the client certificate. `exequatur_policy::operator` maps the
 //! caller to a role.
 
-use exequatur_platform::net::listener::{Remote, RemoteOrigin};
+use exequatur_platform::net::listener::{RemoteOrigin, RemotePeer};
 use exequatur_policy::operator::{NoRole, Operator, Roles};
 use rustls_pki_types::CertificateDer;
 use x509_parser::{extensions::GeneralName, prelude::X509Certificate};
 
 /// Returns the operator at the other end of a connection.
-pub(super) fn operator(remote: &Remote, roles: &Roles, own_uid: u32) -> Result<Operator, NoRole> {
+pub(super) fn operator(
+    remote: &RemotePeer,
+    roles: &Roles,
+    own_uid: u32,
+) -> Result<Operator, NoRole> {
     match remote.origin {
         RemoteOrigin::Local { uid } => Operator::local(uid, own_uid),
         RemoteOrigin::Network(_) => {

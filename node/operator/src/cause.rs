@@ -51,7 +51,7 @@ pub enum Cause {
 
 /// A cause with a message for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Unmet {
+pub(super) struct ActionFailure {
     pub(super) cause: Cause,
     pub(super) message: String,
 }
@@ -113,13 +113,13 @@ impl Cause {
     }
 }
 
-impl Unmet {
+impl ActionFailure {
     pub(super) fn new(cause: Cause, message: impl fmt::Display) -> Self {
         Self { cause, message: format!("{message}") }
     }
 }
 
-impl From<ControlError> for Unmet {
+impl From<ControlError> for ActionFailure {
     fn from(error: ControlError) -> Self {
         let cause = match &error {
             ControlError::NotLeader { .. } => Cause::NotLeader,
@@ -151,8 +151,8 @@ impl From<ControlError> for Unmet {
     }
 }
 
-impl From<Unmet> for Status {
-    fn from(Unmet { cause, message }: Unmet) -> Self {
+impl From<ActionFailure> for Status {
+    fn from(ActionFailure { cause, message }: ActionFailure) -> Self {
         let (id, code) = cause.id_and_code();
         let mut status = Self::new(code, message);
         status.metadata_mut().insert(KEY, MetadataValue::from_static(id));
@@ -169,7 +169,7 @@ mod tests {
     #[test]
     fn every_cause_survives_the_journey() {
         for cause in Cause::ALL {
-            assert_eq!(Cause::from_status(&Unmet::new(cause, "why").into()), Some(cause));
+            assert_eq!(Cause::from_status(&ActionFailure::new(cause, "why").into()), Some(cause));
         }
         let ids: BTreeSet<&str> = Cause::ALL.map(Cause::as_str).into();
         assert_eq!(ids.len(), Cause::ALL.len());

@@ -8,8 +8,8 @@ use exequatur_policy::{drill::DrillPlan, rollout::StopLimits};
 use tonic::{Response, Status, transport::Channel};
 
 use super::{
-    Cause, ConnectError, OperatorEndpoint, OperatorRequestId, RequestedRevocation, Revoked,
-    connect, convert,
+    Cause, ConnectError, OperatorEndpoint, OperatorRequestId, RequestedRevocation,
+    RevocationReceipt, connect, convert,
     wire::{self, act_request::Action, admin_client::AdminClient as Stub},
 };
 
@@ -42,7 +42,7 @@ pub enum CallError {
 
 /// An action that was carried out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Done {
+pub struct ActionReceipt {
     /// True if an earlier request with the same id had already done it.
     pub repeated: bool,
 }
@@ -75,7 +75,11 @@ impl AdminClient {
     }
 
     /// Removes a node permanently.
-    pub async fn remove(&mut self, id: OperatorRequestId, node: NodeId) -> Result<Done, CallError> {
+    pub async fn remove(
+        &mut self,
+        id: OperatorRequestId,
+        node: NodeId,
+    ) -> Result<ActionReceipt, CallError> {
         self.done(id, Action::Remove(node.bits())).await
     }
 
@@ -84,12 +88,12 @@ impl AdminClient {
         &mut self,
         id: OperatorRequestId,
         to: Option<NodeId>,
-    ) -> Result<Done, CallError> {
+    ) -> Result<ActionReceipt, CallError> {
         self.done(id, Action::TransferLeader(to.map_or(0, NodeId::bits))).await
     }
 
     /// Prepares the node to stop.
-    pub async fn drain(&mut self, id: OperatorRequestId) -> Result<Done, CallError> {
+    pub async fn drain(&mut self, id: OperatorRequestId) -> Result<ActionReceipt, CallError> {
         self.done(id, Action::Drain(wire::Empty {})).await
     }
 
@@ -103,7 +107,7 @@ impl AdminClient {
     }
 
     /// Writes a snapshot.
-    pub async fn snapshot(&mut self, id: OperatorRequestId) -> Result<Done, CallError> {
+    pub async fn snapshot(&mut self, id: OperatorRequestId) -> Result<ActionReceipt, CallError> {
         self.done(id, Action::Snapshot(wire::Empty {})).await
     }
 
@@ -112,7 +116,7 @@ impl AdminClient {
         &mut self,
         id: OperatorRequestId,
         version: u64,
-    ) -> Result<Done, CallError> {
+    ) -> Result<ActionReceipt, CallError> {
         self.done(id, Action::ActivatePolicy(version)).await
     }
 
@@ -121,12 +125,12 @@ impl AdminClient {
         &mut self,
         id: OperatorRequestId,
         level: u16,
-    ) -> Result<Done, CallError> {
+    ) -> Result<ActionReceipt, CallError> {
         self.done(id, Action::RaiseLevel(level.into())).await
     }
 
     /// Starts a new audit log in place of a halted one.
-    pub async fn new_origin(&mut self, id: OperatorRequestId) -> Result<Done, CallError> {
+    pub async fn new_origin(&mut self, id: OperatorRequestId) -> Result<ActionReceipt, CallError> {
         self.done(id, Action::NewOrigin(wire::Empty {})).await
     }
 
@@ -135,7 +139,7 @@ impl AdminClient {
         &mut self,
         id: OperatorRequestId,
         change: &RegionChange,
-    ) -> Result<Done, CallError> {
+    ) -> Result<ActionReceipt, CallError> {
         let change = wire::RegionChange {
             region: change.region.to_string(),
             state: convert::region_state(change.state).into(),
@@ -164,7 +168,7 @@ impl AdminClient {
         &mut self,
         id: OperatorRequestId,
         plan: &DrillPlan,
-    ) -> Result<Done, CallError> {
+    ) -> Result<ActionReceipt, CallError> {
         self.done(id, Action::BeginDrill(convert::drill_plan(plan))).await
     }
 
@@ -174,7 +178,7 @@ impl AdminClient {
     }
 
     /// Ends the current drill.
-    pub async fn end_drill(&mut self, id: OperatorRequestId) -> Result<Done, CallError> {
+    pub async fn end_drill(&mut self, id: OperatorRequestId) -> Result<ActionReceipt, CallError> {
         self.done(id, Action::EndDrill(wire::Empty {})).await
     }
 
@@ -183,7 +187,7 @@ impl AdminClient {
         &mut self,
         id: OperatorRequestId,
         node: NodeId,
-    ) -> Result<Done, CallError> {
+    ) -> Result<ActionReceipt, CallError> {
         self.done(id, Action::AcknowledgeLoss(node.bits())).await
     }
 
@@ -200,7 +204,7 @@ impl AdminClient {
         version: &str,
         share: u16,
         limits: StopLimits,
-    ) -> Result<Done, CallError> {
+    ) -> Result<ActionReceipt, CallError> {
         let message = wire::RollOut {
             version: version.to_owned(),
             share: share.into(),
@@ -216,7 +220,7 @@ impl AdminClient {
         &mut self,
         id: OperatorRequestId,
         reason: Option<String>,
-    ) -> Result<Done, CallError> {
+    ) -> Result<ActionReceipt, CallError> {
         self.done(id, Action::RevertRules(wire::Revert { reason })).await
     }
 
@@ -226,13 +230,17 @@ impl AdminClient {
         &mut self,
         id: OperatorRequestId,
         keys: &str,
-    ) -> Result<Done, CallError> {
+    ) -> Result<ActionReceipt, CallError> {
         self.done(id, Action::ShareKey(keys.to_owned())).await
     }
 
     /// Records that secrets are about to enter the key store. `keys` names them and their region,
     /// in one line.
-    pub async fn take_key(&mut self, id: OperatorRequestId, keys: &str) -> Result<Done, CallError> {
+    pub async fn take_key(
+        &mut self,
+        id: OperatorRequestId,
+        keys: &str,
+    ) -> Result<ActionReceipt, CallError> {
         self.done(id, Action::TakeKey(keys.to_owned())).await
     }
 
@@ -241,7 +249,7 @@ impl AdminClient {
         &mut self,
         id: OperatorRequestId,
         revocation: &RequestedRevocation<'_>,
-    ) -> Result<Revoked, CallError> {
+    ) -> Result<RevocationReceipt, CallError> {
         Ok(answer(self.0.revoke(revocation.to_message(id)).await)?.into())
     }
 
@@ -254,9 +262,13 @@ impl AdminClient {
         answer(self.0.act(request).await)
     }
 
-    async fn done(&mut self, id: OperatorRequestId, action: Action) -> Result<Done, CallError> {
+    async fn done(
+        &mut self,
+        id: OperatorRequestId,
+        action: Action,
+    ) -> Result<ActionReceipt, CallError> {
         let wire::Done { repeated, .. } = self.act(id, action).await?;
-        Ok(Done { repeated })
+        Ok(ActionReceipt { repeated })
     }
 }
 

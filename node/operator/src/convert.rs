@@ -5,7 +5,7 @@ use exequatur_cluster::consensus::control::{
     StandInStatus, TableStatus, ViewState, ViewStatus, VoterCheck,
 };
 use exequatur_core::{
-    fixed::{Digest, Fixed},
+    fixed::{Digest, FixedBytes},
     time::UnixTime,
 };
 use exequatur_ledger::{
@@ -350,5 +350,5 @@ fn narrow(field: &'static str, number: u32) -> Result<u16, BadReply> {
 }
 
 fn digest(field: &'static str, bytes: &[u8]) -> Result<Digest, BadReply> {
-    bytes.try_into().map(Fixed).map_err(|_| BadReply { field })
+    bytes.try_into().map(FixedBytes).map_err(|_| BadReply { field })
 }

@@ -28,12 +28,14 @@ mod worker;
 extern crate self as exequatur_operator;
 
 pub use cause::Cause;
-pub use client::{AdminClient, CallError, Done};
+pub use client::{ActionReceipt, AdminClient, CallError};
 pub use clients::ClientsError;
 pub use connect::{ConnectError, OperatorCredentials, OperatorEndpoint};
 pub use listen::{AdminEndpoint, AdminListenError, AdminListener};
 pub use request::OperatorRequestId;
-pub use revoke::{RequestedRevocation, RevocationEffect, RevokeError, Revoked, Revoker, Revoking};
+pub use revoke::{
+    RequestedRevocation, RevocationEffect, RevocationReceipt, RevokeError, RevokeFuture, Revoker,
+};
 pub use service::{AdminParts, AdminService};
 pub use socket::{SocketError, check_socket_path};
 pub use worker::AdminWorkers;

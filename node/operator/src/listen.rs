@@ -9,7 +9,7 @@ use exequatur_platform::{
     net::{
         certificate::{CertificateWatch, POLL_INTERVAL, PairError, PairFiles},
         limits::Limits,
-        serve::{Drained, Server},
+        serve::{DrainOutcome, Server},
         tls::{Tls, provider},
     },
     telemetry::metrics::Metrics,
@@ -70,11 +70,11 @@ pub enum AdminListenError {
 
 /// A bound listener.
 pub struct AdminListener {
-    bound: Bound,
+    bound: BoundListener,
     metrics: Arc<Metrics>,
 }
 
-enum Bound {
+enum BoundListener {
     Unix(OperatorSocket),
     Tcp { listener: TcpListener, tls: Tls, watches: Box<(CertificateWatch, ClientsWatch)> },
 }
@@ -91,7 +91,7 @@ impl AdminListener {
         metrics: &Arc<Metrics>,
     ) -> Result<Self, AdminListenError> {
         let bound = match endpoint {
-            AdminEndpoint::Unix(path) => Bound::Unix(OperatorSocket::bind(&path, entropy)?),
+            AdminEndpoint::Unix(path) => BoundListener::Unix(OperatorSocket::bind(&path, entropy)?),
             AdminEndpoint::Tcp { address, certificate, client_ca } => {
                 let not_after = metrics.admin_certificate_not_after_seconds.clone();
                 let certificate =
@@ -102,7 +102,7 @@ impl AdminListener {
                 let listener = TcpListener::bind(address)
                     .await
                     .map_err(|source| AdminListenError::Bind { address, source })?;
-                Bound::Tcp { listener, tls, watches: Box::new((certificate, clients)) }
+                BoundListener::Tcp { listener, tls, watches: Box::new((certificate, clients)) }
             }
         };
         Ok(Self { bound, metrics: Arc::clone(metrics) })
@@ -112,22 +112,26 @@ impl AdminListener {
     #[must_use]
     pub fn address(&self) -> Option<SocketAddr> {
         match &self.bound {
-            Bound::Unix(_) => None,
-            Bound::Tcp { listener, .. } => listener.local_addr().ok(),
+            BoundListener::Unix(_) => None,
+            BoundListener::Tcp { listener, .. } => listener.local_addr().ok(),
         }
     }
 
     /// Serves requests until `stop` resolves and all running actions have ended. The service's
     /// worker must run at the same time.
-    pub async fn serve(self, service: AdminService, stop: impl Future<Output = ()>) -> Drained {
+    pub async fn serve(
+        self,
+        service: AdminService,
+        stop: impl Future<Output = ()>,
+    ) -> DrainOutcome {
         let meters = self.metrics.connections("admin");
         let limits = limits();
         match self.bound {
-            Bound::Unix(socket) => {
+            BoundListener::Unix(socket) => {
                 let service = service.router(None);
                 Server { service, tls: Tls::Plain, limits, meters }.serve(socket, stop).await
             }
-            Bound::Tcp { listener, tls, watches } => {
+            BoundListener::Tcp { listener, tls, watches } => {
                 let (certificate, clients) = *watches;
                 let service = service.router(Some(clients.current()));
                 let served = Server { service, tls, limits, meters }.serve(listener, stop);
@@ -136,7 +140,7 @@ impl AdminListener {
                 let watched = async { tokio::join!(certificate, clients) };
                 tokio::select! {
                     drained = served => drained,
-                    _ = watched => Drained { cut: 0 },
+                    _ = watched => DrainOutcome { cut: 0 },
                 }
             }
         }

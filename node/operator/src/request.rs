@@ -3,33 +3,33 @@
 use std::fmt;
 
 use bytes::Bytes;
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_platform::entropy::{Entropy, EntropyError, draw};
 
-use super::cause::{Cause, Unmet};
+use super::cause::{ActionFailure, Cause};
 
 /// A request id of 128 random bits. A node runs a request with the same id only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct OperatorRequestId(Fixed<16>);
+pub struct OperatorRequestId(FixedBytes<16>);
 
 impl OperatorRequestId {
     /// Generates a new id.
     pub fn draw(entropy: &dyn Entropy) -> Result<Self, EntropyError> {
-        Ok(Self(Fixed(draw(entropy)?)))
+        Ok(Self(FixedBytes(draw(entropy)?)))
     }
 
     /// Reads 32 lower-case hexadecimal digits.
     #[must_use]
     pub fn from_hex(text: &str) -> Option<Self> {
-        Fixed::from_hex(text).map(Self)
+        FixedBytes::from_hex(text).map(Self)
     }
 
     /// Reads the id of a message.
-    pub(super) fn read(bytes: &[u8]) -> Result<Self, Unmet> {
-        bytes.try_into().map(|bytes| Self(Fixed(bytes))).map_err(|_| {
+    pub(super) fn read(bytes: &[u8]) -> Result<Self, ActionFailure> {
+        bytes.try_into().map(|bytes| Self(FixedBytes(bytes))).map_err(|_| {
             let got = bytes.len();
             let text = format_args!("the request id has {got} bytes, but must have 16");
-            Unmet::new(Cause::Malformed, text)
+            ActionFailure::new(Cause::Malformed, text)
         })
     }
 

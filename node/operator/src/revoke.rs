@@ -6,7 +6,7 @@
 use std::{future::Future, pin::Pin};
 
 use exequatur_cluster::consensus::control::ControlError;
-use exequatur_core::{fixed::Fixed, time::Ttl};
+use exequatur_core::{fixed::FixedBytes, time::Ttl};
 use exequatur_exchange::revocation::{OrderError, RevocationMode, RevocationTarget, RevokedParty};
 use exequatur_issuance::{audit::RecordError, stored_tokens::StoredTokenError};
 use exequatur_ledger::Objection;
@@ -18,7 +18,7 @@ use zeroize::Zeroize as _;
 
 use super::{
     OperatorRequestId,
-    cause::{Cause, Unmet},
+    cause::{ActionFailure, Cause},
     wire::{self, revoke_request::Target},
 };
 
@@ -38,7 +38,7 @@ pub struct RequestedRevocation<'a> {
 
 /// A revocation that is in force in the region.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Revoked {
+pub struct RevocationReceipt {
     /// The id that identifies the revocation in the region. It is empty for the revocation of a
     /// region.
     pub receipt: String,
@@ -102,7 +102,8 @@ pub enum RevokeError {
 }
 
 /// The pending result of [`Revoker::revoke`].
-pub type Revoking<'a> = Pin<Box<dyn Future<Output = Result<Revoked, RevokeError>> + Send + 'a>>;
+pub type RevokeFuture<'a> =
+    Pin<Box<dyn Future<Output = Result<RevocationReceipt, RevokeError>> + Send + 'a>>;
 
 /// Carries out revocations. Each one is recorded, made durable and proposed to the ledger.
 pub trait Revoker: Send + Sync {
@@ -112,7 +113,7 @@ pub trait Revoker: Send + Sync {
         operator: &'a Operator,
         id: OperatorRequestId,
         revocation: &'a RequestedRevocation<'a>,
-    ) -> Revoking<'a>;
+    ) -> RevokeFuture<'a>;
 }
 
 /// The maximum length of a reason in characters: one line of a report.
@@ -121,8 +122,8 @@ const REASON_CHARS_MAX: usize = 200;
 /// Parses a revocation request.
 pub(super) fn read(
     message: &wire::RevokeRequest,
-) -> Result<(OperatorRequestId, RequestedRevocation<'_>), Unmet> {
-    let malformed = |why: &str| Unmet::new(Cause::Malformed, why);
+) -> Result<(OperatorRequestId, RequestedRevocation<'_>), ActionFailure> {
+    let malformed = |why: &str| ActionFailure::new(Cause::Malformed, why);
     let id = OperatorRequestId::read(&message.request_id)?;
     let measure = match (message.mode(), message.seconds) {
         (wire::RevokeMode::Cutoff, None) => RevocationMode::Cutoff,
@@ -142,7 +143,7 @@ pub(super) fn read(
         Target::Region(name) => RevocationTarget::Region(name),
         Target::Rule(id) => RevocationTarget::Rule(id),
         Target::Key(wire::Key { region, thumbprint }) => {
-            let thumbprint = thumbprint.as_ref().try_into().map(Fixed);
+            let thumbprint = thumbprint.as_ref().try_into().map(FixedBytes);
             let malformed = |_| malformed("the thumbprint of a key must have 32 bytes");
             RevocationTarget::Key(region, thumbprint.map_err(malformed)?)
         }
@@ -210,7 +211,7 @@ fn to_target(target: RevocationTarget<'_>) -> Option<Target> {
     };
     Some(match target {
         RevocationTarget::Client(id) => Target::Client(id.to_owned()),
-        RevocationTarget::Key(region, Fixed(thumbprint)) => Target::Key(wire::Key {
+        RevocationTarget::Key(region, FixedBytes(thumbprint)) => Target::Key(wire::Key {
             region: region.to_owned(),
             thumbprint: thumbprint.to_vec().into(),
         }),
@@ -227,9 +228,9 @@ fn to_target(target: RevocationTarget<'_>) -> Option<Target> {
     })
 }
 
-impl From<Revoked> for wire::RevokeReply {
-    fn from(revoked: Revoked) -> Self {
-        let Revoked { receipt, agreed, may_return, effect } = revoked;
+impl From<RevocationReceipt> for wire::RevokeReply {
+    fn from(revoked: RevocationReceipt) -> Self {
+        let RevocationReceipt { receipt, agreed, may_return, effect } = revoked;
         let effect = effect.map(|effect| {
             let RevocationEffect { region, ended, known, is_home, elsewhere } = effect;
             wire::Effect { region, ended, known, is_home, elsewhere }
@@ -238,7 +239,7 @@ impl From<Revoked> for wire::RevokeReply {
     }
 }
 
-impl From<wire::RevokeReply> for Revoked {
+impl From<wire::RevokeReply> for RevocationReceipt {
     fn from(reply: wire::RevokeReply) -> Self {
         let wire::RevokeReply { receipt, agreed, may_return, effect } = reply;
         let effect = effect.map(|effect| {
@@ -249,7 +250,7 @@ impl From<wire::RevokeReply> for Revoked {
     }
 }
 
-impl From<RevokeError> for Unmet {
+impl From<RevokeError> for ActionFailure {
     fn from(error: RevokeError) -> Self {
         let cause = match error {
             RevokeError::Control(error) => return error.into(),

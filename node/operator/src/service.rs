@@ -10,10 +10,10 @@ use axum::{
 };
 use exequatur_audit::Event;
 use exequatur_cluster::consensus::control::Cluster;
-use exequatur_issuance::audit::{AuditLog, Counted, CountedRefusals};
+use exequatur_issuance::audit::{AuditLog, CountedRefusals, CounterKey};
 use exequatur_platform::{
     clock::Clock,
-    net::listener::Remote,
+    net::listener::RemotePeer,
     rate::{ClientRate, ClientRateLimiter},
 };
 use exequatur_policy::operator::{Action, Operator, Roles};
@@ -28,11 +28,11 @@ use super::{
     AdminWorkers, OperatorRequestId, Revoker,
     action::{self, Order, drill_plan},
     caller,
-    cause::{Cause, Unmet},
+    cause::{ActionFailure, Cause},
     clients::CurrentClients,
     convert, revoke,
     wire::{self, admin_server::AdminServer},
-    worker::{self, AdminWorker, Carried, Job},
+    worker::{self, AdminWorker, CompletedAction, Job},
 };
 
 /// The maximum size of a request in bytes.
@@ -70,9 +70,9 @@ pub struct AdminParts {
 
 /// The operator service of a node. It is cheap to clone.
 #[derive(Clone)]
-pub struct AdminService(Arc<Shared>);
+pub struct AdminService(Arc<ServiceState>);
 
-struct Shared {
+struct ServiceState {
     cluster: Arc<dyn Cluster>,
     revoker: Arc<dyn Revoker>,
     audit: AuditLog,
@@ -98,7 +98,7 @@ impl AdminService {
         let local = [own_uid, 0].map(|uid| format!("unix:{uid}"));
         let names = roles.names().map(str::to_owned).chain(local);
         let rates = ClientRateLimiter::new(names.map(|name| (name, RATE)), Arc::clone(&clock));
-        let shared = Shared {
+        let shared = ServiceState {
             cluster,
             revoker,
             audit,
@@ -131,20 +131,20 @@ impl AdminService {
 
     /// Authenticates the caller. Unknown callers are only counted, so that they cannot cause disk
     /// writes.
-    fn operator(&self, extensions: &Extensions) -> Result<Operator, Unmet> {
+    fn operator(&self, extensions: &Extensions) -> Result<Operator, ActionFailure> {
         let shared = &self.0;
-        let count = |reason| shared.counted.count(Counted::Stranger(reason), shared.clock.now());
-        let Some(remote) = extensions.get::<Remote>() else {
-            return Err(Unmet::new(Cause::NoRole, "the caller cannot be identified"));
+        let count = |reason| shared.counted.count(CounterKey::Stranger(reason), shared.clock.now());
+        let Some(remote) = extensions.get::<RemotePeer>() else {
+            return Err(ActionFailure::new(Cause::NoRole, "the caller cannot be identified"));
         };
         let operator = caller::operator(remote, &shared.roles, shared.own_uid);
         let operator = operator.map_err(|no_role| {
             count(no_role.as_str());
-            Unmet::new(Cause::NoRole, no_role)
+            ActionFailure::new(Cause::NoRole, no_role)
         })?;
         shared.rates.check(operator.name()).map_err(|early| {
             count("admin_rate_limited");
-            Unmet::new(Cause::RateLimited, early)
+            ActionFailure::new(Cause::RateLimited, early)
         })?;
         Ok(operator)
     }
@@ -155,24 +155,24 @@ impl AdminService {
         operator: Operator,
         id: OperatorRequestId,
         order: Order,
-    ) -> Result<Carried, Unmet> {
+    ) -> Result<CompletedAction, ActionFailure> {
         let (answer, answered) = oneshot::channel();
         let is_revert = matches!(order, Order::RevertRules(_));
         let queue = if is_revert { &self.0.reverts } else { &self.0.queue };
         if queue.try_send(Job { operator, id, order, answer }).is_err() {
             let text = "too many actions are waiting on this node: try again later";
-            return Err(Unmet::new(Cause::Overloaded, text));
+            return Err(ActionFailure::new(Cause::Overloaded, text));
         }
         match timeout(ANSWER_MAX, answered).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_stopped)) => {
                 let text = "the node is stopping, and the action may or may not take effect: \
                             check the status of another node";
-                Err(Unmet::new(Cause::Deadline, text))
+                Err(ActionFailure::new(Cause::Deadline, text))
             }
             Err(_late) => {
                 let text = "no answer in time: check the status, then repeat the action";
-                Err(Unmet::new(Cause::Deadline, text))
+                Err(ActionFailure::new(Cause::Deadline, text))
             }
         }
     }
@@ -184,8 +184,8 @@ impl AdminService {
         operator: &Operator,
         action: Action,
         read: Option<(OperatorRequestId, Order)>,
-        unmet: Unmet,
-    ) -> Unmet {
+        unmet: ActionFailure,
+    ) -> ActionFailure {
         let (id, order) = read.unzip();
         let target = order.as_ref().and_then(Order::target);
         let event = Event::OperatorRefused {
@@ -208,7 +208,11 @@ impl wire::admin_server::Admin for AdminService {
     ) -> Result<Response<wire::StatusReply>, Status> {
         let operator = self.operator(request.extensions())?;
         if !operator.role().may(Action::Status) {
-            return Err(Unmet::new(Cause::NotPermitted, "this role may not read the status").into());
+            return Err(ActionFailure::new(
+                Cause::NotPermitted,
+                "this role may not read the status",
+            )
+            .into());
         }
         let (cluster, checks) = (&self.0.cluster, request.get_ref().check_voters);
         let status = if checks { cluster.checked_status().await } else { cluster.status() };
@@ -231,7 +235,7 @@ impl wire::admin_server::Admin for AdminService {
             Ok(read) => read,
             Err(unmet) => return Err(self.refuse(&operator, action, None, unmet).await.into()),
         };
-        let Carried { returned, repeated } = self.execute(operator, id, order).await?;
+        let CompletedAction { returned, repeated } = self.execute(operator, id, order).await?;
         Ok(Response::new(wire::Done { repeated, statement: returned.statement }))
     }
 
@@ -243,11 +247,11 @@ impl wire::admin_server::Admin for AdminService {
         if !operator.role().may(Action::Entry) {
             let text =
                 format!("the role `{}` may not see the log: ask an operator", operator.role());
-            let unmet = Unmet::new(Cause::NotPermitted, text);
+            let unmet = ActionFailure::new(Cause::NotPermitted, text);
             return Err(self.refuse(&operator, Action::Entry, None, unmet).await.into());
         }
         let entry = self.0.cluster.entry(request.into_inner().index).await;
-        let entry = entry.map_err(Unmet::from)?;
+        let entry = entry.map_err(ActionFailure::from)?;
         Ok(Response::new(wire::EntryReply { entry: entry.seal().into() }))
     }
 
@@ -268,7 +272,7 @@ impl wire::admin_server::Admin for AdminService {
         match self.0.revoker.revoke(&operator, id, &revocation).await {
             Ok(revoked) => Ok(Response::new(revoked.into())),
             Err(error) => {
-                let unmet = Unmet::from(error);
+                let unmet = ActionFailure::from(error);
                 // The audit log has just failed, so the refusal cannot be recorded either.
                 if unmet.cause == Cause::AuditUnavailable {
                     return Err(unmet.into());
@@ -285,7 +289,7 @@ impl wire::admin_server::Admin for AdminService {
         let operator = self.operator(request.extensions())?;
         check_permitted(&operator, Action::Status)?;
         let plan = drill_plan(request.get_ref())?;
-        let obstacle = self.0.cluster.plan_drill(plan).await.map_err(Unmet::from)?;
+        let obstacle = self.0.cluster.plan_drill(plan).await.map_err(ActionFailure::from)?;
         let obstacle = obstacle.map(|obstacle| obstacle.to_string());
         Ok(Response::new(wire::PlanDrillReply { obstacle }))
     }
@@ -297,7 +301,7 @@ impl wire::admin_server::Admin for AdminService {
         let operator = self.operator(request.extensions())?;
         check_permitted(&operator, Action::Rules)?;
         let report = self.0.cluster.rules(request.into_inner().with_permissions);
-        let report = report.map_err(Unmet::from)?.into();
+        let report = report.map_err(ActionFailure::from)?.into();
         Ok(Response::new(wire::RulesReply { report }))
     }
 }
@@ -326,21 +330,22 @@ async fn still_certified(
     request: HttpRequest,
     next: Next,
 ) -> HttpResponse {
-    let certificates = request.extensions().get::<Remote>().and_then(|r| r.certificates.as_ref());
+    let certificates =
+        request.extensions().get::<RemotePeer>().and_then(|r| r.certificates.as_ref());
     if certificates.is_some_and(|chain| clients.accept(chain, clock.now())) {
         return next.run(request).await;
     }
     let text = "the operators' CA no longer accepts this certificate: renew it";
-    Status::from(Unmet::new(Cause::NoRole, text)).into_http()
+    Status::from(ActionFailure::new(Cause::NoRole, text)).into_http()
 }
 
-fn check_permitted(operator: &Operator, action: Action) -> Result<(), Unmet> {
+fn check_permitted(operator: &Operator, action: Action) -> Result<(), ActionFailure> {
     let role = operator.role();
     if role.may(action) {
         return Ok(());
     }
     let text = format!("the role `{role}` may not {}: ask an operator", words(action));
-    Err(Unmet::new(Cause::NotPermitted, text))
+    Err(ActionFailure::new(Cause::NotPermitted, text))
 }
 
 fn words(action: Action) -> String {

@@ -16,8 +16,8 @@ use tokio::{
 
 use super::{
     OperatorRequestId,
-    action::{Order, Returned},
-    cause::{Cause, Unmet},
+    action::{ActionOutput, Order},
+    cause::{ActionFailure, Cause},
 };
 
 /// The maximum number of waiting actions. There are few operators, and each action waits for the
@@ -36,13 +36,13 @@ pub(super) struct Job {
     pub(super) operator: Operator,
     pub(super) id: OperatorRequestId,
     pub(super) order: Order,
-    pub(super) answer: oneshot::Sender<Result<Carried, Unmet>>,
+    pub(super) answer: oneshot::Sender<Result<CompletedAction, ActionFailure>>,
 }
 
 /// The result of a completed action.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Carried {
-    pub(super) returned: Returned,
+pub(super) struct CompletedAction {
+    pub(super) returned: ActionOutput,
     pub(super) repeated: bool,
 }
 
@@ -67,15 +67,15 @@ pub(super) struct AdminWorker {
     audit: AuditLog,
     clock: Arc<dyn Clock>,
     queue: mpsc::Receiver<Job>,
-    remembered: VecDeque<Remembered>,
+    remembered: VecDeque<CompletedRequest>,
 }
 
 /// A completed request.
-struct Remembered {
+struct CompletedRequest {
     operator: String,
     id: OperatorRequestId,
     order: Order,
-    returned: Returned,
+    returned: ActionOutput,
 }
 
 impl AdminWorker {
@@ -107,28 +107,28 @@ impl AdminWorker {
         operator: &Operator,
         id: OperatorRequestId,
         order: Order,
-    ) -> Result<Carried, Unmet> {
+    ) -> Result<CompletedAction, ActionFailure> {
         let known = self.remembered.iter().find(|r| r.id == id && r.operator == operator.name());
         if let Some(known) = known {
             if known.order != order {
                 let text =
                     "the request id was already used for another request: generate a new one";
-                return Err(Unmet::new(Cause::RequestIdReused, text));
+                return Err(ActionFailure::new(Cause::RequestIdReused, text));
             }
-            return Ok(Carried { returned: known.returned.clone(), repeated: true });
+            return Ok(CompletedAction { returned: known.returned.clone(), repeated: true });
         }
         let is_hand_over = matches!(order, Order::HandOver(..));
         if (is_hand_over || matches!(order, Order::Attest { .. })) && self.audit.halted().is_some()
         {
             let text = "the audit log does not match the one anchored in the ledger, so it cannot \
                         attest anything";
-            return Err(Unmet::new(Cause::AuditUnavailable, text));
+            return Err(ActionFailure::new(Cause::AuditUnavailable, text));
         }
         self.record_acting(operator, id, &order).await?;
         let acting = order.clone().execute(self.cluster.as_ref(), operator.name());
         let outcome = match timeout(ACTION_MAX, acting).await {
-            Ok(outcome) => outcome.map_err(Unmet::from),
-            Err(_late) => Err(Unmet::new(Cause::Deadline, late())),
+            Ok(outcome) => outcome.map_err(ActionFailure::from),
+            Err(_late) => Err(ActionFailure::new(Cause::Deadline, late())),
         };
         // The node does not learn the outcome of a hand-over.
         if !is_hand_over {
@@ -138,13 +138,13 @@ impl AdminWorker {
         if self.remembered.len() == REMEMBERED_MAX {
             self.remembered.pop_front();
         }
-        self.remembered.push_back(Remembered {
+        self.remembered.push_back(CompletedRequest {
             operator: operator.name().to_owned(),
             id,
             order,
             returned: returned.clone(),
         });
-        Ok(Carried { returned, repeated: false })
+        Ok(CompletedAction { returned, repeated: false })
     }
 
     async fn record_acting(
@@ -152,7 +152,7 @@ impl AdminWorker {
         operator: &Operator,
         id: OperatorRequestId,
         order: &Order,
-    ) -> Result<(), Unmet> {
+    ) -> Result<(), ActionFailure> {
         let event = Event::OperatorActing {
             operator: operator.name().to_owned(),
             action: order.action().as_str(),
@@ -169,7 +169,7 @@ impl AdminWorker {
         operator: &Operator,
         id: OperatorRequestId,
         order: &Order,
-        outcome: &Result<Returned, Unmet>,
+        outcome: &Result<ActionOutput, ActionFailure>,
     ) {
         let outcome = outcome.as_ref().map_or_else(|unmet| unmet.cause.as_str(), |_| "done");
         let action = order.action();
@@ -192,12 +192,12 @@ pub(super) async fn record(
     clock: &dyn Clock,
     id: Option<OperatorRequestId>,
     event: Event,
-) -> Result<(), Unmet> {
+) -> Result<(), ActionFailure> {
     let record = AuditRecord::new(clock.now(), id.map(|id| id.to_string()), event);
     audit.record_only(&record).await.map(|_| ()).map_err(|why| {
         let text =
             format_args!("nothing was done, because the audit log cannot record the action: {why}");
-        Unmet::new(Cause::AuditUnavailable, text)
+        ActionFailure::new(Cause::AuditUnavailable, text)
     })
 }
 

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 pub type Job = Box<dyn FnOnce() + Send>;
 
 /// Runs blocking jobs, any number of them in parallel. The simulator runs each job immediately.
-pub trait Blocking: Send + Sync {
+pub trait BlockingExecutor: Send + Sync {
     /// Starts a job. It may run before this method returns, or later.
     fn run(&self, job: Job);
 }
@@ -18,7 +18,7 @@ pub trait Blocking: Send + Sync {
 #[derive(Clone, Copy, Debug)]
 pub struct BlockingPool;
 
-impl Blocking for BlockingPool {
+impl BlockingExecutor for BlockingPool {
     fn run(&self, job: Job) {
         // The job reports its own result.
         drop(tokio::task::spawn_blocking(job));
@@ -28,22 +28,22 @@ impl Blocking for BlockingPool {
 /// The error for work that panicked or was cancelled because the node stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the task panicked or was cancelled")]
-pub struct BrokeOff;
+pub struct JobError;
 
 /// Runs `work` and returns its result.
 ///
 /// # Errors
-/// [`BrokeOff`] if the work panicked or was cancelled.
+/// [`JobError`] if the work panicked or was cancelled.
 pub async fn run<T: Send + 'static>(
-    blocking: Arc<dyn Blocking>,
+    blocking: Arc<dyn BlockingExecutor>,
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, BrokeOff> {
+) -> Result<T, JobError> {
     let (done, result) = oneshot::channel();
     blocking.run(Box::new(move || {
         // The caller may have stopped waiting.
         let _unheard = done.send(work()).is_err();
     }));
-    result.await.map_err(|_| BrokeOff)
+    result.await.map_err(|_| JobError)
 }
 
 #[cfg(test)]
@@ -52,9 +52,9 @@ mod tests {
 
     #[tokio::test]
     async fn work_returns_its_result_and_a_panic_is_reported() {
-        let pool: Arc<dyn Blocking> = Arc::new(BlockingPool);
+        let pool: Arc<dyn BlockingExecutor> = Arc::new(BlockingPool);
         assert_eq!(run(Arc::clone(&pool), || 6 * 7).await, Ok(42));
-        let broken: Result<u8, BrokeOff> = run(pool, || panic!("of this test")).await;
-        assert_eq!(broken, Err(BrokeOff));
+        let broken: Result<u8, JobError> = run(pool, || panic!("of this test")).await;
+        assert_eq!(broken, Err(JobError));
     }
 }

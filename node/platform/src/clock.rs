@@ -77,9 +77,9 @@ fn since_zero(time: Timespec) -> Duration {
 
 /// The monotonic clock for token buckets.
 #[derive(Clone)]
-pub struct Monotonic(pub Arc<dyn Clock>);
+pub struct MonotonicClock(pub Arc<dyn Clock>);
 
-impl governor::clock::Clock for Monotonic {
+impl governor::clock::Clock for MonotonicClock {
     type Instant = Duration;
 
     fn now(&self) -> Duration {
@@ -102,10 +102,10 @@ pub mod testing {
 
     /// A clock that changes only when a test moves it.
     #[derive(Default)]
-    pub struct HandClock(Mutex<Hands>);
+    pub struct HandClock(Mutex<ClockOffsets>);
 
     #[derive(Clone, Copy, Default)]
-    struct Hands {
+    struct ClockOffsets {
         awake: Duration,
         asleep: Duration,
         ahead: Duration,
@@ -133,11 +133,11 @@ pub mod testing {
             self.change(|hands| hands.behind += time);
         }
 
-        fn change(&self, change: impl FnOnce(&mut Hands)) {
+        fn change(&self, change: impl FnOnce(&mut ClockOffsets)) {
             change(&mut lock(&self.0));
         }
 
-        fn offsets(&self) -> Hands {
+        fn offsets(&self) -> ClockOffsets {
             *lock(&self.0)
         }
     }
@@ -152,7 +152,7 @@ pub mod testing {
         }
 
         fn moment(&self) -> Moment {
-            let Hands { awake, asleep, ahead, behind } = self.offsets();
+            let ClockOffsets { awake, asleep, ahead, behind } = self.offsets();
             let boottime = awake + asleep;
             let wall = (START + boottime + ahead).saturating_sub(behind);
             Moment { boottime, wall }

@@ -32,15 +32,15 @@ macro_rules! failpoint {
 
 /// The active failpoints. They are reset when this value is dropped.
 #[must_use]
-pub struct PointsSet {
+pub struct FailpointGuard {
     #[cfg(all(feature = "failpoints", debug_assertions))]
     _scenario: fail::FailScenario<'static>,
 }
 
 /// Activates the failpoints in the environment variable `FAILPOINTS`, such as
 /// `token-leave=panic;log-sync=sleep(1000)`. Release builds ignore the variable.
-pub fn from_environment() -> PointsSet {
-    PointsSet {
+pub fn from_environment() -> FailpointGuard {
+    FailpointGuard {
         #[cfg(all(feature = "failpoints", debug_assertions))]
         _scenario: fail::FailScenario::setup(),
     }

@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 use self::ownership::User;
 
 pub use self::{
-    foreign::{ForeignFiles, Needs},
+    foreign::{ForeignFiles, RequiredAccess},
     ownership::Ownership,
 };
 

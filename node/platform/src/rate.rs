@@ -11,7 +11,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::{Clock, Monotonic};
+use crate::clock::{Clock, MonotonicClock};
 use governor::clock::Clock as GovernorClock;
 use governor::middleware::NoOpMiddleware;
 use governor::state::{InMemoryState, NotKeyed};
@@ -37,7 +37,7 @@ pub struct RetryAfter {
 /// Limits each registered client to its rate.
 pub struct ClientRateLimiter {
     clients: HashMap<String, Bucket>,
-    clock: Monotonic,
+    clock: MonotonicClock,
 }
 
 impl ClientRateLimiter {
@@ -46,7 +46,7 @@ impl ClientRateLimiter {
         clients: impl IntoIterator<Item = (String, ClientRate)>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let clock = Monotonic(clock);
+        let clock = MonotonicClock(clock);
         let bucket = |rate: ClientRate| {
             let quota = Quota::per_second(rate.per_second).allow_burst(rate.burst);
             RateLimiter::direct_with_clock(quota, clock.clone())
@@ -81,7 +81,7 @@ impl fmt::Debug for ClientRateLimiter {
     }
 }
 
-type Bucket = RateLimiter<NotKeyed, InMemoryState, Monotonic, NoOpMiddleware<Duration>>;
+type Bucket = RateLimiter<NotKeyed, InMemoryState, MonotonicClock, NoOpMiddleware<Duration>>;
 
 #[cfg(test)]
 mod tests {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::{
-    blocking::{Blocking, BlockingPool},
+    blocking::{BlockingExecutor, BlockingPool},
     clock::{Clock, SystemClock},
     entropy::{Entropy, SystemEntropy},
 };
@@ -17,7 +17,7 @@ pub struct Seams {
     /// The source of randomness.
     pub entropy: Arc<dyn Entropy>,
     /// Runs blocking work.
-    pub blocking: Arc<dyn Blocking>,
+    pub blocking: Arc<dyn BlockingExecutor>,
 }
 
 impl Seams {

@@ -6,7 +6,7 @@ use exequatur_policy::url::sanitise;
 use exequatur_verify::jose::{JsonError, parse_object};
 use serde_json::{Map, Value};
 
-use super::{Fetch, FetchError, RemoteUrl, UrlError};
+use super::{DocumentFetcher, FetchError, RemoteUrl, UrlError};
 
 /// The maximum number of entries that are kept of a list. The longest list, `claims_supported`, has
 /// a few dozen.
@@ -60,7 +60,7 @@ pub enum DiscoveryError {
 
 /// Fetches the metadata of `issuer`.
 pub async fn discover(
-    fetch: &dyn Fetch,
+    fetch: &dyn DocumentFetcher,
     issuer: &RemoteUrl,
 ) -> Result<IssuerMetadata, DiscoveryError> {
     let openid_url = openid_address(issuer)?;

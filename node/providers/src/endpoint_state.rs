@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Unanswered;
+use super::IntrospectionError;
 
 /// The time after refused credentials in which no request is sent. Providers may lock a client that
 /// fails to authenticate repeatedly.
@@ -51,14 +51,14 @@ impl EndpointState {
     }
 
     /// Records that there was no correct response.
-    pub(super) fn failed(&mut self, error: &Unanswered, now: Duration) {
+    pub(super) fn failed(&mut self, error: &IntrospectionError, now: Duration) {
         *self = match error {
-            Unanswered::RegionRefused => {
+            IntrospectionError::RegionRefused => {
                 Self::RefusesRegion { ask_from: now.saturating_add(REFUSED_PAUSE) }
             }
-            Unanswered::Busy | Unanswered::Fetch(_) | Unanswered::NoAnswer(_) => {
-                Self::Fails { error: error.to_string(), at: now }
-            }
+            IntrospectionError::Busy
+            | IntrospectionError::Fetch(_)
+            | IntrospectionError::NoAnswer(_) => Self::Fails { error: error.to_string(), at: now },
         };
     }
 }
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn an_outage_ends_after_ten_seconds_without_a_failure() {
         let mut endpoint_state = EndpointState::default();
-        let silent = Unanswered::from(FetchError::Status { status: 503 });
+        let silent = IntrospectionError::from(FetchError::Status { status: 503 });
         for second in 0..100 {
             endpoint_state.failed(&silent, at(second));
             endpoint_state.answered(at(second));
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn refused_credentials_are_tried_again_once_in_ten_seconds() {
         let mut endpoint_state = EndpointState::default();
-        endpoint_state.failed(&Unanswered::RegionRefused, at(0));
+        endpoint_state.failed(&IntrospectionError::RegionRefused, at(0));
         let asked: Vec<u64> =
             (0..30).filter(|second| endpoint_state.may_ask(at(*second))).collect();
         assert_eq!(asked, [10, 20]);

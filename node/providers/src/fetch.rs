@@ -22,7 +22,7 @@ const ERROR_BYTES_MAX: usize = 8 * 1024;
 const USER_AGENT: &str = concat!("exequatur/", env!("CARGO_PKG_VERSION"));
 
 /// Fetches JSON documents of global issuers.
-pub trait Fetch: Send + Sync {
+pub trait DocumentFetcher: Send + Sync {
     /// Returns the body of the document at `url`. It is complete, within the limits, and starts
     /// like a JSON object. With `form`, sends a POST request and returns the response's body.
     ///
@@ -234,7 +234,7 @@ impl HttpFetcher {
     }
 }
 
-impl Fetch for HttpFetcher {
+impl DocumentFetcher for HttpFetcher {
     fn fetch<'a>(
         &'a self,
         url: &'a RemoteUrl,

@@ -9,7 +9,7 @@ use rustls_pki_types::PrivateKeyDer;
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::{
-    Fetch as _, FetchError, FetchLimits, HttpFetcher, PostForm, RemoteUrl, TrustRoots,
+    DocumentFetcher as _, FetchError, FetchLimits, HttpFetcher, PostForm, RemoteUrl, TrustRoots,
     testing::{Answer, Server, trace},
 };
 

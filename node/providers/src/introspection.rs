@@ -26,7 +26,7 @@ use lru::LruCache;
 use zeroize::Zeroizing;
 
 use super::{
-    Fetch, FetchError, PostForm, RemoteUrl, UrlError,
+    DocumentFetcher, FetchError, PostForm, RemoteUrl, UrlError,
     endpoint_state::EndpointState,
     questions::{QUESTIONS_MAX, Questions},
 };
@@ -50,7 +50,7 @@ pub struct Introspector {
     upstream: String,
     endpoint: RemoteUrl,
     credentials: Credentials,
-    fetch: Arc<dyn Fetch>,
+    fetch: Arc<dyn DocumentFetcher>,
     clock: Arc<dyn Clock>,
     /// The requests about tokens that were active before. Invented texts cannot delay them.
     proven: Questions,
@@ -97,7 +97,7 @@ pub enum IntrospectorError {
 
 /// The reason why a token could not be introspected.
 #[derive(Debug, thiserror::Error)]
-pub enum Unanswered {
+pub enum IntrospectionError {
     /// Too many other requests are waiting for the provider.
     #[error("{QUESTIONS_MAX} introspection requests are waiting, or half as many for one client")]
     Busy,
@@ -112,7 +112,7 @@ pub enum Unanswered {
     RegionRefused,
 }
 
-impl From<FetchError> for Unanswered {
+impl From<FetchError> for IntrospectionError {
     fn from(error: FetchError) -> Self {
         match matches!(error, FetchError::BadCredentials { .. }) {
             true => Self::RegionRefused,
@@ -128,7 +128,7 @@ impl Introspector {
         upstream: &str,
         settings: &UpstreamIntrospection,
         secret_file: &Path,
-        fetch: Arc<dyn Fetch>,
+        fetch: Arc<dyn DocumentFetcher>,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, IntrospectorError> {
         let bytes = private_file::read(secret_file, 1, SECRET_BYTES_MAX);
@@ -172,7 +172,7 @@ impl Introspector {
         upstream: &Upstream,
         client: &str,
         token: &str,
-    ) -> Result<Option<Arc<VerifiedToken>>, Unanswered> {
+    ) -> Result<Option<Arc<VerifiedToken>>, IntrospectionError> {
         let digest = sha256(token.as_bytes());
         let is_proven = {
             let answers = lock(&self.answers);
@@ -182,17 +182,17 @@ impl Introspector {
             answers.proven.contains(&digest)
         };
         let questions = if is_proven { &self.proven } else { &self.unproven };
-        let _permit = questions.begin(client).ok_or(Unanswered::Busy)?;
+        let _permit = questions.begin(client).ok_or(IntrospectionError::Busy)?;
         let (asked_at, now) = (self.clock.monotonic(), self.clock.now());
         if !lock(&self.endpoint_state).may_ask(asked_at) {
-            return Err(Unanswered::RegionRefused);
+            return Err(IntrospectionError::RegionRefused);
         }
         let verified = self.send(token).await.and_then(|response| {
             let Some(response) = response else { return Ok(None) };
             Ok(VerifiedToken::from_introspection(digest, upstream, &response, now)?.map(Arc::new))
         });
         let is_refused = matches!(*lock(&self.endpoint_state), EndpointState::RefusesRegion { .. });
-        if !is_refused && matches!(verified, Err(Unanswered::RegionRefused)) {
+        if !is_refused && matches!(verified, Err(IntrospectionError::RegionRefused)) {
             // A firewall may have refused this text alone, and a stranger may have chosen it.
             self.check().await;
         } else {
@@ -241,7 +241,7 @@ impl Introspector {
     /// Introspects a text. Returns `None` if the provider reports an error about the text. RFC 7662
     /// section 2.2 requires `active: false` instead, but not every provider sends that. An error
     /// about the credentials is a [`FetchError::BadCredentials`].
-    async fn send(&self, token: &str) -> Result<Option<Bytes>, Unanswered> {
+    async fn send(&self, token: &str) -> Result<Option<Bytes>, IntrospectionError> {
         match self.fetch.fetch(&self.endpoint, Some(self.form(token))).await {
             Ok(response) => Ok(Some(response)),
             Err(FetchError::Status { status: 400 }) => Ok(None),
@@ -266,7 +266,7 @@ impl Introspector {
         PostForm { authorization, body: body.into(), is_question: true }
     }
 
-    fn note(&self, error: Option<&Unanswered>) {
+    fn note(&self, error: Option<&IntrospectionError>) {
         let now = self.clock.monotonic();
         match error {
             None => lock(&self.endpoint_state).answered(now),

@@ -11,7 +11,7 @@ use futures_util::FutureExt as _;
 use serde_json::json;
 use tempfile::NamedTempFile;
 
-use super::{FetchError, Introspector, Unanswered, testing::Pages};
+use super::{FetchError, IntrospectionError, Introspector, testing::Pages};
 
 const ISSUER: &str = "https://legacy.example";
 const ENDPOINT: &str = "https://legacy.example/introspect";
@@ -54,7 +54,7 @@ impl Bench {
         &self,
         client: &str,
         token: &str,
-    ) -> Result<Option<Arc<VerifiedToken>>, Unanswered> {
+    ) -> Result<Option<Arc<VerifiedToken>>, IntrospectionError> {
         let upstream = self.policy.introspected_upstream().unwrap();
         self.introspector.ask(upstream, client, token).await
     }
@@ -95,7 +95,7 @@ async fn one_client_does_not_take_all_questions() {
     let outcomes: Vec<_> = waiting.iter_mut().map(|ask| ask.now_or_never()).collect();
     let (begun, refused) = outcomes.split_at(16);
     assert!(begun.iter().all(Option::is_none));
-    assert!(refused.iter().all(|outcome| matches!(outcome, Some(Err(Unanswered::Busy)))));
+    assert!(refused.iter().all(|outcome| matches!(outcome, Some(Err(IntrospectionError::Busy)))));
     bench.pages.allow_fetches(100);
     assert!(bench.ask("other", "good").await.unwrap().is_some());
 }
@@ -110,7 +110,7 @@ async fn junk_texts_do_not_delay_tokens_that_were_active_before() {
     let junk = |n: usize| async move { bench.ask("gateway", &format!("junk-{n}")).await };
     let mut waiting: Vec<_> = (0..40).map(|n| Box::pin(junk(n))).collect();
     let outcomes: Vec<_> = waiting.iter_mut().map(|ask| ask.now_or_never()).collect();
-    assert!(matches!(outcomes.last(), Some(Some(Err(Unanswered::Busy)))));
+    assert!(matches!(outcomes.last(), Some(Some(Err(IntrospectionError::Busy)))));
     let mut good = Box::pin(bench.ask("gateway", "good"));
     assert!((&mut good).now_or_never().is_none(), "its provider is asked");
     bench.pages.allow_fetches(100);
@@ -156,7 +156,7 @@ async fn wrong_credentials_are_noticed_before_the_first_request() {
         // The provider is not asked for each request, because it could lock the region's client.
         for second in 0..20 {
             let refused = bench.ask("web", "a").await;
-            assert!(matches!(refused, Err(Unanswered::RegionRefused)), "{refused:?}");
+            assert!(matches!(refused, Err(IntrospectionError::RegionRefused)), "{refused:?}");
             assert_eq!(bench.pages.fetches(), 1 + second / 10);
             bench.clock.pass(Duration::from_secs(1));
         }
@@ -175,7 +175,7 @@ async fn a_text_that_a_firewall_refuses_does_not_stop_other_questions() {
     assert!((&mut refused).now_or_never().is_none(), "it checks the credentials");
     bench.answer(true);
     bench.pages.allow_fetches(2);
-    assert!(matches!(refused.await, Err(Unanswered::RegionRefused)));
+    assert!(matches!(refused.await, Err(IntrospectionError::RegionRefused)));
     assert_eq!(bench.introspector.fault(), None);
     assert!(bench.ask("web", "good").await.unwrap().is_some());
 }
@@ -191,7 +191,7 @@ async fn a_silent_provider_is_one_fault_until_it_answers_again() {
         Some("`legacy` does not introspect tokens: answered with status 503")
     );
     for _ in 0..50 {
-        assert!(matches!(bench.ask("web", "a").await, Err(Unanswered::Fetch(_))));
+        assert!(matches!(bench.ask("web", "a").await, Err(IntrospectionError::Fetch(_))));
         assert_eq!(bench.introspector.fault(), fault);
         bench.clock.pass(Duration::from_secs(1));
     }

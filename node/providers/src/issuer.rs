@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 use super::{
     IssuerSource, KeyRequest, RefreshError, Sender,
     schedule::{Schedule, Tally},
-    source::Loaded,
+    source::FetchedKeys,
 };
 
 /// The maximum number of requests that wait for one fetch. This is half of the requests that the
@@ -62,7 +62,7 @@ impl KeyAges {
 
 /// The reason why a caller gets no keys: [`super::KeysError::Unavailable`] without the issuer's
 /// name.
-pub(super) struct Unavailable {
+pub(super) struct KeysOutage {
     pub(super) retry_after: Duration,
     pub(super) cause: Arc<RefreshError>,
 }
@@ -82,7 +82,7 @@ pub(super) struct Issuer {
     clock: Arc<dyn Clock>,
     begun: Arc<Notify>,
     cached: ArcSwapOption<CachedKeys>,
-    fetching: Mutex<Fetching>,
+    fetching: Mutex<FetchState>,
 }
 
 struct CachedKeys {
@@ -96,7 +96,7 @@ struct CachedKeys {
 type Outcome = Result<(), Arc<RefreshError>>;
 type Flight = Shared<BoxFuture<'static, Outcome>>;
 
-struct Fetching {
+struct FetchState {
     flight: Option<Flight>,
     schedule: Schedule,
     /// The number of fetches that had begun when a key id was first seen, by its SHA-256.
@@ -104,7 +104,7 @@ struct Fetching {
 }
 
 /// The next step of a request that has no key.
-enum Turn {
+enum KeyWait {
     /// No fetch may start now, or too many requests are waiting already.
     Denied,
     /// Another request has fetched the keys in the meantime.
@@ -123,7 +123,7 @@ impl Issuer {
         begun: Arc<Notify>,
     ) -> Self {
         let (schedule, first_seen) = (Schedule::default(), LruCache::sparse(UNKNOWN_KIDS_MAX));
-        let fetching = Mutex::new(Fetching { flight: None, schedule, first_seen });
+        let fetching = Mutex::new(FetchState { flight: None, schedule, first_seen });
         let cached = ArcSwapOption::empty();
         Self { source, freshness, clock, begun, cached, fetching }
     }
@@ -144,7 +144,7 @@ impl Issuer {
     pub(super) async fn keys(
         self: &Arc<Self>,
         request: &KeyRequest<'_>,
-    ) -> Result<Arc<JwkSet>, Unavailable> {
+    ) -> Result<Arc<JwkSet>, KeysOutage> {
         if let Some(set) = self.current().filter(|set| request.is_met_by(set)) {
             return Ok(set);
         }
@@ -152,10 +152,10 @@ impl Issuer {
         // A fetch that began before the request arrived may miss its key, so another one may follow.
         for _ in 0..2 {
             match self.turn(request) {
-                Turn::Denied => break,
-                Turn::Found(set) => return Ok(set),
+                KeyWait::Denied => break,
+                KeyWait::Found(set) => return Ok(set),
                 // The outcome is recorded in the schedule.
-                Turn::Join(flight) => drop(flight.await),
+                KeyWait::Join(flight) => drop(flight.await),
             }
             let cached = self.fresh();
             let cached = cached.filter(|it| request.is_met_by(&it.set) || it.fetch > arrived);
@@ -229,31 +229,31 @@ impl Issuer {
         (begun, kid.map_or(begun, |kid| *fetching.first_seen.get_or_insert(kid, || begun)))
     }
 
-    fn turn(self: &Arc<Self>, request: &KeyRequest<'_>) -> Turn {
+    fn turn(self: &Arc<Self>, request: &KeyRequest<'_>) -> KeyWait {
         let now = self.clock.monotonic();
         let mut fetching = lock(&self.fetching);
         if let Some(flight) = &fetching.flight {
             // Each waiting request has a clone of the shared fetch, and so has the issuer.
             let is_crowded = flight.strong_count().is_some_and(|count| count > WAITING_MAX);
-            return if is_crowded { Turn::Denied } else { Turn::Join(flight.clone()) };
+            return if is_crowded { KeyWait::Denied } else { KeyWait::Join(flight.clone()) };
         }
         // A fetch may have ended since the caller checked. The key set changes only under this
         // lock.
         let cached = self.current();
         let holds_keys = cached.is_some();
         if let Some(set) = cached.filter(|set| request.is_met_by(set)) {
-            return Turn::Found(set);
+            return KeyWait::Found(set);
         }
         if !fetching.schedule.pause(now, holds_keys, request.sender).is_zero() {
-            return Turn::Denied;
+            return KeyWait::Denied;
         }
         fetching.schedule.begin_for_request(now, request.sender);
         let flight = self.start(&mut fetching);
         self.begun.notify_one();
-        Turn::Join(flight)
+        KeyWait::Join(flight)
     }
 
-    fn start(self: &Arc<Self>, fetching: &mut Fetching) -> Flight {
+    fn start(self: &Arc<Self>, fetching: &mut FetchState) -> Flight {
         let location = fetching.schedule.location(self.clock.monotonic()).cloned();
         // The issuer owns the fetch, so the fetch must not own the issuer.
         let (source, issuer) = (self.source.clone(), Arc::downgrade(self));
@@ -270,13 +270,13 @@ impl Issuer {
         flight
     }
 
-    fn settle(&self, loaded: Result<Loaded, RefreshError>) -> Outcome {
+    fn settle(&self, loaded: Result<FetchedKeys, RefreshError>) -> Outcome {
         let now = self.clock.monotonic();
         let mut fetching = lock(&self.fetching);
         fetching.flight = None;
         let last_error = fetching.schedule.tally().last_error.clone();
         match loaded {
-            Ok(Loaded { set, digest, discovered }) => {
+            Ok(FetchedKeys { set, digest, discovered }) => {
                 fetching.schedule.succeeded(now, self.freshness, discovered);
                 if last_error.is_some() {
                     tracing::info!(issuer = self.name(), "fetched the issuer's keys again");
@@ -296,7 +296,7 @@ impl Issuer {
         }
     }
 
-    fn hold(&self, fetching: &mut Fetching, set: JwkSet, digest: [u8; 32], fetched_at: Duration) {
+    fn hold(&self, fetching: &mut FetchState, set: JwkSet, digest: [u8; 32], fetched_at: Duration) {
         // Only one fetch runs at a time.
         let fetch = fetching.schedule.tally().fetches;
         // The id of a key that this set withdraws was seen before this fetch.
@@ -335,12 +335,12 @@ impl Issuer {
         }
     }
 
-    fn unavailable(&self, last_error: Option<Arc<RefreshError>>, sender: Sender) -> Unavailable {
+    fn unavailable(&self, last_error: Option<Arc<RefreshError>>, sender: Sender) -> KeysOutage {
         let holds_keys = self.current().is_some();
         let now = self.clock.monotonic();
         let retry_after = lock(&self.fetching).schedule.pause(now, holds_keys, sender);
         let waits =
             if retry_after.is_zero() { RefreshError::Pending } else { RefreshError::Paused };
-        Unavailable { retry_after, cause: last_error.unwrap_or_else(|| waits.into()) }
+        KeysOutage { retry_after, cause: last_error.unwrap_or_else(|| waits.into()) }
     }
 }

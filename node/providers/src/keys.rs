@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use super::{
     IssuerSource, KeyAges, RefreshError,
-    issuer::{Issuer, Snapshot, Unavailable},
+    issuer::{Issuer, KeysOutage, Snapshot},
 };
 
 /// The signing keys of all configured issuers, by the exact name of the issuer.
@@ -233,7 +233,7 @@ impl fmt::Display for IssuerStatus {
     }
 }
 
-fn unavailable(issuer: &str, error: Unavailable) -> KeysError {
+fn unavailable(issuer: &str, error: KeysOutage) -> KeysError {
     // Round up, so that a client that waits for this time need not wait again.
     let seconds = error.retry_after.as_secs().saturating_add(1);
     KeysError::Unavailable {

@@ -27,8 +27,9 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use super::{
-    DuplicateIssuer, Fetch, FetchError, FetchLimits, HttpFetcher, IssuerSource, IssuerStatus,
-    KeyAges, KeyRequest, KeySets, KeysError, PostForm, RefreshError, RemoteUrl, Sender, TrustRoots,
+    DocumentFetcher, DuplicateIssuer, FetchError, FetchLimits, HttpFetcher, IssuerSource,
+    IssuerStatus, KeyAges, KeyRequest, KeySets, KeysError, PostForm, RefreshError, RemoteUrl,
+    Sender, TrustRoots,
     issuer::{UNKNOWN_KIDS_MAX, WAITING_MAX},
     testing::{Answer, Pages, Server, jwk, jwks, trace},
 };
@@ -562,7 +563,7 @@ async fn whatever_an_issuer_does_cached_keys_last_a_day_and_then_nothing_is_acce
             server.answer("/jwks", Answer::json(good));
             let hangs = matches!(failure, Answer::Silence | Answer::Stall);
             let later = if hangs { limits(Duration::from_secs(1)) } else { patient };
-            let fetch = Arc::new(Changing::new(patient, later));
+            let fetch = Arc::new(SwitchableFetcher::new(patient, later));
             let issuer = server.url("").to_string();
             let jwks_uri = server.url("/jwks");
             let source =
@@ -590,12 +591,12 @@ async fn whatever_an_issuer_does_cached_keys_last_a_day_and_then_nothing_is_acce
 
 /// Fetches over HTTP, first with one set of limits, later with another. A test that needs an
 /// expired deadline must not hit it by accident before.
-struct Changing {
+struct SwitchableFetcher {
     fetchers: [HttpFetcher; 2],
     changed: AtomicBool,
 }
 
-impl Changing {
+impl SwitchableFetcher {
     fn new(first: FetchLimits, later: FetchLimits) -> Self {
         let fetcher = |limits| HttpFetcher::new(&TrustRoots::none(), limits).unwrap();
         Self { fetchers: [fetcher(first), fetcher(later)], changed: AtomicBool::new(false) }
@@ -606,7 +607,7 @@ impl Changing {
     }
 }
 
-impl Fetch for Changing {
+impl DocumentFetcher for SwitchableFetcher {
     fn fetch<'a>(
         &'a self,
         url: &'a RemoteUrl,

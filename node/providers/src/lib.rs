@@ -20,8 +20,8 @@ mod source;
 pub use exequatur_policy::url::{RemoteUrl, UrlError};
 
 pub use discovery::{DiscoveryError, IssuerMetadata, discover};
-pub use fetch::{Fetch, FetchError, FetchLimits, HttpFetcher, PostForm};
-pub use introspection::{Introspector, IntrospectorError, Unanswered};
+pub use fetch::{DocumentFetcher, FetchError, FetchLimits, HttpFetcher, PostForm};
+pub use introspection::{IntrospectionError, Introspector, IntrospectorError};
 pub use issuer::KeyAges;
 pub use keys::{DuplicateIssuer, IssuerStatus, KeyRequest, KeySets, KeysError, Sender};
 pub use roots::{RootsError, TrustRoots};

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use exequatur_verify::jose::{JwkSet, JwkSetError, sha256};
 
-use super::{DiscoveryError, Fetch, FetchError, RemoteUrl, UrlError, discover};
+use super::{DiscoveryError, DocumentFetcher, FetchError, RemoteUrl, UrlError, discover};
 
 /// An issuer and the way to fetch its keys.
 #[derive(Clone)]
 pub struct IssuerSource {
     issuer: RemoteUrl,
     jwks_uri: Option<RemoteUrl>,
-    fetch: Arc<dyn Fetch>,
+    fetch: Arc<dyn DocumentFetcher>,
 }
 
 /// The reason why an issuer's source is invalid.
@@ -31,7 +31,7 @@ impl IssuerSource {
     pub fn new(
         issuer: &str,
         jwks_uri: Option<&str>,
-        fetch: Arc<dyn Fetch>,
+        fetch: Arc<dyn DocumentFetcher>,
     ) -> Result<Self, SourceError> {
         Ok(Self {
             issuer: RemoteUrl::issuer(issuer).map_err(SourceError::Issuer)?,
@@ -51,7 +51,10 @@ impl IssuerSource {
 
     /// Fetches the keys from `location` or the configured URL, otherwise from the URL that
     /// discovery returns.
-    pub(super) async fn load(&self, location: Option<RemoteUrl>) -> Result<Loaded, RefreshError> {
+    pub(super) async fn load(
+        &self,
+        location: Option<RemoteUrl>,
+    ) -> Result<FetchedKeys, RefreshError> {
         let (url, discovered) = match location.or_else(|| self.jwks_uri.clone()) {
             Some(url) => (url, false),
             None => (discover(&*self.fetch, &self.issuer).await?.jwks_uri, true),
@@ -61,9 +64,11 @@ impl IssuerSource {
             Err(cause) => return Err(RefreshError::Keys { url: url.to_string(), cause }),
         };
         match JwkSet::parse(&body) {
-            Ok(set) => {
-                Ok(Loaded { set, digest: sha256(&body), discovered: discovered.then_some(url) })
-            }
+            Ok(set) => Ok(FetchedKeys {
+                set,
+                digest: sha256(&body),
+                discovered: discovered.then_some(url),
+            }),
             Err(cause) => Err(RefreshError::Set { url: url.to_string(), cause }),
         }
     }
@@ -89,7 +94,7 @@ pub enum RefreshError {
 }
 
 /// The result of one fetch.
-pub(super) struct Loaded {
+pub(super) struct FetchedKeys {
     pub(super) set: JwkSet,
     /// SHA-256 of the document.
     pub(super) digest: [u8; 32],

@@ -22,7 +22,7 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-use super::{Fetch, FetchError, PostForm, RemoteUrl};
+use super::{DocumentFetcher, FetchError, PostForm, RemoteUrl};
 
 /// Returns the trace of a client's request, and the header that identifies it.
 pub(super) fn trace() -> (Option<TraceParent>, &'static str) {
@@ -91,7 +91,7 @@ impl Pages {
     }
 }
 
-impl Fetch for Pages {
+impl DocumentFetcher for Pages {
     fn fetch<'a>(
         &'a self,
         url: &'a RemoteUrl,

@@ -17,7 +17,9 @@
 use std::time::Duration;
 
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::revocation::{DeliveryOutcome, PendingRevocations, Revocable, Revocation};
+use exequatur_exchange::revocation::{
+    DeliveryOutcome, PendingRevocations, RevocableToken, Revocation,
+};
 use exequatur_ledger::{Revoke, trailer::Trailer};
 use exequatur_store::{IssuedToken, Store, StoreError};
 use tokio::time::timeout;
@@ -39,7 +41,7 @@ pub async fn entries_abroad(
     let keys = named.delta().keys.into_iter().collect();
     let ended = |token: &IssuedToken| {
         let (status, trailer) = (token.status(), Trailer::from_bytes(&token.trailer)?);
-        let is_over = named.cover(&Revocable::from_trailer(status, &trailer), None);
+        let is_over = named.cover(&RevocableToken::from_trailer(status, &trailer), None);
         (token.abroad && is_over).then_some(Revocation { status, expires: token.expires_at })
     };
     Ok(store.issued_with(keys, None, past).await?.iter().filter_map(ended).collect())
@@ -79,7 +81,7 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use exequatur_audit::Frontier;
-    use exequatur_core::{fixed::Fixed, region::RegionNumber};
+    use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
     use exequatur_issuance::audit::faulty::FaultyStore;
     use exequatur_ledger::{
         Mode, Target,
@@ -93,8 +95,8 @@ mod tests {
         let home = RegionNumber::new(1).unwrap();
         let of = |person: u8, session: u8| Trailer {
             home: Some(home),
-            subject: Some(SubjectDigest::from_fixed(Fixed([person; 16]))),
-            session: Some(SessionDigest::from_fixed(Fixed([session; 16]))),
+            subject: Some(SubjectDigest::from_fixed(FixedBytes([person; 16]))),
+            session: Some(SessionDigest::from_fixed(FixedBytes([session; 16]))),
             ..Trailer::default()
         };
         let mut batch = [of(1, 11), of(1, 11), of(1, 12), of(2, 13)].map(|of| issued(0, &of));
@@ -104,7 +106,7 @@ mod tests {
         }
         let store = FaultyStore::new().await;
         store.append(&Frontier::empty(), batch.into()).await.unwrap();
-        let digest = |byte| Fixed([byte; 16]);
+        let digest = |byte| FixedBytes([byte; 16]);
         for (target, expected) in [
             (Target::Session(digest(11)), vec![1]),
             (Target::Subject(digest(1)), vec![1, 2]),

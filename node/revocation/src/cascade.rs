@@ -20,9 +20,9 @@ use std::{
     time::Duration,
 };
 
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_exchange::revocation::{
-    News, Revocable, Revocation, RevocationView, TOKENS_CUTOFF_LIFETIME,
+    RevocableToken, Revocation, RevocationDelta, RevocationView, TOKENS_CUTOFF_LIFETIME,
 };
 use exequatur_issuance::audit::{AuditLog, LogHistory};
 use exequatur_ledger::{KeyThumbprint, Mode, Revoke, Target, trailer::Trailer};
@@ -64,39 +64,39 @@ pub struct Cascade {
     /// The audit log, whose history shows a failover.
     log: Option<AuditLog>,
     /// What the last check knew; `None` before the first one.
-    known: Option<Known>,
+    known: Option<KnownRevocations>,
     /// Revocations whose tokens are looked up again, with the earliest time.
-    again: VecDeque<(Instant, News)>,
+    again: VecDeque<(Instant, RevocationDelta)>,
     /// The earliest time at which all tokens are checked without a reason.
     all_at: Instant,
     /// Revoked tokens that other regions accept until the ledger contains their entries.
     abroad: BTreeMap<StatusReference, Revocation>,
     /// The clients in the region's file; `None` if they are not known.
-    registered: Option<Registered>,
+    registered: Option<RegisteredClients>,
     /// The numbers of clients that are not registered, but have valid tokens.
     removed: BTreeSet<u32>,
 }
 
 /// The clients in the region's file.
-struct Registered {
+struct RegisteredClients {
     numbers: BTreeSet<u32>,
     /// Returns whether every node of the region has the same file.
     is_agreed: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 /// The revocations that a check knows.
-struct Known {
+struct KnownRevocations {
     view: RevocationView,
     keys: BTreeSet<KeyThumbprint>,
     history: Option<LogHistory>,
 }
 
-impl Known {
-    fn delta_since(&self, before: &Self) -> News {
+impl KnownRevocations {
+    fn delta_since(&self, before: &Self) -> RevocationDelta {
         if self.keys == before.keys && self.history == before.history {
             self.view.delta_since(&before.view)
         } else {
-            News::all_tokens()
+            RevocationDelta::all_tokens()
         }
     }
 }
@@ -136,7 +136,10 @@ impl Cascade {
         numbers: BTreeSet<u32>,
         is_agreed: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Self {
-        Self { registered: Some(Registered { numbers, is_agreed: Box::new(is_agreed) }), ..self }
+        Self {
+            registered: Some(RegisteredClients { numbers, is_agreed: Box::new(is_agreed) }),
+            ..self
+        }
     }
 
     /// Makes the cascade check all tokens whenever the writer of this log has repaired it.
@@ -209,9 +212,12 @@ impl Cascade {
         let as_of = self.age.facts().as_of;
         let started = Instant::now();
         let history = self.log.as_ref().map(AuditLog::history);
-        let known = Known { view: self.view.current(), keys: self.view.revoked_keys(), history };
-        let fresh =
-            self.known.as_ref().map_or_else(News::all_tokens, |before| known.delta_since(before));
+        let known =
+            KnownRevocations { view: self.view.current(), keys: self.view.revoked_keys(), history };
+        let fresh = self
+            .known
+            .as_ref()
+            .map_or_else(RevocationDelta::all_tokens, |before| known.delta_since(before));
         let due = self.again.iter().take_while(|(at, _)| *at <= started).count();
         let mut news = fresh.clone();
         for (_, earlier) in self.again.iter().take(due) {
@@ -279,10 +285,10 @@ impl Cascade {
         for token in page {
             let (status, trailer) = (token.status(), Trailer::from_bytes(&token.trailer));
             let revocable =
-                trailer.as_ref().map(|trailer| Revocable::from_trailer(status, trailer));
+                trailer.as_ref().map(|trailer| RevocableToken::from_trailer(status, trailer));
             // Treat a token with unreadable metadata as revoked.
             let is_over = revocable.is_none_or(|token| view.is_revoked(&token, now))
-                || token.kid.is_some_and(|kid| ended.contains(&Fixed(kid)));
+                || token.kid.is_some_and(|kid| ended.contains(&FixedBytes(kid)));
             if !is_over {
                 if let Some(trailer) = trailer.as_ref().filter(|_| self.known.is_none()) {
                     let removed = self.unregistered(trailer);
@@ -318,7 +324,7 @@ impl Cascade {
 
     /// Returns whether there are clients to revoke, and no other file of the region may have them.
     fn must_revoke_clients(&self) -> bool {
-        let is_agreed = |registered: &Registered| (registered.is_agreed)();
+        let is_agreed = |registered: &RegisteredClients| (registered.is_agreed)();
         !self.removed.is_empty() && self.registered.as_ref().is_some_and(is_agreed)
     }
 
@@ -363,22 +369,22 @@ pub(super) mod tests {
     use exequatur_issuance::audit::faulty::FaultyStore;
     use exequatur_ledger::trailer::{Ancestor, ClientReference, SubjectDigest};
     use exequatur_platform::clock::testing::HandClock;
-    use exequatur_store::{Append, ISSUED_PAGE, RowMac};
+    use exequatur_store::{AppendItem, ISSUED_PAGE, RowMac};
     use exequatur_verify::status_list::ListId;
 
     use super::*;
     use crate::view::tests::view_of;
 
-    const PERSON: Fixed<16> = Fixed([7; 16]);
+    const PERSON: FixedBytes<16> = FixedBytes([7; 16]);
 
     fn reference(index: u32) -> StatusReference {
         StatusReference { list: ListId::new(1), index }
     }
 
     /// Returns an issued token with this index that never expires.
-    pub(crate) fn issued(index: u32, trailer: &Trailer) -> Append {
+    pub(crate) fn issued(index: u32, trailer: &Trailer) -> AppendItem {
         let salts = Salts { record: [1; 32], personal: [2; 32] };
-        Append {
+        AppendItem {
             record: Some(seal(b"{}".to_vec(), None, &salts)),
             recorded_at: UnixTime::from_seconds(1),
             issued: Some(IssuedToken {
@@ -390,7 +396,7 @@ pub(super) mod tests {
                 abroad: false,
                 mac: RowMac::default(),
             }),
-            ..Append::default()
+            ..AppendItem::default()
         }
     }
 
@@ -410,10 +416,10 @@ pub(super) mod tests {
         let derived = Trailer {
             client: ClientReference { region: Some(region), number: 7 },
             ancestors,
-            ..of(Fixed([9; 16]))
+            ..of(FixedBytes([9; 16]))
         };
         let batch =
-            vec![issued(1, &of(PERSON)), issued(2, &of(Fixed([8; 16]))), issued(3, &derived)];
+            vec![issued(1, &of(PERSON)), issued(2, &of(FixedBytes([8; 16]))), issued(3, &derived)];
         store.append(&Frontier::empty(), batch).await.unwrap();
         let ledger = SharedLedger::empty();
         let view = view_of(&ledger);

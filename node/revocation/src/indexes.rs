@@ -30,7 +30,7 @@ pub struct StatusIndexes {
 
 /// A list that this node created, saved in the region's database.
 #[derive(Clone, Debug)]
-pub struct DrawnList {
+pub struct CreatedList {
     /// The id of the list.
     pub id: ListId,
     /// The time at which the list was created.
@@ -41,7 +41,7 @@ pub struct DrawnList {
 
 struct State {
     current: UsedList,
-    next: Option<DrawnList>,
+    next: Option<CreatedList>,
 }
 
 struct UsedList {
@@ -75,7 +75,7 @@ pub enum IndexError {
 impl StatusIndexes {
     /// Starts with a list whose id is already saved in the region's database.
     #[must_use]
-    pub fn new(first: &DrawnList, entropy: Arc<dyn Entropy>) -> Self {
+    pub fn new(first: &CreatedList, entropy: Arc<dyn Entropy>) -> Self {
         let state = State { current: UsedList::new(first), next: None };
         Self { entropy, state: Mutex::new(state) }
     }
@@ -126,7 +126,7 @@ impl StatusIndexes {
     }
 
     /// Provides the next list.
-    pub fn provide(&self, next: DrawnList) {
+    pub fn provide(&self, next: CreatedList) {
         lock(&self.state).next = Some(next);
     }
 
@@ -170,7 +170,7 @@ impl Drop for ReservedIndex<'_> {
 }
 
 impl UsedList {
-    fn new(drawn: &DrawnList) -> Self {
+    fn new(drawn: &CreatedList) -> Self {
         let taken = vec![0; (LIST_SIZE / u64::BITS) as usize];
         let mut list = Self { id: drawn.id, drawn_at: drawn.drawn_at, taken, count: 0 };
         for index in drawn.decoys.indexes() {
@@ -212,10 +212,10 @@ mod tests {
 
     const DAY: u64 = 86_400;
 
-    fn created_list(id: u64, at: u64) -> DrawnList {
+    fn created_list(id: u64, at: u64) -> CreatedList {
         let seed = [u8::try_from(id).unwrap(); 32];
         let (id, decoys) = (ListId::new(id), DecoySeed::new(&seed));
-        DrawnList { id, drawn_at: UnixTime::from_seconds(at), decoys }
+        CreatedList { id, drawn_at: UnixTime::from_seconds(at), decoys }
     }
 
     fn indexes() -> StatusIndexes {

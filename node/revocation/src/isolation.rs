@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use exequatur_core::time::{Moment, Ttl, UnixTime};
-use exequatur_policy::freshness::AsOf;
+use exequatur_policy::freshness::ViewCompleteness;
 
 use super::{Feed, Publisher, ViewAge, publish::PublicationRequests};
 
@@ -32,13 +32,13 @@ impl Isolation {
             boottime: now.boottime.saturating_sub(since),
             wall: now.wall.saturating_sub(since),
         };
-        self.replace(AsOf::Probe(last)).await;
+        self.replace(ViewCompleteness::Probe(last)).await;
         last.unix_time()
     }
 
     /// Ends the isolation.
     pub async fn end(&self) {
-        self.replace(AsOf::Alone).await;
+        self.replace(ViewCompleteness::Alone).await;
     }
 
     /// Publishes the status lists with every revocation so far.
@@ -46,7 +46,7 @@ impl Isolation {
         self.publications.publish().await;
     }
 
-    async fn replace(&self, as_of: AsOf) {
+    async fn replace(&self, as_of: ViewCompleteness) {
         self.age.imitate(as_of);
         self.feed.complete(self.age.marked_as_of());
         self.publish().await;
@@ -65,11 +65,11 @@ mod tests {
         let age = ViewAge::alone(Arc::<HandClock>::clone(&clock));
         clock.pass(Duration::from_secs(100));
         let lost = clock.moment();
-        age.imitate(AsOf::Probe(lost));
+        age.imitate(ViewCompleteness::Probe(lost));
         clock.pass(Duration::from_secs(60));
         assert_eq!(age.facts().age(), Some(Duration::from_secs(60)));
         assert_eq!(age.marked_as_of(), Some(lost.unix_time()));
-        age.imitate(AsOf::Alone);
+        age.imitate(ViewCompleteness::Alone);
         assert_eq!(age.facts().age(), Some(Duration::ZERO));
         assert_eq!(age.marked_as_of(), Some(clock.now()));
     }

@@ -58,14 +58,14 @@ fn position(ledger: Option<LedgerId>, applied: Option<LogId>) -> LedgerPosition 
 
 #[cfg(test)]
 mod tests {
-    use exequatur_core::fixed::Fixed;
+    use exequatur_core::fixed::FixedBytes;
     use exequatur_ledger::membership::NodeId;
 
     use super::*;
 
     #[test]
     fn the_moment_is_the_last_applied_entry_of_the_epoch() {
-        let ledger = LedgerId { cluster: Fixed([1; 16]), epoch: 3 };
+        let ledger = LedgerId { cluster: FixedBytes([1; 16]), epoch: 3 };
         let applied = LogId { term: 9, leader: NodeId::new(1).unwrap(), index: 41 };
         assert_eq!(position(Some(ledger), Some(applied)), LedgerPosition { epoch: 3, index: 41 });
         // Entries before the genesis entry, and none.

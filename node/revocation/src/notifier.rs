@@ -20,11 +20,11 @@ pub struct FeedNotifier {
     view: Arc<SharedView>,
     age: Arc<ViewAge>,
     feed: Arc<Feed>,
-    notified: BTreeMap<ListId, Notified>,
+    notified: BTreeMap<ListId, NotifiedState>,
 }
 
 #[derive(Default)]
-struct Notified {
+struct NotifiedState {
     /// The state of the list at the last check; `None` before the first one.
     stamp: Option<ListStamp>,
     marks: Marks,
@@ -100,7 +100,7 @@ mod tests {
         entropy::SystemEntropy,
         telemetry::metrics::Metrics,
     };
-    use exequatur_policy::{client::ClientId, freshness::AsOf};
+    use exequatur_policy::{client::ClientId, freshness::ViewCompleteness};
     use futures_util::StreamExt as _;
 
     use super::*;
@@ -157,7 +157,7 @@ mod tests {
         };
         read_until("event: reset").await;
         let confirmed = || {
-            age.marked(AsOf::Probe(clock.moment()));
+            age.marked(ViewCompleteness::Probe(clock.moment()));
             format!("{{\"as_of\":{}}}", clock.now().seconds())
         };
         let last = confirmed();

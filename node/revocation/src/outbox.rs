@@ -75,7 +75,7 @@ pub struct Draft {
 
 /// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sent {
+pub enum SendOutcome {
     /// The federation has accepted all revocations.
     Committed,
     /// The federation refused some of the revocations, which apply in this region only.
@@ -169,7 +169,7 @@ impl Outbox {
         requester: Requester,
         audit: &AuditLog,
         age: &ViewAge,
-    ) -> Result<Sent, RecordError> {
+    ) -> Result<SendOutcome, RecordError> {
         let record = lock(&self.backlog).add(&item, requester)?;
         let mut delivery = self.deliver(draft);
         delivery.record = record;
@@ -191,7 +191,7 @@ impl Outbox {
         draft: &Draft,
         item: &AuditItem,
         age: &ViewAge,
-    ) -> Option<Sent> {
+    ) -> Option<SendOutcome> {
         let record = lock(&self.backlog).add(item, Requester::Client).ok()??;
         let mut delivery = self.deliver(draft);
         delivery.record = Some(record);
@@ -269,13 +269,15 @@ impl Delivery {
     }
 
     /// Waits for the outcome. The rows were saved at `saved`.
-    pub async fn end(mut self, saved: Instant) -> Sent {
+    pub async fn end(mut self, saved: Instant) -> SendOutcome {
         let sent = self.sent();
         if self.applied {
             self.outbox.view.release(self.rows.iter().map(|(key, _)| *key));
         }
         match self.decided.take() {
-            Some(decided) if sent != Sent::Unknown => self.outbox.notify(Notice::Decided(decided)),
+            Some(decided) if sent != SendOutcome::Unknown => {
+                self.outbox.notify(Notice::Decided(decided));
+            }
             _ => {
                 self.leave();
                 if self.outbox.shared {
@@ -288,12 +290,12 @@ impl Delivery {
     }
 
     /// Ends a request whose rows are not saved, and leaves its record to the backlog.
-    fn end_unrecorded(mut self, age: &ViewAge) -> Sent {
+    fn end_unrecorded(mut self, age: &ViewAge) -> SendOutcome {
         let (sent, view) = (self.sent(), &self.outbox.view);
-        let decided = self.decided.take().filter(|_| sent != Sent::Unknown);
+        let decided = self.decided.take().filter(|_| sent != SendOutcome::Unknown);
         let rows = std::mem::take(&mut self.rows);
         if let Some(number) = self.record {
-            let committed = decided.clone().filter(|_| sent == Sent::Committed);
+            let committed = decided.clone().filter(|_| sent == SendOutcome::Committed);
             lock(&self.outbox.backlog).take_over(number, committed.map(Notice::Decided));
             view.hold(rows.iter().copied());
         }
@@ -309,20 +311,22 @@ impl Delivery {
         // A node that may have been replaced may write to a ledger that no other node reads.
         let is_replaceable = age.facts().as_of().is_none();
         match sent {
-            Sent::Committed if !is_replaceable => sent,
-            Sent::Refused(_) => sent,
-            Sent::Committed | Sent::Unknown | Sent::Unsaved => Sent::Unsaved,
+            SendOutcome::Committed if !is_replaceable => sent,
+            SendOutcome::Refused(_) => sent,
+            SendOutcome::Committed | SendOutcome::Unknown | SendOutcome::Unsaved => {
+                SendOutcome::Unsaved
+            }
         }
     }
 
-    fn sent(&self) -> Sent {
-        let Some(decided) = &self.decided else { return Sent::Unknown };
-        let mut sent = Sent::Committed;
+    fn sent(&self) -> SendOutcome {
+        let Some(decided) = &self.decided else { return SendOutcome::Unknown };
+        let mut sent = SendOutcome::Committed;
         for (.., delivery_outcome) in decided {
             match delivery_outcome {
                 DeliveryOutcome::Committed => {}
-                DeliveryOutcome::Again(_) => return Sent::Unknown,
-                DeliveryOutcome::Refused(objection) => sent = Sent::Refused(*objection),
+                DeliveryOutcome::Again(_) => return SendOutcome::Unknown,
+                DeliveryOutcome::Refused(objection) => sent = SendOutcome::Refused(*objection),
             }
         }
         sent

@@ -36,12 +36,12 @@ pub(super) struct Pauses(ArcSwap<State>);
 struct State {
     /// The last reading of the clock, or `None` if pauses are not watched.
     seen: Option<Moment>,
-    waking: Option<Waking>,
+    waking: Option<WakeUp>,
 }
 
 /// The end of a pause, and the sources that were read since.
 #[derive(Clone, Copy)]
-pub(super) struct Waking {
+pub(super) struct WakeUp {
     pub(super) at: Moment,
     pub(super) has_ledger: bool,
     has_outbox: bool,
@@ -54,7 +54,7 @@ impl Pauses {
     }
 
     /// Takes a reading of the clock, and returns the end of the last pause.
-    pub(super) fn observe(&self, now: Moment) -> Option<Waking> {
+    pub(super) fn observe(&self, now: Moment) -> Option<WakeUp> {
         let state = **self.0.load();
         if state.after(now).is_none() {
             return state.waking;
@@ -87,14 +87,14 @@ impl State {
         let passed = now.boottime.checked_sub(seen.boottime)?;
         // The uptime of some virtual machines stands still in a pause. Only their wall clock jumps.
         if passed >= PAUSE_MIN || !seen.is_in_step_with(&now) {
-            let waking = Waking { at: now, has_ledger: false, has_outbox: false };
+            let waking = WakeUp { at: now, has_ledger: false, has_outbox: false };
             return Some(Self { seen: Some(now), waking: Some(waking) });
         }
         (passed >= RENEW_AFTER).then_some(Self { seen: Some(now), ..self })
     }
 }
 
-impl Waking {
+impl WakeUp {
     /// Returns the time since the end of the pause.
     pub(super) const fn age(&self, now: Moment) -> Duration {
         now.boottime.saturating_sub(self.at.boottime)

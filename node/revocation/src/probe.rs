@@ -41,7 +41,7 @@ pub struct Prober {
     /// The metrics of the probe.
     pub metrics: Arc<Metrics>,
     /// A signal that this node must stop.
-    pub diverged: watch::Sender<Option<Diverged>>,
+    pub diverged: watch::Sender<Option<Divergence>>,
 }
 
 /// This node's ledger differs from that of most voters.
@@ -54,7 +54,7 @@ pub struct Prober {
      they have lost entries, keep this node's directory: `exequatur cluster recover` can continue \
      with it"
 )]
-pub struct Diverged {
+pub struct Divergence {
     /// The index of the entry after which the ledgers differ.
     pub index: u64,
 }
@@ -105,7 +105,7 @@ impl Prober {
             DigestVerdict::Differs => return self.differs(),
             DigestVerdict::Minority { index } => {
                 self.differs();
-                self.diverged.send_replace(Some(Diverged { index }));
+                self.diverged.send_replace(Some(Divergence { index }));
                 return;
             }
         }

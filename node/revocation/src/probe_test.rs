@@ -34,7 +34,7 @@ struct World {
     age: Arc<ViewAge>,
     metrics: Arc<Metrics>,
     applied: watch::Sender<Option<LogId>>,
-    diverged: watch::Receiver<Option<Diverged>>,
+    diverged: watch::Receiver<Option<Divergence>>,
     _probing: JoinSet<()>,
 }
 
@@ -176,7 +176,7 @@ async fn a_ledger_that_differs_confirms_nothing_and_one_of_a_minority_stops_the_
     assert_eq!((world.old(), *world.diverged.borrow()), (None, None));
     world.pass(SECOND).await;
     world.answer(Ok(confirmation(10, DigestVerdict::Minority { index: 9 }))).await;
-    assert_eq!((world.old(), *world.diverged.borrow()), (None, Some(Diverged { index: 9 })));
+    assert_eq!((world.old(), *world.diverged.borrow()), (None, Some(Divergence { index: 9 })));
     assert_eq!(world.metrics.probes.differs.get(), 2);
     let violated = r#"exequatur_invariant_violations_total{id="I-C3"} 2"#;
     assert!(world.metrics.text().unwrap().contains(violated));

@@ -12,12 +12,12 @@ use exequatur_issuance::keyring::Signers;
 use exequatur_keystore::{SignError, Signer};
 use exequatur_ledger::KeyPurpose;
 use exequatur_platform::{
-    blocking::{self, Blocking, BrokeOff},
+    blocking::{self, BlockingExecutor, JobError},
     clock::{Clock, every},
     failpoint,
     telemetry::metrics::StatusListMeters,
 };
-use exequatur_policy::{config::StatusLists, freshness::AsOf};
+use exequatur_policy::{config::StatusLists, freshness::ViewCompleteness};
 use exequatur_store::{StatusList, Store};
 use exequatur_verify::{
     jose::{KeyId, SigningInput},
@@ -74,14 +74,14 @@ pub struct PublisherParts {
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// Runs the compression of lists.
-    pub blocking: Arc<dyn Blocking>,
+    pub blocking: Arc<dyn BlockingExecutor>,
 }
 
 /// Publishes the region's status lists.
 pub struct Publisher {
     parts: PublisherParts,
     started: UnixTime,
-    lists: BTreeMap<ListId, Live>,
+    lists: BTreeMap<ListId, LiveList>,
     requests: (mpsc::Sender<Request>, mpsc::Receiver<Request>),
 }
 
@@ -93,18 +93,18 @@ type Request = oneshot::Sender<()>;
 pub(super) struct PublicationRequests(mpsc::Sender<Request>);
 
 /// A list that may contain valid tokens.
-struct Live {
+struct LiveList {
     row: StatusList,
     /// The seed of the decoys, their indexes in the order in which they are marked, and the number
     /// of marked ones.
     decoys: Option<(DecoySeed, Vec<u32>, usize)>,
     marks: Marks,
     changed: bool,
-    signed: Option<Signed>,
+    signed: Option<LastPublication>,
 }
 
 /// The last publication of a list.
-struct Signed {
+struct LastPublication {
     at: UnixTime,
     key: KeyId,
     list: Arc<PublishedList>,
@@ -120,7 +120,7 @@ enum PublishError {
     #[error(transparent)]
     Sign(#[from] SignError),
     #[error("the compression of the status list was interrupted")]
-    Packing(#[from] BrokeOff),
+    Packing(#[from] JobError),
     #[error(
         "there is no key to sign status lists: create one with `exequatur keys rotate status_list`"
     )]
@@ -188,7 +188,7 @@ impl Publisher {
     /// region's database, no list is signed and the published ones expire: new ones could lack
     /// revocations of that node.
     pub async fn publish(&mut self) {
-        if !self.lists.is_empty() && self.parts.view_age.facts().as_of == AsOf::Unheld {
+        if !self.lists.is_empty() && self.parts.view_age.facts().as_of == ViewCompleteness::Unheld {
             return;
         }
         let mark = self.parts.feed.mark();
@@ -206,7 +206,7 @@ impl Publisher {
             let marks = live.marks.clone();
             match self.parts.sign(signer.as_deref(), *list, marks, now, as_of).await {
                 Ok((key, list)) => {
-                    live.signed = Some(Signed { at: now, key, list: Arc::new(list) });
+                    live.signed = Some(LastPublication { at: now, key, list: Arc::new(list) });
                     live.changed = false;
                     self.parts.meters.published.inc();
                 }
@@ -219,7 +219,7 @@ impl Publisher {
             // Let other tasks run between two lists.
             tokio::task::yield_now().await;
         }
-        let signed = |live: &Live| live.signed.as_ref().map(|signed| Arc::clone(&signed.list));
+        let signed = |live: &LiveList| live.signed.as_ref().map(|signed| Arc::clone(&signed.list));
         let lists = self.lists.iter().map(|(id, live)| (*id, signed(live)));
         failpoint!("list-publish");
         self.parts.published.replace(lists.collect());
@@ -242,7 +242,7 @@ impl Publisher {
         let mut lists = BTreeMap::new();
         for row in rows {
             let id = ListId::new(row.list_id);
-            let live = self.lists.remove(&id).unwrap_or_else(|| Live::new(row));
+            let live = self.lists.remove(&id).unwrap_or_else(|| LiveList::new(row));
             lists.insert(id, live);
         }
         self.parts.meters.live.set(i64::try_from(lists.len()).unwrap_or(i64::MAX));
@@ -292,7 +292,7 @@ impl PublisherParts {
     }
 }
 
-impl Live {
+impl LiveList {
     fn new(row: StatusList) -> Self {
         let decoys = row.decoy_seed.map(|seed| {
             let seed = DecoySeed::new(&seed);

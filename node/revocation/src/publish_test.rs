@@ -10,13 +10,13 @@ use exequatur_core::{
 };
 use exequatur_exchange::revocation::Revocation;
 use exequatur_keystore::{
-    HeldKey, KeyStore as _, Outage, Purpose, Signing,
+    HeldKey, KeyStore as _, Outage, Purpose, SignFuture,
     software::{SoftwareConfig, SoftwareKeyStore},
 };
 use exequatur_platform::{
     blocking::BlockingPool, entropy::SystemEntropy, telemetry::metrics::Metrics,
 };
-use exequatur_policy::freshness::AsOf;
+use exequatur_policy::freshness::ViewCompleteness;
 use exequatur_store::{Binding, Location, LogId, OpenMode, RowMac, create, open};
 use exequatur_verify::{
     jose::{Algorithm, from_base64url, parse_object},
@@ -26,7 +26,7 @@ use serde_json::{Map, Value};
 use tempfile::TempDir;
 
 use super::*;
-use crate::{FeedNotifier, Found, view::tests::view_of};
+use crate::{FeedNotifier, ListLookup, view::tests::view_of};
 
 const ISSUER: &str = "https://eu.example";
 /// The seed of the lists under test, and their first decoy.
@@ -47,13 +47,13 @@ impl Clock for TestClock {
 }
 
 /// A real signer that can be switched to fail.
-struct Fragile {
+struct FaultySigner {
     real: Arc<dyn Signer>,
     broken: Mutex<bool>,
     signatures: Mutex<usize>,
 }
 
-impl Signer for Fragile {
+impl Signer for FaultySigner {
     fn key_id(&self) -> &KeyId {
         self.real.key_id()
     }
@@ -66,7 +66,7 @@ impl Signer for Fragile {
         self.real.public_key()
     }
 
-    fn sign<'a>(&'a self, message: &'a [u8]) -> Signing<'a> {
+    fn sign<'a>(&'a self, message: &'a [u8]) -> SignFuture<'a> {
         if *self.broken.lock().unwrap() {
             return Box::pin(async { Err(SignError::Unavailable(Outage::BreakerOpen)) });
         }
@@ -80,7 +80,7 @@ struct Lab {
     clock: Arc<TestClock>,
     view: Arc<SharedView>,
     age: Arc<ViewAge>,
-    signer: Arc<Fragile>,
+    signer: Arc<FaultySigner>,
     feed: Arc<Feed>,
     published: Arc<PublishedLists>,
     publisher: Publisher,
@@ -94,8 +94,9 @@ impl Lab {
         let clock = Arc::new(TestClock(Mutex::new(now)));
         let real = signer(directory.path());
         let signer =
-            Arc::new(Fragile { real, broken: Mutex::new(false), signatures: Mutex::new(0) });
-        let held = HeldKey { signer: Arc::<Fragile>::clone(&signer), made_at: UnixTime::default() };
+            Arc::new(FaultySigner { real, broken: Mutex::new(false), signatures: Mutex::new(0) });
+        let held =
+            HeldKey { signer: Arc::<FaultySigner>::clone(&signer), made_at: UnixTime::default() };
         let held = [(KeyPurpose::StatusList, held)].into_iter().collect();
         let (overlap, time) = (Ttl::from_seconds(3_600), Arc::<TestClock>::clone(&clock));
         let ledger = SharedLedger::empty();
@@ -150,7 +151,7 @@ impl Lab {
 
     /// Verifies the signature of a list and returns its claims and its statuses.
     fn read(&self, list: u64) -> (Map<String, Value>, StatusArray) {
-        let Found::Published(published) = self.published.find(ListId::new(list)) else {
+        let ListLookup::Published(published) = self.published.find(ListId::new(list)) else {
             panic!("list {list} is not published");
         };
         let text = String::from_utf8(published.body.to_vec()).unwrap();
@@ -209,7 +210,7 @@ async fn a_list_says_who_it_is_how_long_it_holds_and_what_was_revoked() {
     assert_eq!(times, [1_000, 1_300, 60]);
     assert_eq!(lab.marked(1), [5]);
     // The region does not serve a list that none of its nodes created.
-    assert!(matches!(lab.published.find(ListId::new(2)), Found::Unknown));
+    assert!(matches!(lab.published.find(ListId::new(2)), ListLookup::Unknown));
     assert_eq!(lab.published.ids(), [ListId::new(1)]);
 }
 
@@ -220,7 +221,7 @@ async fn a_list_says_as_of_when_it_knows_everything_whenever_it_is_signed() {
     lab.draw(1, None).await;
     let confirmed = |lab: &Lab, seconds| {
         let at = Duration::from_secs(seconds);
-        lab.age.marked(AsOf::Probe(Moment { boottime: at, wall: at }));
+        lab.age.marked(ViewCompleteness::Probe(Moment { boottime: at, wall: at }));
     };
     let says = |lab: &Lab| {
         let (claims, _) = lab.read(1);
@@ -255,13 +256,13 @@ async fn a_list_gets_its_age_without_waiting_for_the_next_publication() {
     lab.draw(1, None).await;
     lab.publish_at(1_000).await;
     let list = ListId::new(1);
-    assert!(matches!(lab.published.find_dated(list).await, Found::Undated));
+    assert!(matches!(lab.published.find_dated(list).await, ListLookup::Undated));
     lab.publisher.parts.settings.publish_every = Ttl::from_seconds(86_400);
     let dated = async {
         let at = Duration::from_secs(999);
-        lab.age.marked(AsOf::Probe(Moment { boottime: at, wall: at }));
+        lab.age.marked(ViewCompleteness::Probe(Moment { boottime: at, wall: at }));
         loop {
-            if let Found::Published(found) = lab.published.find_dated(list).await {
+            if let ListLookup::Published(found) = lab.published.find_dated(list).await {
                 return found.as_of;
             }
         }
@@ -300,7 +301,10 @@ async fn a_requested_publication_signs_lists_that_are_not_due() {
     let mut lab = Lab::at(1_000).await;
     lab.draw(1, None).await;
     lab.publish_at(1_000).await;
-    lab.age.marked(AsOf::Probe(Moment { boottime: Duration::ZERO, wall: Duration::from_secs(7) }));
+    lab.age.marked(ViewCompleteness::Probe(Moment {
+        boottime: Duration::ZERO,
+        wall: Duration::from_secs(7),
+    }));
     lab.publisher.publish_all().await;
     assert_eq!(lab.signatures(), 2);
     assert_eq!(lab.read(1).0["as_of"], 7);
@@ -332,7 +336,7 @@ async fn marks_stay_for_as_long_as_the_list_lives() {
     lab.publish_at(last).await;
     assert_eq!(lab.marked(1), [5]);
     lab.publish_at(last + 1).await;
-    assert!(matches!(lab.published.find(ListId::new(1)), Found::Unknown));
+    assert!(matches!(lab.published.find(ListId::new(1)), ListLookup::Unknown));
 }
 
 #[tokio::test]
@@ -374,7 +378,7 @@ async fn while_the_key_fails_the_last_publication_is_served() {
     lab.revoke(1, 5, 1_300);
     lab.publish_at(5_000).await;
     assert_eq!(lab.read(1).0["iat"], 1_000);
-    assert!(matches!(lab.published.find(ListId::new(2)), Found::Unsigned));
+    assert!(matches!(lab.published.find(ListId::new(2)), ListLookup::Unsigned));
     *lab.signer.broken.lock().unwrap() = false;
     lab.publish_at(5_010).await;
     assert_eq!(lab.marked(1), [5]);

@@ -43,7 +43,7 @@ pub struct PublishedLists {
 
 /// The result of looking up a list.
 #[derive(Clone, Debug)]
-pub enum Found {
+pub enum ListLookup {
     /// The list is published.
     Published(Arc<PublishedList>),
     /// The list is published only without `as_of`, although the node knows that time by now.
@@ -69,29 +69,29 @@ impl PublishedList {
 impl PublishedLists {
     /// Looks up a list.
     #[must_use]
-    pub fn find(&self, list: ListId) -> Found {
+    pub fn find(&self, list: ListId) -> ListLookup {
         match self.lists.load().get(&list) {
-            Some(Some(published)) => Found::Published(Arc::clone(published)),
-            Some(None) => Found::Unsigned,
-            None => Found::Unknown,
+            Some(Some(published)) => ListLookup::Published(Arc::clone(published)),
+            Some(None) => ListLookup::Unsigned,
+            None => ListLookup::Unknown,
         }
     }
 
     /// Looks up a list for a node that knows the age of its view. A list from before that time has
     /// no `as_of`, and services cannot use it. So this waits for the next one, and returns
-    /// [`Found::Undated`] if it is late.
-    pub async fn find_dated(&self, list: ListId) -> Found {
+    /// [`ListLookup::Undated`] if it is late.
+    pub async fn find_dated(&self, list: ListId) -> ListLookup {
         let dated = async {
             loop {
                 let replaced = self.replaced.notified();
                 let found = self.find(list);
-                if !matches!(&found, Found::Published(list) if list.as_of.is_none()) {
+                if !matches!(&found, ListLookup::Published(list) if list.as_of.is_none()) {
                     return found;
                 }
                 replaced.await;
             }
         };
-        within(DATED_WITHIN, dated).await.unwrap_or(Found::Undated)
+        within(DATED_WITHIN, dated).await.unwrap_or(ListLookup::Undated)
     }
 
     /// Waits until the lists contain every revocation up to this time, or until a request has waited

@@ -10,7 +10,7 @@ use exequatur_platform::{
     },
 };
 use exequatur_policy::freshness::{
-    AsOf, Bounds, DataScope, Freshness, ViewFacts, judge, minutes_left,
+    Bounds, DataScope, Freshness, ViewCompleteness, ViewFacts, judge, minutes_left,
 };
 
 use super::ViewAge;
@@ -56,7 +56,7 @@ impl ViewReport {
                 (ViewStateLabel::Local, left)
             }
             Freshness::Stale => {
-                if facts.as_of == AsOf::Never {
+                if facts.as_of == ViewCompleteness::Never {
                     // The start is not complete.
                     self.condition.not_ready(stale_text(&facts));
                 } else {
@@ -82,15 +82,15 @@ fn local_text(left: Duration) -> String {
 
 const fn stale_text(facts: &ViewFacts) -> &'static str {
     match facts.as_of {
-        AsOf::Unheld => {
+        ViewCompleteness::Unheld => {
             "the node cannot reach the region's database, and the region may have continued without \
              it, so tokens are neither issued nor introspected: check that PostgreSQL answers"
         }
-        AsOf::Never => {
+        ViewCompleteness::Never => {
             "no leader has confirmed the view of revocations since the node started, so tokens are \
              neither issued nor introspected: start the missing nodes, or repair the network"
         }
-        AsOf::Alone | AsOf::Probe(_) => {
+        ViewCompleteness::Alone | ViewCompleteness::Probe(_) => {
             "the view of revocations is too old, so tokens are neither issued nor introspected: \
              start the missing nodes, or repair the network"
         }

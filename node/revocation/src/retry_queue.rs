@@ -12,7 +12,7 @@ const LIFTS_MAX: usize = 16;
 
 /// The reason why a revocation is postponed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Hindrance {
+pub(super) enum DelayReason {
     #[error(transparent)]
     Rejected(Rejection),
     #[error("the region's identity key cannot sign the lift of a block: check the key store")]
@@ -23,16 +23,16 @@ pub(super) enum Hindrance {
 /// postponed, so that rows that wait for days, for example because a table is full, do not delay
 /// new ones.
 #[derive(Default)]
-pub(super) struct Waiting {
+pub(super) struct RetryQueue {
     due: BTreeMap<OutboxKey, Revoke>,
     put_off: BTreeMap<OutboxKey, Revoke>,
     /// The reason why the last postponed revocation was not accepted.
-    why: Option<Hindrance>,
+    why: Option<DelayReason>,
     /// The last postponed revocation that became due again.
     tried: Option<OutboxKey>,
 }
 
-impl Waiting {
+impl RetryQueue {
     /// Adds rows to be sent. Rows that were postponed remain postponed.
     pub(super) fn extend(&mut self, rows: impl IntoIterator<Item = (OutboxKey, Revoke)>) {
         let put_off = &self.put_off;
@@ -40,7 +40,7 @@ impl Waiting {
     }
 
     /// Postpones a revocation that the federation did not accept but may accept later.
-    pub(super) fn postpone(&mut self, key: OutboxKey, revoke: Revoke, why: Hindrance) {
+    pub(super) fn postpone(&mut self, key: OutboxKey, revoke: Revoke, why: DelayReason) {
         self.due.remove(&key);
         self.put_off.insert(key, revoke);
         self.why = Some(why);
@@ -99,33 +99,33 @@ impl Waiting {
     }
 
     /// Returns the reason why the last postponed revocation was postponed, if any is waiting.
-    pub(super) fn delay_reason(&self) -> Option<Hindrance> {
+    pub(super) fn delay_reason(&self) -> Option<DelayReason> {
         self.why.filter(|_| !self.put_off.is_empty())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use exequatur_core::{fixed::Fixed, region::RegionNumber, time::UnixTime};
+    use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
     use exequatur_ledger::{BlockId, Mode, Objection, Target};
 
     use super::*;
 
-    const FULL: Hindrance = Hindrance::Rejected(Rejection::Objection(Objection::TableFull));
+    const FULL: DelayReason = DelayReason::Rejected(Rejection::Objection(Objection::TableFull));
 
     fn row(number: u32) -> (OutboxKey, Revoke) {
         let mut receipt = [0; 16];
         receipt[..4].copy_from_slice(&number.to_be_bytes());
         let revoke = Revoke {
             owner: RegionNumber::new(1).unwrap(),
-            target: Target::Session(Fixed(receipt)),
+            target: Target::Session(FixedBytes(receipt)),
             mode: Mode::Cutoff,
             expires_at: UnixTime::from_seconds(number.into()),
         };
         (OutboxKey { receipt, position: 0 }, revoke)
     }
 
-    fn refuse_all(waiting: &mut Waiting) -> Vec<OutboxKey> {
+    fn refuse_all(waiting: &mut RetryQueue) -> Vec<OutboxKey> {
         let sent = waiting.batch();
         sent.iter().for_each(|(key, revoke)| waiting.postpone(*key, *revoke, FULL));
         sent.into_iter().map(|(key, _)| key).collect()
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn lifts_are_sent_after_their_blocks_and_apart_from_other_revocations() {
-        let mut waiting = Waiting::default();
+        let mut waiting = RetryQueue::default();
         let (block, lift) = (Mode::Block(BlockId::default()), Mode::Lift(BlockId::default()));
         let modes = [lift, lift, block, Mode::Cutoff, lift, block];
         waiting.extend((0..).zip(modes).map(|(number, mode)| {
@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn what_is_not_taken_holds_up_nothing_that_is_new() {
-        let mut waiting = Waiting::default();
+        let mut waiting = RetryQueue::default();
         waiting.extend((0..3_000).map(row));
         while !refuse_all(&mut waiting).is_empty() {}
         assert_eq!((waiting.len(), waiting.delay_reason()), (3_000, Some(FULL)));
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn everything_that_was_put_off_has_its_turn() {
-        let mut waiting = Waiting::default();
+        let mut waiting = RetryQueue::default();
         waiting.extend((0..3_000).map(row));
         while !refuse_all(&mut waiting).is_empty() {}
         let mut tried = Vec::new();

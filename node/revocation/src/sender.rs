@@ -13,7 +13,7 @@ use exequatur_platform::{
     telemetry::health::Condition,
 };
 use exequatur_store::{
-    Claim, Lease, OUTBOX_PAGE, OutboxChanges, OutboxKey, OutboxMoment, OutboxState, Outstanding,
+    Claim, Lease, OUTBOX_PAGE, OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery, OutboxState,
     Store, StoreError, StoredRow,
 };
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
@@ -22,7 +22,7 @@ use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 use super::{
     Outbox, SharedView, ViewAge,
     outbox::{LEASE, Notice},
-    retry_queue::{Hindrance, Waiting},
+    retry_queue::{DelayReason, RetryQueue},
 };
 
 /// The maximum number of waiting notices: four times the number of requests that may wait for the
@@ -71,7 +71,7 @@ pub struct OutboxSender {
     pending: Gauge,
     rejected: Counter,
     /// Rows that this node sends.
-    mine: Waiting,
+    mine: RetryQueue,
     /// Decided rows whose outcome is not saved yet.
     unsettled: Vec<(OutboxKey, OutboxState)>,
     /// Rows that are removed from the view once this node has applied the entry with this index.
@@ -101,7 +101,7 @@ impl OutboxSender {
             notices,
             pending,
             rejected,
-            mine: Waiting::default(),
+            mine: RetryQueue::default(),
             unsettled: Vec::new(),
             awaited: BTreeSet::new(),
             seen,
@@ -166,7 +166,7 @@ impl OutboxSender {
                 OutboxState::Committed { index }
             }
             DeliveryOutcome::Again(rejection) => {
-                self.mine.postpone(key, revoke, Hindrance::Rejected(rejection));
+                self.mine.postpone(key, revoke, DelayReason::Rejected(rejection));
                 return;
             }
             DeliveryOutcome::Refused(objection) => {
@@ -216,7 +216,7 @@ impl OutboxSender {
             }
             Err(ProposeError::Signing(_)) => {
                 for (key, revoke) in rows {
-                    self.mine.postpone(key, revoke, Hindrance::Unsigned);
+                    self.mine.postpone(key, revoke, DelayReason::Unsigned);
                 }
             }
             Err(error) => tracing::debug!(%error,
@@ -353,7 +353,7 @@ impl OutboxSender {
     /// Reads all pending and refused rows, and those that were committed after the entry `beyond`.
     async fn read(&self, beyond: u64) -> Result<Vec<StoredRow>, StoreError> {
         let past = self.outbox.view.past(self.outbox.clock.now());
-        let mut which = Outstanding { after: None, beyond: Some(beyond), now: past };
+        let mut which = OutboxQuery { after: None, beyond: Some(beyond), now: past };
         let mut rows = Vec::new();
         loop {
             let page = self.store.outbox(which).await?;

@@ -9,7 +9,7 @@ use exequatur_platform::{
     clock::{Clock, every},
     failpoint,
 };
-use exequatur_policy::freshness::{AsOf, ViewFacts};
+use exequatur_policy::freshness::{ViewCompleteness, ViewFacts};
 use tokio::{sync::Notify, time::sleep};
 
 use super::pauses::{PULSE, Pauses, Source};
@@ -36,10 +36,10 @@ const CATCH_UP_LOOK: Duration = Duration::from_millis(10);
 /// A caller that needs both must read the age before the view, so that the view is at least as
 /// current as the age says.
 pub struct ViewAge {
-    as_of: ArcSwap<AsOf>,
+    as_of: ArcSwap<ViewCompleteness>,
     /// The time at which the region's database last confirmed that this node belongs to the region,
-    /// or [`AsOf::Alone`] if nodes do not register there.
-    placed: ArcSwap<AsOf>,
+    /// or [`ViewCompleteness::Alone`] if nodes do not register there.
+    placed: ArcSwap<ViewCompleteness>,
     /// The time at which the outbox was last read, or `None` if no other node writes to it.
     followed: ArcSwapOption<Moment>,
     /// The time since which the leader has confirmed the view without a gap of [`ABSENT_MAX`].
@@ -51,7 +51,7 @@ pub struct ViewAge {
     woken: Notify,
     /// The same as `as_of` for the marked indexes, which are all that services see that verify
     /// offline.
-    marked: ArcSwap<AsOf>,
+    marked: ArcSwap<ViewCompleteness>,
     /// Wakes the cascade when the view gets an age that it lacked.
     view_dated: Notify,
     /// Wakes the publisher when the marks get an age that they lacked.
@@ -65,7 +65,7 @@ impl ViewAge {
     /// Creates the age for the only node of a ledger.
     #[must_use]
     pub fn alone(clock: Arc<dyn Clock>) -> Self {
-        Self::new(AsOf::Alone, clock, false)
+        Self::new(ViewCompleteness::Alone, clock, false)
     }
 
     /// Creates the age for the only node of a ledger if another one could open the region's
@@ -73,17 +73,18 @@ impl ViewAge {
     /// confirms that.
     #[must_use]
     pub fn for_database_holder(clock: Arc<dyn Clock>) -> Self {
-        Self::new(AsOf::Probe(clock.moment()), clock, true)
+        Self::new(ViewCompleteness::Probe(clock.moment()), clock, true)
     }
 
     /// Creates the age for a member of a federation, before its first probe.
     #[must_use]
     pub fn for_member(clock: Arc<dyn Clock>) -> Self {
-        Self::new(AsOf::Never, clock, false)
+        Self::new(ViewCompleteness::Never, clock, false)
     }
 
-    fn new(as_of: AsOf, clock: Arc<dyn Clock>, holds: bool) -> Self {
-        let [as_of, marked, placed] = [as_of, as_of, AsOf::Alone].map(ArcSwap::from_pointee);
+    fn new(as_of: ViewCompleteness, clock: Arc<dyn Clock>, holds: bool) -> Self {
+        let [as_of, marked, placed] =
+            [as_of, as_of, ViewCompleteness::Alone].map(ArcSwap::from_pointee);
         Self {
             as_of,
             placed,
@@ -103,18 +104,26 @@ impl ViewAge {
     /// Returns the current state of the view.
     #[must_use]
     pub fn facts(&self) -> ViewFacts {
-        failpoint!("always-fresh", ViewFacts { now: self.clock.moment(), as_of: AsOf::Alone });
+        failpoint!(
+            "always-fresh",
+            ViewFacts { now: self.clock.moment(), as_of: ViewCompleteness::Alone }
+        );
         let (now, known) = (self.now(), **self.as_of.load());
         let is_behind = self.pauses.observe(now).is_some_and(|waking| waking.is_behind(now));
         let as_of = match known {
-            AsOf::Probe(_) if is_behind => AsOf::Unheld,
-            AsOf::Probe(at) if self.holds => {
+            ViewCompleteness::Probe(_) if is_behind => ViewCompleteness::Unheld,
+            ViewCompleteness::Probe(at) if self.holds => {
                 let held = now.boottime.checked_sub(at.boottime).is_some_and(|age| age < HELD_MAX);
-                if held { AsOf::Alone } else { AsOf::Unheld }
+                if held { ViewCompleteness::Alone } else { ViewCompleteness::Unheld }
             }
-            AsOf::Probe(at) if self.is_unconfirmed_for(&now, at, HELD_MAX) => AsOf::Unheld,
-            AsOf::Probe(at) if self.lacks_outbox(&now, at) => AsOf::Unheld,
-            AsOf::Alone | AsOf::Unheld | AsOf::Never | AsOf::Probe(_) => known,
+            ViewCompleteness::Probe(at) if self.is_unconfirmed_for(&now, at, HELD_MAX) => {
+                ViewCompleteness::Unheld
+            }
+            ViewCompleteness::Probe(at) if self.lacks_outbox(&now, at) => ViewCompleteness::Unheld,
+            ViewCompleteness::Alone
+            | ViewCompleteness::Unheld
+            | ViewCompleteness::Never
+            | ViewCompleteness::Probe(_) => known,
         };
         ViewFacts { now, as_of }
     }
@@ -123,8 +132,10 @@ impl ViewAge {
     /// this node belongs to the region. Then the region may have continued without it.
     fn is_unconfirmed_for(&self, now: &Moment, probed: Moment, limit: Duration) -> bool {
         match **self.placed.load() {
-            AsOf::Probe(placed) => is_old(placed, now, limit) && is_old(probed, now, limit),
-            AsOf::Alone | AsOf::Unheld | AsOf::Never => false,
+            ViewCompleteness::Probe(placed) => {
+                is_old(placed, now, limit) && is_old(probed, now, limit)
+            }
+            ViewCompleteness::Alone | ViewCompleteness::Unheld | ViewCompleteness::Never => false,
         }
     }
 
@@ -201,7 +212,7 @@ impl ViewAge {
     pub fn confirmed_for(&self) -> Duration {
         let (now, since) = (self.now(), self.confirmed_since.load_full());
         match (**self.as_of.load(), since) {
-            (AsOf::Probe(at), Some(since)) if !is_old(at, &now, HELD_MAX) => {
+            (ViewCompleteness::Probe(at), Some(since)) if !is_old(at, &now, HELD_MAX) => {
                 now.boottime.saturating_sub(since.boottime)
             }
             _ => Duration::ZERO,
@@ -212,14 +223,14 @@ impl ViewAge {
     #[must_use]
     pub fn needs_witness(&self) -> bool {
         let now = self.now();
-        matches!(**self.as_of.load(), AsOf::Probe(at) if self.is_unconfirmed_for(&now, at, ABSENT_MAX))
+        matches!(**self.as_of.load(), ViewCompleteness::Probe(at) if self.is_unconfirmed_for(&now, at, ABSENT_MAX))
     }
 
     /// Takes the answer of another node to [`confirmed_for`](Self::confirmed_for). If that time
     /// covers this node's absence, the leader can confirm the view again.
     pub fn witnessed(&self, confirmed_for: Duration) {
         let now = self.now();
-        let AsOf::Probe(known) = **self.as_of.load() else { return };
+        let ViewCompleteness::Probe(known) = **self.as_of.load() else { return };
         if !confirmed_for.is_zero() && !is_old(known, &now, confirmed_for.saturating_add(HELD_MAX))
         {
             self.witnessed.store(Some(Arc::new(now)));
@@ -228,7 +239,7 @@ impl ViewAge {
 
     /// Records that the region's database contained this node at this moment.
     pub fn placed(&self, asked: Moment) {
-        self.placed.store(Arc::new(AsOf::Probe(asked)));
+        self.placed.store(Arc::new(ViewCompleteness::Probe(asked)));
     }
 
     /// Records that the node held its database at this moment. This has no effect for a member of a
@@ -245,23 +256,23 @@ impl ViewAge {
     /// federation.
     pub fn lost(&self) {
         if self.holds {
-            self.as_of.store(Arc::new(AsOf::Unheld));
+            self.as_of.store(Arc::new(ViewCompleteness::Unheld));
         }
     }
 
     /// Replaces the age in a region that runs alone, to imitate one that has lost all others.
-    pub(super) fn imitate(&self, as_of: AsOf) {
+    pub(super) fn imitate(&self, as_of: ViewCompleteness) {
         self.as_of.store(Arc::new(as_of));
         self.marked.store(Arc::new(as_of));
     }
 
     /// Records that all tokens revoked as of this time are marked in the status lists.
-    pub fn marked(&self, as_of: AsOf) {
+    pub fn marked(&self, as_of: ViewCompleteness) {
         let before = **self.marked.load();
         let ends_pause = match (before, as_of) {
             // The marks stay complete up to the earlier time. Without the database they get no other.
-            (AsOf::Probe(_), AsOf::Unheld) => return,
-            (AsOf::Probe(before), AsOf::Probe(at)) => {
+            (ViewCompleteness::Probe(_), ViewCompleteness::Unheld) => return,
+            (ViewCompleteness::Probe(before), ViewCompleteness::Probe(at)) => {
                 let woke = self.pauses.observe(self.now()).map(|waking| waking.at.boottime);
                 woke.is_some_and(|woke| before.boottime < woke && woke <= at.boottime)
             }
@@ -287,7 +298,7 @@ impl ViewAge {
     /// the first probe. Read it before the marks.
     pub(crate) fn marked_as_of(&self) -> Option<UnixTime> {
         let facts = self.facts();
-        if facts.as_of == AsOf::Unheld {
+        if facts.as_of == ViewCompleteness::Unheld {
             return None;
         }
         ViewFacts { as_of: **self.marked.load(), ..facts }.as_of()
@@ -307,18 +318,25 @@ impl ViewAge {
     /// probes return out of order, the one that was sent last counts. After a long absence, this
     /// has no effect until the region's database has confirmed the node, or there is a witness.
     pub fn confirmed(&self, sent: Moment) {
-        failpoint!("age-by-arrival", self.as_of.store(Arc::new(AsOf::Probe(self.now()))));
+        failpoint!(
+            "age-by-arrival",
+            self.as_of.store(Arc::new(ViewCompleteness::Probe(self.now())))
+        );
         let now = self.now();
         let witnessed = self.witnessed.load_full().filter(|at| !is_old(**at, &now, HELD_MAX));
         if witnessed.is_none() && self.needs_witness() {
             return;
         }
         let before = self.as_of.rcu(|as_of| match **as_of {
-            AsOf::Probe(known) if known.boottime > sent.boottime => AsOf::Probe(known),
-            AsOf::Alone => AsOf::Alone,
-            AsOf::Unheld | AsOf::Never | AsOf::Probe(_) => AsOf::Probe(sent),
+            ViewCompleteness::Probe(known) if known.boottime > sent.boottime => {
+                ViewCompleteness::Probe(known)
+            }
+            ViewCompleteness::Alone => ViewCompleteness::Alone,
+            ViewCompleteness::Unheld | ViewCompleteness::Never | ViewCompleteness::Probe(_) => {
+                ViewCompleteness::Probe(sent)
+            }
         });
-        if !matches!(*before, AsOf::Probe(known) if !is_old(known, &now, ABSENT_MAX)) {
+        if !matches!(*before, ViewCompleteness::Probe(known) if !is_old(known, &now, ABSENT_MAX)) {
             self.confirmed_since.store(Some(Arc::new(now)));
         }
         self.pauses.note_read(Source::Ledger, sent);
@@ -333,8 +351,8 @@ fn is_old(at: Moment, now: &Moment, limit: Duration) -> bool {
     now.boottime.saturating_sub(at.boottime) >= limit
 }
 
-const fn is_dated(as_of: AsOf) -> bool {
-    matches!(as_of, AsOf::Alone | AsOf::Probe(_))
+const fn is_dated(as_of: ViewCompleteness) -> bool {
+    matches!(as_of, ViewCompleteness::Alone | ViewCompleteness::Probe(_))
 }
 
 #[cfg(test)]
@@ -416,11 +434,11 @@ mod tests {
     fn a_node_that_may_have_lost_its_database_says_nothing_until_it_has_it_again() {
         let clock = Arc::new(HandClock::default());
         let age = ViewAge::for_database_holder(Arc::<HandClock>::clone(&clock));
-        assert_eq!(age.facts().as_of, AsOf::Alone);
+        assert_eq!(age.facts().as_of, ViewCompleteness::Alone);
         age.lost();
         assert!(!is_fresh(&age) && age.facts().as_of().is_none());
         age.held(clock.moment());
-        assert_eq!(age.facts().as_of, AsOf::Alone);
+        assert_eq!(age.facts().as_of, ViewCompleteness::Alone);
         // A machine that was suspended does not know what happened in the meantime.
         clock.sleep(HELD_MAX);
         assert!(!is_fresh(&age));
@@ -434,9 +452,12 @@ mod tests {
         age.confirmed(clock.moment());
         age.placed(clock.moment());
         clock.pass(HELD_MAX);
-        assert_eq!(age.facts().as_of, AsOf::Unheld);
+        assert_eq!(age.facts().as_of, ViewCompleteness::Unheld);
         age.placed(clock.moment());
-        assert!(matches!(age.facts().as_of, AsOf::Probe(_)), "it lacks the leader alone");
+        assert!(
+            matches!(age.facts().as_of, ViewCompleteness::Probe(_)),
+            "it lacks the leader alone"
+        );
         clock.pass(HELD_MAX);
         age.confirmed(clock.moment());
         assert!(is_fresh(&age), "it lacks the database alone");
@@ -450,7 +471,7 @@ mod tests {
         age.placed(clock.moment());
         clock.sleep(ABSENT_MAX);
         age.confirmed(clock.moment());
-        assert_eq!(age.facts().as_of, AsOf::Unheld);
+        assert_eq!(age.facts().as_of, ViewCompleteness::Unheld);
         age.placed(clock.moment());
         assert!(!is_fresh(&age));
         age.confirmed(clock.moment());
@@ -487,7 +508,7 @@ mod tests {
         age.followed(clock.moment());
         clock.pass(HELD_MAX);
         age.placed(clock.moment());
-        assert_eq!(age.facts().as_of, AsOf::Unheld);
+        assert_eq!(age.facts().as_of, ViewCompleteness::Unheld);
         age.followed(clock.moment());
         assert!(is_fresh(&age));
     }
@@ -509,7 +530,7 @@ mod tests {
         let (clock, age) = member();
         age.confirmed(clock.moment());
         age.marked(age.facts().as_of);
-        age.marked(AsOf::Unheld);
+        age.marked(ViewCompleteness::Unheld);
         assert_eq!(age.marked_as_of(), Some(clock.now()));
     }
 
@@ -520,6 +541,6 @@ mod tests {
         clock.sleep(Duration::from_secs(1_000_000));
         assert!(is_fresh(&age));
         age.confirmed(clock.moment());
-        assert_eq!(age.facts().as_of, AsOf::Alone);
+        assert_eq!(age.facts().as_of, ViewCompleteness::Alone);
     }
 }

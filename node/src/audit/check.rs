@@ -3,7 +3,7 @@
 use std::{fs, path::PathBuf};
 
 use clap::Args;
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{KeyPurpose, KeyState};
 use exequatur_verify::jose::sha256;
 use serde_json::{Value, json};
@@ -40,7 +40,7 @@ impl Check {
         let refused = |why: &str| Err(CliError::new(Exit::Refused, why));
         let said = jws.payload().get("sha256").and_then(Value::as_str);
         if let Some(file) = &self.file
-            && said != Some(Fixed(sha256(&read(file)?)).to_string().as_str())
+            && said != Some(FixedBytes(sha256(&read(file)?)).to_string().as_str())
         {
             return refused("the statement is about another file");
         }

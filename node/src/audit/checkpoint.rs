@@ -1,7 +1,7 @@
 //! `exequatur audit checkpoint`: prints a final head of an audit log as a C2SP signed note.
 
 use clap::Args;
-use exequatur_policy::config::Compiled;
+use exequatur_policy::config::CompiledConfig;
 use serde_json::json;
 
 use super::{
@@ -32,7 +32,7 @@ pub(crate) struct Checkpoint {
 
 impl Checkpoint {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let Compiled { policy, federation, .. } = self.log.files().load()?.compiled;
+        let CompiledConfig { policy, federation, .. } = self.log.files().load()?.compiled;
         let mut others = federation.regions.iter().filter(|(name, _)| **name != policy.region);
         if !others.any(|(_, region)| region.witness && region.identity.is_some()) {
             let text = "the region has no checkpoints, because no other region is its witness";

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use exequatur_core::{fixed::Fixed, oauth::TYP_INCIDENT, time::UnixTime};
+use exequatur_core::{fixed::FixedBytes, oauth::TYP_INCIDENT, time::UnixTime};
 use exequatur_ledger::KeyThumbprint;
 use exequatur_store::{PAGE_RECORDS_MAX, Store};
 use exequatur_verify::jose::{KeyId, base64url};
@@ -107,6 +107,6 @@ async fn summarise_log(
         }
     }
     let (log, records) = (store.log().to_string(), tail.size());
-    let root = Fixed(tail.root()).to_string();
+    let root = FixedBytes(tail.root()).to_string();
     Ok(Report { iss, iat, log, records, root, incident })
 }

@@ -1,7 +1,7 @@
 //! `exequatur audit leaves`: prints the bytes from which other programs compute a log's hash tree.
 
 use clap::Args;
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_store::{PAGE_RECORDS_MAX, StoredRecord};
 use serde_json::json;
 
@@ -50,8 +50,8 @@ fn line(stored: &StoredRecord) -> Result<String, CliError> {
     })?;
     let leaf = json!({
         "seq": stored.seq,
-        "salt": Fixed(stored.sealed.salt).to_string(),
-        "personal_digest": Fixed(stored.sealed.personal_digest).to_string(),
+        "salt": FixedBytes(stored.sealed.salt).to_string(),
+        "personal_digest": FixedBytes(stored.sealed.personal_digest).to_string(),
         "record": record,
     });
     Ok(format!("{leaf}\n"))

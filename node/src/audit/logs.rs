@@ -1,7 +1,7 @@
 //! `exequatur audit logs`: lists the audit logs in the region's database.
 
 use clap::Args;
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_store::StoredLog;
 use serde_json::{Value, json};
 
@@ -25,7 +25,7 @@ impl Logs {
                 "log": stored.log.to_string(),
                 "predecessor": stored.predecessor.map(|log| log.to_string()),
                 "records": stored.edge.size(),
-                "root": Fixed(stored.edge.root()).to_string(),
+                "root": FixedBytes(stored.edge.root()).to_string(),
                 // True for the log that this node writes.
                 "own": stored.log == own,
             })

@@ -82,17 +82,17 @@ pub(crate) struct Show {
 
 /// The part of a record that names its request.
 #[derive(Deserialize)]
-struct OfRequest {
+struct RecordRequest {
     request_id: Option<String>,
 }
 
 #[derive(Serialize)]
 struct Page {
-    records: Vec<Shown>,
+    records: Vec<RecordOutput>,
 }
 
 #[derive(Serialize)]
-struct Shown {
+struct RecordOutput {
     seq: u64,
     /// The number of tokens above this one in its chain of calls. Absent without `--txn`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -199,7 +199,7 @@ pub(super) async fn range(
 }
 
 fn has_request_id(record: &StoredRecord, id: &str) -> bool {
-    let read = serde_json::from_slice::<OfRequest>(&record.sealed.record);
+    let read = serde_json::from_slice::<RecordRequest>(&record.sealed.record);
     read.is_ok_and(|read| read.request_id.as_deref() == Some(id))
 }
 
@@ -256,7 +256,7 @@ fn read_for_output(
     stored: &StoredRecord,
     place: Option<(usize, LogId)>,
     keys: Option<&PersonalKeys>,
-) -> Result<Shown, CliError> {
+) -> Result<RecordOutput, CliError> {
     let changed = |what: &dyn Display| {
         let text = format_args!("record {} was changed: {what}", stored.seq);
         CliError::new(Exit::Local, text)
@@ -274,7 +274,7 @@ fn read_for_output(
             CliError::new(Exit::Local, text)
         })?)
     };
-    Ok(Shown {
+    Ok(RecordOutput {
         seq: stored.seq,
         depth: place.map(|(depth, _)| depth),
         log: place.map(|(_, log)| log.to_string()),

@@ -2,13 +2,13 @@
 //! says which region the key belongs to.
 
 use exequatur_core::{
-    fixed::Fixed,
+    fixed::FixedBytes,
     oauth::{TYP_EVIDENCE, TYP_INCIDENT},
 };
 use exequatur_issuance::statement::Statement;
 use exequatur_keystore::Purpose;
 use exequatur_ledger::KeyThumbprint;
-use exequatur_membership::Configured;
+use exequatur_membership::LoadedConfig;
 use exequatur_verify::jose::{PublicKey, SigningInput, UnverifiedJws};
 use serde::Serialize;
 use serde_json::Value;
@@ -17,7 +17,7 @@ use super::super::{CliError, Exit, keys::key_store, run::runtime};
 
 /// Signs a statement.
 pub(super) fn sign<T: Serialize>(
-    configured: &Configured,
+    configured: &LoadedConfig,
     typ: &str,
     statement: &T,
 ) -> Result<String, CliError> {
@@ -48,6 +48,6 @@ pub(super) fn verify(text: &str) -> Result<(UnverifiedJws, KeyThumbprint), CliEr
     let algorithm = jws.claimed_algorithm();
     jws.verify(&key, algorithm).map_err(|e| refused(&e.to_string()))?;
     let kid = exequatur_verify::jose::from_base64url(key.thumbprint().as_str());
-    let kid = kid.and_then(|bytes| bytes.try_into().ok()).map(Fixed);
+    let kid = kid.and_then(|bytes| bytes.try_into().ok()).map(FixedBytes);
     Ok((jws, kid.ok_or_else(|| refused("its key has no thumbprint"))?))
 }

@@ -29,7 +29,7 @@ pub(crate) struct VerifierKeys {
 }
 
 #[derive(Serialize)]
-struct Listed {
+struct KeysOutput {
     keys: Vec<Row>,
 }
 
@@ -52,7 +52,7 @@ impl VerifierKeys {
         let federation = &configured.compiled.federation;
         let keys = status.keys.iter().filter(|key| !matches!(key.state, KeyState::Revoked(_)));
         let keys = keys.flat_map(|key| rows(&cluster, federation, &status, key)).collect();
-        let listed = Listed { keys };
+        let listed = KeysOutput { keys };
         output.result(&listed, |out| {
             let width = listed.keys.iter().map(|row| row.region.len()).max().unwrap_or(6).max(6);
             writeln!(out, "{:width$}  SIGNS                 KEY", "REGION")?;

@@ -14,7 +14,7 @@ use std::{
 use clap::Args;
 use exequatur_audit::{Gap, Loss, LossCause};
 use exequatur_cluster::consensus::control::AuditLogStatus;
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{LogName, TreeHead, read_checkpoint};
 use exequatur_platform::error_chain::with_causes;
 use exequatur_server::node::rfc3339;
@@ -43,7 +43,7 @@ pub(crate) struct Verify {
 }
 
 #[derive(Serialize)]
-struct Verified {
+struct VerifyOutput {
     records: u64,
     root: String,
     without_personal: u64,
@@ -81,9 +81,9 @@ impl Verify {
             Err(_) if loss.is_some() => 0,
             Err(error) => return Err(verify_error(&error)),
         };
-        let verified = Verified {
+        let verified = VerifyOutput {
             records: found.log.head.size,
-            root: Fixed(found.log.head.root).to_string(),
+            root: FixedBytes(found.log.head.root).to_string(),
             without_personal: found.log.without_personal,
             anchored: (logs.is_some() || checkpoint.is_some()).then_some(anchored),
             loss,
@@ -206,7 +206,7 @@ impl Verify {
     }
 }
 
-impl Verified {
+impl VerifyOutput {
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         match &self.loss {
             None => writeln!(out, "ok: no record was changed")?,

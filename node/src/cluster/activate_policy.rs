@@ -36,7 +36,7 @@ pub(crate) struct ActivatePolicy {
 impl ActivatePolicy {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let version = self.version;
-        let before = self.change.local_files().map(Before::read).transpose()?;
+        let before = self.change.local_files().map(PreviousPolicy::read).transpose()?;
         let asked = self.change.ask(async |node, id| node.activate_policy(id, version).await);
         let is_taken = asked.as_ref().err().is_none_or(|error| error.exit == Exit::Degraded);
         let before = before.filter(|_| is_taken);
@@ -57,13 +57,13 @@ impl ActivatePolicy {
 }
 
 /// The policy in force before the command. The node replaces its copy.
-struct Before {
+struct PreviousPolicy {
     sources: Sources,
     kept: StoredPolicies,
     in_force: Option<SourceFile>,
 }
 
-impl Before {
+impl PreviousPolicy {
     fn read(files: &Files) -> Result<Self, CliError> {
         let sources = files.read()?;
         let configured = sources.clone().compile()?;

@@ -99,7 +99,7 @@ impl Condition {
 #[cfg(test)]
 mod tests {
     use exequatur_cluster::consensus::control::{NodeStatus, RegionStatus, ViewStatus};
-    use exequatur_core::fixed::Fixed;
+    use exequatur_core::fixed::FixedBytes;
     use exequatur_ledger::membership::NodeId;
 
     use super::*;
@@ -121,8 +121,8 @@ mod tests {
             snapshot_index: None,
             purged_index: None,
             replicated_time: UnixTime::from_seconds(1_000),
-            state_digest: Fixed([0; 32]),
-            policy: Fixed([0; 32]),
+            state_digest: FixedBytes([0; 32]),
+            policy: FixedBytes([0; 32]),
             policy_version: 1,
             keys: Vec::new(),
             regions: regions(3),

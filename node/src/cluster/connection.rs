@@ -22,12 +22,12 @@ pub(crate) struct Connection {
     #[command(flatten)]
     files: Files,
     #[command(flatten)]
-    remote: Remote,
+    remote: RemoteArguments,
 }
 
 /// Arguments for a node on another machine.
 #[derive(Clone, Debug, Default, Args)]
-pub(crate) struct Remote {
+pub(crate) struct RemoteArguments {
     /// Address of the node. The default is the node of the region file.
     #[arg(long, value_name = "HOST:PORT", requires = "tls_certificate")]
     address: Option<String>,
@@ -56,11 +56,11 @@ pub(crate) struct Change {
 impl Connection {
     /// Selects the node of these files, over its Unix socket.
     pub(crate) fn local(files: &Files) -> Self {
-        Self::with(files.clone(), Remote::default())
+        Self::with(files.clone(), RemoteArguments::default())
     }
 
     /// Selects the node of these files, or one on another machine.
-    pub(crate) const fn with(files: Files, remote: Remote) -> Self {
+    pub(crate) const fn with(files: Files, remote: RemoteArguments) -> Self {
         Self { files, remote }
     }
 
@@ -104,7 +104,7 @@ impl Connection {
     }
 }
 
-impl Remote {
+impl RemoteArguments {
     /// Returns whether any argument names another machine.
     pub(crate) const fn is_given(&self) -> bool {
         self.address.is_some() || self.tls_certificate.is_some()

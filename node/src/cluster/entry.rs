@@ -30,7 +30,7 @@ pub(crate) struct Entry {
 }
 
 #[derive(Serialize)]
-struct Shown {
+struct EntryOutput {
     index: u64,
     term: u64,
     leader: String,
@@ -63,7 +63,7 @@ impl Entry {
     }
 }
 
-fn describe_entry(entry: &LogEntry, frame: &[u8]) -> Shown {
+fn describe_entry(entry: &LogEntry, frame: &[u8]) -> EntryOutput {
     let (holds, membership, commands) = match &entry.payload {
         EntryPayload::Blank => ("blank", None, Vec::new()),
         EntryPayload::Membership(membership) => {
@@ -73,7 +73,7 @@ fn describe_entry(entry: &LogEntry, frame: &[u8]) -> Shown {
             ("commands", None, batch.proposals().map(|proposal| command(&proposal)).collect())
         }
     };
-    Shown {
+    EntryOutput {
         index: entry.id.index,
         term: entry.id.term,
         leader: entry.id.leader.to_string(),
@@ -96,8 +96,8 @@ fn command(proposal: &Proposal) -> ShownCommand {
     }
 }
 
-fn write(out: &mut dyn Write, shown: &Shown, frame: &[u8]) -> io::Result<()> {
-    let Shown { index, term, leader, holds, .. } = shown;
+fn write(out: &mut dyn Write, shown: &EntryOutput, frame: &[u8]) -> io::Result<()> {
+    let EntryOutput { index, term, leader, holds, .. } = shown;
     writeln!(out, "entry {index} of term {term}, led by {leader}: {holds}, {} bytes", frame.len())?;
     if let Some(membership) = &shown.membership {
         writeln!(out, "  {membership}")?;

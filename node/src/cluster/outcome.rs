@@ -1,14 +1,14 @@
 //! The outcome of a request, as text and exit code.
 
 use exequatur_ledger::membership::NodeId;
-use exequatur_operator::{CallError, Cause, ConnectError, Done, OperatorRequestId};
+use exequatur_operator::{ActionReceipt, CallError, Cause, ConnectError, OperatorRequestId};
 use exequatur_policy::change::Difference;
 use serde::Serialize;
 
 use super::super::{CliError, Exit, Output, review};
 
 #[derive(Serialize)]
-struct Changed<'a> {
+struct ChangeOutput<'a> {
     action: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<&'a str>,
@@ -24,26 +24,26 @@ pub(crate) fn done(
     output: &mut Output<'_>,
     action: &'static str,
     node: Option<NodeId>,
-    done: Done,
+    done: ActionReceipt,
     text: &str,
 ) -> Result<(), CliError> {
     let node = node.map(|node| node.to_string());
     let (node, repeated) = (node.as_deref(), done.repeated);
-    show(output, &Changed { action, node, difference: None, repeated }, text)
+    show(output, &ChangeOutput { action, node, difference: None, repeated }, text)
 }
 
 /// Reports a policy that is in force, and its effect if the region has accepted it from another.
 pub(super) fn report_activation(
     output: &mut Output<'_>,
     difference: Option<&Difference>,
-    done: Done,
+    done: ActionReceipt,
     text: &str,
 ) -> Result<(), CliError> {
     let (action, repeated) = ("activate_policy", done.repeated);
-    show(output, &Changed { action, node: None, difference, repeated }, text)
+    show(output, &ChangeOutput { action, node: None, difference, repeated }, text)
 }
 
-fn show(output: &mut Output<'_>, changed: &Changed<'_>, text: &str) -> Result<(), CliError> {
+fn show(output: &mut Output<'_>, changed: &ChangeOutput<'_>, text: &str) -> Result<(), CliError> {
     output.result(changed, |out| {
         if let Some(difference) = changed.difference {
             review::write_text(difference, out)?;

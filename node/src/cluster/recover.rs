@@ -11,7 +11,7 @@ use clap::Args;
 use exequatur_cluster::{identity::read_document, peer::NodeEntry};
 use exequatur_ledger::{
     IdentityKey,
-    membership::{BallotFile, LogEnd, NodeId, RecoveryFacts, RecoveryRefused, Registration},
+    membership::{BallotFile, LogEnd, NodeId, RecoveryFacts, RecoveryRefusal, Registration},
 };
 use exequatur_membership::{Survivor, addresses, open_key_store, registrations, with_own_identity};
 use exequatur_policy::config::FederationSettings;
@@ -93,20 +93,20 @@ struct Recovery {
     /// The federation's time at that entry.
     time: u64,
     /// The nodes that must yield or be lost before this one can found the next epoch.
-    others: Vec<Other>,
+    others: Vec<OtherNode>,
     epoch: u32,
-    founded: Option<Founded>,
+    founded: Option<RecoveryOutput>,
 }
 
 #[derive(Serialize)]
-struct Other {
+struct OtherNode {
     node: String,
     region: Option<String>,
     reached: bool,
 }
 
 #[derive(Serialize)]
-struct Founded {
+struct RecoveryOutput {
     genesis_sha256: String,
     directory_before: PathBuf,
     /// The nodes that were declared lost.
@@ -114,7 +114,7 @@ struct Founded {
 }
 
 #[derive(Serialize)]
-struct Yielded {
+struct YieldOutput {
     node: String,
     yielded_to: String,
     ballot: PathBuf,
@@ -142,7 +142,7 @@ impl Recover {
             let yielding = facts.may_yield(to, end).map_err(|e| refusal_error(&e))?;
             let ballot = survivor.yield_epoch(yielding)?;
             let [node, yielded_to] = [yielding.node, to].map(|node| node.to_string());
-            let yielded = Yielded { node, yielded_to, ballot };
+            let yielded = YieldOutput { node, yielded_to, ballot };
             output.result(&yielded, |out| write_yielded(&yielded, out))?;
             return Ok(());
         }
@@ -154,7 +154,7 @@ impl Recover {
             let mandate =
                 facts.may_found(&ballots, &self.lost).map_err(|e| self.not_founded(&e))?;
             let founded = runtime.block_on(survivor.found_next_epoch(&mandate))?;
-            recovery.founded = Some(Founded {
+            recovery.founded = Some(RecoveryOutput {
                 genesis_sha256: founded.genesis.to_string(),
                 directory_before: founded.before,
                 lost: mandate.lost().iter().map(NodeId::to_string).collect(),
@@ -164,8 +164,8 @@ impl Recover {
     }
 
     /// Returns the error. If only nodes are missing, it has the command that declares them lost.
-    fn not_founded(&self, error: &RecoveryRefused) -> CliError {
-        let RecoveryRefused::Missing { missing, .. } = error else { return refusal_error(error) };
+    fn not_founded(&self, error: &RecoveryRefusal) -> CliError {
+        let RecoveryRefusal::Missing { missing, .. } = error else { return refusal_error(error) };
         let command = found_command(&self.ballots, self.lost.iter().chain(missing));
         let text =
             format_args!("{error}\nif all these nodes are permanently lost, run:\n  {command}");
@@ -197,7 +197,7 @@ fn found_command(ballots: &[PathBuf], lost: impl Iterator<Item = impl ToString>)
 impl Recovery {
     fn new(facts: &RecoveryFacts<'_>, known: &BTreeMap<NodeId, NodeEntry>) -> Self {
         let LogEnd { term, index } = facts.end();
-        let other = |node: NodeId| Other {
+        let other = |node: NodeId| OtherNode {
             node: node.to_string(),
             region: known.get(&node).map(|entry| entry.region.to_string()),
             reached: facts.reached.contains(&node),
@@ -214,7 +214,7 @@ impl Recovery {
     }
 }
 
-fn refusal_error(error: &RecoveryRefused) -> CliError {
+fn refusal_error(error: &RecoveryRefusal) -> CliError {
     CliError::new(Exit::Refused, error)
 }
 
@@ -239,14 +239,14 @@ fn write_text(recovery: &Recovery, out: &mut dyn io::Write) -> io::Result<()> {
         return writeln!(out, "nothing was changed");
     }
     writeln!(out, "node {node} has the log up to entry {index} of term {term}")?;
-    for Other { node, region, reached } in others {
+    for OtherNode { node, region, reached } in others {
         match region {
             Some(region) if *reached => writeln!(out, "  node {node} ({region}) answers")?,
             Some(region) => writeln!(out, "  node {node} ({region}) cannot be reached")?,
             None => writeln!(out, "  node {node} has no known address")?,
         }
     }
-    let Some(Founded { genesis_sha256, directory_before, lost }) = founded else {
+    let Some(RecoveryOutput { genesis_sha256, directory_before, lost }) = founded else {
         writeln!(out, "nothing was changed")?;
         writeln!(
             out,
@@ -277,8 +277,8 @@ fn write_text(recovery: &Recovery, out: &mut dyn io::Write) -> io::Result<()> {
     )
 }
 
-fn write_yielded(yielded: &Yielded, out: &mut dyn io::Write) -> io::Result<()> {
-    let Yielded { node, yielded_to, ballot } = yielded;
+fn write_yielded(yielded: &YieldOutput, out: &mut dyn io::Write) -> io::Result<()> {
+    let YieldOutput { node, yielded_to, ballot } = yielded;
     writeln!(
         out,
         "node {node} has yielded to node {yielded_to}, and never takes part in this epoch again"

@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use exequatur_membership::Configured;
+use exequatur_membership::LoadedConfig;
 use exequatur_policy::config::{
-    Compiled, ConfigFile, Diagnostic, RegionsTableError, Severity, ValueFinding, compile, locate,
+    CompiledConfig, ConfigFile, Diagnostic, RegionsTableError, Severity, ValueFinding, compile,
+    locate,
 };
 use exequatur_server::node::{
     FileFault, FileFaultKind, check_file_access, check_files, check_machine,
@@ -36,7 +37,7 @@ pub(in super::super) struct Check {
 }
 
 #[derive(Serialize)]
-struct Checked<'a> {
+struct CheckOutput<'a> {
     errors: Vec<Finding<'a>>,
     warnings: Vec<Finding<'a>>,
     /// Files that the configuration names and that were not checked, because this user cannot read
@@ -76,7 +77,7 @@ impl Check {
         let of = |severity| findings.iter().filter(move |f| f.severity == severity);
         let errors: Vec<Finding<'_>> = of(Severity::Error).map(finding).collect();
         let usable = usable.filter(|_| errors.is_empty());
-        let checked = Checked {
+        let checked = CheckOutput {
             errors,
             warnings: of(Severity::Warning).map(finding).collect(),
             missing_files,
@@ -116,7 +117,7 @@ impl Check {
     fn check_files(
         &self,
         sources: &Sources,
-        configured: &Configured,
+        configured: &LoadedConfig,
         findings: &mut Vec<Diagnostic>,
     ) -> Result<Vec<String>, CliError> {
         if self.on_node {
@@ -147,7 +148,7 @@ impl Check {
     fn check_other_regions(
         &self,
         sources: &Sources,
-        compiled: &Compiled,
+        compiled: &CompiledConfig,
         findings: &mut Vec<Diagnostic>,
     ) -> Result<(), CliError> {
         for file in &self.other_region {
@@ -173,7 +174,7 @@ impl Check {
 }
 
 /// Finds a region that cannot be part of the ledger, if this region has connections with others.
-fn regions_fault(sources: &Sources, compiled: &Compiled) -> Vec<Diagnostic> {
+fn regions_fault(sources: &Sources, compiled: &CompiledConfig) -> Vec<Diagnostic> {
     let fault =
         compiled.settings.listen.peer.and_then(|_| compiled.federation.regions_table().err());
     let Some(fault) = fault else {
@@ -201,7 +202,7 @@ fn finding(diagnostic: &Diagnostic) -> Finding<'_> {
     }
 }
 
-fn summary(compiled: &Compiled) -> String {
+fn summary(compiled: &CompiledConfig) -> String {
     let policy = &compiled.policy;
     let mut text = format!(
         "ok: region `{}` of federation `{}`: {}, {}, {}, {}",

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use exequatur_core::time::Ttl;
-use exequatur_drill::{History as Reports, Overdue, PROMISES, date};
+use exequatur_drill::{History as Reports, OverduePromise, PROMISES, date};
 use serde_json::json;
 
 use super::super::{CliError, Exit, Output, output::count_with_noun, run::system_seams};
@@ -42,7 +42,7 @@ impl History {
         let reports = reports.since(now.minus(COMPARED));
         output.result(&json!({ "reports": reports, "overdue": overdue }), |out| {
             writeln!(out, "{}", reports.table())?;
-            for Overdue { drill, promise, proved_at } in &overdue {
+            for OverduePromise { drill, promise, proved_at } in &overdue {
                 let last = proved_at.map_or_else(|| "never".to_owned(), date);
                 writeln!(out, "not proved lately: {drill} (last: {last}). {promise}")?;
             }

@@ -8,7 +8,7 @@ use std::{
 use clap::Args;
 use exequatur_audit::EventKind;
 use exequatur_core::{
-    fixed::Fixed,
+    fixed::FixedBytes,
     region::RegionId,
     time::{Ttl, UnixTime},
 };
@@ -58,7 +58,7 @@ pub(crate) struct Report {
 }
 
 #[derive(Serialize)]
-struct Written {
+struct ReportOutput {
     drill: String,
     began_at: String,
     verdict: Verdict,
@@ -131,7 +131,7 @@ impl Report {
         let written = report.write(&self.out, &figures.charts(&report));
         let written = written.map_err(|error| unwritten(&self.out, &error))?;
         let json = fs::read(&written.json).map_err(|error| unwritten(&self.out, &error))?;
-        let digest = Fixed(sha256(&json));
+        let digest = FixedBytes(sha256(&json));
         let sign = change.ask(async |node, id| node.attest_in(id, &signed_by, &digest).await);
         let statement = sign.map_err(|error| {
             let text = format!("the report is written, but {signed_by} did not sign it: {error}");
@@ -140,9 +140,9 @@ impl Report {
         fs::write(&written.statement, statement).map_err(|error| unwritten(&self.out, &error))?;
         let (verdict, folder) = (report.verdict, self.out.display());
         let (began_at, signed_by) = (rfc3339(figures.began_at), signed_by.to_string());
-        let written = Written { drill: report.drill, began_at, verdict, signed_by };
+        let written = ReportOutput { drill: report.drill, began_at, verdict, signed_by };
         output.result(&written, |out| {
-            let Written { drill, began_at, signed_by, .. } = &written;
+            let ReportOutput { drill, began_at, signed_by, .. } = &written;
             writeln!(out, "{drill}: {}", verdict.word())?;
             writeln!(out, "the drill began at {began_at}")?;
             writeln!(out, "the report is in `{folder}`, signed by {signed_by}")

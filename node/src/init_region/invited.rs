@@ -33,7 +33,7 @@ use super::{
 const LOOPBACK: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8443);
 
 #[derive(Serialize)]
-struct Written<'a> {
+struct InvitedRegionOutput<'a> {
     files: Vec<PathBuf>,
     region: String,
     /// The fingerprint of the region that has written the invite.
@@ -92,7 +92,7 @@ impl Region {
         let written = self.write_new(&federation_file, invitation.federation.as_bytes());
         written.map_err(|e| CliError::unwritten(&federation_file, e))?;
         files.push(federation_file);
-        let written = Written {
+        let written = InvitedRegionOutput {
             files,
             region: name.to_string(),
             invited_by: fingerprint(&invitation.identity),
@@ -102,7 +102,7 @@ impl Region {
     }
 }
 
-impl Written<'_> {
+impl InvitedRegionOutput<'_> {
     fn write_text(
         &self,
         region_file: &Path,

@@ -100,7 +100,7 @@ pub(super) struct Region {
 }
 
 #[derive(Serialize)]
-struct Written<'a> {
+struct InitRegionOutput<'a> {
     files: [PathBuf; 2],
     issuer: String,
     preset: Option<&'static str>,
@@ -166,7 +166,7 @@ impl Region {
         let issuer = metadata.issuer.to_string();
         let signs = !metadata.id_token_signing_alg_values_supported.is_empty();
         let warning = (signs && draft.algorithms().is_empty()).then_some(UNVERIFIABLE);
-        let written = Written {
+        let written = InitRegionOutput {
             files,
             issuer,
             preset: draft.preset,
@@ -206,7 +206,7 @@ impl Region {
     }
 }
 
-impl Written<'_> {
+impl InitRegionOutput<'_> {
     fn write_text(&self, out: &mut dyn io::Write) -> io::Result<()> {
         for file in &self.files {
             writeln!(out, "wrote {}", file.display())?;

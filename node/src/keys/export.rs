@@ -63,7 +63,7 @@ enum Form {
 
 /// The names of the files.
 #[derive(Default, Serialize)]
-struct Exported {
+struct ExportOutput {
     written: Vec<String>,
     unchanged: Vec<String>,
     removed: Vec<String>,
@@ -88,7 +88,7 @@ impl Export {
         }
         let directory = &self.directory;
         fs::create_dir_all(directory).map_err(|error| unwritten(directory, &error))?;
-        let mut exported = Exported::default();
+        let mut exported = ExportOutput::default();
         for (name, text) in &texts {
             let path = directory.join(name);
             if fs::read(&path).is_ok_and(|present| present == text.as_bytes()) {

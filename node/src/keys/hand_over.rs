@@ -1,7 +1,7 @@
 //! The audit record that precedes each hand-over of a key.
 
 use exequatur_keystore::KeyStore;
-use exequatur_membership::Configured;
+use exequatur_membership::LoadedConfig;
 use exequatur_operator::OperatorRequestId;
 use exequatur_policy::operator::Action;
 use exequatur_server::node::{is_node_running, record_hand_over};
@@ -15,7 +15,7 @@ use super::super::{
 /// The key store whose secrets are handed over, and the log that records it.
 pub(super) struct HandOverLog<'a> {
     pub(super) connection: &'a Connection,
-    pub(super) configured: &'a Configured,
+    pub(super) configured: &'a LoadedConfig,
     pub(super) store: &'a dyn KeyStore,
 }
 

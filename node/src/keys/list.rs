@@ -27,7 +27,7 @@ pub(in super::super) struct List {
 }
 
 #[derive(Serialize)]
-struct Listed {
+struct ListedKey {
     region: String,
     purpose: &'static str,
     kid: String,
@@ -40,12 +40,12 @@ struct Listed {
 impl List {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let status = Connection::local(&self.files).ask(async |node| node.status().await)?;
-        let keys: Vec<Listed> = status.keys.into_iter().map(Listed::from_status).collect();
+        let keys: Vec<ListedKey> = status.keys.into_iter().map(ListedKey::from_status).collect();
         output.result(&keys, |out| write(out, &keys))
     }
 }
 
-impl Listed {
+impl ListedKey {
     fn from_status(key: KeyStatus) -> Self {
         let (state, at) = match key.state {
             KeyState::Published => ("published", None),
@@ -58,11 +58,11 @@ impl Listed {
     }
 }
 
-fn write(out: &mut dyn Write, keys: &[Listed]) -> io::Result<()> {
+fn write(out: &mut dyn Write, keys: &[ListedKey]) -> io::Result<()> {
     let width = keys.iter().map(|key| key.region.len()).max().unwrap_or_default().max(6);
     let purposes = keys.iter().map(|key| key.purpose.len()).max().unwrap_or_default().max(12);
     writeln!(out, "{:width$}  {:purposes$}  {:43}  STATE", "REGION", "PURPOSE", "KID")?;
-    for Listed { region, purpose, kid, state, at } in keys {
+    for ListedKey { region, purpose, kid, state, at } in keys {
         write!(out, "{region:width$}  {purpose:purposes$}  {kid:43}  {state}")?;
         let time = at.map(|at| rfc3339(UnixTime::from_seconds(at)));
         match (time, *state) {

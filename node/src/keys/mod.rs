@@ -18,11 +18,11 @@ mod take;
 use std::{fs::OpenOptions, io::Write as _, path::Path, sync::Arc};
 
 use clap::Subcommand;
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_issuance::key_plan::{IDENTITY_ALGORITHM, RegionKeysError};
 use exequatur_keystore::{KeyStore, Purpose, Signer};
 use exequatur_ledger::KeyThumbprint;
-use exequatur_membership::{Configured, open_key_store};
+use exequatur_membership::{LoadedConfig, open_key_store};
 use exequatur_verify::jose::from_base64url;
 
 use super::{CliError, Exit, Output, run::system_seams};
@@ -41,7 +41,7 @@ pub(super) enum Keys {
     /// Revoke a key that may have been stolen. A region replaces its own key first.
     Revoke(revoke::Revoke),
     /// Create a new version of a secret.
-    New(new::New),
+    New(new::NewKeyArguments),
     /// Write a public key with which another region can share keys with this one.
     Offer(offer::Offer),
     /// Share a key with another region.
@@ -77,10 +77,12 @@ impl Keys {
 /// Reads the id of a key.
 pub(super) fn thumbprint(text: &str) -> Result<KeyThumbprint, String> {
     let bytes = from_base64url(text).and_then(|bytes| bytes.try_into().ok());
-    bytes.map(Fixed).ok_or_else(|| "a key id is 32 bytes in base64url: 43 characters".to_owned())
+    bytes
+        .map(FixedBytes)
+        .ok_or_else(|| "a key id is 32 bytes in base64url: 43 characters".to_owned())
 }
 
-pub(super) fn key_store(configured: &Configured) -> Result<Arc<dyn KeyStore>, CliError> {
+pub(super) fn key_store(configured: &LoadedConfig) -> Result<Arc<dyn KeyStore>, CliError> {
     open_key_store(configured, &system_seams()).map_err(|e| CliError::local(&e))
 }
 

@@ -22,7 +22,7 @@ with the regions that stand in for this one: `exequatur keys share --stand-in`.
 
 Example:
   exequatur keys new trailer --config region.toml")]
-pub(in super::super) struct New {
+pub(in super::super) struct NewKeyArguments {
     /// The secret to renew.
     #[arg(value_enum)]
     secret: Secret,
@@ -38,7 +38,7 @@ enum Secret {
     Trailer,
 }
 
-impl New {
+impl NewKeyArguments {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let configured = self.files.load()?;
         let store = key_store(&configured)?;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use exequatur_cluster::identity::{draw_offered, federation_digest, make_offer, offered_key};
-use exequatur_exchange::seal::Offering;
+use exequatur_exchange::seal::OfferContent;
 use exequatur_issuance::secrets::OFFERED;
 use exequatur_membership::Membership;
 use serde_json::json;
@@ -44,7 +44,7 @@ impl Offer {
                 secret
             }
         };
-        let offering = Offering {
+        let offering = OfferContent {
             federation: federation_digest(&membership.federation().name),
             region: membership.number,
             key: offered_key(&secret)?,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use exequatur_keystore::recovery::{
-    DOCUMENT_BYTES_MAX, OpenCopy, RecoveryError, Restored, restore,
+    DOCUMENT_BYTES_MAX, OpenCopy, RecoveryError, RestoredSecrets, restore,
 };
 use exequatur_platform::private_file::{self, PrivateFileError};
 use exequatur_server::node::open_or_create_key_store;
@@ -35,9 +35,9 @@ pub(in super::super) struct Restore {
 }
 
 #[derive(Serialize)]
-struct Done {
+struct RestoreOutput {
     #[serde(flatten)]
-    restored: Restored,
+    restored: RestoredSecrets,
     #[serde(skip_serializing_if = "Option::is_none")]
     put_aside: Option<PathBuf>,
 }
@@ -75,7 +75,7 @@ impl Restore {
                 CliError::new(Exit::Local, text)
             }
         })?;
-        let done = Done { restored, put_aside };
+        let done = RestoreOutput { restored, put_aside };
         output.result(&done, |out| {
             if let Some(path) = &done.put_aside {
                 writeln!(

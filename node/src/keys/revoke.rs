@@ -10,7 +10,7 @@ use super::{
     super::{
         CliError, Output,
         cluster::connection::Change,
-        revoke::{Why, ask, cutoff},
+        revoke::{ReasonArguments, ask, cutoff},
     },
     effect::{KeyChange, observe},
     thumbprint,
@@ -44,7 +44,7 @@ pub(in super::super) struct Revoke {
     #[arg(long, value_name = "REGION")]
     region: Option<String>,
     #[command(flatten)]
-    why: Why,
+    why: ReasonArguments,
     #[command(flatten)]
     change: Change,
 }

@@ -32,14 +32,14 @@ Example:
 pub(in super::super) struct Rotate {
     /// Purpose of the key: access_token, response, status_list, audit, border_grant or witness. If
     /// a `[[resource]]` uses them, also access_token_ps256 and access_token_rs256.
-    #[arg(value_parser = replaced)]
+    #[arg(value_parser = parse_rotatable_purpose)]
     purpose: Purpose,
     #[command(flatten)]
     files: Files,
 }
 
 #[derive(Serialize)]
-struct Made<'a> {
+struct RotateOutput<'a> {
     purpose: &'a str,
     kid: &'a str,
     /// The state of the running node. Absent for `audit` and `witness`, because the JWK set has no
@@ -74,7 +74,7 @@ impl Rotate {
         let node = configured.compiled.settings.listen.operations;
         let signs_heads = self.purpose.in_ledger().is_some_and(KeyPurpose::signs_heads);
         let effect = (!signs_heads).then(|| observe(node, KeyChange::Made(kid))).transpose()?;
-        let made = Made { purpose: self.purpose.as_str(), kid, effect };
+        let made = RotateOutput { purpose: self.purpose.as_str(), kid, effect };
         output.result(&made, |out| {
             writeln!(out, "made {} {}", made.purpose, made.kid)?;
             match &made.effect {

@@ -12,11 +12,11 @@ use exequatur_core::{
     fixed::Digest,
     region::{RegionId, RegionNumber},
 };
-use exequatur_exchange::seal::{KeyVersion, Offering, Route};
+use exequatur_exchange::seal::{KeyVersion, OfferContent, Route};
 use exequatur_issuance::secrets::{DIGEST, PAIRWISE, border, newest_version, next_version};
 use exequatur_keystore::Signer;
 use exequatur_membership::Membership;
-use exequatur_policy::config::Compiled;
+use exequatur_policy::config::CompiledConfig;
 use serde_json::json;
 
 use super::{
@@ -130,7 +130,7 @@ impl Share {
     /// still in force.
     fn share_stand_in_secrets(
         &self,
-        offering: Offering,
+        offering: OfferContent,
         federation: Digest,
         here: RegionNumber,
         reader: &RegionId,
@@ -160,8 +160,8 @@ impl Share {
 }
 
 /// Refuses a region that may not serve this region's users.
-fn check_stand_in(compiled: &Compiled, reader: &RegionId) -> Result<(), CliError> {
-    let Compiled { policy, federation, .. } = compiled;
+fn check_stand_in(compiled: &CompiledConfig, reader: &RegionId) -> Result<(), CliError> {
+    let CompiledConfig { policy, federation, .. } = compiled;
     let own = federation.regions.get(&policy.region);
     let is_listed = own.is_some_and(|own| own.stand_ins.contains(reader));
     let Some(theirs) = policy.region_jurisdictions.get(reader).filter(|_| is_listed) else {

@@ -24,7 +24,7 @@ pub(in super::super) struct Show {
 }
 
 #[derive(Serialize)]
-struct Shown {
+struct KeyOutput {
     purpose: &'static str,
     made: String,
     #[serde(flatten)]
@@ -42,7 +42,7 @@ impl Show {
             let Some(key) = held.into_iter().find(|key| key.signer.key_id().as_str() == kid) else {
                 continue;
             };
-            let shown = Shown {
+            let shown = KeyOutput {
                 purpose: purpose.as_str(),
                 made: rfc3339(key.made_at),
                 custody: store.custody(),

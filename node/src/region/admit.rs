@@ -11,7 +11,7 @@ use exequatur_ledger::{
     PolicyVersion,
     membership::{NewRegion, RegionRequest, fingerprint},
 };
-use exequatur_membership::{Admission, Configured, StoredPolicies, examine_request, resolve};
+use exequatur_membership::{Admission, LoadedConfig, StoredPolicies, examine_request, resolve};
 use exequatur_policy::{change::Difference, config::compile_federation};
 use exequatur_server::node::Host;
 use serde::Serialize;
@@ -49,7 +49,7 @@ pub(crate) struct Admit {
 }
 
 #[derive(Serialize)]
-struct Shown {
+struct AdmitOutput {
     region: NewRegion,
     fingerprint: String,
     #[serde(flatten)]
@@ -101,7 +101,8 @@ impl Admit {
             state == State::Admitted && install(&files.federation_file(), &after.text).is_ok();
         let (region, version) = (applicant.region, policy.version);
         let is_second = compile_federation(&after).is_ok_and(|it| it.regions.len() == 2);
-        let shown = Shown { region, fingerprint, difference, version, state, installed, is_second };
+        let shown =
+            AdmitOutput { region, fingerprint, difference, version, state, installed, is_second };
         output.result(&shown, |out| shown.write_text(&self.request, out))?;
         if state == State::Accepted {
             let text = format_args!(
@@ -135,7 +136,7 @@ impl Admit {
     /// Lets this region accept the policy. The node reads the copy that is saved here.
     fn accept(
         &self,
-        configured: &Configured,
+        configured: &LoadedConfig,
         text: &str,
         policy: PolicyVersion,
     ) -> Result<State, CliError> {
@@ -177,7 +178,7 @@ fn has_taken_effect(policy: PolicyVersion, ledger: PolicyVersion) -> Result<bool
     Err(CliError::new(Exit::Refused, text))
 }
 
-impl Shown {
+impl AdmitOutput {
     fn write_text(&self, request: &Path, out: &mut dyn io::Write) -> io::Result<()> {
         let Self { region, fingerprint, version, .. } = self;
         let NewRegion { name, number, jurisdiction, issuer, users } = region;
@@ -211,13 +212,13 @@ impl Shown {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_core::fixed::Fixed;
+    use exequatur_core::fixed::FixedBytes;
 
     use super::*;
 
     #[test]
     fn another_policy_with_the_same_version_admits_no_region() {
-        let policy = |digest, version| PolicyVersion { digest: Fixed([digest; 32]), version };
+        let policy = |digest, version| PolicyVersion { digest: FixedBytes([digest; 32]), version };
         let found = |ledger| has_taken_effect(policy(2, 2), ledger).map_err(|error| error.exit);
         assert_eq!(found(policy(1, 1)), Ok(false));
         assert_eq!(found(policy(2, 2)), Ok(true));

@@ -6,7 +6,7 @@ use clap::Args;
 use exequatur_cluster::consensus::control::RegionChange;
 use exequatur_core::region::RegionId;
 use exequatur_ledger::RegionState;
-use exequatur_operator::Done;
+use exequatur_operator::ActionReceipt;
 use tokio::time::sleep;
 
 use super::{
@@ -104,7 +104,10 @@ impl Stop {
 }
 
 /// Requests a change, and waits until the other region's part has followed.
-fn request_and_await_agreement(asked: &Change, change: &RegionChange) -> Result<Done, CliError> {
+fn request_and_await_agreement(
+    asked: &Change,
+    change: &RegionChange,
+) -> Result<ActionReceipt, CliError> {
     let ask = || asked.ask(async |node, id| node.set_region(id, change).await);
     match ask() {
         // The request is recorded, and needs another region.

@@ -36,7 +36,7 @@ use super::{
     run::system_seams,
     token::{read_jwks, read_token_text},
 };
-use report::{Arrived, Attempt, Report};
+use report::{Attempt, BorderDecision, Report};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -171,7 +171,7 @@ impl Try {
         let facts = RehearsalFacts { now, subject, keys, pairwise: &pairwise, network, via: &via };
         let rehearsal = rehearse(policy, client, &request, facts);
         let arrived = there.as_ref().zip(rehearsal.outcome.as_ref().ok());
-        let arrived = arrived.map(|(there, grant)| Arrived {
+        let arrived = arrived.map(|(there, grant)| BorderDecision {
             region: &there.region,
             services: arrivals(there, &policy.region, grant),
         });

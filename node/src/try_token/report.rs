@@ -36,7 +36,7 @@ pub(super) struct Attempt<'a> {
 }
 
 /// The other region and its decision on the border grant.
-pub(super) struct Arrived<'a> {
+pub(super) struct BorderDecision<'a> {
     pub(super) region: &'a RegionId,
     pub(super) services: Result<Vec<ServicePreview<'a>>, Refusal>,
 }
@@ -63,15 +63,15 @@ pub(super) struct Report<'a> {
     held: Option<Map<String, Value>>,
     #[serde(skip)]
     form: &'static str,
-    refusal: Option<Refused<'a>>,
+    refusal: Option<RefusalReport<'a>>,
     /// The other region's decision on the border grant.
     #[serde(skip_serializing_if = "Option::is_none")]
-    beyond: Option<Beyond<'a>>,
+    beyond: Option<BorderReport<'a>>,
 }
 
 /// The result of a border grant in another region.
 #[derive(Serialize)]
-struct Beyond<'a> {
+struct BorderReport<'a> {
     region: &'a str,
     services: Vec<Service<'a>>,
     /// The error if no service there would get a token.
@@ -126,7 +126,7 @@ struct Condition<'a> {
 }
 
 #[derive(Serialize)]
-struct Refused<'a> {
+struct RefusalReport<'a> {
     status: u16,
     /// The error response to the client, without `request_id`.
     answer: ErrorBody<'a>,
@@ -140,7 +140,7 @@ impl<'a> Report<'a> {
     pub(super) fn new(
         attempt: &Attempt<'a>,
         rehearsal: &'a Rehearsal,
-        arrived: Option<&'a Arrived<'a>>,
+        arrived: Option<&'a BorderDecision<'a>>,
     ) -> Self {
         let Attempt { policy, client, token: presented, with_keys, now } = *attempt;
         let admitted = rehearsal.admitted.as_ref();
@@ -160,7 +160,7 @@ impl<'a> Report<'a> {
             held: token
                 .filter(|token| token.form == TokenForm::Wrapped)
                 .and_then(UnsignedToken::to_stored),
-            refusal: refused.map(|refusal| Refused {
+            refusal: refused.map(|refusal| RefusalReport {
                 status: refusal.id.status(),
                 answer: ErrorBody::new(&policy.issuer, refusal, None),
                 cause: refusal.cause.as_ref().map(ToString::to_string),
@@ -172,7 +172,7 @@ impl<'a> Report<'a> {
                     .unwrap_or_default(),
                 remedy: remedy(refusal),
             }),
-            beyond: arrived.map(Beyond::new),
+            beyond: arrived.map(BorderReport::new),
         }
     }
 
@@ -252,8 +252,8 @@ impl Signature {
     }
 }
 
-impl<'a> Beyond<'a> {
-    fn new(Arrived { region, services }: &'a Arrived<'a>) -> Self {
+impl<'a> BorderReport<'a> {
+    fn new(BorderDecision { region, services }: &'a BorderDecision<'a>) -> Self {
         let service = |arrival: &'a ServicePreview<'a>| Service {
             resource: &arrival.resource.id,
             scope: arrival.scopes.join(" "),
@@ -304,7 +304,7 @@ impl ShownEffect<'_> {
     }
 }
 
-impl Refused<'_> {
+impl RefusalReport<'_> {
     fn write(&self, now: UnixTime, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "\nrefused: HTTP {}", self.status)?;
         writeln!(out, "  {}", serde_json::to_string(&self.answer)?)?;

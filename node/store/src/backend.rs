@@ -12,8 +12,8 @@ use sqlx::{
 };
 
 use super::{
-    Append, Appended, LogId, MAINTENANCE_ROWS, OpenMode, OutboxKey, OutboxMoment, OutboxState,
-    Restoration, RestoreOutcome, ServerIdentity, StoreError,
+    AppendItem, AppendResult, LogId, MAINTENANCE_ROWS, OpenMode, OutboxKey, OutboxMoment,
+    OutboxState, Restoration, RestoreOutcome, ServerIdentity, StoreError,
     column::{self, ChangeCursor, ChangedColumns, IssuedRow},
     error::PANIC,
     logs::OwnLog,
@@ -88,8 +88,8 @@ pub(super) trait Backend: Send + Sync + 'static {
     fn save(
         &self,
         base: &Frontier,
-        batch: Vec<Append>,
-    ) -> impl Future<Output = Result<Appended, StoreError>> + Send;
+        batch: Vec<AppendItem>,
+    ) -> impl Future<Output = Result<AppendResult, StoreError>> + Send;
 
     /// Implements [`AuditLogStore::restore`](super::AuditLogStore::restore).
     fn save_again(

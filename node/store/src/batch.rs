@@ -7,8 +7,8 @@ use exequatur_audit::Frontier;
 use exequatur_core::time::UnixTime;
 
 use super::{
-    Append, AppendOutcome, Appended, IssuedToken, OutboxKey, OutboxRow, ReplayEntry, StoredRecord,
-    StoredToken,
+    AppendItem, AppendOutcome, AppendResult, IssuedToken, OutboxKey, OutboxRow, ReplayEntry,
+    StoredRecord, StoredToken,
 };
 
 /// The rest of the batch to write after the new replay entries are known.
@@ -27,13 +27,13 @@ pub struct AdmittedBatch {
     /// deleted again.
     pub orphans: BTreeSet<[u8; 32]>,
     /// The result of the append, if writing succeeds.
-    pub appended: Appended,
+    pub appended: AppendResult,
 }
 
 /// Returns all replay entries of a batch in the order of their primary key, so that two
 /// transactions cannot deadlock. If a key occurs twice, the later expiry applies.
 #[must_use]
-pub fn replay_entries(batch: &[Append]) -> BTreeMap<[u8; 32], UnixTime> {
+pub fn replay_entries(batch: &[AppendItem]) -> BTreeMap<[u8; 32], UnixTime> {
     let mut entries = BTreeMap::new();
     for replay in batch.iter().flat_map(|item| &item.replays) {
         let expires_at = entries.entry(replay.key).or_insert(replay.expires_at);
@@ -45,7 +45,11 @@ pub fn replay_entries(batch: &[Append]) -> BTreeMap<[u8; 32], UnixTime> {
 /// Decides which items are saved, in order. `new` contains the keys of [`replay_entries`] that did
 /// not exist before this transaction.
 #[must_use]
-pub fn admit(base: &Frontier, batch: Vec<Append>, mut new: BTreeSet<[u8; 32]>) -> AdmittedBatch {
+pub fn admit(
+    base: &Frontier,
+    batch: Vec<AppendItem>,
+    mut new: BTreeSet<[u8; 32]>,
+) -> AdmittedBatch {
     let mut frontier = base.clone();
     let mut outcomes = Vec::with_capacity(batch.len());
     let mut records = Vec::with_capacity(batch.len());
@@ -72,15 +76,15 @@ pub fn admit(base: &Frontier, batch: Vec<Append>, mut new: BTreeSet<[u8; 32]>) -
         outcomes.push(AppendOutcome::Saved { seq });
         records.push(StoredRecord { seq, recorded_at: item.recorded_at, sealed });
     }
-    let appended = Appended { frontier, outcomes };
+    let appended = AppendResult { frontier, outcomes };
     AdmittedBatch { records, outbox, issued, stored_tokens, taken_back, orphans: new, appended }
 }
 
 /// Returns the rows of items that were saved before. All are saved, and nothing is taken back: another
 /// node may have used the value since.
 #[must_use]
-pub fn admit_again(base: &Frontier, items: Vec<Append>) -> AdmittedBatch {
-    let plain = |item| Append { replays: Vec::new(), taken_back: Vec::new(), ..item };
+pub fn admit_again(base: &Frontier, items: Vec<AppendItem>) -> AdmittedBatch {
+    let plain = |item| AppendItem { replays: Vec::new(), taken_back: Vec::new(), ..item };
     admit(base, items.into_iter().map(plain).collect(), BTreeSet::new())
 }
 
@@ -90,20 +94,20 @@ mod tests {
 
     use super::*;
 
-    fn item(keys: &[u8]) -> Append {
+    fn item(keys: &[u8]) -> AppendItem {
         let salts = Salts { record: [1; 32], personal: [2; 32] };
         let replay =
             |key: &u8| ReplayEntry { key: [*key; 32], expires_at: UnixTime::from_seconds(9) };
-        Append {
+        AppendItem {
             record: Some(seal(b"{}".to_vec(), None, &salts)),
             recorded_at: UnixTime::from_seconds(1),
             replays: keys.iter().map(replay).collect(),
-            ..Append::default()
+            ..AppendItem::default()
         }
     }
 
     fn outcomes(batch: &[&[u8]], existing: &[u8]) -> (Vec<AppendOutcome>, BTreeSet<[u8; 32]>) {
-        let batch: Vec<Append> = batch.iter().map(|keys| item(keys)).collect();
+        let batch: Vec<AppendItem> = batch.iter().map(|keys| item(keys)).collect();
         let mut new: BTreeSet<[u8; 32]> = replay_entries(&batch).into_keys().collect();
         for key in existing {
             new.remove(&[*key; 32]);

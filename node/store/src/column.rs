@@ -3,7 +3,7 @@
 //! Unreadable content of a row with a `mac` is no error, because one forged row must not hide the
 //! others. It becomes a value that fails authentication.
 
-use exequatur_audit::{Frontier, Personal, SealedRecord};
+use exequatur_audit::{Frontier, PersonalPart, SealedRecord};
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_ledger::{FinalHead, Mode, Revoke, Target};
 
@@ -47,7 +47,7 @@ pub(super) fn to_digest(column: &[u8]) -> Result<[u8; 32], StoreError> {
 pub(super) fn to_record(row: RecordRow) -> Result<StoredRecord, StoreError> {
     let (seq, recorded_at, record, salt, personal, personal_salt, personal_digest, leaf) = row;
     let personal = match (personal, personal_salt) {
-        (Some(bytes), Some(salt)) => Some(Personal { salt: to_digest(&salt)?, bytes }),
+        (Some(bytes), Some(salt)) => Some(PersonalPart { salt: to_digest(&salt)?, bytes }),
         (None, None) => None,
         (Some(_), None) | (None, Some(_)) => {
             return Err(StoreError::damaged("a record has a personal part or a salt alone"));
@@ -193,18 +193,18 @@ pub(super) fn to_leaves(
 /// `loss_seq`, the time of the last record, and `writer_epoch`.
 pub(super) type LogColumns = (
     i64,
-    Nullable,
+    NullableInteger,
     i64,
     Vec<u8>,
     Option<Vec<u8>>,
-    Nullable,
+    NullableInteger,
     i64,
-    Nullable,
-    Nullable,
-    Nullable,
+    NullableInteger,
+    NullableInteger,
+    NullableInteger,
     i64,
 );
-type Nullable = Option<i64>;
+type NullableInteger = Option<i64>;
 
 /// Converts the columns to a log and the epoch of its writer.
 pub(super) fn to_log(row: LogColumns) -> Result<(StoredLog, i64), StoreError> {

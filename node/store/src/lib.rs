@@ -48,14 +48,14 @@ pub use logs::{
 };
 pub use notes::{Note, NoteStore, ROLLOUT_NOTE};
 pub use open::{
-    Binding, Location, LogId, LoginFiles, OpenMode, Sharing, check_free, copy, create, enter, hold,
-    local_address, open, registered,
+    Binding, Location, LogId, LoginFiles, OpenMode, SharingMode, check_free, copy, create, enter,
+    hold, local_address, open, registered,
 };
 pub use outbox::{
-    Claim, Lease, OUTBOX_PAGE, OutboxChanges, OutboxKey, OutboxMoment, OutboxRow, OutboxState,
-    Outstanding, StoredRow,
+    Claim, Lease, OUTBOX_PAGE, OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery, OutboxRow,
+    OutboxState, StoredRow,
 };
-pub use postgres::{Entrance, Hold, Occupants};
+pub use postgres::{FoundingLock, Hold, RegionNodes};
 pub use row_mac::{RowKey, RowMac};
 pub use streams::{StreamPosition, StreamStore};
 pub use verify::{Head, VerifiedLog, VerifyError, verify};
@@ -99,8 +99,8 @@ pub trait Store: AuditLogStore + NoteStore + StreamStore + Send + Sync + 'static
     fn append<'a>(
         &'a self,
         base: &'a Frontier,
-        batch: Vec<Append>,
-    ) -> BoxFuture<'a, Result<Appended, StoreError>>;
+        batch: Vec<AppendItem>,
+    ) -> BoxFuture<'a, Result<AppendResult, StoreError>>;
 
     /// Returns the right edge of this node's log.
     fn audit_tail(&self) -> BoxFuture<'_, Result<Frontier, StoreError>>;
@@ -199,7 +199,7 @@ pub trait Store: AuditLogStore + NoteStore + StreamStore + Send + Sync + 'static
 
     /// Returns rows of the outbox in the order of their keys: at most [`OUTBOX_PAGE`]. An empty
     /// result is the end.
-    fn outbox(&self, which: Outstanding) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>>;
+    fn outbox(&self, which: OutboxQuery) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>>;
 
     /// Returns the rows of the outbox that were added or changed their state after `since`. Without
     /// a moment, or with one of [another server](OutboxMoment::has_same_server), returns only the
@@ -226,7 +226,7 @@ pub trait Store: AuditLogStore + NoteStore + StreamStore + Send + Sync + 'static
     fn reopen_outbox(&self, epoch: u32, index: u64) -> BoxFuture<'_, Result<u32, StoreError>>;
 
     /// Deletes everything that expired before `now`, a few rows at a time.
-    fn purge(&self, now: UnixTime) -> BoxFuture<'_, Result<Purged, StoreError>>;
+    fn purge(&self, now: UnixTime) -> BoxFuture<'_, Result<PurgeCounts, StoreError>>;
 
     /// Reserves a random status list id permanently. Returns false if the id was already taken:
     /// generate another one.
@@ -251,7 +251,7 @@ pub trait Store: AuditLogStore + NoteStore + StreamStore + Send + Sync + 'static
 
 /// The data that one request saves.
 #[derive(Clone, Debug, Default)]
-pub struct Append {
+pub struct AppendItem {
     /// The sealed audit record. Without a record, the rest is still saved.
     pub record: Option<SealedRecord>,
     /// The recording time, which determines when personal data is erased.
@@ -352,7 +352,7 @@ pub struct ReplayEntry {
 
 /// The result of saving a batch.
 #[derive(Clone, Debug)]
-pub struct Appended {
+pub struct AppendResult {
     /// The tree after the batch.
     pub frontier: Frontier,
     /// The outcome of each item, in order.
@@ -398,7 +398,7 @@ pub enum Erasure {
 
 /// The numbers of purged rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Purged {
+pub struct PurgeCounts {
     /// The number of replay entries.
     pub replays: u64,
     /// The number of outbox rows.

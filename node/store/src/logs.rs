@@ -15,7 +15,7 @@ use futures_util::future::BoxFuture;
 use sqlx::AssertSqlSafe;
 
 use super::{
-    Append, LogId, OpenMode, StoreError,
+    AppendItem, LogId, OpenMode, StoreError,
     backend::{
         Backend,
         Value::{Bytes, Number, Optional},
@@ -152,7 +152,7 @@ pub struct Restoration {
     /// The right edge that the database has.
     pub base: Frontier,
     /// The items, in the order in which they were saved. Nothing is taken back.
-    pub items: Vec<Append>,
+    pub items: Vec<AppendItem>,
     /// The keys of replay entries that must not exist.
     pub unused: BTreeSet<[u8; 32]>,
 }

@@ -18,7 +18,9 @@ use sqlx::{
     migrate::{MigrateError, Migration, MigrationType, Migrator},
 };
 
-use super::{CopyError, Entrance, Hold, OpenError, Store, error::OLDER_TABLES, postgres, sqlite};
+use super::{
+    CopyError, FoundingLock, Hold, OpenError, Store, error::OLDER_TABLES, postgres, sqlite,
+};
 
 /// The location of the region's database. `Debug` does not show the URL.
 #[derive(Clone)]
@@ -94,7 +96,7 @@ pub enum OpenMode {
 
 /// The nodes that may use a region's database at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sharing {
+pub enum SharingMode {
     /// Only this node, because it does not receive the revocations of others.
     Alone,
     /// All nodes of the region that belong to the federation.
@@ -110,7 +112,7 @@ pub enum Sharing {
 /// respond.
 pub fn hold(
     location: &Location,
-    sharing: Sharing,
+    sharing: SharingMode,
 ) -> BoxFuture<'_, Result<Option<Hold>, OpenError>> {
     Box::pin(async move {
         match location {
@@ -139,7 +141,7 @@ pub fn check_free(location: &Location) -> Result<(), OpenError> {
 ///
 /// # Errors
 /// Another machine has the lock, or the database does not exist or does not respond.
-pub fn enter(location: &Location) -> BoxFuture<'_, Result<Option<Entrance>, OpenError>> {
+pub fn enter(location: &Location) -> BoxFuture<'_, Result<Option<FoundingLock>, OpenError>> {
     Box::pin(async move {
         match location {
             Location::Sqlite { .. } => Ok(None),

@@ -89,7 +89,7 @@ pub enum OutboxState {
 
 /// Selects the rows of the outbox to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Outstanding {
+pub struct OutboxQuery {
     /// Selects only rows after this one.
     pub after: Option<OutboxKey>,
     /// Also selects rows that were committed after this entry. With `None`, no committed row is

@@ -9,10 +9,10 @@ use futures_util::future::BoxFuture;
 use sqlx::AssertSqlSafe;
 
 use super::{
-    Append, Appended, Claim, Erasure, ISSUED_PAGE, IssuedToken, LEAVES_PAGE, LogId, OUTBOX_PAGE,
-    OpenMode, OutboxChanges, OutboxKey, OutboxMoment, OutboxState, Outstanding, PAGE_RECORDS_MAX,
-    Purged, StatusList, Store, StoreError, StoredEdge, StoredRecord, StoredRegistration, StoredRow,
-    TokenData,
+    AppendItem, AppendResult, Claim, Erasure, ISSUED_PAGE, IssuedToken, LEAVES_PAGE, LogId,
+    OUTBOX_PAGE, OpenMode, OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery, OutboxState,
+    PAGE_RECORDS_MAX, PurgeCounts, StatusList, Store, StoreError, StoredEdge, StoredRecord,
+    StoredRegistration, StoredRow, TokenData,
     backend::{
         Backend,
         Value::{Bytes, Number, Optional},
@@ -46,8 +46,8 @@ impl<B: Backend> Store for B {
     fn append<'a>(
         &'a self,
         base: &'a Frontier,
-        batch: Vec<Append>,
-    ) -> BoxFuture<'a, Result<Appended, StoreError>> {
+        batch: Vec<AppendItem>,
+    ) -> BoxFuture<'a, Result<AppendResult, StoreError>> {
         Box::pin(self.guard(self.save(base, batch)))
     }
 
@@ -233,7 +233,7 @@ impl<B: Backend> Store for B {
         B::IS_SHARED
     }
 
-    fn outbox(&self, which: Outstanding) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
+    fn outbox(&self, which: OutboxQuery) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
         // Two separate queries, so that the frequent one can use its index.
         const OPEN: &str = "SELECT receipt, position, revocation, mac, state, decided_at, \
              lease_holder FROM outbox \
@@ -336,9 +336,9 @@ impl<B: Backend> Store for B {
         })
     }
 
-    fn purge(&self, now: UnixTime) -> BoxFuture<'_, Result<Purged, StoreError>> {
+    fn purge(&self, now: UnixTime) -> BoxFuture<'_, Result<PurgeCounts, StoreError>> {
         Box::pin(async move {
-            Ok(Purged {
+            Ok(PurgeCounts {
                 replays: delete_expired(self, "replay", "key", now).await?,
                 outbox: delete_expired(self, "outbox", "receipt, position", now).await?,
                 issued: self.purge_issued(now).await?,

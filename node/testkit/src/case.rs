@@ -27,12 +27,12 @@ const MEDIA_TYPES: [&str; 3] = ["", "application/json", SIGNED];
 pub struct Case {
     name: String,
     request: OAuthRequest,
-    expected: Expected,
+    expected: Expectation,
 }
 
 /// What must come of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Expected {
+pub enum Expectation {
     /// 200 and nothing else; the event of the one record, if there is one.
     Empty(Option<&'static str>),
     /// A token, and its record.
@@ -47,27 +47,27 @@ pub enum Expected {
     Stranger(&'static str),
 }
 
-pub fn case(name: impl Into<String>, request: OAuthRequest, expected: Expected) -> Case {
+pub fn case(name: impl Into<String>, request: OAuthRequest, expected: Expectation) -> Case {
     Case { name: name.into(), request, expected }
 }
 
 pub fn refused(name: impl Into<String>, request: OAuthRequest, id: &'static str) -> Case {
-    case(name, request, Expected::Refused(id))
+    case(name, request, Expectation::Refused(id))
 }
 
 pub fn stranger(name: impl Into<String>, request: OAuthRequest, id: &'static str) -> Case {
-    case(name, request, Expected::Stranger(id))
+    case(name, request, Expectation::Stranger(id))
 }
 
 pub fn granted(name: impl Into<String>, request: OAuthRequest) -> Case {
-    case(name, request, Expected::Granted)
+    case(name, request, Expectation::Granted)
 }
 
 pub fn inactive(name: impl Into<String>, request: OAuthRequest) -> Case {
-    case(name, request, Expected::Inactive(None))
+    case(name, request, Expectation::Inactive(None))
 }
 
-impl Expected {
+impl Expectation {
     /// Event and error id of the one record that names the request, if there is one.
     pub fn record(self) -> Option<(&'static str, &'static str)> {
         match self {
@@ -84,7 +84,7 @@ impl Case {
         &self.request
     }
 
-    pub const fn expected(&self) -> Expected {
+    pub const fn expected(&self) -> Expectation {
         self.expected
     }
 
@@ -96,17 +96,17 @@ impl Case {
     /// What is wrong with the answer.
     pub fn judge(&self, answer: &Answer) -> Vec<String> {
         let mut faults = match self.expected {
-            Expected::Refused(id) | Expected::Stranger(id) => judge_error(answer, id),
-            Expected::Granted => judge_token(answer),
-            Expected::Inactive(_) => judge_inactive(answer),
-            Expected::InactiveSigned => judge_inactive_signed(answer),
-            Expected::Empty(_) => judge_empty(answer),
+            Expectation::Refused(id) | Expectation::Stranger(id) => judge_error(answer, id),
+            Expectation::Granted => judge_token(answer),
+            Expectation::Inactive(_) => judge_inactive(answer),
+            Expectation::InactiveSigned => judge_inactive_signed(answer),
+            Expectation::Empty(_) => judge_empty(answer),
         };
         faults.extend(judge_headers(answer));
-        if self.expected != Expected::Granted {
+        if self.expected != Expectation::Granted {
             faults.extend(self.reflections(answer));
         }
-        if !matches!(self.expected, Expected::Granted | Expected::InactiveSigned)
+        if !matches!(self.expected, Expectation::Granted | Expectation::InactiveSigned)
             && (holds_token(&answer.searchable_text()) || !answer.json["access_token"].is_null())
         {
             faults.push("the answer holds a token".to_owned());

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use crate::{
     MARKER, Parties,
     audit::Log,
-    case::{Case, Expected},
+    case::{Case, Expectation},
     clock::LabClock,
     http::Answer,
     node::{self, RunningNode},
@@ -186,7 +186,7 @@ impl Lab {
                 failures.push(case.failure("its request id was used before"));
             }
             failures.extend(case.judge_records(id, &log));
-            if let Expected::Stranger(reason) = case.expected() {
+            if let Expectation::Stranger(reason) = case.expected() {
                 *counted.entry(reason).or_default() += 1;
             }
             recorded += u64::from(case.expected().record().is_some());

@@ -3,7 +3,7 @@
 
 use std::{net::SocketAddr, path::Path, sync::mpsc, thread::JoinHandle};
 
-use exequatur_membership::{Configured, initialise_node, location};
+use exequatur_membership::{LoadedConfig, initialise_node, location};
 use exequatur_platform::seams::Seams;
 use exequatur_policy::config::{SourceFile, compile};
 use exequatur_server::node::{Host, NewPairwise, Node, StartError, initialise_key_store};
@@ -28,14 +28,14 @@ pub fn runtime() -> Runtime {
 }
 
 /// Reads the configuration of a directory.
-pub fn configuration(directory: &Path) -> Configured {
+pub fn configuration(directory: &Path) -> LoadedConfig {
     let source = |name: &str| {
         let text = std::fs::read_to_string(directory.join(name)).unwrap();
         SourceFile { name: name.to_owned(), text }
     };
     let (region, federation) = (source("region.toml"), source("federation.toml"));
     let read = |path: &str| std::fs::read(directory.join(path)).map_err(|e| e.to_string());
-    Configured {
+    LoadedConfig {
         compiled: compile(&region, &federation, &read).unwrap_or_else(|e| panic!("{e:#?}")),
         directory: directory.to_owned(),
         federation_directory: directory.to_owned(),

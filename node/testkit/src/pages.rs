@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 /// Pages by path, and how often each was asked for.
 #[derive(Default)]
-struct Shelf {
+struct PageStore {
     down: bool,
     pages: BTreeMap<String, String>,
     /// Paths at which no credentials are accepted.
@@ -25,7 +25,7 @@ struct Shelf {
 /// The server; its thread ends with the test's process.
 pub struct Pages {
     pub address: SocketAddr,
-    shelf: Arc<Mutex<Shelf>>,
+    shelf: Arc<Mutex<PageStore>>,
 }
 
 impl Pages {
@@ -33,7 +33,7 @@ impl Pages {
     pub fn start() -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = listener.local_addr().unwrap();
-        let shelf = Arc::new(Mutex::new(Shelf::default()));
+        let shelf = Arc::new(Mutex::new(PageStore::default()));
         let served = Arc::clone(&shelf);
         std::thread::Builder::new()
             .name("pages".to_owned())
@@ -91,7 +91,7 @@ impl Pages {
     }
 }
 
-fn serve(mut stream: TcpStream, shelf: &Mutex<Shelf>) -> std::io::Result<()> {
+fn serve(mut stream: TcpStream, shelf: &Mutex<PageStore>) -> std::io::Result<()> {
     let (mut reader, mut head) = (BufReader::new(stream.try_clone()?), String::new());
     while !head.ends_with("\r\n\r\n") && reader.read_line(&mut head)? > 0 {}
     let length = head.to_lowercase().split_once("content-length: ").map_or(0, |(_, rest)| {

@@ -15,7 +15,7 @@ use crate::{
 const CHANGED: &str = "was changed after its region had signed it";
 
 /// A region that another one has invited.
-struct Invited {
+struct InvitedSite {
     directory: tempfile::TempDir,
 }
 
@@ -67,7 +67,7 @@ fn policy_with(region: &Region, name: &str) -> String {
     })
 }
 
-impl Invited {
+impl InvitedSite {
     /// Accepts an invite. The drafted files pass the check, and only the ports are changed.
     fn new(invite: &Path) -> Self {
         let invited = Self { directory: tempfile::tempdir().unwrap() };
@@ -109,7 +109,7 @@ fn both_regions_compute_the_same_policy_and_repeating_a_step_changes_nothing() {
     let (region, _node) = first();
     invite(&region, "us-east", "http://127.0.0.1:18443", &["--users", "us"]).done();
     let file = region.path("us-east.invite");
-    let invited = Invited::new(&file);
+    let invited = InvitedSite::new(&file);
     let again = invited.accept(&file);
     assert!(again.failed(1).contains("exists and is not overwritten"), "{}", again.err);
     let request = invited.request();
@@ -160,7 +160,7 @@ fn both_regions_compute_the_same_policy_and_repeating_a_step_changes_nothing() {
     assert_eq!(fs::read_to_string(region.path("federation.toml")).unwrap(), policy);
 
     // Another machine has used the same invite, with other keys.
-    let second = Invited::new(&file);
+    let second = InvitedSite::new(&file);
     let refused = admit(&region, &second.request());
     assert!(refused.failed(1).contains("has a region `us-east` already"), "{}", refused.err);
 }
@@ -189,14 +189,14 @@ fn an_invite_or_a_request_that_does_not_fit_is_refused() {
     changed.invitation.region.users = "eu".to_owned();
     let forged = region.path("forged.invite");
     fs::write(&forged, changed.seal()).unwrap();
-    let empty = Invited { directory: tempfile::tempdir().unwrap() };
+    let empty = InvitedSite { directory: tempfile::tempdir().unwrap() };
     let refused = empty.accept(&forged);
     assert!(refused.failed(1).contains(CHANGED), "{}", refused.err);
     assert!(fs::read_dir(empty.directory.path()).unwrap().next().is_none(), "nothing is written");
 
     let invited = ["us-east", "ap-southeast"]
-        .map(|name| Invited::new(&region.path(&format!("{name}.invite"))));
-    let [us, ap] = invited.each_ref().map(Invited::request);
+        .map(|name| InvitedSite::new(&region.path(&format!("{name}.invite"))));
+    let [us, ap] = invited.each_ref().map(InvitedSite::request);
     let mut changed = RegionRequest::open(&fs::read(&us.path).unwrap()).unwrap();
     changed.applicant.region.issuer = "https://other.example".to_owned();
     let forged = region.path("forged.request").display().to_string();
@@ -236,7 +236,7 @@ fn no_region_is_invited_or_admitted_while_the_database_is_away() {
     relay.open().unwrap();
     invite(&region, "us-east", issuer, &[]).done();
 
-    let invited = Invited::new(&file);
+    let invited = InvitedSite::new(&file);
     let request = invited.request();
     let [federation, next] = ["federation.toml", "cluster/policy.next"].map(|it| region.path(it));
     let before = fs::read_to_string(&federation).unwrap();

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{
     clocks,
     lab::{Lab, files::REGIONS, http::Answer, wait_until},
-    revocation::{Issued, World},
+    revocation::{TrackedToken, World},
 };
 
 /// A logout token for the first two regions, with claims changed; `null` removes one.
@@ -56,7 +56,7 @@ fn a_logout_goes_on_to_where_the_person_is_at_home_and_no_further() {
 
 /// Logs a user out whose home region is down for a moment. Returns the user's token and the logout
 /// token, which the provider has to send again.
-fn log_out_while_home_is_down(world: &mut World) -> (Issued, String) {
+fn log_out_while_home_is_down(world: &mut World) -> (TrackedToken, String) {
     let next = world.claims("ada", REGIONS[1].name, 0);
     let next = world.exchange_token(1, &world.sign(&with_session(next, "the-next")));
     world.lab.kill(1);

@@ -13,7 +13,7 @@ use super::{
         http::{CLIENT, SECRET},
         wait_for, wait_until,
     },
-    revocation::{Issued, World},
+    revocation::{TrackedToken, World},
 };
 use crate::harness::{process, programs};
 
@@ -42,7 +42,7 @@ impl Service {
 
     /// Returns the answers of three verifiers: one that uses lists, one that also follows the feed,
     /// and a new one. Asks again if a document did not arrive in time.
-    fn verify(&mut self, issued: &Issued) -> Value {
+    fn verify(&mut self, issued: &TrackedToken) -> Value {
         wait_for("the documents of the region", || {
             writeln!(self.child.stdin.as_mut().unwrap(), "{}", issued.token).unwrap();
             let mut line = String::new();
@@ -58,7 +58,7 @@ impl Drop for Service {
     }
 }
 
-fn assert_answers(services: &mut [Service], issued: &Issued, expected: [&str; 3]) {
+fn assert_answers(services: &mut [Service], issued: &TrackedToken, expected: [&str; 3]) {
     for (number, service) in services.iter_mut().enumerate() {
         assert_eq!(service.verify(issued), json!(expected), "service {number}");
     }
@@ -66,7 +66,7 @@ fn assert_answers(services: &mut [Service], issued: &Issued, expected: [&str; 3]
 
 /// Waits until the node serves, and checks a token from before its start and a new one, which it
 /// returns.
-fn assert_accepted(world: &World, services: &mut [Service], before: &Issued) -> Issued {
+fn assert_accepted(world: &World, services: &mut [Service], before: &TrackedToken) -> TrackedToken {
     wait_until("a node that serves", || {
         world.get_public(HOME, "/in-service").is_ok_and(|answer| answer.status == 204)
     });

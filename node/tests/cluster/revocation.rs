@@ -7,14 +7,14 @@ use serde_json::Value;
 
 use super::lab::{
     Lab, Plan,
-    global::Global,
+    global::FakeProvider,
     http::{Answer, CLIENT, exchange_of, follow, get, post, wall_seconds},
-    site::Said,
+    site::CommandOutput,
     wait_for, wait_until,
 };
 
 /// A token that a region issued, and where its status stands.
-pub(super) struct Issued {
+pub(super) struct TrackedToken {
     pub(super) token: String,
     pub(super) status: StatusReference,
 }
@@ -22,7 +22,7 @@ pub(super) struct Issued {
 /// Regions that serve clients, and their provider.
 pub(super) struct World {
     pub(super) lab: Lab,
-    global: Global,
+    global: FakeProvider,
 }
 
 impl World {
@@ -59,7 +59,7 @@ impl World {
 
     /// `done` is called when the federation is formed, before its nodes start.
     pub(super) fn start(plan: Plan, database: Option<&str>, done: impl FnOnce(&Lab)) -> Self {
-        let global = Global::start();
+        let global = FakeProvider::start();
         let mut lab = Lab::prepare(plan, global.issuer(), database);
         done(&lab);
         lab.start_all();
@@ -68,7 +68,7 @@ impl World {
 
     /// The first machine of a region without others, whose database is at `url`.
     pub(super) fn single_region(url: &str) -> Self {
-        let global = Global::start();
+        let global = FakeProvider::start();
         Self { lab: Lab::single_region(global.issuer(), url), global }
     }
 
@@ -111,24 +111,24 @@ impl World {
     }
 
     /// Swaps a global token for one of the node's region.
-    pub(super) fn exchange(&self, node: usize, person: &str) -> Issued {
+    pub(super) fn exchange(&self, node: usize, person: &str) -> TrackedToken {
         let region = self.lab.sites[node].region();
         self.exchange_token(node, &self.global.token(person, region.name, 60))
     }
 
     /// The same, with the refresh token of the answer.
-    pub(super) fn exchange_and_keep(&self, node: usize, person: &str) -> (Issued, String) {
+    pub(super) fn exchange_and_keep(&self, node: usize, person: &str) -> (TrackedToken, String) {
         let region = self.lab.sites[node].region();
         let (issued, answer) = self.swap(node, &self.global.token(person, region.name, 60));
         (issued, answer["refresh_token"].as_str().unwrap().to_owned())
     }
 
     /// The same with a global token.
-    pub(super) fn exchange_token(&self, node: usize, subject: &str) -> Issued {
+    pub(super) fn exchange_token(&self, node: usize, subject: &str) -> TrackedToken {
         self.swap(node, subject).0
     }
 
-    fn swap(&self, node: usize, subject: &str) -> (Issued, Value) {
+    fn swap(&self, node: usize, subject: &str) -> (TrackedToken, Value) {
         let reply =
             self.ask_until(node, "/token", &exchange_of(subject), |reply| reply.status == 200);
         let token = reply.json["access_token"].as_str().unwrap().to_owned();
@@ -136,21 +136,21 @@ impl World {
     }
 
     /// A token by its text.
-    pub(super) fn issued(token: &str) -> Issued {
+    pub(super) fn issued(token: &str) -> TrackedToken {
         let payload = payload_of(token);
         let issuer = payload["iss"].as_str().unwrap();
         let status = StatusReference::from_claim(&payload["status"], issuer).unwrap();
-        Issued { token: token.to_owned(), status }
+        TrackedToken { token: token.to_owned(), status }
     }
 
-    pub(super) fn is_active(&self, node: usize, issued: &Issued) -> bool {
+    pub(super) fn is_active(&self, node: usize, issued: &TrackedToken) -> bool {
         let form = [("token", issued.token.as_str())];
         let reply = self.ask_until(node, "/introspect", &form, |reply| reply.status != 503);
         assert_eq!(reply.status, 200, "{reply:?}");
         reply.json["active"].as_bool().unwrap()
     }
 
-    pub(super) fn revoke(&self, node: usize, issued: &Issued) -> Answer {
+    pub(super) fn revoke(&self, node: usize, issued: &TrackedToken) -> Answer {
         self.ask(node, "/revoke", &[("token", &issued.token)]).unwrap()
     }
 
@@ -169,7 +169,7 @@ impl World {
     }
 
     /// As of when the status list of a revoked token says so, once it marks the token.
-    fn list_as_of(&self, node: usize, revoked: &Issued) -> u64 {
+    fn list_as_of(&self, node: usize, revoked: &TrackedToken) -> u64 {
         wait_for("the list that marks a token", || {
             let (claims, marked) = self.listed(node, revoked.status)?;
             claims["as_of"].as_u64().filter(|_| marked)
@@ -193,14 +193,14 @@ impl World {
     }
 
     /// Whether a node knows that a token of another's region is revoked.
-    fn knows(&mut self, node: usize, owner: usize, issued: &Issued) -> bool {
+    fn knows(&mut self, node: usize, owner: usize, issued: &TrackedToken) -> bool {
         let StatusReference { list, index } = issued.status;
         let question = format!("revoked {} {list} {index}", owner + 1);
         let lines = self.lab.switchboard.lines(node);
         lines.ask(&question).as_deref() == Some("yes")
     }
 
-    pub(super) fn wait_until_all_know(&mut self, owner: usize, issued: &Issued) {
+    pub(super) fn wait_until_all_know(&mut self, owner: usize, issued: &TrackedToken) {
         for node in self.lab.running() {
             wait_until("a revocation in every region", || self.knows(node, owner, issued));
         }
@@ -284,7 +284,7 @@ fn what_the_federation_refuses_stays_in_force_at_home_and_is_said_aloud() {
 
 impl World {
     /// Runs `exequatur revoke` at a node, with a value in a file.
-    pub(super) fn operate(&self, node: usize, value: &str, words: &[&str]) -> Said {
+    pub(super) fn operate(&self, node: usize, value: &str, words: &[&str]) -> CommandOutput {
         let site = &self.lab.sites[node];
         std::fs::write(site.path("value"), format!("{value}\n")).unwrap();
         let words: Vec<&str> = ["revoke"].iter().chain(words).copied().collect();
@@ -336,7 +336,7 @@ mod long {
         let mut world = World::form();
         let leader = world.lab.leader();
         let asked = world.lab.others(leader)[0];
-        let issued: Vec<Issued> =
+        let issued: Vec<TrackedToken> =
             (0..8).map(|n| world.exchange(asked, &format!("person-{n}"))).collect();
         world.lab.kill(leader);
         for issued in &issued {

@@ -20,19 +20,19 @@ pub(crate) struct Site {
 
 /// What a command said.
 #[derive(Debug)]
-pub(crate) struct Said {
+pub(crate) struct CommandOutput {
     pub(crate) code: Option<i32>,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
-impl From<Output> for Said {
+impl From<Output> for CommandOutput {
     fn from(Output { code, out, err }: Output) -> Self {
         Self { code, out, err }
     }
 }
 
-impl Said {
+impl CommandOutput {
     /// Its standard output, if it succeeded.
     #[track_caller]
     pub(crate) fn done(self) -> String {
@@ -150,12 +150,12 @@ impl Site {
 
     /// Runs the program to its end, and again while the node is busy.
     #[track_caller]
-    pub(crate) fn exequatur(&self, arguments: &[&str]) -> Said {
+    pub(crate) fn exequatur(&self, arguments: &[&str]) -> CommandOutput {
         require(self.node.output(arguments)).into()
     }
 
     /// Runs a line as an operator types it in this site's directory.
-    pub(crate) fn shell(&self, line: &str) -> Said {
+    pub(crate) fn shell(&self, line: &str) -> CommandOutput {
         let programs = self.node.program.parent().unwrap();
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", line]).env("PATH", programs).current_dir(self.directory());

@@ -7,13 +7,13 @@ use std::{
 
 use exequatur_cluster::identity::{
     AnchorChange, AnchorStore as _, Anchors, DirectoryFacts, DirectoryState, FileAnchor,
-    SlotAnchor, StartRefused,
+    SlotAnchor, StartRefusal,
 };
-use exequatur_core::{fixed::Fixed, time::UnixTime};
+use exequatur_core::{fixed::FixedBytes, time::UnixTime};
 use exequatur_keystore::{KeyStore as _, Purpose};
 use exequatur_ledger::{LogId, Vote, membership::NodeId};
 use exequatur_membership::{
-    Configured, Membership, initialise_identity, open_identity, open_key_store,
+    LoadedConfig, Membership, initialise_identity, open_identity, open_key_store,
 };
 use exequatur_platform::seams::Seams;
 use exequatur_policy::config::{SourceFile, compile};
@@ -27,7 +27,7 @@ fn facts(starts: u64, index: u64) -> DirectoryFacts {
     DirectoryFacts {
         node,
         starts,
-        genesis: Some(Fixed([3; 32])),
+        genesis: Some(FixedBytes([3; 32])),
         vote: Some(Vote { term: starts, node, committed: true }),
         last: Some(LogId { term: starts, leader: node, index }),
     }
@@ -66,7 +66,7 @@ softhsm_test!(a_disk_that_was_restored_together_with_its_anchor_is_noticed_by_th
     anchors.remember(&facts(2, 9), AnchorChange::Promise).unwrap();
     std::fs::write(lab.path("anchor"), backup).unwrap();
     let refused = anchors.examine(&DirectoryState::Present(facts(1, 9))).unwrap_err();
-    assert!(matches!(refused, StartRefused::Rejoin { .. }), "{refused}");
+    assert!(matches!(refused, StartRefusal::Rejoin { .. }), "{refused}");
     let error = refused.to_string();
     assert!(
         error.contains("rolled back: the directory has recorded 1 starts, its anchor 2"),
@@ -171,7 +171,7 @@ audience    = ["a"]
 home_region = { fixed = "eu-central" }
 "#;
 
-fn configured(lab: &Lab) -> Configured {
+fn configured(lab: &Lab) -> LoadedConfig {
     let config = lab.config();
     let region = format!(
         r#"
@@ -199,7 +199,7 @@ fn configured(lab: &Lab) -> Configured {
         |name: &str, text: &str| SourceFile { name: name.to_owned(), text: text.to_owned() };
     let nothing = |_: &str| Err("no such file".to_owned());
     let compiled = compile(&source("r", &region), &source("f", FEDERATION), &nothing).unwrap();
-    Configured {
+    LoadedConfig {
         compiled,
         directory: lab.path(""),
         federation_directory: lab.path(""),

@@ -14,10 +14,10 @@ const CONCURRENT: usize = 64;
 pub(crate) const MADE_AT: UnixTime = UnixTime::from_seconds(1_781_524_800);
 
 /// Opens the same key store again.
-pub(crate) type Open<'a> = &'a dyn Fn() -> Box<dyn KeyStore>;
+pub(crate) type KeyStoreOpener<'a> = &'a dyn Fn() -> Box<dyn KeyStore>;
 
 /// Runs the suite on an empty key store that has these algorithms.
-pub(crate) fn conforms(open: Open<'_>, algorithms: &[Algorithm]) {
+pub(crate) fn conforms(open: KeyStoreOpener<'_>, algorithms: &[Algorithm]) {
     searching_makes_nothing(open);
     the_oldest_key_is_replaced(open);
     for algorithm in algorithms {
@@ -42,7 +42,7 @@ pub(crate) fn signs(signer: &dyn Signer, message: &[u8]) {
     assert!(!verifies(b"another message"));
 }
 
-fn searching_makes_nothing(open: Open<'_>) {
+fn searching_makes_nothing(open: KeyStoreOpener<'_>) {
     for _ in 0..2 {
         let store = open();
         for purpose in Purpose::ALL {
@@ -56,7 +56,7 @@ fn searching_makes_nothing(open: Open<'_>) {
 }
 
 /// The first object of a slot disappears in the process that makes the next ones.
-fn the_oldest_key_is_replaced(open: Open<'_>) {
+fn the_oldest_key_is_replaced(open: KeyStoreOpener<'_>) {
     let store = open();
     let make = || store.create(Purpose::Response, Algorithm::Es256, MADE_AT).unwrap();
     let [oldest, spare] = [make(), make()];
@@ -75,7 +75,7 @@ fn the_oldest_key_is_replaced(open: Open<'_>) {
     }
 }
 
-fn a_key_is_found_again(open: Open<'_>, algorithm: Algorithm) {
+fn a_key_is_found_again(open: KeyStoreOpener<'_>, algorithm: Algorithm) {
     let store = open();
     let made = store.create(Purpose::AccessToken, algorithm, MADE_AT).unwrap();
     assert_eq!(made.algorithm(), algorithm);
@@ -93,7 +93,7 @@ fn a_key_is_found_again(open: Open<'_>, algorithm: Algorithm) {
 }
 
 /// A new key is newer than all, whatever the clocks of their makers say.
-fn keys_follow_each_other(open: Open<'_>, algorithm: Algorithm) {
+fn keys_follow_each_other(open: KeyStoreOpener<'_>, algorithm: Algorithm) {
     let (store, purpose) = (open(), Purpose::StatusList);
     let times = [3_000, 1_000, 2_000].map(UnixTime::from_seconds);
     let made = times.map(|at| store.create(purpose, algorithm, at).unwrap().key_id().clone());
@@ -127,7 +127,7 @@ fn keys_follow_each_other(open: Open<'_>, algorithm: Algorithm) {
     assert_eq!(held(&*open()), []);
 }
 
-fn keys_of_different_purposes_differ(open: Open<'_>, algorithms: &[Algorithm]) {
+fn keys_of_different_purposes_differ(open: KeyStoreOpener<'_>, algorithms: &[Algorithm]) {
     let store = open();
     store.create(Purpose::Audit, Algorithm::Es256, MADE_AT).unwrap();
     store.create(Purpose::Response, Algorithm::Es256, MADE_AT).unwrap();
@@ -144,7 +144,10 @@ fn keys_of_different_purposes_differ(open: Open<'_>, algorithms: &[Algorithm]) {
     assert_eq!((ids.len(), keys), (algorithms.len() + 2, algorithms.len() + 2));
 }
 
-fn a_key_for_heads_of_audit_logs_has_ed25519_if_possible(open: Open<'_>, algorithms: &[Algorithm]) {
+fn a_key_for_heads_of_audit_logs_has_ed25519_if_possible(
+    open: KeyStoreOpener<'_>,
+    algorithms: &[Algorithm],
+) {
     let store = open();
     let preferred = Algorithm::EdDsa;
     let expected = if algorithms.contains(&preferred) { preferred } else { Algorithm::Es256 };
@@ -160,7 +163,7 @@ fn a_key_for_heads_of_audit_logs_has_ed25519_if_possible(open: Open<'_>, algorit
     }
 }
 
-fn many_signatures_are_made_at_once(open: Open<'_>) {
+fn many_signatures_are_made_at_once(open: KeyStoreOpener<'_>) {
     let store = open();
     let signer = store.find(Purpose::AccessToken, Algorithm::Es256).unwrap().unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
@@ -182,7 +185,7 @@ fn many_signatures_are_made_at_once(open: Open<'_>) {
     assert_eq!(signatures.into_iter().collect::<BTreeSet<_>>().len(), CONCURRENT);
 }
 
-fn a_secret_is_drawn_once_and_found_again(open: Open<'_>) {
+fn a_secret_is_drawn_once_and_found_again(open: KeyStoreOpener<'_>) {
     let store = open();
     let pairwise = store.create_secret("pairwise").unwrap();
     let digest = store.create_secret("residency_digest").unwrap();
@@ -206,7 +209,7 @@ fn a_secret_is_drawn_once_and_found_again(open: Open<'_>) {
     }
 }
 
-fn names_of_secrets_are_checked(open: Open<'_>) {
+fn names_of_secrets_are_checked(open: KeyStoreOpener<'_>) {
     let store = open();
     for name in ["", "Pairwise", "../pairwise", "a b"] {
         assert!(matches!(store.secret(name), Err(KeyStoreError::NameMalformed { .. })));

@@ -31,9 +31,9 @@ const EXPECTED: [(Purpose, Algorithm); 3] = [
 
 /// A clock that goes forward by some milliseconds at each reading, so that the number of signatures
 /// in a measurement does not depend on the machine.
-struct Ticking(AtomicU64, u64);
+struct TickingClock(AtomicU64, u64);
 
-impl Clock for Ticking {
+impl Clock for TickingClock {
     fn now(&self) -> UnixTime {
         MADE_AT
     }
@@ -44,7 +44,7 @@ impl Clock for Ticking {
 }
 
 fn ticking(milliseconds: u64) -> Arc<dyn Clock> {
-    Arc::new(Ticking(AtomicU64::new(0), milliseconds))
+    Arc::new(TickingClock(AtomicU64::new(0), milliseconds))
 }
 
 fn examined(config: &Pkcs11Config) -> DoctorReport {

@@ -33,9 +33,9 @@ const PAUSE: Duration = Duration::from_secs(2);
 const FAILURES: usize = 5;
 
 /// The machine's clock, set forward where the node would wait.
-struct Ahead(SystemClock, AtomicU64);
+struct AdvancedClock(SystemClock, AtomicU64);
 
-impl Clock for Ahead {
+impl Clock for AdvancedClock {
     fn now(&self) -> UnixTime {
         self.0.now()
     }
@@ -50,13 +50,13 @@ struct Device<'a> {
     lab: &'a Lab,
     store: Pkcs11KeyStore,
     key: Arc<dyn Signer>,
-    clock: Arc<Ahead>,
+    clock: Arc<AdvancedClock>,
 }
 
 impl<'a> Device<'a> {
     fn new(lab: &'a Lab, config: Pkcs11Config) -> Self {
-        let clock = Arc::new(Ahead(SystemClock::start(), AtomicU64::new(0)));
-        let of_store: Arc<dyn Clock> = Arc::<Ahead>::clone(&clock);
+        let clock = Arc::new(AdvancedClock(SystemClock::start(), AtomicU64::new(0)));
+        let of_store: Arc<dyn Clock> = Arc::<AdvancedClock>::clone(&clock);
         let store = Pkcs11KeyStore::open(config, Lab::entropy(), of_store).unwrap();
         let key = store.create(Purpose::AccessToken, Algorithm::Es256, MADE_AT).unwrap();
         signs(&*key, b"before");
@@ -268,7 +268,8 @@ softhsm_test!(
 
 softhsm_test!(the_pin_of_a_locked_slot_is_tried_again_after_some_minutes, |lab| {
     a_pin_is_tried_once(lab, "CKR_PIN_LOCKED", "locked");
-    let later: Arc<dyn Clock> = Arc::new(Ahead(SystemClock::start(), AtomicU64::new(3_600)));
+    let later: Arc<dyn Clock> =
+        Arc::new(AdvancedClock(SystemClock::start(), AtomicU64::new(3_600)));
     drop(Pkcs11KeyStore::open(lab.faulty(), Lab::entropy(), later).unwrap());
 });
 

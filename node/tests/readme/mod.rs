@@ -54,7 +54,7 @@ struct Block<'a> {
 
 /// A command that is shown: where, what, how it must end, and some lines that it must write.
 #[derive(Debug, PartialEq, Eq)]
-struct Shown<'a> {
+struct DocumentedCommand<'a> {
     line: usize,
     words: &'a str,
     exit: i32,
@@ -144,8 +144,8 @@ fn check(text: &str) -> Vec<String> {
     wrong
 }
 
-fn judge(shown: &Shown<'_>, directory: &Path, region: Option<&Region>) -> Vec<String> {
-    let Shown { words, .. } = shown;
+fn judge(shown: &DocumentedCommand<'_>, directory: &Path, region: Option<&Region>) -> Vec<String> {
+    let DocumentedCommand { words, .. } = shown;
     if let Some((_, test)) = RUN_ELSEWHERE.iter().find(|(command, _)| command == words) {
         assert!(root().join(test).exists(), "{test}");
         return Vec::new();
@@ -178,7 +178,7 @@ fn judge(shown: &Shown<'_>, directory: &Path, region: Option<&Region>) -> Vec<St
 }
 
 fn run(
-    shown: &Shown<'_>,
+    shown: &DocumentedCommand<'_>,
     command: &mut Command,
     directory: &Path,
     region: Option<&Region>,
@@ -259,14 +259,14 @@ fn matches(pattern: &str, line: &str) -> bool {
     left.ends_with(tail)
 }
 
-fn shown(text: &str) -> Vec<Shown<'_>> {
-    let mut found: Vec<Shown<'_>> = Vec::new();
+fn shown(text: &str) -> Vec<DocumentedCommand<'_>> {
+    let mut found: Vec<DocumentedCommand<'_>> = Vec::new();
     for block in blocks(text).into_iter().filter(|block| block.language == "console") {
         let before = found.len();
         for (at, line) in block.lines.iter().enumerate() {
             if let Some(typed) = line.strip_prefix("$ ") {
                 let (words, exit) = typed.split_once("# exit ").unwrap_or((typed, "0"));
-                found.push(Shown {
+                found.push(DocumentedCommand {
                     line: block.line + 1 + at,
                     words: words.trim(),
                     exit: exit.trim().parse().unwrap(),

@@ -4,7 +4,7 @@
 
 #![no_main]
 
-use exequatur_policy::config::{Compiled, Diagnostic, Severity, SourceFile, compile};
+use exequatur_policy::config::{CompiledConfig, Diagnostic, Severity, SourceFile, compile};
 use libfuzzer_sys::fuzz_target;
 
 /// The separator between a region's file and a federation's file.
@@ -52,7 +52,7 @@ fn read(path: &str) -> Result<Vec<u8>, String> {
 }
 
 /// Checks the properties that every valid policy has.
-fn check_policy(compiled: &Compiled) {
+fn check_policy(compiled: &CompiledConfig) {
     let policy = &compiled.policy;
     assert_eq!(policy.region_issuers.get(&policy.region), Some(&policy.issuer), "another issuer");
     for (id, resource) in &policy.resources {

@@ -8,7 +8,7 @@ use std::{
     sync::Mutex,
 };
 
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_verify::jose::sha256;
 use serde::{Deserialize, Serialize};
 
@@ -88,5 +88,5 @@ impl Journal {
 }
 
 fn program() -> std::io::Result<String> {
-    Ok(Fixed(sha256(&std::fs::read(std::env::current_exe()?)?)).to_string())
+    Ok(FixedBytes(sha256(&std::fs::read(std::env::current_exe()?)?)).to_string())
 }

@@ -122,7 +122,7 @@ struct Summary {
     operations: BTreeMap<String, u64>,
     /// Number of faults, by name.
     faults: BTreeMap<String, u64>,
-    violations: Vec<Found>,
+    violations: Vec<ViolationReport>,
     /// Seeds of the slowest worlds, with their real duration in seconds.
     slowest: Vec<(u64, f64)>,
     /// SHA-256 of the trace, for a single world.
@@ -132,7 +132,7 @@ struct Summary {
 
 /// An invariant that did not hold.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Found {
+struct ViolationReport {
     seed: u64,
     invariant: String,
     at: f64,
@@ -262,7 +262,7 @@ impl Summary {
                 println!("  {count:>8}  {name}");
             }
         }
-        for Found { seed, invariant, at, seen } in &self.violations {
+        for ViolationReport { seed, invariant, at, seen } in &self.violations {
             println!("seed {seed}, {at:.3} s: {invariant}: {seen}");
         }
     }
@@ -300,7 +300,7 @@ impl Run {
         if let Some(path) = &self.trace {
             fs::write(path, &outcome.trace).map_err(|e| format!("`{}`: {e}", path.display()))?;
         }
-        let found = |violation: world::Violation| Found {
+        let found = |violation: world::Violation| ViolationReport {
             seed,
             invariant: violation.invariant.to_owned(),
             at: violation.at,

@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::{Output, side_by_side};
 use crate::{
     lock, print_json,
-    world::{self, Load, Measured, SITES},
+    world::{self, Load, SITES, ScaleReport},
 };
 
 /// Revocations per second for the computed column, which is not simulated.
@@ -54,7 +54,7 @@ pub(crate) struct Scale {
 #[derive(Debug, Serialize)]
 struct Row {
     #[serde(flatten)]
-    simulated: Measured,
+    simulated: ScaleReport,
     /// Bytes per second that a region sends at 10,000 revocations per second.
     computed_bytes_per_s: f64,
 }
@@ -87,14 +87,14 @@ impl Scale {
         Ok(())
     }
 
-    fn here(&self, regions: u8) -> Result<Measured, String> {
+    fn here(&self, regions: u8) -> Result<ScaleReport, String> {
         let Self { per_second, seconds, logouts, .. } = *self;
         let load = Load { regions: regions.into(), per_second, seconds, logouts };
         world::measure(load).map_err(|error| format!("{regions} regions: {error}"))
     }
 
     /// Runs one world in a separate process.
-    fn run_in_child(&self, regions: u8) -> Result<Measured, String> {
+    fn run_in_child(&self, regions: u8) -> Result<ScaleReport, String> {
         let program = std::env::current_exe().map_err(|error| error.to_string())?;
         let mut command = Command::new(program);
         command.args(["scale", "--output", "json", "--regions", &regions.to_string()]);
@@ -112,7 +112,7 @@ fn write(path: &Path, text: &str) -> Result<(), String> {
 }
 
 impl Row {
-    fn new(simulated: Measured) -> Self {
+    fn new(simulated: ScaleReport) -> Self {
         let busy = COMPUTED_PER_SECOND * simulated.bytes_per_revocation;
         Self { simulated, computed_bytes_per_s: simulated.idle_bytes_per_s + busy }
     }

@@ -27,7 +27,7 @@ pub(crate) use self::name::Name;
 use self::{
     database::Servers,
     name::Pace,
-    report::{Observed, Setting, charts, report},
+    report::{DrillObservations, Setting, charts, report},
     stage::{Stage, cleared},
     workload::Clients,
 };
@@ -45,7 +45,7 @@ const BYTES_PER_SECOND: u32 = 12_500_000;
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub(crate) struct Drill {
     #[command(subcommand)]
-    other: Option<Other>,
+    other: Option<DrillCommand>,
     /// The drill to run.
     #[arg(value_enum, required = true)]
     name: Option<Name>,
@@ -53,18 +53,18 @@ pub(crate) struct Drill {
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     #[command(flatten)]
-    how: How,
+    how: DrillOptions,
 }
 
 #[derive(Debug, Subcommand)]
-enum Other {
+enum DrillCommand {
     /// Run all drills, one after the other. Exits with 0 only if all pass.
     All {
         /// Directory for the reports. Each drill has its own subdirectory.
         #[arg(long, value_name = "DIR", default_value = "target/drills")]
         out: PathBuf,
         #[command(flatten)]
-        how: How,
+        how: DrillOptions,
     },
     /// Compare the results of earlier reports in a table.
     History {
@@ -75,7 +75,7 @@ enum Other {
 }
 
 #[derive(Clone, Debug, clap::Args)]
-struct How {
+struct DrillOptions {
     /// Run the long form for a release, with longer and repeated faults. It takes more than three
     /// minutes.
     #[arg(long)]
@@ -96,25 +96,25 @@ struct How {
 struct Plan<'a> {
     name: Name,
     folder: PathBuf,
-    how: &'a How,
+    how: &'a DrillOptions,
 }
 
 impl Drill {
     /// Runs the drill. Returns an error unless every criterion holds.
     pub(crate) fn run(&self) -> Result<(), String> {
         match (&self.other, self.name) {
-            (Some(Other::History { folder }), _) => {
+            (Some(DrillCommand::History { folder }), _) => {
                 let history = History::read(folder).map_err(|error| error.to_string())?;
                 print!("{}", history.table());
                 Ok(())
             }
-            (Some(Other::All { out, how }), _) => {
+            (Some(DrillCommand::All { out, how }), _) => {
                 let mut failed = Vec::new();
                 for name in Name::value_variants() {
                     let plan = Plan { name: *name, folder: out.join(name.text()), how };
                     match plan.run() {
                         Ok(()) => {}
-                        Err(why @ (Failed::NotBegun | Failed::BrokenOff(_))) => {
+                        Err(why @ (DrillFailure::NotBegun | DrillFailure::BrokenOff(_))) => {
                             return Err(why.to_string());
                         }
                         Err(why) => failed.push(format!("{}: {why}", name.text())),
@@ -132,7 +132,7 @@ impl Drill {
     }
 }
 
-impl How {
+impl DrillOptions {
     fn pace(&self) -> Pace {
         match self.lasts {
             Some(seconds) => Pace::Lasts(Duration::from_secs(seconds)),
@@ -144,7 +144,7 @@ impl How {
 
 /// The reason why a drill did not pass.
 #[derive(Debug, thiserror::Error)]
-enum Failed {
+enum DrillFailure {
     #[error("interrupted before the drill began: there is no report")]
     NotBegun,
     #[error("interrupted: the partial report is in {}", .0.display())]
@@ -155,14 +155,14 @@ enum Failed {
     Lab(LabError),
 }
 
-impl From<LabError> for Failed {
+impl From<LabError> for DrillFailure {
     fn from(error: LabError) -> Self {
         Self::Lab(error)
     }
 }
 
 impl Plan<'_> {
-    fn run(&self) -> Result<(), Failed> {
+    fn run(&self) -> Result<(), DrillFailure> {
         // Create the folder first, so that an unwritable path fails before the drill starts.
         std::fs::create_dir_all(&self.folder)
             .map_err(|error| LabError::from(format!("`{}`: {error}", self.folder.display())))?;
@@ -171,7 +171,7 @@ impl Plan<'_> {
         match runtime.block_on(self.hold())? {
             Verdict::Pass => Ok(()),
             verdict @ (Verdict::Fail | Verdict::Invalid) => {
-                Err(Failed::Verdict(verdict, self.folder.join("report.html")))
+                Err(DrillFailure::Verdict(verdict, self.folder.join("report.html")))
             }
         }
     }
@@ -201,17 +201,17 @@ impl Plan<'_> {
         Ok((lab, None))
     }
 
-    async fn hold(&self) -> Result<Verdict, Failed> {
+    async fn hold(&self) -> Result<Verdict, DrillFailure> {
         // An interruption drops the future, which ends all processes that it has started.
         let (mut lab, servers) = tokio::select! {
             biased;
-            _ = ctrl_c() => return Err(Failed::NotBegun),
+            _ = ctrl_c() => return Err(DrillFailure::NotBegun),
             formed = self.form() => formed?,
         };
         let regions = (0..lab.len()).map(|region| lab.label(region)).collect();
         let began = Instant::now();
         let clients = Clients::new(&lab, began);
-        let observed = Observed::default();
+        let observed = DrillObservations::default();
         let mut stage = Stage {
             lab: &mut lab,
             servers: servers.map(|servers| Arc::new(Mutex::new(servers))),
@@ -240,7 +240,7 @@ impl Plan<'_> {
         })?;
         drop(seen);
         if interrupted {
-            return Err(Failed::BrokenOff(self.folder.join("report.html")));
+            return Err(DrillFailure::BrokenOff(self.folder.join("report.html")));
         }
         Ok(report.verdict)
     }

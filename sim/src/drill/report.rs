@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use exequatur_drill::{
-    Availability, Charts, Class, Control, Criterion, Line, Lost, Objective, Percentiles, Report,
-    Traffic, Verdict, rounded,
+    Availability, Charts, Class, Control, Criterion, DataLoss, Line, Objective, Percentiles,
+    Report, Traffic, Verdict, rounded,
 };
 use exequatur_platform::clock::{Clock as _, SystemClock};
 
 use super::{
     Name,
-    workload::{Operation, Outcome, Seen},
+    workload::{ClientObservations, Operation, Outcome},
 };
 
 /// With fewer requests, the drill is invalid.
@@ -40,7 +40,7 @@ pub(super) struct Event {
 
 /// The observations of a drill's script.
 #[derive(Debug, Default)]
-pub(super) struct Observed {
+pub(super) struct DrillObservations {
     pub(super) events: Vec<Event>,
     pub(super) criteria: Vec<Criterion>,
     pub(super) controls: Vec<Control>,
@@ -70,16 +70,20 @@ fn seconds(times: &[Duration]) -> Vec<f64> {
 
 /// Returns the recovery point. `acknowledged` are the times at which lost revocations had been
 /// acknowledged.
-fn lost(acknowledged: &[Duration], events: &[Event]) -> Lost {
+fn lost(acknowledged: &[Duration], events: &[Event]) -> DataLoss {
     let before = |at: &Duration| {
         let next = events.iter().map(|event| event.from).filter(|from| from >= at).min();
         next.map_or(Duration::ZERO, |from| from - *at)
     };
     let oldest = acknowledged.iter().map(before).max().unwrap_or_default();
-    Lost { revocations: acknowledged.len(), seconds: rounded(oldest.as_secs_f64()) }
+    DataLoss { revocations: acknowledged.len(), seconds: rounded(oldest.as_secs_f64()) }
 }
 
-fn availability(regions: &[&'static str], seen: &Seen, took: Duration) -> Vec<Availability> {
+fn availability(
+    regions: &[&'static str],
+    seen: &ClientObservations,
+    took: Duration,
+) -> Vec<Availability> {
     let classes = [Class::Issue, Class::Introspect, Class::Revoke];
     let all = regions.iter().enumerate().flat_map(|region| classes.map(|class| (region, class)));
     let share = |((place, region), class): ((usize, &&'static str), Class)| {
@@ -94,7 +98,12 @@ fn availability(regions: &[&'static str], seen: &Seen, took: Duration) -> Vec<Av
 }
 
 /// Makes the report of a drill.
-pub(super) fn report(name: Name, observed: Observed, seen: &Seen, setting: Setting) -> Report {
+pub(super) fn report(
+    name: Name,
+    observed: DrillObservations,
+    seen: &ClientObservations,
+    setting: Setting,
+) -> Report {
     let Setting { regions, seed, took } = setting;
     let operations = seen.operations.len();
     let unknown = seen.operations.iter().filter(|o| o.outcome == Outcome::Unknown).count();
@@ -141,7 +150,7 @@ pub(super) fn report(name: Name, observed: Observed, seen: &Seen, setting: Setti
 }
 
 /// Returns the data of the report's charts.
-pub(super) fn charts<'a>(report: &'a Report, seen: &'a Seen) -> Charts<'a> {
+pub(super) fn charts<'a>(report: &'a Report, seen: &'a ClientObservations) -> Charts<'a> {
     let whole_seconds = Duration::from_secs_f64(report.seconds.max(1.0)).as_secs();
     let traffic = report.regions.iter().enumerate().map(|(place, region)| {
         let own = |second| {

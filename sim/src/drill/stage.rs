@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     Pace,
     database::Servers,
-    report::{Event, Observed},
+    report::{DrillObservations, Event},
     workload::{Clients, Operation, Outcome, STALE_AFTER},
 };
 use crate::lab::{Lab, LabError};
@@ -51,7 +51,7 @@ pub(super) struct Stage<'a> {
     pub(super) clients: Clients,
     pub(super) began: Instant,
     pub(super) pace: Pace,
-    pub(super) observed: Observed,
+    pub(super) observed: DrillObservations,
 }
 
 impl Stage<'_> {

@@ -67,7 +67,7 @@ pub(super) struct Operation {
 
 /// A revocation that the federation acknowledged.
 #[derive(Clone, Debug)]
-pub(super) struct Revoked {
+pub(super) struct AcknowledgedRevocation {
     home: usize,
     /// `true` if the region's stand-in had issued the token.
     away: bool,
@@ -78,11 +78,11 @@ pub(super) struct Revoked {
 
 /// The observations of the clients.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct ClientObservations {
     pub(super) operations: Vec<Operation>,
     /// The id of each token that a client got. It is empty if the token has none.
     pub(super) issued: Vec<String>,
-    pub(super) revoked: Vec<Revoked>,
+    pub(super) revoked: Vec<AcknowledgedRevocation>,
     /// The time from each acknowledgement until another region refused the token.
     pub(super) visible: Vec<Duration>,
     /// The longest time after an acknowledgement at which a region was asked and still accepted the
@@ -102,7 +102,7 @@ struct Parts {
     client: SecretClient,
     provider: Arc<Provider>,
     began: Instant,
-    seen: Mutex<Seen>,
+    seen: Mutex<ClientObservations>,
     /// Regions that are lost permanently. Clients send no more requests there.
     gone: Mutex<BTreeSet<usize>>,
     /// The region whose clients use its stand-in.
@@ -130,7 +130,7 @@ impl Clients {
         }))
     }
 
-    pub(super) fn seen(&self) -> MutexGuard<'_, Seen> {
+    pub(super) fn seen(&self) -> MutexGuard<'_, ClientObservations> {
         lock(&self.0.seen)
     }
 
@@ -306,7 +306,12 @@ impl Clients {
     fn revoked(&self, home: usize, away: bool, token: &str) {
         let answered = Instant::now();
         let at = answered - self.0.began;
-        self.seen().revoked.push(Revoked { home, away, token: token.to_owned(), at });
+        self.seen().revoked.push(AcknowledgedRevocation {
+            home,
+            away,
+            token: token.to_owned(),
+            at,
+        });
         if !self.is_read_everywhere(home) {
             return;
         }
@@ -376,7 +381,7 @@ impl Clients {
     pub(super) async fn lost(&self) -> Vec<Duration> {
         let revoked = self.seen().revoked.clone();
         let mut lost = Vec::new();
-        for Revoked { home, away, token, at } in revoked {
+        for AcknowledgedRevocation { home, away, token, at } in revoked {
             let all =
                 if self.is_read_everywhere(home) { 0..self.0.places.len() } else { home..home + 1 };
             for region in all.filter(|region| !self.is_gone(*region)) {

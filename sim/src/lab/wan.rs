@@ -83,7 +83,7 @@ impl Wan {
             // Each direction loses other pieces.
             let own = |all: Quality| Quality { seed: all.seed ^ (from * 8 + to) as u64, ..all };
             let one_way = Duration::from_millis(round_trip) / 2;
-            let way = Way { one_way, quality: quality.map(own) };
+            let way = LinkDirection { one_way, quality: quality.map(own) };
             if let (Some(near), Some(far)) = (peers.get(from), peers.get(to))
                 && let (Some(there), Some(back)) = (gate((from, to)), gate((to, from)))
                 && let Some(runtime) = &wan.runtime
@@ -121,7 +121,7 @@ impl Wan {
 
     /// Starts a relay that is never cut, and loses nothing.
     fn keep_open(&self, listener: StdListener, to: Place, one_way: Duration) {
-        let way = Way { one_way, quality: None };
+        let way = LinkDirection { one_way, quality: None };
         let open = || watch::Sender::new(true).subscribe();
         if let Some(runtime) = &self.runtime {
             runtime.spawn(relay(listener, to, way, open(), open()));
@@ -157,12 +157,12 @@ type Gate = watch::Receiver<bool>;
 
 /// The latency and quality of a link in one direction.
 #[derive(Clone, Copy)]
-struct Way {
+struct LinkDirection {
     one_way: Duration,
     quality: Option<Quality>,
 }
 
-impl Way {
+impl LinkDirection {
     /// Returns the additional delay of a piece, and of all pieces behind it.
     fn delay(&self, bytes: usize, draws: &mut SmallRng) -> Duration {
         let Some(quality) = self.quality else { return Duration::ZERO };
@@ -172,7 +172,7 @@ impl Way {
     }
 }
 
-async fn relay(listener: StdListener, to: Place, way: Way, there: Gate, back: Gate) {
+async fn relay(listener: StdListener, to: Place, way: LinkDirection, there: Gate, back: Gate) {
     let Ok(listener) = TcpListener::from_std(listener) else { return };
     let mut connections = JoinSet::new();
     let mut draws = SmallRng::seed_from_u64(way.quality.map_or(0, |quality| quality.seed));
@@ -205,7 +205,7 @@ async fn is_open(gate: &mut Gate) {
 async fn hold_back(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
-    way: Way,
+    way: LinkDirection,
     mut draws: SmallRng,
     mut gate: Gate,
 ) {

@@ -105,7 +105,8 @@ pub(crate) enum LoadError {
 pub(crate) async fn run(load: &Load) -> Result<Measurement, LoadError> {
     let begins = Instant::now() + load.warm_up;
     let ends = begins + load.window;
-    let shared = Arc::new(Shared { load: load.clone(), sent: AtomicUsize::new(0), begins, ends });
+    let shared =
+        Arc::new(LoadState { load: load.clone(), sent: AtomicUsize::new(0), begins, ends });
     let mut connections = JoinSet::new();
     for _ in 0..load.connections {
         connections.spawn(connection(Arc::clone(&shared)));
@@ -153,14 +154,14 @@ pub(crate) async fn collect(
     Ok(all.into_iter().flatten().collect())
 }
 
-struct Shared {
+struct LoadState {
     load: Load,
     sent: AtomicUsize,
     begins: Instant,
     ends: Instant,
 }
 
-impl Shared {
+impl LoadState {
     /// Returns the next request and its number, or `None` if there are no more requests.
     fn next(&self) -> Option<(usize, &[u8])> {
         let number = self.sent.fetch_add(1, Ordering::Relaxed);
@@ -197,7 +198,7 @@ async fn gather(connections: &mut JoinSet<Result<Tally, LoadError>>) -> Result<T
 }
 
 /// Sends requests on one connection until the window ends.
-async fn connection(shared: Arc<Shared>) -> Result<Tally, LoadError> {
+async fn connection(shared: Arc<LoadState>) -> Result<Tally, LoadError> {
     let mut connection = Connection::open(&shared.load.place).await?;
     let mut tally = Tally::new()?;
     while let Some((number, request)) = shared.next() {

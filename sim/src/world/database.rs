@@ -21,10 +21,10 @@ use exequatur_audit::Frontier;
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
-    Append, Appended, Claim, Erasure, ISSUED_PAGE, IssuedToken, LEAVES_PAGE, LogId, OUTBOX_PAGE,
-    Occupants, OutboxChanges, OutboxKey, OutboxMoment, OutboxState, Outstanding, PAGE_RECORDS_MAX,
-    Purged, ServerIdentity, StatusList, Store, StoreError, StoredEdge, StoredRecord,
-    StoredRegistration, StoredRow, TokenData,
+    AppendItem, AppendResult, Claim, Erasure, ISSUED_PAGE, IssuedToken, LEAVES_PAGE, LogId,
+    OUTBOX_PAGE, OutboxChanges, OutboxKey, OutboxMoment, OutboxQuery, OutboxState,
+    PAGE_RECORDS_MAX, PurgeCounts, RegionNodes, ServerIdentity, StatusList, Store, StoreError,
+    StoredEdge, StoredRecord, StoredRegistration, StoredRow, TokenData,
 };
 use futures_util::future::BoxFuture;
 
@@ -99,14 +99,14 @@ impl Database {
     }
 
     /// Returns the registrations, and whether a node reaches the server now.
-    pub(crate) fn region_nodes(&self) -> Occupants {
+    pub(crate) fn region_nodes(&self) -> RegionNodes {
         let mut registrations: Vec<Vec<u8>> =
             self.tables().registrations.values().cloned().collect();
         registrations.retain(|document| !document.is_empty());
         let sessions = lock(&self.sessions);
         let mut open = sessions.iter().filter_map(Weak::upgrade);
         let in_use = open.any(|session| !session.is_cut_off.load(Ordering::Relaxed));
-        Occupants { registrations, in_use }
+        RegionNodes { registrations, in_use }
     }
 
     /// Opens a log, or the newest one that continues it, and fences off the previous writer. The
@@ -179,8 +179,8 @@ impl Store for Connection {
     fn append<'a>(
         &'a self,
         base: &'a Frontier,
-        batch: Vec<Append>,
-    ) -> BoxFuture<'a, Result<Appended, StoreError>> {
+        batch: Vec<AppendItem>,
+    ) -> BoxFuture<'a, Result<AppendResult, StoreError>> {
         self.change(move |tables| tables.append(self.writer(), base, batch))
     }
 
@@ -345,7 +345,7 @@ impl Store for Connection {
         })
     }
 
-    fn outbox(&self, which: Outstanding) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
+    fn outbox(&self, which: OutboxQuery) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
         self.transact(move |tables| {
             let wanted = |row: &&Row| match (row.stored.state, which.beyond) {
                 (OutboxState::Committed { index }, Some(beyond)) => index > beyond,
@@ -424,7 +424,7 @@ impl Store for Connection {
         })
     }
 
-    fn purge(&self, now: UnixTime) -> BoxFuture<'_, Result<Purged, StoreError>> {
+    fn purge(&self, now: UnixTime) -> BoxFuture<'_, Result<PurgeCounts, StoreError>> {
         let truth = || UnixTime::from_seconds((time::EPOCH + time::elapsed()).as_secs());
         self.change(move |tables| Ok(tables.purge(now, truth())))
     }

@@ -21,7 +21,7 @@ use exequatur_cluster::{
 };
 use tokio::sync::mpsc;
 
-use self::simulated::Inline;
+use self::simulated::InlineExecutor;
 
 pub(crate) use self::simulated::SimulatedDisk;
 
@@ -37,7 +37,7 @@ pub(crate) struct Image {
 
 /// The original contents of a disk, while the machine has other contents.
 #[derive(Debug)]
-pub(crate) enum Aside {
+pub(crate) enum OriginalImage {
     /// The machine has an old copy, from which no node may start.
     Newer(Image),
     /// The machine has a copy with a flipped bit. A node may start from it if the bit makes no
@@ -82,8 +82,8 @@ pub(crate) fn facts_without_power(disk: &SimulatedDisk) -> Result<DirectoryFacts
     copy.set_log_bytes(disk.log_bytes());
     let parts = LogParts {
         disk: Arc::new(copy.clone()),
-        executor: Arc::new(Inline),
-        reads: Arc::new(Inline),
+        executor: Arc::new(InlineExecutor),
+        reads: Arc::new(InlineExecutor),
         anchor: Arc::new(copy),
         fault: FaultSignal::default(),
     };

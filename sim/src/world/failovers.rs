@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::{
     database::Database,
-    faults::{Fault, Planned},
+    faults::{Fault, PlannedFault},
     lock,
     region::Region,
     time,
@@ -42,9 +42,9 @@ pub(super) struct Failovers {
     /// The database of each machine.
     databases: Vec<Arc<Database>>,
     /// The faults of databases with their regions, ordered by their start.
-    faults: Vec<(usize, Planned)>,
+    faults: Vec<(usize, PlannedFault)>,
     /// All faults, ordered by their start.
-    planned: Vec<Planned>,
+    planned: Vec<PlannedFault>,
     /// The machines whose node was ended by a fault, and the time.
     deaths: Mutex<Vec<(usize, Duration)>>,
     /// The request for each token, by the text of the token.
@@ -53,7 +53,7 @@ pub(super) struct Failovers {
 
 /// The audit logs of a region, as an auditor reads them.
 #[derive(Debug, Default)]
-pub(super) struct AuditReading {
+pub(super) struct AuditFindings {
     /// The number of records for each token id.
     pub(super) recorded: BTreeMap<String, u32>,
     pub(super) losses: Vec<RecordedLoss>,
@@ -71,10 +71,10 @@ pub(super) struct RecordedLoss {
 }
 
 impl Failovers {
-    pub(super) fn new(machines: &[Arc<Region>], planned: &[Planned]) -> Self {
+    pub(super) fn new(machines: &[Arc<Region>], planned: &[PlannedFault]) -> Self {
         let homes: Vec<usize> = machines.iter().map(|machine| machine.home).collect();
         let of_database =
-            |planned: &Planned| Some((*homes.get(planned.fault.database()?)?, *planned));
+            |planned: &PlannedFault| Some((*homes.get(planned.fault.database()?)?, *planned));
         Self {
             faults: planned.iter().filter_map(of_database).collect(),
             planned: planned.to_vec(),
@@ -91,7 +91,7 @@ impl Failovers {
 
     /// Notes that a node has ended by itself. That excuses a loss only if its disk can be the cause.
     pub(super) fn note_end(&self, machine: usize, at: Duration) {
-        let is_of_disk = |planned: &Planned| {
+        let is_of_disk = |planned: &PlannedFault| {
             matches!(planned.fault, Fault::DiskFull { .. } | Fault::SyncFails { .. })
         };
         if self.planned.iter().any(is_of_disk) {
@@ -111,18 +111,18 @@ impl Failovers {
 
     /// Returns the times at which a new primary of a region begins to accept writes.
     pub(super) fn promotions(&self, region: usize) -> BTreeSet<Duration> {
-        let is_loss = |it: &&Planned| matches!(it.fault, Fault::CommitsLost { .. });
-        let is_outage = |it: &&Planned| {
+        let is_loss = |it: &&PlannedFault| matches!(it.fault, Fault::CommitsLost { .. });
+        let is_outage = |it: &&PlannedFault| {
             matches!(it.fault, Fault::DatabaseDown { .. } | Fault::DatabaseReadOnly { .. })
         };
-        let writable = |loss: &Planned| {
+        let writable = |loss: &PlannedFault| {
             let outages = self.for_region(region).filter(is_outage);
             outages.fold(loss.until, |at, it| if it.from <= at { at.max(it.until) } else { at })
         };
         self.for_region(region).filter(is_loss).map(writable).collect()
     }
 
-    fn for_region(&self, region: usize) -> impl Iterator<Item = &Planned> {
+    fn for_region(&self, region: usize) -> impl Iterator<Item = &PlannedFault> {
         self.faults.iter().filter(move |(of, _)| *of == region).map(|(_, planned)| planned)
     }
 
@@ -162,8 +162,8 @@ impl Failovers {
     }
 
     /// Reads all audit logs of a region.
-    pub(super) fn read_logs(&self, region: usize) -> AuditReading {
-        let mut reading = AuditReading::default();
+    pub(super) fn read_logs(&self, region: usize) -> AuditFindings {
+        let mut reading = AuditFindings::default();
         let logs = self.databases.get(region).map(|database| database.records());
         for record in logs.into_iter().flatten().flat_map(|(_, records)| records) {
             let said: Value = serde_json::from_slice(&record.sealed.record).unwrap_or_default();
@@ -178,7 +178,7 @@ impl Failovers {
     }
 }
 
-impl AuditReading {
+impl AuditFindings {
     /// Returns the number of records of a token.
     pub(super) fn records(&self, token: &str) -> u32 {
         token_id(token).and_then(|id| self.recorded.get(&id).copied()).unwrap_or_default()
@@ -215,7 +215,7 @@ impl RecordedLoss {
 /// Returns the end of the first time of the length `calm`, from `from` on, that has none of these
 /// faults. They are ordered by their start.
 fn end_of_calm<'a>(
-    faults: impl Iterator<Item = &'a Planned>,
+    faults: impl Iterator<Item = &'a PlannedFault>,
     from: Duration,
     calm: Duration,
 ) -> Duration {
@@ -242,7 +242,7 @@ mod tests {
         let planned = |fault, from, until| {
             (
                 0,
-                Planned {
+                PlannedFault {
                     fault,
                     from: Duration::from_secs(from),
                     until: Duration::from_secs(until),

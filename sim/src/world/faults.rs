@@ -100,7 +100,7 @@ pub(crate) enum Order {
 
 /// A fault with its start and end.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Planned {
+pub(crate) struct PlannedFault {
     pub(crate) fault: Fault,
     pub(crate) from: Duration,
     pub(crate) until: Duration,
@@ -206,8 +206,8 @@ impl Fault {
 
 /// Returns the faults of a randomly chosen scenario that is known to be hard for a federation. It
 /// starts at `from`.
-fn scenario(draws: &mut SmallRng, regions: usize, from: Duration) -> Vec<Planned> {
-    let at = |fault, begins: u64, ends: u64| Planned {
+fn scenario(draws: &mut SmallRng, regions: usize, from: Duration) -> Vec<PlannedFault> {
+    let at = |fault, begins: u64, ends: u64| PlannedFault {
         fault,
         from: from + Duration::from_millis(begins),
         until: from + Duration::from_millis(ends),
@@ -260,7 +260,7 @@ fn scenario(draws: &mut SmallRng, regions: usize, from: Duration) -> Vec<Planned
 
 /// Returns the faults of a seed, ordered by their start. All faults end by `until`. If `loses` is
 /// set, there may be one more, which starts at `until` and never ends.
-pub(crate) fn plan(seed: u64, regions: usize, until: Duration, loses: bool) -> Vec<Planned> {
+pub(crate) fn plan(seed: u64, regions: usize, until: Duration, loses: bool) -> Vec<PlannedFault> {
     let mut draws = SmallRng::seed_from_u64(seed);
     let mut planned = Vec::new();
     let mut from = CALM;
@@ -276,7 +276,7 @@ pub(crate) fn plan(seed: u64, regions: usize, until: Duration, loses: bool) -> V
         let long = matches!(fault, Fault::Deposed { .. }) || draws.random_ratio(1, 5);
         let (least, most) = if long { LASTS_LONG_MS } else { LASTS_MS };
         let lasts = Duration::from_millis(draws.random_range(least..most));
-        planned.push(Planned { fault, from, until: (from + lasts).min(until) });
+        planned.push(PlannedFault { fault, from, until: (from + lasts).min(until) });
         from += Duration::from_millis(draws.random_range(APART_MS.0..APART_MS.1));
     }
     if loses && draws.random_ratio(1, 4) {
@@ -287,14 +287,14 @@ pub(crate) fn plan(seed: u64, regions: usize, until: Duration, loses: bool) -> V
         } else {
             Fault::OneWay { from: region, to: other }
         };
-        planned.push(Planned { fault, from: until, until: Duration::MAX });
+        planned.push(PlannedFault { fault, from: until, until: Duration::MAX });
     }
     planned
 }
 
 /// Plans faults one after the other. Those that begin after the end of the world are left out.
 struct Timetable {
-    planned: Vec<Planned>,
+    planned: Vec<PlannedFault>,
     until: Duration,
 }
 
@@ -308,11 +308,11 @@ impl Timetable {
         let from = Duration::from_millis(from);
         let until = (from + Duration::from_millis(lasts)).min(self.until);
         if from < until {
-            self.planned.push(Planned { fault, from, until });
+            self.planned.push(PlannedFault { fault, from, until });
         }
     }
 
-    fn sorted(mut self) -> Vec<Planned> {
+    fn sorted(mut self) -> Vec<PlannedFault> {
         self.planned.sort_by_key(|planned| planned.from);
         self.planned
     }
@@ -320,7 +320,7 @@ impl Timetable {
 
 /// Returns the faults of a world in which leaders lie. Afterwards, all machines lose power, one
 /// after the other, so that other nodes lead, which have the wrong times in their ledgers.
-pub(crate) fn lying_leader_faults(machines: usize, until: Duration) -> Vec<Planned> {
+pub(crate) fn lying_leader_faults(machines: usize, until: Duration) -> Vec<PlannedFault> {
     let mut table = Timetable::new(until);
     table.add(Fault::Lies, 9_000, 7_000);
     for region in 0..machines {
@@ -331,7 +331,7 @@ pub(crate) fn lying_leader_faults(machines: usize, until: Duration) -> Vec<Plann
 
 /// Returns the faults of a world in which no HSM answers, and each leader is disconnected after a
 /// few seconds.
-pub(crate) fn hung_hsms(machines: usize, until: Duration) -> Vec<Planned> {
+pub(crate) fn hung_hsms(machines: usize, until: Duration) -> Vec<PlannedFault> {
     let mut table = Timetable::new(until);
     let end = u64::try_from(until.as_millis()).unwrap_or(u64::MAX);
     for region in 0..machines {
@@ -346,7 +346,7 @@ pub(crate) fn hung_hsms(machines: usize, until: Duration) -> Vec<Planned> {
 /// Returns the faults of a world in which a leader writes after it was disconnected. Meanwhile the
 /// others elect several leaders, and may replace the beginning of their log by a snapshot. The log
 /// of the former leader is then truncated in several steps.
-pub(crate) fn deposed_leader(seed: u64, machines: usize, until: Duration) -> Vec<Planned> {
+pub(crate) fn deposed_leader(seed: u64, machines: usize, until: Duration) -> Vec<PlannedFault> {
     let mut draws = SmallRng::seed_from_u64(seed);
     let mut table = Timetable::new(until);
     let from = draws.random_range(13_000..15_000_u64);
@@ -371,7 +371,7 @@ pub(crate) fn deposed_leader(seed: u64, machines: usize, until: Duration) -> Vec
 
 /// Returns the fault of a world in which the first machine does not reach the database, for long
 /// enough to probe several times after another machine has replaced it.
-pub(crate) fn database_cut(seed: u64, until: Duration) -> Vec<Planned> {
+pub(crate) fn database_cut(seed: u64, until: Duration) -> Vec<PlannedFault> {
     let mut draws = SmallRng::seed_from_u64(seed);
     let mut table = Timetable::new(until);
     let from = draws.random_range(8_000..9_000);
@@ -383,7 +383,7 @@ pub(crate) fn database_cut(seed: u64, until: Duration) -> Vec<Planned> {
 /// Returns the faults of a world whose third region starts at [`CALM`]. The second region is cut off
 /// before it can learn the new keys, and its view is fresh for some more seconds. In every second
 /// world, a machine loses power while the region joins.
-pub(crate) fn new_region(seed: u64, machines: usize, until: Duration) -> Vec<Planned> {
+pub(crate) fn new_region(seed: u64, machines: usize, until: Duration) -> Vec<PlannedFault> {
     let mut draws = SmallRng::seed_from_u64(seed);
     let mut table = Timetable::new(until);
     table.add(Fault::Isolated { region: 1 }, draws.random_range(8_200..9_000), 12_000);
@@ -396,7 +396,7 @@ pub(crate) fn new_region(seed: u64, machines: usize, until: Duration) -> Vec<Pla
 
 /// Returns the regions that need not recover, because their fault never ends. If one of two regions
 /// cannot receive from the other, either may be leader.
-pub(crate) fn lost(planned: &[Planned]) -> Vec<usize> {
+pub(crate) fn lost(planned: &[PlannedFault]) -> Vec<usize> {
     let lasting = planned.iter().filter(|planned| planned.until == Duration::MAX);
     let concerned = lasting.flat_map(|planned| {
         if let Fault::Isolated { region } = planned.fault {

@@ -22,14 +22,14 @@ use exequatur_ledger::membership::{
     voters::{VOTER_REGIONS_MIN, all_voters},
 };
 use exequatur_membership::{
-    Beginning, InvitedRegion, MadeNode, PolicyActivation, examine_request, invite_region,
+    FoundingGuard, InitialisedNode, InvitedRegion, PolicyActivation, examine_request, invite_region,
 };
 use exequatur_server::node::{Node, NodeFault};
 use rand::{SeedableRng as _, rngs::SmallRng};
 
 use super::{
     LOOK_EVERY, WorldError,
-    machine::Simulated,
+    machine::SimulatedHost,
     network::Wire,
     provider::Provider,
     region::{Layout, OnStale, Region, first_policy, machines},
@@ -101,12 +101,12 @@ pub(super) fn form(
 /// Does what `exequatur init` does after it has created the keys.
 pub(super) async fn initialise(
     region: &Region,
-    machine: &Simulated,
+    machine: &SimulatedHost,
     invite: Option<RegionInvite>,
     others_lost: bool,
-) -> Result<MadeNode, WorldError> {
+) -> Result<InitialisedNode, WorldError> {
     let configured = region.configured()?;
-    let beginning = Beginning::new(&configured, machine, others_lost).await;
+    let beginning = FoundingGuard::new(&configured, machine, others_lost).await;
     let mut beginning = beginning.map_err(WorldError::prepared)?;
     if let Some(invite) = invite {
         beginning = beginning.invited(invite);
@@ -179,8 +179,8 @@ impl Formation {
         self.seed.replace(self.seed.get().wrapping_add(1 << 32))
     }
 
-    fn machine(&self, region: &Arc<Region>) -> Simulated {
-        Simulated::new(region, &self.provider, &self.wire, self.next_seed())
+    fn machine(&self, region: &Arc<Region>) -> SimulatedHost {
+        SimulatedHost::new(region, &self.provider, &self.wire, self.next_seed())
     }
 
     /// Initialises a machine if it needs that, and runs its node until it must be restarted.

@@ -18,14 +18,14 @@ use self::{
     stand_in::to_issuer,
 };
 use super::{
-    Shared, WorldError,
+    WorldError, WorldState,
     failovers::Issuance,
     invariants::{keys_known, one_token_a_grant},
     provider::{Login, PEOPLE},
     region::PUBLIC_PORT,
     sites::{SITES, may_judge, neighbour},
     time::elapsed,
-    tokens::{Ended, Revoked, TokenIndex},
+    tokens::{LogoutRecord, RevocationExtent, TokenIndex},
 };
 use crate::{
     load::{
@@ -52,7 +52,7 @@ const LATE: usize = 12;
 /// The clients of one region.
 pub(crate) struct Gateway {
     pub(crate) region: usize,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<WorldState>,
     pub(crate) seed: u64,
     /// The time at which the clients stop their random requests, and the recovery begins.
     pub(crate) until: Duration,
@@ -66,7 +66,7 @@ struct Answer {
 }
 
 /// The last token that a service has received for a user.
-struct Received {
+struct ReceivedToken {
     login: Login,
     token: TokenIndex,
     /// The service that the token is not for, which can be called.
@@ -78,7 +78,7 @@ impl Gateway {
     pub(crate) async fn run(&self) -> Result<(), WorldError> {
         let mut draws = SmallRng::seed_from_u64(self.seed);
         let mut logins: BTreeMap<u64, Login> = BTreeMap::new();
-        let mut received: BTreeMap<u64, Received> = BTreeMap::new();
+        let mut received: BTreeMap<u64, ReceivedToken> = BTreeMap::new();
         while elapsed() < self.until {
             let pause = draws.random_range(PAUSE_MS.0..PAUSE_MS.1);
             tokio::time::sleep(Duration::from_millis(pause)).await;
@@ -100,7 +100,7 @@ impl Gateway {
                         self.call(person, by, draws.random()).await;
                     } else if let Some(token) = self.get_token(person, &mut login).await {
                         let login = login.clone();
-                        received.insert(person, Received { login, token, next: BILLING });
+                        received.insert(person, ReceivedToken { login, token, next: BILLING });
                     } else if self.shared.traits.has_stand_ins {
                         self.get_token_elsewhere(person, &login).await;
                     }
@@ -190,7 +190,7 @@ impl Gateway {
     /// Gets a token for a login, with its refresh token if there is one, otherwise with the global
     /// token.
     async fn get_token(&self, person: u64, login: &mut Login) -> Option<TokenIndex> {
-        let Shared { client, trace, tokens, .. } = self.shared.as_ref();
+        let WorldState { client, trace, tokens, .. } = self.shared.as_ref();
         let (host, issuer) = (self.host(), format!("https://{}", self.host()));
         let target = Target { host: &host, issuer: &issuer, resource: RESOURCE };
         let asked = elapsed();
@@ -226,8 +226,8 @@ impl Gateway {
 
     /// Exchanges the token that a service has received, for a service of this region or of the next
     /// one.
-    async fn call(&self, person: u64, by: &mut Received, abroad: bool) {
-        let Shared { client, trace, tokens, regions, .. } = self.shared.as_ref();
+    async fn call(&self, person: u64, by: &mut ReceivedToken, abroad: bool) {
+        let WorldState { client, trace, tokens, regions, .. } = self.shared.as_ref();
         if abroad && *regions > 1 {
             return self.cross(person, &by.login, Some(by.token), false).await;
         }
@@ -254,7 +254,7 @@ impl Gateway {
     /// presents the global token, or a service presents the regional token `received`. If `ends` is
     /// set, it then revokes the token by means of the grant.
     async fn cross(&self, person: u64, login: &Login, received: Option<TokenIndex>, ends: bool) {
-        let Shared { client, trace, tokens, wire, regions, .. } = self.shared.as_ref();
+        let WorldState { client, trace, tokens, wire, regions, .. } = self.shared.as_ref();
         let abroad = neighbour(self.region, *regions);
         let (person, host) = ((self.region, person), host(abroad));
         let asked = elapsed();
@@ -302,7 +302,7 @@ impl Gateway {
     /// answer. A region that may not introspect the token receives no request, and counts as
     /// refusing it.
     async fn ask(&self, token: TokenIndex) -> Option<bool> {
-        let Shared { client, trace, tokens, .. } = self.shared.as_ref();
+        let WorldState { client, trace, tokens, .. } = self.shared.as_ref();
         let Some((text, home)) = tokens.get(token) else { return Some(false) };
         let elsewhere = self.region != home && tokens.is_from_border_grant(token);
         if elsewhere || !may_judge(self.region, home, self.shared.regions) {
@@ -349,7 +349,7 @@ impl Gateway {
 
     /// Looks a token up in the status list of its region, as services do that verify offline.
     async fn look_up(&self, token: TokenIndex) {
-        let Shared { trace, tokens, .. } = self.shared.as_ref();
+        let WorldState { trace, tokens, .. } = self.shared.as_ref();
         let Some((text, home)) = tokens.get(token) else { return };
         let Some((path, place)) = place_in_list(&text) else { return };
         let asked = elapsed();
@@ -392,7 +392,7 @@ impl Gateway {
 
     /// Revokes a token. `text` is the token, or the grant that it was issued for.
     async fn revoke(&self, token: TokenIndex, text: &str) {
-        let Shared { client, trace, tokens, .. } = self.shared.as_ref();
+        let WorldState { client, trace, tokens, .. } = self.shared.as_ref();
         let concerned = tokens.families(&[token]);
         let request = to_issuer(text, client.revoke(&self.host(), text));
         let asked = elapsed();
@@ -406,12 +406,12 @@ impl Gateway {
             trace.count("second try");
         }
         let (how, machine) = match &answer {
-            Ok(Answer { status: 200, machine, .. }) => (Revoked::Everywhere, *machine),
+            Ok(Answer { status: 200, machine, .. }) => (RevocationExtent::Everywhere, *machine),
             // In a region with several machines, the error is `revocation_pending`.
             Ok(Answer { status: 503, body, machine })
                 if error_in(body).starts_with("revocation_pending") =>
             {
-                (Revoked::AtHome, *machine)
+                (RevocationExtent::AtHome, *machine)
             }
             other => return self.report_unserved("revocation", other),
         };
@@ -424,7 +424,7 @@ impl Gateway {
 
     /// Ends a login at the provider, which reports it to the region.
     async fn log_out(&self, person: u64, login: &Login) {
-        let Shared { trace, tokens, provider, .. } = self.shared.as_ref();
+        let WorldState { trace, tokens, provider, .. } = self.shared.as_ref();
         let Ok(logout) = provider.log_out(login) else { return };
         let (person, concerned) = ((self.region, person), tokens.for_session(&login.session));
         // Without an answer, the login may end later, with the tokens that it yields until then.
@@ -436,10 +436,10 @@ impl Gateway {
         let Ok(Answer { status: 200, machine, .. }) = answer else {
             return self.report_unserved("logout", &answer);
         };
-        let (answered, how) = (elapsed(), Revoked::AtHome);
+        let (answered, how) = (elapsed(), RevocationExtent::AtHome);
         trace.note(format_args!("{} ended {}", self.shared.host(machine), login.session));
         let session = Some(login.session.clone());
-        tokens.logged_out(Ended { person, session, asked, answered, how, by: machine });
+        tokens.logged_out(LogoutRecord { person, session, asked, answered, how, by: machine });
         for token in concerned {
             tokens.revoked(token, machine, how, asked, answered);
         }
@@ -481,7 +481,7 @@ fn host(region: usize) -> String {
     format!("{}.id.example", name(region))
 }
 
-async fn send(shared: &Shared, machine: usize, request: &[u8]) -> io::Result<Answer> {
+async fn send(shared: &WorldState, machine: usize, request: &[u8]) -> io::Result<Answer> {
     let exchange = async {
         let mut stream = TcpStream::connect((shared.host(machine), PUBLIC_PORT)).await?;
         stream.write_all(request).await?;

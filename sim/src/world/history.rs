@@ -11,7 +11,7 @@ const STEPS_MAX: usize = 1_000_000;
 
 /// The kind of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Deed {
+pub(crate) enum OperationKind {
     /// Revocation of the token.
     Revoke,
     /// Introspection, with the returned state.
@@ -24,7 +24,7 @@ pub(crate) enum Deed {
 /// An operation and its times.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Operation {
-    pub(crate) deed: Deed,
+    pub(crate) deed: OperationKind,
     pub(crate) called: Duration,
     /// The time of the response, or `None` without a response.
     pub(crate) returned: Option<Duration>,
@@ -52,13 +52,13 @@ pub(crate) fn is_linearizable(history: &[Operation]) -> Option<bool> {
                 break;
             }
             let explained = match operation.deed {
-                Deed::Revoke => true,
-                Deed::Ask { active } => active != dead,
+                OperationKind::Revoke => true,
+                OperationKind::Ask { active } => active != dead,
             };
             if explained && done.get(place) == Some(&false) {
                 let mut next = done.clone();
                 next.iter_mut().skip(place).take(1).for_each(|done| *done = true);
-                let state = (next, dead || operation.deed == Deed::Revoke);
+                let state = (next, dead || operation.deed == OperationKind::Revoke);
                 if seen.insert(state.clone()) {
                     open.push(state);
                 }
@@ -91,9 +91,9 @@ mod tests {
     }
 
     /// An operation, and the number of its client.
-    type Done = (usize, Operation);
+    type ClientOperation = (usize, Operation);
 
-    fn by_stateright(history: &[Done]) -> bool {
+    fn by_stateright(history: &[ClientOperation]) -> bool {
         let mut events = Vec::new();
         for (client, operation) in history {
             events.push((operation.called, 0, *client, operation.deed));
@@ -104,9 +104,9 @@ mod tests {
         let mut tester = LinearizabilityTester::new(Flag::default());
         for (_, kind, client, deed) in events {
             let done = match (kind, deed) {
-                (0, deed) => tester.on_invoke(client, deed == Deed::Revoke),
-                (_, Deed::Revoke) => tester.on_return(client, None),
-                (_, Deed::Ask { active }) => tester.on_return(client, Some(active)),
+                (0, deed) => tester.on_invoke(client, deed == OperationKind::Revoke),
+                (_, OperationKind::Revoke) => tester.on_return(client, None),
+                (_, OperationKind::Ask { active }) => tester.on_return(client, Some(active)),
             };
             done.unwrap();
         }
@@ -115,7 +115,7 @@ mod tests {
 
     /// Draws up to 14 operations of up to 4 clients. The answers are those of a flag that is set at
     /// a random time, and some of them are wrong.
-    fn draw(draws: &mut SmallRng) -> Vec<Done> {
+    fn draw(draws: &mut SmallRng) -> Vec<ClientOperation> {
         let (clients, rises) = (draws.random_range(1..5_usize), draws.random_range(0..120_u64));
         let wrong = draws.random_range(0..12_u32);
         let mut history = Vec::new();
@@ -124,12 +124,12 @@ mod tests {
             for _ in 0..draws.random_range(1..=14 / clients.max(2)) {
                 let ends = now + draws.random_range(1..25);
                 let deed = if draws.random_ratio(1, 6) {
-                    Deed::Revoke
+                    OperationKind::Revoke
                 } else {
                     let active = draws.random_range(now..=ends) < rises;
-                    Deed::Ask { active: active != draws.random_ratio(wrong, 100) }
+                    OperationKind::Ask { active: active != draws.random_ratio(wrong, 100) }
                 };
-                let unanswered = deed == Deed::Revoke && draws.random_ratio(1, 4);
+                let unanswered = deed == OperationKind::Revoke && draws.random_ratio(1, 4);
                 let returned = (!unanswered).then_some(Duration::from_millis(ends));
                 history.push((
                     client,
@@ -164,7 +164,11 @@ mod tests {
         let operation = |text: &str| {
             let (what, times) = text.trim().split_once(' ').unwrap();
             let (called, returned) = times.split_once('-').unwrap();
-            let deed = if what == "r" { Deed::Revoke } else { Deed::Ask { active: what == "+" } };
+            let deed = if what == "r" {
+                OperationKind::Revoke
+            } else {
+                OperationKind::Ask { active: what == "+" }
+            };
             let time = |text: &str| text.parse().ok().map(Duration::from_millis);
             Operation { deed, called: time(called).unwrap(), returned: time(returned) }
         };

@@ -20,7 +20,7 @@ use exequatur_issuance::secrets::{
 };
 use exequatur_keystore::{
     Custody, Defect, HeldKey, KeyStore, KeyStoreError, KeyStoreHealth, Outage, Purpose, Records,
-    Secret32, SignError, Signer, Signing, pkcs11::DEADLINE_DEFAULT,
+    Secret32, SignError, SignFuture, Signer, pkcs11::DEADLINE_DEFAULT,
 };
 use exequatur_verify::jose::{Algorithm, KeyId, PublicKey, sha256};
 
@@ -49,13 +49,13 @@ pub(crate) struct Keys {
 pub(crate) struct Device {
     fails: AtomicBool,
     hangs: AtomicBool,
-    made: Mutex<Vec<Made>>,
+    made: Mutex<Vec<CreatedKey>>,
     records: Mutex<BTreeMap<String, Vec<u8>>>,
 }
 
 /// A key that was created.
 #[derive(Clone, Copy, Debug)]
-struct Made {
+struct CreatedKey {
     purpose: Purpose,
     /// The number of keys of this purpose that were created before.
     number: usize,
@@ -73,7 +73,7 @@ impl Default for Device {
         });
         let made = purposes.flat_map(|purpose| {
             let numbers = 0..=usize::from(purpose.has_spare());
-            numbers.map(move |number| Made { purpose, number, at, destroyed: false })
+            numbers.map(move |number| CreatedKey { purpose, number, at, destroyed: false })
         });
         Self {
             fails: AtomicBool::default(),
@@ -85,7 +85,7 @@ impl Default for Device {
 }
 
 impl Device {
-    fn created_keys(&self) -> MutexGuard<'_, Vec<Made>> {
+    fn created_keys(&self) -> MutexGuard<'_, Vec<CreatedKey>> {
         lock(&self.made)
     }
 
@@ -154,8 +154,8 @@ impl Keys {
         })
     }
 
-    fn signer(&self, made: &Made) -> Result<Arc<dyn Signer>, KeyStoreError> {
-        let Made { purpose, number, .. } = made;
+    fn signer(&self, made: &CreatedKey) -> Result<Arc<dyn Signer>, KeyStoreError> {
+        let CreatedKey { purpose, number, .. } = made;
         let key = format!("{purpose} {number} of region {}", self.region);
         let der = [&PREFIX[..], &self.bytes(&key), &CURVE].concat();
         let absent = KeyStoreError::KeyAbsent { key, place: "the simulated device".to_owned() };
@@ -184,7 +184,7 @@ impl KeyStore for Keys {
     ) -> Result<Arc<dyn Signer>, KeyStoreError> {
         let mut all = self.device.created_keys();
         let number = all.iter().filter(|made| made.purpose == purpose).count();
-        let made = Made { purpose, number, at: now, destroyed: false };
+        let made = CreatedKey { purpose, number, at: now, destroyed: false };
         all.push(made);
         self.signer(&made)
     }
@@ -265,7 +265,7 @@ impl Signer for SimulatedSigner {
         &self.public
     }
 
-    fn sign<'a>(&'a self, message: &'a [u8]) -> Signing<'a> {
+    fn sign<'a>(&'a self, message: &'a [u8]) -> SignFuture<'a> {
         Box::pin(async move {
             if self.device.fails.load(Ordering::Relaxed) {
                 return Err(SignError::Unavailable(Outage::DeviceFailed));

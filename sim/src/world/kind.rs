@@ -6,7 +6,7 @@ use clap::ValueEnum as _;
 use rand::{RngExt as _, rngs::SmallRng};
 
 use super::{
-    faults::{self, Fault, Planned},
+    faults::{self, Fault, PlannedFault},
     region::Layout,
     survivors,
 };
@@ -141,7 +141,7 @@ impl Kind {
     }
 
     /// Returns the faults of a world, ordered by their start.
-    pub(super) fn faults(self, seed: u64, layout: Layout, until: Duration) -> Vec<Planned> {
+    pub(super) fn faults(self, seed: u64, layout: Layout, until: Duration) -> Vec<PlannedFault> {
         let machines = layout.homes().count();
         match self {
             // A key is used only after every region has acknowledged it. A region that joins while

@@ -15,13 +15,15 @@ use exequatur_cluster::{
 use exequatur_core::region::RegionId;
 use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_keystore::KeyStore;
-use exequatur_ledger::membership::Certified;
-use exequatur_membership::{ClusterError, Configured, MemberMachine, PeerLinks};
+use exequatur_ledger::membership::CertifiedNode;
+use exequatur_membership::{ClusterError, LoadedConfig, MemberMachine, PeerLinks};
 use exequatur_operator::{AdminEndpoint, AdminListenError, AdminListener};
 use exequatur_platform::{clock::Clock, seams::Seams, telemetry::metrics::Metrics};
-use exequatur_providers::{Fetch, RootsError};
+use exequatur_providers::{DocumentFetcher, RootsError};
 use exequatur_server::node::Machine;
-use exequatur_store::{Binding, Entrance, Hold, Location, Occupants, OpenError, Sharing, Store};
+use exequatur_store::{
+    Binding, FoundingLock, Hold, Location, OpenError, RegionNodes, SharingMode, Store,
+};
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use tokio::runtime::Runtime;
 
@@ -29,17 +31,17 @@ use super::{
     RESTART,
     disk::{SimulatedDisk, SlowWorker},
     lock,
-    network::{Asserting, Believing, Port, Wire},
+    network::{PlainAcceptor, PlainConnector, Port, Wire},
     provider::Provider,
     region::Region,
-    time::{AtOnce, Seeded},
+    time::{InlineExecutor, SeededEntropy},
 };
 
 /// Minimum and maximum duration of a durable write, in microseconds.
 const SYNC_MICROS: (u64, u64) = (200, 3_000);
 
 /// One start of a region's machine.
-pub(crate) struct Simulated {
+pub(crate) struct SimulatedHost {
     seams: Seams,
     region: Arc<Region>,
     provider: Arc<Provider>,
@@ -47,7 +49,7 @@ pub(crate) struct Simulated {
     draws: Arc<Mutex<SmallRng>>,
 }
 
-impl Simulated {
+impl SimulatedHost {
     /// `seed` must be different for each start.
     pub(crate) fn new(
         region: &Arc<Region>,
@@ -55,12 +57,12 @@ impl Simulated {
         wire: &Arc<Wire>,
         seed: u64,
     ) -> Self {
-        let clock: Arc<dyn Clock> = Arc::<super::time::Hands>::clone(&region.clock);
+        let clock: Arc<dyn Clock> = Arc::<super::time::ClockOffsets>::clone(&region.clock);
         Self {
             seams: Seams {
                 clock,
-                entropy: Arc::new(Seeded::new(seed)),
-                blocking: Arc::new(AtOnce),
+                entropy: Arc::new(SeededEntropy::new(seed)),
+                blocking: Arc::new(InlineExecutor),
             },
             region: Arc::clone(region),
             provider: Arc::clone(provider),
@@ -70,10 +72,10 @@ impl Simulated {
     }
 }
 
-impl MemberMachine for Simulated {
+impl MemberMachine for SimulatedHost {
     type Listener = Port;
-    type Connector = Asserting;
-    type Acceptor = Believing;
+    type Connector = PlainConnector;
+    type Acceptor = PlainAcceptor;
     type Disk = SimulatedDisk;
 
     fn seams(&self) -> &Seams {
@@ -84,11 +86,11 @@ impl MemberMachine for Simulated {
         Port::open(address).await
     }
 
-    fn open_keys(&self, _: &Configured) -> Result<Arc<dyn KeyStore>, RegionKeysError> {
+    fn open_keys(&self, _: &LoadedConfig) -> Result<Arc<dyn KeyStore>, RegionKeysError> {
         Ok(Arc::<super::keys::Keys>::clone(&self.region.keys))
     }
 
-    async fn enter_database(&self, _: &Location) -> Result<Option<Entrance>, OpenError> {
+    async fn enter_database(&self, _: &Location) -> Result<Option<FoundingLock>, OpenError> {
         Ok(None)
     }
 
@@ -96,8 +98,8 @@ impl MemberMachine for Simulated {
         &self,
         _: &Location,
         _: &RegionId,
-        _: Option<&mut Entrance>,
-    ) -> Result<Occupants, OpenError> {
+        _: Option<&mut FoundingLock>,
+    ) -> Result<RegionNodes, OpenError> {
         Ok(self.region.database.region_nodes())
     }
 
@@ -109,7 +111,7 @@ impl MemberMachine for Simulated {
         Ok(self.region.database.create(binding.log))
     }
 
-    async fn hold_database(&self, _: &Location, _: Sharing) -> Result<Option<Hold>, OpenError> {
+    async fn hold_database(&self, _: &Location, _: SharingMode) -> Result<Option<Hold>, OpenError> {
         Ok(None)
     }
 
@@ -130,14 +132,14 @@ impl MemberMachine for Simulated {
         directory: Directory,
         files: CredentialFiles,
         _: Arc<Metrics>,
-    ) -> Result<PeerLinks<Asserting, Believing>, ClusterError> {
-        let connector = Asserting {
-            own: Certified { region: self.region.number, node: files.own.node },
+    ) -> Result<PeerLinks<PlainConnector, PlainAcceptor>, ClusterError> {
+        let connector = PlainConnector {
+            own: CertifiedNode { region: self.region.number, node: files.own.node },
             directory,
             entropy: Arc::clone(&self.seams.entropy),
             wire: Arc::clone(&self.wire),
         };
-        let acceptor = Believing { wire: Arc::clone(&self.wire) };
+        let acceptor = PlainAcceptor { wire: Arc::clone(&self.wire) };
         Ok(PeerLinks { connector, acceptor, credential_refresh: Box::pin(std::future::pending()) })
     }
 
@@ -160,7 +162,7 @@ impl MemberMachine for Simulated {
     }
 }
 
-impl Machine for Simulated {
+impl Machine for SimulatedHost {
     async fn listen_for_operators(
         &self,
         _: AdminEndpoint,
@@ -170,7 +172,7 @@ impl Machine for Simulated {
         Ok(None)
     }
 
-    fn fetcher(&self, _: Option<&Path>) -> Result<Arc<dyn Fetch>, RootsError> {
+    fn fetcher(&self, _: Option<&Path>) -> Result<Arc<dyn DocumentFetcher>, RootsError> {
         Ok(Arc::<Provider>::clone(&self.provider))
     }
 }

@@ -46,19 +46,19 @@ use std::{
 };
 
 use exequatur_cluster::consensus::Consensus;
-use exequatur_policy::freshness::AsOf;
+use exequatur_policy::freshness::ViewCompleteness;
 use exequatur_server::node::Node;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use turmoil::Sim;
 
 use self::{
     failovers::Failovers,
-    faults::{Order, Planned},
+    faults::{Order, PlannedFault},
     formation::form,
     gateway::Gateway,
     invariants::{final_heads::FINAL_WITHIN, one_federation},
     kind::Traits,
-    machine::Simulated,
+    machine::SimulatedHost,
     network::Wire,
     provider::Provider,
     region::{OnStale, Region},
@@ -66,7 +66,7 @@ use self::{
     setup::{directory, put_nodes, simulation},
     steps::Steps,
     survivors::Survivors,
-    time::Hands,
+    time::ClockOffsets,
     tokens::Tokens,
     trace::Trace,
     watch::Watch,
@@ -76,7 +76,7 @@ use crate::{load::request::SecretClient, lock};
 pub(crate) use self::{
     invariants::{ALL as INVARIANTS, Invariant},
     kind::Kind,
-    scale::{Load, Measured, measure},
+    scale::{Load, ScaleReport, measure},
     sites::SITES,
     trace::Violation,
 };
@@ -157,7 +157,7 @@ impl WorldError {
 }
 
 /// The state that all parts of a world share.
-struct Shared {
+struct WorldState {
     trace: Trace,
     tokens: Tokens,
     failovers: Failovers,
@@ -177,7 +177,7 @@ struct Shared {
     /// The time at which each region starts that has not joined before the world begins.
     joins_at: BTreeMap<usize, Duration>,
     /// The load in a world without clients.
-    load: Option<scale::Loading>,
+    load: Option<scale::LoadState>,
     /// The pending operator commands, by region.
     orders: Mutex<Vec<(usize, Order)>>,
     /// Regions that need not recover in the end.
@@ -189,19 +189,19 @@ struct Shared {
     /// Regions whose evacuation was proposed. The proposal may take effect late.
     may_leave: Mutex<BTreeSet<usize>>,
     /// The clocks of each machine.
-    clocks: Vec<Arc<Hands>>,
-    running: Mutex<Running>,
+    clocks: Vec<Arc<ClockOffsets>>,
+    running: Mutex<RunningNodes>,
 }
 
 /// Returns the time up to which a node knows all revocations, since the world began.
-type KnownUntil = dyn Fn() -> Option<Duration> + Send + Sync;
+type KnownUntilFn = dyn Fn() -> Option<Duration> + Send + Sync;
 
 #[derive(Default)]
-struct Running {
+struct RunningNodes {
     /// The running nodes, by machine.
     nodes: BTreeMap<usize, Arc<Consensus>>,
     /// The function of each machine's last node.
-    known_until: BTreeMap<usize, Arc<KnownUntil>>,
+    known_until: BTreeMap<usize, Arc<KnownUntilFn>>,
     /// The number of starts of each machine's node.
     starts: BTreeMap<usize, u64>,
     /// Machines whose process ended by itself, and the time.
@@ -210,11 +210,11 @@ struct Running {
     led: Option<Duration>,
 }
 
-impl Shared {
+impl WorldState {
     fn new(
         client: SecretClient,
         regions: &[Arc<Region>],
-        load: Option<scale::Loading>,
+        load: Option<scale::LoadState>,
         lost: Vec<usize>,
     ) -> Result<Self, WorldError> {
         Ok(Self {
@@ -242,7 +242,7 @@ impl Shared {
         })
     }
 
-    fn running(&self) -> MutexGuard<'_, Running> {
+    fn running(&self) -> MutexGuard<'_, RunningNodes> {
         lock(&self.running)
     }
 
@@ -267,11 +267,11 @@ impl Shared {
     }
 
     /// Records that the node of a machine serves.
-    fn serves(&self, region: usize, node: &Node<Simulated>) {
+    fn serves(&self, region: usize, node: &Node<SimulatedHost>) {
         let facts = node.view_facts();
         let known_until = move || match facts().as_of {
-            AsOf::Probe(sent) => Some(time::since_beginning(sent)),
-            AsOf::Alone | AsOf::Unheld | AsOf::Never => None,
+            ViewCompleteness::Probe(sent) => Some(time::since_beginning(sent)),
+            ViewCompleteness::Alone | ViewCompleteness::Unheld | ViewCompleteness::Never => None,
         };
         let mut running = self.running();
         running.known_until.insert(region, Arc::new(known_until));
@@ -309,13 +309,13 @@ pub(crate) fn run(plan: &Plan) -> Result<Outcome, WorldError> {
     let until = Duration::from_secs(plan.seconds);
     let planned = plan.kind.faults(draws.random(), layout, until);
     let kept = planned.into_iter().enumerate().filter(|(place, _)| !plan.without.contains(place));
-    let faults: Vec<Planned> = kept.map(|(_, planned)| planned).collect();
-    let shared = Shared::new(client, &regions, None, faults::lost(&faults))?;
+    let faults: Vec<PlannedFault> = kept.map(|(_, planned)| planned).collect();
+    let shared = WorldState::new(client, &regions, None, faults::lost(&faults))?;
     let (traits, failovers) = (plan.kind.traits(), Failovers::new(&regions, &faults));
     let tokens = Tokens::new(traits.fails_over);
     let late = layout.joined..layout.regions;
     let joins_at = late.map(|region| (region, plan.kind.joins_at(&mut draws))).collect();
-    let shared = Arc::new(Shared { tokens, failovers, traits, joins_at, ..shared });
+    let shared = Arc::new(WorldState { tokens, failovers, traits, joins_at, ..shared });
     let mut world = World {
         simulation: simulation(plan.seed),
         faults,
@@ -334,9 +334,9 @@ pub(crate) fn run(plan: &Plan) -> Result<Outcome, WorldError> {
 
 struct World {
     simulation: Sim<'static>,
-    faults: Vec<Planned>,
+    faults: Vec<PlannedFault>,
     regions: Vec<Arc<Region>>,
-    shared: Arc<Shared>,
+    shared: Arc<WorldState>,
     draws: SmallRng,
     watch: Watch,
     until: Duration,
@@ -422,7 +422,7 @@ impl World {
 
     fn poll(&mut self, now: Duration) {
         let (nodes, starts, known_until, led) = {
-            let Running { nodes, starts, known_until, led, .. } = &*self.shared.running();
+            let RunningNodes { nodes, starts, known_until, led, .. } = &*self.shared.running();
             (nodes.clone(), starts.clone(), known_until.clone(), *led)
         };
         for (region, consensus) in &nodes {

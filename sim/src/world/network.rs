@@ -12,10 +12,10 @@ use std::{
 
 use exequatur_cluster::peer::{
     Directory,
-    transport::{PeerAcceptor, PeerConnectError, PeerConnector, Secured},
+    transport::{PeerAcceptor, PeerConnectError, PeerConnector, SecuredConnection},
 };
-use exequatur_core::{fixed::Fixed, region::RegionNumber};
-use exequatur_ledger::membership::{Certified, NodeId};
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
+use exequatur_ledger::membership::{CertifiedNode, NodeId};
 use exequatur_platform::{
     entropy::{Entropy, draw},
     net::listener::{Listener, RemoteOrigin},
@@ -62,12 +62,12 @@ impl Wire {
 }
 
 /// A connection between nodes that records the bytes written to it.
-pub(crate) struct Overheard {
+pub(crate) struct TappedConnection {
     io: TcpStream,
     wire: Arc<Wire>,
 }
 
-impl AsyncRead for Overheard {
+impl AsyncRead for TappedConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -77,7 +77,7 @@ impl AsyncRead for Overheard {
     }
 }
 
-impl AsyncWrite for Overheard {
+impl AsyncWrite for TappedConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -100,17 +100,20 @@ impl AsyncWrite for Overheard {
 }
 
 /// Connects to nodes, and states its own identity.
-pub(crate) struct Asserting {
-    pub(crate) own: Certified,
+pub(crate) struct PlainConnector {
+    pub(crate) own: CertifiedNode,
     pub(crate) directory: Directory,
     pub(crate) entropy: Arc<dyn Entropy>,
     pub(crate) wire: Arc<Wire>,
 }
 
-impl PeerConnector for Asserting {
-    type Io = Overheard;
+impl PeerConnector for PlainConnector {
+    type Io = TappedConnection;
 
-    async fn connect(&self, node: NodeId) -> Result<Secured<Overheard>, PeerConnectError> {
+    async fn connect(
+        &self,
+        node: NodeId,
+    ) -> Result<SecuredConnection<TappedConnection>, PeerConnectError> {
         let entry = self.directory.entry(node).ok_or(PeerConnectError::Unknown { node })?;
         let region = self.directory.regions.get(&entry.region);
         let region = *region.ok_or(PeerConnectError::Unknown { node })?;
@@ -121,27 +124,38 @@ impl PeerConnector for Asserting {
         hello.extend(self.own.node.bits().to_be_bytes());
         hello.extend(channel);
         io.write_all(&hello).await.map_err(failed)?;
-        let io = Overheard { io, wire: Arc::clone(&self.wire) };
-        Ok(Secured { io, certified: Certified { region, node }, channel: Fixed(channel) })
+        let io = TappedConnection { io, wire: Arc::clone(&self.wire) };
+        Ok(SecuredConnection {
+            io,
+            certified: CertifiedNode { region, node },
+            channel: FixedBytes(channel),
+        })
     }
 }
 
 /// Accepts connections, and trusts the identity that the connecting node states.
-pub(crate) struct Believing {
+pub(crate) struct PlainAcceptor {
     pub(crate) wire: Arc<Wire>,
 }
 
-impl PeerAcceptor<TcpStream> for Believing {
-    type Io = Overheard;
+impl PeerAcceptor<TcpStream> for PlainAcceptor {
+    type Io = TappedConnection;
 
-    async fn secure(&self, mut io: TcpStream) -> Result<Secured<Overheard>, io::Error> {
+    async fn secure(
+        &self,
+        mut io: TcpStream,
+    ) -> Result<SecuredConnection<TappedConnection>, io::Error> {
         let (region, node) = (io.read_u16().await?, io.read_u64().await?);
         let mut channel = [0; 32];
         io.read_exact(&mut channel).await?;
         let invalid = || io::Error::from(io::ErrorKind::InvalidData);
         let region = RegionNumber::new(region).ok_or_else(invalid)?;
         let node = NodeId::new(node).ok_or_else(invalid)?;
-        let io = Overheard { io, wire: Arc::clone(&self.wire) };
-        Ok(Secured { io, certified: Certified { region, node }, channel: Fixed(channel) })
+        let io = TappedConnection { io, wire: Arc::clone(&self.wire) };
+        Ok(SecuredConnection {
+            io,
+            certified: CertifiedNode { region, node },
+            channel: FixedBytes(channel),
+        })
     }
 }

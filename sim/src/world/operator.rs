@@ -22,16 +22,16 @@ use exequatur_verify::jose::base64url;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 use super::{
-    Shared, WorldError,
+    WorldError, WorldState,
     faults::Order,
     lock,
-    machine::Simulated,
+    machine::SimulatedHost,
     provider::{PEOPLE, UPSTREAM, markers},
     region::Region,
     scale,
     sites::{SITES, neighbour},
-    time::{Seeded, elapsed},
-    tokens::{Ended, Revoked, TokenIndex},
+    time::{SeededEntropy, elapsed},
+    tokens::{LogoutRecord, RevocationExtent, TokenIndex},
 };
 
 /// Pause between two actions, in milliseconds.
@@ -46,13 +46,13 @@ const ENTRY_EVERY: Duration = Duration::from_millis(10);
 const DRILL_BEGINS_WITHIN: Duration = Duration::from_secs(30);
 
 /// The operator of one machine.
-pub(crate) struct Operating {
+pub(crate) struct MachineOperator {
     /// The index of the machine.
     pub(crate) place: usize,
     /// The index of its region.
     pub(crate) region: usize,
     pub(crate) regions: Vec<Arc<Region>>,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<WorldState>,
     pub(crate) consensus: Arc<Consensus>,
     pub(crate) revoker: Arc<dyn Revoker>,
     pub(crate) drills: Arc<Drills>,
@@ -61,12 +61,12 @@ pub(crate) struct Operating {
     pub(crate) until: Duration,
 }
 
-impl Operating {
+impl MachineOperator {
     pub(crate) fn new(
-        node: &Node<Simulated>,
+        node: &Node<SimulatedHost>,
         place: usize,
         regions: Vec<Arc<Region>>,
-        shared: Arc<Shared>,
+        shared: Arc<WorldState>,
         seed: u64,
         until: Duration,
     ) -> Self {
@@ -81,7 +81,7 @@ impl Operating {
             return load.run(&self).await;
         }
         let mut draws = SmallRng::seed_from_u64(self.seed);
-        let entropy = Seeded::new(!self.seed);
+        let entropy = SeededEntropy::new(!self.seed);
         let operator = Operator::local(0, 0).map_err(WorldError::prepared)?;
         loop {
             let pause = Duration::from_millis(draws.random_range(PAUSE_MS.0..PAUSE_MS.1));
@@ -181,12 +181,12 @@ impl Operating {
         let done = self.revoker.revoke(operator, id, &revocation).await;
         self.note(kind, &done);
         let how = match done {
-            Ok(revoked) if revoked.agreed => Revoked::Everywhere,
-            Ok(_) => Revoked::AtHome,
+            Ok(revoked) if revoked.agreed => RevocationExtent::Everywhere,
+            Ok(_) => RevocationExtent::AtHome,
             Err(_) => return Ok(()),
         };
         let answered = elapsed();
-        tokens.logged_out(Ended { person, session, asked, answered, how, by: self.place });
+        tokens.logged_out(LogoutRecord { person, session, asked, answered, how, by: self.place });
         for token in concerned {
             tokens.revoked(token, self.place, how, asked, answered);
         }
@@ -241,7 +241,7 @@ impl Operating {
         self.note("key ended", &done);
         if done.is_ok_and(|ended| ended.agreed) {
             for token in tokens.signed_by(&name) {
-                tokens.revoked(token, self.place, Revoked::Everywhere, asked, elapsed());
+                tokens.revoked(token, self.place, RevocationExtent::Everywhere, asked, elapsed());
             }
         }
         Ok(())

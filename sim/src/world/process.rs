@@ -7,14 +7,14 @@ use exequatur_server::node::Node;
 use futures_util::future::{OptionFuture, try_join};
 
 use super::{
-    LISTED, LOOK_EVERY, RECOVERY, Shared, WorldError,
-    disk::Aside,
+    LISTED, LOOK_EVERY, RECOVERY, WorldError, WorldState,
+    disk::OriginalImage,
     failovers::SAVED_AGAIN_WITHIN,
     gateway::Gateway,
     invariants::{lists, old_disk, recovery, returned},
     lock,
-    machine::Simulated,
-    operator::Operating,
+    machine::SimulatedHost,
+    operator::MachineOperator,
     region::Region,
     replacement, time,
 };
@@ -22,7 +22,7 @@ use super::{
 /// Runs a region's node. Never returns, because the machine keeps running when the process ends.
 pub(super) async fn node(
     regions: Vec<Arc<Region>>,
-    shared: Arc<Shared>,
+    shared: Arc<WorldState>,
     place: usize,
     seed: u64,
     until: Duration,
@@ -43,7 +43,7 @@ pub(super) async fn node(
     let ended = match region.configured() {
         Err(error) => error.to_string(),
         Ok(configured) => {
-            let machine = Simulated::new(&region, &shared.provider, &shared.wire, seed);
+            let machine = SimulatedHost::new(&region, &shared.provider, &shared.wire, seed);
             match Box::pin(Node::start_on(configured, Arc::new(machine))).await {
                 Err(error) => {
                     let mut aside = lock(&region.aside);
@@ -52,7 +52,7 @@ pub(super) async fn node(
                     let error = error.to_string();
                     let not_read = ["is damaged", "rolled back", "cannot be reached"];
                     let reads = !not_read.iter().any(|why| error.contains(why));
-                    if reads && matches!(*aside, Some(Aside::Undamaged(_))) {
+                    if reads && matches!(*aside, Some(OriginalImage::Undamaged(_))) {
                         *aside = None;
                     }
                     error
@@ -60,17 +60,17 @@ pub(super) async fn node(
                 Ok(node) => {
                     shared.trace.note(format_args!("{name} serves"));
                     let aside = lock(&region.aside).take();
-                    if matches!(aside, Some(Aside::Undamaged(_))) {
+                    if matches!(aside, Some(OriginalImage::Undamaged(_))) {
                         shared.trace.note(format_args!("{name}: the flipped bit is harmless"));
                     }
-                    let from_old = matches!(aside, Some(Aside::Newer(_)));
+                    let from_old = matches!(aside, Some(OriginalImage::Newer(_)));
                     if let Some(seen) = old_disk::check(name, from_old) {
                         shared.trace.violated(&old_disk::IS, time::elapsed(), seen);
                     }
                     shared.serves(place, &node);
                     // A region that has not joined yet has no users, and needs no operator.
                     let operating = region.has_last_files().then(|| {
-                        Operating::new(
+                        MachineOperator::new(
                             &node,
                             place,
                             regions.clone(),
@@ -93,13 +93,13 @@ pub(super) async fn node(
 
 /// Serves clients, with an operator, until the process ends by itself. Returns the reason.
 async fn serve(
-    node: Node<Simulated>,
-    shared: &Shared,
+    node: Node<SimulatedHost>,
+    shared: &WorldState,
     place: usize,
-    operating: Option<Operating>,
+    operating: Option<MachineOperator>,
 ) -> Result<String, WorldError> {
     let consensus = node.consensus();
-    let operator = OptionFuture::from(operating.map(Operating::run));
+    let operator = OptionFuture::from(operating.map(MachineOperator::run));
     tokio::select! {
         ended = Box::pin(node.serve_on(std::future::pending())) => Ok(match ended {
             Ok(()) => "it was told to stop".to_owned(),
@@ -112,7 +112,7 @@ async fn serve(
 
 /// Notes when a new region joins, the time while a node leads a majority, and the age of its view if a
 /// machine is replaced. Only code on the machine knows the present time.
-async fn observe(shared: &Shared, place: usize, consensus: &Consensus) -> Infallible {
+async fn observe(shared: &WorldState, place: usize, consensus: &Consensus) -> Infallible {
     let is_member = || consensus.ledger().member(consensus.own().node).is_some();
     let mut is_joining = shared.joins_at.contains_key(&place) && !is_member();
     loop {

@@ -11,7 +11,7 @@ use exequatur_dev::kit::{
     AUDIENCE,
     key::{Es256Key, KeyError},
 };
-use exequatur_providers::{Fetch, FetchError, PostForm, RemoteUrl};
+use exequatur_providers::{DocumentFetcher, FetchError, PostForm, RemoteUrl};
 use futures_util::future::BoxFuture;
 use serde_json::json;
 
@@ -134,7 +134,7 @@ impl Provider {
     }
 }
 
-impl Fetch for Provider {
+impl DocumentFetcher for Provider {
     fn fetch<'a>(
         &'a self,
         url: &'a RemoteUrl,

@@ -12,18 +12,18 @@ use std::{
 use exequatur_cli::Files;
 use exequatur_core::region::RegionNumber;
 use exequatur_dev::kit::AUDIENCE;
-use exequatur_membership::{Configured, StoredPolicies};
+use exequatur_membership::{LoadedConfig, StoredPolicies};
 use rand::rngs::SmallRng;
 
 use super::{
     WorldError,
     database::Database,
-    disk::{Aside, Image, SimulatedDisk},
+    disk::{Image, OriginalImage, SimulatedDisk},
     keys::Keys,
     lock,
     provider::ISSUER,
     sites::{SITES, Site, may_judge, neighbour},
-    time::Hands,
+    time::ClockOffsets,
 };
 use crate::{
     load::request::SecretClient,
@@ -82,7 +82,7 @@ pub(crate) struct Region {
     pub(crate) disk: SimulatedDisk,
     /// The disks with the directories of later epochs.
     later_disks: Mutex<Vec<SimulatedDisk>>,
-    pub(crate) clock: Arc<Hands>,
+    pub(crate) clock: Arc<ClockOffsets>,
     /// The region file with the borders and the clients of the world, and that of the region for
     /// which this one stands in. They name other regions, so they need the last policy.
     files: (String, Option<String>),
@@ -93,7 +93,7 @@ pub(crate) struct Region {
     /// An earlier copy of the disk, and the index of the last log entry at that time.
     pub(crate) backup: Mutex<Option<(Image, u64)>>,
     /// The original contents of the disk, while the machine has other contents.
-    pub(crate) aside: Mutex<Option<Aside>>,
+    pub(crate) aside: Mutex<Option<OriginalImage>>,
 }
 
 /// The `on_stale` setting: a region serves its own users while it may lack revocations of other
@@ -135,11 +135,11 @@ impl Layout {
 
 impl Region {
     /// Reads the configuration from the region's files, as at a start.
-    pub(crate) fn configured(&self) -> Result<Configured, WorldError> {
+    pub(crate) fn configured(&self) -> Result<LoadedConfig, WorldError> {
         let files = Files { config: self.directory.join("region.toml"), federation: None };
         let configured = files.read().and_then(|sources| sources.follow());
         // No world rolls out rules, and following the files would only cost time.
-        let configured = configured.map(|configured| Configured { rules: None, ..configured });
+        let configured = configured.map(|configured| LoadedConfig { rules: None, ..configured });
         configured.map_err(WorldError::prepared)
     }
 

@@ -12,11 +12,11 @@ use exequatur_cluster::consensus::Consensus;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 use super::{
-    LOOK_EVERY, Shared, WorldError,
+    LOOK_EVERY, WorldError, WorldState,
     formation::initialise,
     invariants::{later_epoch, recovery, replaced, revoked_everywhere::STALENESS_MAX},
     lock,
-    machine::Simulated,
+    machine::SimulatedHost,
     region::Region,
     time::elapsed,
 };
@@ -43,7 +43,7 @@ pub(super) struct Replacement {
 /// not reach the database, and founds the region's ledger again.
 pub(super) async fn take_over(
     machines: &[Arc<Region>],
-    shared: &Shared,
+    shared: &WorldState,
     place: usize,
     seed: u64,
 ) -> Result<(), WorldError> {
@@ -59,7 +59,7 @@ pub(super) async fn take_over(
     let mut draws = SmallRng::seed_from_u64(seed);
     tokio::time::sleep(Duration::from_millis(draws.random_range(DECIDES_MS.0..DECIDES_MS.1))).await;
     next.write_last_files()?;
-    let machine = Simulated::new(next, &shared.provider, &shared.wire, draws.random());
+    let machine = SimulatedHost::new(next, &shared.provider, &shared.wire, draws.random());
     initialise(next, &machine, None, true).await?;
     lock(&shared.replacement).at = Some(elapsed());
     shared.trace.note(format_args!("{} operator: ledger founded again", next.host));
@@ -69,7 +69,7 @@ pub(super) async fn take_over(
 
 /// Records the epoch and the view of a node. This must run on its machine, because the view of a
 /// registered node depends on the present time.
-pub(super) fn record_view(shared: &Shared, place: usize, consensus: &Consensus) {
+pub(super) fn record_view(shared: &WorldState, place: usize, consensus: &Consensus) {
     let known_until = shared.running().known_until.get(&place).and_then(|until| until());
     let mut seen = lock(&shared.replacement);
     seen.epochs.insert(place, consensus.epoch());
@@ -77,7 +77,7 @@ pub(super) fn record_view(shared: &Shared, place: usize, consensus: &Consensus) 
 }
 
 /// Checks both machines at the end of the world.
-pub(super) fn end(shared: &Shared, nodes: &BTreeMap<usize, Arc<Consensus>>, at: Duration) {
+pub(super) fn end(shared: &WorldState, nodes: &BTreeMap<usize, Arc<Consensus>>, at: Duration) {
     let (seen, trace) = (lock(&shared.replacement), &shared.trace);
     let known_until = |place: usize| seen.known_until.get(&place).copied();
     let runs = nodes.contains_key(&FORMER);

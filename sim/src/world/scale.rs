@@ -9,7 +9,7 @@ use std::{
 };
 
 use exequatur_cluster::consensus::{Answer, Consensus};
-use exequatur_core::{fixed::Fixed, region::RegionNumber, time::UnixTime};
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
 use exequatur_drill::milliseconds_at;
 use exequatur_ledger::{
     BatchBuilder, Ledger, Mode, Outcome, Revoke, StatusTarget, Target, logout_lifetime,
@@ -20,8 +20,8 @@ use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use tokio::task::JoinSet;
 
 use super::{
-    Shared, WorldError, form, lock,
-    operator::Operating,
+    WorldError, WorldState, form, lock,
+    operator::MachineOperator,
     put_nodes,
     region::{Layout, OnStale},
     simulation,
@@ -62,7 +62,7 @@ pub(crate) struct Load {
 
 /// The measurements. Times are in milliseconds, as median and 99th percentile.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize, serde::Deserialize)]
-pub(crate) struct Measured {
+pub(crate) struct ScaleReport {
     pub(crate) regions: usize,
     pub(crate) voters: usize,
     /// Acknowledged revocations per second.
@@ -89,7 +89,7 @@ pub(crate) struct Measured {
 
 /// The load of a world, and its measured times.
 #[derive(Debug)]
-pub(crate) struct Loading {
+pub(crate) struct LoadState {
     load: Load,
     /// The log index of each acknowledged revocation and the time of its response, in the order of
     /// the responses.
@@ -98,13 +98,13 @@ pub(crate) struct Loading {
     refused: Mutex<usize>,
 }
 
-impl Loading {
+impl LoadState {
     pub(super) fn new(load: Load) -> Self {
         Self { load, answers: Mutex::default(), took: Mutex::default(), refused: Mutex::default() }
     }
 
     /// Revokes tokens in one region at the given rate and for the given time.
-    pub(super) async fn run(&self, operating: &Operating) -> Result<Infallible, WorldError> {
+    pub(super) async fn run(&self, operating: &MachineOperator) -> Result<Infallible, WorldError> {
         tokio::time::sleep(BUSY_FROM.saturating_sub(elapsed())).await;
         let (place, owner) = (operating.region as u64, operating.consensus.own().region);
         let revocation = if self.load.logouts { logout } else { revoke };
@@ -153,7 +153,7 @@ impl Loading {
 fn living(owner: RegionNumber, number: u64) -> Revoke {
     let mut draws = SmallRng::seed_from_u64(number);
     if number.is_multiple_of(10) {
-        let target = Target::Subject(Fixed(draws.random()));
+        let target = Target::Subject(FixedBytes(draws.random()));
         return Revoke { target, ..revoke(owner, 1_000, 0) };
     }
     revoke(owner, 1_000 + number % 100, draws.random_range(0..1_000_000))
@@ -175,22 +175,22 @@ pub(super) fn revoke(owner: RegionNumber, list: u64, number: u64) -> Revoke {
 fn logout(owner: RegionNumber, place: u64, number: u64) -> Revoke {
     let mut draws = SmallRng::seed_from_u64((place << 40) | number);
     let expires_at = UnixTime::from_seconds(EPOCH.as_secs()).plus(logout_lifetime(LOGOUT_HOURS));
-    let target = Target::Session(Fixed(draws.random()));
+    let target = Target::Session(FixedBytes(draws.random()));
     Revoke { owner, target, mode: Mode::Logout(LOGOUT_HOURS), expires_at }
 }
 
 /// Runs a world and returns its measurements.
-pub(crate) fn measure(load: Load) -> Result<Measured, WorldError> {
+pub(crate) fn measure(load: Load) -> Result<ScaleReport, WorldError> {
     let client = SecretClient::generate("gateway").map_err(WorldError::prepared)?;
     let directory = super::directory()?;
     let layout = Layout { waits_for_keys: false, ..Layout::new(load.regions, load.regions) };
     let regions = form(directory.path(), 1, layout, &client, OnStale::Refuse)?;
-    let shared = Shared::new(client, &regions, Some(Loading::new(load)), Vec::new())?;
+    let shared = WorldState::new(client, &regions, Some(LoadState::new(load)), Vec::new())?;
     let shared = Arc::new(shared);
     let mut simulation = simulation(1);
     put_nodes(&mut simulation, &regions, &shared, 1, Duration::MAX);
     let (begins, busy) = (READY + IDLE, Duration::from_secs(load.seconds));
-    let (mut idle, mut sent, mut seen) = (0, 0, Seen::default());
+    let (mut idle, mut sent, mut seen) = (0, 0, RegionProgress::default());
     while simulation.elapsed() < begins + busy + REST {
         simulation.step().map_err(|error| WorldError::Simulation(error.to_string()))?;
         let (now, bytes) = (simulation.elapsed(), shared.wire.take().len());
@@ -201,7 +201,7 @@ pub(crate) fn measure(load: Load) -> Result<Measured, WorldError> {
             idle += bytes;
         }
     }
-    let Some(loading) = &shared.load else { return Ok(Measured::default()) };
+    let Some(loading) = &shared.load else { return Ok(ScaleReport::default()) };
     let took = lock(&loading.took).clone();
     let nodes = shared.running().nodes.clone();
     if nodes.len() < load.regions || took.is_empty() {
@@ -215,11 +215,11 @@ pub(crate) fn measure(load: Load) -> Result<Measured, WorldError> {
         Some(consensus) => live_million_mib(consensus)?,
         None => 0.0,
     };
-    let stored: Vec<Stored> =
-        nodes.values().map(|node| Stored::from_ledger(&node.ledger())).collect();
+    let stored: Vec<LedgerUsage> =
+        nodes.values().map(|node| LedgerUsage::from_ledger(&node.ledger())).collect();
     let fewest = stored.iter().map(|stored| stored.revocations).min().unwrap_or_default();
     let longest = seen.after.iter().max().copied().unwrap_or_default();
-    Ok(Measured {
+    Ok(ScaleReport {
         regions: load.regions,
         voters: nodes.values().next().map_or(0, |node| all_voters(&node.view().membership).len()),
         per_second: took.len() as f64 / busy.as_secs_f64(),
@@ -236,13 +236,13 @@ pub(crate) fn measure(load: Load) -> Result<Measured, WorldError> {
 }
 
 /// The revocations in a node's ledger.
-struct Stored {
+struct LedgerUsage {
     revocations: u64,
     /// The share of the fullest table that is full, in percent.
     percent: u64,
 }
 
-impl Stored {
+impl LedgerUsage {
     fn from_ledger(ledger: &Ledger) -> Self {
         let tables = ledger.table_usage();
         let counted = tables.iter().filter(|usage| ["tokens", "logouts"].contains(&usage.table));
@@ -255,14 +255,14 @@ impl Stored {
 
 /// The progress of all regions.
 #[derive(Default)]
-struct Seen {
+struct RegionProgress {
     /// The number of acknowledged revocations that each region has applied.
     done: BTreeMap<usize, usize>,
     after: Vec<Duration>,
 }
 
-impl Seen {
-    fn poll(&mut self, shared: &Shared, now: Duration) {
+impl RegionProgress {
+    fn poll(&mut self, shared: &WorldState, now: Duration) {
         let Some(loading) = &shared.load else { return };
         let answers = lock(&loading.answers);
         for (region, consensus) in &shared.running().nodes {

@@ -6,7 +6,7 @@ use exequatur_cluster::consensus::SeededRuntime;
 use tempfile::TempDir;
 use turmoil::{Builder, Sim};
 
-use super::{Region, Shared, TICK, process, sites::one_way_ms};
+use super::{Region, TICK, WorldState, process, sites::one_way_ms};
 
 /// Latency between clients and their region's node.
 const NEAR: Duration = Duration::from_millis(2);
@@ -40,7 +40,7 @@ pub(super) fn simulation_with_tick(seed: u64, tick: Duration) -> Sim<'static> {
 pub(super) fn put_nodes(
     simulation: &mut Sim<'static>,
     regions: &[Arc<Region>],
-    shared: &Arc<Shared>,
+    shared: &Arc<WorldState>,
     seed: u64,
     until: Duration,
 ) {

@@ -22,12 +22,12 @@ const INSTEAD: &str = "return";
 pub(crate) struct Steps {
     machines: Mutex<HashMap<Id, usize>>,
     /// Regions whose power has failed and whose machine is still to be stopped.
-    struck: Mutex<Vec<Struck>>,
+    struck: Mutex<Vec<PowerFailure>>,
 }
 
 /// A region whose power has failed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Struck {
+pub(crate) struct PowerFailure {
     pub(crate) region: usize,
     /// `true` if the region restarts soon. Otherwise it restarts when the fault ends.
     pub(crate) soon: bool,
@@ -58,7 +58,7 @@ impl Steps {
                 // The machine continues until the end of this step of the simulation, but its
                 // writes are lost.
                 region.disk.cut_power_after(0);
-                lock(&steps.struck).push(Struck { region: place, soon });
+                lock(&steps.struck).push(PowerFailure { region: place, soon });
             }
         })
         .map_err(WorldError::Prepared)
@@ -70,7 +70,7 @@ impl Steps {
     }
 
     /// Returns the regions whose power has failed since the last call.
-    pub(crate) fn take_power_failures(&self) -> Vec<Struck> {
+    pub(crate) fn take_power_failures(&self) -> Vec<PowerFailure> {
         std::mem::take(&mut lock(&self.struck))
     }
 }

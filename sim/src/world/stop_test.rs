@@ -13,8 +13,8 @@ use tokio::io::AsyncWriteExt as _;
 use turmoil::net::TcpStream;
 
 use super::{
-    LOOK_EVERY, Shared, directory, form, lock,
-    machine::Simulated,
+    LOOK_EVERY, WorldState, directory, form, lock,
+    machine::SimulatedHost,
     process,
     region::{Layout, OnStale, PUBLIC_PORT, Region},
     simulation,
@@ -35,7 +35,7 @@ fn a_leader_stops_in_time_while_voters_database_and_a_client_hang() {
     let directory = directory().unwrap();
     let regions =
         form(directory.path(), SEED, Layout::new(3, 3), &client, OnStale::Refuse).unwrap();
-    let shared = Arc::new(Shared::new(client, &regions, None, Vec::new()).unwrap());
+    let shared = Arc::new(WorldState::new(client, &regions, None, Vec::new()).unwrap());
     let mut world = simulation(SEED);
     for (place, region) in regions.iter().enumerate().skip(1) {
         let (all, shared, seed) = (regions.clone(), Arc::clone(&shared), SEED + place as u64);
@@ -60,9 +60,12 @@ fn a_leader_stops_in_time_while_voters_database_and_a_client_hang() {
 
 /// Runs the first region's node until it leads, and stops it when nothing answers it any longer.
 /// Returns the time that the stop took.
-async fn stop_alone(regions: &[Arc<Region>], shared: &Shared) -> Result<Duration, Box<dyn Error>> {
+async fn stop_alone(
+    regions: &[Arc<Region>],
+    shared: &WorldState,
+) -> Result<Duration, Box<dyn Error>> {
     let region = &regions[0];
-    let machine = Simulated::new(region, &shared.provider, &shared.wire, SEED);
+    let machine = SimulatedHost::new(region, &shared.provider, &shared.wire, SEED);
     let node = Box::pin(Node::start_on(region.configured()?, Arc::new(machine))).await?;
     let consensus = node.consensus();
     let own = consensus.own().node;

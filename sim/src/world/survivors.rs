@@ -16,15 +16,15 @@ use exequatur_membership::{Survivor, node_id};
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 use super::{
-    Outcome, Plan, Shared, World, WorldError,
-    faults::{Fault, Planned},
+    Outcome, Plan, World, WorldError, WorldState,
+    faults::{Fault, PlannedFault},
     form,
     invariants::one_federation,
     lock,
-    machine::Simulated,
+    machine::SimulatedHost,
     put_nodes,
     region::{Layout, OnStale, Region},
-    scale::{BUSY_FROM, Load, Loading},
+    scale::{BUSY_FROM, Load, LoadState},
     simulation, steps,
     time::elapsed,
     watch::Watch,
@@ -70,7 +70,7 @@ pub(super) fn run(plan: &Plan) -> Result<Outcome, WorldError> {
     let from = BUSY_FROM + millis(&mut draws, 500, 3_000);
     let faults = faults(&mut draws, places, &lost, from);
     let kept = faults.into_iter().enumerate().filter(|(place, _)| !plan.without.contains(place));
-    let faults: Vec<Planned> = kept.map(|(_, planned)| planned).collect();
+    let faults: Vec<PlannedFault> = kept.map(|(_, planned)| planned).collect();
     let survivors = Survivors {
         from,
         places,
@@ -83,12 +83,12 @@ pub(super) fn run(plan: &Plan) -> Result<Outcome, WorldError> {
         ballots: Mutex::default(),
         founded: Mutex::default(),
     };
-    let shared = Shared::new(client, &regions, Some(Loading::new(LOAD)), lost)?;
+    let shared = WorldState::new(client, &regions, Some(LoadState::new(LOAD)), lost)?;
     let mut world = World {
         simulation: simulation(plan.seed),
         faults,
         regions,
-        shared: Arc::new(Shared { survivors: Some(survivors), ..shared }),
+        shared: Arc::new(WorldState { survivors: Some(survivors), ..shared }),
         draws,
         watch: Watch::default(),
         until: END,
@@ -119,8 +119,8 @@ fn faults(
     survivors: [usize; 2],
     lost: &[usize],
     from: Duration,
-) -> Vec<Planned> {
-    let crash = |region, from, until| Planned { fault: Fault::Crash { region }, from, until };
+) -> Vec<PlannedFault> {
+    let crash = |region, from, until| PlannedFault { fault: Fault::Crash { region }, from, until };
     let mut faults = Vec::new();
     for region in lost {
         faults.push(crash(*region, from - millis(draws, 2, 200), Duration::MAX));
@@ -142,13 +142,14 @@ impl Survivors {
     pub(super) async fn recover(
         &self,
         region: &Arc<Region>,
-        shared: &Shared,
+        shared: &WorldState,
         seed: u64,
     ) -> Result<(), WorldError> {
         let mut draws = SmallRng::seed_from_u64(seed);
         while elapsed() >= self.from {
             tokio::time::sleep(millis(&mut draws, PAUSE_MS.0, PAUSE_MS.1)).await;
-            let machine = Simulated::new(region, &shared.provider, &shared.wire, draws.random());
+            let machine =
+                SimulatedHost::new(region, &shared.provider, &shared.wire, draws.random());
             let acting = self.act(&machine, region, shared, draws.random());
             if Box::pin(acting).await? {
                 break;
@@ -161,9 +162,9 @@ impl Survivors {
     /// survivor. Returns whether the node may be started.
     async fn act(
         &self,
-        machine: &Simulated,
+        machine: &SimulatedHost,
         region: &Region,
-        shared: &Shared,
+        shared: &WorldState,
         founds: bool,
     ) -> Result<bool, WorldError> {
         let (name, trace) = (region.site.name, &shared.trace);

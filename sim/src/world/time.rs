@@ -11,7 +11,7 @@ use std::{
 
 use exequatur_core::time::{Moment, UnixTime};
 use exequatur_platform::{
-    blocking::{Blocking, Job},
+    blocking::{BlockingExecutor, Job},
     clock::Clock,
     entropy::{Entropy, EntropyError},
 };
@@ -36,14 +36,14 @@ pub(crate) const fn since_beginning(moment: Moment) -> Duration {
 
 /// A machine's clocks.
 #[derive(Debug, Default)]
-pub(crate) struct Hands {
+pub(crate) struct ClockOffsets {
     /// Milliseconds by which the wall clock is ahead of the world.
     ahead: AtomicI64,
     /// The time of the last correction, in milliseconds since the world began.
     set_at: AtomicU64,
 }
 
-impl Hands {
+impl ClockOffsets {
     /// Sets the wall clock ahead of the world by `ahead_ms`, or behind it if the value is negative.
     pub(crate) fn set(&self, ahead_ms: i64) {
         self.ahead.store(ahead_ms, Ordering::Relaxed);
@@ -62,7 +62,7 @@ impl Hands {
     }
 }
 
-impl Clock for Hands {
+impl Clock for ClockOffsets {
     fn now(&self) -> UnixTime {
         UnixTime::from_seconds(self.moment().wall.as_secs())
     }
@@ -81,15 +81,15 @@ impl Clock for Hands {
 }
 
 /// Random bytes that are derived from a seed.
-pub(crate) struct Seeded(Mutex<SmallRng>);
+pub(crate) struct SeededEntropy(Mutex<SmallRng>);
 
-impl Seeded {
+impl SeededEntropy {
     pub(crate) fn new(seed: u64) -> Self {
         Self(Mutex::new(SmallRng::seed_from_u64(seed)))
     }
 }
 
-impl Entropy for Seeded {
+impl Entropy for SeededEntropy {
     fn fill(&self, bytes: &mut [u8]) -> Result<(), EntropyError> {
         lock(&self.0).fill_bytes(bytes);
         Ok(())
@@ -97,9 +97,9 @@ impl Entropy for Seeded {
 }
 
 /// Runs blocking work immediately, because a simulated world has one thread.
-pub(crate) struct AtOnce;
+pub(crate) struct InlineExecutor;
 
-impl Blocking for AtOnce {
+impl BlockingExecutor for InlineExecutor {
     fn run(&self, job: Job) {
         job();
     }

@@ -8,8 +8,8 @@ use exequatur_verify::jose::from_base64url;
 use serde_json::Value;
 
 use super::{
-    history::{Deed, Operation},
-    invariants::{OF_ANSWERS, Said, lists, logged_out, not_revoked, revoked_at_home},
+    history::{Operation, OperationKind},
+    invariants::{OF_ANSWERS, TokenObservation, lists, logged_out, not_revoked, revoked_at_home},
     lock,
     provider::Login,
     trace::Trace,
@@ -56,7 +56,7 @@ pub(crate) struct Tokens {
     /// well.
     stolen: Mutex<BTreeSet<String>>,
     /// All logouts.
-    ended: Mutex<Vec<Ended>>,
+    ended: Mutex<Vec<LogoutRecord>>,
     /// The refusals of tokens that were not revoked, in a world where a recorded loss may explain
     /// them at the end. In other worlds, each is a violation at once.
     unexplained: Option<Mutex<Vec<(TokenIndex, Duration, String)>>>,
@@ -64,20 +64,20 @@ pub(crate) struct Tokens {
 
 /// A logout, with the times of its request and response.
 #[derive(Debug)]
-pub(super) struct Ended {
+pub(super) struct LogoutRecord {
     pub(super) person: Person,
     /// The session that ended, or `None` if all of the user's sessions ended.
     pub(super) session: Option<String>,
     pub(super) asked: Duration,
     pub(super) answered: Duration,
-    pub(super) how: Revoked,
+    pub(super) how: RevocationExtent,
     /// The machine that acknowledged the logout.
     pub(super) by: usize,
 }
 
 /// The extent of an acknowledged revocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Revoked {
+pub(crate) enum RevocationExtent {
     /// A majority of the regions has stored the revocation.
     Everywhere,
     /// The home region has stored the revocation, and forwards it.
@@ -139,7 +139,8 @@ impl Tokens {
     ) -> TokenIndex {
         // A revocation that waits for a majority may also cover tokens that its user gets, or that
         // its key signs, in the meantime.
-        let waits = Operation { deed: Deed::Revoke, called: Duration::ZERO, returned: None };
+        let waits =
+            Operation { deed: OperationKind::Revoke, called: Duration::ZERO, returned: None };
         let asked = self.is_stolen(&text);
         let history =
             (asked || self.is_marked_for_revocation(person)).then_some(waits).into_iter().collect();
@@ -178,7 +179,11 @@ impl Tokens {
             }
             if asked {
                 token.asked = true;
-                let open = Operation { deed: Deed::Revoke, called: Duration::ZERO, returned: None };
+                let open = Operation {
+                    deed: OperationKind::Revoke,
+                    called: Duration::ZERO,
+                    returned: None,
+                };
                 token.history.push(open);
             }
         });
@@ -253,7 +258,8 @@ impl Tokens {
             for index in concerned {
                 if let Some(token) = tokens.get_mut(index) {
                     token.asked = true;
-                    let open = Operation { deed: Deed::Revoke, called: at, returned: None };
+                    let open =
+                        Operation { deed: OperationKind::Revoke, called: at, returned: None };
                     token.history.push(open);
                 }
             }
@@ -261,7 +267,7 @@ impl Tokens {
     }
 
     /// Records that a user was logged out of one session or of all.
-    pub(super) fn logged_out(&self, ended: Ended) {
+    pub(super) fn logged_out(&self, ended: LogoutRecord) {
         lock(&self.ended).push(ended);
     }
 
@@ -313,7 +319,7 @@ impl Tokens {
         &self,
         index: TokenIndex,
         machine: usize,
-        how: Revoked,
+        how: RevocationExtent,
         asked: Duration,
         answered: Duration,
     ) {
@@ -322,11 +328,11 @@ impl Tokens {
             // Another region's acknowledgement does not cover the home region, which learns of the
             // revocation from the federation.
             if machine == token.home {
-                let (deed, returned) = (Deed::Revoke, Some(answered));
+                let (deed, returned) = (OperationKind::Revoke, Some(answered));
                 token.history.push(Operation { deed, called: asked, returned });
                 token.dead_at_home.get_or_insert(answered);
             }
-            if how == Revoked::Everywhere {
+            if how == RevocationExtent::Everywhere {
                 token.dead_everywhere.get_or_insert(answered);
             }
         });
@@ -361,11 +367,11 @@ impl Tokens {
         self.with(|tokens| {
             let Some(token) = tokens.get_mut(index) else { return };
             if machine == token.home {
-                let (deed, returned) = (Deed::Ask { active }, Some(answered));
+                let (deed, returned) = (OperationKind::Ask { active }, Some(answered));
                 token.history.push(Operation { deed, called: asked, returned });
             }
             let sentenced = sentenced.contains(&token.person);
-            let said = Said { token, index, machine, active, asked, sentenced };
+            let said = TokenObservation { token, index, machine, active, asked, sentenced };
             if let Some(seen) = not_revoked::check(&said) {
                 self.report_spurious_refusal(index, answered, seen, trace);
             }
@@ -398,7 +404,7 @@ impl Tokens {
             }
             let sentenced = sentenced.contains(&token.person);
             let (machine, active) = (token.home, !marked);
-            let said = Said { token, index, machine, active, asked, sentenced };
+            let said = TokenObservation { token, index, machine, active, asked, sentenced };
             if let Some(seen) = not_revoked::check(&said) {
                 self.report_spurious_refusal(
                     index,
@@ -438,7 +444,7 @@ mod tests {
 
     /// Returns the invariants that are violated if region `at` accepts a revoked token of region 0.
     /// The request is sent at second `asked`.
-    fn accepted(how: Revoked, at: usize, asked: u64) -> Vec<&'static str> {
+    fn accepted(how: RevocationExtent, at: usize, asked: u64) -> Vec<&'static str> {
         let (tokens, trace) = (Tokens::default(), Trace::default());
         let token = tokens.issued(0, (0, 0), String::new(), "t".to_owned(), 2);
         tokens.revoked(token, 0, how, second(9), second(10));
@@ -448,7 +454,7 @@ mod tests {
 
     #[test]
     fn a_revoked_token_is_dead_at_home_at_once_and_elsewhere_within_the_bound() {
-        use Revoked::{AtHome, Everywhere};
+        use RevocationExtent::{AtHome, Everywhere};
         assert_eq!(accepted(Everywhere, 0, 10), [""; 0], "asked before the answer");
         assert_eq!(accepted(Everywhere, 0, 11), ["I-R1"]);
         assert_eq!(accepted(AtHome, 0, 11), ["I-R1"]);
@@ -463,15 +469,24 @@ mod tests {
             let (tokens, trace) = (Tokens::default(), Trace::default());
             let person = (0, 7);
             let (sent, answered) = (second(9), second(10));
-            tokens.logged_out(Ended { person, session: None, asked: sent, answered, how, by: 0 });
+            tokens.logged_out(LogoutRecord {
+                person,
+                session: None,
+                asked: sent,
+                answered,
+                how,
+                by: 0,
+            });
             let (session, token, at) = (String::new(), String::new(), second(1));
             let login = Login { session, token, at, refresh_token: None };
             tokens.was_due(region, person, &login, second(asked), &trace);
             trace.violations().is_empty()
         };
-        assert!(!due(0, Revoked::AtHome, 11));
-        assert!(due(1, Revoked::Everywhere, 21) && !due(1, Revoked::Everywhere, 22));
-        assert!(due(1, Revoked::AtHome, 60), "the answer promised nothing about others");
+        assert!(!due(0, RevocationExtent::AtHome, 11));
+        assert!(
+            due(1, RevocationExtent::Everywhere, 21) && !due(1, RevocationExtent::Everywhere, 22)
+        );
+        assert!(due(1, RevocationExtent::AtHome, 60), "the answer promised nothing about others");
     }
 
     #[test]
@@ -479,7 +494,7 @@ mod tests {
         let (tokens, trace) = (Tokens::default(), Trace::default());
         let token = tokens.issued(1, (0, 0), String::new(), "t".to_owned(), 2);
         tokens.asked(&[token], second(9));
-        tokens.revoked(token, 0, Revoked::Everywhere, second(9), second(10));
+        tokens.revoked(token, 0, RevocationExtent::Everywhere, second(9), second(10));
         tokens.judged(token, 1, true, second(21), second(21), &trace);
         assert!(trace.violations().is_empty());
         tokens.judged(token, 1, true, second(22), second(22), &trace);
@@ -495,7 +510,7 @@ mod tests {
         tokens.derived(abroad, second_one);
         assert_eq!(tokens.families(&[first]), BTreeSet::from([first, second_one, abroad]));
         for token in tokens.families(&[second_one]) {
-            tokens.revoked(token, 0, Revoked::Everywhere, second(9), second(10));
+            tokens.revoked(token, 0, RevocationExtent::Everywhere, second(9), second(10));
         }
         tokens.judged(first, 0, true, second(40), second(40), &trace);
         assert!(trace.violations().is_empty());

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, sync::Mutex, time::Duration};
 
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_verify::jose::sha256;
 
 use super::{invariants::Invariant, lock, time};
@@ -83,6 +83,6 @@ impl Trace {
 
     /// Returns the SHA-256 digest of the text, in hexadecimal.
     pub(crate) fn digest(&self) -> String {
-        self.with(|lines| Fixed(sha256(lines.text.as_bytes())).to_string())
+        self.with(|lines| FixedBytes(sha256(lines.text.as_bytes())).to_string())
     }
 }

@@ -11,12 +11,12 @@ use turmoil::Sim;
 
 use super::{
     RESTART, TICK, World, WorldError,
-    disk::{Aside, Image},
+    disk::{Image, OriginalImage},
     faults::Fault,
     lock,
     region::Region,
     sites::one_way_ms,
-    steps::{self, Steps, Struck},
+    steps::{self, PowerFailure, Steps},
 };
 
 /// Interval at which a flapping link breaks or recovers, in milliseconds.
@@ -65,32 +65,32 @@ impl World {
             Fault::Committed { a, b } => self.simulation.hold(self.name(a), self.name(b)),
             Fault::Frozen { region } => self.with_others(region, Sim::hold),
             Fault::Clock { region, ahead_ms } => {
-                self.with_region(region, |r| r.clock.set(ahead_ms))
+                self.with_region(region, |r| r.clock.set(ahead_ms));
             }
             Fault::DiskFull { region } => {
-                self.with_region(region, |r| r.disk.set_capacity(Some(0)))
+                self.with_region(region, |r| r.disk.set_capacity(Some(0)));
             }
             Fault::SyncFails { region } => self.with_region(region, |r| r.disk.fail_syncs_after(0)),
             Fault::DatabaseDown { region } => {
-                self.with_region(region, |r| r.database.set_down(true))
+                self.with_region(region, |r| r.database.set_down(true));
             }
             Fault::DatabaseReadOnly { region } => {
                 self.with_region(region, |r| r.database.set_read_only(true));
             }
             Fault::CommitsLost { region } => {
-                self.with_region(region, |r| r.database.hold_replication())
+                self.with_region(region, |r| r.database.hold_replication());
             }
             Fault::AnswersLost { region } => {
-                self.with_region(region, |r| r.database.set_answers_lost(true))
+                self.with_region(region, |r| r.database.set_answers_lost(true));
             }
             Fault::DatabaseCut { region } => {
                 self.with_region(region, |r| r.is_cut_off.store(true, Ordering::Relaxed));
             }
             Fault::DeviceFails { region } => {
-                self.with_region(region, |r| r.keys.device().set_failing(true))
+                self.with_region(region, |r| r.keys.device().set_failing(true));
             }
             Fault::DeviceHangs { region } => {
-                self.with_region(region, |r| r.keys.device().set_hanging(true))
+                self.with_region(region, |r| r.keys.device().set_hanging(true));
             }
             Fault::ProviderDown => self.shared.provider.set_down(true),
             Fault::Lies => steps::set_lying(true)?,
@@ -145,13 +145,13 @@ impl World {
                 lock(&self.shared.orders).retain(|(of, _)| *of != region);
             }
             Fault::DatabaseDown { region } => {
-                self.with_region(region, |r| r.database.set_down(false))
+                self.with_region(region, |r| r.database.set_down(false));
             }
             Fault::DatabaseReadOnly { region } => {
                 self.with_region(region, |r| r.database.set_read_only(false));
             }
             Fault::CommitsLost { region } => {
-                self.with_region(region, |r| r.database.promote_standby())
+                self.with_region(region, |r| r.database.promote_standby());
             }
             Fault::AnswersLost { region } => {
                 self.with_region(region, |r| r.database.set_answers_lost(false));
@@ -209,7 +209,7 @@ impl World {
             return Ok(());
         }
         self.crash(place);
-        *lock(&region.aside) = Some(Aside::Newer(Image::from_disk(&region.disk)?));
+        *lock(&region.aside) = Some(OriginalImage::Newer(Image::from_disk(&region.disk)?));
         image.restore_to(&region.disk)?;
         self.trace(format_args!("{} starts from an old copy of its disk", region.host));
         self.start(place);
@@ -226,7 +226,7 @@ impl World {
         let whole = Image::from_disk(&region.disk)?;
         if let Some(flipped) = whole.clone().with_flipped_bit(&since, at) {
             flipped.restore_to(&region.disk)?;
-            *lock(&region.aside) = Some(Aside::Undamaged(whole));
+            *lock(&region.aside) = Some(OriginalImage::Undamaged(whole));
         }
         self.start(place);
         Ok(())
@@ -234,7 +234,9 @@ impl World {
 
     fn put_disk_back(&mut self, place: usize) -> io::Result<()> {
         let Some(region) = self.regions.get(place).map(Arc::clone) else { return Ok(()) };
-        let Some(Aside::Newer(image) | Aside::Undamaged(image)) = lock(&region.aside).take() else {
+        let Some(OriginalImage::Newer(image) | OriginalImage::Undamaged(image)) =
+            lock(&region.aside).take()
+        else {
             return Ok(());
         };
         self.crash(place);
@@ -287,7 +289,7 @@ impl World {
 
     /// Stops machines whose power has failed, and restarts processes that ended by themselves.
     pub(super) fn supervise(&mut self, now: Duration) {
-        for Struck { region, soon } in self.shared.steps.take_power_failures() {
+        for PowerFailure { region, soon } in self.shared.steps.take_power_failures() {
             self.trace(format_args!("{} loses its power", self.name(region)));
             self.crash(region);
             self.back_soon.extend(soon.then_some((region, now + RESTART)));

@@ -15,14 +15,14 @@ use exequatur_core::fixed::Digest;
 use exequatur_ledger::LogName;
 
 use super::{
-    Shared,
-    failovers::{AuditReading, RecordedLoss, token_id},
+    WorldState,
+    failovers::{AuditFindings, RecordedLoss, token_id},
     invariants::{
-        advances::{self, Reached},
+        advances::{self, RaftProgress},
         anchored, announced, elected,
         final_heads::{self, Sizes},
         ids,
-        known_until::{self, Committed},
+        known_until::{self, CommitTimes},
         log_order, not_early, one_record, recovery, remembered, residency, restartable,
         revoked_everywhere::STALENESS_MAX,
         same_ledger, saved_again,
@@ -48,9 +48,9 @@ pub(crate) struct Watch {
     /// The digest of the ledger after each entry, by epoch and index.
     digests: BTreeMap<(u32, u64), Digest>,
     /// The progress of each process, by region and number of the start.
-    reached: BTreeMap<(usize, u64), Reached>,
+    reached: BTreeMap<(usize, u64), RaftProgress>,
     /// The entries that leaders have committed so far.
-    committed: Committed,
+    committed: CommitTimes,
     /// The last state of each region's node, with the number of its start.
     views: BTreeMap<usize, (u64, Arc<LedgerView>)>,
     /// The checks of each disk, by region and number of the start.
@@ -88,7 +88,7 @@ impl Watch {
         if status.state == NodeState::Leader && self.leaders.insert((status.term, name.clone())) {
             trace.note_at(at, format_args!("{name} leads in term {}", status.term));
         }
-        let now = Reached::from_status(&status);
+        let now = RaftProgress::from_status(&status);
         let before = self.reached.insert((region, start), now).unwrap_or_default();
         let last = self.views.insert(region, (start, Arc::clone(&view)));
         let last = last.filter(|(of, _)| *of != start).map(|(_, view)| view);
@@ -169,7 +169,7 @@ impl Watch {
         &self,
         regions: &[Arc<Region>],
         nodes: &BTreeMap<usize, Arc<Consensus>>,
-        shared: &Shared,
+        shared: &WorldState,
         at: Duration,
     ) {
         let trace = &shared.trace;
@@ -210,12 +210,12 @@ impl Watch {
 pub(crate) fn audit(
     regions: &[Arc<Region>],
     nodes: &BTreeMap<usize, Arc<Consensus>>,
-    shared: &Shared,
+    shared: &WorldState,
     at: Duration,
 ) {
     let trace = &shared.trace;
     let read = |region| shared.failovers.read_logs(region);
-    let readings: Vec<AuditReading> = (0..shared.regions).map(read).collect();
+    let readings: Vec<AuditFindings> = (0..shared.regions).map(read).collect();
     for (region, reading) in regions.iter().zip(&readings) {
         reading.losses.iter().for_each(|loss| explain_ends(shared, region.home, loss));
         for (log, records) in region.database.records() {
@@ -264,8 +264,8 @@ pub(crate) fn audit(
 }
 
 /// Allows a region to have ended the tokens from before a loss that it has recorded.
-fn explain_ends(shared: &Shared, region: usize, loss: &RecordedLoss) {
-    let Shared { tokens, failovers, trace, .. } = shared;
+fn explain_ends(shared: &WorldState, region: usize, loss: &RecordedLoss) {
+    let WorldState { tokens, failovers, trace, .. } = shared;
     trace.count("loss recorded");
     let is_earlier = |token: &TokenIndex| {
         let request = tokens.get(*token).and_then(|(text, _)| failovers.issuance(&text));
@@ -277,7 +277,7 @@ fn explain_ends(shared: &Shared, region: usize, loss: &RecordedLoss) {
 }
 
 /// Checks that no personal data has crossed a border.
-pub(crate) fn residency(regions: &[Arc<Region>], shared: &Shared, at: Duration) {
+pub(crate) fn residency(regions: &[Arc<Region>], shared: &WorldState, at: Duration) {
     for seen in residency::check(regions, shared) {
         shared.trace.violated(&residency::IS, at, seen);
     }

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use exequatur_audit::{
-    AuditRecord, Border, Event, EventKind, ExportedEvent, Gap, Loss, LossCause, PublicRecord,
-    TokenAuthorized,
+    AuditRecord, AuthorizedToken, Border, Event, EventKind, ExportedEvent, Gap, Loss, LossCause,
+    PublicRecord,
 };
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_verify::jose::KeyId;
@@ -99,8 +99,8 @@ fn token_events() -> Vec<Event> {
 }
 
 /// Returns the data of a token with these claims.
-pub(crate) fn authorized(claims: &[&str]) -> TokenAuthorized {
-    TokenAuthorized {
+pub(crate) fn authorized(claims: &[&str]) -> AuthorizedToken {
+    AuthorizedToken {
         token_id: "t1".to_owned(),
         home: None,
         client: Arc::<str>::from("orders-gateway"),

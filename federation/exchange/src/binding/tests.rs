@@ -212,7 +212,7 @@ fn a_nonce_is_of_this_region_and_not_old() {
 #[test]
 fn a_bound_token_requires_proof_of_its_key() {
     let key = proved(&json!({}), &json!({})).unwrap().unwrap();
-    let bound = |cnf: Value| Bound::from_claims(json!({"cnf": cnf}).as_object().unwrap());
+    let bound = |cnf: Value| KeyBinding::from_claims(json!({"cnf": cnf}).as_object().unwrap());
     let ours = bound(key.confirmation.to_claim());
     assert!(ours.is_held(Some(&key)) && !ours.is_held(None));
     assert!(!bound(json!({"jkt": "other"})).is_held(Some(&key)));
@@ -225,7 +225,7 @@ fn a_bound_token_requires_proof_of_its_key() {
     ] {
         assert!(!bound(other.clone()).is_held(Some(&key)), "{other}");
     }
-    assert!(Bound::from_claims(&Map::new()).is_held(None));
+    assert!(KeyBinding::from_claims(&Map::new()).is_held(None));
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn a_token_that_is_bound_to_a_certificate_is_its_holders_and_sent_as_a_bearers()
     };
     let claim = of(1).confirmation.to_claim();
     assert_eq!(claim, json!({"x5t#S256": base64url(&[1; 32])}));
-    let bound = Bound::from_claims(json!({"cnf": claim}).as_object().unwrap());
+    let bound = KeyBinding::from_claims(json!({"cnf": claim}).as_object().unwrap());
     assert!(bound.is_held(Some(&of(1))) && !bound.is_held(Some(&of(2))) && !bound.is_held(None));
     assert_eq!(token_type(bound.to()), "Bearer");
     let key = proved(&json!({}), &json!({})).unwrap().unwrap();

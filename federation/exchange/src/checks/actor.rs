@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     party::{KnownParty, Pseudonyms},
-    verified::{Admitted, SUBJECT_BYTES_MAX},
+    verified::{AdmittedToken, SUBJECT_BYTES_MAX},
 };
 
 /// Longest accepted chain of actors. Longer chains are refused, not truncated.
@@ -27,8 +27,8 @@ const IDENTIFYING: [&str; 3] = ["azp", "client_id", "sub"];
 /// party of another issuer with the same name is a different party.
 pub(crate) fn check_may_act(
     client: &Client,
-    subject: &Admitted<'_>,
-    actor: Option<&Admitted<'_>>,
+    subject: &AdmittedToken<'_>,
+    actor: Option<&AdmittedToken<'_>>,
 ) -> Result<(), Refusal> {
     let Some(may_act) = subject.token.claims().members().get("may_act") else { return Ok(()) };
     let Some(actor) = actor else { return check_client(client, subject.upstream, may_act) };
@@ -71,7 +71,7 @@ fn names(may_act: &Value, issuer: &str, is_same: bool, is: impl Fn(&str, &str) -
 
 /// Returns whether a member of `may_act` matches the actor. An unknown member never matches,
 /// because it may be a restriction.
-fn actor_is(actor: &Admitted<'_>, name: &str, wanted: &str) -> bool {
+fn actor_is(actor: &AdmittedToken<'_>, name: &str, wanted: &str) -> bool {
     match name {
         "sub" => actor.token.claims().members().get("sub").and_then(Value::as_str) == Some(wanted),
         "client_id" | "azp" => actor.authorized_party() == Some(wanted),
@@ -97,8 +97,8 @@ impl Actors {
     /// Returns the actors of a token for a global token: the actor token's party or the delegating
     /// client, and the actors that the subject token names.
     pub(crate) fn for_exchange(
-        subject: &Admitted<'_>,
-        actor: Option<&Admitted<'_>>,
+        subject: &AdmittedToken<'_>,
+        actor: Option<&AdmittedToken<'_>>,
         client: Option<&ClientId>,
     ) -> Result<Self, Refusal> {
         let latest = match (actor, client) {
@@ -167,7 +167,7 @@ impl Actors {
 }
 
 /// Returns the actor that a member `act` of a global token names, by its name at the provider.
-fn named_actor(subject: &Admitted<'_>, act: &Value) -> Option<KnownParty> {
+fn named_actor(subject: &AdmittedToken<'_>, act: &Value) -> Option<KnownParty> {
     let members = act.as_object()?;
     let text = |name: &str| match members.get(name) {
         None => Some(None),

@@ -10,7 +10,7 @@ use exequatur_policy::{claims::GlobalClaims, region_policy::Resource, trust::Ups
 use exequatur_verify::jose::numeric_date;
 use serde_json::{Map, Value};
 
-use crate::{token::Authentication, verified::Admitted};
+use crate::{token::Authentication, verified::AdmittedToken};
 
 /// The required authentication.
 #[derive(Clone, Copy)]
@@ -32,7 +32,7 @@ pub(crate) struct Login<'a> {
 
 impl<'a> Login<'a> {
     /// Returns the login that a global token describes.
-    pub(crate) fn from_subject_token(subject: &'a Admitted<'_>) -> Self {
+    pub(crate) fn from_subject_token(subject: &'a AdmittedToken<'_>) -> Self {
         Self::from_claims(subject.upstream, subject.token.claims())
     }
 
@@ -74,7 +74,7 @@ impl<'a> Login<'a> {
 
 /// Returns the names of the claims about the login that a global token has, but that cannot be read.
 pub(crate) fn unreadable_claims(
-    subject: &Admitted<'_>,
+    subject: &AdmittedToken<'_>,
     now: UnixTime,
 ) -> impl Iterator<Item = &'static str> {
     let (upstream, claims) = (subject.upstream, subject.token.claims());

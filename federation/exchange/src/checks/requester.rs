@@ -9,7 +9,7 @@ use exequatur_policy::{claims::Pointer, client::BoundSubject};
 
 use crate::{
     authenticate::AuthenticatedClient, cause, checks::TokenTarget, context::IssueContext,
-    verified::Admitted,
+    verified::AdmittedToken,
 };
 
 /// The cause for a token that is bound to a key which the request does not prove.
@@ -18,7 +18,7 @@ const UNPROVED: &str = "`cnf` binds the token to a key that the request does not
 /// Checks that the client may use a subject token.
 pub(crate) fn check_subject(
     context: &IssueContext<'_>,
-    subject: &Admitted<'_>,
+    subject: &AdmittedToken<'_>,
 ) -> Result<(), Refusal> {
     check(context.client, subject)?;
     if may_use_bound(context, subject) {
@@ -30,7 +30,10 @@ pub(crate) fn check_subject(
 
 /// Checks that the client may use an actor token. If the token is bound to a key, the actor itself
 /// must prove the key.
-pub(crate) fn check_actor(context: &IssueContext<'_>, actor: &Admitted<'_>) -> Result<(), Refusal> {
+pub(crate) fn check_actor(
+    context: &IssueContext<'_>,
+    actor: &AdmittedToken<'_>,
+) -> Result<(), Refusal> {
     check(context.client, actor)?;
     let is_held = actor.bound.is_held(context.proved);
     if is_held { Ok(()) } else { Err(refusal::ACTOR_TOKEN_BOUND.because(UNPROVED)) }
@@ -44,7 +47,7 @@ pub(crate) fn check_actor(context: &IssueContext<'_>, actor: &Admitted<'_>) -> R
 /// Connect Core section 3.1.3.7). The other audiences may only read it.
 pub(crate) fn check(
     client: &AuthenticatedClient<'_>,
-    admitted: &Admitted<'_>,
+    admitted: &AdmittedToken<'_>,
 ) -> Result<(), Refusal> {
     let Some(names) = client.client().upstream_ids.at(&admitted.upstream.name) else {
         return Ok(());
@@ -68,7 +71,7 @@ pub(crate) fn check(
 /// gateway cannot prove the keys of other clients that send it their tokens. If the policy allows
 /// it, the gateway may use tokens for its own audience, provided that it proves a key of its own
 /// and does not authenticate with a secret or a bearer token.
-fn may_use_bound(context: &IssueContext<'_>, subject: &Admitted<'_>) -> bool {
+fn may_use_bound(context: &IssueContext<'_>, subject: &AdmittedToken<'_>) -> bool {
     let client = context.client.client();
     let is_recipient = || {
         let Some(names) = client.upstream_ids.at(&subject.upstream.name) else { return false };

@@ -17,7 +17,7 @@ use crate::{
     party::{Identity, digests},
     revocation::{Login, RevocationStatus},
     token::RegionalToken,
-    verified::Admitted,
+    verified::AdmittedToken,
 };
 
 /// Clock slack for a login of which only the token's issue time is known, because the provider
@@ -27,7 +27,7 @@ const UNTIMED_SLACK: Ttl = Ttl::from_seconds(60);
 /// Checks the client, and the parties: the subject and the actor.
 pub(crate) fn check<'a, 'policy: 'a>(
     context: &IssueContext<'_>,
-    parties: impl IntoIterator<Item = &'a Admitted<'policy>>,
+    parties: impl IntoIterator<Item = &'a AdmittedToken<'policy>>,
 ) -> Result<(), Refusal> {
     let IssueContext { policy, client, now, status, revocations, .. } = *context;
     let here = policy.region_number;
@@ -105,7 +105,11 @@ pub(crate) fn check_border(
 }
 
 /// Returns the revocation status of a party's login, under every version of the digest key.
-fn login(context: &IssueContext<'_>, here: RegionNumber, party: &Admitted<'_>) -> RevocationStatus {
+fn login(
+    context: &IssueContext<'_>,
+    here: RegionNumber,
+    party: &AdmittedToken<'_>,
+) -> RevocationStatus {
     let (identity, time) = (Identity::from_token(party), login_time(party, context.now));
     let authenticated = UnixTime::from_seconds(time.seconds.into());
     let untimed = claim(party, "auth_time").is_none() && identity.session.is_none();
@@ -127,7 +131,7 @@ fn login(context: &IssueContext<'_>, here: RegionNumber, party: &Admitted<'_>) -
 /// Returns the time of a party's login. If the token does not state it, the token's age is used
 /// instead. A time that is required or stated, but is unreadable or in the future, counts as older
 /// than every logout and cut-off.
-pub(crate) fn login_time(party: &Admitted<'_>, now: UnixTime) -> LoginTime {
+pub(crate) fn login_time(party: &AdmittedToken<'_>, now: UnixTime) -> LoginTime {
     let stated = claim(party, "auth_time");
     let is_required = party.upstream.requires_login_time();
     let time = stated.or_else(|| claim(party, "iat").filter(|_| !is_required));
@@ -136,6 +140,6 @@ pub(crate) fn login_time(party: &Admitted<'_>, now: UnixTime) -> LoginTime {
     LoginTime { seconds, dates_session: stated.is_some() || party.session().is_none() }
 }
 
-fn claim<'p>(party: &'p Admitted<'_>, name: &str) -> Option<&'p Value> {
+fn claim<'p>(party: &'p AdmittedToken<'_>, name: &str) -> Option<&'p Value> {
     party.token.claims().members().get(name).filter(|value| !value.is_null())
 }

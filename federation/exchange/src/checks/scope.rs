@@ -4,7 +4,7 @@
 use exequatur_core::refusal::{self, Refusal, RefusalId};
 use exequatur_policy::trust::ScopeRule;
 
-use crate::{cause, verified::Admitted};
+use crate::{cause, verified::AdmittedToken};
 
 /// Maximum number of scopes in a request.
 const SCOPES_MAX: usize = 64;
@@ -66,7 +66,7 @@ pub(crate) fn is_named(name: &str, list: &str) -> bool {
 }
 
 /// Returns the target's scopes that the subject token carries.
-pub(crate) fn carried_scopes<'k>(known: &'k [String], subject: &Admitted<'_>) -> Vec<&'k str> {
+pub(crate) fn carried_scopes<'k>(known: &'k [String], subject: &AdmittedToken<'_>) -> Vec<&'k str> {
     let known = known.iter().map(String::as_str);
     let map = match &subject.upstream.scopes {
         ScopeRule::ByPolicy => return known.collect(),

@@ -30,7 +30,7 @@ use crate::{
     party::Pseudonyms,
     sealing,
     token::{Authentication, TokenKind},
-    verified::{Admitted, Party},
+    verified::{AdmittedToken, Party},
 };
 
 /// Lifetime of a border grant.
@@ -40,8 +40,8 @@ pub(crate) const GRANT_TTL: Ttl = Ttl::from_seconds(60);
 pub(crate) fn issue(
     context: &IssueContext<'_>,
     crossing: Crossing<'_>,
-    subject: Admitted<'_>,
-    actor: Option<Admitted<'_>>,
+    subject: AdmittedToken<'_>,
+    actor: Option<AdmittedToken<'_>>,
 ) -> Result<Authorization, Refusal> {
     let IssueContext { policy, pairwise, .. } = *context;
     let rule = crossing.rule;

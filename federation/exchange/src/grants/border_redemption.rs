@@ -14,7 +14,7 @@ use exequatur_ledger::{
     trailer::{Ancestor, Trailer},
 };
 use exequatur_policy::{
-    client::{ActsAs, Client},
+    client::{ActorMode, Client},
     freshness::DataScope,
     region_policy::{RegionPolicy, Resource},
     residency::{ImportRule, TransferPurpose},
@@ -25,8 +25,8 @@ use exequatur_verify::jose::{JwsError, UnverifiedJws};
 use serde_json::{Map, Value};
 
 use crate::{
-    authorization::{Authorization, Origin, Redeemed, TokenContent},
-    binding::Bound,
+    authorization::{Authorization, Origin, RedemptionOrigin, TokenContent},
+    binding::KeyBinding,
     cause,
     checks::{
         TokenTarget,
@@ -35,10 +35,10 @@ use crate::{
         requester, scope,
     },
     context::IssueContext,
-    foreign::{CLOCK_SLACK, ForeignToken, NotForeign},
+    foreign::{CLOCK_SLACK, ForeignToken, ForeignTokenError},
     grants::border_grant::GRANT_TTL,
     party::{KnownParty, Pseudonyms},
-    revocation::Revocable,
+    revocation::RevocableToken,
     seal::{SEALED_CLAIM, UnsealError},
     sealing,
     single_use::{Replay, replay_key},
@@ -76,8 +76,8 @@ pub(crate) fn accept<'a>(
     let verified = ForeignToken::verify_grant(&jws, policy, ledger, now);
     let token = verified.map_err(|error| {
         let id = match error {
-            NotForeign::KeyUnknown => refusal::REGION_KEY_UNKNOWN,
-            NotForeign::NoToken(_) => unacceptable,
+            ForeignTokenError::KeyUnknown => refusal::REGION_KEY_UNKNOWN,
+            ForeignTokenError::NoToken(_) => unacceptable,
         };
         id.because(error.to_string())
     })?;
@@ -110,8 +110,8 @@ pub(crate) fn accept<'a>(
         return Err(missing(SEALED_CLAIM));
     }
     let trailer = trailer.clone();
-    let revocable = Revocable::from_trailer(token.token().status(), &trailer);
-    let revocable = Revocable { issuer: Some(token.source()), ..revocable };
+    let revocable = RevocableToken::from_trailer(token.token().status(), &trailer);
+    let revocable = RevocableToken { issuer: Some(token.source()), ..revocable };
     if context.revocations.is_revoked(&revocable, now) {
         return Err(unacceptable.because("the grant, its login or its region is revoked"));
     }
@@ -182,8 +182,8 @@ impl Grant<'_> {
     }
 
     /// Returns the grant's data for the record.
-    fn redeemed(&self) -> Redeemed {
-        Redeemed {
+    fn redeemed(&self) -> RedemptionOrigin {
+        RedemptionOrigin {
             digest: self.digest,
             region: self.region.clone(),
             issuer: self.issuer.to_owned(),
@@ -202,7 +202,7 @@ pub(crate) fn redeem(
     let freshness = context.check_freshness(&resource.freshness, DataScope::Border)?;
     resource.permit_bearer(context.proved.is_some())?;
     let payload = grant.payload();
-    if !Bound::from_claims(payload).is_held(context.proved) {
+    if !KeyBinding::from_claims(payload).is_held(context.proved) {
         return Err(refusal::GRANT_BOUND.into());
     }
     // Tenants do not cross borders: clients and resources of a tenant accept no subject from
@@ -268,8 +268,8 @@ fn local_pseudonym(pseudonyms: &Pseudonyms<'_>, issuer: &str, name: &str) -> Str
 fn actors(client: &Client, grant: &Grant<'_>) -> Actors {
     let at_home = grant.payload().get("act").and_then(|act| act.get("sub")?.as_str());
     let client = match client.acts_as {
-        ActsAs::Subject => None,
-        ActsAs::Delegate => Some(&client.id),
+        ActorMode::Subject => None,
+        ActorMode::Delegate => Some(&client.id),
     };
     Actors::for_grant(client, grant.issuer, at_home)
 }

@@ -25,8 +25,8 @@ use exequatur_verify::jose::JwsError;
 use serde_json::Value;
 
 use crate::{
-    authorization::{Authorization, Called, Origin, TokenContent},
-    binding::Bound,
+    authorization::{Authorization, CallOrigin, Origin, TokenContent},
+    binding::KeyBinding,
     cause,
     checks::{
         Crossing, TokenTarget, actor,
@@ -44,7 +44,7 @@ use crate::{
     sealing,
     stored_subject::StoredSubject,
     token::{OpaqueToken, OpaqueUse, RegionalToken},
-    verified::{Presented, unreadable},
+    verified::{PresentedToken, unreadable},
 };
 
 /// A subject token that a region of the federation should have issued.
@@ -66,7 +66,7 @@ pub enum RegionalSubject {
 
 /// The parameters of an exchange of a token that a service has received.
 #[derive(Clone, Copy, Debug)]
-pub struct AskedCall<'policy> {
+pub struct RequestedCall<'policy> {
     /// The service that has received the token.
     caller: &'policy Resource,
     /// The rule that permits the call.
@@ -84,7 +84,7 @@ impl RegionalSubject {
         policy: &RegionPolicy,
         client: &Client,
         text: &str,
-        presented: &Presented,
+        presented: &PresentedToken,
     ) -> Option<Self> {
         // A client that has received no token learns nothing about it.
         let own = || {
@@ -99,12 +99,14 @@ impl RegionalSubject {
             return Some(Self::OtherKind);
         }
         let jws = match presented {
-            Presented::Read(Ok(jws)) => jws,
-            Presented::Read(Err(fault)) => {
+            PresentedToken::Read(Ok(jws)) => jws,
+            PresentedToken::Read(Err(fault)) => {
                 let has_no_targets = client.resources.is_empty() && client.transfers.is_empty();
                 return has_no_targets.then_some(Self::Unreadable(*fault));
             }
-            Presented::Introspected(_) | Presented::Known(_) | Presented::Verified(_) => {
+            PresentedToken::Introspected(_)
+            | PresentedToken::Known(_)
+            | PresentedToken::Verified(_) => {
                 return None;
             }
         };
@@ -142,7 +144,7 @@ impl RegionalSubject {
     }
 }
 
-impl AskedCall<'_> {
+impl RequestedCall<'_> {
     /// Returns the scope of the data that the request concerns.
     pub(crate) const fn data_scope(&self) -> DataScope {
         if self.is_visitor { DataScope::Border } else { DataScope::Resident }
@@ -157,7 +159,7 @@ pub(crate) fn precheck<'policy>(
     client: &Client,
     request: &ExchangeRequest,
     subject: &RegionalSubject,
-) -> Result<AskedCall<'policy>, Refusal> {
+) -> Result<RequestedCall<'policy>, Refusal> {
     let kind = request.subject_type()?;
     if request.actor_token_type.is_some() {
         return Err(refusal::ACTOR_TOKEN_TYPE_UNSUPPORTED.into());
@@ -182,7 +184,7 @@ pub(crate) fn precheck<'policy>(
         return Err(refusal::REQUESTED_TOKEN_TYPE_UNSUPPORTED.into());
     }
     let is_visitor = token.sealed().is_ok_and(|trailer| trailer.rule.is_some());
-    Ok(AskedCall { caller, call, target, is_visitor })
+    Ok(RequestedCall { caller, call, target, is_visitor })
 }
 
 fn not_received() -> Refusal {
@@ -262,7 +264,7 @@ struct Parent<'a> {
 /// Issues a token for the next service, or a border grant for the next region.
 pub(crate) fn issue(
     context: &IssueContext<'_>,
-    asked: AskedCall<'_>,
+    asked: RequestedCall<'_>,
     token: &RegionalToken,
     subject: Option<Box<StoredSubject>>,
 ) -> Result<Authorization, Refusal> {
@@ -305,7 +307,7 @@ pub(crate) fn issue(
 /// Checks that a token that is bound to a key does not become a bearer token. The service cannot
 /// prove the key of its caller, so it must authenticate with a key and prove one of its own.
 fn check_bound(context: &IssueContext<'_>, token: &RegionalToken) -> Result<(), Refusal> {
-    let is_bound = Bound::from_claims(token.payload()) != Bound::No;
+    let is_bound = KeyBinding::from_claims(token.payload()) != KeyBinding::No;
     let has_keys = context.client.client().has_key() && context.proved.is_some();
     if !is_bound || has_keys {
         return Ok(());
@@ -348,7 +350,7 @@ impl Parent<'_> {
     fn scope(
         &self,
         context: &IssueContext<'_>,
-        asked: &AskedCall<'_>,
+        asked: &RequestedCall<'_>,
         known: &[String],
     ) -> Result<String, Refusal> {
         let payload = self.token.payload();
@@ -368,7 +370,7 @@ impl Parent<'_> {
     }
 
     fn origin(&self, rule: Option<&TransferRule>) -> Origin {
-        Origin::Call(Box::new(Called {
+        Origin::Call(Box::new(CallOrigin {
             parent: self.token.token_id().to_owned(),
             txn: self.subject.txn,
             upstream: self.upstream.map(|upstream| upstream.name.clone()),
@@ -384,7 +386,7 @@ impl Parent<'_> {
 
 fn for_service(
     context: &IssueContext<'_>,
-    asked: &AskedCall<'_>,
+    asked: &RequestedCall<'_>,
     resource: &Resource,
     parent: &Parent<'_>,
 ) -> Result<Authorization, Refusal> {
@@ -422,7 +424,7 @@ fn for_service(
 
 fn for_region(
     context: &IssueContext<'_>,
-    asked: &AskedCall<'_>,
+    asked: &RequestedCall<'_>,
     crossing: Crossing<'_>,
     parent: &Parent<'_>,
 ) -> Result<Authorization, Refusal> {

@@ -8,4 +8,4 @@ pub(crate) mod identity_assertion;
 pub(crate) mod refresh_token;
 pub(crate) mod token_exchange;
 
-pub use call::{AskedCall, RegionalSubject};
+pub use call::{RegionalSubject, RequestedCall};

@@ -23,11 +23,11 @@ use crate::{
     authorization::{Authorization, Origin},
     binding::{Confirmation, ProvedKey},
     checks::{TokenTarget, requester},
-    context::{Drawn, IssueContext},
+    context::{IssueContext, LoginIds},
     grants::token_exchange::{self, Scopes},
-    revocation::Revocable,
+    revocation::RevocableToken,
     stored_login::{Continuation, EarlierUse, StoredLogin},
-    verified::{Admitted, Party, admit_kept},
+    verified::{AdmittedToken, Party, admit_kept},
 };
 
 /// The time in which a client that missed the response may repeat the request.
@@ -40,8 +40,8 @@ const UNACCEPTABLE: RefusalId = refusal::REFRESH_TOKEN_UNACCEPTABLE;
 pub(crate) fn keeps(
     context: &IssueContext<'_>,
     target: &TokenTarget<'_>,
-    subject: &Admitted<'_>,
-    actor: Option<&Admitted<'_>>,
+    subject: &AdmittedToken<'_>,
+    actor: Option<&AdmittedToken<'_>>,
 ) -> bool {
     let logs_out = !subject.upstream.logout_audience.is_empty();
     // Under a stale view, the login may already be revoked.
@@ -109,7 +109,7 @@ pub(crate) fn refresh(
     let (first, granted) = &login.granted;
     let is_first = *first == resource.id;
     let context = &IssueContext {
-        login: Some(Drawn { reference: login.reference, ..drawn }),
+        login: Some(LoginIds { reference: login.reference, ..drawn }),
         details: login.details.as_deref().filter(|_| is_first),
         ..*context
     };
@@ -134,9 +134,12 @@ pub(crate) fn refresh(
 }
 
 /// Checks a refresh token against the stored login.
-fn accept<'a>(context: &IssueContext<'a>, login: &StoredLogin) -> Result<Admitted<'a>, Refusal> {
+fn accept<'a>(
+    context: &IssueContext<'a>,
+    login: &StoredLogin,
+) -> Result<AdmittedToken<'a>, Refusal> {
     let IssueContext { policy, client, now, .. } = *context;
-    let first = Revocable::from_trailer(login.reference, &login.trailer);
+    let first = RevocableToken::from_trailer(login.reference, &login.trailer);
     // The policy may have become stricter since the login began.
     let refresh_for = client.client().refresh_for;
     let refresh_for = refresh_for

@@ -2,7 +2,7 @@
 
 use exequatur_core::refusal::Refusal;
 use exequatur_policy::{
-    client::ActsAs, freshness::DataScope, region_policy::Resource, trust::ScopeRule,
+    client::ActorMode, freshness::DataScope, region_policy::Resource, trust::ScopeRule,
 };
 use serde_json::Value;
 
@@ -18,7 +18,7 @@ use crate::{
     party::{KnownParty, Pseudonyms},
     sealing,
     stored_subject::StoredSubject,
-    verified::Admitted,
+    verified::AdmittedToken,
 };
 
 /// The limit on a token's scopes, in addition to those of the resource.
@@ -37,7 +37,7 @@ pub(crate) enum Scopes<'a> {
 pub(crate) fn issue_without_actor(
     context: &IssueContext<'_>,
     resource: &Resource,
-    subject: Admitted<'_>,
+    subject: AdmittedToken<'_>,
     scopes: Scopes<'_>,
 ) -> Result<Authorization, Refusal> {
     revocation_check::check(context, [&subject])?;
@@ -51,8 +51,8 @@ pub(crate) fn issue_without_actor(
 pub(crate) fn issue(
     context: &IssueContext<'_>,
     resource: &Resource,
-    subject: Admitted<'_>,
-    actor: Option<Admitted<'_>>,
+    subject: AdmittedToken<'_>,
+    actor: Option<AdmittedToken<'_>>,
     scopes: Scopes<'_>,
 ) -> Result<Authorization, Refusal> {
     let freshness = context.check_freshness(&resource.freshness, DataScope::Resident)?;
@@ -80,8 +80,8 @@ pub(crate) fn issue(
     let pseudonyms = Pseudonyms::for_resource(resource, context.pairwise);
     let client = context.client.client();
     let acting_client = match client.acts_as {
-        ActsAs::Delegate => Some(&client.id),
-        ActsAs::Subject => None,
+        ActorMode::Delegate => Some(&client.id),
+        ActorMode::Subject => None,
     };
     let actors = Actors::for_exchange(&subject, actor.as_ref(), acting_client)?;
     let target = TokenTarget::Resource(resource);
@@ -110,7 +110,7 @@ pub(crate) fn issue(
 
 /// Returns the authorization details in the global token; `None` if the policy alone decides what
 /// the provider's tokens permit.
-fn carried_details<'s>(subject: &'s Admitted<'_>) -> Option<&'s Value> {
+fn carried_details<'s>(subject: &'s AdmittedToken<'_>) -> Option<&'s Value> {
     match subject.upstream.scopes {
         ScopeRule::ByPolicy => None,
         ScopeRule::FromToken(_) => {

@@ -65,7 +65,7 @@ fn decided(
         to: BTreeMap::new(),
         from: BTreeMap::new(),
     };
-    let presented = Presented::Read(Ok(token));
+    let presented = PresentedToken::Read(Ok(token));
     let subject = TokenFacts { presented, keys: Some(IssuerKeys::Available(keys)) };
     let context = IssueContext {
         policy,
@@ -82,7 +82,7 @@ fn decided(
         key: &KeyId::new("k"),
         algorithm: Algorithm::Es256,
         pairwise: &PairwiseKey::new(&[7; 32]),
-        sealing: Sealing { keys: &seal, position: LedgerPosition::default() },
+        sealing: SealingContext { keys: &seal, position: LedgerPosition::default() },
         revocations: &RevocationView::default(),
     };
     Ok(decide(asked, GrantInput::Tokens { subject, actor: None }, context)?.token)

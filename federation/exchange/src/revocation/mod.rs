@@ -2,9 +2,9 @@
 
 mod clock_bounds;
 mod delivery_outcome;
+mod delta;
 mod lists;
 mod logout_retention;
-mod news;
 mod order;
 mod pending;
 mod reach;
@@ -15,9 +15,9 @@ mod view;
 
 pub use clock_bounds::{cut_off_time, past};
 pub use delivery_outcome::DeliveryOutcome;
+pub use delta::RevocationDelta;
 pub use lists::{ListStamp, ListView};
 pub(crate) use logout_retention::logout_reach;
-pub use news::News;
 pub use order::{
     BLOCK_MAX, OrderError, RevocationMode, RevocationTarget, RevokedParty, SESSION_CUTOFF_LIFETIME,
     TOKENS_CUTOFF_LIFETIME, order,
@@ -25,9 +25,10 @@ pub use order::{
 pub use pending::PendingRevocations;
 pub use reach::{homes, may_return};
 pub use revocable::{
-    Login, OwnedDigest, PERSON_CUTOFF_LIFETIME, Revocable, Revocation, RevocationStatus, ended_at,
+    Login, OwnedDigest, PERSON_CUTOFF_LIFETIME, RevocableToken, Revocation, RevocationStatus,
+    ended_at,
 };
 pub use revoke::{RevokeDecision, bare_token, revoke};
-pub use unrevocable::Unrevocable;
+pub use unrevocable::NotRevocableError;
 pub(crate) use unrevocable::is_other_region;
 pub use view::RevocationView;

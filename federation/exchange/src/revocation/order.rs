@@ -24,7 +24,7 @@ use exequatur_policy::{
 use exequatur_verify::status_list::{ListId, StatusReference};
 
 use super::{
-    PERSON_CUTOFF_LIFETIME, Revocation, Unrevocable,
+    NotRevocableError, PERSON_CUTOFF_LIFETIME, Revocation,
     logout_retention::{TOKEN_LIFETIME_MAX, hours},
 };
 use crate::{
@@ -123,7 +123,7 @@ pub enum OrderError {
     )]
     UnknownUpstream,
     #[error(transparent)]
-    Unrevocable(#[from] Unrevocable),
+    Unrevocable(#[from] NotRevocableError),
 }
 
 impl fmt::Debug for RevokedParty<'_> {
@@ -259,7 +259,7 @@ pub fn order(
         RevocationTarget::Key(..) | RevocationTarget::Region(_) => {
             return Err(OrderError::UnknownRegion);
         }
-        RevocationTarget::TokenText(_) => return Err(Unrevocable::Unknown.into()),
+        RevocationTarget::TokenText(_) => return Err(NotRevocableError::Unknown.into()),
     })
 }
 

@@ -9,12 +9,12 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_ledger::{
-    BlockId, LedgerPosition, Mode, Revoke, Sharded, Spread, StatusTarget, Target,
+    BlockId, LedgerPosition, Mode, Revoke, ShardedMap, Spread, StatusTarget, Target,
 };
 use exequatur_verify::status_list::{ListId, StatusReference};
 use roaring::RoaringBitmap;
 
-use super::{Login, News, Revocable, Revocation, RevocationStatus, ended_at};
+use super::{Login, RevocableToken, Revocation, RevocationDelta, RevocationStatus, ended_at};
 
 /// A set of pending revocations.
 #[derive(Clone, Debug, Default)]
@@ -22,7 +22,7 @@ pub struct PendingRevocations {
     lists: BTreeMap<ListId, Arc<MarkedList>>,
     /// All revocations except those of single tokens. Several requests may cause the same
     /// revocation, and each one is kept.
-    cuts: Sharded<CutKey, Vec<Mark>>,
+    cuts: ShardedMap<CutKey, Vec<Mark>>,
 }
 
 /// The target of a cut-off. Keys are spread over the parts of the map by the random bytes of their
@@ -149,7 +149,7 @@ impl PendingRevocations {
     /// Returns whether one of these revocations covers a token that `issuer` issued. Without an
     /// `issuer`, revocations of whole lists are left out.
     #[must_use]
-    pub fn cover(&self, token: &Revocable<'_>, issuer: Option<RegionNumber>) -> bool {
+    pub fn cover(&self, token: &RevocableToken<'_>, issuer: Option<RegionNumber>) -> bool {
         if self.is_empty() {
             return false;
         }
@@ -212,14 +212,14 @@ impl PendingRevocations {
 
     /// Returns the tokens that these revocations may concern.
     #[must_use]
-    pub fn delta(&self) -> News {
-        let mut news = News::default();
+    pub fn delta(&self) -> RevocationDelta {
+        let mut news = RevocationDelta::default();
         self.add_news(&Self::default(), &mut news);
         news
     }
 
     /// Adds the revocations that are not in `before`.
-    pub(super) fn add_news(&self, before: &Self, news: &mut News) {
+    pub(super) fn add_news(&self, before: &Self, news: &mut RevocationDelta) {
         for (CutKey { target, .. }, marks, before) in self.cuts.changed_since(&before.cuts) {
             let is_known = |mark| before.is_some_and(|before| before.contains(mark));
             if marks.iter().all(is_known) {
@@ -307,7 +307,7 @@ impl FromIterator<Revoke> for PendingRevocations {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_core::fixed::Fixed;
+    use exequatur_core::fixed::FixedBytes;
 
     use super::*;
 
@@ -318,7 +318,7 @@ mod tests {
         for (place, byte) in digest.iter_mut().zip(number.to_le_bytes()) {
             *place = byte;
         }
-        let (owner, target) = (RegionNumber::new(1).unwrap(), Target::Session(Fixed(digest)));
+        let (owner, target) = (RegionNumber::new(1).unwrap(), Target::Session(FixedBytes(digest)));
         let expires_at = UnixTime::from_seconds(number.into());
         Revoke { owner, target, mode: Mode::Cutoff, expires_at }
     }

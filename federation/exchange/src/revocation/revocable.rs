@@ -1,7 +1,7 @@
 //! The attributes of a token or a login that a revocation can match.
 
 use exequatur_core::{
-    fixed::Fixed,
+    fixed::FixedBytes,
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
@@ -20,7 +20,7 @@ use exequatur_verify::status_list::StatusReference;
 pub const PERSON_CUTOFF_LIFETIME: Ttl = Ttl::from_seconds(400 * 24 * 3_600 - 3_600);
 
 /// The digest of a person or session, with the region that owns it.
-pub type OwnedDigest = (RegionNumber, Fixed<16>);
+pub type OwnedDigest = (RegionNumber, FixedBytes<16>);
 
 /// One revoked token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub struct Revocation {
 /// All attributes of a token that a revocation can match. Unknown attributes are `None` or empty,
 /// and an unknown `position` is the default one, which every cut-off covers.
 #[derive(Clone, Copy, Debug)]
-pub struct Revocable<'a> {
+pub struct RevocableToken<'a> {
     /// The region that issued the token; `None` for this region.
     pub issuer: Option<RegionNumber>,
     /// The token's status list index.
@@ -56,7 +56,7 @@ pub struct Revocable<'a> {
     pub ancestors: &'a [Ancestor],
 }
 
-impl<'a> Revocable<'a> {
+impl<'a> RevocableToken<'a> {
     /// Describes a token of this region of which only the status list index is known.
     #[must_use]
     pub const fn from_status(status: StatusReference) -> Self {
@@ -76,7 +76,7 @@ impl<'a> Revocable<'a> {
     /// Describes a token of this region with its sealed data.
     #[must_use]
     pub fn from_trailer(status: StatusReference, trailer: &'a Trailer) -> Self {
-        let owned = |digest: Option<Fixed<16>>| trailer.home.zip(digest);
+        let owned = |digest: Option<FixedBytes<16>>| trailer.home.zip(digest);
         Self {
             issuer: None,
             status,

@@ -5,7 +5,7 @@ use exequatur_core::{
     time::UnixTime,
 };
 
-use super::{Revocation, Unrevocable};
+use super::{NotRevocableError, Revocation};
 use crate::{authenticate::AuthenticatedClient, token::RegionalToken};
 
 /// The decision on a revocation request.
@@ -41,17 +41,17 @@ pub fn bare_token(text: &str) -> &str {
 #[must_use]
 pub fn revoke(
     caller: &AuthenticatedClient<'_>,
-    token: Result<&RegionalToken, Unrevocable>,
+    token: Result<&RegionalToken, NotRevocableError>,
     past: UnixTime,
 ) -> RevokeDecision {
     let token = match token {
         Ok(token) => token,
-        Err(Unrevocable::Unknown) => return RevokeDecision::Nothing,
+        Err(NotRevocableError::Unknown) => return RevokeDecision::Nothing,
         // A response of 200 would suggest that the token is revoked.
-        Err(Unrevocable::Elsewhere | Unrevocable::NoStatus) => {
+        Err(NotRevocableError::Elsewhere | NotRevocableError::NoStatus) => {
             return RevokeDecision::Refused(refusal::TOKEN_TYPE_NOT_REVOCABLE);
         }
-        Err(Unrevocable::Unconfirmed) => {
+        Err(NotRevocableError::Unconfirmed) => {
             return RevokeDecision::Refused(refusal::TOKEN_UNCONFIRMED);
         }
     };

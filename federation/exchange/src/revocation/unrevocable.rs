@@ -9,7 +9,7 @@ use crate::token::OpaqueOrigin;
 /// The reason why a text is not a token that this issuer can revoke.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum Unrevocable {
+pub enum NotRevocableError {
     #[error("another region or a provider may have issued the token: revoke it there")]
     Elsewhere,
     #[error(
@@ -29,7 +29,7 @@ pub enum Unrevocable {
     Unknown,
 }
 
-impl Unrevocable {
+impl NotRevocableError {
     /// Returns why a text cannot be revoked by the issuer `own`, as far as its form tells. `read` is
     /// the parsed text. Nothing is verified.
     #[must_use]

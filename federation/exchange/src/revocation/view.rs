@@ -18,8 +18,8 @@ use exequatur_ledger::{
 use exequatur_verify::status_list::{ListId, StatusReference};
 
 use super::{
-    ListView, Login, News, PendingRevocations, Revocable, RevocationStatus, ended_at,
-    lists::all_lists,
+    ListView, Login, PendingRevocations, RevocableToken, RevocationDelta, RevocationStatus,
+    ended_at, lists::all_lists,
 };
 
 /// All revocations that this node knows.
@@ -55,7 +55,7 @@ impl RevocationView {
     /// Returns whether a token is revoked: by its status list entry, by another attribute, through
     /// a token that it was derived from or the client of that token, or with its region.
     #[must_use]
-    pub fn is_revoked(&self, token: &Revocable<'_>, now: UnixTime) -> bool {
+    pub fn is_revoked(&self, token: &RevocableToken<'_>, now: UnixTime) -> bool {
         let issuer = token.issuer.or(self.own);
         if self.local.cover(token, issuer) || self.overlay.cover(token, issuer) {
             return true;
@@ -76,7 +76,7 @@ impl RevocationView {
     /// status list entry. Other regions read other digests of the person and the session, so they
     /// may learn of the revocation only by that entry.
     #[must_use]
-    pub fn lacks_entry(&self, token: &Revocable<'_>) -> bool {
+    pub fn lacks_entry(&self, token: &RevocableToken<'_>) -> bool {
         let StatusReference { list, index } = token.status;
         let has_entry = self
             .own_owner()
@@ -90,8 +90,8 @@ impl RevocationView {
 
     /// Returns the tokens that may have been revoked since `before` was the current view.
     #[must_use]
-    pub fn delta_since(&self, before: &Self) -> News {
-        let mut news = News::default();
+    pub fn delta_since(&self, before: &Self) -> RevocationDelta {
+        let mut news = RevocationDelta::default();
         news.add_agreed(&self.agreed, &before.agreed);
         self.local.add_news(&before.local, &mut news);
         self.overlay.add_news(&before.overlay, &mut news);
@@ -122,7 +122,7 @@ impl RevocationView {
     /// Returns the revocation status of the login behind a token, for further tokens. It is the
     /// status of all tokens that were issued for the login up to the token's ledger position.
     #[must_use]
-    pub fn login_status(&self, token: &Revocable<'_>, now: UnixTime) -> RevocationStatus {
+    pub fn login_status(&self, token: &RevocableToken<'_>, now: UnixTime) -> RevocationStatus {
         let subject = token.subject.map(|(owner, digest)| (owner, Target::Subject(digest)));
         let session = token.session.map(|(owner, digest)| (owner, Target::Session(digest)));
         let status = |(owner, target): (RegionNumber, Target)| {
@@ -286,7 +286,12 @@ impl RevocationView {
         self.agreed.owners.get(&owner)?.cut(target)
     }
 
-    fn covers_target(&self, owner: RegionNumber, target: &Target, token: &Revocable<'_>) -> bool {
+    fn covers_target(
+        &self,
+        owner: RegionNumber,
+        target: &Target,
+        token: &RevocableToken<'_>,
+    ) -> bool {
         let is_ended = |ended: EndedLogin| {
             ended.covers(token.position) && token.login.is_logged_out(target, ended.ended_at)
         };

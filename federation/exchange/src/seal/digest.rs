@@ -7,7 +7,7 @@
 use std::fmt;
 
 use aws_lc_rs::hmac;
-use exequatur_core::{fixed::Fixed, region::RegionNumber};
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
 use exequatur_ledger::trailer::{DIGEST_BYTES, SessionDigest, SubjectDigest};
 use exequatur_policy::subject::Subject;
 
@@ -54,7 +54,12 @@ impl DigestKey {
         self.tag(&[b"nonce", &time])
     }
 
-    fn digest(&self, label: &str, reader: RegionNumber, of: &Subject<'_>) -> Fixed<DIGEST_BYTES> {
+    fn digest(
+        &self,
+        label: &str,
+        reader: RegionNumber,
+        of: &Subject<'_>,
+    ) -> FixedBytes<DIGEST_BYTES> {
         let reader = reader.number().to_be_bytes();
         let tenant = of.tenant.unwrap_or_default();
         let parts: [&[u8]; 5] = [
@@ -64,7 +69,7 @@ impl DigestKey {
             tenant.as_bytes(),
             of.value.as_bytes(),
         ];
-        Fixed(self.tag(&parts))
+        FixedBytes(self.tag(&parts))
     }
 
     fn tag(&self, parts: &[&[u8]]) -> [u8; DIGEST_BYTES] {

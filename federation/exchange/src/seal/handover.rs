@@ -6,7 +6,7 @@
 //! pins, so it may be sent over any channel. This module neither seals nor opens keys.
 
 use exequatur_core::{
-    fixed::{Digest, Fixed, List},
+    fixed::{Digest, FixedBytes, List},
     region::RegionNumber,
     replicable,
 };
@@ -26,12 +26,12 @@ const STAND_IN_INFO_DOMAIN: &[u8] = b"exequatur stand-in keys\0";
 pub const STAND_IN_PIECES_MAX: usize = (1 + 32) * 2 + 1;
 
 /// An uncompressed point of P-256 (SEC 1 section 2.3.3), which is the form of HPKE public keys.
-pub type Point = Fixed<65>;
+pub type Point = FixedBytes<65>;
 
 replicable! {
     /// The signed content of a [`KeyOffer`].
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-    pub struct Offering {
+    pub struct OfferContent {
         /// SHA-256 of the federation's name.
         pub federation: Digest,
         /// The region that offers.
@@ -46,7 +46,7 @@ replicable! {
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub struct KeyOffer {
         /// The signed content.
-        pub offering: Offering,
+        pub offering: OfferContent,
         /// The signature of the region's identity key.
         pub signature: Signature,
     }
@@ -78,7 +78,7 @@ replicable! {
         /// The encapsulated key of HPKE.
         pub encapsulated: Point,
         /// The sealed 32 bytes of the key, with the tag.
-        pub sealed: Fixed<48>,
+        pub sealed: FixedBytes<48>,
     }
 }
 
@@ -103,7 +103,7 @@ replicable! {
         pub encapsulated: Point,
         /// The key for pseudonyms and every digest key, 32 bytes each, sealed, with the tag, in
         /// pieces.
-        pub sealed: List<Fixed<16>, STAND_IN_PIECES_MAX>,
+        pub sealed: List<FixedBytes<16>, STAND_IN_PIECES_MAX>,
     }
 }
 
@@ -120,7 +120,7 @@ replicable! {
 
 framed!(KeyOffer, KeyShare, StandInShare);
 
-impl Offering {
+impl OfferContent {
     /// Returns the bytes that the region's identity key signs.
     #[must_use]
     pub fn signing_bytes(&self) -> Vec<u8> {
@@ -130,7 +130,7 @@ impl Offering {
     /// Returns the digest that identifies the offered key in a handover.
     #[must_use]
     pub fn digest(&self) -> Digest {
-        Fixed(sha256(self.key.bytes()))
+        FixedBytes(sha256(self.key.bytes()))
     }
 }
 

@@ -16,7 +16,7 @@ mod tests;
 pub use block::{BLOCK_BYTES, KeyVersion, ReaderKey, TokenName};
 pub use digest::DigestKey;
 pub use handover::{
-    Handover, KeyOffer, KeyShare, Offering, Point, Route, STAND_IN_PIECES_MAX, StandInHandover,
+    Handover, KeyOffer, KeyShare, OfferContent, Point, Route, STAND_IN_PIECES_MAX, StandInHandover,
     StandInShare,
 };
 pub use keys::{SEALED_CLAIM, SEALED_READER_BYTES, SealError, SealKeys, Versions};

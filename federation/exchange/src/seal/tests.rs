@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use exequatur_core::{
-    fixed::{Fixed, List},
+    fixed::{FixedBytes, List},
     region::RegionNumber,
 };
 use exequatur_ledger::{
@@ -45,8 +45,8 @@ fn full() -> Trailer {
     Trailer {
         position: LedgerPosition { epoch: 0x0102_0304, index: 0x0506_0708_090a_0b0c },
         home: Some(region(0x0d0e)),
-        subject: Some(SubjectDigest::from_fixed(Fixed([0x5a; 16]))),
-        session: Some(SessionDigest::from_fixed(Fixed([0xa5; 16]))),
+        subject: Some(SubjectDigest::from_fixed(FixedBytes([0x5a; 16]))),
+        session: Some(SessionDigest::from_fixed(FixedBytes([0xa5; 16]))),
         login: LoginTime { seconds: 0x2526_2728, dates_session: true },
         client: ClientReference { region: Some(region(0x1112)), number: 0x1314_1516 },
         rule: Some(RuleReference { region: region(0x1718), number: 0x191a_1b1c }),
@@ -78,7 +78,7 @@ fn open(token: TokenName<'_>, claim: &Value) -> Result<Trailer, UnsealError> {
 
 fn hex<const N: usize>(text: &str) -> [u8; N] {
     let digits: String = text.split_whitespace().collect();
-    Fixed::<N>::from_hex(&digits).unwrap().0
+    FixedBytes::<N>::from_hex(&digits).unwrap().0
 }
 
 /// The files were made by another program from `federation/docs/token-exchange.md`.
@@ -185,7 +185,7 @@ fn what_is_no_list_of_whole_blocks_is_refused() {
 
 #[test]
 fn each_region_opens_its_own_block_and_no_other() {
-    let other = Trailer { subject: Some(SubjectDigest::from_fixed(Fixed([1; 16]))), ..full() };
+    let other = Trailer { subject: Some(SubjectDigest::from_fixed(FixedBytes([1; 16]))), ..full() };
     let others = BTreeMap::from([(region(9), other.clone())]);
     let source = keys(region(7));
     let claim = source.seal(TOKEN, &full(), &others).unwrap();
@@ -278,8 +278,8 @@ prop_compose! {
         Trailer {
             position: LedgerPosition { epoch: position.0, index: position.1 },
             home: RegionNumber::new(regions.0),
-            subject: digests.0.map(|bytes| SubjectDigest::from_fixed(Fixed(bytes))),
-            session: digests.1.map(|bytes| SessionDigest::from_fixed(Fixed(bytes))),
+            subject: digests.0.map(|bytes| SubjectDigest::from_fixed(FixedBytes(bytes))),
+            session: digests.1.map(|bytes| SessionDigest::from_fixed(FixedBytes(bytes))),
             login: LoginTime { seconds: login.0, dates_session: login.1 },
             client: ClientReference { region: RegionNumber::new(regions.1), number: client },
             rule: rule.map(rule_of),

@@ -15,9 +15,9 @@ use exequatur_policy::{
 use exequatur_verify::jose::{JwsError, UnverifiedJws};
 use serde_json::Value;
 
-use super::{Admitted, IssuerKeys, Party, at_home, party, signed_by};
+use super::{AdmittedToken, IssuerKeys, Party, at_home, party, signed_by};
 use crate::{
-    binding::Bound,
+    binding::KeyBinding,
     cause,
     single_use::{Replay, replay_key},
 };
@@ -63,7 +63,7 @@ pub(crate) fn admit_assertion<'a>(
     read: Result<UnverifiedJws, JwsError>,
     keys: Option<&IssuerKeys>,
     now: UnixTime,
-) -> Result<(Admitted<'a>, Replay), Refusal> {
+) -> Result<(AdmittedToken<'a>, Replay), Refusal> {
     let unacceptable = refusal::GRANT_UNACCEPTABLE;
     let jws = read.map_err(|fault| unacceptable.because(fault.to_string()))?;
     let upstream = policy.upstreams.get(jws.issuer().unwrap_or_default());
@@ -103,9 +103,9 @@ pub(crate) fn admit_assertion<'a>(
     at_home(policy, upstream, token.claims(), false)?;
     let party = party(upstream, token.claims(), false);
     let party: Party = party.map_err(|cause| unacceptable.because(cause))?;
-    let bound = Bound::from_claims(members);
+    let bound = KeyBinding::from_claims(members);
     let (kind, token) = (TokenType::Jwt, token.into());
-    Ok((Admitted { upstream, token, expires, party, kind, bound }, replay))
+    Ok((AdmittedToken { upstream, token, expires, party, kind, bound }, replay))
 }
 
 /// Returns the only text of a claim, which may be in an array.

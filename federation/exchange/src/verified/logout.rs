@@ -39,7 +39,7 @@ const AHEAD_MAX: Ttl = Ttl::from_seconds(300);
 /// A user who was logged out.
 pub struct Logout<'policy> {
     upstream: &'policy Upstream,
-    ended: Ended,
+    ended: LogoutScope,
     /// The time up to which logins end.
     at: UnixTime,
     /// The replay entry. A repeated token causes no further record and no further revocation.
@@ -48,7 +48,7 @@ pub struct Logout<'policy> {
     pub faults: Vec<LogoutFault>,
 }
 
-enum Ended {
+enum LogoutScope {
     /// One login session, and its user if the provider names them.
     Session(String, Option<String>),
     /// All login sessions of a user.
@@ -67,17 +67,19 @@ impl<'policy> Logout<'policy> {
             service: false,
         };
         match &self.ended {
-            Ended::Session(session, person) => {
+            LogoutScope::Session(session, person) => {
                 RevocationTarget::LoggedOut(party(session), person.as_deref(), self.at)
             }
-            Ended::Subject(person) => RevocationTarget::LoggedOutPerson(party(person), self.at),
+            LogoutScope::Subject(person) => {
+                RevocationTarget::LoggedOutPerson(party(person), self.at)
+            }
         }
     }
 
     /// Returns whether the logout names a session, but not its user.
     #[must_use]
     pub const fn names_only_session(&self) -> bool {
-        matches!(self.ended, Ended::Session(_, None))
+        matches!(self.ended, LogoutScope::Session(_, None))
     }
 
     /// Returns the provider.
@@ -252,9 +254,9 @@ fn accept<'policy>(
     let session = named("sid").filter(|_| reads(&upstream.profile.session, "/sid"));
     let subject = named("sub").filter(|_| reads(&upstream.profile.subject, "/sub"));
     let ended = match (session, subject) {
-        (Some(session), person) => Ended::Session(session, person.filter(|_| !is_outdated)),
+        (Some(session), person) => LogoutScope::Session(session, person.filter(|_| !is_outdated)),
         (None, Some(_)) if is_outdated => return Err(LogoutFault::Outdated),
-        (None, Some(person)) => Ended::Subject(person),
+        (None, Some(person)) => LogoutScope::Subject(person),
         (None, None) => return Err(LogoutFault::Nameless),
     };
     let faults = [

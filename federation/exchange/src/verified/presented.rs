@@ -11,7 +11,7 @@ use super::{IssuerKeys, VerifiedToken};
 #[derive(Clone, Debug)]
 pub struct TokenFacts {
     /// The token.
-    pub presented: Presented,
+    pub presented: PresentedToken,
     /// The keys of the issuer that the token claims; `None` if this region does not trust the
     /// issuer.
     pub keys: Option<IssuerKeys>,
@@ -19,7 +19,7 @@ pub struct TokenFacts {
 
 /// A token as a request presents it.
 #[derive(Clone, Debug)]
-pub enum Presented {
+pub enum PresentedToken {
     /// The parsed token, or the parsing error.
     Read(Result<UnverifiedJws, JwsError>),
     /// The token, if its signature was verified for this request: see [`Self::verified`].
@@ -30,7 +30,7 @@ pub enum Presented {
     Introspected(Option<Arc<VerifiedToken>>),
 }
 
-impl Presented {
+impl PresentedToken {
     /// Returns the issuer that the token claims, for looking up keys.
     #[must_use]
     pub fn issuer(&self) -> Option<&str> {

@@ -3,7 +3,7 @@
 
 use exequatur_core::refusal::{self, Refusal, RefusalCause, RefusalId};
 use exequatur_policy::trust::{TimeFault, Upstream};
-use exequatur_verify::jose::{JwsError, NotVerified};
+use exequatur_verify::jose::{JwsError, VerificationError};
 
 use super::TokenRole;
 use crate::cause;
@@ -43,11 +43,15 @@ impl Ids {
         id.because(fault.to_string())
     }
 
-    pub(super) fn signature_refusal(&self, fault: NotVerified, cause: RefusalCause) -> Refusal {
+    pub(super) fn signature_refusal(
+        &self,
+        fault: VerificationError,
+        cause: RefusalCause,
+    ) -> Refusal {
         let id = match fault {
-            NotVerified::Algorithm => self.algorithm,
-            NotVerified::KeyUnknown | NotVerified::Signature => self.untrusted,
-            NotVerified::TooManyKeys => self.key_ambiguous,
+            VerificationError::Algorithm => self.algorithm,
+            VerificationError::KeyUnknown | VerificationError::Signature => self.untrusted,
+            VerificationError::TooManyKeys => self.key_ambiguous,
         };
         id.because(cause)
     }

@@ -5,7 +5,7 @@ use exequatur_core::oauth::GRANT_CLIENT_CREDENTIALS;
 use exequatur_exchange::decision::GrantInput;
 use serde_json::{Value, json};
 
-use super::world::{Ask, FEDERATION, REGION, World, ada, with};
+use super::world::{FEDERATION, REGION, TestRequest, World, ada, with};
 
 const KNOWN: &str = "authorization_details = { export = { actions = [\"list\", \"read\"] } }\n";
 
@@ -17,7 +17,7 @@ fn world(scopes: &str, tables: &str) -> World {
     World::from_files(&(region + tables), FEDERATION)
 }
 
-fn asking<'w>(mut ask: Ask<'w>, details: &Value) -> Ask<'w> {
+fn asking<'w>(mut ask: TestRequest<'w>, details: &Value) -> TestRequest<'w> {
     ask.request.authorization_details = Some(details.to_string());
     ask
 }

@@ -25,7 +25,7 @@ use exequatur_ledger::{
 };
 use exequatur_policy::{
     client::ClientId,
-    freshness::{AsOf, Freshness, ViewFacts},
+    freshness::{Freshness, ViewCompleteness, ViewFacts},
     subject::Subject,
 };
 use exequatur_verify::jose::{KeyId, UnverifiedJws};
@@ -35,7 +35,7 @@ use super::{
     ledger::{self, region, revoke},
     sealed::numbered_federation,
     world::{
-        Ask, GLOBAL, ISSUER, REGION, US_ISSUER, World, ada, batch, jwks, read, seal_keys,
+        GLOBAL, ISSUER, REGION, TestRequest, US_ISSUER, World, ada, batch, jwks, read, seal_keys,
         signed_as_issued, signed_by, with,
     },
 };
@@ -145,11 +145,11 @@ impl Regions {
     }
 
     /// Returns the request of Ada's gateway for a border grant to `us-east`.
-    fn ask(&self) -> Ask<'_> {
+    fn ask(&self) -> TestRequest<'_> {
         self.ask_for(&person())
     }
 
-    fn ask_for(&self, claims: &Value) -> Ask<'_> {
+    fn ask_for(&self, claims: &Value) -> TestRequest<'_> {
         self.eu.ask(claims).to(&[], &[US_ISSUER])
     }
 
@@ -165,7 +165,7 @@ impl Regions {
         &self,
         client: &str,
         grant: &str,
-        change: impl FnOnce(&mut Ask<'_>),
+        change: impl FnOnce(&mut TestRequest<'_>),
     ) -> Result<Authorization, Refusal> {
         let mut ask = self.us.ask_with(grant).by_client(client);
         ask.request = ExchangeRequest {
@@ -352,7 +352,7 @@ fn a_stale_view_stops_transfers_in_both_directions() {
         boottime: std::time::Duration::from_secs(n),
         wall: std::time::Duration::from_secs(ledger::NOW + n),
     };
-    let stale = ViewFacts { now: seconds(30), as_of: AsOf::Probe(seconds(1)) };
+    let stale = ViewFacts { now: seconds(30), as_of: ViewCompleteness::Probe(seconds(1)) };
     assert_eq!(
         regions.eu.ask(&person()).with_view(stale).refusal(),
         "",

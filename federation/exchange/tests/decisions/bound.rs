@@ -10,7 +10,7 @@ use exequatur_exchange::{
 use exequatur_verify::jose::KeyId;
 use serde_json::{Value, json};
 
-use super::world::{Ask, FEDERATION, NOW, REGION, World, ada, with};
+use super::world::{FEDERATION, NOW, REGION, TestRequest, World, ada, with};
 
 pub(crate) fn key(thumbprint: &str) -> ProvedKey {
     let expires = UnixTime::from_seconds(NOW + 300);
@@ -18,7 +18,7 @@ pub(crate) fn key(thumbprint: &str) -> ProvedKey {
     ProvedKey { confirmation: Confirmation::Key(KeyId::new(thumbprint)), replay: Some(replay) }
 }
 
-fn proving<'w>(mut ask: Ask<'w>, thumbprint: &str) -> Ask<'w> {
+fn proving<'w>(mut ask: TestRequest<'w>, thumbprint: &str) -> TestRequest<'w> {
     ask.proved = Some(key(thumbprint));
     ask
 }

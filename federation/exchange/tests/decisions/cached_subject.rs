@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use exequatur_core::time::UnixTime;
-use exequatur_exchange::verified::{Presented, VerifiedToken};
+use exequatur_exchange::verified::{PresentedToken, VerifiedToken};
 use exequatur_verify::jose::Algorithm;
 use serde_json::json;
 
@@ -40,8 +40,8 @@ fn a_signature_can_be_verified_before_the_decision() {
     let read = || super::world::read(&super::world::signed(&ada()));
     let (own, other) = (&keys[GLOBAL], &jwks(&["next"]));
     assert!(read().is_signed_by(policy, own) && !read().is_signed_by(policy, other));
-    assert!(matches!(read().verified(policy, own), Presented::Verified(_)));
-    assert!(matches!(read().verified(policy, other), Presented::Read(Ok(_))));
+    assert!(matches!(read().verified(policy, own), PresentedToken::Verified(_)));
+    assert!(matches!(read().verified(policy, other), PresentedToken::Read(Ok(_))));
 }
 
 #[test]

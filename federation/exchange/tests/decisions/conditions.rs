@@ -5,14 +5,14 @@ use exequatur_policy::conditions::CallerAddress;
 use proptest::prelude::*;
 use serde_json::json;
 
-use super::world::{Ask, BANK, NOW, ORDERS, World, ada, with};
+use super::world::{BANK, NOW, ORDERS, TestRequest, World, ada, with};
 
 /// Returns the region with these policies as its only condition.
 fn with_policy(policies: &str) -> World {
     World::with(&format!("[[condition]]\nid = \"test\"\npolicies = '''\n{policies}\n'''\n"))
 }
 
-fn seconds(ask: &Ask<'_>) -> u64 {
+fn seconds(ask: &TestRequest<'_>) -> u64 {
     ask.decide().unwrap().token.expires.since(UnixTime::from_seconds(NOW))
 }
 

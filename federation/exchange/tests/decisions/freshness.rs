@@ -7,7 +7,7 @@ use exequatur_core::{
     time::Moment,
 };
 use exequatur_exchange::{introspection::judge_view, record::authorization_record};
-use exequatur_policy::freshness::{AsOf, Freshness, ViewFacts};
+use exequatur_policy::freshness::{Freshness, ViewCompleteness, ViewFacts};
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::{Value, json};
 
@@ -33,7 +33,7 @@ fn view_aged(seconds: u64) -> ViewFacts {
         boottime: Duration::from_secs(seconds),
         wall: Duration::from_secs(NOW + seconds),
     };
-    ViewFacts { now: moment(seconds), as_of: AsOf::Probe(moment(0)) }
+    ViewFacts { now: moment(seconds), as_of: ViewCompleteness::Probe(moment(0)) }
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn nothing_is_issued_when_local_mode_has_ended_or_was_never_allowed() {
     assert_eq!(world.ask(&ada()).with_view(view_aged(600)).refusal(), refused);
     assert!(world.ask(&ada()).to(&[BANK], &[]).with_view(view_aged(9)).decide().is_ok());
     assert_eq!(world.ask(&ada()).to(&[BANK], &[]).with_view(view_aged(10)).refusal(), refused);
-    let never = ViewFacts { as_of: AsOf::Never, ..view_aged(0) };
+    let never = ViewFacts { as_of: ViewCompleteness::Never, ..view_aged(0) };
     assert_eq!(world.ask(&ada()).with_view(never).refusal(), refused);
 }
 

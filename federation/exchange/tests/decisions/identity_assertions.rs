@@ -1,6 +1,6 @@
 //! Tests identity assertions of a provider as grants.
 
-use exequatur_core::{fixed::Fixed, oauth::GRANT_JWT_BEARER, refusal::Refusal};
+use exequatur_core::{fixed::FixedBytes, oauth::GRANT_JWT_BEARER, refusal::Refusal};
 use exequatur_exchange::{
     authorization::Authorization,
     binding::{Confirmation, ProvedKey},
@@ -13,7 +13,7 @@ use exequatur_verify::jose::UnverifiedJws;
 use serde_json::{Value, json};
 
 use super::world::{
-    Ask, GLOBAL, ISSUER, NOW, ORDERS, PARTNER, REGION, World, ada, jwks, signed_by, with,
+    GLOBAL, ISSUER, NOW, ORDERS, PARTNER, REGION, TestRequest, World, ada, jwks, signed_by, with,
 };
 
 const AGENT: &str = r#"
@@ -48,7 +48,7 @@ fn redeemed(
 ) -> Result<Authorization, Refusal> {
     let issuer = claims["iss"].as_str().unwrap();
     let assertion = UnverifiedJws::parse(&signed_by(issuer, header, claims));
-    let mut ask: Ask<'_> = world.ask(&ada()).by_client("agent");
+    let mut ask: TestRequest<'_> = world.ask(&ada()).by_client("agent");
     ask.request = ExchangeRequest {
         grant_type: GRANT_JWT_BEARER.to_owned(),
         resource: vec![ORDERS.to_owned()],
@@ -56,7 +56,7 @@ fn redeemed(
     };
     ask.proved = proved;
     let keys = Some(IssuerKeys::Available(jwks(&[issuer]).into()));
-    ask.decide_by(GrantInput::Grant { assertion, keys, ledger: &Ledger::new(Fixed([0; 32])) })
+    ask.decide_by(GrantInput::Grant { assertion, keys, ledger: &Ledger::new(FixedBytes([0; 32])) })
 }
 
 fn header() -> Value {

@@ -1,7 +1,7 @@
 //! Tests subject tokens that their provider introspects (RFC 7662). Only `active` is a required
 //! member of the response.
 
-use exequatur_exchange::verified::{NoAnswer, Presented, VerifiedToken};
+use exequatur_exchange::verified::{NoAnswer, PresentedToken, VerifiedToken};
 use serde_json::{Value, json};
 
 use super::world::{GLOBAL, NOW, PARTNER, World, ada, with};
@@ -25,7 +25,7 @@ fn read(world: &World, answer: &Value) -> Result<Option<VerifiedToken>, NoAnswer
 /// Returns the refusal of an exchange for which the provider sends this response.
 fn refusal(world: &World, answer: &Value) -> &'static str {
     let mut ask = world.ask(&ada());
-    ask.subject = Presented::Introspected(read(world, answer).unwrap().map(Into::into));
+    ask.subject = PresentedToken::Introspected(read(world, answer).unwrap().map(Into::into));
     ask.refusal()
 }
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::{
-    foreign::{ForeignToken, NotForeign},
+    foreign::{ForeignToken, ForeignTokenError},
     introspection::{Introspection, introspect, introspect_foreign},
     revocation::{PendingRevocations, Revocation, RevocationView},
     token::RegionalToken,
@@ -189,10 +189,10 @@ fn a_token_with_an_unknown_key_is_invalid_unless_the_key_may_be_new() {
         ForeignToken::verify(&jws.unwrap(), &world.policy, &ledger.ledger, now).unwrap_err()
     };
     for issued in [NOW, NOW - 120, NOW + 120] {
-        assert_eq!(found(issued), NotForeign::KeyUnknown, "{issued}");
+        assert_eq!(found(issued), ForeignTokenError::KeyUnknown, "{issued}");
     }
     // The key may have been deleted from the ledger since, and a stranger can make up any `kid`.
     for issued in [NOW - 200, NOW - 172_800, NOW + 200] {
-        assert!(matches!(found(issued), NotForeign::NoToken(_)), "{issued}");
+        assert!(matches!(found(issued), ForeignTokenError::NoToken(_)), "{issued}");
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::{
     revocation::{
-        PendingRevocations, Revocable, RevocationMode, RevocationTarget, RevocationView,
+        PendingRevocations, RevocableToken, RevocationMode, RevocationTarget, RevocationView,
         RevokedParty, ended_at, order,
     },
     seal::SealKeys,
@@ -143,7 +143,7 @@ fn a_logout_ends_what_it_names_and_what_the_person_has_from_tokens_without_a_ses
             let before = world.ask(&claims);
             let issued = before.issued();
             world.revocations = view_with(&revoked(&world, logout, NOW));
-            let token = Revocable::from_trailer(issued.status(), issued.sealed().unwrap());
+            let token = RevocableToken::from_trailer(issued.status(), issued.sealed().unwrap());
             let is_dead = world.revocations.is_revoked(&token, world.now);
             assert_eq!(is_dead, ends, "{logout} for a token of {claims}");
             let again = world.ask(&claims).refusal();

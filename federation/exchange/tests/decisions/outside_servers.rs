@@ -3,7 +3,7 @@
 //! accept them.
 
 use exequatur_core::{
-    fixed::Fixed,
+    fixed::FixedBytes,
     oauth::{GRANT_JWT_BEARER, TOKEN_TYPE_IDENTITY_ASSERTION, TokenType},
 };
 use exequatur_exchange::{
@@ -15,7 +15,8 @@ use exequatur_verify::jose::UnverifiedJws;
 use serde_json::{Value, json};
 
 use super::world::{
-    Ask, FEDERATION, ISSUER, NOW, ORDERS, REGION, World, ada, batch, jwks, signed_as_issued, with,
+    FEDERATION, ISSUER, NOW, ORDERS, REGION, TestRequest, World, ada, batch, jwks,
+    signed_as_issued, with,
 };
 
 const PAYROLL: &str = "https://login.payroll.example";
@@ -39,7 +40,7 @@ fn world() -> World {
     World::from_files(&(region + TRANSFER), FEDERATION)
 }
 
-fn asked<'w>(world: &'w World, claims: &Value) -> Ask<'w> {
+fn asked<'w>(world: &'w World, claims: &Value) -> TestRequest<'w> {
     let mut ask = world.ask(claims).to(&[], &[PAYROLL]);
     ask.request.requested_token_type = Some(TOKEN_TYPE_IDENTITY_ASSERTION.to_owned());
     ask
@@ -114,7 +115,11 @@ fn a_server_that_follows_the_draft_takes_it_once_for_that_client() {
         };
         let keys = Some(IssuerKeys::Available(jwks(&[ISSUER]).into()));
         let assertion = UnverifiedJws::parse(&assertion);
-        ask.decide_by(GrantInput::Grant { assertion, keys, ledger: &Ledger::new(Fixed([0; 32])) })
+        ask.decide_by(GrantInput::Grant {
+            assertion,
+            keys,
+            ledger: &Ledger::new(FixedBytes([0; 32])),
+        })
     };
     let Authorization { token, replays, .. } = redeemed("exequatur-eu").unwrap();
     assert_eq!((token.issuer.as_str(), token.scope.as_str()), (PAYROLL, "orders:read"));

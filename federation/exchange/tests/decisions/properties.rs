@@ -7,7 +7,7 @@ use exequatur_policy::subject::{PairwiseKey, Subject};
 use proptest::{prelude::*, sample::subsequence};
 use serde_json::{Map, Value, json};
 
-use super::world::{Ask, BANK, NOW, ORDERS, World, ada, batch, with};
+use super::world::{BANK, NOW, ORDERS, TestRequest, World, ada, batch, with};
 
 /// The value of every claim that no rule releases.
 const CANARY: &str = "kanarienvogel";
@@ -117,7 +117,7 @@ fn case() -> impl Strategy<Value = Case> {
 }
 
 impl Case {
-    fn ask<'w>(&self, world: &'w World) -> Ask<'w> {
+    fn ask<'w>(&self, world: &'w World) -> TestRequest<'w> {
         let mut ask = world.ask(&self.claims).to(&[self.resource], &[]);
         ask.request.scope.clone_from(&self.scope);
         ask

@@ -15,12 +15,12 @@ use exequatur_exchange::{
     request::ExchangeRequest,
     revocation::{PendingRevocations, RevocationView},
     stored_login::{EarlierUse, StoredLogin},
-    verified::Presented,
+    verified::PresentedToken,
 };
 use exequatur_ledger::{Mode, Revoke, StatusTarget, Target};
 use exequatur_policy::{
     client::ClientId,
-    freshness::{AsOf, ViewFacts},
+    freshness::{ViewCompleteness, ViewFacts},
 };
 use serde_json::{Map, Value, json};
 
@@ -28,7 +28,8 @@ use super::{
     bound::key,
     sealed::numbered_federation,
     world::{
-        Ask, BANK, NOW, ORDERS, REGION, US_ISSUER, World, ada, batch, exchanged, seal_keys, with,
+        BANK, NOW, ORDERS, REGION, TestRequest, US_ISSUER, World, ada, batch, exchanged, seal_keys,
+        with,
     },
 };
 
@@ -70,12 +71,15 @@ fn login(authorization: &Authorization) -> StoredLogin {
     authorization.continuation.clone().unwrap().login.unwrap()
 }
 
-fn refresh_login(ask: &Ask<'_>, stored: &Map<String, Value>) -> Result<Authorization, Refusal> {
+fn refresh_login(
+    ask: &TestRequest<'_>,
+    stored: &Map<String, Value>,
+) -> Result<Authorization, Refusal> {
     refresh_login_after(ask, stored, None)
 }
 
 fn refresh_login_after(
-    ask: &Ask<'_>,
+    ask: &TestRequest<'_>,
     stored: &Map<String, Value>,
     used: Option<EarlierUse>,
 ) -> Result<Authorization, Refusal> {
@@ -93,11 +97,11 @@ const fn used(at: u64, is_next_used: bool) -> EarlierUse {
 fn stale() -> ViewFacts {
     ViewFacts {
         now: Moment { boottime: std::time::Duration::from_secs(60), ..Moment::default() },
-        as_of: AsOf::Probe(Moment::default()),
+        as_of: ViewCompleteness::Probe(Moment::default()),
     }
 }
 
-fn asked<'w>(world: &'w World, client: &'w str) -> Ask<'w> {
+fn asked<'w>(world: &'w World, client: &'w str) -> TestRequest<'w> {
     let mut ask = world.ask(&json!({})).by_client(client);
     ask.request = ExchangeRequest {
         grant_type: GRANT_REFRESH_TOKEN.to_owned(),
@@ -145,7 +149,7 @@ fn a_client_goes_on_when_the_global_token_has_expired() {
 #[test]
 fn nothing_is_kept_where_the_policy_does_not_say_so() {
     let world = world();
-    let kept = |ask: Ask<'_>| ask.decide().unwrap().continuation.is_some();
+    let kept = |ask: TestRequest<'_>| ask.decide().unwrap().continuation.is_some();
     assert!(kept(world.ask(&ada()).by_client("keeper")));
     assert!(!kept(world.ask(&ada())), "another client");
     assert!(!kept(world.ask(&batch()).by_client("keeper")), "a service has its own credentials");
@@ -264,7 +268,8 @@ fn a_request_that_takes_a_refresh_token_back_and_one_that_returns_it_exclude_eac
 #[test]
 fn no_later_token_has_more_than_the_first_one() {
     let (now, later) = (world(), later());
-    let granted = |ask: &Ask<'_>, stored| refresh_login(ask, stored).map(|token| token.token.scope);
+    let granted =
+        |ask: &TestRequest<'_>, stored| refresh_login(ask, stored).map(|token| token.token.scope);
     let all = now.ask(&ada()).by_client("keeper").decide().unwrap().token.scope;
     let (one, other) = all.split_once(' ').unwrap();
     let narrowed = now.ask(&ada()).by_client("keeper").scope(one).decide().unwrap();
@@ -369,7 +374,7 @@ fn a_login_that_was_ended_and_a_policy_that_changed_end_it() {
     ask.request.resource = vec![BANK.to_owned()];
     assert_eq!(refusal(refresh_login(&ask, &stored)), "target_unknown");
     // The request contains no subject token.
-    assert!(matches!(ask.subject, Presented::Read(_)));
+    assert!(matches!(ask.subject, PresentedToken::Read(_)));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::{
-    revocation::{Revocation, RevokeDecision, Unrevocable, revoke},
+    revocation::{NotRevocableError, Revocation, RevokeDecision, revoke},
     token::{OpaqueOrigin, OpaqueToken, OpaqueUse, RegionalToken},
 };
 use exequatur_verify::jose::UnverifiedJws;
@@ -15,7 +15,7 @@ use super::{
 };
 
 fn decided(world: &World, caller: &str, token: Option<&RegionalToken>) -> RevokeDecision {
-    revoke(&world.client(caller), token.ok_or(Unrevocable::Unknown), world.now)
+    revoke(&world.client(caller), token.ok_or(NotRevocableError::Unknown), world.now)
 }
 
 fn refused(decision: &RevokeDecision) -> &'static str {
@@ -67,8 +67,12 @@ fn revoking_a_global_token_is_refused() {
     let about = |text: &str| {
         let read = UnverifiedJws::parse(text).unwrap();
         let own = OpaqueOrigin { region: region(1), home: region(1) };
-        let reason = Unrevocable::by_form(&world.policy, own, text, Some(&read));
-        revoke(&world.client("gateway-eu"), Err(reason.unwrap_or(Unrevocable::Unknown)), world.now)
+        let reason = NotRevocableError::by_form(&world.policy, own, text, Some(&read));
+        revoke(
+            &world.client("gateway-eu"),
+            Err(reason.unwrap_or(NotRevocableError::Unknown)),
+            world.now,
+        )
     };
     assert_eq!(refused(&about(&signed(&ada()))), "token_type_not_revocable");
     // A token of another region is refused too, because only that region knows the token's client.
@@ -86,7 +90,7 @@ fn revoking_a_global_token_is_refused() {
 fn an_opaque_token_of_another_issuer_is_told_from_an_unknown_one() {
     let world = World::from_files(REGION, &numbered_federation());
     let origin = |issuing, home| OpaqueOrigin { region: region(issuing), home: region(home) };
-    let elsewhere = Some(Unrevocable::Elsewhere);
+    let elsewhere = Some(NotRevocableError::Elsewhere);
     for (issuer, expected) in [
         (origin(1, 1), None),
         (origin(2, 2), elsewhere),
@@ -96,7 +100,8 @@ fn an_opaque_token_of_another_issuer_is_told_from_an_unknown_one() {
     ] {
         for used in [OpaqueUse::Access, OpaqueUse::Refresh] {
             let token = OpaqueToken::new(used, &issuer.mark([7; 32]));
-            let found = Unrevocable::by_form(&world.policy, origin(1, 1), token.as_str(), None);
+            let found =
+                NotRevocableError::by_form(&world.policy, origin(1, 1), token.as_str(), None);
             assert_eq!(found, expected, "{issuer:?}");
         }
     }

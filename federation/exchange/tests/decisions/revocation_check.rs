@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::{
     sealed::numbered,
-    world::{Ask, GLOBAL, NOW, World, ada, batch, seal_keys, with},
+    world::{GLOBAL, NOW, TestRequest, World, ada, batch, seal_keys, with},
 };
 
 fn here() -> RegionNumber {
@@ -57,7 +57,7 @@ fn revoke(world: &mut World, target: Target, mode: Mode, at: u64, decided: bool)
     world.revocations = RevocationView::alone(Arc::new(pending));
 }
 
-fn refused(ask: &Ask<'_>) -> Refusal {
+fn refused(ask: &TestRequest<'_>) -> Refusal {
     ask.decide().unwrap_err()
 }
 

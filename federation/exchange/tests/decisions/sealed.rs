@@ -19,7 +19,7 @@ use exequatur_verify::jose::{UnverifiedJws, from_base64url};
 use serde_json::{Map, Value, json};
 
 use super::world::{
-    Ask, FEDERATION, GLOBAL, ISSUER, POSITION, REGION, World, ada, batch, jwks, seal_keys,
+    FEDERATION, GLOBAL, ISSUER, POSITION, REGION, TestRequest, World, ada, batch, jwks, seal_keys,
     signed_by, with,
 };
 
@@ -168,8 +168,8 @@ fn windows(members: &Map<String, Value>) -> BTreeSet<Vec<u8>> {
 }
 
 /// Returns the names of equal members, and the windows that the other members have in common.
-fn common_parts(a: &Ask<'_>, b: &Ask<'_>) -> (Vec<String>, Vec<Vec<u8>>) {
-    let payload = |ask: &Ask<'_>| {
+fn common_parts(a: &TestRequest<'_>, b: &TestRequest<'_>) -> (Vec<String>, Vec<Vec<u8>>) {
+    let payload = |ask: &TestRequest<'_>| {
         let mut payload = ask.payload().as_object().unwrap().clone();
         // The URI contains the issuer, which is also a claim, and the id of the list.
         let uri = payload["status"]["status_list"]["uri"].take();

@@ -7,7 +7,8 @@ use exequatur_verify::{jose::UnverifiedJws, status_list::StatusReference};
 use serde_json::json;
 
 use super::world::{
-    Ask, ISSUER, ORDERS, US_ISSUER, World, ada, exchanged, jwks, seal_keys, signed_as_issued, with,
+    ISSUER, ORDERS, TestRequest, US_ISSUER, World, ada, exchanged, jwks, seal_keys,
+    signed_as_issued, with,
 };
 
 const THERE: &str = "https://us-east.id.example/for/eu-central";
@@ -57,7 +58,7 @@ fn nothing_is_begun_there_that_would_have_to_go_on_at_home() {
 #[test]
 fn neither_policy_takes_the_others_tokens_for_its_own() {
     let (home, away) = both();
-    let text = |ask: Ask<'_>| signed_as_issued(&ask.to(&[ORDERS], &[]).decide().unwrap());
+    let text = |ask: TestRequest<'_>| signed_as_issued(&ask.to(&[ORDERS], &[]).decide().unwrap());
     let token = UnverifiedJws::parse(&text(away.ask(&ada()))).unwrap();
     let keys = jwks(&[ISSUER, US_ISSUER, THERE]);
     for issuer in [ISSUER, US_ISSUER] {

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use exequatur_core::{fixed::Fixed, time::Ttl};
+use exequatur_core::{fixed::FixedBytes, time::Ttl};
 use exequatur_exchange::revocation::{
-    Login, News, PERSON_CUTOFF_LIFETIME, PendingRevocations, Revocable, RevocationStatus,
-    RevocationView,
+    Login, PERSON_CUTOFF_LIFETIME, PendingRevocations, RevocableToken, RevocationDelta,
+    RevocationStatus, RevocationView,
 };
 use exequatur_ledger::{
     BlockId, Command, LedgerPosition, Mode, Outcome, Revoke, RevokeRegion, Target, login_key,
@@ -17,9 +17,9 @@ use proptest::prelude::*;
 
 use super::ledger::{NOW, World, at, position_of, region, revoke, status};
 
-const PERSON: Fixed<16> = Fixed([7; 16]);
-const SESSION: Fixed<16> = Fixed([8; 16]);
-const OTHER: Fixed<16> = Fixed([9; 16]);
+const PERSON: FixedBytes<16> = FixedBytes([7; 16]);
+const SESSION: FixedBytes<16> = FixedBytes([8; 16]);
+const OTHER: FixedBytes<16> = FixedBytes([9; 16]);
 
 fn view(world: &World, own: u16, local: &PendingRevocations) -> RevocationView {
     let local = Arc::new(local.clone());
@@ -31,8 +31,8 @@ const fn reference(list: u64, index: u32) -> StatusReference {
 }
 
 /// Returns a token of region 1 with every attribute that a revocation can match.
-fn token(position: u64, ancestors: &[Ancestor]) -> Revocable<'_> {
-    Revocable {
+fn token(position: u64, ancestors: &[Ancestor]) -> RevocableToken<'_> {
+    RevocableToken {
         issuer: Some(region(1)),
         position: position_of(position),
         client: Some((region(1), 4)),
@@ -40,7 +40,7 @@ fn token(position: u64, ancestors: &[Ancestor]) -> Revocable<'_> {
         session: Some((region(2), SESSION)),
         rule: Some((region(2), 6)),
         ancestors,
-        ..Revocable::from_status(reference(5, 9))
+        ..RevocableToken::from_status(reference(5, 9))
     }
 }
 
@@ -92,8 +92,10 @@ fn is_revoked(view: &RevocationView, position: u64) -> bool {
     let ancestors = [ancestor(3, reference(11, 2), 21), ancestor(2, reference(12, 4), 7)];
     let whole = view.is_revoked(&token(position, &ancestors), at(NOW));
     // With fewer known attributes, a valid token never counts as revoked.
-    let reference_alone =
-        Revocable { position: position_of(position), ..Revocable::from_status(reference(5, 9)) };
+    let reference_alone = RevocableToken {
+        position: position_of(position),
+        ..RevocableToken::from_status(reference(5, 9))
+    };
     assert!(whole || !view.is_revoked(&reference_alone, at(NOW)));
     whole
 }
@@ -173,7 +175,7 @@ fn a_region_takes_its_tokens_and_what_was_derived_from_them_with_it() {
             "permanently"
         );
     }
-    let stranger = Revocable { issuer: Some(region(9)), ..token(u64::MAX, &[]) };
+    let stranger = RevocableToken { issuer: Some(region(9)), ..token(u64::MAX, &[]) };
     assert!(
         view(&World::new(3, 1), 1, &PendingRevocations::default()).is_revoked(&stranger, at(NOW))
     );
@@ -287,8 +289,8 @@ fn news_name_what_was_revoked_in_between() {
         (Target::Client(4), Mode::Cutoff, None),
         (Target::TransferRule(6), Mode::Block(BlockId::default()), None),
     ] {
-        let one = |key| News { everything: false, keys: [key].into() };
-        let expected = key.map_or_else(News::all_tokens, one);
+        let one = |key| RevocationDelta { everything: false, keys: [key].into() };
+        let expected = key.map_or_else(RevocationDelta::all_tokens, one);
         let mut world = World::new(3, 1);
         let mut pending = PendingRevocations::default();
         for target in [Target::Subject(OTHER), Target::Status(status(5, 8))] {
@@ -310,7 +312,7 @@ fn news_name_what_was_revoked_in_between() {
     let before = view(&world, 1, &PendingRevocations::default());
     world.propose(3, Command::RevokeRegion(RevokeRegion { region: region(3) }));
     let after = view(&world, 1, &PendingRevocations::default());
-    assert_eq!(after.delta_since(&before), News::all_tokens());
+    assert_eq!(after.delta_since(&before), RevocationDelta::all_tokens());
 }
 
 #[test]

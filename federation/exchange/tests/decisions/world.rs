@@ -11,9 +11,9 @@ use exequatur_core::{
 };
 use exequatur_exchange::{
     authenticate::{AuthenticatedClient, ClaimedKey, ClientCredentials, KeySource, authenticate},
-    authorization::{Authorization, Exchanged, Origin},
+    authorization::{Authorization, ExchangeOrigin, Origin},
     binding::ProvedKey,
-    context::{Drawn, IssueContext, Sealing},
+    context::{IssueContext, LoginIds, SealingContext},
     decision::{GrantInput, decide},
     grants::RegionalSubject,
     request::ExchangeRequest,
@@ -21,7 +21,7 @@ use exequatur_exchange::{
     revocation::RevocationView,
     seal::{DigestKey, ReaderKey, SealKeys, Versions},
     token::{OpaqueToken, OpaqueUse, RegionalToken, TokenId},
-    verified::{IssuerKeys, Presented, TokenFacts, VerifiedToken},
+    verified::{IssuerKeys, PresentedToken, TokenFacts, VerifiedToken},
 };
 use exequatur_fixtures::{keys::Key, region::RegionFiles, requests::Request};
 use exequatur_ledger::LedgerPosition;
@@ -134,12 +134,12 @@ impl World {
     }
 
     /// Returns a request of the gateway for a token for the orders service.
-    pub(crate) fn ask(&self, claims: &Value) -> Ask<'_> {
+    pub(crate) fn ask(&self, claims: &Value) -> TestRequest<'_> {
         self.ask_with(&signed(claims))
     }
 
     /// Returns the same request with an existing token.
-    pub(crate) fn ask_with(&self, token: &str) -> Ask<'_> {
+    pub(crate) fn ask_with(&self, token: &str) -> TestRequest<'_> {
         let request = ExchangeRequest {
             grant_type: GRANT_TOKEN_EXCHANGE.to_owned(),
             subject_token_type: TokenType::AccessToken.urn().to_owned(),
@@ -147,7 +147,7 @@ impl World {
             ..ExchangeRequest::default()
         };
         let subject = read(token);
-        Ask {
+        TestRequest {
             world: self,
             client: "gateway-eu",
             request,
@@ -180,7 +180,7 @@ impl World {
         ask.decide_as(&client, ask.tokens())
     }
 
-    fn facts(&self, presented: &Presented) -> TokenFacts {
+    fn facts(&self, presented: &PresentedToken) -> TokenFacts {
         let keys = presented.issuer().and_then(|issuer| self.keys.get(issuer));
         let keys = keys.map(|keys| IssuerKeys::Available(keys.clone().into()));
         TokenFacts { presented: presented.clone(), keys }
@@ -188,14 +188,14 @@ impl World {
 }
 
 /// A request, with everything that the decision reads.
-pub(crate) struct Ask<'w> {
+pub(crate) struct TestRequest<'w> {
     pub(crate) world: &'w World,
     pub(crate) client: &'w str,
     pub(crate) request: ExchangeRequest,
     /// The text of the subject token.
     pub(crate) text: String,
-    pub(crate) subject: Presented,
-    pub(crate) actor: Option<Presented>,
+    pub(crate) subject: PresentedToken,
+    pub(crate) actor: Option<PresentedToken>,
     /// The source of the token's random values: its `jti` and its index in a status list.
     pub(crate) drawn: u8,
     pub(crate) view: ViewFacts,
@@ -207,7 +207,7 @@ pub(crate) struct Ask<'w> {
     pub(crate) received: Option<RegionalSubject>,
 }
 
-impl<'w> Ask<'w> {
+impl<'w> TestRequest<'w> {
     pub(crate) const fn with_view(mut self, view: ViewFacts) -> Self {
         self.view = view;
         self
@@ -241,7 +241,7 @@ impl<'w> Ask<'w> {
     }
 
     pub(crate) fn known(mut self, token: std::sync::Arc<VerifiedToken>) -> Self {
-        self.subject = Presented::Known(token);
+        self.subject = PresentedToken::Known(token);
         self
     }
 
@@ -256,7 +256,7 @@ impl<'w> Ask<'w> {
 
     /// Returns the tokens, with the keys of their issuers.
     pub(crate) fn tokens(&self) -> GrantInput<'static> {
-        let facts = |token: &Presented| self.world.facts(token);
+        let facts = |token: &PresentedToken| self.world.facts(token);
         GrantInput::Tokens { subject: facts(&self.subject), actor: self.actor.as_ref().map(facts) }
     }
 
@@ -280,7 +280,7 @@ impl<'w> Ask<'w> {
             now: world.now,
             token_id: TokenId::new([self.drawn; 16]),
             status: StatusReference { list: ListId::new(7), index: 2 + u32::from(self.drawn) },
-            login: Some(Drawn {
+            login: Some(LoginIds {
                 reference: StatusReference { list: ListId::new(7), index: 1 },
                 refresh_tokens: &refresh_tokens,
             }),
@@ -290,7 +290,7 @@ impl<'w> Ask<'w> {
             key: &public_key(&world.policy.issuer).thumbprint(),
             algorithm: Algorithm::EdDsa,
             pairwise: &PairwiseKey::new(&[3; 32]),
-            sealing: Sealing { keys: &seal_keys(&world.policy), position: world.position },
+            sealing: SealingContext { keys: &seal_keys(&world.policy), position: world.position },
             revocations: &world.revocations,
         };
         decide(asked, grant_input, context)
@@ -317,7 +317,7 @@ impl<'w> Ask<'w> {
 }
 
 /// Returns the global token for which a token was issued.
-pub(crate) fn exchanged(authorization: &Authorization) -> &Exchanged {
+pub(crate) fn exchanged(authorization: &Authorization) -> &ExchangeOrigin {
     match &authorization.origin {
         Origin::Exchange(exchanged) => exchanged,
         Origin::Call(_) | Origin::Grant(_) | Origin::Own => panic!("no global token was exchanged"),
@@ -380,6 +380,6 @@ pub(crate) fn signed(claims: &Value) -> String {
     signed_by(claims["iss"].as_str().unwrap_or(GLOBAL), &json!({"typ": typ}), claims)
 }
 
-pub(crate) fn read(token: &str) -> Presented {
-    Presented::Read(UnverifiedJws::parse(token))
+pub(crate) fn read(token: &str) -> PresentedToken {
+    PresentedToken::Read(UnverifiedJws::parse(token))
 }

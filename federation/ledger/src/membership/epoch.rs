@@ -84,7 +84,7 @@ pub struct FollowerFacts<'a> {
 /// The reason why a node does not follow into the next epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum FollowRefused {
+pub enum FollowError {
     #[error("the notice is for epoch {epoch} of cluster {cluster}, which is not a later one")]
     NotLater { cluster: ClusterId, epoch: u32 },
     #[error("region {region} did not sign the notice of epoch {epoch}, or was revoked")]
@@ -138,33 +138,33 @@ impl FollowerFacts<'_> {
     ///
     /// # Errors
     /// Returns the reason why it stays.
-    pub fn may_follow(&self, notice: &EpochNotice) -> Result<(), FollowRefused> {
+    pub fn may_follow(&self, notice: &EpochNotice) -> Result<(), FollowError> {
         let EpochStart { cluster, epoch, region, founder, last, .. } = notice.start;
         if cluster != self.id.cluster || epoch <= self.id.epoch {
-            return Err(FollowRefused::NotLater { cluster, epoch });
+            return Err(FollowError::NotLater { cluster, epoch });
         }
         if !self.identity.is_some_and(|identity| notice.verify(&identity)) {
-            return Err(FollowRefused::Signature { region, epoch });
+            return Err(FollowError::Signature { region, epoch });
         }
         if notice.start.previous != self.genesis {
-            return Err(FollowRefused::OtherHistory { founder, epoch });
+            return Err(FollowError::OtherHistory { founder, epoch });
         }
         match self.given {
             Some(Ballot { yielding, .. }) if yielding.to != founder => {
                 let given = yielding.to;
-                return Err(FollowRefused::OtherCandidate { given, founder, epoch });
+                return Err(FollowError::OtherCandidate { given, founder, epoch });
             }
             Some(_) => {}
-            None if self.votes => return Err(FollowRefused::Votes { founder, epoch }),
+            None if self.votes => return Err(FollowError::Votes { founder, epoch }),
             None if self.leaderless < LEADERLESS_MIN => {
-                return Err(FollowRefused::HasLeader { founder, epoch });
+                return Err(FollowError::HasLeader { founder, epoch });
             }
             None => {}
         }
         match self.last {
             Some(own) if own > last => {
                 let (own, its) = (LogEnd::from_log_id(&own), LogEnd::from_log_id(&last));
-                Err(FollowRefused::HasMore { founder, epoch, own, its })
+                Err(FollowError::HasMore { founder, epoch, own, its })
             }
             Some(_) | None => Ok(()),
         }

@@ -2,7 +2,7 @@
 //! before HTTP/2. It proves the node's identity key on this connection and names its ledger.
 
 use exequatur_core::{
-    fixed::{Digest, Fixed},
+    fixed::{Digest, FixedBytes},
     region::RegionNumber,
     replicable,
 };
@@ -65,7 +65,7 @@ replicable! {
 replicable! {
     /// The reason why a node refuses a connection with another node.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-    pub enum HelloRefused {
+    pub enum HelloRefusal {
         /// The certificate names a different node or region than the greeting.
         Certificate,
         /// The other node is in another federation or epoch.
@@ -102,7 +102,7 @@ impl Greeting {
     /// Returns the bytes that the node's identity key signs on a connection. `channel` identifies
     /// the connection by exported keying material (RFC 8446 section 7.5).
     #[must_use]
-    pub fn signing_bytes(&self, end: End, channel: &Fixed<32>) -> Vec<u8> {
+    pub fn signing_bytes(&self, end: End, channel: &FixedBytes<32>) -> Vec<u8> {
         let end: u8 = match end {
             End::Initiator => 1,
             End::Responder => 2,
@@ -114,9 +114,9 @@ impl Greeting {
 impl Hello {
     /// Returns whether the proof is valid for this connection.
     #[must_use]
-    pub fn verify(&self, end: End, channel: &Fixed<32>) -> bool {
+    pub fn verify(&self, end: End, channel: &FixedBytes<32>) -> bool {
         self.key.verify(&self.greeting.signing_bytes(end, channel), &self.signature)
     }
 }
 
-framed!(Hello, HelloRefused);
+framed!(Hello, HelloRefusal);

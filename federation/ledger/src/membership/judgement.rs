@@ -3,16 +3,16 @@
 //!
 //! The decision is made once for each connection. Membership is checked again on every call.
 
-use exequatur_core::{fixed::Fixed, region::RegionNumber, replicable};
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber, replicable};
 use exequatur_verify::jose::from_base64url;
 use serde::{Deserialize, Serialize};
 
-use super::{End, Greeting, Hello, HelloRefused, NodeId};
+use super::{End, Greeting, Hello, HelloRefusal, NodeId};
 use crate::{IdentityKey, KeyThumbprint, Member};
 
 /// The node and region that a certificate names, after its chain was verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Certified {
+pub struct CertifiedNode {
     /// The region whose authority signed the certificate.
     pub region: RegionNumber,
     /// The node.
@@ -80,7 +80,7 @@ replicable! {
     /// The progress of a peer that a node has witnessed. An entry counts only if it was committed
     /// while the peer had it, because an uncommitted entry may be discarded.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-    pub struct Witnessed {
+    pub struct WitnessedProgress {
         /// The number of starts in the peer's last greeting.
         pub starts: u64,
         /// The highest committed index that the peer acknowledged as durable.
@@ -96,11 +96,11 @@ pub struct Judgement<'a> {
     /// The feature level in force.
     pub level: u16,
     /// The node and region in the peer's certificate.
-    pub certified: Certified,
+    pub certified: CertifiedNode,
     /// The membership of the peer.
     pub peer_status: PeerStatus,
     /// The progress of the peer that this node has witnessed.
-    pub witnessed: Witnessed,
+    pub witnessed: WitnessedProgress,
 }
 
 impl Judgement<'_> {
@@ -109,17 +109,22 @@ impl Judgement<'_> {
     ///
     /// # Errors
     /// Returns the reason of the first check that fails.
-    pub fn check(&self, hello: &Hello, end: End, channel: &Fixed<32>) -> Result<(), HelloRefused> {
+    pub fn check(
+        &self,
+        hello: &Hello,
+        end: End,
+        channel: &FixedBytes<32>,
+    ) -> Result<(), HelloRefusal> {
         let (theirs, own) = (&hello.greeting, self.own);
-        let certified = Certified { region: theirs.region, node: theirs.node };
+        let certified = CertifiedNode { region: theirs.region, node: theirs.node };
         let belongs = self.peer_status.belongs_to(theirs.region);
         let checks = [
-            (certified == self.certified, HelloRefused::Certificate),
-            ((theirs.cluster, theirs.epoch) == (own.cluster, own.epoch), HelloRefused::Cluster),
-            (theirs.genesis == own.genesis, HelloRefused::Genesis),
-            (theirs.to == own.node && theirs.node == own.to, HelloRefused::Recipient),
-            (belongs, HelloRefused::Member),
-            (self.has_common_level(theirs), HelloRefused::Level),
+            (certified == self.certified, HelloRefusal::Certificate),
+            ((theirs.cluster, theirs.epoch) == (own.cluster, own.epoch), HelloRefusal::Cluster),
+            (theirs.genesis == own.genesis, HelloRefusal::Genesis),
+            (theirs.to == own.node && theirs.node == own.to, HelloRefusal::Recipient),
+            (belongs, HelloRefusal::Member),
+            (self.has_common_level(theirs), HelloRefusal::Level),
         ];
         if let Some((_, refused)) = checks.iter().find(|(holds, _)| !holds) {
             return Err(*refused);
@@ -132,10 +137,10 @@ impl Judgement<'_> {
             PeerStatus::Stranger => false,
         };
         if !is_key || !hello.verify(end, channel) {
-            return Err(HelloRefused::Proof);
+            return Err(HelloRefusal::Proof);
         }
         // The loss of a node is remembered, so only the node itself may cause this refusal.
-        if self.has_forgotten(theirs) { Err(HelloRefused::RolledBack) } else { Ok(()) }
+        if self.has_forgotten(theirs) { Err(HelloRefusal::RolledBack) } else { Ok(()) }
     }
 
     fn has_common_level(&self, theirs: &Greeting) -> bool {
@@ -155,7 +160,7 @@ impl Judgement<'_> {
 pub fn thumbprint(key: &IdentityKey) -> Option<KeyThumbprint> {
     let text = key.to_public().ok()?.thumbprint();
     let bytes = from_base64url(text.as_str())?;
-    Some(Fixed(bytes.try_into().ok()?))
+    Some(FixedBytes(bytes.try_into().ok()?))
 }
 
 #[cfg(test)]
@@ -165,15 +170,15 @@ mod tests {
     use super::*;
     use crate::membership::{Build, LEVELS, LevelRange};
 
-    const CHANNEL: Fixed<32> = Fixed([9; 32]);
+    const CHANNEL: FixedBytes<32> = FixedBytes([9; 32]);
 
     struct Case {
         key: Ed25519KeyPair,
         theirs: Greeting,
         own: Greeting,
         peer_status: PeerStatus,
-        witnessed: Witnessed,
-        certified: Certified,
+        witnessed: WitnessedProgress,
+        certified: CertifiedNode,
         level: u16,
     }
 
@@ -186,16 +191,16 @@ mod tests {
     }
 
     fn identity(key: &Ed25519KeyPair) -> IdentityKey {
-        IdentityKey::Ed25519(Fixed(key.public_key().as_ref().try_into().unwrap()))
+        IdentityKey::Ed25519(FixedBytes(key.public_key().as_ref().try_into().unwrap()))
     }
 
     fn good() -> Case {
         let key = Ed25519KeyPair::generate().unwrap();
         let own = Greeting {
-            cluster: Fixed([1; 16]),
+            cluster: FixedBytes([1; 16]),
             epoch: 3,
-            genesis: Fixed([2; 32]),
-            policy: Fixed([3; 32]),
+            genesis: FixedBytes([2; 32]),
+            policy: FixedBytes([3; 32]),
             region: region(1),
             node: node(11),
             to: node(22),
@@ -218,23 +223,23 @@ mod tests {
             theirs,
             own,
             peer_status: member.into(),
-            witnessed: Witnessed { starts: 5, held: 70 },
-            certified: Certified { region: region(2), node: node(22) },
+            witnessed: WitnessedProgress { starts: 5, held: 70 },
+            certified: CertifiedNode { region: region(2), node: node(22) },
             level: 1,
         }
     }
 
     impl Case {
-        fn hello(&self, end: End, channel: &Fixed<32>) -> Hello {
+        fn hello(&self, end: End, channel: &FixedBytes<32>) -> Hello {
             let signature = self.key.sign(&self.theirs.signing_bytes(end, channel));
             Hello {
                 greeting: self.theirs,
                 key: identity(&self.key),
-                signature: Fixed(signature.as_ref().try_into().unwrap()),
+                signature: FixedBytes(signature.as_ref().try_into().unwrap()),
             }
         }
 
-        fn judge(&self, hello: &Hello) -> Result<(), HelloRefused> {
+        fn judge(&self, hello: &Hello) -> Result<(), HelloRefusal> {
             let judgement = Judgement {
                 own: &self.own,
                 level: self.level,
@@ -245,12 +250,12 @@ mod tests {
             judgement.check(hello, End::Initiator, &CHANNEL)
         }
 
-        fn verdict(&self) -> Result<(), HelloRefused> {
+        fn verdict(&self) -> Result<(), HelloRefusal> {
             self.judge(&self.hello(End::Initiator, &CHANNEL))
         }
     }
 
-    fn judge_changed(change: impl FnOnce(&mut Case)) -> Result<(), HelloRefused> {
+    fn judge_changed(change: impl FnOnce(&mut Case)) -> Result<(), HelloRefusal> {
         let mut case = good();
         change(&mut case);
         case.verdict()
@@ -264,10 +269,10 @@ mod tests {
     #[test]
     fn a_certificate_of_another_node_or_region_is_refused() {
         for (other_region, other_node) in [(1, 22), (2, 23)] {
-            let other = Certified { region: region(other_region), node: node(other_node) };
+            let other = CertifiedNode { region: region(other_region), node: node(other_node) };
             assert_eq!(
                 judge_changed(|case| case.certified = other),
-                Err(HelloRefused::Certificate)
+                Err(HelloRefusal::Certificate)
             );
         }
     }
@@ -275,33 +280,33 @@ mod tests {
     #[test]
     fn another_federation_and_another_epoch_of_it_are_refused() {
         assert_eq!(
-            judge_changed(|c| c.theirs.cluster = Fixed([8; 16])),
-            Err(HelloRefused::Cluster)
+            judge_changed(|c| c.theirs.cluster = FixedBytes([8; 16])),
+            Err(HelloRefusal::Cluster)
         );
-        assert_eq!(judge_changed(|c| c.theirs.epoch = 2), Err(HelloRefused::Cluster));
+        assert_eq!(judge_changed(|c| c.theirs.epoch = 2), Err(HelloRefusal::Cluster));
         assert_eq!(
-            judge_changed(|c| c.theirs.genesis = Fixed([8; 32])),
-            Err(HelloRefused::Genesis)
+            judge_changed(|c| c.theirs.genesis = FixedBytes([8; 32])),
+            Err(HelloRefusal::Genesis)
         );
     }
 
     #[test]
     fn a_node_with_another_policy_is_accepted() {
-        assert_eq!(judge_changed(|c| c.theirs.policy = Fixed([8; 32])), Ok(()));
+        assert_eq!(judge_changed(|c| c.theirs.policy = FixedBytes([8; 32])), Ok(()));
     }
 
     #[test]
     fn a_greeting_for_another_node_or_from_another_than_was_dialled_is_refused() {
-        assert_eq!(judge_changed(|c| c.theirs.to = node(12)), Err(HelloRefused::Recipient));
-        assert_eq!(judge_changed(|c| c.own.to = node(23)), Err(HelloRefused::Recipient));
+        assert_eq!(judge_changed(|c| c.theirs.to = node(12)), Err(HelloRefusal::Recipient));
+        assert_eq!(judge_changed(|c| c.own.to = node(23)), Err(HelloRefusal::Recipient));
     }
 
     #[test]
     fn who_is_no_member_or_one_of_another_region_is_refused() {
         let peer_status = |peer_status| judge_changed(|c| c.peer_status = peer_status);
-        let key = Fixed([1; 32]);
+        let key = FixedBytes([1; 32]);
         for refused in [PeerStatus::Stranger, Member { region: region(3), key }.into()] {
-            assert_eq!(peer_status(refused), Err(HelloRefused::Member), "{refused:?}");
+            assert_eq!(peer_status(refused), Err(HelloRefusal::Member), "{refused:?}");
         }
     }
 
@@ -310,8 +315,8 @@ mod tests {
         let mut case = good();
         case.peer_status = PeerStatus::Newcomer;
         assert_eq!(case.verdict(), Ok(()));
-        let replayed = case.hello(End::Initiator, &Fixed([10; 32]));
-        assert_eq!(case.judge(&replayed), Err(HelloRefused::Proof));
+        let replayed = case.hello(End::Initiator, &FixedBytes([10; 32]));
+        assert_eq!(case.judge(&replayed), Err(HelloRefusal::Proof));
     }
 
     #[test]
@@ -322,21 +327,21 @@ mod tests {
         };
         assert_eq!(judge_changed(|c| c.peer_status = whole(c)), Ok(()));
         let other = || Ed25519KeyPair::generate().unwrap();
-        assert_eq!(judge_changed(|c| c.key = other()), Err(HelloRefused::Proof));
+        assert_eq!(judge_changed(|c| c.key = other()), Err(HelloRefusal::Proof));
         let refused = judge_changed(|c| (c.peer_status, c.key) = (whole(c), other()));
-        assert_eq!(refused, Err(HelloRefused::Proof));
+        assert_eq!(refused, Err(HelloRefusal::Proof));
     }
 
     #[test]
     fn a_proof_of_another_connection_of_the_other_end_or_another_greeting_is_refused() {
         let case = good();
-        let replayed = case.hello(End::Initiator, &Fixed([10; 32]));
-        assert_eq!(case.judge(&replayed), Err(HelloRefused::Proof));
+        let replayed = case.hello(End::Initiator, &FixedBytes([10; 32]));
+        assert_eq!(case.judge(&replayed), Err(HelloRefusal::Proof));
         let mirrored = case.hello(End::Responder, &CHANNEL);
-        assert_eq!(case.judge(&mirrored), Err(HelloRefused::Proof));
+        assert_eq!(case.judge(&mirrored), Err(HelloRefusal::Proof));
         let mut changed = case.hello(End::Initiator, &CHANNEL);
         changed.greeting.flushed += 1;
-        assert_eq!(case.judge(&changed), Err(HelloRefused::Proof));
+        assert_eq!(case.judge(&changed), Err(HelloRefusal::Proof));
     }
 
     #[test]
@@ -344,14 +349,14 @@ mod tests {
         let old = LevelRange { lowest: 1, highest: 1 };
         let new = LevelRange { lowest: 1, highest: 2 };
         let refused = judge_changed(|c| (c.level, c.own.levels, c.theirs.levels) = (2, new, old));
-        assert_eq!(refused, Err(HelloRefused::Level));
+        assert_eq!(refused, Err(HelloRefusal::Level));
         assert_eq!(judge_changed(|c| c.theirs.levels = new), Ok(()));
     }
 
     #[test]
     fn a_node_that_forgot_committed_entries_or_starts_is_refused() {
-        assert_eq!(judge_changed(|c| c.theirs.flushed = 69), Err(HelloRefused::RolledBack));
-        assert_eq!(judge_changed(|c| c.theirs.starts = 4), Err(HelloRefused::RolledBack));
+        assert_eq!(judge_changed(|c| c.theirs.flushed = 69), Err(HelloRefusal::RolledBack));
+        assert_eq!(judge_changed(|c| c.theirs.starts = 4), Err(HelloRefusal::RolledBack));
         assert_eq!(judge_changed(|c| (c.theirs.starts, c.theirs.flushed) = (6, 71)), Ok(()));
     }
 }

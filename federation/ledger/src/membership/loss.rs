@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, fmt};
 use exequatur_core::replicable;
 use serde::{Deserialize, Serialize};
 
-use super::{NodeId, Witnessed};
+use super::{NodeId, WitnessedProgress};
 use crate::framed;
 
 replicable! {
@@ -17,9 +17,9 @@ replicable! {
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub struct Loss {
         /// The progress that the node had.
-        pub had: Witnessed,
+        pub had: WitnessedProgress,
         /// The progress that the node showed afterwards.
-        pub has: Witnessed,
+        pub has: WitnessedProgress,
         /// `true` if an operator knows of the loss, so that it is no longer reported.
         pub acknowledged: bool,
     }
@@ -38,7 +38,7 @@ framed!(Losses);
 
 impl Losses {
     /// Records that a node showed less than it had.
-    pub fn note(&mut self, node: NodeId, had: Witnessed, has: Witnessed) {
+    pub fn note(&mut self, node: NodeId, had: WitnessedProgress, has: WitnessedProgress) {
         let acknowledged = self.nodes.get(&node).is_some_and(|loss| loss.acknowledged);
         self.nodes.insert(node, Loss { had, has, acknowledged });
     }
@@ -80,7 +80,10 @@ mod tests {
     #[test]
     fn a_loss_is_reported_until_an_operator_knows_of_it() {
         let node = NodeId::new(7).unwrap();
-        let (had, has) = (Witnessed { starts: 5, held: 300 }, Witnessed { starts: 5, held: 120 });
+        let (had, has) = (
+            WitnessedProgress { starts: 5, held: 300 },
+            WitnessedProgress { starts: 5, held: 120 },
+        );
         let mut losses = Losses::default();
         assert!(!losses.acknowledge(node));
         losses.note(node, had, has);
@@ -91,7 +94,7 @@ mod tests {
         // The node tries again and again, which is no other loss.
         losses.note(node, had, has);
         assert_eq!((losses.reports().count(), losses.nodes.len()), (0, 1));
-        losses.note(NodeId::new(8).unwrap(), had, Witnessed { starts: 4, held: 300 });
+        losses.note(NodeId::new(8).unwrap(), had, WitnessedProgress { starts: 4, held: 300 });
         let report = losses.reports().next().unwrap();
         assert!(report.contains("number of starts fell from 5 to 4"), "{report}");
     }

@@ -14,9 +14,11 @@ mod ticket;
 mod timing;
 pub mod voters;
 
-pub use epoch::{EpochNotice, EpochStart, FollowRefused, FollowerFacts, LEADERLESS_MIN};
-pub use hello::{End, Greeting, HELLO_BYTES_MAX, Hello, HelloRefused, PEER_PROTOCOL};
-pub use judgement::{Certified, Judgement, KnownKey, PeerStatus, Witnessed, thumbprint};
+pub use epoch::{EpochNotice, EpochStart, FollowError, FollowerFacts, LEADERLESS_MIN};
+pub use hello::{End, Greeting, HELLO_BYTES_MAX, Hello, HelloRefusal, PEER_PROTOCOL};
+pub use judgement::{
+    CertifiedNode, Judgement, KnownKey, PeerStatus, WitnessedProgress, thumbprint,
+};
 pub use loss::{Loss, Losses};
 pub use new_region::{
     Applicant, HostFederation, NewRegion, RegionInvitation, RegionInvite, RegionInviteError,
@@ -24,9 +26,9 @@ pub use new_region::{
 };
 pub use node::{Build, ClusterId, LEVELS, LevelRange, NodeId};
 pub use recovery::{
-    BallotFault, BallotFile, HasYielded, LogEnd, LogEndError, Mandate, RecoveryFacts,
-    RecoveryRefused,
+    BallotFault, BallotFile, LogEnd, LogEndError, Mandate, RecoveryFacts, RecoveryRefusal,
+    YieldedError,
 };
-pub use registration::{Arrival, Home, NoPlace, Place, RegisteredNode, Registration};
-pub use ticket::{Anchor, Ballot, Invitation, Invite, NodeDescription, NodeTicket, Yielding};
+pub use registration::{Arrival, Home, Place, PlacementError, RegisteredNode, Registration};
+pub use ticket::{Anchor, Ballot, BallotContent, Invitation, Invite, NodeDescription, NodeTicket};
 pub use timing::RaftTiming;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use exequatur_core::{
-    fixed::{Digest, Fixed},
+    fixed::{Digest, FixedBytes},
     region::RegionNumber,
     time::UnixTime,
 };
@@ -161,7 +161,7 @@ pub struct HostFederation<'a> {
 /// Returns a short text that identifies an identity key, for people who compare it.
 #[must_use]
 pub fn fingerprint(identity: &IdentityKey) -> String {
-    let digest = Fixed(sha256(identity.to_string().as_bytes())).to_string();
+    let digest = FixedBytes(sha256(identity.to_string().as_bytes())).to_string();
     let mut text = String::new();
     for (at, digit) in digest.chars().take(FINGERPRINT_DIGITS).enumerate() {
         if at > 0 && at.is_multiple_of(GROUP_DIGITS) {
@@ -273,7 +273,7 @@ mod tests {
 
     /// Returns the signature with which a region invites another one.
     fn approval(by: &Region, region: &NewRegion) -> Signature {
-        let ledger = LedgerId { cluster: Fixed([2; 16]), epoch: 0 };
+        let ledger = LedgerId { cluster: FixedBytes([2; 16]), epoch: 0 };
         by.sign(&region.approval_bytes(ledger, END))
     }
 
@@ -350,9 +350,9 @@ mod tests {
         let later = LedgerId { epoch: 1, ..facts.ledger };
         let strange = Err(RegionRequestError::OtherFederation { region: name() });
         for facts in [
-            HostFederation { federation: Fixed([9; 32]), ..facts },
+            HostFederation { federation: FixedBytes([9; 32]), ..facts },
             HostFederation { ledger: later, ..facts },
-            HostFederation { genesis: Fixed([9; 32]), ..facts },
+            HostFederation { genesis: FixedBytes([9; 32]), ..facts },
         ] {
             assert_eq!(right.check(&facts), strange);
         }

@@ -16,7 +16,7 @@ use std::{
 };
 
 use super::{
-    Ballot, NodeId, Yielding,
+    Ballot, BallotContent, NodeId,
     voters::{all_voters, is_quorum},
 };
 use crate::{EnvelopeError, IdentityKey, Ledger, LedgerId, LogId, Membership};
@@ -80,7 +80,7 @@ pub struct Mandate {
     "this node has yielded to node {to}: it no longer takes part in epoch {epoch}, and cannot found the next \
      one. Start it with `exequatur run` when node {to} runs: it follows into the epoch that node {to} founds"
 )]
-pub struct HasYielded {
+pub struct YieldedError {
     /// The epoch that the node gave up.
     pub epoch: u32,
     /// The node to which it yielded.
@@ -90,9 +90,9 @@ pub struct HasYielded {
 /// The reason why a survivor neither yields nor founds the next epoch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum RecoveryRefused {
+pub enum RecoveryRefusal {
     #[error(transparent)]
-    HasYielded(#[from] HasYielded),
+    HasYielded(#[from] YieldedError),
     #[error(
         "this node has yielded to node {given}, and cannot yield to node {to} as well: a ballot is never \
          taken back, because it may be in use. Recover node {given}. If that node is permanently lost, \
@@ -191,16 +191,16 @@ impl RecoveryFacts<'_> {
     ///
     /// # Errors
     /// Returns an error if this node has yielded, or if a majority answers.
-    pub fn is_needed(&self) -> Result<(), RecoveryRefused> {
+    pub fn is_needed(&self) -> Result<(), RecoveryRefusal> {
         if let Some(ballot) = self.given {
-            return Err(HasYielded::by(ballot).into());
+            return Err(YieldedError::by(ballot).into());
         }
         if !is_quorum(self.membership, self.reached) {
             return Ok(());
         }
         let voters = all_voters(self.membership);
         let reached = voters.intersection(self.reached).count();
-        Err(RecoveryRefused::Majority { reached, voters: voters.len() })
+        Err(RecoveryRefusal::Majority { reached, voters: voters.len() })
     }
 
     /// Returns the nodes that must yield or be declared lost before this node founds the next
@@ -243,16 +243,16 @@ impl RecoveryFacts<'_> {
         &self,
         ballots: &[BallotFile],
         lost: &[NodeId],
-    ) -> Result<Mandate, RecoveryRefused> {
+    ) -> Result<Mandate, RecoveryRefusal> {
         self.is_needed()?;
         if !self.has_ledger() {
-            return Err(RecoveryRefused::NoLedger);
+            return Err(RecoveryRefusal::NoLedger);
         }
         let others = self.others();
         let lost = self.lost(&others, lost)?;
         let mut counted = BTreeMap::new();
         for BallotFile { name, frame } in ballots {
-            let refused = |fault| RecoveryRefused::Ballot { name: name.clone(), fault };
+            let refused = |fault| RecoveryRefusal::Ballot { name: name.clone(), fault };
             let node = self.count(&others, frame).map_err(refused)?;
             if lost.contains(&node) || counted.insert(node, frame.clone()).is_some() {
                 return Err(refused(BallotFault::Twice { node }));
@@ -263,7 +263,7 @@ impl RecoveryFacts<'_> {
         if missing.is_empty() {
             return Ok(Mandate { ballots: counted, lost });
         }
-        Err(RecoveryRefused::Missing { here: self.here, own: self.end(), missing })
+        Err(RecoveryRefusal::Missing { here: self.here, own: self.end(), missing })
     }
 
     /// Decides whether this node yields to `to`, whose log ends at `its`, and returns the promise
@@ -271,48 +271,48 @@ impl RecoveryFacts<'_> {
     ///
     /// # Errors
     /// Returns the reason if the node does not yield.
-    pub fn may_yield(&self, to: NodeId, its: LogEnd) -> Result<Yielding, RecoveryRefused> {
+    pub fn may_yield(&self, to: NodeId, its: LogEnd) -> Result<BallotContent, RecoveryRefusal> {
         match self.given {
             Some(Ballot { yielding, .. }) if yielding.to == to => return Ok(*yielding),
             Some(Ballot { yielding, .. }) => {
-                return Err(RecoveryRefused::YieldedToOther { given: yielding.to, to });
+                return Err(RecoveryRefusal::YieldedToOther { given: yielding.to, to });
             }
             None => {}
         }
         if to == self.here {
-            return Err(RecoveryRefused::ToItself);
+            return Err(RecoveryRefusal::ToItself);
         }
         if self.ledger.member(to).is_none() && !self.others().contains_key(&to) {
-            return Err(RecoveryRefused::UnknownCandidate { to });
+            return Err(RecoveryRefusal::UnknownCandidate { to });
         }
         self.is_needed()?;
         let with: BTreeSet<NodeId> = self.reached.iter().copied().chain([to]).collect();
         if is_quorum(self.membership, &with) {
-            return Err(RecoveryRefused::MajorityWith { to });
+            return Err(RecoveryRefusal::MajorityWith { to });
         }
         let (here, own) = (self.here, self.end());
         if (own, here) > (its, to) {
-            return Err(RecoveryRefused::GoesFirst { here, own, to, its });
+            return Err(RecoveryRefusal::GoesFirst { here, own, to, its });
         }
         let LedgerId { cluster, epoch } = self.id;
-        Ok(Yielding { cluster, epoch, node: here, last: self.last, to })
+        Ok(BallotContent { cluster, epoch, node: here, last: self.last, to })
     }
 
     fn lost(
         &self,
         others: &BTreeMap<NodeId, Option<IdentityKey>>,
         lost: &[NodeId],
-    ) -> Result<BTreeSet<NodeId>, RecoveryRefused> {
+    ) -> Result<BTreeSet<NodeId>, RecoveryRefusal> {
         for node in lost.iter().copied() {
             if node == self.here {
-                return Err(RecoveryRefused::LostItself);
+                return Err(RecoveryRefusal::LostItself);
             }
             if !others.contains_key(&node) {
                 let others = others.keys().copied().collect();
-                return Err(RecoveryRefused::LostUnknown { node, others });
+                return Err(RecoveryRefusal::LostUnknown { node, others });
             }
             if self.reached.contains(&node) {
-                return Err(RecoveryRefused::LostAnswers { node });
+                return Err(RecoveryRefusal::LostAnswers { node });
             }
         }
         Ok(lost.iter().copied().collect())
@@ -325,7 +325,7 @@ impl RecoveryFacts<'_> {
         frame: &[u8],
     ) -> Result<NodeId, BallotFault> {
         let ballot = Ballot::open(frame)?;
-        let Yielding { cluster, epoch, node, last, to } = ballot.yielding;
+        let BallotContent { cluster, epoch, node, last, to } = ballot.yielding;
         let ledger = LedgerId { cluster, epoch };
         if ledger != self.id {
             return Err(BallotFault::OtherLedger { ledger, own: self.id });
@@ -346,7 +346,7 @@ impl RecoveryFacts<'_> {
     }
 }
 
-impl HasYielded {
+impl YieldedError {
     /// Returns the epoch and the node that the ballot names.
     #[must_use]
     pub const fn by(ballot: &Ballot) -> Self {

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use exequatur_core::{
-    fixed::{Digest, List, TooMany},
+    fixed::{CapacityError, Digest, List},
     region::RegionNumber,
     time::UnixTime,
 };
@@ -162,7 +162,7 @@ pub struct Home {
 /// The reason why a new machine has no place in the region.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum NoPlace {
+pub enum PlacementError {
     #[error(
         "the region's database belongs to nodes with another identity key than this machine: copy \
          the key store from node {node}, or configure the same slot of the HSM. If the old key is \
@@ -223,8 +223,8 @@ impl Arrival<'_> {
     /// Decides what the machine does.
     ///
     /// # Errors
-    /// See [`NoPlace`]. Nothing may be changed then.
-    pub fn place(&self) -> Result<Place, NoPlace> {
+    /// See [`PlacementError`]. Nothing may be changed then.
+    pub fn place(&self) -> Result<Place, PlacementError> {
         let is_signed = |known: &&Registration| {
             let identity = self.identities.get(&known.node.region());
             identity.is_some_and(|identity| known.verify(identity))
@@ -237,7 +237,7 @@ impl Arrival<'_> {
             let mut strange = self.registrations.iter().map(|known| &known.node);
             return match strange.find(|node| node.region() == self.region) {
                 Some(other) if !self.others_lost => {
-                    Err(NoPlace::OtherIdentity { node: other.id() })
+                    Err(PlacementError::OtherIdentity { node: other.id() })
                 }
                 Some(_) | None => self.begins(&others),
             };
@@ -248,18 +248,18 @@ impl Arrival<'_> {
             _ if self.others_lost => self.begins(&others),
             // A machine that connects with no other one replaces one that does not either.
             1 if !self.has_peers && latest.address.is_empty() => self.begins(&others),
-            machines if !self.has_peers => Err(NoPlace::NoPeerPort { nodes: machines }),
+            machines if !self.has_peers => Err(PlacementError::NoPeerPort { nodes: machines }),
             _ => self.joins(latest, &nodes, &others),
         }
     }
 
     /// Founds the region's ledger, or joins that of the other regions if there are any.
-    fn begins(&self, others: &[&RegisteredNode]) -> Result<Place, NoPlace> {
+    fn begins(&self, others: &[&RegisteredNode]) -> Result<Place, PlacementError> {
         match others.iter().max_by_key(|node| node.epoch) {
-            _ if self.in_use => Err(NoPlace::InUse),
-            Some(_) if !self.has_peers => Err(NoPlace::NoPeerPort { nodes: others.len() }),
+            _ if self.in_use => Err(PlacementError::InUse),
+            Some(_) if !self.has_peers => Err(PlacementError::NoPeerPort { nodes: others.len() }),
             Some(latest) => Ok(Place::Joins(self.home(latest, others))),
-            None if self.identities.len() > 1 => Err(NoPlace::NotInvited),
+            None if self.identities.len() > 1 => Err(PlacementError::NotInvited),
             None => Ok(Place::Founds),
         }
     }
@@ -270,19 +270,19 @@ impl Arrival<'_> {
         first: &RegisteredNode,
         nodes: &[&RegisteredNode],
         others: &[&RegisteredNode],
-    ) -> Result<Place, NoPlace> {
+    ) -> Result<Place, PlacementError> {
         let node = first.id();
         if !self.in_use {
-            return Err(NoPlace::NotRunning { node, address: first.address.clone() });
+            return Err(PlacementError::NotRunning { node, address: first.address.clone() });
         }
         let reachable = || nodes.iter().filter(|node| !node.address.is_empty());
         let mut agreeing = reachable().filter(|node| node.policy == self.policy).peekable();
         if reachable().next().is_none() {
-            Err(NoPlace::NoAddress { node })
+            Err(PlacementError::NoAddress { node })
         } else if agreeing.peek().is_none() {
-            Err(NoPlace::OtherPolicy { node })
+            Err(PlacementError::OtherPolicy { node })
         } else if agreeing.all(|node| node.configuration != self.configuration) {
-            Err(NoPlace::OtherConfiguration { node })
+            Err(PlacementError::OtherConfiguration { node })
         } else {
             Ok(Place::Joins(self.home(first, &[nodes, others].concat())))
         }
@@ -305,7 +305,11 @@ impl Home {
     ///
     /// # Errors
     /// The region has more nodes than a federation may have.
-    pub fn invitation(self, node: NodeId, expires_at: UnixTime) -> Result<Invitation, TooMany> {
+    pub fn invitation(
+        self,
+        node: NodeId,
+        expires_at: UnixTime,
+    ) -> Result<Invitation, CapacityError> {
         let Self { ledger, genesis, region, members } = self;
         let (cluster, epoch, members) = (ledger.cluster, ledger.epoch, List::new(members)?);
         Ok(Invitation { cluster, epoch, genesis, node, region, expires_at, members })
@@ -315,7 +319,7 @@ impl Home {
 #[cfg(test)]
 pub(super) mod testing {
     use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
-    use exequatur_core::fixed::Fixed;
+    use exequatur_core::fixed::FixedBytes;
 
     use super::*;
     use crate::membership::{Build, LEVELS, NodeDescription};
@@ -333,11 +337,11 @@ pub(super) mod testing {
         }
 
         pub(in crate::membership) fn identity(&self) -> IdentityKey {
-            IdentityKey::Ed25519(Fixed(self.key.public_key().as_ref().try_into().unwrap()))
+            IdentityKey::Ed25519(FixedBytes(self.key.public_key().as_ref().try_into().unwrap()))
         }
 
         pub(in crate::membership) fn sign(&self, bytes: &[u8]) -> Signature {
-            Fixed(self.key.sign(bytes).as_ref().try_into().unwrap())
+            FixedBytes(self.key.sign(bytes).as_ref().try_into().unwrap())
         }
 
         pub(in crate::membership) fn registers(
@@ -347,7 +351,7 @@ pub(super) mod testing {
             address: &str,
         ) -> Registration {
             let description = NodeDescription {
-                federation: Fixed([1; 32]),
+                federation: FixedBytes([1; 32]),
                 region: self.number,
                 node: NodeId::new(id).unwrap(),
                 key: self.identity(),
@@ -357,12 +361,12 @@ pub(super) mod testing {
             let signature = self.sign(&description.signing_bytes());
             let node = RegisteredNode {
                 ticket: NodeTicket { description, signature },
-                cluster: Fixed([2; 16]),
+                cluster: FixedBytes([2; 16]),
                 epoch,
-                genesis: Fixed([3; 32]),
+                genesis: FixedBytes([3; 32]),
                 address: address.to_owned(),
-                policy: Fixed([4; 32]),
-                configuration: Fixed([5; 32]),
+                policy: FixedBytes([4; 32]),
+                configuration: FixedBytes([5; 32]),
                 registered_at: UnixTime::from_seconds(1),
             };
             Registration { signature: self.sign(&node.signing_bytes()), node }
@@ -372,7 +376,7 @@ pub(super) mod testing {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_core::fixed::Fixed;
+    use exequatur_core::fixed::FixedBytes;
 
     use super::{testing::Region, *};
 
@@ -396,8 +400,8 @@ mod tests {
             in_use: true,
             has_peers: true,
             others_lost: false,
-            policy: Fixed([4; 32]),
-            configuration: Fixed([5; 32]),
+            policy: FixedBytes([4; 32]),
+            configuration: FixedBytes([5; 32]),
         }
     }
 
@@ -407,7 +411,7 @@ mod tests {
     }
 
     /// The ids of the members of the ledger that the machine joins, or none if it founds one.
-    fn place(arrival: Arrival<'_>) -> Result<Vec<u64>, NoPlace> {
+    fn place(arrival: Arrival<'_>) -> Result<Vec<u64>, PlacementError> {
         arrival.place().map(|place| match place {
             Place::Founds => Vec::new(),
             Place::Joins(home) => home.members.iter().map(|(id, _)| id.bits()).collect(),
@@ -427,34 +431,34 @@ mod tests {
         let (lone, several) = (arrival(&ours, &alone), arrival(&ours, &both));
         // An empty database, or one from before nodes were registered.
         assert_eq!(place(Arrival { in_use: false, ..arrival(&ours, &[]) }), founds);
-        assert_eq!(place(arrival(&ours, &[])), Err(NoPlace::InUse));
+        assert_eq!(place(arrival(&ours, &[])), Err(PlacementError::InUse));
         assert_eq!(place(several), Ok(vec![1, 2]));
         assert_eq!(place(arrival(&ours, &[one, later])), Ok(vec![3]), "the latest epoch");
         let silent = [silent];
-        assert_eq!(place(arrival(&ours, &silent)), Err(NoPlace::NoAddress { node }));
+        assert_eq!(place(arrival(&ours, &silent)), Err(PlacementError::NoAddress { node }));
 
         let stopped = Arrival { in_use: false, ..lone };
         let address = "192.0.2.1:8445".to_owned();
-        assert_eq!(place(stopped), Err(NoPlace::NotRunning { node, address }));
+        assert_eq!(place(stopped), Err(PlacementError::NotRunning { node, address }));
         assert_eq!(place(Arrival { others_lost: true, ..stopped }), founds);
-        assert_eq!(place(Arrival { others_lost: true, ..several }), Err(NoPlace::InUse));
+        assert_eq!(place(Arrival { others_lost: true, ..several }), Err(PlacementError::InUse));
 
         let without = Arrival { has_peers: false, ..arrival(&ours, &silent) };
-        assert_eq!(place(without), Err(NoPlace::InUse));
+        assert_eq!(place(without), Err(PlacementError::InUse));
         assert_eq!(place(Arrival { in_use: false, ..without }), founds, "it replaces the machine");
         // The other machine may only be restarting.
         for (known, nodes) in [(lone, 1), (several, 2)] {
             let without = Arrival { has_peers: false, in_use: false, ..known };
-            assert_eq!(place(without), Err(NoPlace::NoPeerPort { nodes }));
+            assert_eq!(place(without), Err(PlacementError::NoPeerPort { nodes }));
         }
 
         let strange = Arrival { identities: &theirs, ..stopped };
-        assert_eq!(place(strange), Err(NoPlace::OtherIdentity { node }));
+        assert_eq!(place(strange), Err(PlacementError::OtherIdentity { node }));
         assert_eq!(place(Arrival { others_lost: true, ..strange }), founds);
-        let policy = Arrival { policy: Fixed([9; 32]), ..lone };
-        assert_eq!(place(policy), Err(NoPlace::OtherPolicy { node }));
-        let configuration = Arrival { configuration: Fixed([9; 32]), ..lone };
-        assert_eq!(place(configuration), Err(NoPlace::OtherConfiguration { node }));
+        let policy = Arrival { policy: FixedBytes([9; 32]), ..lone };
+        assert_eq!(place(policy), Err(PlacementError::OtherPolicy { node }));
+        let configuration = Arrival { configuration: FixedBytes([9; 32]), ..lone };
+        assert_eq!(place(configuration), Err(PlacementError::OtherConfiguration { node }));
     }
 
     #[test]
@@ -465,17 +469,17 @@ mod tests {
         let first = [there.clone()];
         let first = Arrival { in_use: false, ..arrival(&regions, &first) };
         assert_eq!(place(first), Ok(vec![8]), "the first machine of the region");
-        let refused = Err(NoPlace::NoPeerPort { nodes: 1 });
+        let refused = Err(PlacementError::NoPeerPort { nodes: 1 });
         assert_eq!(place(Arrival { has_peers: false, ..first }), refused);
         let alone = Arrival { in_use: false, ..arrival(&regions, &[]) };
-        assert_eq!(place(alone), Err(NoPlace::NotInvited));
+        assert_eq!(place(alone), Err(PlacementError::NotInvited));
         // Only registrations that the key of their own region has signed count.
         let forged = [region.registers(8, 0, "198.51.100.1:8445")].map(|mut forged| {
             forged.node.ticket.description.region = RegionNumber::new(2).unwrap();
             forged
         });
         let forged = Arrival { in_use: false, ..arrival(&regions, &forged) };
-        assert_eq!(place(forged), Err(NoPlace::NotInvited));
+        assert_eq!(place(forged), Err(PlacementError::NotInvited));
 
         let both = [region.registers(1, 0, "192.0.2.1:8445"), there];
         let second = arrival(&regions, &both);

@@ -81,7 +81,7 @@ replicable! {
     /// The content of a ballot: a node promises that its data directory no longer takes part in
     /// the epoch.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-    pub struct Yielding {
+    pub struct BallotContent {
         /// The federation.
         pub cluster: ClusterId,
         /// The epoch that the node gives up.
@@ -100,7 +100,7 @@ replicable! {
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub struct Ballot {
         /// The promise.
-        pub yielding: Yielding,
+        pub yielding: BallotContent,
         /// The signature of the key of the node that yields.
         pub signature: Signature,
     }
@@ -156,7 +156,7 @@ impl Invite {
     }
 }
 
-impl Yielding {
+impl BallotContent {
     /// Returns the bytes that the node's key signs.
     #[must_use]
     pub fn signing_bytes(&self) -> Vec<u8> {

@@ -169,7 +169,7 @@ fn is_majority(voters: &[NodeId], reached: &BTreeSet<NodeId>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_core::fixed::{Fixed, List};
+    use exequatur_core::fixed::{FixedBytes, List};
     use proptest::prelude::*;
 
     use super::*;
@@ -188,7 +188,7 @@ mod tests {
             let mut ids = Vec::new();
             for region in voters(set) {
                 let id = NodeId::new(nodes.len() as u64 + 1).unwrap();
-                nodes.push((id, Member { region, key: Fixed([0; 32]) }));
+                nodes.push((id, Member { region, key: FixedBytes([0; 32]) }));
                 ids.push(id);
             }
             configurations.push(List::new(ids).unwrap());

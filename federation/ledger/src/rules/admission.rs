@@ -21,11 +21,11 @@ pub(crate) const WINDOW: u64 = 64;
 /// The replicated time after the last report. Its computation reads all members and regions, and the
 /// proposals of a batch mostly report the same time.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct BatchTime(Option<Reported>);
+pub(crate) struct BatchTime(Option<TimeReport>);
 
 /// A region's latest time, with the replicated time that follows from it.
 #[derive(Clone, Copy)]
-struct Reported {
+struct TimeReport {
     region: RegionNumber,
     latest: UnixTime,
     time: UnixTime,
@@ -68,11 +68,13 @@ impl<'a> Admission<'a> {
             check_signature(federation, region, proposal)?;
             let window = state.windows.get(&header.node).copied().unwrap_or_default();
             match window.serial_status(header.serial) {
-                Seen::Not => {}
-                Seen::Taken => return Ok(Self::Duplicate),
+                SerialStatus::Not => {}
+                SerialStatus::Taken => return Ok(Self::Duplicate),
                 // A refused proposal stays refused, so a signed copy of it cannot take effect
                 // later.
-                Seen::Refused | Seen::TooOld => return Err(Objection::SerialTooOld),
+                SerialStatus::Refused | SerialStatus::TooOld => {
+                    return Err(Objection::SerialTooOld);
+                }
             }
         } else if proposal.signature.is_some() {
             return Err(Objection::Signature);
@@ -130,7 +132,7 @@ impl BatchTime {
             return known.time;
         }
         let time = time_with(state, federation, region, latest);
-        self.0 = Some(Reported { region, latest, time });
+        self.0 = Some(TimeReport { region, latest, time });
         time
     }
 }
@@ -177,7 +179,7 @@ pub(crate) fn note(state: &mut State, proposal: &Proposal, now: UnixTime, taken:
     }
 }
 
-enum Seen {
+enum SerialStatus {
     Not,
     Taken,
     Refused,
@@ -185,18 +187,18 @@ enum Seen {
 }
 
 impl Window {
-    fn serial_status(self, serial: u64) -> Seen {
+    fn serial_status(self, serial: u64) -> SerialStatus {
         if serial > self.highest || self.judged == 0 {
-            return Seen::Not;
+            return SerialStatus::Not;
         }
         let behind = self.highest - serial;
         if behind >= WINDOW {
-            return Seen::TooOld;
+            return SerialStatus::TooOld;
         }
         match (self.judged >> behind & 1, self.taken >> behind & 1) {
-            (0, _) => Seen::Not,
-            (_, 0) => Seen::Refused,
-            _ => Seen::Taken,
+            (0, _) => SerialStatus::Not,
+            (_, 0) => SerialStatus::Refused,
+            _ => SerialStatus::Taken,
         }
     }
 
@@ -228,17 +230,17 @@ mod tests {
     fn a_window_tells_64_serials_apart_in_any_order() {
         let mut window = Window::default();
         for serial in [0, 5, 3, 63, 64] {
-            assert!(matches!(window.serial_status(serial), Seen::Not), "{serial}");
+            assert!(matches!(window.serial_status(serial), SerialStatus::Not), "{serial}");
             window = window.with(serial, serial != 3);
         }
-        assert!(matches!(window.serial_status(0), Seen::TooOld));
-        assert!(matches!(window.serial_status(1), Seen::Not));
-        assert!(matches!(window.serial_status(3), Seen::Refused));
-        assert!(matches!(window.serial_status(5), Seen::Taken));
-        assert!(matches!(window.serial_status(64), Seen::Taken));
+        assert!(matches!(window.serial_status(0), SerialStatus::TooOld));
+        assert!(matches!(window.serial_status(1), SerialStatus::Not));
+        assert!(matches!(window.serial_status(3), SerialStatus::Refused));
+        assert!(matches!(window.serial_status(5), SerialStatus::Taken));
+        assert!(matches!(window.serial_status(64), SerialStatus::Taken));
         window = window.with(u64::MAX, true);
-        assert!(matches!(window.serial_status(64), Seen::TooOld));
-        assert!(matches!(window.serial_status(u64::MAX), Seen::Taken));
-        assert!(matches!(window.serial_status(u64::MAX - 63), Seen::Not));
+        assert!(matches!(window.serial_status(64), SerialStatus::TooOld));
+        assert!(matches!(window.serial_status(u64::MAX), SerialStatus::Taken));
+        assert!(matches!(window.serial_status(u64::MAX - 63), SerialStatus::Not));
     }
 }

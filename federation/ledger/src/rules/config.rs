@@ -8,12 +8,12 @@ use exequatur_core::{fixed::List, region::RegionNumber, time::UnixTime};
 use super::{
     Case, Judgement, Verdict,
     effect::Effect,
-    together::{Need, both},
+    together::{RequiredRegions, both},
 };
 use crate::{
     ActivateConfig, AnnounceConfig, ConfigScope, Objection, PolicyVersion, REGIONS_MAX,
     RegionEntry,
-    state::{PendingAction, RegionRow, Staged, State},
+    state::{PendingAction, RegionRow, StagedPolicy, State},
 };
 
 /// The maximum number of removed regions. Their numbers are never reused.
@@ -49,7 +49,8 @@ pub(super) fn announce(case: &Case<'_>, command: &AnnounceConfig) -> Judgement {
                 }
                 check_regions(regions.items())?;
                 check_numbers(case.state, regions)?;
-                row.staged = Some(Staged { policy: command.policy, regions: regions.clone() });
+                row.staged =
+                    Some(StagedPolicy { policy: command.policy, regions: regions.clone() });
             }
         }
     }
@@ -73,7 +74,7 @@ pub(super) fn activate(case: &Case<'_>, command: &ActivateConfig) -> Judgement {
     let staged =
         staged_policy(case, case.header.region).filter(|staged| staged.policy == command.policy);
     let staged = staged.ok_or(Objection::NotReady)?;
-    if !case.state.active().all(|region| self::staged_policy(case, region) == Some(staged)) {
+    if !case.state.active().all(|region| staged_policy(case, region) == Some(staged)) {
         return Err(Objection::NotReady);
     }
     check_numbers(case.state, &staged.regions)?;
@@ -84,7 +85,7 @@ pub(super) fn activate(case: &Case<'_>, command: &ActivateConfig) -> Judgement {
     if decides_alone(case) {
         return Ok(Verdict { settles: Some(action), ..Verdict::take(effect) });
     }
-    both(case, action, Need::AnyTwo, effect)
+    both(case, action, RequiredRegions::AnyTwo, effect)
 }
 
 /// Returns whether no other region must agree with the proposing one.
@@ -124,7 +125,7 @@ pub(super) fn take(state: &mut State, switch: &Switch) {
         }
     }
     for row in Arc::make_mut(&mut state.configs).values_mut() {
-        let waits = |staged: &Staged| staged.policy.version > switch.policy.version;
+        let waits = |staged: &StagedPolicy| staged.policy.version > switch.policy.version;
         row.staged = row.staged.take().filter(waits);
     }
 }
@@ -192,7 +193,7 @@ fn is_in_force(state: &State, regions: &List<RegionEntry, REGIONS_MAX>) -> bool 
     state.regions.values().map(|row| &row.entry).eq(regions.items())
 }
 
-fn staged_policy<'a>(case: &Case<'a>, region: RegionNumber) -> Option<&'a Staged> {
+fn staged_policy<'a>(case: &Case<'a>, region: RegionNumber) -> Option<&'a StagedPolicy> {
     case.state.configs.get(&region)?.staged.as_ref()
 }
 

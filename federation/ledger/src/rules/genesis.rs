@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use exequatur_core::{
-    fixed::{Digest, Fixed},
+    fixed::{Digest, FixedBytes},
     time::UnixTime,
 };
 use exequatur_verify::jose::sha256;
@@ -23,7 +23,7 @@ use crate::{
 /// Judges the first proposal of a ledger, which must be the genesis with the pinned digest.
 pub(super) fn judge(pinned: &Digest, proposal: &Proposal) -> Judgement {
     let Command::Genesis(genesis) = &proposal.command else { return Err(Objection::Genesis) };
-    if Fixed(sha256(&proposal.seal())) != *pinned {
+    if FixedBytes(sha256(&proposal.seal())) != *pinned {
         return Err(Objection::Genesis);
     }
     if proposal.header.level != genesis.level || !LEVELS.contains(genesis.level) {

@@ -12,7 +12,7 @@ use super::{
     Case, Judgement, Verdict,
     effect::Effect,
     regions::check_proposer_in_service,
-    together::{Need, both},
+    together::{RequiredRegions, both},
 };
 use crate::{
     AcknowledgeKey, ActivateKey, KeyPurpose, KeyThumbprint, LedgerKey, Objection, PublishKey,
@@ -164,7 +164,7 @@ pub(super) fn revoke(case: &Case<'_>, command: &RevokeKey) -> Judgement {
     if itself {
         return Ok(Verdict { settles: Some(action), ..Verdict::take(effect) });
     }
-    both(case, action, Need::Others(command.region), effect)
+    both(case, action, RequiredRegions::Others(command.region), effect)
 }
 
 /// Returns a region's key of this purpose that is neither retired nor revoked.
@@ -194,8 +194,8 @@ fn key<'a>(
 }
 
 fn region_keys(state: &State, region: RegionNumber) -> impl Iterator<Item = &KeyRow> {
-    let first = (region, exequatur_core::fixed::Fixed([0; 32]));
-    let last = (region, exequatur_core::fixed::Fixed([0xff; 32]));
+    let first = (region, exequatur_core::fixed::FixedBytes([0; 32]));
+    let last = (region, exequatur_core::fixed::FixedBytes([0xff; 32]));
     state.keys.range(first..=last).map(|(_, row)| row)
 }
 

@@ -5,7 +5,7 @@ use super::{
     Case, Judgement, Verdict,
     effect::Effect,
     regions::check_proposer_in_service,
-    together::{Need, both},
+    together::{RequiredRegions, both},
 };
 use crate::{
     Join, Leave, NODES_MAX, Objection, RaiseLevel,
@@ -66,7 +66,7 @@ pub(super) fn leave(case: &Case<'_>, command: &Leave) -> Judgement {
         return Ok(Verdict::take(effect));
     }
     check_proposer_in_service(case)?;
-    both(case, PendingAction::Leave(*command), Need::Others(row.region), effect)
+    both(case, PendingAction::Leave(*command), RequiredRegions::Others(row.region), effect)
 }
 
 /// Judges the change to the next feature level, which every member must support.

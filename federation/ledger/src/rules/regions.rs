@@ -6,7 +6,7 @@ use exequatur_core::region::RegionNumber;
 use super::{
     Case, Judgement, Verdict,
     effect::Effect,
-    together::{Need, both},
+    together::{RequiredRegions, both},
 };
 use crate::{
     Objection, RegionState, RevokeRegion, SetRegionState,
@@ -36,13 +36,13 @@ pub(super) fn set_state(case: &Case<'_>, command: &SetRegionState) -> Judgement 
         if row.revoked {
             return Err(Objection::WrongState);
         }
-        return both(case, action, Need::AndOne(command.region), effect);
+        return both(case, action, RequiredRegions::AndOne(command.region), effect);
     }
     another_stays(case, command.region)?;
     if itself {
         return Ok(Verdict::take(effect));
     }
-    both(case, action, Need::Others(command.region), effect)
+    both(case, action, RequiredRegions::Others(command.region), effect)
 }
 
 /// Judges the revocation of a region. A region itself can revoke everything that it has issued, and
@@ -63,7 +63,7 @@ pub(super) fn revoke(case: &Case<'_>, command: &RevokeRegion) -> Judgement {
     next.revoked = true;
     next.state = RegionState::Evacuated;
     let effect = Effect::Region(command.region, Box::new(next));
-    let need = Need::Others(command.region);
+    let need = RequiredRegions::Others(command.region);
     both(case, PendingAction::RevokeRegion(*command), need, effect)
 }
 

@@ -10,7 +10,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use exequatur_core::{
-    fixed::Fixed,
+    fixed::FixedBytes,
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
@@ -21,7 +21,7 @@ use crate::{
     Mode, Objection, Revoke, StatusTarget, Target,
     state::{
         CutRow, EndedLogin, Indexes, LedgerPosition, ListRow, Owner, Quota, ROWS_PER_SHARD_MAX,
-        RegionRow, Sharded, State,
+        RegionRow, ShardedMap, State,
     },
 };
 
@@ -64,12 +64,12 @@ enum Row {
     List(ListId, LedgerPosition, UnixTime),
     /// The cut-off of all lists, which replaces the lists.
     AllLists(CutRow),
-    Session(Fixed<16>, CutRow),
-    Subject(Fixed<16>, CutRow),
+    Session(FixedBytes<16>, CutRow),
+    Subject(FixedBytes<16>, CutRow),
     Client(u32, CutRow),
     Rule(u32, CutRow),
     /// The end of a login, and the number of hours for which it is kept.
-    Logout(Fixed<16>, u8, EndedLogin),
+    Logout(FixedBytes<16>, u8, EndedLogin),
 }
 
 /// Judges a revocation. It takes effect unless everything that it covers has expired, or is already
@@ -311,7 +311,10 @@ fn all_lists(case: &Case<'_>, owner: &Owner, expires_at: UnixTime) -> Row {
     Row::AllLists(CutRow { cutoff: case.position, expires_at: last, ..CutRow::default() })
 }
 
-fn room(rows: &Sharded<Fixed<16>, CutRow>, digest: &Fixed<16>) -> Result<(), Objection> {
+fn room(
+    rows: &ShardedMap<FixedBytes<16>, CutRow>,
+    digest: &FixedBytes<16>,
+) -> Result<(), Objection> {
     if rows.has_room(digest) { Ok(()) } else { Err(Objection::TableFull) }
 }
 
@@ -358,7 +361,7 @@ pub(super) fn take(state: &mut State, change: &Change) {
             owner.indexes = owner.indexes.saturating_sub(freed);
         }
         Row::AllLists(cut) => {
-            owner.lists = Sharded::default();
+            owner.lists = ShardedMap::default();
             owner.indexes = 0;
             owner.all_lists = Some(cut);
         }

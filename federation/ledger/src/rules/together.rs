@@ -22,7 +22,7 @@ pub const PENDING_PER_REGION_MAX: usize = 16;
 
 /// The regions that must propose an action.
 #[derive(Clone, Copy)]
-pub(super) enum Need {
+pub(super) enum RequiredRegions {
     /// Two active regions other than this one, or the only other region.
     Others(RegionNumber),
     /// Two regions, in service or not.
@@ -36,11 +36,11 @@ pub(super) enum Need {
 pub(super) fn both(
     case: &Case<'_>,
     action: PendingAction,
-    need: Need,
+    need: RequiredRegions,
     effect: Effect,
 ) -> Result<Verdict, Objection> {
     let by = case.header.region;
-    if let Need::Others(region) = need
+    if let RequiredRegions::Others(region) = need
         && is_only_other(case, region)
     {
         return Ok(Verdict { settles: Some(action), ..Verdict::take(effect) });
@@ -85,19 +85,19 @@ const fn pending_verdict(effect: Effect) -> Verdict {
 
 /// Returns whether the first part is still valid: it has not expired, and its region may still take
 /// part.
-fn counts(case: &Case<'_>, row: &PendingRow, need: Need) -> bool {
+fn counts(case: &Case<'_>, row: &PendingRow, need: RequiredRegions) -> bool {
     let may = match need {
-        Need::AnyTwo => case.state.may_propose(row.by),
-        Need::AndOne(region) if region == row.by => case.state.may_propose(row.by),
-        Need::Others(_) | Need::AndOne(_) => case.state.is_active(row.by),
+        RequiredRegions::AnyTwo => case.state.may_propose(row.by),
+        RequiredRegions::AndOne(region) if region == row.by => case.state.may_propose(row.by),
+        RequiredRegions::Others(_) | RequiredRegions::AndOne(_) => case.state.is_active(row.by),
     };
     may && !is_over(row, case.now)
 }
 
 /// Returns whether the parts of two different regions complete the action.
-fn completes(first: RegionNumber, second: RegionNumber, need: Need) -> bool {
+fn completes(first: RegionNumber, second: RegionNumber, need: RequiredRegions) -> bool {
     match need {
-        Need::Others(_) | Need::AnyTwo => true,
-        Need::AndOne(region) => first == region || second == region,
+        RequiredRegions::Others(_) | RequiredRegions::AnyTwo => true,
+        RequiredRegions::AndOne(region) => first == region || second == region,
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-use exequatur_core::{fixed::Fixed, replicable, replicable::Replicable, time::UnixTime};
+use exequatur_core::{fixed::FixedBytes, replicable, replicable::Replicable, time::UnixTime};
 use exequatur_verify::status_list::{LIST_SIZE, ListId};
 use roaring::RoaringBitmap;
 use serde::{
@@ -11,7 +11,7 @@ use serde::{
     ser::SerializeSeq,
 };
 
-use super::{EndedLogin, Logouts, Sharded};
+use super::{EndedLogin, Logouts, ShardedMap};
 use crate::{BlockId, StatusTarget, Target};
 
 replicable! {
@@ -69,13 +69,13 @@ replicable! {
     #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
     pub struct Owner {
         /// Status lists with revoked tokens.
-        pub lists: Sharded<ListId, Arc<ListRow>>,
+        pub lists: ShardedMap<ListId, Arc<ListRow>>,
         /// The cut-off of all lists, which is used when there are too many lists to store each one.
         pub all_lists: Option<CutRow>,
         /// Login sessions that operators revoked, by digest.
-        pub sessions: Sharded<Fixed<16>, CutRow>,
+        pub sessions: ShardedMap<FixedBytes<16>, CutRow>,
         /// Persons that operators revoked, by digest.
-        pub subjects: Sharded<Fixed<16>, CutRow>,
+        pub subjects: ShardedMap<FixedBytes<16>, CutRow>,
         /// Clients, by number.
         pub clients: Arc<BTreeMap<u32, CutRow>>,
         /// Transfer rules, by number.

@@ -11,13 +11,13 @@
 
 use std::sync::Arc;
 
-use exequatur_core::{fixed::Fixed, replicable, replicable::Replicable, time::UnixTime};
+use exequatur_core::{fixed::FixedBytes, replicable, replicable::Replicable, time::UnixTime};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{Error, Visitor},
 };
 
-use super::{LedgerPosition, Sharded, Spread};
+use super::{LedgerPosition, ShardedMap, Spread};
 
 /// The length of a [`Span`].
 const SPAN_SECONDS: u64 = 4;
@@ -39,8 +39,8 @@ replicable! {
 /// The ended logins of a region that are kept for the same time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Logouts {
-    spans: Sharded<Span, EndedLogin>,
-    digests: Sharded<Prefix, Arc<Part>>,
+    spans: ShardedMap<Span, EndedLogin>,
+    digests: ShardedMap<Prefix, Arc<Part>>,
 }
 
 /// Four seconds. The numbers repeat after three days. Ended logins are not kept for so long, and if
@@ -60,12 +60,12 @@ struct Part(Vec<[u8; ROW_BYTES]>);
 /// Returns the bits of a digest that the ledger keeps of an ended login. A database can find the
 /// tokens of the login by this number.
 #[must_use]
-pub fn login_key(digest: &Fixed<16>) -> u64 {
+pub fn login_key(digest: &FixedBytes<16>) -> u64 {
     let (prefix, rest) = split(digest);
     logout_key(prefix, rest)
 }
 
-fn split(digest: &Fixed<16>) -> (Prefix, [u8; 4]) {
+fn split(digest: &FixedBytes<16>) -> (Prefix, [u8; 4]) {
     let [first, second, a, b, c, d, ..] = *digest.bytes();
     (Prefix(u16::from_be_bytes([first, second & 0xf0])), [a, b, c, d])
 }
@@ -117,13 +117,13 @@ impl Spread for Prefix {
 impl Logouts {
     /// Returns the end of the logins with this digest.
     #[must_use]
-    pub fn get(&self, digest: &Fixed<16>) -> Option<&EndedLogin> {
+    pub fn get(&self, digest: &FixedBytes<16>) -> Option<&EndedLogin> {
         let (prefix, rest) = split(digest);
         self.spans.get(&self.digests.get(&prefix)?.span(rest)?)
     }
 
     /// Ends the logins with this digest. Returns whether the table did not have it before.
-    pub(crate) fn put(&mut self, digest: &Fixed<16>, ended: EndedLogin) -> bool {
+    pub(crate) fn put(&mut self, digest: &FixedBytes<16>, ended: EndedLogin) -> bool {
         let (prefix, rest) = split(digest);
         let ended = self.get(digest).map_or(ended, |known| ended.later(*known));
         let span = Span::containing(ended.ended_at);

@@ -17,11 +17,11 @@ const fn position(index: u64) -> LedgerPosition {
 }
 
 /// Returns a digest that differs from others in all bits, like the output of an HMAC.
-fn digest(number: u64) -> Fixed<16> {
+fn digest(number: u64) -> FixedBytes<16> {
     let mut bytes = [0; 16];
     let mixed = (number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes();
     bytes[..8].copy_from_slice(&mixed);
-    Fixed(bytes)
+    FixedBytes(bytes)
 }
 
 fn logouts(ended: impl IntoIterator<Item = (u64, u64)>) -> Logouts {

@@ -23,9 +23,9 @@ pub use cut::{CutRow, Indexes, LedgerPosition, ListRow, Owner};
 pub use logouts::{EndedLogin, Logouts, login_key};
 pub use rows::{
     ConfigRow, Cosigner, FederationRow, Head, KeyRow, KeyState, LogRow, MarkedHead, MemberRow,
-    PendingAction, PendingRow, Quota, RegionRow, Staged, Window,
+    PendingAction, PendingRow, Quota, RegionRow, StagedPolicy, Window,
 };
-pub use shards::{ROWS_PER_SHARD_MAX, SHARDS, Sharded, Spread};
+pub use shards::{ROWS_PER_SHARD_MAX, SHARDS, ShardedMap, Spread};
 
 /// A table that is copied on write while it is shared.
 pub(super) type Table<K, V> = Arc<BTreeMap<K, V>>;

@@ -206,14 +206,14 @@ replicable! {
         /// The region's own configuration.
         pub own: Option<PolicyVersion>,
         /// The policy that the region is ready to apply next.
-        pub staged: Option<Staged>,
+        pub staged: Option<StagedPolicy>,
     }
 }
 
 replicable! {
     /// A policy that a region has staged.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-    pub struct Staged {
+    pub struct StagedPolicy {
         /// Digest and version of the policy.
         pub policy: PolicyVersion,
         /// The regions of the policy.

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fmt, marker::PhantomData, sync::Arc};
 
-use exequatur_core::{fixed::Fixed, replicable::Replicable};
+use exequatur_core::{fixed::FixedBytes, replicable::Replicable};
 use exequatur_verify::status_list::ListId;
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
@@ -36,7 +36,7 @@ impl Spread for ListId {
     }
 }
 
-impl Spread for Fixed<16> {
+impl Spread for FixedBytes<16> {
     fn shard(&self) -> u16 {
         let [first, second, ..] = *self.bytes();
         shard_index([first, second])
@@ -45,18 +45,18 @@ impl Spread for Fixed<16> {
 
 /// An ordered map with evenly distributed keys.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Sharded<K, V> {
+pub struct ShardedMap<K, V> {
     /// The shards. None of them is empty, so that equal maps are equal values.
     shards: Arc<BTreeMap<u16, Arc<BTreeMap<K, V>>>>,
 }
 
-impl<K, V> Default for Sharded<K, V> {
+impl<K, V> Default for ShardedMap<K, V> {
     fn default() -> Self {
         Self { shards: Arc::default() }
     }
 }
 
-impl<K: Spread, V: Clone> Sharded<K, V> {
+impl<K: Spread, V: Clone> ShardedMap<K, V> {
     /// Returns the row of a key.
     #[must_use]
     pub fn get(&self, key: &K) -> Option<&V> {
@@ -188,27 +188,27 @@ impl<K: Spread, V: Clone> Sharded<K, V> {
     }
 }
 
-impl<K: Replicable, V: Replicable> Replicable for Sharded<K, V> {}
+impl<K: Replicable, V: Replicable> Replicable for ShardedMap<K, V> {}
 
-impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for Sharded<K, V> {
+impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for ShardedMap<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.shards.fmt(f)
     }
 }
 
-impl<K: Spread + Serialize, V: Clone + Serialize> Serialize for Sharded<K, V> {
+impl<K: Spread + Serialize, V: Clone + Serialize> Serialize for ShardedMap<K, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(ExactlySized { rows: self.iter(), left: self.len() })
+        serializer.collect_map(SizedRows { rows: self.iter(), left: self.len() })
     }
 }
 
 /// An iterator that gives the serialiser the total number of rows.
-struct ExactlySized<I> {
+struct SizedRows<I> {
     rows: I,
     left: usize,
 }
 
-impl<I: Iterator> Iterator for ExactlySized<I> {
+impl<I: Iterator> Iterator for SizedRows<I> {
     type Item = I::Item;
 
     fn next(&mut self) -> Option<I::Item> {
@@ -221,7 +221,7 @@ impl<I: Iterator> Iterator for ExactlySized<I> {
     }
 }
 
-impl<'de, K, V> Deserialize<'de> for Sharded<K, V>
+impl<'de, K, V> Deserialize<'de> for ShardedMap<K, V>
 where
     K: Spread + Deserialize<'de>,
     V: Clone + Deserialize<'de>,
@@ -233,14 +233,14 @@ where
             K: Spread + Deserialize<'de>,
             V: Clone + Deserialize<'de>,
         {
-            type Value = Sharded<K, V>;
+            type Value = ShardedMap<K, V>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("rows in the order of their keys")
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-                let mut rows = Sharded::default();
+                let mut rows = ShardedMap::default();
                 let mut last = None;
                 while let Some((key, row)) = map.next_entry()? {
                     if last.is_some_and(|last| last >= key) || !rows.has_room(&key) {

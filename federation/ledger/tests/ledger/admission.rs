@@ -4,7 +4,7 @@ use aws_lc_rs::{
     rand::SystemRandom,
     signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair},
 };
-use exequatur_core::fixed::{Fixed, List};
+use exequatur_core::fixed::{FixedBytes, List};
 use exequatur_ledger::{
     AnnounceConfig, Command, ConfigScope, Header, IdentityKey, LedgerId, Mode, Objection, Outcome,
     Proposal, RevokeRegion, Signature, StatusTarget, Target, Tick, with_low_s,
@@ -53,7 +53,7 @@ fn every_node_refuses_a_forged_proposal() {
 fn a_signature_for_another_federation_or_epoch_is_none_here() {
     let world = World::new(3, 1);
     for ledger in [
-        LedgerId { cluster: Fixed([1; 16]), ..LEDGER },
+        LedgerId { cluster: FixedBytes([1; 16]), ..LEDGER },
         LedgerId { epoch: LEDGER.epoch + 1, ..LEDGER },
     ] {
         let header = header(1, 1, NOW);
@@ -74,12 +74,12 @@ fn a_signature_in_the_upper_half_is_refused() {
     let mut compressed: [u8; 33] = point[..33].try_into().unwrap();
     compressed[0] = 0x02 | (point[64] & 1);
     let made = |message: &[u8]| -> Signature {
-        Fixed(pair.sign(&random, message).unwrap().as_ref().try_into().unwrap())
+        FixedBytes(pair.sign(&random, message).unwrap().as_ref().try_into().unwrap())
     };
     let mut genesis = genesis(3, 1);
     let mut entries = genesis.regions.items().to_vec();
     entries[1] = entry(2, &[3]);
-    entries[1].identity = IdentityKey::P256(Fixed(compressed));
+    entries[1].identity = IdentityKey::P256(FixedBytes(compressed));
     genesis.regions = List::new(entries).unwrap();
     let mut founders = genesis.founders.items().to_vec();
     founders[1] = signed_ticket(description(2, 0));

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_core::fixed::{Fixed, List};
+use exequatur_core::fixed::{FixedBytes, List};
 use exequatur_ledger::{
     EnvelopeError, IdentityKey, Ledger, LedgerId, LogId, Member, Membership,
     membership::{
-        Ballot, BallotFault, BallotFile, HasYielded, LogEnd, Mandate, NodeId, RecoveryFacts,
-        RecoveryRefused, Yielding,
+        Ballot, BallotContent, BallotFault, BallotFile, LogEnd, Mandate, NodeId, RecoveryFacts,
+        RecoveryRefusal, YieldedError,
     },
 };
 
@@ -30,8 +30,8 @@ fn voter(number: u16) -> NodeId {
 }
 
 /// Returns the promise of node `place` of region `number` to yield to the voter of region 2.
-fn ballot_content(number: u16, place: u16) -> Yielding {
-    Yielding {
+fn ballot_content(number: u16, place: u16) -> BallotContent {
+    BallotContent {
         cluster: LEDGER.cluster,
         epoch: LEDGER.epoch,
         node: node(number, place),
@@ -40,7 +40,7 @@ fn ballot_content(number: u16, place: u16) -> Yielding {
     }
 }
 
-fn signed(yielding: Yielding, by: &str) -> Vec<u8> {
+fn signed(yielding: BallotContent, by: &str) -> Vec<u8> {
     Ballot { yielding, signature: sign(&pair(by), &yielding.signing_bytes()) }.seal()
 }
 
@@ -51,7 +51,7 @@ fn ballot(number: u16) -> Vec<u8> {
 
 fn membership() -> Membership {
     let voters: Vec<NodeId> = (1..=REGIONS).map(voter).collect();
-    let member = |n| Member { region: region(n), key: Fixed([0; 32]) };
+    let member = |n| Member { region: region(n), key: FixedBytes([0; 32]) };
     Membership {
         configurations: List::new(vec![List::new(voters).unwrap()]).unwrap(),
         nodes: List::new((1..=REGIONS).map(|n| (voter(n), member(n))).collect()).unwrap(),
@@ -93,14 +93,14 @@ impl Survivor {
         }
     }
 
-    fn found(&self, ballots: &[Vec<u8>], lost: &[NodeId]) -> Result<Mandate, RecoveryRefused> {
+    fn found(&self, ballots: &[Vec<u8>], lost: &[NodeId]) -> Result<Mandate, RecoveryRefusal> {
         let file = |frame: &Vec<u8>| BallotFile { name: "file".to_owned(), frame: frame.clone() };
         self.facts().may_found(&ballots.iter().map(file).collect::<Vec<_>>(), lost)
     }
 }
 
-fn refused(fault: BallotFault) -> RecoveryRefused {
-    RecoveryRefused::Ballot { name: "file".to_owned(), fault }
+fn refused(fault: BallotFault) -> RecoveryRefusal {
+    RecoveryRefusal::Ballot { name: "file".to_owned(), fault }
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn a_survivor_founds_once_every_other_voter_has_yielded_or_is_lost() {
 fn a_ballot_counts_only_from_another_voter_of_this_epoch_that_yields_to_this_node() {
     let own = end(9, 300);
     let by = "node 0 of region 1";
-    let with = |change: fn(&mut Yielding)| {
+    let with = |change: fn(&mut BallotContent)| {
         let mut changed = ballot_content(1, 0);
         change(&mut changed);
         signed(changed, by)
@@ -147,7 +147,7 @@ fn a_ballot_counts_only_from_another_voter_of_this_epoch_that_yields_to_this_nod
             super::world::ticket(1, 0).seal(),
             EnvelopeError::Kind { got: 288 }.into(),
         ),
-        ("cluster", with(|y| y.cluster = Fixed([7; 16])), other(Fixed([7; 16]), 0)),
+        ("cluster", with(|y| y.cluster = FixedBytes([7; 16])), other(FixedBytes([7; 16]), 0)),
         ("epoch", with(|y| y.epoch = 1), other(LEDGER.cluster, 1)),
         (
             "yields to another",
@@ -183,7 +183,7 @@ fn a_ballot_counts_only_from_another_voter_of_this_epoch_that_yields_to_this_nod
 #[test]
 fn recovery_requires_each_voter_once_as_a_ballot_or_as_lost() {
     let mut survivor = Survivor::new(voter(2));
-    let missing = |nodes: &[u16]| RecoveryRefused::Missing {
+    let missing = |nodes: &[u16]| RecoveryRefusal::Missing {
         here: voter(2),
         own: end(9, 300),
         missing: nodes.iter().copied().map(voter).collect(),
@@ -195,24 +195,24 @@ fn recovery_requires_each_voter_once_as_a_ballot_or_as_lost() {
     assert_eq!(survivor.found(&[ballot(1), ballot(3), ballot(1)], &lost), twice(1));
     let also = [voter(3), voter(4), voter(5)];
     assert_eq!(survivor.found(&[ballot(1), ballot(3)], &also), twice(3));
-    assert_eq!(survivor.found(&[], &[voter(2)]), Err(RecoveryRefused::LostItself));
+    assert_eq!(survivor.found(&[], &[voter(2)]), Err(RecoveryRefusal::LostItself));
     for unknown in [NodeId::new(7).unwrap(), node(1, 1)] {
         let others = [1, 3, 4, 5].map(voter).to_vec();
-        let refused = RecoveryRefused::LostUnknown { node: unknown, others };
+        let refused = RecoveryRefusal::LostUnknown { node: unknown, others };
         assert_eq!(survivor.found(&[], &[unknown]), Err(refused));
     }
     survivor.reached.insert(voter(4));
-    let answers = Err(RecoveryRefused::LostAnswers { node: voter(4) });
+    let answers = Err(RecoveryRefusal::LostAnswers { node: voter(4) });
     assert_eq!(survivor.found(&[ballot(1), ballot(3)], &lost), answers);
     survivor.reached.insert(voter(5));
-    let majority = Err(RecoveryRefused::Majority { reached: 3, voters: 5 });
+    let majority = Err(RecoveryRefusal::Majority { reached: 3, voters: 5 });
     assert_eq!(survivor.found(&[ballot(1), ballot(3)], &lost), majority);
 }
 
 #[test]
 fn the_ballot_of_a_voter_with_an_unknown_key_does_not_count() {
     let mut survivor = Survivor::new(voter(2));
-    let later = Yielding { node: node(6, 0), ..ballot_content(1, 0) };
+    let later = BallotContent { node: node(6, 0), ..ballot_content(1, 0) };
     // The last entry of the log has the voter, and the ledger lacks its ticket.
     let voters = (1..=REGIONS).map(voter).chain([later.node]).collect();
     survivor.membership.configurations = List::new(vec![List::new(voters).unwrap()]).unwrap();
@@ -232,7 +232,7 @@ fn machines_without_the_ledger_are_no_majority_and_yield_like_others() {
     survivor.reached = [voter(2)].into();
     survivor.registered.retain(|node, _| *node == empty[0].node);
 
-    let (here, ledger) = (empty[0].node, Ledger::new(Fixed([0; 32])));
+    let (here, ledger) = (empty[0].node, Ledger::new(FixedBytes([0; 32])));
     let reached = [here].into();
     let facts = RecoveryFacts {
         here,
@@ -241,12 +241,12 @@ fn machines_without_the_ledger_are_no_majority_and_yield_like_others() {
         reached: &reached,
         ..survivor.facts()
     };
-    assert_eq!(facts.may_found(&[], &[]), Err(RecoveryRefused::NoLedger));
+    assert_eq!(facts.may_found(&[], &[]), Err(RecoveryRefusal::NoLedger));
     let yielding = facts.may_yield(voter(2), end(9, 300)).unwrap();
 
     let lost = [1, 3, 4, 5].map(voter);
     let missing =
-        RecoveryRefused::Missing { here: voter(2), own: end(9, 300), missing: vec![here] };
+        RecoveryRefusal::Missing { here: voter(2), own: end(9, 300), missing: vec![here] };
     assert_eq!(survivor.found(&[], &lost), Err(missing));
     let forged = survivor.found(&[signed(yielding, "node 1 of region 6")], &lost);
     assert_eq!(forged, Err(refused(BallotFault::Signature { node: here })));
@@ -257,7 +257,7 @@ fn machines_without_the_ledger_are_no_majority_and_yield_like_others() {
 fn of_two_nodes_that_do_not_vote_one_must_yield_to_the_other() {
     let survivor = Survivor::new(node(2, 1));
     let voters = [1, 2, 3, 4, 5].map(voter);
-    let Err(RecoveryRefused::Missing { missing, .. }) = survivor.found(&[], &voters) else {
+    let Err(RecoveryRefusal::Missing { missing, .. }) = survivor.found(&[], &voters) else {
         panic!("the other nodes that do not vote are not asked");
     };
     assert_eq!(missing, [1, 3, 4, 5].map(|n| node(n, 1)));
@@ -268,13 +268,13 @@ fn a_node_that_has_yielded_neither_founds_nor_yields_to_another() {
     let mut survivor = Survivor::new(voter(1));
     let given = Ballot::open(&ballot(1)).unwrap();
     survivor.given = Some(given);
-    let yielded = RecoveryRefused::HasYielded(HasYielded { epoch: 0, to: voter(2) });
+    let yielded = RecoveryRefusal::HasYielded(YieldedError { epoch: 0, to: voter(2) });
     assert_eq!(survivor.found(&[], &[2, 3, 4, 5].map(voter)), Err(yielded));
     let facts = survivor.facts();
     // The answer stays the same, even if the other node has founded the next epoch and its log has
     // changed.
     assert_eq!(facts.may_yield(voter(2), end(1, 1)), Ok(given.yielding));
-    let other = RecoveryRefused::YieldedToOther { given: voter(2), to: voter(3) };
+    let other = RecoveryRefusal::YieldedToOther { given: voter(2), to: voter(3) };
     assert_eq!(facts.may_yield(voter(3), end(9, 999)), Err(other));
 }
 
@@ -282,7 +282,7 @@ fn a_node_that_has_yielded_neither_founds_nor_yields_to_another() {
 fn a_node_yields_only_to_one_that_goes_first() {
     let mut survivor = Survivor::new(voter(2));
     let (here, own) = (voter(2), end(9, 300));
-    let first = |to, its| Err(RecoveryRefused::GoesFirst { here, own, to, its });
+    let first = |to, its| Err(RecoveryRefusal::GoesFirst { here, own, to, its });
     let table = [
         (voter(1), end(9, 301), true),
         (voter(1), end(10, 1), true),
@@ -295,19 +295,19 @@ fn a_node_yields_only_to_one_that_goes_first() {
         let said = survivor.facts().may_yield(to, its);
         if yields {
             let last = last(9, 300, voter(5));
-            assert_eq!(said, Ok(Yielding { node: here, last, to, ..ballot_content(2, 0) }));
+            assert_eq!(said, Ok(BallotContent { node: here, last, to, ..ballot_content(2, 0) }));
         } else {
             assert_eq!(said, first(to, its));
         }
     }
     let asked = |survivor: &Survivor, to| survivor.facts().may_yield(to, end(9, 400));
-    assert_eq!(asked(&survivor, here), Err(RecoveryRefused::ToItself));
+    assert_eq!(asked(&survivor, here), Err(RecoveryRefusal::ToItself));
     let to = NodeId::new(7).unwrap();
-    assert_eq!(asked(&survivor, to), Err(RecoveryRefused::UnknownCandidate { to }));
+    assert_eq!(asked(&survivor, to), Err(RecoveryRefusal::UnknownCandidate { to }));
     // With one more reachable voter, the two survivors are a majority and need no recovery.
     survivor.reached.insert(voter(4));
     let to = voter(3);
-    assert_eq!(asked(&survivor, to), Err(RecoveryRefused::MajorityWith { to }));
+    assert_eq!(asked(&survivor, to), Err(RecoveryRefusal::MajorityWith { to }));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests that logs only grow, and that no head contradicts an earlier one.
 
-use exequatur_core::fixed::{Digest, Fixed, List};
+use exequatur_core::fixed::{Digest, FixedBytes, List};
 use exequatur_ledger::{
     AnchorCheckpoint, Command, Cosign, Cosignature, KeyPurpose, KeyThumbprint, LOGS_PER_REGION_MAX,
     LogName, Objection, Outcome, RevokeKey, TreeHead, checkpoint_body, cosignature_message,
@@ -43,12 +43,12 @@ impl Log {
     }
 
     pub(crate) fn head(&self) -> TreeHead {
-        TreeHead { size: self.size, root: Fixed(tree_hash(self.size, self).unwrap().0) }
+        TreeHead { size: self.size, root: FixedBytes(tree_hash(self.size, self).unwrap().0) }
     }
 
     fn proof(&self, from: u64) -> Vec<Digest> {
         let proof = prove_tree(self.size, from, self).unwrap();
-        proof.into_iter().map(|hash| Fixed(hash.0)).collect()
+        proof.into_iter().map(|hash| FixedBytes(hash.0)).collect()
     }
 }
 
@@ -110,7 +110,7 @@ fn anchored(world: &mut World, number: u16, tree: &Log, from: u64) -> Outcome {
 
 #[test]
 fn what_is_signed_is_the_c2sp_text() {
-    let head = TreeHead { size: 3, root: Fixed([0; 32]) };
+    let head = TreeHead { size: 3, root: FixedBytes([0; 32]) };
     let body = checkpoint_body(&LEDGER.cluster, name(1, 7), &head);
     let text = "exequatur/c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1/1/7\n3\n\
                 AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\n";
@@ -187,7 +187,7 @@ fn a_log_is_never_shorter_nor_another_nor_unproven() {
     assert_eq!(anchored(&mut world, 1, &longer, 19), refused(Objection::Proof));
     let good = anchor(1, 1, &longer, 20);
     let mut proof = good.proof.items().to_vec();
-    proof.push(Fixed([0; 32]));
+    proof.push(FixedBytes([0; 32]));
     let long = AnchorCheckpoint { proof: List::new(proof.clone()).unwrap(), ..good.clone() };
     assert_eq!(world.propose(1, Command::AnchorCheckpoint(long)), refused(Objection::Proof));
     proof.truncate(proof.len() - 2);
@@ -200,7 +200,7 @@ fn a_log_is_never_shorter_nor_another_nor_unproven() {
 fn the_first_head_of_a_log_has_no_proof_and_a_tree_a_size() {
     let mut world = with_audit_keys(3);
     let mut first = anchor(1, 1, &Log::with_records(5, 1), 0);
-    first.proof = List::new(vec![Fixed([0; 32])]).unwrap();
+    first.proof = List::new(vec![FixedBytes([0; 32])]).unwrap();
     assert_eq!(world.propose(1, Command::AnchorCheckpoint(first)), refused(Objection::Proof));
     for size in [0, 1 << 63, u64::MAX] {
         let mut sized = anchor(1, 1, &Log::with_records(5, 1), 0);
@@ -356,5 +356,5 @@ fn a_region_has_room_for_so_many_logs() {
 #[test]
 fn a_leaf_is_hashed_as_rfc_6962_says() {
     let tree = Log::with_records(1, 9);
-    assert_eq!(tree.head().root, Fixed(record_hash(&[9]).0));
+    assert_eq!(tree.head().root, FixedBytes(record_hash(&[9]).0));
 }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{
     LogId,
     membership::{
-        Ballot, EpochNotice, EpochStart, FollowRefused, FollowerFacts, LEADERLESS_MIN, LogEnd,
-        NodeId, Yielding,
+        Ballot, BallotContent, EpochNotice, EpochStart, FollowError, FollowerFacts, LEADERLESS_MIN,
+        LogEnd, NodeId,
     },
 };
 
@@ -22,8 +22,8 @@ fn notice(change: impl FnOnce(&mut EpochStart)) -> EpochNotice {
     let mut start = EpochStart {
         cluster: LEDGER.cluster,
         epoch: 1,
-        genesis: Fixed([2; 32]),
-        previous: Fixed([1; 32]),
+        genesis: FixedBytes([2; 32]),
+        previous: FixedBytes([1; 32]),
         last: last(9, 300),
         committed: 299,
         region: region(2),
@@ -38,7 +38,7 @@ fn notice(change: impl FnOnce(&mut EpochStart)) -> EpochNotice {
 fn learner() -> FollowerFacts<'static> {
     FollowerFacts {
         id: LEDGER,
-        genesis: Fixed([1; 32]),
+        genesis: FixedBytes([1; 32]),
         last: Some(last(9, 280)),
         votes: false,
         leaderless: LEADERLESS_MIN,
@@ -49,8 +49,8 @@ fn learner() -> FollowerFacts<'static> {
 
 fn ballot_for(to: NodeId) -> Ballot {
     let (cluster, epoch) = (LEDGER.cluster, LEDGER.epoch);
-    let yielding = Yielding { cluster, epoch, node: node(3, 0), last: last(9, 280), to };
-    Ballot { yielding, signature: Fixed([0; 64]) }
+    let yielding = BallotContent { cluster, epoch, node: node(3, 0), last: last(9, 280), to };
+    Ballot { yielding, signature: FixedBytes([0; 64]) }
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn a_learner_follows_once_its_own_epoch_has_no_leader() {
     assert_eq!(fresh.may_follow(&good), Ok(()), "a node that never had the ledger");
     let leaderless = LEADERLESS_MIN - Duration::from_millis(1);
     let led = FollowerFacts { leaderless, ..learner() };
-    let refused = FollowRefused::HasLeader { founder: node(2, 0), epoch: 1 };
+    let refused = FollowError::HasLeader { founder: node(2, 0), epoch: 1 };
     assert_eq!(led.may_follow(&good), Err(refused));
 }
 
@@ -72,7 +72,7 @@ fn a_node_that_holds_more_stays_and_says_where_the_logs_end() {
     for (term, index, more) in [(9, 300, false), (8, 999, false), (9, 301, true), (10, 5, true)] {
         let facts = FollowerFacts { last: Some(last(term, index)), ..learner() };
         let own = LogEnd { term, index };
-        let refused = FollowRefused::HasMore { founder: node(2, 0), epoch: 1, own, its };
+        let refused = FollowError::HasMore { founder: node(2, 0), epoch: 1, own, its };
         let expected = if more { Err(refused) } else { Ok(()) };
         assert_eq!(facts.may_follow(&good), expected, "{own}");
     }
@@ -83,10 +83,10 @@ fn a_voter_follows_only_the_node_to_which_it_yielded() {
     let good = notice(|_| ());
     let (founder, epoch) = (node(2, 0), 1);
     let voter = FollowerFacts { votes: true, ..learner() };
-    assert_eq!(voter.may_follow(&good), Err(FollowRefused::Votes { founder, epoch }));
+    assert_eq!(voter.may_follow(&good), Err(FollowError::Votes { founder, epoch }));
     for (to, expected) in [
         (founder, Ok(())),
-        (node(4, 0), Err(FollowRefused::OtherCandidate { given: node(4, 0), founder, epoch })),
+        (node(4, 0), Err(FollowError::OtherCandidate { given: node(4, 0), founder, epoch })),
     ] {
         let given = ballot_for(to);
         // A node that has yielded does not take part in its epoch, so it waits for nothing.
@@ -99,17 +99,20 @@ fn a_voter_follows_only_the_node_to_which_it_yielded() {
 fn a_notice_that_is_old_forged_or_of_another_history_is_refused() {
     let facts = learner();
     let refused = |notice: &EpochNotice| facts.may_follow(notice).unwrap_err();
-    for stale in [notice(|start| start.epoch = 0), notice(|start| start.cluster = Fixed([7; 16]))] {
+    for stale in
+        [notice(|start| start.epoch = 0), notice(|start| start.cluster = FixedBytes([7; 16]))]
+    {
         let EpochStart { cluster, epoch, .. } = stale.start;
-        assert_eq!(refused(&stale), FollowRefused::NotLater { cluster, epoch });
+        assert_eq!(refused(&stale), FollowError::NotLater { cluster, epoch });
     }
     // The second of two survivors, and an epoch that follows one which this node missed.
     for (epoch, previous) in [(1, 9), (2, 2)] {
-        let other = notice(|start| (start.epoch, start.previous) = (epoch, Fixed([previous; 32])));
+        let other =
+            notice(|start| (start.epoch, start.previous) = (epoch, FixedBytes([previous; 32])));
         let founder = node(2, 0);
-        assert_eq!(refused(&other), FollowRefused::OtherHistory { founder, epoch });
+        assert_eq!(refused(&other), FollowError::OtherHistory { founder, epoch });
     }
-    let signature = FollowRefused::Signature { region: region(2), epoch: 1 };
+    let signature = FollowError::Signature { region: region(2), epoch: 1 };
     let mut forged = notice(|_| ());
     forged.start.last = last(99, 1);
     assert_eq!(refused(&forged), signature);

@@ -193,8 +193,8 @@ fn a_node_that_ends_a_drill_waits_for_an_agreement_its_clock_and_its_audit_log()
 
 #[test]
 fn a_node_knows_which_drill_it_must_not_end() {
-    type Look = (bool, bool, ReturnDelay);
-    let cases: [(&str, &[Look]); 4] = [
+    type FailoverInput = (bool, bool, ReturnDelay);
+    let cases: [(&str, &[FailoverInput]); 4] = [
         (
             "the drill runs on this node, and ends",
             &[

@@ -1,7 +1,7 @@
 //! Tests the first entry of the ledger.
 
 use exequatur_core::{
-    fixed::{Fixed, List},
+    fixed::{FixedBytes, List},
     time::UnixTime,
 };
 use exequatur_ledger::{
@@ -81,7 +81,7 @@ fn a_table_of_regions_that_contradicts_itself_is_refused() {
     one_key[2].identity = one_key[1].identity;
     assert_eq!(with(|g| g.regions = regions(one_key)), invalid);
     let mut no_point = entries(3);
-    no_point[2].identity = IdentityKey::Ed25519(Fixed([0; 32]));
+    no_point[2].identity = IdentityKey::Ed25519(FixedBytes([0; 32]));
     assert_eq!(with(|g| g.regions = regions(no_point)), invalid);
     for stand_ins in [&[1_u16][..], &[4], &[2, 2]] {
         let mut entries = entries(3);
@@ -99,7 +99,7 @@ fn founders_are_vouched_for_each_under_its_own_id_and_key_for_one_federation() {
     other_id.node = node(1, 1);
     assert_eq!(founders(vec![ticket(1, 0), signed_ticket(other_id)]), refused(Objection::Invalid));
     let mut elsewhere = description(2, 0);
-    elsewhere.federation = Fixed([9; 32]);
+    elsewhere.federation = FixedBytes([9; 32]);
     assert_eq!(founders(vec![ticket(1, 0), signed_ticket(elsewhere)]), refused(Objection::Invalid));
     let mut level = description(2, 0);
     level.levels = LevelRange { lowest: 2, highest: 3 };

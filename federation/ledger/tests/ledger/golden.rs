@@ -7,15 +7,15 @@
 
 use std::path::PathBuf;
 
-use exequatur_core::fixed::{Digest, Fixed, List};
+use exequatur_core::fixed::{Digest, FixedBytes, List};
 use exequatur_ledger::{
     AcknowledgeKey, ActivateConfig, ActivateKey, AnnounceConfig, Batch, Command, ConfigScope,
     EntryPayload, IdentityKey, Join, KeyPurpose, Kind, Leave, Ledger, LedgerKey, LogEntry, LogId,
     Member, Membership, Mode, Objection, Outcome, Proposal, PublishKey, RaiseLevel, RegionEntry,
     RegionState, RetireKey, RevokeKey, RevokeRegion, SnapshotHead, Target, Tick, Vote, envelope,
     membership::{
-        Anchor, Ballot, End, EpochNotice, EpochStart, Greeting, Hello, HelloRefused, Invitation,
-        Invite, LevelRange, NodeDescription, NodeTicket, Yielding,
+        Anchor, Ballot, BallotContent, End, EpochNotice, EpochStart, Greeting, Hello, HelloRefusal,
+        Invitation, Invite, LevelRange, NodeDescription, NodeTicket,
     },
 };
 use exequatur_verify::{jose::sha256, status_list::ListId};
@@ -36,13 +36,13 @@ const LINE: usize = 96;
 struct Document {
     name: String,
     bytes: Vec<u8>,
-    again: Again,
+    again: Reencoder,
 }
 
 /// Decodes the content of a file and encodes it again. Returns `None` if it is invalid.
-type Again = fn(&[u8]) -> Option<Vec<u8>>;
+type Reencoder = fn(&[u8]) -> Option<Vec<u8>>;
 
-fn document(name: &str, bytes: Vec<u8>, again: Again) -> Document {
+fn document(name: &str, bytes: Vec<u8>, again: Reencoder) -> Document {
     Document { name: format!("{name}.hex"), bytes, again }
 }
 
@@ -51,7 +51,7 @@ fn log_id(index: u64) -> LogId {
 }
 
 fn membership() -> Membership {
-    let member = |n| Member { region: region(n), key: Fixed([u8::try_from(n).unwrap(); 32]) };
+    let member = |n| Member { region: region(n), key: FixedBytes([u8::try_from(n).unwrap(); 32]) };
     let voters = (1..=3).map(|n| node(n, 0)).collect();
     Membership {
         configurations: List::new(vec![List::new(voters).unwrap()]).unwrap(),
@@ -63,7 +63,7 @@ fn invite() -> Invite {
     let invitation = Invitation {
         cluster: LEDGER.cluster,
         epoch: LEDGER.epoch,
-        genesis: Fixed([0x6e; 32]),
+        genesis: FixedBytes([0x6e; 32]),
         node: node(2, 1),
         region: region(1),
         expires_at: at(NOW + DAY),
@@ -75,7 +75,8 @@ fn invite() -> Invite {
 
 fn ballot() -> Ballot {
     let (cluster, epoch) = (LEDGER.cluster, LEDGER.epoch);
-    let yielding = Yielding { cluster, epoch, node: node(2, 0), last: log_id(300), to: node(1, 0) };
+    let yielding =
+        BallotContent { cluster, epoch, node: node(2, 0), last: log_id(300), to: node(1, 0) };
     let signature = sign(&pair("node 0 of region 2"), &yielding.signing_bytes());
     Ballot { yielding, signature }
 }
@@ -85,8 +86,8 @@ fn epoch_notice() -> EpochNotice {
     let start = EpochStart {
         cluster: LEDGER.cluster,
         epoch: LEDGER.epoch + 1,
-        genesis: Fixed([0x6f; 32]),
-        previous: Fixed([0x6e; 32]),
+        genesis: FixedBytes([0x6f; 32]),
+        previous: FixedBytes([0x6e; 32]),
         last: log_id(300),
         committed: 299,
         region,
@@ -100,7 +101,7 @@ fn hello() -> Hello {
     let greeting = Greeting {
         cluster: LEDGER.cluster,
         epoch: LEDGER.epoch,
-        genesis: Fixed([0x6e; 32]),
+        genesis: FixedBytes([0x6e; 32]),
         policy: policy(1).digest,
         region: region(1),
         node: node(1, 0),
@@ -110,32 +111,32 @@ fn hello() -> Hello {
         starts: 7,
         flushed: 300,
     };
-    let message = greeting.signing_bytes(End::Initiator, &Fixed([0xcb; 32]));
+    let message = greeting.signing_bytes(End::Initiator, &FixedBytes([0xcb; 32]));
     let signature = sign(&pair("node 0 of region 1"), &message);
     Hello { greeting, key: description(1, 0).key, signature }
 }
 
-const fn refusals() -> [HelloRefused; 9] {
+const fn refusals() -> [HelloRefusal; 9] {
     [
-        HelloRefused::Certificate,
-        HelloRefused::Cluster,
-        HelloRefused::Genesis,
-        HelloRefused::Policy,
-        HelloRefused::Member,
-        HelloRefused::Proof,
-        HelloRefused::Level,
-        HelloRefused::Recipient,
-        HelloRefused::RolledBack,
+        HelloRefusal::Certificate,
+        HelloRefusal::Cluster,
+        HelloRefusal::Genesis,
+        HelloRefusal::Policy,
+        HelloRefusal::Member,
+        HelloRefusal::Proof,
+        HelloRefusal::Level,
+        HelloRefusal::Recipient,
+        HelloRefusal::RolledBack,
     ]
 }
 
 /// Returns proposals that publish a key of each type for each purpose. The keys need not be valid.
 fn keys_of_every_kind() -> Vec<u8> {
     let keys = [
-        LedgerKey::P256(Fixed([2; 33])),
-        LedgerKey::Ed25519(Fixed([3; 32])),
-        LedgerKey::Rsa2048(Box::new(Fixed([4; 256]))),
-        LedgerKey::Rsa3072(Box::new(Fixed([5; 384]))),
+        LedgerKey::P256(FixedBytes([2; 33])),
+        LedgerKey::Ed25519(FixedBytes([3; 32])),
+        LedgerKey::Rsa2048(Box::new(FixedBytes([4; 256]))),
+        LedgerKey::Rsa3072(Box::new(FixedBytes([5; 384]))),
     ];
     let purposes = [
         KeyPurpose::AccessToken,
@@ -146,11 +147,11 @@ fn keys_of_every_kind() -> Vec<u8> {
         KeyPurpose::Witness,
     ];
     let of = |(key, purpose): (&LedgerKey, KeyPurpose)| {
-        let command = PublishKey { purpose, key: key.clone(), kid: Fixed([6; 32]) };
+        let command = PublishKey { purpose, key: key.clone(), kid: FixedBytes([6; 32]) };
         proposal(header(1, 0, NOW), Command::PublishKey(command)).seal()
     };
     let pairs = keys.iter().flat_map(|key| purposes.map(|purpose| (key, purpose)));
-    let other = RegionEntry { identity: IdentityKey::P256(Fixed([2; 33])), ..entry(1, &[2]) };
+    let other = RegionEntry { identity: IdentityKey::P256(FixedBytes([2; 33])), ..entry(1, &[2]) };
     let policy_of = ConfigScope::Federation(List::new(vec![other]).unwrap());
     let announce = AnnounceConfig { policy: policy(2), scope: policy_of };
     let announce = proposal(header(1, 0, NOW), Command::AnnounceConfig(announce)).seal();
@@ -158,7 +159,7 @@ fn keys_of_every_kind() -> Vec<u8> {
 }
 
 /// Decodes each frame and encodes it again.
-fn each_frame(bytes: &[u8], again: Again) -> Option<Vec<u8>> {
+fn each_frame(bytes: &[u8], again: Reencoder) -> Option<Vec<u8>> {
     let (mut rest, mut out) = (bytes, Vec::new());
     while !rest.is_empty() {
         let (_, after) = envelope::open(rest, envelope::BODY_BYTES_MAX).ok()?;
@@ -170,17 +171,17 @@ fn each_frame(bytes: &[u8], again: Again) -> Option<Vec<u8>> {
 
 /// Returns all documents that are not proposals.
 fn documents() -> Vec<Document> {
-    let reopened: Again = |bytes| {
+    let reopened: Reencoder = |bytes| {
         let (frame, rest) = envelope::open(bytes, envelope::BODY_BYTES_MAX).ok()?;
         rest.is_empty().then(|| envelope::seal(frame.kind, frame.body))
     };
-    let entry: Again = |bytes| Some(LogEntry::open(bytes).ok()?.seal());
+    let entry: Reencoder = |bytes| Some(LogEntry::open(bytes).ok()?.seal());
     let log_entry = |index, payload| LogEntry { id: log_id(index), payload }.seal();
     let vote = Vote { term: 3, node: node(1, 0), committed: true };
     let anchor = Anchor {
         node: node(1, 0),
         starts: 7,
-        genesis: Some(Fixed([0x6e; 32])),
+        genesis: Some(FixedBytes([0x6e; 32])),
         vote: Some(vote),
         flushed: Some(log_id(300)),
     };
@@ -195,8 +196,8 @@ fn documents() -> Vec<Document> {
             Some(EpochNotice::open(b).ok()?.seal())
         }),
         document("hello", hello().seal(), |b| Some(Hello::open(b).ok()?.seal())),
-        document("hello-refused", refusals().iter().flat_map(HelloRefused::seal).collect(), |b| {
-            each_frame(b, |frame| Some(HelloRefused::open(frame).ok()?.seal()))
+        document("hello-refused", refusals().iter().flat_map(HelloRefusal::seal).collect(), |b| {
+            each_frame(b, |frame| Some(HelloRefusal::open(frame).ok()?.seal()))
         }),
         document("keys", keys_of_every_kind(), |b| {
             each_frame(b, |frame| Some(Proposal::open(frame).ok()?.0.seal()))
@@ -213,7 +214,7 @@ fn documents() -> Vec<Document> {
 }
 
 /// The log of a federation in which every command is accepted and refused, with the outcomes.
-struct Golden {
+struct GoldenLog {
     entries: Vec<LogEntry>,
     ledger: Ledger,
     now: u64,
@@ -221,7 +222,7 @@ struct Golden {
     lines: Vec<String>,
 }
 
-impl Golden {
+impl GoldenLog {
     fn entry(&mut self, payload: EntryPayload) {
         let index = self.entries.len() as u64;
         let entry = LogEntry { id: log_id(index), payload };
@@ -262,10 +263,10 @@ fn apply(ledger: &mut Ledger, entry: &LogEntry) -> Vec<String> {
     batch.proposals().zip(outcomes).map(line).collect()
 }
 
-fn golden() -> Golden {
+fn golden() -> GoldenLog {
     let founding = founding(genesis(4, 1));
     let ledger = Ledger::new(digest_of(&founding));
-    let mut log = Golden { entries: Vec::new(), ledger, now: NOW, serial: 0, lines: Vec::new() };
+    let mut log = GoldenLog { entries: Vec::new(), ledger, now: NOW, serial: 0, lines: Vec::new() };
     log.entry(EntryPayload::Membership(membership()));
     log.entry(EntryPayload::Blank);
     log.one(1, Command::Tick(Tick {}));
@@ -285,7 +286,7 @@ fn golden() -> Golden {
     log
 }
 
-fn keys(log: &mut Golden) {
+fn keys(log: &mut GoldenLog) {
     let access = KeyPurpose::AccessToken;
     let audit = |n: u16| publish(&format!("audit key of region {n}"), KeyPurpose::Audit);
     let witness = |n: u16| publish(&format!("witness key of region {n}"), KeyPurpose::Witness);
@@ -317,7 +318,7 @@ fn keys(log: &mut Golden) {
     log.one(2, revoke("c"));
 }
 
-fn revocations(log: &mut Golden) {
+fn revocations(log: &mut GoldenLog) {
     let end = NOW + DAY;
     for index in [0, 1, 300, (1 << 20) - 1] {
         let target = Target::Status(status(0x0123_4567_89ab_cdef, index));
@@ -326,8 +327,8 @@ fn revocations(log: &mut Golden) {
     }
     log.one(3, revoke(1, Target::Status(status(7, 7)), Mode::Cutoff, end));
     for target in [
-        Target::Session(Fixed([1; 16])),
-        Target::Subject(Fixed([2; 16])),
+        Target::Session(FixedBytes([1; 16])),
+        Target::Subject(FixedBytes([2; 16])),
         Target::Client(3),
         Target::TransferRule(4),
         Target::List(ListId::new(5)),
@@ -335,16 +336,16 @@ fn revocations(log: &mut Golden) {
         log.one(1, revoke(1, target, Mode::Cutoff, 2 * end));
         log.one(2, revoke(1, target, Mode::Cutoff, end));
     }
-    let person = Target::Subject(Fixed([6; 16]));
+    let person = Target::Subject(FixedBytes([6; 16]));
     for (mode, until) in [(LIFT, end), (BLOCK, end), (LIFT, end), (Mode::Cutoff, NOW - DAY)] {
         log.one(2, revoke(2, person, mode, until));
     }
-    for (target, hours) in [(person, 2), (Target::Session(Fixed([8; 16])), 24), (person, 0)] {
+    for (target, hours) in [(person, 2), (Target::Session(FixedBytes([8; 16])), 24), (person, 0)] {
         log.one(2, revoke(2, target, Mode::Logout(hours), NOW + 2 * DAY));
     }
 }
 
-fn logs(log: &mut Golden) {
+fn logs(log: &mut GoldenLog) {
     let (short, long) = (Log::with_records(5, 1), Log::with_records(9, 1));
     log.one(1, Command::AnchorCheckpoint(anchor(1, 1, &short, 0)));
     log.one(1, Command::AnchorCheckpoint(anchor(1, 1, &long, 5)));
@@ -357,7 +358,7 @@ fn logs(log: &mut Golden) {
     log.one(2, cosign(2, vec![cosignature(3, name(1, 1), long.head())]));
 }
 
-fn members(log: &mut Golden) {
+fn members(log: &mut GoldenLog) {
     let join = |ticket| Command::Join(Join { ticket });
     log.one(1, join(ticket(2, 1)));
     log.one(1, join(ticket(2, 1)));
@@ -374,7 +375,7 @@ fn members(log: &mut Golden) {
     log.one(1, join(signed_ticket(NodeDescription { levels, ..description(1, 0) })));
 }
 
-fn policies(log: &mut Golden) {
+fn policies(log: &mut GoldenLog) {
     let announce =
         |version, scope| Command::AnnounceConfig(AnnounceConfig { policy: policy(version), scope });
     log.each(1..=2, |n| announce(u64::from(n), ConfigScope::Region));
@@ -389,7 +390,7 @@ fn policies(log: &mut Golden) {
     log.one(3, announce(3, ConfigScope::Federation(List::new(entries(5)).unwrap())));
 }
 
-fn regions(log: &mut Golden) {
+fn regions(log: &mut GoldenLog) {
     log.one(2, set(2, RegionState::Draining, Some(3)));
     log.one(2, set(2, RegionState::Draining, Some(1)));
     log.one(3, revoke(2, Target::Client(9), BLOCK, NOW + 2 * DAY));
@@ -439,13 +440,13 @@ fn snapshot(log: &[LogEntry], ledger: &Ledger) -> Vec<u8> {
 
 /// Returns the text of `log.txt`: the outcomes, the digest of the ledger and that of its snapshot.
 fn story(lines: &[String], ledger: &Ledger, snapshot: &[u8]) -> String {
-    let snapshot: Digest = Fixed(sha256(snapshot));
+    let snapshot: Digest = FixedBytes(sha256(snapshot));
     format!("{}\ndigest {}\nsnapshot {snapshot}\n", lines.join("\n"), ledger.digest())
 }
 
 /// Returns the first proposal of each command in the log as a separate document.
-fn proposals(log: &Golden) -> Vec<Document> {
-    let again: Again = |bytes| {
+fn proposals(log: &GoldenLog) -> Vec<Document> {
+    let again: Reencoder = |bytes| {
         let (proposal, rest) = Proposal::open(bytes).ok()?;
         rest.is_empty().then(|| proposal.seal())
     };
@@ -463,18 +464,19 @@ fn proposals(log: &Golden) -> Vec<Document> {
     Kind::ALL.into_iter().filter_map(document_of).collect()
 }
 
-fn all() -> (Golden, Vec<Document>) {
+fn all() -> (GoldenLog, Vec<Document>) {
     let log = golden();
     let mut files = documents();
     files.extend(proposals(&log));
     let snapshot = snapshot(&log.entries, &log.ledger);
-    let genesis: Again = |bytes| {
+    let genesis: Reencoder = |bytes| {
         let (head, ledger) = Ledger::restore(bytes, golden().ledger.genesis()).ok()?;
         Some(ledger.snapshot(&head))
     };
     files.push(document("snapshot", snapshot, genesis));
     let framed: Vec<u8> = log.entries.iter().flat_map(LogEntry::seal).collect();
-    let read: Again = |bytes| each_frame(bytes, |frame| Some(LogEntry::open(frame).ok()?.seal()));
+    let read: Reencoder =
+        |bytes| each_frame(bytes, |frame| Some(LogEntry::open(frame).ok()?.seal()));
     files.push(document("log", framed, read));
     (log, files)
 }
@@ -636,8 +638,8 @@ fn signed_documents_verify() {
     let notice = EpochNotice::open(&unhex(&committed("epoch-notice.hex"))).unwrap();
     assert!(notice.verify(&identity(2)) && !notice.verify(&key));
     let hello = Hello::open(&unhex(&committed("hello.hex"))).unwrap();
-    assert!(hello.verify(End::Initiator, &Fixed([0xcb; 32])));
-    assert!(!hello.verify(End::Responder, &Fixed([0xcb; 32])));
-    assert!(!hello.verify(End::Initiator, &Fixed([0xcc; 32])));
+    assert!(hello.verify(End::Initiator, &FixedBytes([0xcb; 32])));
+    assert!(!hello.verify(End::Responder, &FixedBytes([0xcb; 32])));
+    assert!(!hello.verify(End::Initiator, &FixedBytes([0xcc; 32])));
     assert!(!ticket.verify(&hello.key));
 }

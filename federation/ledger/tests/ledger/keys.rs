@@ -1,6 +1,6 @@
 //! Tests the life cycle of keys: published, acknowledged, active, retired, revoked.
 
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{
     ACTIVATION_WAIT, AcknowledgeKey, ActivateKey, Command, KEY_LIFETIME_MAX, KEYS_PER_REGION_MAX,
     KeyPurpose, KeyState, KeyThumbprint, LedgerKey, Objection, Outcome, PURGE_MARGIN, PublishKey,
@@ -146,14 +146,14 @@ fn world_now(world: &World) -> u64 {
 fn a_key_is_published_under_its_thumbprint_and_for_what_it_suits() {
     let mut world = World::new(3, 1);
     let good = publish("a", PURPOSE);
-    let wrong = PublishKey { kid: Fixed([1; 32]), ..good.clone() };
+    let wrong = PublishKey { kid: FixedBytes([1; 32]), ..good.clone() };
     assert_eq!(world.propose(1, Command::PublishKey(wrong)), refused(Objection::Invalid));
-    let no_point = LedgerKey::P256(Fixed([2; 33]));
+    let no_point = LedgerKey::P256(FixedBytes([2; 33]));
     let broken = PublishKey { key: no_point, ..good.clone() };
     assert_eq!(world.propose(1, Command::PublishKey(broken)), refused(Objection::Invalid));
     let mut modulus = [0xa5; 256];
     modulus[255] |= 1;
-    let rsa = LedgerKey::Rsa2048(Box::new(Fixed(modulus)));
+    let rsa = LedgerKey::Rsa2048(Box::new(FixedBytes(modulus)));
     let rsa = |purpose| PublishKey { purpose, kid: kid(&rsa), key: rsa.clone() };
     let others = KeyPurpose::ALL.into_iter().filter(|of| !KeyPurpose::OF_TOKENS.contains(of));
     for purpose in others {
@@ -246,7 +246,7 @@ fn two_others_revoke_a_key_and_one_does_not() {
     assert_eq!(state(&world, 1, kid), KeyState::Active);
     assert_eq!(world.propose(3, revoke(1, kid)), Outcome::Applied);
     assert!(matches!(state(&world, 1, kid), KeyState::Revoked(_)));
-    assert_eq!(world.propose(2, revoke(1, Fixed([0; 32]))), refused(Objection::Unknown));
+    assert_eq!(world.propose(2, revoke(1, FixedBytes([0; 32]))), refused(Objection::Unknown));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Nodes join, leave permanently, and support protocol levels.
 
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{
     Command, Join, Leave, NODES_MAX, Objection, Outcome, RaiseLevel, RevokeRegion,
     membership::{Build, LevelRange, NodeDescription, NodeTicket},
@@ -46,7 +46,7 @@ fn a_ticket_that_its_region_did_not_sign_for_this_federation_is_refused() {
     let forged =
         NodeTicket { description: said, signature: sign(&identity_pair(1), &said.signing_bytes()) };
     assert_eq!(world.propose(1, join(forged)), refused(Objection::Signature));
-    let elsewhere = signed_ticket(NodeDescription { federation: Fixed([1; 32]), ..said });
+    let elsewhere = signed_ticket(NodeDescription { federation: FixedBytes([1; 32]), ..said });
     assert_eq!(world.propose(2, join(elsewhere)), refused(Objection::Invalid));
     let stranger = signed_ticket(NodeDescription { region: region(9), ..said });
     assert_eq!(world.propose(2, join(stranger)), refused(Objection::Unknown));

@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use exequatur_core::{
-    fixed::{Fixed, List},
+    fixed::{FixedBytes, List},
     region::RegionNumber,
 };
 use exequatur_ledger::{
@@ -47,7 +47,7 @@ fn number() -> impl Strategy<Value = u16> {
 }
 
 fn revocation() -> impl Strategy<Value = Command> {
-    let digest = (0_u8..3).prop_map(|n| Fixed([n; 16]));
+    let digest = (0_u8..3).prop_map(|n| FixedBytes([n; 16]));
     let target = prop_oneof![
         4 => (0_u64..3, 0_u32..4).prop_map(|(list, index)| Target::Status(status(list, index))),
         1 => (0_u64..3).prop_map(|list| Target::List(ListId::new(list))),

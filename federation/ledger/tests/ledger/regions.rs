@@ -1,8 +1,8 @@
 //! Tests how regions leave service, return, and are revoked by others.
 
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{
-    AcknowledgeKey, ActivateKey, Command, IssuanceBlocked, KeyPurpose, Leave, NoStandIn, Objection,
+    AcknowledgeKey, ActivateKey, Command, IssuanceBlock, KeyPurpose, Leave, NoStandIn, Objection,
     Outcome, PENDING_PER_REGION_MAX, PENDING_WAIT, PendingAction, PolicyVersion, RegionState,
     RevokeKey, RevokeRegion, SetRegionState, Tick, clocks_agree,
 };
@@ -49,7 +49,8 @@ fn a_region_leaves_service_alone_and_returns_with_another() {
 #[test]
 fn a_stand_in_serves_when_it_is_asked_and_by_what_the_region_announced() {
     let mut world = World::new(3, 1);
-    let known = |version| PolicyVersion { digest: Fixed([version; 32]), version: version.into() };
+    let known =
+        |version| PolicyVersion { digest: FixedBytes([version; 32]), version: version.into() };
     let serves = |world: &World, here, version| {
         world.ledger.stands_in(region(here), region(1), &known(version).digest)
     };
@@ -78,7 +79,7 @@ fn a_region_out_of_service_issues_nothing_and_answers_for_what_it_has_issued() {
     assert_eq!(check(&world, "token"), Ok(()));
     for state in [RegionState::Draining, RegionState::Evacuated] {
         assert_eq!(world.propose(1, set(1, state, None)), Outcome::Applied);
-        assert_eq!(check(&world, "token"), Err(IssuanceBlocked::OutOfService), "{state:?}");
+        assert_eq!(check(&world, "token"), Err(IssuanceBlock::OutOfService), "{state:?}");
         assert_eq!(check(&world, "answer"), Ok(()), "{state:?}");
     }
 }
@@ -93,7 +94,7 @@ fn a_node_that_applies_another_policy_issues_nothing() {
     };
     assert_eq!(check(1), Ok(()));
     let refused = check(2).unwrap_err();
-    assert_eq!(refused, IssuanceBlocked::OtherPolicy { version: 1 }, "the version in force");
+    assert_eq!(refused, IssuanceBlock::OtherPolicy { version: 1 }, "the version in force");
     assert_eq!(refused.refusal().as_str(), "policy_changing");
 }
 
@@ -108,9 +109,9 @@ fn a_region_whose_clock_the_others_do_not_confirm_issues_nothing() {
     };
     let now = world.now;
     assert_eq!(check(&world, now - 30), Ok(()));
-    assert_eq!(check(&world, now - 31), Err(IssuanceBlocked::ClockApart), "it is behind");
+    assert_eq!(check(&world, now - 31), Err(IssuanceBlock::ClockApart), "it is behind");
     // A leader accepts no time that is far from its own, so region 1 cannot report its fast clock.
-    for (seconds, heard) in [(10, Ok(())), (10, Ok(())), (1, Err(IssuanceBlocked::ClockApart))] {
+    for (seconds, heard) in [(10, Ok(())), (10, Ok(())), (1, Err(IssuanceBlock::ClockApart))] {
         world.now += seconds;
         world.propose(2, Command::Tick(Tick {}));
         world.propose(3, Command::Tick(Tick {}));
@@ -120,7 +121,7 @@ fn a_region_whose_clock_the_others_do_not_confirm_issues_nothing() {
     // Region 1 leads, so only its own reports are accepted.
     world.now += 300;
     world.propose(1, Command::Tick(Tick {}));
-    assert_eq!(check(&world, world.now), Err(IssuanceBlocked::ClockApart));
+    assert_eq!(check(&world, world.now), Err(IssuanceBlock::ClockApart));
     assert!(
         [2, 3].iter().all(|other| world.ledger.is_time_confirmed(region(*other))),
         "the others continue"

@@ -1,14 +1,14 @@
 //! Tests the proposals that nodes must make, until none is left.
 
 use exequatur_core::{
-    fixed::{Digest, Fixed, List},
+    fixed::{Digest, FixedBytes, List},
     region::RegionNumber,
     time::Ttl,
 };
 use exequatur_ledger::{
     ActivateConfig, AnnounceConfig, Bearer, COSIGNATURES_MAX, Command, ConfigScope, Drift,
-    HeadToCosign, KeyPurpose, KeyState, Ledger, LedgerKey, LogName, Outcome, Own, OwnKey,
-    RevokeKey, Staged, rotation::PUBLISHED_BEFORE,
+    HeadToCosign, KeyPurpose, KeyState, Ledger, LedgerKey, LogName, Outcome, OwnKey, OwnState,
+    RevokeKey, StagedPolicy, rotation::PUBLISHED_BEFORE,
 };
 
 use super::{
@@ -38,7 +38,7 @@ fn due_with(
     let bearer = Bearer { region: region(number), node: node(number, 0) };
     let (policy, overlap, now) = (None, OVERLAP, at(NOW));
     let rotate_every = ROTATE_EVERY;
-    world.ledger.due(&Own { bearer, keys, rotate_every, overlap, configuration, policy, now })
+    world.ledger.due(&OwnState { bearer, keys, rotate_every, overlap, configuration, policy, now })
 }
 
 fn due(world: &World, number: u16, configuration: Option<Digest>) -> Vec<Command> {
@@ -46,7 +46,7 @@ fn due(world: &World, number: u16, configuration: Option<Digest>) -> Vec<Command
 }
 
 fn digest(number: u16) -> Digest {
-    Fixed([u8::try_from(number).unwrap(); 32])
+    FixedBytes([u8::try_from(number).unwrap(); 32])
 }
 
 fn state(world: &World, number: u16, purpose: KeyPurpose) -> Option<KeyState> {
@@ -145,13 +145,13 @@ fn a_configuration_is_announced_when_it_is_another_and_with_a_higher_version() {
 fn the_only_node_of_a_ledger_activates_its_next_policy() {
     let wants = |world: &World, version: u64| {
         let regions = List::new(entries(1)).unwrap();
-        world.ledger.due(&Own {
+        world.ledger.due(&OwnState {
             bearer: Bearer { region: region(1), node: node(1, 0) },
             keys: &[],
             rotate_every: ROTATE_EVERY,
             overlap: OVERLAP,
             configuration: None,
-            policy: Some(&Staged { policy: policy(version), regions }),
+            policy: Some(&StagedPolicy { policy: policy(version), regions }),
             now: at(NOW),
         })
     };

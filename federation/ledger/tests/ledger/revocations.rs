@@ -1,7 +1,7 @@
 //! Tests that revocations last until everything that they cover has expired, and that there is
 //! always room for another one.
 
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{
     BlockId, CLIENTS_PER_REGION_MAX, Command, CutRow, FOREIGN_REVOCATIONS_PER_HOUR_MAX,
     INDEXES_PER_REGION_MAX, Kind, LOGOUT_HOURS_MAX, Ledger, LedgerPosition, Mode, Objection,
@@ -30,7 +30,7 @@ fn covers(world: &World, owner: u16, list: u64, index: u32, position: u64) -> bo
     owner.is_some_and(|owner| owner.covers(status(list, index), position_of(position)))
 }
 
-const PERSON: Target = Target::Subject(Fixed([7; 16]));
+const PERSON: Target = Target::Subject(FixedBytes([7; 16]));
 
 #[test]
 fn a_token_is_revoked_once_for_as_long_as_was_asked() {
@@ -80,7 +80,7 @@ fn what_has_expired_for_every_clock_is_refused_and_every_revocation_ends() {
 fn a_cut_off_covers_what_was_issued_before_and_moves_when_it_is_sent_again() {
     let mut world = World::new(3, 1);
     for target in
-        [PERSON, Target::Session(Fixed([7; 16])), Target::Client(7), Target::TransferRule(7)]
+        [PERSON, Target::Session(FixedBytes([7; 16])), Target::Client(7), Target::TransferRule(7)]
     {
         let of = |seconds| revoke(1, target, Mode::Cutoff, NOW + seconds);
         let cut =
@@ -132,7 +132,7 @@ fn a_block_holds_until_it_is_lifted_or_ends_and_the_cut_off_stays() {
 }
 
 const BLOCKABLE: [Target; 4] =
-    [PERSON, Target::Session(Fixed([7; 16])), Target::Client(7), Target::TransferRule(7)];
+    [PERSON, Target::Session(FixedBytes([7; 16])), Target::Client(7), Target::TransferRule(7)];
 
 fn is_blocked(world: &World, target: Target) -> bool {
     world.ledger.revocations(region(1)).unwrap().cut(&target).unwrap().blocked_until.is_some()
@@ -224,7 +224,7 @@ fn others_revoke_single_tokens_within_a_quota_and_nothing_else() {
     let mut world = World::new(3, 1);
     for target in [
         PERSON,
-        Target::Session(Fixed([7; 16])),
+        Target::Session(FixedBytes([7; 16])),
         Target::Client(7),
         Target::TransferRule(7),
         Target::List(ListId::new(7)),
@@ -413,7 +413,7 @@ fn other_tables_refuse_at_their_cap_and_still_take_what_they_know() {
     let digest = |n: usize| {
         let mut bytes = [0; 16];
         bytes[8..].copy_from_slice(&(n as u64).to_be_bytes());
-        Fixed(bytes)
+        FixedBytes(bytes)
     };
     let number = |n: usize| u32::try_from(n).unwrap();
     let tables: [(usize, &dyn Fn(usize) -> Target); 4] = [
@@ -458,7 +458,7 @@ fn a_cut_off_of_a_later_epoch_covers_every_index_of_an_earlier_one() {
 /// HMAC.
 fn session(number: u64) -> Target {
     let mixed = sha256(&number.to_be_bytes());
-    Target::Session(Fixed(*mixed.first_chunk().unwrap()))
+    Target::Session(FixedBytes(*mixed.first_chunk().unwrap()))
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests that a ledger has only one snapshot, and that no other bytes are accepted.
 
-use exequatur_core::fixed::{Digest, Fixed, List};
+use exequatur_core::fixed::{Digest, FixedBytes, List};
 use exequatur_ledger::{
     Command, EnvelopeError, KeyPurpose, Kind, Ledger, LogId, Member, Membership, Mode,
     SnapshotError, SnapshotHead, TABLE_BYTES_MAX, Target, envelope, membership::NodeId,
@@ -33,8 +33,8 @@ fn busy() -> World {
         world.propose(3, revoke(2, target, Mode::Cutoff, NOW + DAY));
     }
     for target in [
-        Target::Session(Fixed([0xff; 16])),
-        Target::Subject(Fixed([0; 16])),
+        Target::Session(FixedBytes([0xff; 16])),
+        Target::Subject(FixedBytes([0; 16])),
         Target::Client(1),
         Target::TransferRule(300),
         Target::List(exequatur_verify::status_list::ListId::new(4)),
@@ -42,7 +42,7 @@ fn busy() -> World {
         world.propose(1, revoke(1, target, Mode::Cutoff, NOW + DAY));
     }
     for (target, hours) in
-        [(Target::Session(Fixed([5; 16])), 2), (Target::Subject(Fixed([6; 16])), 24)]
+        [(Target::Session(FixedBytes([5; 16])), 2), (Target::Subject(FixedBytes([6; 16])), 24)]
     {
         world.propose(1, revoke(1, target, Mode::Logout(hours), NOW + DAY));
     }
@@ -66,7 +66,7 @@ fn busy() -> World {
 
 fn head() -> SnapshotHead {
     let log_id = |index| Some(LogId { term: 3, leader: node(1, 0), index });
-    let member = |n| Member { region: region(n), key: Fixed([7; 32]) };
+    let member = |n| Member { region: region(n), key: FixedBytes([7; 32]) };
     let nodes: Vec<(NodeId, Member)> = (1..=3).map(|n| (node(n, 0), member(n))).collect();
     let voters = List::new(nodes.iter().map(|(node, _)| *node).collect()).unwrap();
     SnapshotHead {
@@ -138,9 +138,9 @@ fn a_copy_keeps_what_it_held_while_the_ledger_goes_on() {
 
 #[test]
 fn an_empty_ledger_has_a_snapshot_too() {
-    let empty = Ledger::new(Fixed([1; 32]));
+    let empty = Ledger::new(FixedBytes([1; 32]));
     let bytes = empty.snapshot(&SnapshotHead::default());
-    let (_, restored) = Ledger::restore(&bytes, Fixed([1; 32])).unwrap();
+    let (_, restored) = Ledger::restore(&bytes, FixedBytes([1; 32])).unwrap();
     assert_eq!(restored, empty);
 }
 
@@ -232,7 +232,7 @@ fn a_forger_who_fits_every_checksum_gets_another_ledger_or_a_refusal_and_never_a
 fn a_snapshot_of_another_federation_or_level_is_refused_by_name() {
     let world = busy();
     let bytes = world.ledger.snapshot(&head());
-    let other = Fixed([9; 32]);
+    let other = FixedBytes([9; 32]);
     assert_eq!(
         Ledger::restore(&bytes, other).unwrap_err(),
         SnapshotError::Genesis { expected: other, got: world.ledger.genesis() }

@@ -1,6 +1,6 @@
 //! Tests replicated time: no single clock can advance or stop it.
 
-use exequatur_core::{fixed::Fixed, region::RegionNumber};
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
 use exequatur_ledger::{Command, Mode, Outcome, PURGE_MARGIN, SHARDS, Target, Tick};
 
 use super::{
@@ -39,7 +39,7 @@ fn it_is_the_lower_median_and_never_decreases() {
 #[test]
 fn one_region_in_2106_and_one_silent_neither_purge_nor_stall() {
     let mut world = World::new(3, 1);
-    let person = Target::Subject(Fixed([7; 16]));
+    let person = Target::Subject(FixedBytes([7; 16]));
     world.propose(1, revoke(1, person, Mode::Cutoff, NOW + 600));
     tick(&mut world, 2, YEAR_2106);
     let held = |world: &World, of: RegionNumber| {
@@ -97,7 +97,7 @@ fn what_was_missed_in_a_pause_is_made_up_entry_by_entry() {
     for shard in 0..SHARDS {
         let mut digest = [0; 16];
         digest[..2].copy_from_slice(&(shard << 4).to_be_bytes());
-        let target = Target::Session(Fixed(digest));
+        let target = Target::Session(FixedBytes(digest));
         assert_eq!(world.propose(1, revoke(1, target, Mode::Cutoff, NOW + 60)), Outcome::Applied);
     }
     let left =

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use exequatur_core::{
-    fixed::{Digest, Fixed, List},
+    fixed::{Digest, FixedBytes, List},
     region::RegionNumber,
     time::UnixTime,
 };
@@ -24,7 +24,7 @@ pub(crate) const DAY: u64 = 86_400;
 /// A block, and its lift.
 pub(crate) const BLOCK: Mode = Mode::Block(BlockId { number: 1 });
 pub(crate) const LIFT: Mode = Mode::Lift(BlockId { number: 1 });
-pub(crate) const LEDGER: LedgerId = LedgerId { cluster: Fixed([0xc1; 16]), epoch: 0 };
+pub(crate) const LEDGER: LedgerId = LedgerId { cluster: FixedBytes([0xc1; 16]), epoch: 0 };
 pub(crate) const LEVELS: LevelRange = LevelRange { lowest: 1, highest: 1 };
 
 pub(crate) fn region(number: u16) -> RegionNumber {
@@ -42,7 +42,7 @@ pub(crate) const fn at(seconds: u64) -> UnixTime {
 
 pub(crate) fn policy(version: u64) -> PolicyVersion {
     // The golden files contain the digest of this text.
-    PolicyVersion { digest: Fixed(sha256(format!("law {version}").as_bytes())), version }
+    PolicyVersion { digest: FixedBytes(sha256(format!("law {version}").as_bytes())), version }
 }
 
 /// Derives a key pair from a name.
@@ -51,11 +51,11 @@ pub(crate) fn pair(name: &str) -> Ed25519KeyPair {
 }
 
 pub(crate) fn sign(pair: &Ed25519KeyPair, message: &[u8]) -> Signature {
-    Fixed(pair.sign(message).as_ref().try_into().unwrap())
+    FixedBytes(pair.sign(message).as_ref().try_into().unwrap())
 }
 
-fn public(pair: &Ed25519KeyPair) -> Fixed<32> {
-    Fixed(pair.public_key().as_ref().try_into().unwrap())
+fn public(pair: &Ed25519KeyPair) -> FixedBytes<32> {
+    FixedBytes(pair.public_key().as_ref().try_into().unwrap())
 }
 
 pub(crate) fn identity_pair(number: u16) -> Ed25519KeyPair {
@@ -75,7 +75,7 @@ pub(crate) fn kid(key: &LedgerKey) -> KeyThumbprint {
 }
 
 pub(crate) fn thumbprint(key: &PublicKey) -> KeyThumbprint {
-    Fixed(from_base64url(key.thumbprint().as_str()).unwrap().try_into().unwrap())
+    FixedBytes(from_base64url(key.thumbprint().as_str()).unwrap().try_into().unwrap())
 }
 
 pub(crate) fn publish(name: &str, purpose: KeyPurpose) -> PublishKey {
@@ -101,7 +101,7 @@ pub(crate) fn entries(count: u16) -> Vec<RegionEntry> {
 
 pub(crate) fn description(number: u16, place: u16) -> NodeDescription {
     NodeDescription {
-        federation: Fixed(sha256(b"example")),
+        federation: FixedBytes(sha256(b"example")),
         region: region(number),
         node: node(number, place),
         key: IdentityKey::Ed25519(public(&pair(&format!("node {place} of region {number}")))),
@@ -161,7 +161,7 @@ pub(crate) fn founding(genesis: Genesis) -> Proposal {
 }
 
 pub(crate) fn digest_of(proposal: &Proposal) -> Digest {
-    Fixed(sha256(&proposal.seal()))
+    FixedBytes(sha256(&proposal.seal()))
 }
 
 pub(crate) fn batch(proposals: &[Proposal]) -> Batch {

@@ -21,7 +21,7 @@ pub(crate) use sentences::permits;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Permit {
     /// The subject of the sentence.
-    pub about: About,
+    pub about: Topic,
     /// The sentence.
     pub text: String,
 }
@@ -29,7 +29,7 @@ pub struct Permit {
 /// The subject of a sentence, the most critical one first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum About {
+pub enum Topic {
     /// Personal data that leaves the region.
     Border,
     /// Users and data that the region accepts from another region.

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use exequatur_verify::jose::{base64url, sha256};
 
-use super::{About, Permit};
+use super::{Permit, Topic};
 use crate::{
     calls::{CALLS_MAX, Callee},
-    client::{ActsAs, BoundSubject, Client, ClientAuth, ClientKeys, Grant, UpstreamIds},
+    client::{ActorMode, BoundSubject, Client, ClientAuth, ClientKeys, Grant, UpstreamIds},
     freshness::{Bounds, OnStale},
     region_policy::{RegionPolicy, Resource, TokenForm},
     residency::{ClaimAction, ClaimRule, Coarsening, TransferRule},
@@ -25,7 +25,7 @@ pub(super) fn restrictions(policy: &RegionPolicy) -> BTreeSet<Permit> {
         let text = format!(
             "requests to which `{name}` applies ({digest}) pass without its effect (it {effect})"
         );
-        Permit { about: About::Condition, text }
+        Permit { about: Topic::Condition, text }
     });
     conditions.collect()
 }
@@ -36,15 +36,15 @@ pub(crate) fn permits(policy: &RegionPolicy) -> BTreeSet<Permit> {
     let mut sentences = Vec::new();
     for (region, jurisdiction) in &policy.region_jurisdictions {
         let text = format!("{region} ({jurisdiction}) is a region of the federation");
-        sentences.push((About::Border, text));
+        sentences.push((Topic::Border, text));
     }
     for jurisdiction in &policy.served_under {
         let text = format!("regions under the jurisdiction {jurisdiction} may be stand-ins");
-        sentences.push((About::Border, text));
+        sentences.push((Topic::Border, text));
     }
     for issuer in &policy.stand_in_issuers {
         let text = format!("{issuer} may serve the users of {}", policy.region);
-        sentences.push((About::Border, text + ", and keeps records of them"));
+        sentences.push((Topic::Border, text + ", and keeps records of them"));
     }
     for rule in policy.transfers.values() {
         border(policy, rule, &mut sentences);
@@ -52,11 +52,11 @@ pub(crate) fn permits(policy: &RegionPolicy) -> BTreeSet<Permit> {
     for rule in policy.imports.values() {
         for purpose in &rule.purposes {
             let text = format!("users from {} are accepted for {purpose}", rule.from);
-            sentences.push((About::Import, text));
+            sentences.push((Topic::Import, text));
         }
         for scope in &rule.scopes {
             let text = format!("users from {} can get the scope `{scope}`", rule.from);
-            sentences.push((About::Import, text));
+            sentences.push((Topic::Import, text));
         }
     }
     for resource in policy.resources.values() {
@@ -71,12 +71,12 @@ pub(crate) fn permits(policy: &RegionPolicy) -> BTreeSet<Permit> {
     sentences.into_iter().map(|(about, text)| Permit { about, text }).collect()
 }
 
-fn provider(upstream: &Upstream, sentences: &mut Vec<(About, String)>) {
+fn provider(upstream: &Upstream, sentences: &mut Vec<(Topic, String)>) {
     let issuer = &upstream.issuer;
     for region in upstream.forward_logouts.keys() {
-        sentences.push((About::Border, format!("logouts at {issuer} are forwarded to {region}")));
+        sentences.push((Topic::Border, format!("logouts at {issuer} are forwarded to {region}")));
     }
-    let mut say = |text: String| sentences.push((About::Provider, text));
+    let mut say = |text: String| sentences.push((Topic::Provider, text));
     for audience in &upstream.audience {
         let text = format!("tokens of {issuer} for {audience} are accepted");
         say(text + &conditions(&upstream.required_claims));
@@ -110,13 +110,13 @@ fn provider(upstream: &Upstream, sentences: &mut Vec<(About, String)>) {
     }
 }
 
-fn border(policy: &RegionPolicy, rule: &TransferRule, sentences: &mut Vec<(About, String)>) {
+fn border(policy: &RegionPolicy, rule: &TransferRule, sentences: &mut Vec<(Topic, String)>) {
     let TransferRule { id, to, limits, legal_basis, .. } = rule;
     for purpose in &rule.purposes {
         let way = format!("{to} for {purpose} ({id})");
         let basis = legal_basis.code.as_str();
         let until = limits.last_day();
-        let mut say = |text: String| sentences.push((About::Border, text));
+        let mut say = |text: String| sentences.push((Topic::Border, text));
         say(format!("users can be sent to {way} until {until}, with the legal basis {basis}"));
         for claim in &rule.claims {
             for source in sources(policy, claim) {
@@ -141,18 +141,18 @@ fn login(acr: Option<&str>, target: &str) -> String {
     }
 }
 
-fn service(policy: &RegionPolicy, resource: &Resource, sentences: &mut Vec<(About, String)>) {
+fn service(policy: &RegionPolicy, resource: &Resource, sentences: &mut Vec<(Topic, String)>) {
     let id = &resource.id;
     for claim in &resource.claims {
         for source in sources(policy, claim) {
-            sentences.push((About::Claim, format!("{source} is released to {id} as `{claim}`")));
+            sentences.push((Topic::Claim, format!("{source} is released to {id} as `{claim}`")));
         }
         for import in policy.imports.values().filter(|import| import.claims.contains(claim)) {
             let text = format!("`{claim}` of users from {} is released to {id}", import.from);
-            sentences.push((About::Claim, text));
+            sentences.push((Topic::Claim, text));
         }
     }
-    let mut say = |text: String| sentences.push((About::Service, text));
+    let mut say = |text: String| sentences.push((Topic::Service, text));
     let ttl = resource.ttl.unwrap_or(policy.access_token_ttl).seconds();
     say(format!("a token for {id} is valid for {ttl} s"));
     for scope in &resource.scopes {
@@ -186,9 +186,9 @@ fn service(policy: &RegionPolicy, resource: &Resource, sentences: &mut Vec<(Abou
 }
 
 /// Adds who can read and link the tokens of a service, and how late revocations may apply to them.
-fn describe_exposure(resource: &Resource, sentences: &mut Vec<(About, String)>) {
+fn describe_exposure(resource: &Resource, sentences: &mut Vec<(Topic, String)>) {
     let Resource { id, form, sector, freshness: Bounds { max_staleness, on_stale }, .. } = resource;
-    let mut say = |text: String| sentences.push((About::Claim, text));
+    let mut say = |text: String| sentences.push((Topic::Claim, text));
     let readable: &[&str] = match form {
         TokenForm::Jwt => &["personal claims", "claims that are not personal"],
         TokenForm::Wrapped => &["claims that are not personal"],
@@ -198,7 +198,7 @@ fn describe_exposure(resource: &Resource, sentences: &mut Vec<(About, String)>) 
         say(format!("everyone who holds a token for {id} can read its {claims}"));
     }
     say(format!("{id} can link its users with other services of the sector `{sector}`"));
-    let mut say = |text: String| sentences.push((About::Service, text));
+    let mut say = |text: String| sentences.push((Topic::Service, text));
     let age = max_staleness.seconds();
     say(format!("tokens for {id} are issued with a revocation view that is {age} s old"));
     if let OnStale::Local { local_max, .. } = on_stale {
@@ -211,8 +211,8 @@ fn describe_exposure(resource: &Resource, sentences: &mut Vec<(About, String)>) 
 
 /// Adds the clients that exchange tokens of a service, and everything that such a token can lead to
 /// through any chain of calls.
-fn calls(policy: &RegionPolicy, resource: &Resource, sentences: &mut Vec<(About, String)>) {
-    let mut say = |text: String| sentences.push((About::Client, text));
+fn calls(policy: &RegionPolicy, resource: &Resource, sentences: &mut Vec<(Topic, String)>) {
+    let mut say = |text: String| sentences.push((Topic::Client, text));
     for client in &resource.exchange_as {
         say(format!("`{client}` exchanges tokens for {}", resource.id));
     }
@@ -259,10 +259,10 @@ fn with_scope(id: &str, scope: &str) -> String {
     if scope.is_empty() { id.to_owned() } else { format!("{id} with the scope `{scope}`") }
 }
 
-fn clients(policy: &RegionPolicy, sentences: &mut Vec<(About, String)>) {
+fn clients(policy: &RegionPolicy, sentences: &mut Vec<(Topic, String)>) {
     for client in policy.clients.values() {
         let id = &client.id;
-        let mut say = |text: String| sentences.push((About::Client, text));
+        let mut say = |text: String| sentences.push((Topic::Client, text));
         let grants = [
             (Grant::TokenExchange, "exchanges global tokens"),
             (Grant::JwtBearer, "redeems border grants"),
@@ -320,7 +320,7 @@ fn subjects(client: &Client, mut say: impl FnMut(String)) {
         Some(tenant) => say(format!("`{id}` gets tokens for users of the tenant {tenant}")),
         None => say(format!("`{id}` gets tokens for users of every tenant")),
     }
-    if client.acts_as == ActsAs::Subject {
+    if client.acts_as == ActorMode::Subject {
         say(format!("tokens do not name `{id}` as actor"));
     }
     if client.bound_subject == BoundSubject::Recipient {

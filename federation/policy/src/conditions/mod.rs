@@ -18,7 +18,7 @@ mod vocabulary;
 
 pub use effect::Effect;
 pub use facts::{CallerAddress, Facts, LoginFacts, Principal, RequestedTarget};
-pub use policies::{ConditionPolicy, Conditions, NotEvaluated};
+pub use policies::{ConditionError, ConditionPolicy, Conditions};
 pub(crate) use policies::{Finding, Source};
 pub(crate) use vocabulary::{AttributeType, Vocabulary};
 

@@ -34,7 +34,7 @@ pub struct ConditionPolicy {
 /// of a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the policy `{policy}` cannot be evaluated: {reason}")]
-pub struct NotEvaluated {
+pub struct ConditionError {
     pub(super) policy: String,
     pub(super) reason: String,
     /// The name of the unreadable claim that the policy reads, if that is the reason.
@@ -64,7 +64,7 @@ pub(crate) struct Finding {
 }
 
 /// The result of parsing and checking the policies of all conditions.
-pub(super) struct Compiled {
+pub(super) struct CompiledConditions {
     pub(super) policies: Vec<ConditionPolicy>,
     /// `None` if there are no policies.
     pub(super) evaluation: Option<Evaluation>,
@@ -80,7 +80,7 @@ impl Conditions {
         checks_names: bool,
     ) -> (Self, BTreeSet<Finding>) {
         let names = checks_names.then_some(&vocabulary);
-        let Compiled { policies, evaluation, findings } = cedar::compile(sources, names);
+        let CompiledConditions { policies, evaluation, findings } = cedar::compile(sources, names);
         let texts = sources.iter().flat_map(|source| [&source.id, &source.text]);
         let digest = sha256(&texts.flat_map(|text| sha256(text.as_bytes())).collect::<Vec<u8>>());
         (Self { policies, evaluation, vocabulary, digest }, findings)
@@ -91,7 +91,7 @@ impl Conditions {
     /// # Errors
     /// A policy cannot be evaluated: it reads an attribute that the request does not have,
     /// reads or tests for an unreadable claim, or computes a number that is too large.
-    pub fn applying(&self, facts: &Facts<'_>) -> Result<Vec<&ConditionPolicy>, NotEvaluated> {
+    pub fn applying(&self, facts: &Facts<'_>) -> Result<Vec<&ConditionPolicy>, ConditionError> {
         let Some(evaluation) = &self.evaluation else { return Ok(Vec::new()) };
         let applying = evaluation.applying(&self.policies, &self.vocabulary, facts)?;
         Ok(applying.into_iter().filter_map(|at| self.policies.get(at)).collect())

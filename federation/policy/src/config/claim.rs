@@ -57,7 +57,7 @@ pub(super) struct ClaimTable {
     /// The service always gets an array, also if the provider sends a single value without one. The
     /// action applies to each element, or to the member of each element that a pointer names.
     /// Without `each`, the service gets an array only if the provider sends one.
-    pub(super) each: Key<Each>,
+    pub(super) each: Key<EachSelector>,
     /// The claim must be an object. The action applies to its member names.
     pub(super) keys: Key<bool>,
     /// The claim must be a text or an array of texts. The action applies to each part, and the
@@ -75,7 +75,7 @@ pub(super) struct WhenTable {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(untagged)]
-pub(super) enum Each {
+pub(super) enum EachSelector {
     Flag(bool),
     Member(Pointer),
 }
@@ -214,8 +214,8 @@ fn selector(table: &At<ClaimTable>, report: &mut Report<'_>) -> Option<Selector>
         return None;
     }
     Some(match (table.each.get(), table.split.cloned()) {
-        (Some(Each::Member(member)), _) => Selector::Each(Some(member.clone())),
-        (Some(Each::Flag(true)), _) => Selector::Each(None),
+        (Some(EachSelector::Member(member)), _) => Selector::Each(Some(member.clone())),
+        (Some(EachSelector::Flag(true)), _) => Selector::Each(None),
         (_, Some(separator)) => Selector::Split(separator),
         _ if table.keys.is_true() => Selector::Keys,
         _ => Selector::Whole,

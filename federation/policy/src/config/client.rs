@@ -14,7 +14,7 @@ use super::{
     schema::Mark,
     upstream_ids::{self, IdLists},
 };
-use crate::client::{ActsAs, BoundSubject, Client, ClientId, Grant, REFRESH_FOR_MAX, Rate};
+use crate::client::{ActorMode, BoundSubject, Client, ClientId, Grant, REFRESH_FOR_MAX, Rate};
 
 /// The maximum length of a client id in bytes. Every audit record contains a client id.
 const ID_BYTES_MAX: usize = 128;
@@ -43,7 +43,7 @@ pub(super) struct ClientTable {
     pub(super) upstream_ids: Key<IdLists>,
     /// "delegate": tokens name the client in `act`. "subject": tokens name only the user.
     #[schemars(extend("default" = "delegate"))]
-    pub(super) acts_as: Key<ActsAs>,
+    pub(super) acts_as: Key<ActorMode>,
     /// Which key-bound global tokens the client may exchange. "holder": tokens whose key it proves.
     /// "recipient": also tokens that are meant for it, as a gateway receives them. It must then
     /// prove a key of its own, and authenticate with a key.

@@ -12,7 +12,8 @@ use crate::{
     calls::Callee,
     change::permits,
     client::{
-        ActsAs, CertificateName, ClientAuth, ClientId, Grant, KnownCertificate, Rate, UpstreamIds,
+        ActorMode, CertificateName, ClientAuth, ClientId, Grant, KnownCertificate, Rate,
+        UpstreamIds,
     },
     freshness::OnStale,
     region_policy::TokenForm,
@@ -63,7 +64,7 @@ rpPTe3THz9Q8IPW4ACbAXtKF6yWKsdBmeIeRFuNtur+YBg==\n\
 -----END CERTIFICATE-----\n";
 const DAMAGED: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
 
-fn compiled_with(region: &str, federation: &str) -> Result<Compiled, Vec<Diagnostic>> {
+fn compiled_with(region: &str, federation: &str) -> Result<CompiledConfig, Vec<Diagnostic>> {
     let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
     let read = |path: &str| match path {
         "hashes" => {
@@ -81,7 +82,7 @@ fn compiled_with(region: &str, federation: &str) -> Result<Compiled, Vec<Diagnos
     compile(&source(region), &source(federation), &read)
 }
 
-fn compiled(tables: &str) -> Compiled {
+fn compiled(tables: &str) -> CompiledConfig {
     let text = format!("{REGION_FILE}{UPSTREAM}{tables}");
     compiled_with(&text, FEDERATION).unwrap_or_else(|found| panic!("{}", rendered(&found)))
 }
@@ -140,7 +141,7 @@ fn audit_export_is_an_error() {
 
 #[test]
 fn a_short_file_gets_sensible_defaults() {
-    let Compiled { policy, settings, warnings, .. } = compiled("");
+    let CompiledConfig { policy, settings, warnings, .. } = compiled("");
     assert_eq!(warnings, []);
     assert_eq!(policy.access_token_ttl, Ttl::from_seconds(300));
     assert_eq!(settings.listen.public.to_string(), "127.0.0.1:8443");
@@ -217,7 +218,8 @@ fn a_service_asks_for_another_algorithm_than_the_region_s() {
             "[[resource]]\nid = \"https://api.example/{algorithm}\"\nalgorithm = \"{algorithm}\"\n"
         )
     };
-    let Compiled { policy, settings, .. } = compiled(&(resource("RS256") + &resource("PS256")));
+    let CompiledConfig { policy, settings, .. } =
+        compiled(&(resource("RS256") + &resource("PS256")));
     assert_eq!(settings.keys.of_resources, [Algorithm::Rs256, Algorithm::Ps256].into());
     assert_eq!(policy.resources["https://api.example/RS256"].algorithm, Some(Algorithm::Rs256));
     let errors = complaints(&resource("ES512"));
@@ -243,7 +245,7 @@ fn a_slot_may_be_a_uri_and_a_pin_in_it_is_refused_and_not_shown() {
 
 #[test]
 fn the_full_example_reads_as_it_is_written() {
-    let Compiled { policy, settings, .. } = compiled_with(EXAMPLES[1], FEDERATION).unwrap();
+    let CompiledConfig { policy, settings, .. } = compiled_with(EXAMPLES[1], FEDERATION).unwrap();
     let rules: Vec<_> = policy.rules.iter().map(|r| (r.to.as_str(), &r.action)).collect();
     assert!(matches!(
         rules[0],
@@ -267,7 +269,7 @@ fn the_full_example_reads_as_it_is_written() {
     let gateway = &policy.clients[&ClientId::new("orders-gateway")];
     assert_eq!(gateway.grants, [Grant::TokenExchange]);
     assert_eq!(gateway.upstream_ids, UpstreamIds::Listed(vec!["gateway".to_owned()]));
-    assert_eq!(gateway.acts_as, ActsAs::Delegate);
+    assert_eq!(gateway.acts_as, ActorMode::Delegate);
     let home = &policy.upstreams["https://login.example.com/realms/global"].home;
     assert_eq!(home.services, ServicesHome::Here);
     assert!(matches!(&home.people, UserHome::Claim { map, .. } if map.len() == 3));
@@ -321,7 +323,7 @@ fn a_client_reads_its_secret_rate_and_names() {
     assert!(matches!(&client.auth, ClientAuth::Secret { hashes, post: true } if hashes.len() == 2));
     assert_eq!(client.rate, Rate { per_second: 5, burst: 2000 });
     assert_eq!(client.upstream_ids, UpstreamIds::Listed(vec!["batch".to_owned()]));
-    assert_eq!(client.acts_as, ActsAs::Subject);
+    assert_eq!(client.acts_as, ActorMode::Subject);
 }
 
 #[test]
@@ -752,7 +754,7 @@ fn what_tokens_do_not_say_a_client_must_be_able_to_introspect() {
 fn readers_of_sealed_trailers_are_other_regions_with_numbers() {
     let resource =
         |readers: &str| format!("[[resource]]\nid = \"urn:a:b\"\nintrospect_in = [{readers}]\n");
-    let Compiled { policy, .. } = compiled(&resource("\"us-east\", \"ap-southeast\""));
+    let CompiledConfig { policy, .. } = compiled(&resource("\"us-east\", \"ap-southeast\""));
     let readers: Vec<_> =
         policy.foreign_readers().into_iter().map(|(n, id)| (n.number(), id)).collect();
     let names: Vec<_> = readers.iter().map(|(number, id)| (*number, id.as_str())).collect();
@@ -806,7 +808,7 @@ fn chain(calls: &str, rest: &str) -> String {
 #[test]
 fn a_service_lists_the_services_that_it_calls() {
     let call = "to = \"urn:x:b\"\nscopes = { \"a:read\" = [\"b:read\"] }";
-    let Compiled { policy, warnings, .. } = compiled(&chain(call, ""));
+    let CompiledConfig { policy, warnings, .. } = compiled(&chain(call, ""));
     assert_eq!(warnings, []);
     let resource = &policy.resources["urn:x:a"];
     assert_eq!(resource.exchange_as, [ClientId::new("a-api")]);
@@ -989,7 +991,7 @@ fn the_only_region_of_a_federation_needs_neither_cluster_nor_number() {
         [("region.db", ""), ("/var/lib/exequatur/r.db", "/var/lib/exequatur/")]
     {
         let found = compiled_with(&text.replace("region.db", database), &federation);
-        let Compiled { policy, settings, warnings, .. } =
+        let CompiledConfig { policy, settings, warnings, .. } =
             found.unwrap_or_else(|found| panic!("{}", rendered(&found)));
         assert_eq!(warnings, []);
         let numbers: Vec<_> =
@@ -1102,11 +1104,15 @@ fn a_replaced_key_verifies_for_longer_than_what_it_signed_is_valid() {
 
 /// Compiles a stand-in configuration after changes to `federation.toml`, to the other region's file
 /// and to this region's file.
-fn stood_in(declared: &str, theirs: (&str, &str), ours: &str) -> Result<Compiled, Vec<Diagnostic>> {
+fn stood_in(
+    declared: &str,
+    theirs: (&str, &str),
+    ours: &str,
+) -> Result<CompiledConfig, Vec<Diagnostic>> {
     stood_in_by(declared, &EXAMPLES[1].replace(theirs.0, theirs.1), ours)
 }
 
-fn stood_in_by(declared: &str, other: &str, ours: &str) -> Result<Compiled, Vec<Diagnostic>> {
+fn stood_in_by(declared: &str, other: &str, ours: &str) -> Result<CompiledConfig, Vec<Diagnostic>> {
     let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
     let issuer = "issuer       = \"https://eu-central.id.example\"   #";
     let federation = FEDERATION.replace(issuer, &format!("stand_ins = [{declared}]\n{issuer}"));
@@ -1228,7 +1234,7 @@ fn a_provider_is_believed_by_its_signatures_or_by_its_answers() {
     for (file, is_set) in
         [(plain.clone(), false), (plain.replace("secret_file = \"s\"", settings), true)]
     {
-        let Compiled { policy, settings, .. } = compiled(&file);
+        let CompiledConfig { policy, settings, .. } = compiled(&file);
         let upstream = policy.introspected_upstream().unwrap();
         assert_eq!((upstream.name.as_str(), upstream.audience_optional), ("us-staff", is_set));
         let introspection = settings.upstreams[&upstream.issuer].introspection.as_ref().unwrap();

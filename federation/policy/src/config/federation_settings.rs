@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use exequatur_core::{
-    fixed::{List, TooMany},
+    fixed::{CapacityError, List},
     region::{RegionId, RegionNumber},
 };
 use exequatur_ledger::{
@@ -50,7 +50,7 @@ pub enum RegionsTableError {
     )]
     StandInMissing { region: RegionId, stand_in: RegionId },
     #[error(transparent)]
-    TooMany(#[from] TooMany),
+    TooMany(#[from] CapacityError),
 }
 
 impl FederationSettings {

@@ -97,7 +97,7 @@ pub struct SourceFile {
 
 /// The result of compiling a region's file and `federation.toml`.
 #[derive(Clone, Debug)]
-pub struct Compiled {
+pub struct CompiledConfig {
     /// The policy of the region.
     pub policy: RegionPolicy,
     /// The settings of the region's nodes.
@@ -131,7 +131,7 @@ pub fn compile(
     region: &SourceFile,
     federation: &SourceFile,
     read: &dyn Fn(&str) -> Result<Vec<u8>, String>,
-) -> Result<Compiled, Vec<Diagnostic>> {
+) -> Result<CompiledConfig, Vec<Diagnostic>> {
     compile_with(region, federation, read, true)
 }
 
@@ -142,7 +142,7 @@ fn compile_with(
     federation: &SourceFile,
     read: &dyn Fn(&str) -> Result<Vec<u8>, String>,
     stand_ins: bool,
-) -> Result<Compiled, Vec<Diagnostic>> {
+) -> Result<CompiledConfig, Vec<Diagnostic>> {
     let mut federation_report = Report::new(federation);
     let shared = shared(federation, &mut federation_report);
     let files = Files { read, seen: RefCell::default(), values: RefCell::default() };
@@ -184,7 +184,14 @@ fn compile_with(
     // The authorities of regions are for connections with other nodes.
     files.extend(others.into_iter().filter(|_| settings.listen.peer.is_some()));
     policy.values = Arc::new(values);
-    Ok(Compiled { policy, settings, federation: shared, stand_ins, files, warnings: findings })
+    Ok(CompiledConfig {
+        policy,
+        settings,
+        federation: shared,
+        stand_ins,
+        files,
+        warnings: findings,
+    })
 }
 
 /// Compiles `federation.toml`, as far as its errors allow.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Compiled, ConfigFile};
+use super::{CompiledConfig, ConfigFile};
 
 /// A file that the configuration names and that is not part of the policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ impl NamedFile {
     }
 }
 
-impl Compiled {
+impl CompiledConfig {
     /// Adds the files with certificate authorities to the values that comparisons use. `read`
     /// returns the content of a file, or `None` if it cannot be read.
     pub fn fingerprint_authorities(&mut self, read: impl Fn(&NamedFile) -> Option<Vec<u8>>) {

@@ -255,7 +255,7 @@ fn quoted(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_core::fixed::Fixed;
+    use exequatur_core::fixed::FixedBytes;
 
     use super::*;
 
@@ -285,7 +285,7 @@ home_region = { from = \"/region\", map = { eu = \"eu-central\" } }
     fn identity(number: u8) -> IdentityKey {
         let mut keys = (0..=u8::MAX).map(|other| {
             let bytes = exequatur_verify::jose::sha256(&[number, other]);
-            IdentityKey::Ed25519(Fixed(bytes))
+            IdentityKey::Ed25519(FixedBytes(bytes))
         });
         keys.find(|key| key.to_public().is_ok()).unwrap()
     }

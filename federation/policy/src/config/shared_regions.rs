@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
 use exequatur_core::{
-    fixed::Fixed,
+    fixed::FixedBytes,
     region::{RegionId, RegionNumber},
 };
 use exequatur_ledger::{IdentityKey, PolicyVersion, REGIONS_MAX, STAND_INS_MAX};
@@ -18,7 +18,7 @@ use super::{
 
 /// Values that were already read, to detect duplicates.
 #[derive(Default)]
-struct Taken {
+struct UsedValues {
     numbers: BTreeMap<RegionNumber, RegionId>,
     identities: BTreeMap<IdentityKey, RegionId>,
 }
@@ -32,7 +32,7 @@ pub(super) fn compile(
 ) -> Option<FederationSettings> {
     let identity = root.federation.at()?;
     let tables = root.region.items();
-    let mut taken = Taken::default();
+    let mut taken = UsedValues::default();
     let mut regions = BTreeMap::new();
     for table in tables {
         let Some(name) = region_of(table) else { continue };
@@ -46,7 +46,7 @@ pub(super) fn compile(
     Some(FederationSettings {
         name: federation.name.clone(),
         policy: PolicyVersion {
-            digest: Fixed(digest),
+            digest: FixedBytes(digest),
             version: u64::from(identity.version.cloned()?),
         },
         max_rtt: Duration::from_millis(u64::from(identity.max_rtt_ms.cloned()?)),
@@ -74,7 +74,7 @@ fn region(
     table: &At<SharedRegionTable>,
     name: &RegionId,
     federation: &Federation,
-    taken: &mut Taken,
+    taken: &mut UsedValues,
     report: &mut Report<'_>,
 ) -> FederationRegion {
     let number = table.number.cloned();

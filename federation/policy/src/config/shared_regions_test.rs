@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use exequatur_core::{
-    fixed::Fixed,
+    fixed::FixedBytes,
     region::{RegionId, RegionNumber},
 };
 use exequatur_ledger::IdentityKey;
 
 use super::super::{
-    Compiled, Diagnostic, RegionsTableError, SourceFile, compile, compile_federation,
+    CompiledConfig, Diagnostic, RegionsTableError, SourceFile, compile, compile_federation,
 };
 
 const KEY_A: &str = "p256:A2sX0fLhLEJH-Lzm5WOkQPJ3A32BLeszoPShOUXYmMKW";
@@ -80,14 +80,14 @@ audience    = ["api://staff"]
 home_region = { fixed = "us-east" }
 "#;
 
-fn compiled(federation: &str) -> Result<Compiled, Vec<Diagnostic>> {
+fn compiled(federation: &str) -> Result<CompiledConfig, Vec<Diagnostic>> {
     let source =
         |name: &str, text: &str| SourceFile { name: name.to_owned(), text: text.to_owned() };
     let nothing = |_: &str| Err("no such file".to_owned());
     compile(&source("region.toml", REGION), &source("federation.toml", federation), &nothing)
 }
 
-fn read(federation: &str) -> Compiled {
+fn read(federation: &str) -> CompiledConfig {
     compiled(federation).unwrap_or_else(|found| {
         let texts: Vec<String> = found.iter().map(ToString::to_string).collect();
         panic!("{}", texts.join("\n"))
@@ -241,5 +241,5 @@ fn the_digest_is_that_of_the_documented_text() {
     );
     let (table, _) = toml::de::DeTable::parse_recoverable(text);
     let found = super::super::canonical::digest(table.get_ref(), &super::super::FEDERATION);
-    assert_eq!(Fixed(found), Fixed(exequatur_verify::jose::sha256(canonical.as_bytes())));
+    assert_eq!(FixedBytes(found), FixedBytes(exequatur_verify::jose::sha256(canonical.as_bytes())));
 }

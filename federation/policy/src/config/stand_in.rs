@@ -15,7 +15,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    Compiled, ConfigFile, FileContent, Files, NamedFile, SourceFile, cluster, compile_with,
+    CompiledConfig, ConfigFile, FileContent, Files, NamedFile, SourceFile, cluster, compile_with,
     diagnostic::{Report, Severity},
     federation::{Federation, region_id},
     key::{At, Key, List, Map, Required},
@@ -72,7 +72,7 @@ pub(super) fn compile(
     for table in root.stand_in.items() {
         let region = region_id(table.region.text(), report);
         let (Some(region), Some(file)) = (region, table.file.text()) else { continue };
-        let Some(Compiled { policy, settings: theirs, .. }) =
+        let Some(CompiledConfig { policy, settings: theirs, .. }) =
             their_policy(table, &file, source, files, report)
         else {
             continue;
@@ -208,7 +208,7 @@ fn their_policy(
     federation: &SourceFile,
     files: &Files<'_>,
     report: &mut Report<'_>,
-) -> Option<Compiled> {
+) -> Option<CompiledConfig> {
     let At { value: file, location } = file;
     let text = (files.read)(file)
         .and_then(|bytes| String::from_utf8(bytes).map_err(|_| "it is not UTF-8 text".to_owned()));

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_core::{fixed::Fixed, time::Ttl};
+use exequatur_core::{fixed::FixedBytes, time::Ttl};
 use exequatur_verify::jose::sha256;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -214,7 +214,7 @@ fn string_text(text: &str, format: Option<Format>) -> String {
 }
 
 fn fingerprint(bytes: &[u8]) -> String {
-    format!("fingerprint {}", Fixed(sha256(bytes)))
+    format!("fingerprint {}", FixedBytes(sha256(bytes)))
 }
 
 #[cfg(test)]

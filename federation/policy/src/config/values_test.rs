@@ -4,7 +4,7 @@ use super::*;
 use crate::{
     change::Summary,
     config::{
-        Compiled, FileContent, SourceFile, compile, keys,
+        CompiledConfig, FileContent, SourceFile, compile, keys,
         schema::{FEDERATION, REGION, paths},
         tests::{CERTIFICATE, EXAMPLES, FEDERATION as FEDERATION_FILE, JWKS, STAND_IN, UNDER_US},
     },
@@ -118,7 +118,7 @@ fn similar_documents_differ() {
 
 /// Compiles a region that stands in for another and names a file in every key that can name one.
 /// The file `changed` has another content, or none.
-fn with_all_files(changed: &str, is_readable: bool) -> Compiled {
+fn with_all_files(changed: &str, is_readable: bool) -> CompiledConfig {
     let client = |auth: &str, rest: &str| {
         format!("[[client]]\nid = '{auth}'\ngrants = []\nauth = {{ {auth} = '{auth}'{rest} }}\n")
     };

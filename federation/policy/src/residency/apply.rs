@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::coarsen::coarsen_value;
 use crate::{
-    claims::{GlobalClaims, NotAnObject, Pointer, elements, to_text},
+    claims::{ClaimsShapeError, GlobalClaims, Pointer, elements, to_text},
     residency::{
         ClaimAction, ClaimRule, DropCause, Join, ProjectionInput, RuleCondition, Selector,
         Separator, ValueBounds, ValueKind,
@@ -65,8 +65,8 @@ pub(super) fn apply(
         | ClaimAction::Map(_)
         | ClaimAction::Pseudonymise(_)
         | ClaimAction::Rename => match select(rule, value)? {
-            Selected::One(value) => transform(rule, value, input),
-            Selected::Many(values) => transform_all(rule, values, input, &mut defect),
+            SelectedValues::One(value) => transform(rule, value, input),
+            SelectedValues::Many(values) => transform_all(rule, values, input, &mut defect),
         },
     });
     // A defect outranks an omission.
@@ -75,7 +75,7 @@ pub(super) fn apply(
 
 /// Returns the value at a location. `null` does not count as a value.
 fn read<'c>(at: &Pointer, claims: &'c GlobalClaims) -> Result<Option<&'c Value>, DropCause> {
-    let value = at.read(claims.members()).map_err(|NotAnObject| DropCause::WrongType)?;
+    let value = at.read(claims.members()).map_err(|ClaimsShapeError| DropCause::WrongType)?;
     Ok(value.filter(|value| !value.is_null()))
 }
 
@@ -99,19 +99,19 @@ fn find<'c>(rule: &ClaimRule, claims: &'c GlobalClaims) -> (Option<&'c Value>, O
 }
 
 /// The input of the action.
-enum Selected<'v> {
+enum SelectedValues<'v> {
     One(&'v Value),
     Many(Vec<Element<'v>>),
 }
 
-fn select<'v>(rule: &ClaimRule, value: &'v Value) -> Result<Selected<'v>, DropCause> {
+fn select<'v>(rule: &ClaimRule, value: &'v Value) -> Result<SelectedValues<'v>, DropCause> {
     let owned = |text: &str| Ok(Cow::Owned(Value::from(text)));
     let items = elements(value).iter();
-    Ok(Selected::Many(match (&rule.selector, value) {
+    Ok(SelectedValues::Many(match (&rule.selector, value) {
         (Selector::Whole, Value::Array(_)) | (Selector::Each(None), _) => {
             items.map(|item| Ok(Cow::Borrowed(item))).collect()
         }
-        (Selector::Whole, _) => return Ok(Selected::One(value)),
+        (Selector::Whole, _) => return Ok(SelectedValues::One(value)),
         (Selector::Each(Some(inner)), _) => items.map(|item| member(inner, item)).collect(),
         (Selector::Keys, Value::Object(members)) => {
             // The order of members means nothing.
@@ -131,8 +131,8 @@ fn select<'v>(rule: &ClaimRule, value: &'v Value) -> Result<Selected<'v>, DropCa
 
 /// Returns the member of an element that a pointer names.
 fn member<'v>(at: &Pointer, item: &'v Value) -> Element<'v> {
-    let found = item.as_object().ok_or(NotAnObject).and_then(|object| at.read(object));
-    let found = found.map_err(|NotAnObject| DropCause::WrongType)?;
+    let found = item.as_object().ok_or(ClaimsShapeError).and_then(|object| at.read(object));
+    let found = found.map_err(|ClaimsShapeError| DropCause::WrongType)?;
     found.filter(|value| !value.is_null()).map(Cow::Borrowed).ok_or(DropCause::Absent)
 }
 

@@ -15,7 +15,7 @@ const OTHER: &str = "other";
 
 /// The date of birth, without the day.
 #[derive(Clone, Copy)]
-struct Birth {
+struct BirthMonth {
     year: i16,
     /// The month, or 12 if only the year is known.
     month: i8,
@@ -37,11 +37,15 @@ pub(super) fn coarsen_value(
     }
 }
 
-fn birth(value: &Value) -> Result<Birth, DropCause> {
+fn birth(value: &Value) -> Result<BirthMonth, DropCause> {
     let text = value.as_str().ok_or(DropCause::WrongType)?;
     if text.len() == 4 {
         let year = text.parse().map_err(|_| DropCause::Unreadable)?;
-        return if year > 0 { Ok(Birth { year, month: 12 }) } else { Err(DropCause::Unreadable) };
+        return if year > 0 {
+            Ok(BirthMonth { year, month: 12 })
+        } else {
+            Err(DropCause::Unreadable)
+        };
     }
     // jiff also accepts `20080615`, but the claim has only one form.
     if text.len() != 10 {
@@ -49,7 +53,7 @@ fn birth(value: &Value) -> Result<Birth, DropCause> {
     }
     let date: Date = text.parse().map_err(|_| DropCause::Unreadable)?;
     if date.year() > 0 {
-        Ok(Birth { year: date.year(), month: date.month() })
+        Ok(BirthMonth { year: date.year(), month: date.month() })
     } else {
         Err(DropCause::Unreadable)
     }

@@ -40,7 +40,8 @@ pub fn parse_object(bytes: &[u8]) -> Result<Map<String, Value>, JsonError> {
     let mut values_left = JSON_VALUES_MAX;
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
     let reserved = RESERVED_MAX.min(bytes.len() / MEMBER_BYTES);
-    let seed = Strict { depth_left: JSON_DEPTH_MAX, values_left: &mut values_left, reserved };
+    let seed =
+        StrictVisitor { depth_left: JSON_DEPTH_MAX, values_left: &mut values_left, reserved };
     let value = seed.deserialize(&mut deserializer).map_err(|e| classify(&e))?;
     deserializer.end().map_err(|_| JsonError::Malformed)?;
     match value {
@@ -62,22 +63,22 @@ fn classify(error: &serde_json::Error) -> JsonError {
     }
 }
 
-struct Strict<'a> {
+struct StrictVisitor<'a> {
     depth_left: usize,
     values_left: &'a mut usize,
     /// The number of members for which an object reserves memory.
     reserved: usize,
 }
 
-impl Strict<'_> {
-    fn descend(&mut self) -> Option<Strict<'_>> {
+impl StrictVisitor<'_> {
+    fn descend(&mut self) -> Option<StrictVisitor<'_>> {
         let depth_left = self.depth_left.checked_sub(1)?;
         *self.values_left = self.values_left.checked_sub(1)?;
-        Some(Strict { depth_left, values_left: self.values_left, reserved: 0 })
+        Some(StrictVisitor { depth_left, values_left: self.values_left, reserved: 0 })
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Strict<'_> {
+impl<'de> DeserializeSeed<'de> for StrictVisitor<'_> {
     type Value = Value;
 
     fn deserialize<D: serde::Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
@@ -85,7 +86,7 @@ impl<'de> DeserializeSeed<'de> for Strict<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Strict<'_> {
+impl<'de> Visitor<'de> for StrictVisitor<'_> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -75,7 +75,7 @@ impl From<JsonError> for JwkSetError {
 
 /// The reason why no key of a set verified a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotVerified {
+pub enum VerificationError {
     /// The caller does not accept the token's algorithm.
     #[error("the algorithm in the token's `alg` is not accepted")]
     Algorithm,
@@ -157,21 +157,21 @@ impl JwkSet {
         &self,
         jws: &UnverifiedJws,
         allowed: &[VerifiableAlgorithm],
-    ) -> Result<(&PublicKey, VerifiableAlgorithm), NotVerified> {
+    ) -> Result<(&PublicKey, VerifiableAlgorithm), VerificationError> {
         let algorithm = jws.claimed_algorithm();
         if !allowed.contains(&algorithm) {
-            return Err(NotVerified::Algorithm);
+            return Err(VerificationError::Algorithm);
         }
         let fitting = self.named(jws.kid()).filter(|jwk| jwk.verifies(algorithm));
-        let mut cause = NotVerified::KeyUnknown;
+        let mut cause = VerificationError::KeyUnknown;
         for (tried, jwk) in fitting.enumerate() {
             if tried == KEYS_TRIED_MAX {
-                return Err(NotVerified::TooManyKeys);
+                return Err(VerificationError::TooManyKeys);
             }
             if jws.verify(&jwk.key, algorithm).is_ok() {
                 return Ok((&jwk.key, algorithm));
             }
-            cause = NotVerified::Signature;
+            cause = VerificationError::Signature;
         }
         Err(cause)
     }

@@ -7,8 +7,8 @@ use aws_lc_rs::{
 use serde_json::{Value, json};
 
 use super::{
-    Algorithm, IgnoredKey, JwkError, JwkSet, JwkSetError, NotVerified, PublicKey, UnverifiedJws,
-    VerifiableAlgorithm, base64url, from_base64url, sha256,
+    Algorithm, IgnoredKey, JwkError, JwkSet, JwkSetError, PublicKey, UnverifiedJws,
+    VerifiableAlgorithm, VerificationError, base64url, from_base64url, sha256,
 };
 
 const X: &str = "f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU";
@@ -143,17 +143,17 @@ fn a_signature_is_checked_with_the_first_four_keys_that_fit_the_header() {
         keys.extend(pairs.iter().take(5).map(|pair| published(pair, &kid)));
         let four = parse(&keys[..5]).unwrap();
         let found: Vec<_> = pairs.iter().map(|pair| verified(&four, &header, pair)).collect();
-        let wrong = Err(NotVerified::Signature);
+        let wrong = Err(VerificationError::Signature);
         assert_eq!(found, [good, good, good, good, wrong, wrong], "{header}");
         let five = parse(&keys).unwrap();
         let found: Vec<_> = pairs.iter().map(|pair| verified(&five, &header, pair)).collect();
-        let many = Err(NotVerified::TooManyKeys);
+        let many = Err(VerificationError::TooManyKeys);
         assert_eq!(found, [good, good, good, good, many, many], "{header}");
     }
     let one = parse(&[published(&pairs[0], &json!("a"))]).unwrap();
     for (header, cause) in [
-        (json!({"alg": "ES256", "kid": "b"}), NotVerified::KeyUnknown),
-        (json!({"alg": "ES384", "kid": "a"}), NotVerified::Algorithm),
+        (json!({"alg": "ES256", "kid": "b"}), VerificationError::KeyUnknown),
+        (json!({"alg": "ES384", "kid": "a"}), VerificationError::Algorithm),
     ] {
         assert_eq!(verified(&one, &header, &pairs[0]), Err(cause), "{header}");
     }

@@ -24,7 +24,7 @@ mod vectors_test;
 pub use algorithm::{Algorithm, VerifiableAlgorithm};
 pub use json::{JSON_DEPTH_MAX, JSON_VALUES_MAX, JsonError, parse_object};
 pub use jwk::{JwkError, KeyId, PublicKey};
-pub use jwk_set::{IgnoredKey, JWK_SET_KEYS_MAX, Jwk, JwkSet, JwkSetError, NotVerified};
+pub use jwk_set::{IgnoredKey, JWK_SET_KEYS_MAX, Jwk, JwkSet, JwkSetError, VerificationError};
 pub use jws::{JwsError, SignedToken, SigningInput, TOKEN_BYTES_MAX, UnverifiedJws};
 pub use numeric_date::numeric_date;
 pub use proof::{Proof, ProofError, ProofRequest};

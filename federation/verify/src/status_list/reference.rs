@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use exequatur_core::{fixed::Fixed, issuer::STAND_IN_PATH, replicable::Replicable};
+use exequatur_core::{fixed::FixedBytes, issuer::STAND_IN_PATH, replicable::Replicable};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 
@@ -58,7 +58,7 @@ impl ListId {
     /// Reads 16 lower-case hexadecimal digits.
     #[must_use]
     pub fn from_hex(text: &str) -> Option<Self> {
-        Fixed::from_hex(text).map(|bytes| Self(u64::from_be_bytes(bytes.0)))
+        FixedBytes::from_hex(text).map(|bytes| Self(u64::from_be_bytes(bytes.0)))
     }
 }
 
@@ -71,13 +71,13 @@ impl fmt::Display for ListId {
 impl Serialize for ListId {
     /// Writes eight bytes, because a variable-length encoding would not shorten random numbers.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Fixed(self.0.to_be_bytes()).serialize(serializer)
+        FixedBytes(self.0.to_be_bytes()).serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for ListId {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Fixed::<8>::deserialize(deserializer).map(|bytes| Self(u64::from_be_bytes(bytes.0)))
+        FixedBytes::<8>::deserialize(deserializer).map(|bytes| Self(u64::from_be_bytes(bytes.0)))
     }
 }
 

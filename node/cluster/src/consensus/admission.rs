@@ -11,7 +11,7 @@ use std::{
 use exequatur_core::region::RegionNumber;
 use exequatur_ledger::BATCH_BYTES_MAX;
 use exequatur_platform::{
-    clock::{Clock, Monotonic},
+    clock::{Clock, MonotonicClock},
     sync::lock,
 };
 use governor::{
@@ -32,13 +32,13 @@ const BYTES_IN_FLIGHT_MAX: usize = 64 * BATCH_BYTES_MAX;
 /// The retry delay when the byte limit is reached. An entry takes a few milliseconds.
 const BYTES_RETRY: Duration = Duration::from_millis(20);
 
-type Bucket = RateLimiter<NotKeyed, InMemoryState, Monotonic, NoOpMiddleware<Duration>>;
+type Bucket = RateLimiter<NotKeyed, InMemoryState, MonotonicClock, NoOpMiddleware<Duration>>;
 
 /// Shares of the leader's capacity. Each region of the ledger has one share, so clients cannot grow
 /// the table.
 pub(crate) struct Admission {
     regions: Mutex<BTreeMap<RegionNumber, Arc<Share>>>,
-    clock: Monotonic,
+    clock: MonotonicClock,
 }
 
 struct Share {
@@ -49,11 +49,11 @@ struct Share {
 /// The region has exceeded its share. It may try again after this time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the region has exceeded its share of proposals: retry in {} ms", .0.as_millis())]
-pub struct ComeAgain(pub Duration);
+pub struct RetryDelay(pub Duration);
 
 impl Admission {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { regions: Mutex::default(), clock: Monotonic(clock) }
+        Self { regions: Mutex::default(), clock: MonotonicClock(clock) }
     }
 
     /// Reserves capacity for `proposals` of a member region with `bytes` in total. Dropping the
@@ -63,20 +63,20 @@ impl Admission {
         region: RegionNumber,
         proposals: u32,
         bytes: usize,
-    ) -> Result<OwnedSemaphorePermit, ComeAgain> {
+    ) -> Result<OwnedSemaphorePermit, RetryDelay> {
         let share = self.share(region);
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
         let room = Arc::clone(&share.bytes)
             .try_acquire_many_owned(permits)
-            .map_err(|_| ComeAgain(BYTES_RETRY))?;
+            .map_err(|_| RetryDelay(BYTES_RETRY))?;
         if let Some(count) = NonZeroU32::new(proposals) {
             match share.rate.check_n(count) {
                 Ok(Ok(())) => {}
                 Ok(Err(early)) => {
-                    return Err(ComeAgain(early.wait_time_from(self.clock.now())));
+                    return Err(RetryDelay(early.wait_time_from(self.clock.now())));
                 }
                 // The batch exceeds the limit for one second, so it can never be accepted.
-                Err(_) => return Err(ComeAgain(Duration::from_secs(1))),
+                Err(_) => return Err(RetryDelay(Duration::from_secs(1))),
             }
         }
         Ok(room)
@@ -110,7 +110,7 @@ mod tests {
         let admission = Admission::new(Arc::new(HandClock::default()));
         let full: Vec<_> =
             (0..64).map(|_| admission.enter(region(1), 1, BATCH_BYTES_MAX).unwrap()).collect();
-        assert_eq!(admission.enter(region(1), 1, 1).unwrap_err(), ComeAgain(BYTES_RETRY));
+        assert_eq!(admission.enter(region(1), 1, 1).unwrap_err(), RetryDelay(BYTES_RETRY));
         drop(admission.enter(region(2), 1, BATCH_BYTES_MAX).unwrap());
         drop(full);
         drop(admission.enter(region(1), 1, 1).unwrap());
@@ -121,7 +121,7 @@ mod tests {
         let clock = Arc::new(HandClock::default());
         let admission = Admission::new(Arc::<HandClock>::clone(&clock));
         drop(admission.enter(region(1), PROPOSALS_PER_SECOND.get(), 0).unwrap());
-        let ComeAgain(wait) = admission.enter(region(1), 1, 0).unwrap_err();
+        let RetryDelay(wait) = admission.enter(region(1), 1, 0).unwrap_err();
         assert!(wait > Duration::ZERO && wait <= Duration::from_millis(1), "{wait:?}");
         drop(admission.enter(region(2), 1, 0).unwrap());
         clock.pass(wait);

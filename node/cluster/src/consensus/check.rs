@@ -25,7 +25,7 @@ use super::{
 const ANSWER_MIN: Duration = Duration::from_secs(2);
 
 /// A pending answer. It is `None` if the other node does not answer.
-pub(super) type Checking<'a, T> = Pin<Box<dyn Future<Output = Option<T>> + Send + 'a>>;
+pub(super) type CheckFuture<'a, T> = Pin<Box<dyn Future<Output = Option<T>> + Send + 'a>>;
 
 impl Consensus {
     /// Lets the leader check the members now. Returns `None` if no leader answers.

@@ -20,14 +20,14 @@ use super::TypeConfig;
 
 /// The last message of a leader on another node.
 pub struct LeaderContact {
-    heard: Mutex<Heard>,
+    heard: Mutex<LeaderHistory>,
     silence_max: Duration,
     clock: Arc<dyn Clock>,
 }
 
 /// What the node has heard of leaders. Times are on the monotonic clock.
 #[derive(Default)]
-struct Heard {
+struct LeaderHistory {
     /// The last leader, and the time of its last message.
     last: Option<(NodeId, Duration)>,
     /// For each earlier leader, the time of its last message, and of the first message of the next

@@ -357,7 +357,7 @@ pub struct NodeStatus {
 }
 
 /// The pending result of an operator's action.
-pub type Acting<'a, T> = Pin<Box<dyn Future<Output = Result<T, ControlError>> + Send + 'a>>;
+pub type ActionFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ControlError>> + Send + 'a>>;
 
 /// The operators' interface to a federation, through one of its nodes.
 pub trait Cluster: Send + Sync {
@@ -370,46 +370,46 @@ pub trait Cluster: Send + Sync {
     }
 
     /// Removes a node permanently.
-    fn remove(&self, node: NodeId) -> Acting<'_, ()>;
+    fn remove(&self, node: NodeId) -> ActionFuture<'_, ()>;
 
     /// Transfers leadership to this voter, or to the most suitable one.
-    fn transfer_leader(&self, to: Option<NodeId>) -> Acting<'_, ()>;
+    fn transfer_leader(&self, to: Option<NodeId>) -> ActionFuture<'_, ()>;
 
     /// Prepares this node to stop: it reports that it is not ready, gives up leadership, and
     /// accepts no new proposals.
-    fn drain(&self) -> Acting<'_, ()>;
+    fn drain(&self) -> ActionFuture<'_, ()>;
 
     /// Writes a snapshot now.
-    fn snapshot(&self) -> Acting<'_, ()>;
+    fn snapshot(&self) -> ActionFuture<'_, ()>;
 
     /// Activates a staged version of the federation's policy, once an operator of another region
     /// makes the same request.
-    fn activate_policy(&self, version: u64) -> Acting<'_, ()>;
+    fn activate_policy(&self, version: u64) -> ActionFuture<'_, ()>;
 
     /// Raises the federation's feature level by one, if every node supports the new level.
-    fn raise_level(&self, level: u16) -> Acting<'_, ()>;
+    fn raise_level(&self, level: u16) -> ActionFuture<'_, ()>;
 
     /// Takes a region out of service or brings it back. The region can do this itself, or other
     /// regions together.
-    fn set_region(&self, change: RegionChange) -> Acting<'_, ()>;
+    fn set_region(&self, change: RegionChange) -> ActionFuture<'_, ()>;
 
     /// Stops the reports that a node has lost data.
-    fn acknowledge_loss(&self, node: NodeId) -> Acting<'_, ()>;
+    fn acknowledge_loss(&self, node: NodeId) -> ActionFuture<'_, ()>;
 
     /// Starts another audit log in place of a halted one.
-    fn new_origin(&self) -> Acting<'_, ()>;
+    fn new_origin(&self) -> ActionFuture<'_, ()>;
 
     /// Lets another region record the digest of a file, and returns its signed statement.
-    fn attest_in(&self, region: RegionId, digest: Digest) -> Acting<'_, String>;
+    fn attest_in(&self, region: RegionId, digest: Digest) -> ActionFuture<'_, String>;
 
     /// Returns the reason why a drill may not begin on this node now, or `None` if it may.
-    fn plan_drill(&self, plan: DrillPlan) -> Acting<'_, Option<Obstacle>>;
+    fn plan_drill(&self, plan: DrillPlan) -> ActionFuture<'_, Option<Obstacle>>;
 
     /// Starts a drill on this node for a limited time. `operator` has requested it.
-    fn begin_drill(&self, plan: DrillPlan, operator: &str) -> Acting<'_, ()>;
+    fn begin_drill(&self, plan: DrillPlan, operator: &str) -> ActionFuture<'_, ()>;
 
     /// Stops the drill early.
-    fn end_drill(&self) -> Acting<'_, ()>;
+    fn end_drill(&self) -> ActionFuture<'_, ()>;
 
     /// Returns the versions of the region's rules and their differences as JSON.
     ///
@@ -420,15 +420,15 @@ pub trait Cluster: Send + Sync {
     }
 
     /// Applies the next version of the region's rules to a share of its subjects.
-    fn roll_out(&self, _version: String, _share: u16, _limits: StopLimits) -> Acting<'_, ()> {
+    fn roll_out(&self, _version: String, _share: u16, _limits: StopLimits) -> ActionFuture<'_, ()> {
         Box::pin(std::future::ready(Err(ControlError::no_rules())))
     }
 
     /// Withdraws the next version of the region's rules.
-    fn revert_rules(&self, _reason: Option<String>) -> Acting<'_, ()> {
+    fn revert_rules(&self, _reason: Option<String>) -> ActionFuture<'_, ()> {
         Box::pin(std::future::ready(Err(ControlError::no_rules())))
     }
 
     /// Returns the committed entry at an index, or the last one with a command other than the time.
-    fn entry(&self, index: Option<u64>) -> Acting<'_, LogEntry>;
+    fn entry(&self, index: Option<u64>) -> ActionFuture<'_, LogEntry>;
 }

@@ -34,14 +34,14 @@ use super::{Consensus, GossipAnswer, GossipCall, PeerHealth, maintenance::Mainte
 const CALL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A pending answer. It is `None` if the other node does not answer.
-pub(super) type Gossiping<'a> = Pin<Box<dyn Future<Output = Option<GossipAnswer>> + Send + 'a>>;
+pub(super) type GossipFuture<'a> = Pin<Box<dyn Future<Output = Option<GossipAnswer>> + Send + 'a>>;
 
 /// What this node tells others, and what it has received. All clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Gossip(Arc<Shared>);
+pub struct Gossip(Arc<GossipState>);
 
 #[derive(Debug, Default)]
-struct Shared {
+struct GossipState {
     known: ArcSwap<Vec<Registration>>,
     policies: ArcSwap<BTreeMap<Digest, String>>,
     /// What the nodes of each region have sent.
@@ -201,7 +201,7 @@ async fn is_copied(is_here: bool, others: impl Stream<Item = bool>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_core::{fixed::Fixed, time::UnixTime};
+    use exequatur_core::{fixed::FixedBytes, time::UnixTime};
     use exequatur_ledger::{
         IdentityKey,
         membership::{LEVELS, NodeDescription, NodeTicket, RegisteredNode},
@@ -220,24 +220,24 @@ mod tests {
 
     fn registration(node: u64) -> Registration {
         let description = NodeDescription {
-            federation: Fixed([0; 32]),
+            federation: FixedBytes([0; 32]),
             region: region(1),
             node: node_id(node),
-            key: IdentityKey::Ed25519(Fixed([0; 32])),
+            key: IdentityKey::Ed25519(FixedBytes([0; 32])),
             levels: LEVELS,
             build: build(),
         };
         let node = RegisteredNode {
-            ticket: NodeTicket { description, signature: Fixed([0; 64]) },
-            cluster: Fixed([0; 16]),
+            ticket: NodeTicket { description, signature: FixedBytes([0; 64]) },
+            cluster: FixedBytes([0; 16]),
             epoch: 0,
-            genesis: Fixed([0; 32]),
+            genesis: FixedBytes([0; 32]),
             address: String::new(),
-            policy: Fixed([0; 32]),
-            configuration: Fixed([0; 32]),
+            policy: FixedBytes([0; 32]),
+            configuration: FixedBytes([0; 32]),
             registered_at: UnixTime::default(),
         };
-        Registration { node, signature: Fixed([0; 64]) }
+        Registration { node, signature: FixedBytes([0; 64]) }
     }
 
     #[test]
@@ -275,7 +275,7 @@ mod tests {
     #[test]
     fn a_node_answers_with_the_policies_that_it_has() {
         let gossip = Gossip::default();
-        let (known, unknown) = (Fixed([1; 32]), Fixed([2; 32]));
+        let (known, unknown) = (FixedBytes([1; 32]), FixedBytes([2; 32]));
         gossip.clone().keep_policy(known, "text");
         let asked = |policy| gossip.answer(region(2), gossip.call(region(2), policy)).policy;
         assert_eq!(asked(Some(known)).as_deref(), Some("text"));

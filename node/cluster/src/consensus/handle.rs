@@ -26,15 +26,15 @@ use tokio::{
 };
 
 use super::{
-    FederationMap, GossipCall, LeaderContact, LogStore, MembersCheck, Probed, Raft, RaftId,
-    ReadIndexError, Snapshots, StandInAnswer, StandInQuestion, StandsIn,
-    check::Checking,
-    control::{Acting, ControlError},
-    gossip::Gossiping,
+    FederationMap, GossipCall, LeaderContact, LogStore, MembersCheck, ProbeReply, Raft, RaftId,
+    ReadIndexError, Snapshots, StandInAnswer, StandInQuestion, StandInResponder,
+    check::CheckFuture,
+    control::{ActionFuture, ControlError},
+    gossip::GossipFuture,
     leader::Leader,
     members::Members,
     network::Followers,
-    problems::Reported,
+    problems::ReportedProblems,
     proposer::{Answer, ProposeError, Proposer},
     read_index::LeaderReads,
     signing::ProposalMaker,
@@ -55,7 +55,7 @@ pub struct Consensus {
     pub(super) members: Members,
     pub(super) proposer: Proposer,
     pub(super) maker: ProposalMaker,
-    pub(super) elsewhere: Arc<dyn Elsewhere>,
+    pub(super) elsewhere: Arc<dyn RemoteNodes>,
     pub(super) reads: LeaderReads,
     pub(super) signer: Arc<dyn Signer>,
     pub(super) contact: Arc<LeaderContact>,
@@ -72,37 +72,38 @@ pub struct Consensus {
     /// See [`Self::awaits_vote`].
     pub(super) awaits_vote: AtomicBool,
     pub(super) observations: Arc<Observations>,
-    pub(super) reported: Reported,
+    pub(super) reported: ReportedProblems,
     /// Answers the questions of other regions.
-    pub(super) stands_in: OnceLock<Weak<dyn StandsIn>>,
+    pub(super) stands_in: OnceLock<Weak<dyn StandInResponder>>,
     /// See [`ConsensusParts::place`](super::ConsensusParts::place).
     pub(super) place: watch::Receiver<Duration>,
 }
 
 /// Sends requests to another node, over any transport. Most are for the leader.
-pub(super) trait Elsewhere: Send + Sync {
+pub(super) trait RemoteNodes: Send + Sync {
     /// Asks the leader to transfer leadership.
-    fn hand_over(&self, leader: NodeId, to: Option<NodeId>) -> Acting<'_, ()>;
+    fn hand_over(&self, leader: NodeId, to: Option<NodeId>) -> ActionFuture<'_, ()>;
 
     /// Requests the read index from the leader.
-    fn probe(&self, leader: NodeId, state: Option<StateDigest>, limit: Duration) -> Probing<'_>;
+    fn probe(&self, leader: NodeId, state: Option<StateDigest>, limit: Duration)
+    -> ProbeFuture<'_>;
 
     /// Asks a voter for its problem.
-    fn check_voter(&self, node: NodeId, limit: Duration) -> Checking<'_, Option<String>>;
+    fn check_voter(&self, node: NodeId, limit: Duration) -> CheckFuture<'_, Option<String>>;
 
     /// Asks the leader to check the members.
-    fn check_members(&self, leader: NodeId, limit: Duration) -> Checking<'_, MembersCheck>;
+    fn check_members(&self, leader: NodeId, limit: Duration) -> CheckFuture<'_, MembersCheck>;
 
     /// Asks a node of another region about the users of this one.
-    fn ask(&self, node: NodeId, question: StandInQuestion) -> Acting<'_, StandInAnswer>;
+    fn ask(&self, node: NodeId, question: StandInQuestion) -> ActionFuture<'_, StandInAnswer>;
 
     /// Exchanges what the ledger does not contain.
-    fn gossip(&self, node: NodeId, call: GossipCall) -> Gossiping<'_>;
+    fn gossip(&self, node: NodeId, call: GossipCall) -> GossipFuture<'_>;
 }
 
 /// The pending response to a probe.
-pub(super) type Probing<'a> =
-    Pin<Box<dyn Future<Output = Result<Probed, ReadIndexError>> + Send + 'a>>;
+pub(super) type ProbeFuture<'a> =
+    Pin<Box<dyn Future<Output = Result<ProbeReply, ReadIndexError>> + Send + 'a>>;
 
 impl Consensus {
     /// Returns the committed state that this node has applied.

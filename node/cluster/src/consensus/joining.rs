@@ -12,7 +12,7 @@ use exequatur_ledger::{
 };
 use futures_util::future::join_all;
 
-use super::{Answer, Consensus, Forwarded, Forwarder};
+use super::{Answer, Consensus, ForwardResponse, Forwarder};
 use crate::peer::transport::PeerConnector;
 
 /// The first pause between two attempts. At its start, a node has not read the addresses of the
@@ -57,8 +57,8 @@ pub(super) async fn join<C: PeerConnector>(
 }
 
 /// Logs the answer of the leader.
-fn report(answer: &Forwarded) {
-    let Forwarded::Answered(answers) = answer else { return };
+fn report(answer: &ForwardResponse) {
+    let ForwardResponse::Answered(answers) = answer else { return };
     for answer in answers {
         match answer {
             Answer::Decided {

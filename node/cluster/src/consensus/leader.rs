@@ -10,7 +10,7 @@ use std::{
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::{
     AgreeingClocks, Batch, BatchBuilder, Bearer, DatabaseClock, Proposal, Rejection, admit,
-    membership::{Certified, NodeId},
+    membership::{CertifiedNode, NodeId},
 };
 use exequatur_platform::{clock::Clock, failpoint, sync::lock};
 use openraft::{
@@ -21,11 +21,11 @@ use openraft::{
 };
 
 use super::{
-    Forwarded, Raft, RaftId, TypeConfig,
-    admission::{Admission, ComeAgain},
+    ForwardResponse, Raft, RaftId, TypeConfig,
+    admission::{Admission, RetryDelay},
     log_store::DiskSpace,
     network::{ForwardError, Forwarder},
-    proposer::{Answer, Submit, SubmitError, Submitting},
+    proposer::{Answer, BatchSubmitter, SubmitError, SubmitFuture},
     state_machine::SharedLedger,
 };
 use crate::peer::transport::PeerConnector;
@@ -77,7 +77,7 @@ impl Leader {
     ) -> Result<Vec<Answer>, SubmitError> {
         if !self.space.has_room() {
             // Check this before writing anything, because a full disk would stop the node.
-            return Err(SubmitError::Later(ComeAgain(FULL_RETRY)));
+            return Err(SubmitError::Later(RetryDelay(FULL_RETRY)));
         }
         if self.ledger.load().ledger.id().is_none() {
             // The leader writes the genesis first. Proposals wait for it and are not rejected.
@@ -111,7 +111,7 @@ impl Leader {
     }
 
     /// Does the same as [`Self::take`] for a batch from another node.
-    pub(crate) async fn take_from(&self, from: Certified, batch: &Batch) -> Forwarded {
+    pub(crate) async fn take_from(&self, from: CertifiedNode, batch: &Batch) -> ForwardResponse {
         let bearer = Bearer { region: from.region, node: from.node };
         if let Some(database) = self.disputed_time()
             && let Some(own) = batch.proposals().find(|it| it.header.node == from.node)
@@ -119,12 +119,12 @@ impl Leader {
             lock(&self.agreeing).note(from.node, own.header.proposed_at, database);
         }
         match self.take(batch, bearer).await {
-            Ok(answers) => Forwarded::Answered(answers),
-            Err(SubmitError::Later(ComeAgain(retry_after))) => {
-                Forwarded::Overloaded { retry_after }
+            Ok(answers) => ForwardResponse::Answered(answers),
+            Err(SubmitError::Later(RetryDelay(retry_after))) => {
+                ForwardResponse::Overloaded { retry_after }
             }
             Err(SubmitError::Again | SubmitError::Stopped) => {
-                Forwarded::NotLeader { leader: self.current() }
+                ForwardResponse::NotLeader { leader: self.current() }
             }
         }
     }
@@ -232,8 +232,8 @@ impl<C> Router<C> {
     }
 }
 
-impl<C: PeerConnector> Submit for Router<C> {
-    fn submit<'a>(&'a self, batch: &'a Batch) -> Submitting<'a> {
+impl<C: PeerConnector> BatchSubmitter for Router<C> {
+    fn submit<'a>(&'a self, batch: &'a Batch) -> SubmitFuture<'a> {
         match self.leader.current() {
             None => Box::pin(async { Err(SubmitError::Again) }),
             Some(node) if node == self.own.node => Box::pin(self.leader.take(batch, self.own)),
@@ -246,11 +246,11 @@ impl<C: PeerConnector> Submit for Router<C> {
                     () = wait_for_leader_change(self.leader.raft.server_metrics(), node) => return Err(SubmitError::Again),
                 };
                 match answer {
-                    Ok(Forwarded::Answered(answers)) => Ok(answers),
-                    Ok(Forwarded::Overloaded { retry_after }) => {
-                        Err(SubmitError::Later(ComeAgain(retry_after)))
+                    Ok(ForwardResponse::Answered(answers)) => Ok(answers),
+                    Ok(ForwardResponse::Overloaded { retry_after }) => {
+                        Err(SubmitError::Later(RetryDelay(retry_after)))
                     }
-                    Ok(Forwarded::NotLeader { .. }) => Err(SubmitError::Again),
+                    Ok(ForwardResponse::NotLeader { .. }) => Err(SubmitError::Again),
                     Err(error @ (ForwardError::Unknown { .. } | ForwardError::Refused { .. })) => {
                         tracing::debug!(%error, "a batch has no answer yet");
                         Err(SubmitError::Again)

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_core::{fixed::Fixed, region::RegionNumber};
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
 use exequatur_ledger::{Bearer, LedgerId, membership::RaftTiming};
 use exequatur_platform::clock::SystemClock;
 use openraft::{Membership, Vote, alias::EntryPayloadOf, raft::AppendEntriesRequest};
@@ -11,7 +11,8 @@ use tokio::{sync::watch, task::JoinSet};
 use super::*;
 use crate::{
     consensus::{
-        ConsensusParts, FederationMap, Network, Probed, RaftMember, Running, Snapshots, TypeConfig,
+        ConsensusParts, FederationMap, Network, ProbeReply, RaftMember, RunningConsensus,
+        Snapshots, TypeConfig,
         disk::simulated::SimulatedDisk,
         log_store::tests::fixture::{fresh, revoke},
         start,
@@ -32,7 +33,7 @@ fn member(world: &World, number: u64) -> (RaftId, RaftMember) {
 }
 
 /// Starts node 1 as the only voter, and waits until it leads.
-async fn alone(world: &World) -> (Running, Snapshots) {
+async fn alone(world: &World) -> (RunningConsensus, Snapshots) {
     let (running, snapshots, _) = start_sole_voter(world, watch::channel(Duration::MAX).1).await;
     (running, snapshots)
 }
@@ -41,13 +42,13 @@ async fn alone(world: &World) -> (Running, Snapshots) {
 async fn start_sole_voter(
     world: &World,
     place: watch::Receiver<Duration>,
-) -> (Running, Snapshots, SimulatedDisk) {
+) -> (RunningConsensus, Snapshots, SimulatedDisk) {
     let peer = world.node(1).await;
     let (disk, _) = fresh();
     let Node { store, machine, snapshots } = open(&disk);
     let running = start(ConsensusParts {
         own: Bearer { region: RegionNumber::new(1).unwrap(), node: peer.id },
-        ledger: LedgerId { cluster: Fixed([1; 16]), epoch: 0 },
+        ledger: LedgerId { cluster: FixedBytes([1; 16]), epoch: 0 },
         genesis: Some(genesis()),
         founders: Some(vec![member(world, 1)]),
         starts: 1,
@@ -118,15 +119,15 @@ async fn the_only_voter_confirms_no_view_before_the_database_confirms_its_place(
     let (confirmed, place) = watch::channel(Duration::ZERO);
     let (running, ..) = start_sole_voter(&world, place).await;
     let probe = || running.consensus.probed(node_id(2), None);
-    assert_eq!(probe().await, Probed::NoQuorum);
+    assert_eq!(probe().await, ProbeReply::NoQuorum);
     confirmed.send_replace(Duration::MAX);
-    assert!(matches!(probe().await, Probed::Confirmed(_)));
+    assert!(matches!(probe().await, ProbeReply::Confirmed(_)));
 }
 
 #[tokio::test]
 async fn a_node_with_a_full_disk_starts_no_election_until_it_has_space() {
     let world = World::new();
-    let (Running { consensus, .. }, _, disk) =
+    let (RunningConsensus { consensus, .. }, _, disk) =
         start_sole_voter(&world, watch::channel(Duration::MAX).1).await;
     let maintenance =
         Maintenance { consensus: Arc::clone(&consensus), genesis: None, connects: false };

@@ -39,11 +39,11 @@ mod state_machine;
 mod status;
 mod type_config;
 
-pub use admission::ComeAgain;
+pub use admission::RetryDelay;
 pub use contact::{Election, LeaderContact};
 pub use convert::{
-    ENTRIES_MAX, Forwarded, GossipAnswer, GossipCall, MemberCheck, MembersCheck, PeerHealth,
-    ProbeConfirmation, Probed, ServedClient, StandInAnswer, StandInQuestion,
+    ENTRIES_MAX, ForwardResponse, GossipAnswer, GossipCall, MemberCheck, MembersCheck, PeerHealth,
+    ProbeConfirmation, ProbeReply, ServedClient, StandInAnswer, StandInQuestion,
 };
 pub use disk::{
     DataDirectory, DiskExecutor, DiskThread, Job, LogBytes, LogDisk, SnapshotBytes, SnapshotDisk,
@@ -53,18 +53,20 @@ pub use fault::{FaultSignal, StorageFault};
 pub use federation_map::FederationMap;
 pub use gossip::Gossip;
 pub use handle::Consensus;
-pub use log_store::{AnchorSink, DiskSpace, LogParts, LogReader, LogStore, OpenLogError, Opened};
+pub use log_store::{
+    AnchorSink, DiskSpace, LogParts, LogReader, LogStore, OpenLogError, OpenedLog,
+};
 pub use network::{Connection, ForwardError, Forwarder, Network};
 pub use proposer::{Answer, PROPOSALS_PER_CALL_MAX, ProposeError};
 pub use read_index::{ReadIndexError, ReadingIndex, ReadsIndex};
 pub use runtime::SeededRuntime;
 pub use service::{
-    Deadline, Leads, OfferedSnapshot, OlderThanLedger, Parts, PeerCalls, PeerService, ReadSnapshot,
-    RoomCheck,
+    Deadline, OfferedSnapshot, OutdatedProgram, Parts, PeerCalls, PeerService, ReadSnapshot,
+    RequestHandler, RoomCheck,
 };
 pub use snapshots::{SnapshotFile, Snapshots};
-pub use stand_in::{Answering, StandsIn};
-pub use start::{ConsensusParts, LeaderService, Running, StartRaftError, Task, start};
+pub use stand_in::{StandInFuture, StandInResponder};
+pub use start::{ConsensusParts, LeaderService, RunningConsensus, StartRaftError, Task, start};
 pub use state_machine::{
     LedgerView, Overlay, RestoreError, SNAPSHOT_LOG_BYTES, SharedLedger, SnapshotBuilder,
     StateMachine, StateMachineParts,

@@ -1,13 +1,15 @@
 //! Changes the federation's policy in the name of this region.
 
-use exequatur_ledger::{ActivateConfig, AnnounceConfig, Command, ConfigScope, Objection, Staged};
+use exequatur_ledger::{
+    ActivateConfig, AnnounceConfig, Command, ConfigScope, Objection, StagedPolicy,
+};
 
 use super::{Consensus, control::ControlError};
 
 impl Consensus {
     /// Stages a policy: the region is ready to apply it.
-    pub async fn stage_policy(&self, staged: Staged) -> Result<(), ControlError> {
-        let Staged { policy, regions } = staged;
+    pub async fn stage_policy(&self, staged: StagedPolicy) -> Result<(), ControlError> {
+        let StagedPolicy { policy, regions } = staged;
         let scope = ConfigScope::Federation(regions);
         let staged = self.decide(Command::AnnounceConfig(AnnounceConfig { policy, scope })).await;
         staged.map_err(|error| not_staged(error, policy == self.ledger().policy()))

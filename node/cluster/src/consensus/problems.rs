@@ -9,7 +9,7 @@ use super::Consensus;
 
 /// Problems that other parts of the node report, by part.
 #[derive(Debug, Default)]
-pub(super) struct Reported(Mutex<BTreeMap<&'static str, String>>);
+pub(super) struct ReportedProblems(Mutex<BTreeMap<&'static str, String>>);
 
 impl Consensus {
     /// Records the present problem of a part of the node, or that it has none.

@@ -1,9 +1,9 @@
 //! Group commit: proposals that wait at the same time are combined in one entry.
 //!
-//! The proposer knows neither the leader nor the log. It passes batches to a [`Submit`] and returns
-//! to each caller the answers to its own proposals. A batch with an unknown result is submitted
-//! again until its deadline. This is safe: signed commands are idempotent by serial number, and all
-//! others by content.
+//! The proposer knows neither the leader nor the log. It passes batches to a [`BatchSubmitter`] and
+//! returns to each caller the answers to its own proposals. A batch with an unknown result is
+//! submitted again until its deadline. This is safe: signed commands are idempotent by serial
+//! number, and all others by content.
 
 use std::{
     collections::VecDeque,
@@ -21,7 +21,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout_at},
 };
 
-use super::admission::ComeAgain;
+use super::admission::RetryDelay;
 use crate::identity::LedgerSignError;
 
 /// The maximum number of waiting calls. Further calls fail with an error that asks for a retry.
@@ -73,19 +73,19 @@ pub(crate) enum SubmitError {
     /// committed.
     Again,
     /// The leader has no capacity for the batch now.
-    Later(ComeAgain),
+    Later(RetryDelay),
     /// Consensus has stopped on this node.
     Stopped,
 }
 
 /// The pending answers to a batch.
-pub(crate) type Submitting<'a> =
+pub(crate) type SubmitFuture<'a> =
     Pin<Box<dyn Future<Output = Result<Vec<Answer>, SubmitError>> + Send + 'a>>;
 
 /// Sends a batch to the leader, which may be this node.
-pub(crate) trait Submit: Send + Sync {
+pub(crate) trait BatchSubmitter: Send + Sync {
     /// Returns one answer for each proposal, in order.
-    fn submit<'a>(&'a self, batch: &'a Batch) -> Submitting<'a>;
+    fn submit<'a>(&'a self, batch: &'a Batch) -> SubmitFuture<'a>;
 }
 
 /// Reasons why proposals have no answer.
@@ -126,7 +126,7 @@ struct Call {
 impl Proposer {
     /// Returns a proposer and the task that drives it, which ends when the last clone is dropped.
     pub(crate) fn new(
-        submit: Arc<dyn Submit>,
+        submit: Arc<dyn BatchSubmitter>,
         patience: Duration,
     ) -> (Self, impl Future<Output = ()> + Send) {
         let (queue, calls) = mpsc::channel(CALLS_WAITING_MAX);
@@ -154,7 +154,7 @@ impl Proposer {
 }
 
 /// A call whose proposals are in flight, possibly in several entries.
-struct Open {
+struct OpenCall {
     state: Mutex<OpenState>,
     deadline: Instant,
 }
@@ -166,18 +166,18 @@ struct OpenState {
 }
 
 /// A proposal with its call and its position in that call.
-struct Pending {
+struct PendingProposal {
     proposal: Proposal,
     slot: ReplySlot,
 }
 
 struct ReplySlot {
-    call: Arc<Open>,
+    call: Arc<OpenCall>,
     position: usize,
 }
 
-async fn run(mut calls: mpsc::Receiver<Call>, submit: Arc<dyn Submit>, patience: Duration) {
-    let mut pending: VecDeque<Pending> = VecDeque::new();
+async fn run(mut calls: mpsc::Receiver<Call>, submit: Arc<dyn BatchSubmitter>, patience: Duration) {
+    let mut pending: VecDeque<PendingProposal> = VecDeque::new();
     let mut in_progress = JoinSet::new();
     let (mut closed, mut is_busy) = (false, false);
     let mut next = Instant::now();
@@ -221,7 +221,7 @@ async fn run(mut calls: mpsc::Receiver<Call>, submit: Arc<dyn Submit>, patience:
 /// Takes the calls that wait in the queue.
 fn take_waiting(
     calls: &mut mpsc::Receiver<Call>,
-    pending: &mut VecDeque<Pending>,
+    pending: &mut VecDeque<PendingProposal>,
     patience: Duration,
 ) {
     while pending.len() < PROPOSALS_PENDING_MAX {
@@ -234,7 +234,7 @@ fn take_waiting(
 /// would then wake this thread.
 async fn collect(
     calls: &mut mpsc::Receiver<Call>,
-    pending: &mut VecDeque<Pending>,
+    pending: &mut VecDeque<PendingProposal>,
     patience: Duration,
 ) {
     let (until, mut before) = (Instant::now() + COLLECT_MAX, 0);
@@ -245,18 +245,20 @@ async fn collect(
     }
 }
 
-fn open(call: Call, pending: &mut VecDeque<Pending>, patience: Duration) {
+fn open(call: Call, pending: &mut VecDeque<PendingProposal>, patience: Duration) {
     let count = call.proposals.len();
     let state = OpenState { answers: vec![None; count], missing: count, reply: Some(call.reply) };
-    let open = Arc::new(Open { state: Mutex::new(state), deadline: Instant::now() + patience });
+    let open = Arc::new(OpenCall { state: Mutex::new(state), deadline: Instant::now() + patience });
     for (position, proposal) in call.proposals.into_iter().enumerate() {
-        pending
-            .push_back(Pending { proposal, slot: ReplySlot { call: Arc::clone(&open), position } });
+        pending.push_back(PendingProposal {
+            proposal,
+            slot: ReplySlot { call: Arc::clone(&open), position },
+        });
     }
 }
 
 /// Combines waiting proposals until an entry is full.
-fn fill(pending: &mut VecDeque<Pending>) -> (Batch, Vec<ReplySlot>) {
+fn fill(pending: &mut VecDeque<PendingProposal>) -> (Batch, Vec<ReplySlot>) {
     let mut builder = BatchBuilder::default();
     let mut slots = Vec::new();
     while let Some(next) = pending.pop_front() {
@@ -273,7 +275,7 @@ fn fill(pending: &mut VecDeque<Pending>) -> (Batch, Vec<ReplySlot>) {
 }
 
 /// Submits a batch until it is answered, or until the deadlines of all its callers have passed.
-async fn deliver(submit: Arc<dyn Submit>, batch: Batch, slots: Vec<ReplySlot>) {
+async fn deliver(submit: Arc<dyn BatchSubmitter>, batch: Batch, slots: Vec<ReplySlot>) {
     failpoint!("propose");
     let latest = slots.iter().map(|slot| slot.call.deadline).max();
     let Some(deadline) = latest else { return };
@@ -286,7 +288,7 @@ async fn deliver(submit: Arc<dyn Submit>, batch: Batch, slots: Vec<ReplySlot>) {
                 return;
             }
             Ok(Err(SubmitError::Stopped)) => break ProposeError::Stopped,
-            Ok(Err(SubmitError::Later(ComeAgain(wait)))) => {
+            Ok(Err(SubmitError::Later(RetryDelay(wait)))) => {
                 if Instant::now() + wait >= deadline {
                     break ProposeError::Overloaded(wait);
                 }
@@ -307,7 +309,7 @@ async fn deliver(submit: Arc<dyn Submit>, batch: Batch, slots: Vec<ReplySlot>) {
     }
 }
 
-impl Open {
+impl OpenCall {
     fn answer(&self, position: usize, answer: Answer) {
         let mut state = lock(&self.state);
         if let Some(slot @ None) = state.answers.get_mut(position) {

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use exequatur_core::{
-    fixed::{Fixed, List},
+    fixed::{FixedBytes, List},
     region::RegionNumber,
     time::UnixTime,
 };
@@ -57,8 +57,8 @@ impl Leader {
     }
 }
 
-impl Submit for Leader {
-    fn submit<'a>(&'a self, batch: &'a Batch) -> Submitting<'a> {
+impl BatchSubmitter for Leader {
+    fn submit<'a>(&'a self, batch: &'a Batch) -> SubmitFuture<'a> {
         Box::pin(async move {
             self.calls.fetch_add(1, Ordering::SeqCst);
             if let Some(failure) = self.failures.lock().unwrap().pop_front() {
@@ -195,7 +195,7 @@ async fn one_call_of_many_proposals_is_cut_into_entries_that_fit() {
 #[tokio::test(start_paused = true)]
 async fn a_batch_without_a_leader_is_handed_over_again() {
     let leader = Leader::new(10);
-    let later = SubmitError::Later(ComeAgain(Duration::from_millis(7)));
+    let later = SubmitError::Later(RetryDelay(Duration::from_millis(7)));
     *leader.failures.lock().unwrap() = [SubmitError::Again, SubmitError::Again, later].into();
     let (proposer, task) = Proposer::new(Arc::<Leader>::clone(&leader), PATIENCE);
     let call = async move { proposer.propose(vec![revocation(3)]).await };
@@ -217,22 +217,23 @@ async fn a_caller_gets_an_error_when_no_leader_is_found_in_time() {
 async fn the_largest_commands_fit_an_entry() {
     let entry = RegionEntry {
         region: RegionNumber::new(1).unwrap(),
-        identity: IdentityKey::P256(Fixed([2; 33])),
+        identity: IdentityKey::P256(FixedBytes([2; 33])),
         stand_ins: List::empty(),
         witness: true,
     };
     let region = List::new(vec![entry; 64]).unwrap();
-    let policy = PolicyVersion { digest: Fixed([0; 32]), version: 1 };
+    let policy = PolicyVersion { digest: FixedBytes([0; 32]), version: 1 };
     let scope = ConfigScope::Federation(region);
     let command = Command::AnnounceConfig(AnnounceConfig { policy, scope });
-    let fits = Proposal { header: revocation(0).header, command, signature: Some(Fixed([0; 64])) };
+    let fits =
+        Proposal { header: revocation(0).header, command, signature: Some(FixedBytes([0; 64])) };
     assert!(Batch::from_proposal(&fits).is_some(), "the largest announcement fits an entry");
-    let key = LedgerKey::Rsa3072(Box::new(Fixed([0xff; 384])));
-    let publish = PublishKey { purpose: KeyPurpose::AccessToken, key, kid: Fixed([0; 32]) };
+    let key = LedgerKey::Rsa3072(Box::new(FixedBytes([0xff; 384])));
+    let publish = PublishKey { purpose: KeyPurpose::AccessToken, key, kid: FixedBytes([0; 32]) };
     let fits = Proposal {
         header: revocation(0).header,
         command: Command::PublishKey(publish),
-        signature: Some(Fixed([0; 64])),
+        signature: Some(FixedBytes([0; 64])),
     };
     assert!(Batch::from_proposal(&fits).is_some(), "the largest key fits an entry");
 }

@@ -22,7 +22,7 @@ use openraft::{
 use tokio::time::timeout;
 
 use super::{
-    Consensus, ProbeConfirmation, Probed, Raft, RaftId, convert::from_vote,
+    Consensus, ProbeConfirmation, ProbeReply, Raft, RaftId, convert::from_vote,
     state_machine::SharedLedger,
 };
 
@@ -73,27 +73,27 @@ impl LeaderReads {
         node: NodeId,
         own: NodeId,
         state: Option<&StateDigest>,
-    ) -> Probed {
+    ) -> ProbeReply {
         failpoint!("probe-without-quorum", {
             let read_index = self.ledger.load().applied.map_or(0, |id| id.index);
-            Probed::Confirmed(ProbeConfirmation { read_index, verdict: DigestVerdict::Same })
+            ProbeReply::Confirmed(ProbeConfirmation { read_index, verdict: DigestVerdict::Same })
         });
         let at_next_heartbeat = LinearizerOption::new(Some(Duration::ZERO), false);
         let (id, _) = match self.raft.get_read_log_id(at_next_heartbeat).await {
             Ok(read) => read,
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
-                return Probed::NotLeader { leader: forward.leader_id.map(|RaftId(id)| id) };
+                return ProbeReply::NotLeader { leader: forward.leader_id.map(|RaftId(id)| id) };
             }
             Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
-                return Probed::NoQuorum;
+                return ProbeReply::NoQuorum;
             }
-            Err(RaftError::Fatal(_)) => return Probed::NotLeader { leader: None },
+            Err(RaftError::Fatal(_)) => return ProbeReply::NotLeader { leader: None },
         };
         let verdict = self.compare(node, own, state);
         if matches!(verdict, DigestVerdict::Differs | DigestVerdict::Minority { .. }) {
             tracing::error!(%node, ?state, ?verdict, "the ledgers of nodes differ (I-C3)");
         }
-        Probed::Confirmed(ProbeConfirmation { read_index: id.log_id().index, verdict })
+        ProbeReply::Confirmed(ProbeConfirmation { read_index: id.log_id().index, verdict })
     }
 
     fn compare(&self, node: NodeId, own: NodeId, state: Option<&StateDigest>) -> DigestVerdict {
@@ -132,12 +132,12 @@ impl ReadsIndex for Consensus {
                 self.elsewhere.probe(leader, state, limit).await?
             };
             match probed {
-                Probed::Confirmed(confirmation) => {
+                ProbeReply::Confirmed(confirmation) => {
                     self.placed(asked).await;
                     Ok(confirmation)
                 }
-                Probed::NotLeader { .. } => Err(ReadIndexError::NoLeader),
-                Probed::NoQuorum => Err(ReadIndexError::NoQuorum { leader }),
+                ProbeReply::NotLeader { .. } => Err(ReadIndexError::NoLeader),
+                ProbeReply::NoQuorum => Err(ReadIndexError::NoQuorum { leader }),
             }
         })
     }
@@ -145,12 +145,12 @@ impl ReadsIndex for Consensus {
 
 impl Consensus {
     /// Responds to a probe from another node.
-    pub(super) async fn probed(&self, from: NodeId, state: Option<&StateDigest>) -> Probed {
+    pub(super) async fn probed(&self, from: NodeId, state: Option<&StateDigest>) -> ProbeReply {
         let asked = self.clock.monotonic();
         let probed = self.reads.probed(from, self.own.node, state).await;
-        let is_confirmed = matches!(probed, Probed::Confirmed(_));
+        let is_confirmed = matches!(probed, ProbeReply::Confirmed(_));
         if is_confirmed && timeout(PLACED_MAX, self.placed(asked)).await.is_err() {
-            return Probed::NoQuorum;
+            return ProbeReply::NoQuorum;
         }
         probed
     }

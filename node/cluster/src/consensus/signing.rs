@@ -26,7 +26,7 @@ pub(crate) struct ProposalMaker {
 }
 
 /// The node's identity and key for proposals.
-pub(crate) struct Proposing {
+pub(crate) struct ProposalIdentity {
     /// This node.
     pub(crate) own: Bearer,
     /// The ledger that signatures are for.
@@ -40,8 +40,8 @@ pub(crate) struct Proposing {
 impl ProposalMaker {
     /// Creates a maker whose serial numbers are higher than those of all earlier starts, because
     /// the number of starts is durable and increases with each start.
-    pub(crate) fn new(proposing: Proposing, clock: Arc<dyn Clock>) -> Self {
-        let Proposing { own, ledger, starts, signer } = proposing;
+    pub(crate) fn new(proposing: ProposalIdentity, clock: Arc<dyn Clock>) -> Self {
+        let ProposalIdentity { own, ledger, starts, signer } = proposing;
         let serial = AtomicU64::new(starts << SERIAL_BITS);
         Self { own, ledger, signer, clock, serial }
     }

@@ -1,6 +1,6 @@
 //! Tests the serial numbers of proposals.
 
-use exequatur_core::{fixed::Fixed, region::RegionNumber};
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
 use exequatur_ledger::{Leave, Tick};
 use exequatur_platform::clock::SystemClock;
 
@@ -14,8 +14,8 @@ use crate::{
 #[tokio::test]
 async fn only_signed_proposals_have_a_serial() {
     let own = Bearer { region: RegionNumber::new(1).unwrap(), node: node() };
-    let ledger = LedgerId { cluster: Fixed([1; 16]), epoch: 0 };
-    let proposing = Proposing { own, ledger, starts: 3, signer: signer() };
+    let ledger = LedgerId { cluster: FixedBytes([1; 16]), epoch: 0 };
+    let proposing = ProposalIdentity { own, ledger, starts: 3, signer: signer() };
     let maker = ProposalMaker::new(proposing, Arc::new(SystemClock::start()));
     let signed = async || {
         let proposal = maker.make(Command::Leave(Leave { node: node() }), 1).await.unwrap();

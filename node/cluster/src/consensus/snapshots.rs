@@ -32,7 +32,7 @@ const KEPT: usize = 2;
 
 /// A snapshot that was read and verified.
 #[derive(Debug)]
-pub(crate) struct Valid {
+pub(crate) struct VerifiedSnapshot {
     /// The position of the snapshot.
     pub(crate) head: SnapshotHead,
     /// The content of the snapshot.
@@ -43,9 +43,9 @@ pub(crate) struct Valid {
 
 /// The snapshots that exist when a node starts.
 #[derive(Debug, Default)]
-pub(crate) struct Found {
+pub(crate) struct ExistingSnapshots {
     /// The newest valid snapshot.
-    pub(crate) valid: Option<Valid>,
+    pub(crate) valid: Option<VerifiedSnapshot>,
     /// If the newest snapshot is damaged: the number of entries that it covered, and the fault.
     pub(crate) damaged: Option<(u64, String)>,
 }
@@ -61,30 +61,30 @@ pub struct SnapshotFile {
     /// have the same bytes.
     pub(crate) digest: Digest,
     /// The content, if another node has sent the snapshot. It is read only once.
-    pub(crate) received: Option<Box<Received>>,
+    pub(crate) received: Option<Box<ReceivedSnapshot>>,
 }
 
 /// The content of a snapshot that another node has sent.
 #[derive(Debug)]
-pub(crate) struct Received {
+pub(crate) struct ReceivedSnapshot {
     /// The name of the file until the snapshot is installed.
     name: Arc<str>,
-    pub(crate) valid: Valid,
+    pub(crate) valid: VerifiedSnapshot,
 }
 
 /// The snapshots of this node. Clones share the same snapshots.
 #[derive(Clone, Debug)]
 pub struct Snapshots {
-    shared: Arc<Shared>,
+    shared: Arc<SnapshotsState>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct SnapshotsState {
     disk: Arc<dyn SnapshotDisk>,
     executor: Arc<dyn DiskExecutor>,
     genesis: Digest,
     /// The complete snapshots in ascending order.
-    kept: Mutex<Vec<Kept>>,
+    kept: Mutex<Vec<StoredSnapshot>>,
     /// The names of snapshots that other nodes are sending. A file is deleted after its name is
     /// dropped.
     incoming: Mutex<Vec<Weak<str>>>,
@@ -98,7 +98,7 @@ struct Shared {
 
 /// A complete snapshot on the disk.
 #[derive(Clone, Debug)]
-struct Kept {
+struct StoredSnapshot {
     head: SnapshotHead,
     digest: Digest,
 }
@@ -112,7 +112,7 @@ impl Snapshots {
         executor: Arc<dyn DiskExecutor>,
         genesis: Digest,
     ) -> Self {
-        let shared = Shared {
+        let shared = SnapshotsState {
             disk,
             executor,
             genesis,
@@ -141,15 +141,18 @@ impl Snapshots {
     ///
     /// # Errors
     /// The disk fails.
-    pub(crate) fn find(&self) -> io::Result<Found> {
-        let mut found = Found::default();
-        let mut kept: Vec<Kept> = Vec::new();
+    pub(crate) fn find(&self) -> io::Result<ExistingSnapshots> {
+        let mut found = ExistingSnapshots::default();
+        let mut kept: Vec<StoredSnapshot> = Vec::new();
         for (covered, name) in self.shared.names()? {
             // The older ledger is dropped first, so that only one is in memory.
-            found = Found::default();
+            found = ExistingSnapshots::default();
             match self.shared.read(covered, &name) {
                 Ok(valid) => {
-                    kept.push(Kept { head: valid.head.clone(), digest: valid.ledger.digest() });
+                    kept.push(StoredSnapshot {
+                        head: valid.head.clone(),
+                        digest: valid.ledger.digest(),
+                    });
                     found.valid = Some(valid);
                 }
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
@@ -160,7 +163,7 @@ impl Snapshots {
             }
         }
         if found.valid.is_none()
-            && let Some(covered) = kept.last().map(Kept::covered)
+            && let Some(covered) = kept.last().map(StoredSnapshot::covered)
         {
             found.valid = Some(self.shared.read(covered, &snapshot_file_name(covered))?);
         }
@@ -185,7 +188,7 @@ impl Snapshots {
     /// # Errors
     /// The disk fails.
     pub(crate) async fn newest(&self) -> io::Result<Option<(SnapshotHead, SnapshotFile)>> {
-        let Some(Kept { head, digest }) = lock(&self.shared.kept).last().cloned() else {
+        let Some(StoredSnapshot { head, digest }) = lock(&self.shared.kept).last().cloned() else {
             return Ok(None);
         };
         let (shared, name) =
@@ -238,8 +241,8 @@ impl Snapshots {
         let opened = self.on_disk(move || {
             let bytes = shared.disk.open(&name)?;
             let (head, ledger) = read(&*bytes)?;
-            let valid = Valid { head, ledger, length: bytes.length()? };
-            Ok((bytes, Received { name, valid }))
+            let valid = VerifiedSnapshot { head, ledger, length: bytes.length()? };
+            Ok((bytes, ReceivedSnapshot { name, valid }))
         });
         let ((bytes, received), snapshots) = (opened.await?, self.clone());
         let (length, digest) = (received.valid.length, received.valid.ledger.digest());
@@ -251,11 +254,11 @@ impl Snapshots {
     ///
     /// # Errors
     /// The disk is full or fails.
-    pub(crate) async fn install(&self, received: Received) -> io::Result<Valid> {
+    pub(crate) async fn install(&self, received: ReceivedSnapshot) -> io::Result<VerifiedSnapshot> {
         let shared = Arc::clone(&self.shared);
         self.on_disk(move || {
-            let Received { name, valid } = received;
-            let kept = Kept { head: valid.head.clone(), digest: valid.ledger.digest() };
+            let ReceivedSnapshot { name, valid } = received;
+            let kept = StoredSnapshot { head: valid.head.clone(), digest: valid.ledger.digest() };
             shared.keep(&name, kept)?;
             Ok(valid)
         })
@@ -291,9 +294,9 @@ impl SnapshotFile {
 }
 
 /// The reason why a snapshot was not restored: the disk has failed, or the bytes are invalid.
-struct NotRestored(io::Error);
+struct SnapshotRestoreError(io::Error);
 
-impl From<SnapshotError> for NotRestored {
+impl From<SnapshotError> for SnapshotRestoreError {
     fn from(error: SnapshotError) -> Self {
         Self(io::Error::new(io::ErrorKind::InvalidData, error))
     }
@@ -307,8 +310,9 @@ pub(crate) fn restore(
     bytes: &dyn SnapshotBytes,
     genesis: Digest,
 ) -> io::Result<(SnapshotHead, Ledger)> {
-    let read = |offset: u64, size: usize| bytes.read(offset, size).map_err(NotRestored);
-    Ledger::restore_in_parts(bytes.length()?, read, genesis).map_err(|NotRestored(error)| error)
+    let read = |offset: u64, size: usize| bytes.read(offset, size).map_err(SnapshotRestoreError);
+    Ledger::restore_in_parts(bytes.length()?, read, genesis)
+        .map_err(|SnapshotRestoreError(error)| error)
 }
 
 fn snapshot_file_name(covered: u64) -> String {
@@ -322,14 +326,14 @@ const fn covered_by(last: Option<&LogId>) -> u64 {
     }
 }
 
-impl Kept {
+impl StoredSnapshot {
     /// Returns the number of entries in the snapshot.
     const fn covered(&self) -> u64 {
         covered_by(self.head.last.as_ref())
     }
 }
 
-impl Shared {
+impl SnapshotsState {
     fn publish(&self) {
         let before = match lock(&self.kept).as_slice() {
             [.., before, _] => before.head.last,
@@ -368,7 +372,7 @@ impl Shared {
         Ok(names)
     }
 
-    fn read(&self, covered: u64, name: &str) -> io::Result<Valid> {
+    fn read(&self, covered: u64, name: &str) -> io::Result<VerifiedSnapshot> {
         let bytes = self.disk.open(name)?;
         let (head, ledger) = restore(&*bytes, self.genesis)
             .map_err(|error| io::Error::new(error.kind(), format!("snapshot `{name}`: {error}")))?;
@@ -377,7 +381,7 @@ impl Shared {
                 format!("snapshot `{name}`: its name does not match its end {:?}", head.last);
             return Err(io::Error::new(io::ErrorKind::InvalidData, cause));
         }
-        Ok(Valid { head, ledger, length: bytes.length()? })
+        Ok(VerifiedSnapshot { head, ledger, length: bytes.length()? })
     }
 
     /// Writes a snapshot and stores it. Returns its size and its bytes.
@@ -394,12 +398,12 @@ impl Shared {
             self.disk.write(UNFINISHED, offset, part)
         })?;
         let bytes = self.disk.open(UNFINISHED)?;
-        self.keep(UNFINISHED, Kept { head, digest: ledger.digest() })?;
+        self.keep(UNFINISHED, StoredSnapshot { head, digest: ledger.digest() })?;
         Ok((length, bytes))
     }
 
     /// Stores the snapshot in this file durably, and deletes all but the newest two.
-    fn keep(&self, name: &str, snapshot: Kept) -> io::Result<()> {
+    fn keep(&self, name: &str, snapshot: StoredSnapshot) -> io::Result<()> {
         failpoint!("snapshot-not-kept", {
             self.purgeable.send_replace(snapshot.head.last);
             Ok(())

@@ -13,18 +13,18 @@ use futures_util::future::join_all;
 use super::{Consensus, ServedClient, StandInAnswer, StandInQuestion, control::ControlError};
 
 /// The pending answer to a question of another region.
-pub type Answering<'a> =
+pub type StandInFuture<'a> =
     Pin<Box<dyn Future<Output = Result<StandInAnswer, ControlError>> + Send + 'a>>;
 
 /// Answers the questions of other regions about their users.
-pub trait StandsIn: Send + Sync {
+pub trait StandInResponder: Send + Sync {
     /// Answers a question of the region `from`.
-    fn answer(&self, from: RegionNumber, question: StandInQuestion) -> Answering<'_>;
+    fn answer(&self, from: RegionNumber, question: StandInQuestion) -> StandInFuture<'_>;
 }
 
 impl Consensus {
     /// Sets the part that answers other regions. The node owns it, because it uses consensus.
-    pub fn answer_with(&self, answers: &Arc<dyn StandsIn>) {
+    pub fn answer_with(&self, answers: &Arc<dyn StandInResponder>) {
         // A node sets it once, when it begins to serve.
         let _first = self.stands_in.set(Arc::downgrade(answers)).is_ok();
     }

@@ -11,31 +11,31 @@ use exequatur_core::fixed::Digest;
 use exequatur_keystore::Signer;
 use exequatur_ledger::{
     Batch, Bearer, LedgerId, StateDigest,
-    membership::{Certified, NodeId, NodeTicket, RaftTiming},
+    membership::{CertifiedNode, NodeId, NodeTicket, RaftTiming},
 };
 use exequatur_platform::clock::Clock;
 use openraft::{Config, ConfigError, SnapshotPolicy, errors::Fatal};
 use tokio::sync::watch;
 
 use super::{
-    Consensus, ENTRIES_MAX, FederationMap, Forwarded, Forwarder, GossipAnswer, GossipCall,
-    LeaderContact, Leads, MembersCheck, Network, OlderThanLedger, Parts, PeerCalls, PeerService,
-    Probed, Raft, RaftId, RaftMember, ReadSnapshot, Snapshots, StandInAnswer, StandInQuestion,
-    TypeConfig,
-    check::Checking,
-    control::{Acting, ControlError},
+    Consensus, ENTRIES_MAX, FederationMap, ForwardResponse, Forwarder, GossipAnswer, GossipCall,
+    LeaderContact, MembersCheck, Network, OutdatedProgram, Parts, PeerCalls, PeerService,
+    ProbeReply, Raft, RaftId, RaftMember, ReadSnapshot, RequestHandler, Snapshots, StandInAnswer,
+    StandInQuestion, TypeConfig,
+    check::CheckFuture,
+    control::{ActionFuture, ControlError},
     convert::from_log_id,
-    gossip::Gossiping,
-    handle::{Elsewhere, Probing},
+    gossip::GossipFuture,
+    handle::{ProbeFuture, RemoteNodes},
     joining::join,
     leader::{Leader, Router},
     log_store::LogStore,
     maintenance::Maintenance,
     members::Members,
-    problems::Reported,
+    problems::ReportedProblems,
     proposer::Proposer,
     read_index::LeaderReads,
-    signing::{ProposalMaker, Proposing},
+    signing::{ProposalIdentity, ProposalMaker},
     snapshots::restore,
     state_machine::StateMachine,
 };
@@ -91,13 +91,13 @@ pub struct ConsensusParts<C> {
 }
 
 /// The running consensus, with the tasks and signals that the node must handle.
-pub struct Running {
+pub struct RunningConsensus {
     /// The handle for consensus.
     pub consensus: Arc<Consensus>,
     /// The service for calls of other nodes.
     pub calls: PeerCalls<StateMachine, LeaderService>,
     /// A signal that the ledger requires a newer release than this node's.
-    pub older: watch::Receiver<Option<OlderThanLedger>>,
+    pub older: watch::Receiver<Option<OutdatedProgram>>,
     /// The tasks, with their names. They end only with the node.
     pub tasks: Vec<(&'static str, Task)>,
 }
@@ -122,16 +122,16 @@ pub enum StartRaftError {
 /// Serves other nodes' requests that only the leader can serve.
 pub struct LeaderService(Arc<Consensus>);
 
-impl Leads for LeaderService {
-    async fn take(&self, from: Certified, batch: Batch) -> Forwarded {
+impl RequestHandler for LeaderService {
+    async fn take(&self, from: CertifiedNode, batch: Batch) -> ForwardResponse {
         self.0.leader.take_from(from, &batch).await
     }
 
-    async fn probed(&self, from: Certified, state: Option<StateDigest>) -> Probed {
+    async fn probed(&self, from: CertifiedNode, state: Option<StateDigest>) -> ProbeReply {
         self.0.probed(from.node, state.as_ref()).await
     }
 
-    async fn hand_over(&self, from: Certified, to: Option<NodeId>) -> Result<(), ControlError> {
+    async fn hand_over(&self, from: CertifiedNode, to: Option<NodeId>) -> Result<(), ControlError> {
         tracing::info!(node = %from.node, region = %from.region, ?to, "asked to hand over leadership");
         if !self.0.leads() {
             return Err(ControlError::NotLeader { leader: self.0.leader.current() });
@@ -139,7 +139,7 @@ impl Leads for LeaderService {
         self.0.hand_over_from_here(to).await
     }
 
-    fn check_voter(&self, from: Certified) -> Option<String> {
+    fn check_voter(&self, from: CertifiedNode) -> Option<String> {
         self.0.own_problem(from.node)
     }
 
@@ -149,46 +149,53 @@ impl Leads for LeaderService {
 
     async fn stand_in(
         &self,
-        from: Certified,
+        from: CertifiedNode,
         question: StandInQuestion,
     ) -> Result<StandInAnswer, ControlError> {
         self.0.answer(from.region, question).await
     }
 
-    fn gossip(&self, from: Certified, call: GossipCall) -> GossipAnswer {
+    fn gossip(&self, from: CertifiedNode, call: GossipCall) -> GossipAnswer {
         let election = self.0.contact.election_after(from.node);
         GossipAnswer { election, ..self.0.map.gossip.answer(from.region, call) }
     }
 }
 
-impl<C: PeerConnector> Elsewhere for (Forwarder<C>, Duration) {
-    fn hand_over(&self, leader: NodeId, to: Option<NodeId>) -> Acting<'_, ()> {
+impl<C: PeerConnector> RemoteNodes for (Forwarder<C>, Duration) {
+    fn hand_over(&self, leader: NodeId, to: Option<NodeId>) -> ActionFuture<'_, ()> {
         Box::pin(async move { self.0.hand_over(leader, to, self.1).await })
     }
 
-    fn probe(&self, leader: NodeId, state: Option<StateDigest>, limit: Duration) -> Probing<'_> {
+    fn probe(
+        &self,
+        leader: NodeId,
+        state: Option<StateDigest>,
+        limit: Duration,
+    ) -> ProbeFuture<'_> {
         Box::pin(async move { self.0.probe(leader, state.as_ref(), limit).await })
     }
 
-    fn check_voter(&self, node: NodeId, limit: Duration) -> Checking<'_, Option<String>> {
+    fn check_voter(&self, node: NodeId, limit: Duration) -> CheckFuture<'_, Option<String>> {
         Box::pin(self.0.check_voter(node, limit))
     }
 
-    fn check_members(&self, leader: NodeId, limit: Duration) -> Checking<'_, MembersCheck> {
+    fn check_members(&self, leader: NodeId, limit: Duration) -> CheckFuture<'_, MembersCheck> {
         Box::pin(self.0.check_members(leader, limit))
     }
 
-    fn ask(&self, node: NodeId, question: StandInQuestion) -> Acting<'_, StandInAnswer> {
+    fn ask(&self, node: NodeId, question: StandInQuestion) -> ActionFuture<'_, StandInAnswer> {
         Box::pin(async move { self.0.stand_in(node, question).await })
     }
 
-    fn gossip(&self, node: NodeId, call: GossipCall) -> Gossiping<'_> {
+    fn gossip(&self, node: NodeId, call: GossipCall) -> GossipFuture<'_> {
         Box::pin(async move { self.0.gossip(node, &call, GOSSIP_MAX).await })
     }
 }
 
 /// Starts consensus. All its tasks end with the current runtime.
-pub async fn start<C: PeerConnector>(parts: ConsensusParts<C>) -> Result<Running, StartRaftError> {
+pub async fn start<C: PeerConnector>(
+    parts: ConsensusParts<C>,
+) -> Result<RunningConsensus, StartRaftError> {
     let connects = parts.network.connects();
     let config =
         Arc::new(config(parts.ledger, &parts.timing, parts.log.space().has_room()).validate()?);
@@ -208,7 +215,7 @@ pub async fn start<C: PeerConnector>(parts: ConsensusParts<C>) -> Result<Running
     let patience = parts.timing.failover_max;
     let router = Router::new(Arc::clone(&leader), elsewhere.clone(), parts.own, patience);
     let (proposer, proposing) = Proposer::new(Arc::new(router), patience.saturating_mul(2));
-    let made = Proposing {
+    let made = ProposalIdentity {
         own: parts.own,
         ledger: parts.ledger,
         starts: parts.starts,
@@ -237,7 +244,7 @@ pub async fn start<C: PeerConnector>(parts: ConsensusParts<C>) -> Result<Running
         wants_snapshot,
         draining: watch::Sender::new(false),
         observations,
-        reported: Reported::default(),
+        reported: ReportedProblems::default(),
         stands_in: OnceLock::new(),
         place: parts.place,
     });
@@ -251,14 +258,14 @@ pub async fn start<C: PeerConnector>(parts: ConsensusParts<C>) -> Result<Running
         ("maintenance", Box::pin(maintenance.run())),
     ];
     tasks.extend(parts.joins_with.map(|ticket| rejoin_task(elsewhere, &consensus, ticket)));
-    Ok(Running { consensus, calls, older, tasks })
+    Ok(RunningConsensus { consensus, calls, older, tasks })
 }
 
 /// Returns the service that other nodes call.
 fn peer_calls(
     consensus: &Arc<Consensus>,
     local_peer_state: Arc<dyn LocalPeerState>,
-    older: watch::Sender<Option<OlderThanLedger>>,
+    older: watch::Sender<Option<OutdatedProgram>>,
 ) -> PeerCalls<StateMachine, LeaderService> {
     let space = consensus.log.space();
     PeerService::calls(Parts {

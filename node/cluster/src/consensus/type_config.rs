@@ -49,7 +49,7 @@ impl fmt::Display for Outcomes {
 
 #[cfg(test)]
 mod suite_ids {
-    use exequatur_core::{fixed::Fixed, region::RegionNumber};
+    use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
 
     use super::*;
 
@@ -61,7 +61,7 @@ mod suite_ids {
 
     impl Default for RaftMember {
         fn default() -> Self {
-            Self(Member { region: RegionNumber::new(1).unwrap(), key: Fixed([7; 32]) })
+            Self(Member { region: RegionNumber::new(1).unwrap(), key: FixedBytes([7; 32]) })
         }
     }
 }

@@ -127,7 +127,7 @@ pub enum AnchorChange {
 
 /// The reason why a node must not start.
 #[derive(Debug, thiserror::Error)]
-pub enum StartRefused {
+pub enum StartRefusal {
     /// An anchor cannot be read or written.
     #[error(transparent)]
     Anchor(#[from] AnchorError),
@@ -277,7 +277,7 @@ impl Anchors {
     ///
     /// # Errors
     /// The node must not start in this directory.
-    pub fn examine(&self, directory: &DirectoryState) -> Result<(), StartRefused> {
+    pub fn examine(&self, directory: &DirectoryState) -> Result<(), StartRefusal> {
         for store in &self.stores {
             let mut anchor = store.read()?;
             if let (Some(anchor), Some((before, after))) = (&mut anchor, self.policy_rollout)
@@ -286,7 +286,7 @@ impl Anchors {
                 *anchor = Anchor { genesis: Some(after), vote: None, flushed: None, ..*anchor };
             }
             examine(directory, anchor.as_ref())
-                .map_err(|rejoin| StartRefused::Rejoin { place: store.place(), rejoin })?;
+                .map_err(|rejoin| StartRefusal::Rejoin { place: store.place(), rejoin })?;
         }
         Ok(())
     }
@@ -397,7 +397,7 @@ mod tests {
         sync::atomic::{AtomicBool, Ordering},
     };
 
-    use exequatur_core::fixed::Fixed;
+    use exequatur_core::fixed::FixedBytes;
     use exequatur_ledger::{LogId, Vote};
 
     use super::*;
@@ -407,7 +407,7 @@ mod tests {
         DirectoryFacts {
             node,
             starts,
-            genesis: Some(Fixed([3; 32])),
+            genesis: Some(FixedBytes([3; 32])),
             vote: Some(Vote { term: 2, node, committed: false }),
             last: Some(LogId { term: 2, leader: node, index: 9 }),
         }
@@ -419,7 +419,7 @@ mod tests {
         let file = FileAnchor::new(lab.path().join("node"), &lab.path().join("cluster")).unwrap();
         let anchors = || Anchors::new(vec![Box::new(file.clone())]);
         anchors().remember(&facts(3), AnchorChange::Promise).unwrap();
-        let [before, after, other] = [3, 4, 5].map(|byte| Fixed([byte; 32]));
+        let [before, after, other] = [3, 4, 5].map(|byte| FixedBytes([byte; 32]));
         let next = DirectoryState::Present(DirectoryFacts { genesis: Some(after), ..facts(3) });
         assert!(anchors().examine(&next).is_err());
         assert!(anchors().succeeding(other, after).examine(&next).is_err());

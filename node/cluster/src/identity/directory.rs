@@ -13,7 +13,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use exequatur_core::fixed::{Digest, Fixed};
+use exequatur_core::fixed::{Digest, FixedBytes};
 use exequatur_ledger::{
     Command, EnvelopeError, LedgerId, NODES_MAX, PROPOSAL_BYTES_MAX, Proposal,
     membership::{EpochNotice, Invite, Losses, NodeId, NodeTicket},
@@ -210,7 +210,7 @@ impl ClusterDirectory {
                 return Err(damaged(EnvelopeError::Kind { got }));
             };
             let ledger = LedgerId { cluster: genesis.cluster, epoch: genesis.epoch };
-            return Ok(Some(Pin { ledger, genesis: Fixed(sha256(&frame)) }));
+            return Ok(Some(Pin { ledger, genesis: FixedBytes(sha256(&frame)) }));
         }
         if let Some(Invite { invitation, .. }) = self.invite()? {
             let ledger = LedgerId { cluster: invitation.cluster, epoch: invitation.epoch };
@@ -266,7 +266,7 @@ impl ClusterDirectory {
     pub fn pin_genesis(&self, frame: &[u8]) -> Result<Digest, DirectoryError> {
         self.refuse_second_pin()?;
         self.write(GENESIS, frame)?;
-        Ok(Fixed(sha256(frame)))
+        Ok(FixedBytes(sha256(frame)))
     }
 
     /// Pins the federation of an invite that the caller has verified.

@@ -9,7 +9,9 @@ use exequatur_core::{
 };
 use exequatur_ledger::{
     IdentityKey, LogId,
-    membership::{Ballot, EpochStart, Invitation, LEVELS, NodeDescription, Witnessed, Yielding},
+    membership::{
+        Ballot, BallotContent, EpochStart, Invitation, LEVELS, NodeDescription, WitnessedProgress,
+    },
 };
 
 use super::*;
@@ -42,19 +44,19 @@ impl Lab {
 
 fn ticket(key: IdentityKey) -> NodeTicket {
     let description = NodeDescription {
-        federation: Fixed([1; 32]),
+        federation: FixedBytes([1; 32]),
         region: RegionNumber::new(3).unwrap(),
         node: NodeId::new(7).unwrap(),
         key,
         levels: LEVELS,
         build: build(),
     };
-    NodeTicket { description, signature: Fixed([9; 64]) }
+    NodeTicket { description, signature: FixedBytes([9; 64]) }
 }
 
 fn invite(genesis: Digest) -> Invite {
     let invitation = Invitation {
-        cluster: Fixed([4; 16]),
+        cluster: FixedBytes([4; 16]),
         epoch: 2,
         genesis,
         node: NodeId::new(7).unwrap(),
@@ -62,7 +64,7 @@ fn invite(genesis: Digest) -> Invite {
         expires_at: UnixTime::from_seconds(1),
         members: List::empty(),
     };
-    Invite { invitation, signature: Fixed([9; 64]) }
+    Invite { invitation, signature: FixedBytes([9; 64]) }
 }
 
 #[test]
@@ -159,14 +161,15 @@ fn a_damaged_ticket_is_named() {
 #[test]
 fn an_invite_pins_once_and_permanently() {
     let lab = Lab::with_node();
-    lab.directory.pin_invite(&invite(Fixed([5; 32]))).unwrap();
-    let ledger = LedgerId { cluster: Fixed([4; 16]), epoch: 2 };
-    let pin = Pin { ledger, genesis: Fixed([5; 32]) };
+    lab.directory.pin_invite(&invite(FixedBytes([5; 32]))).unwrap();
+    let ledger = LedgerId { cluster: FixedBytes([4; 16]), epoch: 2 };
+    let pin = Pin { ledger, genesis: FixedBytes([5; 32]) };
     assert_eq!(lab.directory.pin().unwrap(), Some(pin));
-    for second in
-        [lab.directory.pin_invite(&invite(Fixed([6; 32]))), lab.directory.pin_genesis(b"anything")]
-    {
-        let pinned = Fixed([5; 32]);
+    for second in [
+        lab.directory.pin_invite(&invite(FixedBytes([6; 32]))),
+        lab.directory.pin_genesis(b"anything"),
+    ] {
+        let pinned = FixedBytes([5; 32]);
         assert!(
             matches!(second, Err(DirectoryError::AlreadyPinned { genesis }) if genesis == pinned),
             "{second:?}"
@@ -181,8 +184,8 @@ fn a_ballot_is_kept_and_a_damaged_one_is_not_taken_for_none() {
     assert_eq!(lab.directory.ballot().unwrap(), None);
     let [node, to] = [7, 8].map(|id| NodeId::new(id).unwrap());
     let last = LogId { term: 2, leader: to, index: 9 };
-    let yielding = Yielding { cluster: Fixed([4; 16]), epoch: 2, node, last, to };
-    let ballot = Ballot { yielding, signature: Fixed([9; 64]) };
+    let yielding = BallotContent { cluster: FixedBytes([4; 16]), epoch: 2, node, last, to };
+    let ballot = Ballot { yielding, signature: FixedBytes([9; 64]) };
     lab.directory.write_ballot(&ballot).unwrap();
     assert_eq!(lab.directory.ballot().unwrap(), Some(ballot));
     let mut frame = ballot.seal();
@@ -194,17 +197,17 @@ fn a_ballot_is_kept_and_a_damaged_one_is_not_taken_for_none() {
 fn notice(genesis: u8) -> EpochNotice {
     let founder = NodeId::new(8).unwrap();
     let start = EpochStart {
-        cluster: Fixed([4; 16]),
+        cluster: FixedBytes([4; 16]),
         epoch: 1,
-        genesis: Fixed([genesis; 32]),
-        previous: Fixed([1; 32]),
+        genesis: FixedBytes([genesis; 32]),
+        previous: FixedBytes([1; 32]),
         last: LogId { term: 2, leader: founder, index: 9 },
         committed: 8,
         region: RegionNumber::new(3).unwrap(),
         founder,
-        key: IdentityKey::Ed25519(Fixed([5; 32])),
+        key: IdentityKey::Ed25519(FixedBytes([5; 32])),
     };
-    EpochNotice { start, signature: Fixed([9; 64]) }
+    EpochNotice { start, signature: FixedBytes([9; 64]) }
 }
 
 #[test]
@@ -213,7 +216,7 @@ fn a_node_follows_in_another_directory_also_after_an_attempt_that_did_not_finish
     Replacement::begin(&lab.path("policy.toml")).unwrap().commit(b"kept").unwrap();
     let beside = |before: u8, notice: &EpochNotice| {
         let begins = EpochDocument::Notice(notice);
-        lab.directory.create_for_epoch(Fixed([before; 32]), begins, 0, &["policy.toml"])
+        lab.directory.create_for_epoch(FixedBytes([before; 32]), begins, 0, &["policy.toml"])
     };
     let first = beside(1, &notice(2)).unwrap();
     fs::write(first.path().join("log"), "of the first attempt").unwrap();
@@ -221,12 +224,12 @@ fn a_node_follows_in_another_directory_also_after_an_attempt_that_did_not_finish
     assert!(!next.path().join("log").exists());
     assert!(next.path().ends_with("cluster.before-epoch-1"));
     assert_eq!(fs::read(next.path().join("policy.toml")).unwrap(), b"kept");
-    assert_eq!(next.succeeds().unwrap(), Some(Fixed([1; 32])));
+    assert_eq!(next.succeeds().unwrap(), Some(FixedBytes([1; 32])));
 
     lab.directory.exchange(&next).unwrap();
     assert_eq!(lab.directory.open().unwrap().ticket.description.node, NodeId::new(7).unwrap());
-    let ledger = LedgerId { cluster: Fixed([4; 16]), epoch: 1 };
-    let pin = Pin { ledger, genesis: Fixed([3; 32]) };
+    let ledger = LedgerId { cluster: FixedBytes([4; 16]), epoch: 1 };
+    let pin = Pin { ledger, genesis: FixedBytes([3; 32]) };
     assert_eq!(lab.directory.pin().unwrap(), Some(pin));
     assert_eq!((lab.directory.epoch().unwrap(), next.epoch().unwrap()), (Some(notice(3)), None));
     // The old directory is never replaced.
@@ -243,8 +246,8 @@ fn decisions_and_losses_are_kept() {
 
     let mut losses = Losses::default();
     assert_eq!(lab.directory.losses().unwrap(), losses);
-    let had = Witnessed { starts: 2, held: 9 };
-    losses.note(NodeId::new(8).unwrap(), had, Witnessed::default());
+    let had = WitnessedProgress { starts: 2, held: 9 };
+    losses.note(NodeId::new(8).unwrap(), had, WitnessedProgress::default());
     lab.directory.write_losses(&losses).unwrap();
     assert_eq!(lab.directory.losses().unwrap(), losses);
 }

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use exequatur_core::fixed::{Digest, Fixed};
+use exequatur_core::fixed::{Digest, FixedBytes};
 use exequatur_ledger::{
     Proposal,
     membership::{Ballot, EpochNotice, Mandate},
@@ -132,7 +132,7 @@ impl ClusterDirectory {
     /// The file cannot be read.
     pub fn succeeds(&self) -> Result<Option<Digest>, DirectoryError> {
         let bytes = self.read(GENESIS_BEFORE, 32)?;
-        Ok(bytes.and_then(|bytes| bytes.as_slice().try_into().ok()).map(Fixed))
+        Ok(bytes.and_then(|bytes| bytes.as_slice().try_into().ok()).map(FixedBytes))
     }
 
     /// Creates a directory for the same node next to this one. The new directory has pinned a later

@@ -2,7 +2,7 @@
 //! validates it when it applies it.
 
 use exequatur_core::{
-    fixed::{List, TooMany},
+    fixed::{CapacityError, List},
     time::UnixTime,
 };
 use exequatur_keystore::Signer;
@@ -21,7 +21,7 @@ pub enum FoundingError {
     #[error(transparent)]
     Regions(#[from] RegionsTableError),
     #[error(transparent)]
-    TooMany(#[from] TooMany),
+    TooMany(#[from] CapacityError),
     #[error(
         "the genesis has {got} bytes, the limit is {PROPOSAL_BYTES_MAX}: remove regions from \
          federation.toml"

@@ -3,11 +3,11 @@
 
 use aws_lc_rs::agreement::{ECDH_P256, PrivateKey};
 use exequatur_core::{
-    fixed::{Fixed, List},
+    fixed::{FixedBytes, List},
     region::{RegionId, RegionNumber},
 };
 use exequatur_exchange::seal::{
-    Handover, KeyOffer, KeyShare, Offering, Point, Route, StandInHandover, StandInShare,
+    Handover, KeyOffer, KeyShare, OfferContent, Point, Route, StandInHandover, StandInShare,
 };
 use exequatur_keystore::{Secret32, Signer};
 use exequatur_ledger::{EnvelopeError, IdentityKey};
@@ -81,7 +81,7 @@ pub fn offered_key(secret: &Secret32) -> Result<Point, HpkeFault> {
     let private = PrivateKey::from_private_key(&ECDH_P256, secret.expose());
     let private = private.map_err(|_| HpkeFault)?;
     let public = private.compute_public_key().map_err(|_| HpkeFault)?;
-    public.as_ref().try_into().map(Fixed).map_err(|_| HpkeFault)
+    public.as_ref().try_into().map(FixedBytes).map_err(|_| HpkeFault)
 }
 
 /// Signs an offer.
@@ -90,7 +90,7 @@ pub fn offered_key(secret: &Secret32) -> Result<Point, HpkeFault> {
 /// The key store did not sign.
 pub async fn make_offer(
     signer: &dyn Signer,
-    offering: Offering,
+    offering: OfferContent,
 ) -> Result<KeyOffer, LedgerSignError> {
     let signature = sign_for_ledger(signer, &offering.signing_bytes()).await?;
     Ok(KeyOffer { offering, signature })
@@ -102,10 +102,10 @@ pub fn check_offer<'s>(
     frame: &[u8],
     settings: &'s FederationSettings,
     here: RegionNumber,
-) -> Result<(Offering, &'s RegionId), HandoverError> {
+) -> Result<(OfferContent, &'s RegionId), HandoverError> {
     let offer = KeyOffer::open(frame)
         .map_err(|fault| HandoverError::Malformed { expected: "key offer", fault })?;
-    let Offering { federation, region, .. } = offer.offering;
+    let OfferContent { federation, region, .. } = offer.offering;
     if federation != federation_digest(&settings.name) {
         return Err(HandoverError::OtherFederation { federation: settings.name.clone() });
     }
@@ -124,13 +124,13 @@ pub fn check_offer<'s>(
 /// # Errors
 /// The offered key is invalid, or the cryptographic library failed.
 pub fn seal_to(
-    offering: &Offering,
+    offering: &OfferContent,
     route: Route,
     secret: &Secret32,
 ) -> Result<Handover, HandoverError> {
     let (encapsulated, sealed) = seal(offering, &route.info(), secret.expose())?;
     let sealed = sealed.try_into().map_err(|_| HandoverError::NoPoint)?;
-    Ok(Handover { route, encapsulated, sealed: Fixed(sealed) })
+    Ok(Handover { route, encapsulated, sealed: FixedBytes(sealed) })
 }
 
 /// Encrypts the secrets for a stand-in with the public key of its offer: the key for pseudonyms,
@@ -139,7 +139,7 @@ pub fn seal_to(
 /// # Errors
 /// The offered key is invalid, or the cryptographic library failed.
 pub fn seal_stand_in(
-    offering: &Offering,
+    offering: &OfferContent,
     route: Route,
     secrets: &[Secret32],
 ) -> Result<StandInHandover, HandoverError> {
@@ -147,13 +147,13 @@ pub fn seal_stand_in(
     let bytes = Zeroizing::new(bytes.collect::<Vec<u8>>());
     let (encapsulated, sealed) = seal(offering, &StandInHandover::info(&route), &bytes)?;
     let (pieces, _) = sealed.as_chunks::<16>();
-    let sealed = List::new(pieces.iter().copied().map(Fixed).collect());
+    let sealed = List::new(pieces.iter().copied().map(FixedBytes).collect());
     let sealed = sealed.map_err(|_| HandoverError::NoPoint)?;
     Ok(StandInHandover { route, encapsulated, sealed })
 }
 
 fn seal(
-    offering: &Offering,
+    offering: &OfferContent,
     info: &[u8],
     secret: &[u8],
 ) -> Result<(Point, Vec<u8>), HandoverError> {
@@ -161,7 +161,7 @@ fn seal(
     let sealed = SUITE.seal(info, &[], secret, &reader);
     let (EncapsulatedSecret(encapsulated), sealed) = sealed.map_err(|_| HandoverError::NoPoint)?;
     let encapsulated = encapsulated.try_into().map_err(|_| HandoverError::NoPoint)?;
-    Ok((Fixed(encapsulated), sealed))
+    Ok((FixedBytes(encapsulated), sealed))
 }
 
 /// Signs an encrypted key.
@@ -286,7 +286,7 @@ fn open(
     offered: &Secret32,
 ) -> Result<Zeroizing<Vec<u8>>, HandoverError> {
     let key = offered_key(offered).map_err(|_| HandoverError::OtherOffer)?;
-    let own = Offering { federation: route.federation, region: route.reader, key };
+    let own = OfferContent { federation: route.federation, region: route.reader, key };
     if own.digest() != route.offered {
         return Err(HandoverError::OtherOffer);
     }

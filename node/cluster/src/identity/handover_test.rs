@@ -46,7 +46,7 @@ fn settings(name: &str, identities: [Option<IdentityKey>; 2]) -> FederationSetti
 }
 
 fn golden() -> (FederationSettings, Vec<u8>, Vec<u8>) {
-    let identity = |text| Some(IdentityKey::P256(Fixed::from_hex(text).unwrap()));
+    let identity = |text| Some(IdentityKey::P256(FixedBytes::from_hex(text).unwrap()));
     let offer =
         include_str!("../../../../federation/exchange/testdata/golden/handover-1/offer.hex");
     let share =
@@ -58,7 +58,7 @@ fn golden() -> (FederationSettings, Vec<u8>, Vec<u8>) {
 #[test]
 fn documents_are_read_as_they_were_released() {
     let (settings, offer, share) = golden();
-    let offered = Secret32::from_bytes(Fixed::from_hex(OFFERED).unwrap().0);
+    let offered = Secret32::from_bytes(FixedBytes::from_hex(OFFERED).unwrap().0);
     let (offering, name) = check_offer(&offer, &settings, region(1)).unwrap();
     assert_eq!((name.as_str(), offering.region), ("us", region(2)));
     assert_eq!(offered_key(&offered), Ok(offering.key));
@@ -113,11 +113,11 @@ impl Party {
     async fn offer(&self, federation: &str, number: u16) -> Vec<u8> {
         let key = offered_key(&self.offered).unwrap();
         let federation = federation_digest(federation);
-        let offering = Offering { federation, region: region(number), key };
+        let offering = OfferContent { federation, region: region(number), key };
         make_offer(self.signer.as_ref(), offering).await.unwrap().seal()
     }
 
-    async fn share(&self, offering: &Offering, change: impl FnOnce(&mut Route)) -> Vec<u8> {
+    async fn share(&self, offering: &OfferContent, change: impl FnOnce(&mut Route)) -> Vec<u8> {
         let mut route = Route {
             federation: offering.federation,
             source: region(1),
@@ -172,8 +172,8 @@ async fn every_wrong_offer_is_refused_by_name() {
     let expected = "key offer";
     assert_eq!(refused(&share, &known), HandoverError::Malformed { expected, fault });
     // The offer is signed, but the offered key is invalid.
-    let key = Fixed([4; 65]);
-    let offering = Offering { federation: federation_digest("test"), region: region(2), key };
+    let key = FixedBytes([4; 65]);
+    let offering = OfferContent { federation: federation_digest("test"), region: region(2), key };
     let route = Route {
         federation: offering.federation,
         source: region(1),

@@ -16,7 +16,7 @@ mod rejoin;
 mod ticket;
 
 pub use anchor::{
-    AnchorChange, AnchorError, AnchorStore, Anchors, FileAnchor, SlotAnchor, StartRefused,
+    AnchorChange, AnchorError, AnchorStore, Anchors, FileAnchor, SlotAnchor, StartRefusal,
 };
 pub use directory::{ClusterDirectory, Contents, NodeIdentity, Pin, draw_node_id};
 pub use directory_error::DirectoryError;

@@ -4,7 +4,7 @@ use aws_lc_rs::{
     rand::SystemRandom,
     signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _},
 };
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{IdentityKey, Signature, with_low_s};
 use exequatur_verify::jose::PublicKey;
 use zeroize::Zeroizing;
@@ -49,7 +49,7 @@ impl NodeKey {
     pub fn sign(&self, message: &[u8]) -> Option<Signature> {
         let signature = self.pair.sign(&self.random, message).ok()?;
         let signature: [u8; 64] = signature.as_ref().try_into().ok()?;
-        Some(with_low_s(&Fixed(signature)))
+        Some(with_low_s(&FixedBytes(signature)))
     }
 }
 

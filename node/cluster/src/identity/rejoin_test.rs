@@ -1,7 +1,7 @@
 //! Tests which combinations of directory and anchor are accepted, and that every restored backup is
 //! rejected.
 
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use proptest::prelude::*;
 
 use super::*;
@@ -22,7 +22,7 @@ fn facts() -> DirectoryFacts {
     DirectoryFacts {
         node: node(7),
         starts: 5,
-        genesis: Some(Fixed([1; 32])),
+        genesis: Some(FixedBytes([1; 32])),
         vote: Some(vote(3, 2, true)),
         last: Some(entry(3, 100)),
     }
@@ -90,7 +90,7 @@ fn a_directory_older_than_its_anchor_is_refused_whatever_it_forgot() {
         assert_eq!(forgotten, Err(Rejoin::EntriesForgotten { directory: now, anchor }));
     }
     let genesis = judged(|directory, _| directory.genesis = None);
-    assert_eq!(genesis, Err(Rejoin::GenesisForgotten { anchor: Fixed([1; 32]) }));
+    assert_eq!(genesis, Err(Rejoin::GenesisForgotten { anchor: FixedBytes([1; 32]) }));
 }
 
 #[test]
@@ -99,8 +99,8 @@ fn a_foreign_directory_an_old_anchor_and_another_federation_are_refused() {
     assert_eq!(foreign, Err(Rejoin::Foreign { directory: node(8), anchor: node(7) }));
     let behind = judged(|directory, _| directory.starts = 7);
     assert_eq!(behind, Err(Rejoin::AnchorBehind { directory: 7, anchor: 5 }));
-    let other = judged(|directory, _| directory.genesis = Some(Fixed([2; 32])));
-    let (directory, anchor) = (Fixed([2; 32]), Fixed([1; 32]));
+    let other = judged(|directory, _| directory.genesis = Some(FixedBytes([2; 32])));
+    let (directory, anchor) = (FixedBytes([2; 32]), FixedBytes([1; 32]));
     assert_eq!(other, Err(Rejoin::OtherGenesis { directory, anchor }));
 }
 
@@ -146,7 +146,7 @@ fn take(step: Step, facts: &mut DirectoryFacts) {
             let term = facts.vote.map_or(0, |vote| vote.term);
             facts.last = Some(LogId { term, leader: node(2), index });
         }
-        Step::Pin => facts.genesis = Some(Fixed([1; 32])),
+        Step::Pin => facts.genesis = Some(FixedBytes([1; 32])),
     }
 }
 

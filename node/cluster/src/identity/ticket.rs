@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use exequatur_core::fixed::{Digest, Fixed};
+use exequatur_core::fixed::{Digest, FixedBytes};
 use exequatur_keystore::{SignError, Signer};
 use exequatur_ledger::{
     IdentityKey, Signature,
@@ -50,7 +50,7 @@ pub fn read_document(path: &Path) -> Result<Vec<u8>, ReadError> {
 /// Returns the federation's id in tickets: the SHA-256 digest of its name.
 #[must_use]
 pub fn federation_digest(name: &str) -> Digest {
-    Fixed(sha256(name.as_bytes()))
+    FixedBytes(sha256(name.as_bytes()))
 }
 
 /// Returns the version of this program.
@@ -78,8 +78,8 @@ pub async fn sign_for_ledger(
     let signature = signer.sign(message).await?;
     let signature: [u8; 64] = signature.as_slice().try_into().map_err(|_| LedgerSignError::Kind)?;
     Ok(match key {
-        IdentityKey::P256(_) => with_low_s(&Fixed(signature)),
-        IdentityKey::Ed25519(_) => Fixed(signature),
+        IdentityKey::P256(_) => with_low_s(&FixedBytes(signature)),
+        IdentityKey::Ed25519(_) => FixedBytes(signature),
     })
 }
 

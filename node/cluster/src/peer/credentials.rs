@@ -137,13 +137,13 @@ impl CurrentCredentials {
 
 /// The contents of all files.
 struct Files<'a> {
-    own: Own<'a>,
+    own: CertificateOrigin<'a>,
     /// The regions' CAs that are in files.
     authorities: BTreeMap<RegionId, Vec<u8>>,
 }
 
 /// The origin of the node's next certificate.
-enum Own<'a> {
+enum CertificateOrigin<'a> {
     Read(&'a PairFiles, PairContents),
     Identity(&'a dyn Signer),
 }
@@ -152,9 +152,9 @@ impl<'a> Files<'a> {
     async fn read(files: &'a CredentialFiles) -> Result<Self, CredentialError> {
         let own = match &files.certificate {
             CertificateSource::Files(paths) => {
-                Own::Read(paths, PairContents::read(paths).await.map_err(pair_error)?)
+                CertificateOrigin::Read(paths, PairContents::read(paths).await.map_err(pair_error)?)
             }
-            CertificateSource::Identity(signer) => Own::Identity(signer.as_ref()),
+            CertificateSource::Identity(signer) => CertificateOrigin::Identity(signer.as_ref()),
         };
         let mut authorities = BTreeMap::new();
         for (region, (_, authority)) in &files.authorities {
@@ -170,7 +170,7 @@ impl<'a> Files<'a> {
 
     fn digest(&self) -> Digest {
         let mut context = digest::Context::new(&SHA256);
-        if let Own::Read(_, contents) = &self.own {
+        if let CertificateOrigin::Read(_, contents) = &self.own {
             context.update(contents.digest().as_ref());
         }
         for bytes in self.authorities.values() {
@@ -187,10 +187,14 @@ impl<'a> Files<'a> {
     ) -> Result<(PeerCredentials, Time), CredentialError> {
         let federation = &files.federation;
         let Pair { key, not_after } = match &self.own {
-            Own::Read(paths, contents) => contents.pair(paths, now).map_err(pair_error)?,
-            Own::Identity(signer) => certify(&files.own.uri(federation), *signer, now)
-                .await
-                .map_err(|error| CredentialError::NotCertified(Box::new(error)))?,
+            CertificateOrigin::Read(paths, contents) => {
+                contents.pair(paths, now).map_err(pair_error)?
+            }
+            CertificateOrigin::Identity(signer) => {
+                certify(&files.own.uri(federation), *signer, now)
+                    .await
+                    .map_err(|error| CredentialError::NotCertified(Box::new(error)))?
+            }
         };
         let mut authorities = BTreeMap::new();
         for (region, (number, authority)) in &files.authorities {

@@ -6,8 +6,8 @@ use std::{io, sync::Arc};
 use exequatur_ledger::{
     EnvelopeError,
     membership::{
-        End, EpochNotice, EpochStart, Greeting, HELLO_BYTES_MAX, Hello, HelloRefused, Judgement,
-        NodeId, Witnessed,
+        End, EpochNotice, EpochStart, Greeting, HELLO_BYTES_MAX, Hello, HelloRefusal, Judgement,
+        NodeId, WitnessedProgress,
     },
 };
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use super::{
     local_peer_state::{LocalPeerState, NodeKeyError, NodeSigner},
     observations::Observations,
-    transport::Secured,
+    transport::SecuredConnection,
 };
 
 /// Performs the handshake with other nodes.
@@ -37,9 +37,9 @@ pub enum GreetError {
     #[error("the other node sent an invalid handshake message: {0}")]
     Frame(EnvelopeError),
     #[error("the other node refuses this node: {}", reason(*.0))]
-    RefusedByPeer(HelloRefused),
+    RefusedByPeer(HelloRefusal),
     #[error("this node refuses the other node: {}", reason(*.0))]
-    Refused(HelloRefused),
+    Refused(HelloRefusal),
     #[error("the other node belongs to epoch {epoch}, which node {founder} founded")]
     LaterEpoch { epoch: u32, founder: NodeId },
     #[error(transparent)]
@@ -47,23 +47,23 @@ pub enum GreetError {
 }
 
 /// Explains a refusal to the operator.
-const fn reason(refused: HelloRefused) -> &'static str {
+const fn reason(refused: HelloRefusal) -> &'static str {
     match refused {
-        HelloRefused::Certificate => {
+        HelloRefusal::Certificate => {
             "its certificate is for another node or region; install the certificate that belongs \
              to its data directory"
         }
-        HelloRefused::Cluster => "it belongs to another federation or epoch",
-        HelloRefused::Genesis => {
+        HelloRefusal::Cluster => "it belongs to another federation or epoch",
+        HelloRefusal::Genesis => {
             "it has pinned another genesis: two nodes have founded the same epoch, and only one of \
              them may continue"
         }
-        HelloRefused::Policy => "its `federation.toml` differs",
-        HelloRefused::Member => "it is not a member, or no longer one",
-        HelloRefused::Proof => "it does not hold the identity key of that member",
-        HelloRefused::Level => "it does not support the feature level in force; upgrade it",
-        HelloRefused::Recipient => "it tried to reach another node; check the addresses",
-        HelloRefused::RolledBack => {
+        HelloRefusal::Policy => "its `federation.toml` differs",
+        HelloRefusal::Member => "it is not a member, or no longer one",
+        HelloRefusal::Proof => "it does not hold the identity key of that member",
+        HelloRefusal::Level => "it does not support the feature level in force; upgrade it",
+        HelloRefusal::Recipient => "it tried to reach another node; check the addresses",
+        HelloRefusal::RolledBack => {
             "it has lost data that it had acknowledged; its data was restored from a backup, or \
              another process uses its id: rejoin as a new node"
         }
@@ -74,7 +74,7 @@ impl Greeter {
     /// Performs the handshake as the node that connected to `node`.
     pub(super) async fn initiate<Io>(
         &self,
-        secured: &mut Secured<Io>,
+        secured: &mut SecuredConnection<Io>,
         node: NodeId,
     ) -> Result<(), GreetError>
     where
@@ -83,7 +83,7 @@ impl Greeter {
         let hello = self.hello(End::Initiator, secured, node)?;
         write(&mut secured.io, &hello.seal()).await?;
         let frame = read(&mut secured.io).await?;
-        if let Ok(refused) = HelloRefused::open(&frame) {
+        if let Ok(refused) = HelloRefusal::open(&frame) {
             return Err(GreetError::RefusedByPeer(refused));
         }
         if let Ok(notice) = EpochNotice::open(&frame) {
@@ -96,7 +96,10 @@ impl Greeter {
     }
 
     /// Performs the handshake as the node that accepted the connection.
-    pub(super) async fn respond<Io>(&self, secured: &mut Secured<Io>) -> Result<(), GreetError>
+    pub(super) async fn respond<Io>(
+        &self,
+        secured: &mut SecuredConnection<Io>,
+    ) -> Result<(), GreetError>
     where
         Io: AsyncRead + AsyncWrite + Unpin,
     {
@@ -108,7 +111,7 @@ impl Greeter {
             Ok(()) => hello.seal(),
             Err(refused) => {
                 let notice = self.local_peer_state.notice_for(&theirs.greeting);
-                let notice = notice.filter(|_| refused == HelloRefused::Cluster);
+                let notice = notice.filter(|_| refused == HelloRefusal::Cluster);
                 notice.map_or_else(|| refused.seal(), |notice| notice.seal())
             }
         };
@@ -116,7 +119,12 @@ impl Greeter {
         judged.map_err(GreetError::Refused)
     }
 
-    fn hello<Io>(&self, end: End, at: &Secured<Io>, to: NodeId) -> Result<Hello, NodeKeyError> {
+    fn hello<Io>(
+        &self,
+        end: End,
+        at: &SecuredConnection<Io>,
+        to: NodeId,
+    ) -> Result<Hello, NodeKeyError> {
         let greeting = self.local_peer_state.greeting(to);
         let signature = self.key.sign(&greeting.signing_bytes(end, &at.channel))?;
         Ok(Hello { greeting, key: self.key.identity(), signature })
@@ -126,9 +134,9 @@ impl Greeter {
         &self,
         theirs: &Hello,
         end: End,
-        at: &Secured<Io>,
+        at: &SecuredConnection<Io>,
         own: &Hello,
-    ) -> Result<(), HelloRefused> {
+    ) -> Result<(), HelloRefusal> {
         let node = at.certified.node;
         let judgement = Judgement {
             own: &own.greeting,
@@ -141,8 +149,8 @@ impl Greeter {
         let judged = judgement.check(theirs, end, &at.channel);
         if judged.is_ok() {
             self.observations.started(node, starts);
-        } else if judged == Err(HelloRefused::RolledBack) {
-            self.observations.lost(node, Witnessed { starts, held: flushed });
+        } else if judged == Err(HelloRefusal::RolledBack) {
+            self.observations.lost(node, WitnessedProgress { starts, held: flushed });
         }
         judged
     }

@@ -197,7 +197,7 @@ fn element(tag: u8, value: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_core::{fixed::Fixed, region::RegionNumber};
+    use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
     use exequatur_ledger::{
         Command, Header, Leave, LedgerId, Proposal,
         membership::{Build, LEVELS, NodeDescription},
@@ -258,7 +258,7 @@ mod tests {
 
         let (node, region) = (node_id(1), RegionNumber::new(1).unwrap());
         let description = NodeDescription {
-            federation: Fixed([1; 32]),
+            federation: FixedBytes([1; 32]),
             region,
             node,
             key: identity,
@@ -267,7 +267,7 @@ mod tests {
         };
         let mut ticket = make_ticket(signer.as_ref(), description).await.unwrap();
         assert!(ticket.verify(&identity), "the control");
-        let ledger = LedgerId { cluster: Fixed([1; 16]), epoch: 0 };
+        let ledger = LedgerId { cluster: FixedBytes([1; 16]), epoch: 0 };
         let header = Header { region, node, serial: 0, level: 1, proposed_at: NOW };
         let command = || Command::Leave(Leave { node });
         let proposal = sign_command(signer.as_ref(), ledger, header, command()).await.unwrap();

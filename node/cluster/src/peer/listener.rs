@@ -10,12 +10,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use exequatur_ledger::membership::{Certified, NodeId, PeerStatus};
+use exequatur_ledger::membership::{CertifiedNode, NodeId, PeerStatus};
 use exequatur_platform::{
     clock::next_tick,
     net::{
         listener::{Listener, RemoteOrigin},
-        serve::{Drained, OpenConnection, drain, next_connection, report_panic},
+        serve::{DrainOutcome, OpenConnection, drain, next_connection, report_panic},
     },
     sync::lock,
     telemetry::{address::TruncatedAddress, metrics::ConnectionMeters},
@@ -42,7 +42,7 @@ const RESET_STREAMS_MAX: usize = 20;
 /// (CVE-2025-8671).
 const ERROR_STREAMS_MAX: usize = 64;
 
-/// Serves the calls of other nodes. Each call carries the [`Certified`] node that makes it.
+/// Serves the calls of other nodes. Each call carries the [`CertifiedNode`] node that makes it.
 pub trait PeerHandler:
     Service<
         Request<Incoming>,
@@ -94,13 +94,13 @@ pub struct PeerServer<A, S> {
 impl<A, S: PeerHandler> PeerServer<A, S> {
     /// Serves connections of `listener` until `stop` resolves, then waits for running calls within
     /// the drain limit. Dropping the future closes all connections.
-    pub async fn serve<L>(self, mut listener: L, stop: impl Future<Output = ()>) -> Drained
+    pub async fn serve<L>(self, mut listener: L, stop: impl Future<Output = ()>) -> DrainOutcome
     where
         L: Listener,
         A: PeerAcceptor<L::Io>,
     {
         let listening = self.limits.listener_limits();
-        let shared = Arc::new(Shared::new(self));
+        let shared = Arc::new(ListenerState::new(self));
         let (stopping, stopped) = watch::channel(false);
         let mut connections = JoinSet::new();
         let mut stop = pin!(stop);
@@ -132,7 +132,7 @@ impl<A, S: PeerHandler> PeerServer<A, S> {
 }
 
 /// The state that all connections share.
-struct Shared<A, S> {
+struct ListenerState<A, S> {
     server: PeerServer<A, S>,
     http: http2::Builder<TokioExecutor>,
     handshakes: Arc<Semaphore>,
@@ -140,12 +140,12 @@ struct Shared<A, S> {
 }
 
 /// A connection from a node, which is counted until it is dropped.
-struct Counted {
+struct CountedConnection {
     open: Arc<Mutex<BTreeMap<NodeId, usize>>>,
     node: NodeId,
 }
 
-impl Counted {
+impl CountedConnection {
     fn try_acquire(
         open: &Arc<Mutex<BTreeMap<NodeId, usize>>>,
         node: NodeId,
@@ -161,7 +161,7 @@ impl Counted {
     }
 }
 
-impl Drop for Counted {
+impl Drop for CountedConnection {
     fn drop(&mut self) {
         let mut counts = lock(&self.open);
         if let Some(count) = counts.get_mut(&self.node) {
@@ -173,7 +173,7 @@ impl Drop for Counted {
     }
 }
 
-impl<A, S: PeerHandler> Shared<A, S> {
+impl<A, S: PeerHandler> ListenerState<A, S> {
     fn new(server: PeerServer<A, S>) -> Self {
         let limits = &server.limits;
         let mut http = http2::Builder::new(TokioExecutor::new());
@@ -228,7 +228,7 @@ impl<A, S: PeerHandler> Shared<A, S> {
         };
         drop(place);
         let max = server.limits.connections_per_node_max;
-        let Some(counted) = Counted::try_acquire(&self.open, certified.node, max) else {
+        let Some(counted) = CountedConnection::try_acquire(&self.open, certified.node, max) else {
             server.meters.refused.inc();
             tracing::warn!(node = %certified.node, max, "a node has too many connections");
             return;
@@ -240,7 +240,7 @@ impl<A, S: PeerHandler> Shared<A, S> {
     async fn accept_peer<Raw>(
         &self,
         raw: Raw,
-    ) -> Result<(A::Io, Certified), Box<dyn Error + Send + Sync>>
+    ) -> Result<(A::Io, CertifiedNode), Box<dyn Error + Send + Sync>>
     where
         A: PeerAcceptor<Raw>,
     {
@@ -252,7 +252,7 @@ impl<A, S: PeerHandler> Shared<A, S> {
     async fn serve<Io: PeerIo>(
         &self,
         io: Io,
-        certified: Certified,
+        certified: CertifiedNode,
         mut stop: watch::Receiver<bool>,
     ) {
         let service = self.server.service.clone();

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Mutex};
 
-use exequatur_ledger::membership::{EpochNotice, Loss, Losses, NodeId, Witnessed};
+use exequatur_ledger::membership::{EpochNotice, Loss, Losses, NodeId, WitnessedProgress};
 use exequatur_platform::sync::lock;
 
 /// The maximum number of different notices. A federation has one, and two if survivors broke the
@@ -13,11 +13,11 @@ const NOTICES_MAX: usize = 8;
 
 /// The observations. Only members are recorded, so the tables cannot grow beyond the membership.
 #[derive(Debug, Default)]
-pub struct Observations(Mutex<Known>);
+pub struct Observations(Mutex<ObservationState>);
 
 #[derive(Debug, Default)]
-struct Known {
-    nodes: BTreeMap<NodeId, Witnessed>,
+struct ObservationState {
+    nodes: BTreeMap<NodeId, WitnessedProgress>,
     losses: Losses,
     /// The reason why the last call to a node failed.
     failures: BTreeMap<NodeId, String>,
@@ -30,7 +30,7 @@ impl Observations {
     pub fn remembering(losses: Losses) -> Self {
         let had = |(node, loss): (&NodeId, &Loss)| (*node, loss.had);
         let nodes = losses.nodes.iter().map(had).collect();
-        Self(Mutex::new(Known { nodes, losses, ..Known::default() }))
+        Self(Mutex::new(ObservationState { nodes, losses, ..ObservationState::default() }))
     }
 
     /// Records the number of starts in the valid greeting of a node. The node has everything that
@@ -50,12 +50,12 @@ impl Observations {
     }
 
     /// Returns the progress of a node.
-    pub fn progress(&self, node: NodeId) -> Witnessed {
+    pub fn progress(&self, node: NodeId) -> WitnessedProgress {
         lock(&self.0).nodes.get(&node).copied().unwrap_or_default()
     }
 
     /// Records that a node proved its identity, but shows less than it had.
-    pub fn lost(&self, node: NodeId, has: Witnessed) {
+    pub fn lost(&self, node: NodeId, has: WitnessedProgress) {
         let mut all = lock(&self.0);
         let had = all.nodes.get(&node).copied().unwrap_or_default();
         all.losses.note(node, had, has);

@@ -12,7 +12,7 @@ use std::{
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use exequatur_core::{
-    fixed::Fixed,
+    fixed::FixedBytes,
     region::{RegionId, RegionNumber},
     time::UnixTime,
 };
@@ -27,7 +27,7 @@ use exequatur_ledger::{
 use exequatur_platform::{
     clock::{Clock, SystemClock},
     entropy::SystemEntropy,
-    net::{certificate::PairFiles, serve::Drained},
+    net::{certificate::PairFiles, serve::DrainOutcome},
     telemetry::metrics::{ConnectionMeters, Metrics},
     test_certificates::{Authority, Pair},
 };
@@ -62,12 +62,12 @@ pub(crate) fn signer() -> Arc<dyn Signer> {
 
 /// The knowledge of a test's node, which the test may change at any time.
 pub(crate) struct TestPeerState {
-    pub(crate) known: Mutex<Known>,
+    pub(crate) known: Mutex<TestPeerFacts>,
     /// Returns the index of the last durable entry, if the node has a log.
     pub(crate) flushed: OnceLock<Box<dyn Fn() -> u64 + Send + Sync>>,
 }
 
-pub(crate) struct Known {
+pub(crate) struct TestPeerFacts {
     pub(crate) own: Greeting,
     pub(crate) level: u16,
     pub(crate) members: BTreeMap<NodeId, Member>,
@@ -79,7 +79,7 @@ pub(crate) struct Known {
 }
 
 impl TestPeerState {
-    pub(crate) fn change(&self, change: impl FnOnce(&mut Known)) {
+    pub(crate) fn change(&self, change: impl FnOnce(&mut TestPeerFacts)) {
         change(&mut self.known.lock().unwrap());
     }
 }
@@ -119,11 +119,11 @@ pub(crate) struct TestKey(pub(crate) Ed25519KeyPair);
 
 impl NodeSigner for TestKey {
     fn identity(&self) -> IdentityKey {
-        IdentityKey::Ed25519(Fixed(self.0.public_key().as_ref().try_into().unwrap()))
+        IdentityKey::Ed25519(FixedBytes(self.0.public_key().as_ref().try_into().unwrap()))
     }
 
     fn sign(&self, message: &[u8]) -> Result<Signature, NodeKeyError> {
-        Ok(Fixed(self.0.sign(message).as_ref().try_into().unwrap()))
+        Ok(FixedBytes(self.0.sign(message).as_ref().try_into().unwrap()))
     }
 }
 
@@ -150,11 +150,11 @@ pub(crate) struct TestNode {
 }
 
 /// The server of a node. Dropping it closes all connections.
-pub(crate) struct Serving {
+pub(crate) struct TestServer {
     pub(crate) address: SocketAddr,
     pub(crate) meters: ConnectionMeters,
     stop: Option<oneshot::Sender<()>>,
-    server: JoinSet<Drained>,
+    server: JoinSet<DrainOutcome>,
 }
 
 impl World {
@@ -259,10 +259,10 @@ impl World {
         let credentials =
             CredentialWatch::open(files, clock(), Arc::clone(&metrics)).await.unwrap();
         let own = Greeting {
-            cluster: Fixed([1; 16]),
+            cluster: FixedBytes([1; 16]),
             epoch: 0,
-            genesis: Fixed([2; 32]),
-            policy: Fixed([3; 32]),
+            genesis: FixedBytes([2; 32]),
+            policy: FixedBytes([3; 32]),
             region: self.members[&id].region,
             node: id,
             to: id,
@@ -271,7 +271,7 @@ impl World {
             starts: 1,
             flushed: 0,
         };
-        let known = Known {
+        let known = TestPeerFacts {
             own,
             level: 1,
             members: self.members.clone(),
@@ -313,7 +313,7 @@ impl TestNode {
         }
     }
 
-    pub(crate) async fn serve<S: PeerHandler>(&self, limits: PeerLimits, service: S) -> Serving {
+    pub(crate) async fn serve<S: PeerHandler>(&self, limits: PeerLimits, service: S) -> TestServer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         self.serve_on(listener, limits, service)
     }
@@ -323,7 +323,7 @@ impl TestNode {
         listener: TcpListener,
         limits: PeerLimits,
         service: S,
-    ) -> Serving {
+    ) -> TestServer {
         let address = listener.local_addr().unwrap();
         let meters = self.metrics.connections("peer");
         let acceptor = TlsAcceptor::new(self.current(), clock()).unwrap();
@@ -334,12 +334,12 @@ impl TestNode {
         tasks.spawn(server.serve(listener, async {
             let _sent = stopped.await;
         }));
-        Serving { address, meters, stop: Some(stop), server: tasks }
+        TestServer { address, meters, stop: Some(stop), server: tasks }
     }
 }
 
-impl Serving {
-    pub(crate) async fn stop(&mut self) -> Drained {
+impl TestServer {
+    pub(crate) async fn stop(&mut self) -> DrainOutcome {
         self.stop.take().unwrap().send(()).unwrap();
         self.server.join_next().await.unwrap().unwrap()
     }

@@ -3,8 +3,8 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use exequatur_core::fixed::Fixed;
-use exequatur_ledger::membership::{Certified, NodeId, PEER_PROTOCOL};
+use exequatur_core::fixed::FixedBytes;
+use exequatur_ledger::membership::{CertifiedNode, NodeId, PEER_PROTOCOL};
 use exequatur_platform::{clock::Clock, net::tls::provider};
 use rustls::{
     ClientConfig, CommonState, ServerConfig, SignatureScheme,
@@ -24,8 +24,8 @@ use super::{
     credentials::{CurrentCredentials, PeerCredentials},
     directory::Directory,
     name::{PeerName, Usage},
-    transport::{PeerAcceptor, PeerConnectError, PeerConnector, Secured},
-    verifier::{AnyNode, Dialled},
+    transport::{PeerAcceptor, PeerConnectError, PeerConnector, SecuredConnection},
+    verifier::{AnyNode, DialledNodeVerifier},
 };
 
 /// The label for the id that both ends derive for their connection (RFC 8446 section 7.5).
@@ -66,8 +66,8 @@ impl TlsConnector {
         let mut config = ClientConfig::builder_with_details(provider(), time)
             .with_protocol_versions(&[&TLS13])?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Dialled { name, credentials }))
-            .with_client_cert_resolver(Arc::new(Own(own)));
+            .with_custom_certificate_verifier(Arc::new(DialledNodeVerifier { name, credentials }))
+            .with_client_cert_resolver(Arc::new(ClientCertResolver(own)));
         config.alpn_protocols = vec![PEER_PROTOCOL.to_vec()];
         config.resumption = Resumption::disabled();
         config.enable_sni = false;
@@ -78,7 +78,7 @@ impl TlsConnector {
 impl PeerConnector for TlsConnector {
     type Io = tokio_rustls::client::TlsStream<TcpStream>;
 
-    async fn connect(&self, node: NodeId) -> Result<Secured<Self::Io>, PeerConnectError> {
+    async fn connect(&self, node: NodeId) -> Result<SecuredConnection<Self::Io>, PeerConnectError> {
         let entry = self.directory.entry(node).ok_or(PeerConnectError::Unknown { node })?;
         let number = self.directory.regions.get(&entry.region).copied();
         let region = number.ok_or(PeerConnectError::Unknown { node })?;
@@ -98,10 +98,10 @@ impl PeerConnector for TlsConnector {
         let (_, tls) = io.get_ref();
         let channel = tls
             .export_keying_material([0; 32], EXPORTER_LABEL, None)
-            .map(Fixed)
+            .map(FixedBytes)
             .map_err(|source| PeerConnectError::Tls { node, source })?;
         check_alpn(tls).map_err(unreachable)?;
-        Ok(Secured { io, certified: Certified { region, node }, channel })
+        Ok(SecuredConnection { io, certified: CertifiedNode { region, node }, channel })
     }
 }
 
@@ -120,7 +120,7 @@ impl TlsAcceptor {
         let mut config = ServerConfig::builder_with_details(provider, time)
             .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(Arc::new(verifier))
-            .with_cert_resolver(Arc::new(OwnOfTheMoment(Arc::clone(&credentials))));
+            .with_cert_resolver(Arc::new(ServerCertResolver(Arc::clone(&credentials))));
         config.alpn_protocols = vec![PEER_PROTOCOL.to_vec()];
         config.max_early_data_size = 0;
         config.send_tls13_tickets = 0;
@@ -136,7 +136,7 @@ where
 {
     type Io = tokio_rustls::server::TlsStream<Raw>;
 
-    async fn secure(&self, raw: Raw) -> Result<Secured<Self::Io>, io::Error> {
+    async fn secure(&self, raw: Raw) -> Result<SecuredConnection<Self::Io>, io::Error> {
         let io = self.inner.accept(raw).await?;
         let (_, tls) = io.get_ref();
         check_alpn(tls)?;
@@ -152,9 +152,9 @@ where
         let (_, certified) = verified.map_err(io::Error::other)?;
         let channel = tls
             .export_keying_material([0; 32], EXPORTER_LABEL, None)
-            .map(Fixed)
+            .map(FixedBytes)
             .map_err(io::Error::other)?;
-        Ok(Secured { io, certified, channel })
+        Ok(SecuredConnection { io, certified, channel })
     }
 }
 
@@ -177,9 +177,9 @@ impl TimeProvider for Time {
 
 /// Provides the certificate for one outgoing connection.
 #[derive(Debug)]
-struct Own(Arc<CertifiedKey>);
+struct ClientCertResolver(Arc<CertifiedKey>);
 
-impl ResolvesClientCert for Own {
+impl ResolvesClientCert for ClientCertResolver {
     fn resolve(
         &self,
         _root_hint_subjects: &[&[u8]],
@@ -195,9 +195,9 @@ impl ResolvesClientCert for Own {
 
 /// Provides the current certificate for incoming connections.
 #[derive(Debug)]
-struct OwnOfTheMoment(Arc<CurrentCredentials>);
+struct ServerCertResolver(Arc<CurrentCredentials>);
 
-impl ResolvesServerCert for OwnOfTheMoment {
+impl ResolvesServerCert for ServerCertResolver {
     fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(Arc::clone(&self.0.load().own))
     }

@@ -4,8 +4,8 @@
 
 use std::io;
 
-use exequatur_core::fixed::Fixed;
-use exequatur_ledger::membership::{Certified, NodeId};
+use exequatur_core::fixed::FixedBytes;
+use exequatur_ledger::membership::{CertifiedNode, NodeId};
 use rustls::{CertificateError, OtherError};
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -18,13 +18,13 @@ impl<Io: AsyncRead + AsyncWrite + Unpin + Send + 'static> PeerIo for Io {}
 
 /// A connection with a certified peer, before the handshake of the nodes.
 #[derive(Debug)]
-pub struct Secured<Io> {
+pub struct SecuredConnection<Io> {
     /// The stream.
     pub io: Io,
     /// The node that the peer's certificate names.
-    pub certified: Certified,
+    pub certified: CertifiedNode,
     /// The unique id of this connection. Only its two ends know it.
-    pub channel: Fixed<32>,
+    pub channel: FixedBytes<32>,
 }
 
 /// Opens connections to other nodes.
@@ -39,7 +39,7 @@ pub trait PeerConnector: Send + Sync + 'static {
     fn connect(
         &self,
         node: NodeId,
-    ) -> impl Future<Output = Result<Secured<Self::Io>, PeerConnectError>> + Send;
+    ) -> impl Future<Output = Result<SecuredConnection<Self::Io>, PeerConnectError>> + Send;
 
     /// Returns whether other nodes can be reached at all.
     fn connects(&self) -> bool {
@@ -51,7 +51,7 @@ pub trait PeerConnector: Send + Sync + 'static {
 impl<C: PeerConnector> PeerConnector for Option<C> {
     type Io = C::Io;
 
-    async fn connect(&self, node: NodeId) -> Result<Secured<C::Io>, PeerConnectError> {
+    async fn connect(&self, node: NodeId) -> Result<SecuredConnection<C::Io>, PeerConnectError> {
         match self {
             Some(connector) => connector.connect(node).await,
             None => Err(PeerConnectError::NoPeers { node }),
@@ -72,8 +72,10 @@ pub trait PeerAcceptor<Raw>: Send + Sync + 'static {
     ///
     /// # Errors
     /// The connection cannot be secured, or the peer is not a node.
-    fn secure(&self, raw: Raw)
-    -> impl Future<Output = Result<Secured<Self::Io>, io::Error>> + Send;
+    fn secure(
+        &self,
+        raw: Raw,
+    ) -> impl Future<Output = Result<SecuredConnection<Self::Io>, io::Error>> + Send;
 }
 
 /// Reasons why a node cannot be connected.

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use exequatur_ledger::membership::Certified;
+use exequatur_ledger::membership::CertifiedNode;
 use exequatur_platform::net::tls::provider;
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
@@ -26,7 +26,7 @@ use super::{
 
 /// Verifies that the server is the expected node.
 #[derive(Debug)]
-pub(super) struct Dialled {
+pub(super) struct DialledNodeVerifier {
     pub(super) name: PeerName,
     pub(super) credentials: Arc<PeerCredentials>,
 }
@@ -53,7 +53,7 @@ impl PeerCredentials {
         intermediates: &[CertificateDer<'_>],
         usage: Usage,
         now: UnixTime,
-    ) -> Result<(PeerName, Certified), Error> {
+    ) -> Result<(PeerName, CertifiedNode), Error> {
         let name = PeerName::from_certificate(leaf, &self.federation, usage).map_err(not_a_node)?;
         let authority = self.authorities.get(&name.region);
         let authority = authority.ok_or(CertificateError::UnknownIssuer)?;
@@ -73,7 +73,7 @@ impl PeerCredentials {
                     .verify_client_cert(leaf, intermediates, now)?;
             }
         }
-        let certified = Certified { region: authority.number, node: name.node };
+        let certified = CertifiedNode { region: authority.number, node: name.node };
         Ok((name, certified))
     }
 }
@@ -87,7 +87,7 @@ fn no_tls12() -> Error {
     Error::General("nodes do not accept TLS 1.2".to_owned())
 }
 
-impl ServerCertVerifier for Dialled {
+impl ServerCertVerifier for DialledNodeVerifier {
     /// Verifies that the URI in the certificate is that of the expected node. The server name of
     /// TLS is ignored, because nodes have no DNS name.
     fn verify_server_cert(

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 use super::{
     configuration::{OTHER_REGION, TRANSFER, VISITED},
     http::{Answer, Credentials},
-    journey::{Endpoints, JourneyError, Traveller},
+    journey::{Endpoints, JourneyContext, JourneyError},
     propagation::ready_within,
     requests::{member, unverified_claims},
 };
@@ -29,7 +29,7 @@ pub(crate) struct Border {
     pub(crate) ended: Duration,
 }
 
-impl Traveller<'_> {
+impl JourneyContext<'_> {
     /// Gets a border grant for a user, exchanges it for a token in the other region, and revokes
     /// it.
     pub(super) async fn cross(&self, at: &Endpoints) -> Result<Border, JourneyError> {

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::{
     http::{Answer, Credentials, HttpError},
-    journey::{JourneyError, Traveller},
+    journey::{JourneyContext, JourneyError},
     propagation::ready_within,
     requests::member,
 };
@@ -44,7 +44,7 @@ impl<'a> Holder<'a> {
     }
 }
 
-impl Traveller<'_> {
+impl JourneyContext<'_> {
     /// Returns a token of the region `issuer` that is bound to the holder's key.
     pub(super) async fn bound_token(
         &self,

@@ -13,9 +13,9 @@ use super::{
     bound::{Authentication, Holder},
     configuration::{BILLING, BILLING_API, ORDERS_API, OTHER_REGION, REGION, RESOURCE, STOCK},
     http::Answer,
-    journey::{JourneyError, Traveller},
+    journey::{JourneyContext, JourneyError},
     page::{Cell, Page, Tone},
-    propagation::{Abroad, ready_within},
+    propagation::{RemoteRegion, ready_within},
     report::milliseconds,
     requests::{member, unverified_claims},
 };
@@ -48,7 +48,7 @@ struct Hop {
     ended: Duration,
 }
 
-impl Traveller<'_> {
+impl JourneyContext<'_> {
     /// Gets the tokens of all services, and logs the user out.
     ///
     /// # Errors
@@ -56,7 +56,7 @@ impl Traveller<'_> {
     pub(crate) async fn call(&self) -> Result<Chain, JourneyError> {
         let there = self.abroad.iter().find(|abroad| abroad.region == OTHER_REGION);
         let there = there.ok_or(JourneyError::NoBorder)?;
-        let home = &Abroad::new(self.layout);
+        let home = &RemoteRegion::new(self.layout);
         let gateway = Holder::new(Authentication::Secret(&self.clients.gateway))?;
         let orders = Holder::new(Authentication::Key(&self.clients.orders))?;
         let billing = Holder::new(Authentication::Key(&self.clients.billing))?;

@@ -6,9 +6,9 @@ use std::{cell::Cell, io};
 use serde_json::{Value, json};
 
 use super::{
-    journey::{JourneyError, Traveller},
+    journey::{JourneyContext, JourneyError},
     page::{Cell as Column, Page, Tone},
-    stolen::Stolen,
+    stolen::KeyReplacement,
 };
 
 /// Widths of the columns for a key's purpose, id and state.
@@ -19,12 +19,12 @@ pub(crate) struct Custody {
     /// The region's keys before the revocation, each with `purpose`, `kid` and `state`.
     before: Vec<Value>,
     after: Vec<Value>,
-    ended: Stolen,
+    ended: KeyReplacement,
     /// Number of tokens that clients received in the meantime, without a retry.
     exchanged: u32,
 }
 
-impl Traveller<'_> {
+impl JourneyContext<'_> {
     /// Revokes the signing key of the region, while a client requests one token after the other.
     ///
     /// # Errors

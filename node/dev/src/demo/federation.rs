@@ -30,7 +30,7 @@ pub(crate) struct Regions<'n> {
 
 /// The leader and the log position that all regions report.
 #[derive(Clone, Debug)]
-pub(crate) struct Agreed {
+pub(crate) struct AgreedState {
     /// The name of the leader's region.
     pub(crate) leader: String,
     pub(crate) voters: usize,
@@ -63,7 +63,7 @@ impl<'n> Regions<'n> {
     }
 
     /// Blocks until every region is ready and votes, and all report the same leader.
-    pub(crate) fn wait_until_agreed(&mut self) -> Result<Agreed, DemoError> {
+    pub(crate) fn wait_until_agreed(&mut self) -> Result<AgreedState, DemoError> {
         for (node, process) in self.nodes.iter().zip(&mut self.processes) {
             node.wait_until_ready(process)?;
         }
@@ -132,10 +132,10 @@ fn start(node: &Node) -> Result<Process, KitError> {
     Process::start(node.command(&["run"]).process_group(0), &node.path("run.log"))
 }
 
-fn agreed(nodes: &[Node], voters: usize) -> Result<Agreed, DemoError> {
+fn agreed(nodes: &[Node], voters: usize) -> Result<AgreedState, DemoError> {
     let leader = wait_for_leader(nodes, voters)?;
     let region = nodes.get(leader.node).ok_or(DemoError::NoRegion)?.file.region;
-    Ok(Agreed { leader: region.name.to_owned(), voters, applied_index: leader.applied_index })
+    Ok(AgreedState { leader: region.name.to_owned(), voters, applied_index: leader.applied_index })
 }
 
 /// Returns whether a log entry revokes the tokens of a user.

@@ -20,10 +20,10 @@ use super::{
     files::Layout,
     http::{Credentials, HttpClient, HttpError},
     program::{Program, ProgramError},
-    propagation::{Abroad, Spread},
+    propagation::{RemoteRegion, Spread},
     requests::unverified_claims,
     rules::{self, RulesError},
-    stolen::Stolen,
+    stolen::KeyReplacement,
 };
 use crate::kit::key::KeyError;
 
@@ -31,14 +31,14 @@ use crate::kit::key::KeyError;
 const LEAVER: &str = "0c9a4e52-6f1b-4b7e-8c1d-7f6a3c2b9d41";
 
 /// The clients, endpoints and programs that the journey uses.
-pub(crate) struct Traveller<'a> {
+pub(crate) struct JourneyContext<'a> {
     pub(crate) http: &'a HttpClient,
     pub(crate) program: &'a Program,
     pub(crate) layout: &'a Layout,
     pub(crate) mint_url: &'a str,
     pub(crate) clients: &'a Clients,
     /// The other regions.
-    pub(crate) abroad: &'a [Abroad],
+    pub(crate) abroad: &'a [RemoteRegion],
     pub(crate) seams: &'a Seams,
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct Journey {
     pub(crate) global_claims: Map<String, Value>,
     pub(crate) steps: Vec<Step>,
     pub(crate) exchange: Exchange,
-    pub(crate) regional: Regional,
+    pub(crate) regional: VerifiedRegionalToken,
     /// The introspection response before the revocation.
     pub(crate) before: Map<String, Value>,
     /// The propagation of the revocation.
@@ -69,10 +69,10 @@ pub(crate) struct Journey {
     pub(crate) after: Map<String, Value>,
     /// A visit to another region.
     pub(crate) border: Border,
-    pub(crate) stolen: Stolen,
+    pub(crate) stolen: KeyReplacement,
     /// The propagation of another user's logout.
     pub(crate) logout: Spread,
-    pub(crate) refused: Refused,
+    pub(crate) refused: RefusalResponse,
     pub(crate) audit: Audit,
 }
 
@@ -96,14 +96,14 @@ pub(crate) struct Exchange {
 }
 
 /// The verified regional token.
-pub(crate) struct Regional {
+pub(crate) struct VerifiedRegionalToken {
     pub(crate) claims: Map<String, Value>,
     pub(crate) kid: String,
     pub(crate) algorithm: &'static str,
 }
 
 /// The response to an exchange that the region refuses.
-pub(crate) struct Refused {
+pub(crate) struct RefusalResponse {
     pub(crate) status: StatusCode,
     pub(crate) error: String,
     pub(crate) error_id: String,
@@ -145,7 +145,7 @@ pub(crate) enum JourneyError {
     Unverified { whose: &'static str, reason: String },
 }
 
-impl Traveller<'_> {
+impl JourneyContext<'_> {
     /// Sends all requests, and returns the results.
     pub(crate) async fn travel(&self) -> Result<Journey, JourneyError> {
         let endpoints = self.discover().await?;

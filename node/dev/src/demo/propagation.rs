@@ -10,7 +10,7 @@ use http::StatusCode;
 use super::{
     files::Layout,
     http::{Answer, HttpError},
-    journey::{JourneyError, Traveller},
+    journey::{JourneyContext, JourneyError},
 };
 
 /// Maximum time until a region knows a key or a revocation. This takes milliseconds, but may take
@@ -24,7 +24,7 @@ const ASK_EVERY: Duration = Duration::from_millis(1);
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 
 /// Another region, with its introspection endpoint.
-pub(crate) struct Abroad {
+pub(crate) struct RemoteRegion {
     /// The region's name.
     pub(crate) region: &'static str,
     /// The region's issuer.
@@ -42,14 +42,14 @@ pub(crate) struct Spread {
     pub(crate) refused: Vec<(&'static str, Duration)>,
 }
 
-impl Abroad {
+impl RemoteRegion {
     pub(crate) fn new(layout: &Layout) -> Self {
         let introspection = format!("{}/introspect", layout.issuer);
         Self { region: layout.site.name, issuer: layout.issuer.clone(), introspection }
     }
 }
 
-impl Traveller<'_> {
+impl JourneyContext<'_> {
     /// Waits until every other region accepts the token.
     ///
     /// # Errors
@@ -85,7 +85,7 @@ impl Traveller<'_> {
     /// Waits until a region reports the expected state of a token, and returns the time.
     pub(super) async fn wait_for_state(
         &self,
-        abroad: &Abroad,
+        abroad: &RemoteRegion,
         token: &str,
         active: bool,
         started: Duration,

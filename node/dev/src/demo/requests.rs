@@ -10,10 +10,13 @@ use serde_json::{Map, Value};
 use super::{
     configuration::{RESOURCE, SCOPE},
     http::{Answer, HttpError},
-    journey::{Audit, Endpoints, Exchange, JourneyError, Refused, Regional, Traveller},
+    journey::{
+        Audit, Endpoints, Exchange, JourneyContext, JourneyError, RefusalResponse,
+        VerifiedRegionalToken,
+    },
 };
 
-impl Traveller<'_> {
+impl JourneyContext<'_> {
     pub(super) async fn discover(&self) -> Result<Endpoints, JourneyError> {
         let issuer = &self.layout.issuer;
         let url = format!("{issuer}/.well-known/openid-configuration");
@@ -63,12 +66,12 @@ impl Traveller<'_> {
         &self,
         at: &Endpoints,
         token: &str,
-    ) -> Result<Refused, JourneyError> {
+    ) -> Result<RefusalResponse, JourneyError> {
         let answer = self.ask_for_token(at, token).await?.require(StatusCode::BAD_REQUEST)?;
         let members = answer.object()?;
         let error_uri = member(&answer, &members, "error_uri")?;
         let home_issuer = members.get("home_issuer").and_then(Value::as_str);
-        Ok(Refused {
+        Ok(RefusalResponse {
             status: answer.status,
             error: member(&answer, &members, "error")?,
             // The error id is the end of `error_uri`, so that libraries that keep only the three
@@ -100,7 +103,7 @@ impl Traveller<'_> {
         &self,
         at: &Endpoints,
         token: &str,
-    ) -> Result<Regional, JourneyError> {
+    ) -> Result<VerifiedRegionalToken, JourneyError> {
         let answer = self.http.get(&at.jwks).await?.require(StatusCode::OK)?;
         let keys = JwkSet::parse(&answer.body).map_err(|e| unverified_error("regional", &e))?;
         let jws = UnverifiedJws::parse(token).map_err(|e| unverified_error("regional", &e))?;
@@ -114,7 +117,7 @@ impl Traveller<'_> {
         if verified.expires() <= self.seams.clock.now() {
             return Err(unverified_error("regional", &"it has expired"));
         }
-        Ok(Regional {
+        Ok(VerifiedRegionalToken {
             claims: verified.payload().clone(),
             kid: jws.kid().unwrap_or_default().to_owned(),
             algorithm: jws.claimed_algorithm().as_str(),

@@ -48,7 +48,7 @@ fn fake_region(issuer: &str, answers: &Value) -> Router {
 /// Runs `ask` as a traveller in a region that gives these responses.
 async fn in_region<T>(
     answers: Value,
-    ask: impl AsyncFnOnce(&Traveller<'_>, &Endpoints) -> Result<T, JourneyError>,
+    ask: impl AsyncFnOnce(&JourneyContext<'_>, &Endpoints) -> Result<T, JourneyError>,
 ) -> Result<T, JourneyError> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let issuer = format!("http://{}", listener.local_addr().unwrap());
@@ -68,7 +68,7 @@ async fn in_region<T>(
     let program = Program(Node::new(directory.path(), "/usr/bin/exequatur", file).unwrap());
     let http = HttpClient::new(None).unwrap();
     let layout = Layout { issuer, authority: None, ..testing::layout() };
-    let traveller = Traveller {
+    let traveller = JourneyContext {
         http: &http,
         program: &program,
         layout: &layout,

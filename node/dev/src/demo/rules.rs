@@ -10,7 +10,7 @@ use exequatur_platform::{
 };
 use exequatur_policy::{
     claims::GlobalClaims,
-    config::{Compiled, Diagnostic, SourceFile, compile},
+    config::{CompiledConfig, Diagnostic, SourceFile, compile},
     residency::{DropCause, ProjectionFault, ProjectionInput, Step, explain},
     subject::{PairwiseKey, Subject},
 };
@@ -66,7 +66,7 @@ pub(crate) fn describe_action(step: &Step) -> &'static str {
     }
 }
 
-fn compile_files(layout: &Layout) -> Result<Compiled, RulesError> {
+fn compile_files(layout: &Layout) -> Result<CompiledConfig, RulesError> {
     let region = source(&layout.config, "region.toml")?;
     let federation = source(&layout.federation, "federation.toml")?;
     let read = |path: &str| std::fs::read(path).map_err(|error| error.to_string());

@@ -17,13 +17,13 @@ use super::{
     commands::Commands,
     configuration::{BILLING_API, GATEWAY, INTROSPECTOR, ORDERS_API, SITES, SecretHashes, Tables},
     custody::Custody,
-    federation::{Agreed, Failover, LogoutEntry, Regions},
+    federation::{AgreedState, Failover, LogoutEntry, Regions},
     files::{self, Layout, Surroundings},
     http::{Credentials, HttpClient},
-    journey::{Clients, Journey, Traveller},
+    journey::{Clients, Journey, JourneyContext},
     page::Page,
     program::{Program, ProgramError, Report},
-    propagation::Abroad,
+    propagation::RemoteRegion,
     report::report,
     story,
 };
@@ -43,7 +43,7 @@ pub(super) struct Stage<'a> {
 }
 
 /// The regions of a federation that is formed, and the clients' credentials.
-struct Prepared {
+struct PreparedStage {
     nodes: Vec<Node>,
     layouts: Vec<Layout>,
     clients: Clients,
@@ -51,7 +51,7 @@ struct Prepared {
 }
 
 /// The results of the selected story.
-enum Tale {
+enum StoryOutcome {
     Chain(Chain),
     Keys(Custody),
     Token(Box<StoryResult>),
@@ -60,7 +60,7 @@ enum Tale {
 /// The results of the story `token`: the journey of one token, and the federation.
 pub(super) struct StoryResult {
     pub(super) journey: Journey,
-    pub(super) agreed: Agreed,
+    pub(super) agreed: AgreedState,
     pub(super) entry: LogoutEntry,
     pub(super) failover: Failover,
 }
@@ -89,15 +89,17 @@ impl Stage<'_> {
             tale = Box::pin(self.travel(&prepared, &mut regions, &mut progress)) => tale,
         };
         let printed = travelled.and_then(|tale| match (self.options.output_json, &tale) {
-            (true, Tale::Token(results)) => {
+            (true, StoryOutcome::Token(results)) => {
                 directory.keep();
                 write(&report(results, prepared.layouts.iter()), out)
             }
-            (true, Tale::Chain(chain)) => write(&chain.report(), out),
-            (true, Tale::Keys(custody)) => write(&custody.report(), out),
-            (false, Tale::Token(results)) => self.story(results, &prepared, &directory, out),
-            (false, Tale::Chain(chain)) => self.print(out, |page| chain.print(page)),
-            (false, Tale::Keys(custody)) => self.print(out, |page| custody.print(page)),
+            (true, StoryOutcome::Chain(chain)) => write(&chain.report(), out),
+            (true, StoryOutcome::Keys(custody)) => write(&custody.report(), out),
+            (false, StoryOutcome::Token(results)) => {
+                self.story(results, &prepared, &directory, out)
+            }
+            (false, StoryOutcome::Chain(chain)) => self.print(out, |page| chain.print(page)),
+            (false, StoryOutcome::Keys(custody)) => self.print(out, |page| custody.print(page)),
         });
         let result = match printed {
             Ok(()) if !self.options.once => stay_up(&mut regions, signals).await,
@@ -114,7 +116,11 @@ impl Stage<'_> {
     }
 
     /// Writes the files, and forms the federation.
-    fn prepare(&self, above: &DemoDirectory, page: &mut Page<'_>) -> Result<Prepared, DemoError> {
+    fn prepare(
+        &self,
+        above: &DemoDirectory,
+        page: &mut Page<'_>,
+    ) -> Result<PreparedStage, DemoError> {
         let (program, upstream, hsm) = (&self.program, self.issuer.issuer(), self.options.hsm);
         story::print_title(page)?;
         story::up(page, "global issuer", upstream, None)?;
@@ -146,7 +152,7 @@ impl Stage<'_> {
         let keys = if hsm { "SoftHSM" } else { "files" };
         let formed = format!("three regions have joined by invites, with keys in {keys}");
         story::up(page, "federation", &formed, Some(took))?;
-        Ok(Prepared {
+        Ok(PreparedStage {
             layouts: nodes.iter().map(Layout::new).collect(),
             nodes,
             clients: Clients { gateway, introspector, orders, billing },
@@ -156,11 +162,11 @@ impl Stage<'_> {
 
     async fn travel(
         &self,
-        prepared: &Prepared,
+        prepared: &PreparedStage,
         regions: &mut Regions<'_>,
         page: &mut Page<'_>,
-    ) -> Result<Tale, DemoError> {
-        let Prepared { nodes, layouts, clients, http } = prepared;
+    ) -> Result<StoryOutcome, DemoError> {
+        let PreparedStage { nodes, layouts, clients, http } = prepared;
         let started = self.seams.clock.monotonic();
         let agreed = block_in_place(|| regions.wait_until_agreed())?;
         let took = self.seams.clock.monotonic().saturating_sub(started);
@@ -170,8 +176,8 @@ impl Stage<'_> {
         let said = format!("{} leads, {} nodes vote", agreed.leader, agreed.voters);
         story::up(page, "leader", &said, Some(took))?;
         let (home, layout) = nodes.first().zip(layouts.first()).ok_or(DemoError::NoRegion)?;
-        let abroad: Vec<Abroad> = layouts.iter().skip(1).map(Abroad::new).collect();
-        let traveller = Traveller {
+        let abroad: Vec<RemoteRegion> = layouts.iter().skip(1).map(RemoteRegion::new).collect();
+        let traveller = JourneyContext {
             http,
             program: &Program(home.clone()),
             layout,
@@ -181,15 +187,15 @@ impl Stage<'_> {
             seams: self.seams,
         };
         match self.options.story {
-            Story::Chain => return Ok(Tale::Chain(traveller.call().await?)),
-            Story::Keys => return Ok(Tale::Keys(traveller.keep_keys().await?)),
+            Story::Chain => return Ok(StoryOutcome::Chain(traveller.call().await?)),
+            Story::Keys => return Ok(StoryOutcome::Keys(traveller.keep_keys().await?)),
             Story::Token => {}
         }
         let journey = traveller.travel().await?;
         let clock = self.seams.clock.as_ref();
         let entry = regions.last_logout(clock).await?;
         let failover = block_in_place(|| regions.lose_leader(&agreed.leader, clock))?;
-        Ok(Tale::Token(Box::new(StoryResult { journey, agreed, entry, failover })))
+        Ok(StoryOutcome::Token(Box::new(StoryResult { journey, agreed, entry, failover })))
     }
 
     /// Prints a story that has no commands to type.
@@ -209,7 +215,7 @@ impl Stage<'_> {
     fn story(
         &self,
         results: &StoryResult,
-        prepared: &Prepared,
+        prepared: &PreparedStage,
         directory: &DemoDirectory,
         out: &mut dyn Write,
     ) -> Result<(), DemoError> {

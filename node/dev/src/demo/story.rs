@@ -16,7 +16,7 @@ use super::{
     propagation::Spread,
     rules::describe_action,
     stage::StoryResult,
-    stolen::Stolen,
+    stolen::KeyReplacement,
 };
 use crate::directory::DemoDirectory;
 
@@ -303,7 +303,7 @@ fn logout(page: &mut Page<'_>, journey: &Journey) -> io::Result<()> {
     spread(page, &journey.logout)
 }
 
-fn stolen(page: &mut Page<'_>, stolen: &Stolen) -> io::Result<()> {
+fn stolen(page: &mut Page<'_>, stolen: &KeyReplacement) -> io::Result<()> {
     page.heading("10  An operator revokes a possibly stolen signing key")?;
     page.note("exequatur keys revoke KID")?;
     page.gap()?;

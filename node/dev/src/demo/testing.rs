@@ -11,12 +11,12 @@ use super::{
     border::Border,
     commands::Commands,
     configuration::{BILLING_API, ORDERS_API, SITES, SecretHashes, Tables},
-    federation::{Agreed, Failover, LogoutEntry},
+    federation::{AgreedState, Failover, LogoutEntry},
     files::{self, Layout, Surroundings},
-    journey::{Audit, Endpoints, Exchange, Journey, Refused, Regional},
+    journey::{Audit, Endpoints, Exchange, Journey, RefusalResponse, VerifiedRegionalToken},
     propagation::Spread,
     stage::StoryResult,
-    stolen::Stolen,
+    stolen::KeyReplacement,
 };
 use crate::{
     directory::DemoDirectory,
@@ -111,7 +111,7 @@ pub(crate) fn journey() -> Journey {
             scope: "orders:read".to_owned(),
             took: Duration::from_micros(2417),
         },
-        regional: Regional {
+        regional: VerifiedRegionalToken {
             claims: object(&json!({
                 "iss": at(""),
                 "sub": "b0HkUqHZ3zW6Jb1Z8mJmC3mXyPqk9o2nYkq3f1hV0aE",
@@ -127,7 +127,7 @@ pub(crate) fn journey() -> Journey {
         border: border(),
         stolen: stolen(),
         logout: spread(),
-        refused: Refused {
+        refused: RefusalResponse {
             status: StatusCode::BAD_REQUEST,
             error: "invalid_request".to_owned(),
             error_id: "home_region_elsewhere".to_owned(),
@@ -157,8 +157,8 @@ fn border() -> Border {
     }
 }
 
-fn stolen() -> Stolen {
-    Stolen {
+fn stolen() -> KeyReplacement {
+    KeyReplacement {
         kid: "NzbLsXh8uDCcd-6MNwXF4W_7noWXFZAfHkxZsRGC9Xs".to_owned(),
         successor: "gSGjfSNd8JqmXZTS9Qg2rLrdZqQ6WmVnRiTGUVQhAfM".to_owned(),
         took: Duration::from_millis(2_870),
@@ -176,7 +176,7 @@ fn spread() -> Spread {
 pub(crate) fn results() -> StoryResult {
     StoryResult {
         journey: journey(),
-        agreed: Agreed { leader: "eu-central".to_owned(), voters: 3, applied_index: 5 },
+        agreed: AgreedState { leader: "eu-central".to_owned(), voters: 3, applied_index: 5 },
         entry: LogoutEntry { index: 5, frame: "01".repeat(90) },
         failover: Failover {
             killed: "eu-central".to_owned(),

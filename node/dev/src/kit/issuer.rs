@@ -73,7 +73,7 @@ struct ServerThread {
 }
 
 /// The claims of a token that a request can choose.
-struct Wanted {
+struct RequestedClaims {
     audience: String,
     home_region: String,
     /// The roles, separated by spaces.
@@ -243,7 +243,13 @@ async fn mint(State(provider): State<Arc<Provider>>, headers: HeaderMap, body: B
     ];
     match chosen(&headers, &body, usual) {
         Ok([audience, home_region, roles, scope, subject]) => {
-            token_response(provider.token(&Wanted { audience, home_region, roles, scope, subject }))
+            token_response(provider.token(&RequestedClaims {
+                audience,
+                home_region,
+                roles,
+                scope,
+                subject,
+            }))
         }
         Err(status) => status.into_response(),
     }
@@ -294,7 +300,7 @@ fn random_id() -> Option<String> {
 }
 
 impl Provider {
-    fn token(&self, wanted: &Wanted) -> Option<String> {
+    fn token(&self, wanted: &RequestedClaims) -> Option<String> {
         self.key.sign("JWT", &self.payload(wanted)?).ok()
     }
 
@@ -316,7 +322,7 @@ impl Provider {
 
     /// Returns the claims of a Keycloak access token for a fictitious user. The telephone number is
     /// one that Germany reserves for films.
-    fn payload(&self, wanted: &Wanted) -> Option<Value> {
+    fn payload(&self, wanted: &RequestedClaims) -> Option<Value> {
         let roles: Vec<&str> = wanted.roles.split(' ').collect();
         let issued = SystemClock::start().now();
         Some(json!({

@@ -7,7 +7,7 @@ use std::{
     process::Command,
 };
 
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_platform::entropy::{SystemEntropy, draw};
 use zeroize::Zeroizing;
 
@@ -88,7 +88,7 @@ fn installed_module(places: &[&'static str]) -> Result<PathBuf, KitError> {
 
 /// Returns a PIN of 64 random bits.
 fn new_pin() -> Result<Zeroizing<String>, KitError> {
-    Ok(Zeroizing::new(Fixed(draw::<8>(&SystemEntropy::default())?).to_string()))
+    Ok(Zeroizing::new(FixedBytes(draw::<8>(&SystemEntropy::default())?).to_string()))
 }
 
 #[cfg(test)]

@@ -12,11 +12,11 @@ use exequatur_platform::{
     seams::Seams,
     telemetry::logs::{LogFormat, install},
 };
-use exequatur_policy::config::{Compiled, SourceFile};
+use exequatur_policy::config::{CompiledConfig, SourceFile};
 use exequatur_verify::jose::Algorithm;
 use tracing_subscriber::filter::LevelFilter;
 
-use super::{Started, TestIssuerOptions, region::completed, run};
+use super::{IssuerDetails, TestIssuerOptions, region::completed, run};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -74,9 +74,9 @@ impl Arguments {
             algorithm: self.algorithm,
             services: self.services()?,
         };
-        let started = |started: &Started| {
+        let started = |started: &IssuerDetails| {
             output.write(started, |out| {
-                let Started { issuer, client_id, client_secret, resources } = started;
+                let IssuerDetails { issuer, client_id, client_secret, resources } = started;
                 writeln!(out, "The test issuer runs at {issuer} until you press Ctrl-C.")?;
                 writeln!(out, "Its services: {}", resources.join(", "))?;
                 writeln!(out, "Introspect tokens as {client_id}:{client_secret}\n")?;
@@ -87,7 +87,7 @@ impl Arguments {
     }
 
     /// Reads the services. A file that contains nothing else is completed.
-    fn services(&self) -> Result<Option<Compiled>, CliError> {
+    fn services(&self) -> Result<Option<CompiledConfig>, CliError> {
         let Some(config) = &self.config else { return Ok(None) };
         let region = read(config)?;
         let configured = match completed(&region.text) {

@@ -17,9 +17,9 @@ use std::{
 };
 
 use exequatur_core::time::UnixTime;
-use exequatur_membership::{Configured, InitialiseError, initialise_node};
+use exequatur_membership::{InitialiseError, LoadedConfig, initialise_node};
 use exequatur_platform::{net::loopback::free_port, seams::Seams};
-use exequatur_policy::config::Compiled;
+use exequatur_policy::config::CompiledConfig;
 use exequatur_server::node::{
     Host, NewPairwise, Node, NodeFault, StartError, initialise_key_store,
 };
@@ -60,12 +60,12 @@ struct TestIssuerOptions {
     /// The signature algorithm of tokens, or `None` for that of the region file.
     algorithm: Option<Algorithm>,
     /// The region whose services and clients are taken over, or `None` for one example service.
-    services: Option<Compiled>,
+    services: Option<CompiledConfig>,
 }
 
 /// The addresses and credentials that a test needs.
 #[derive(Clone, Debug, Serialize)]
-struct Started {
+struct IssuerDetails {
     /// The `iss` of the tokens, and the base URL of all endpoints.
     issuer: String,
     /// The client that may introspect the tokens of every service.
@@ -106,7 +106,7 @@ impl From<StartError> for TestIssuerError {
 async fn run(
     options: TestIssuerOptions,
     machine: &Seams,
-    started: impl FnOnce(&Started) -> io::Result<()>,
+    started: impl FnOnce(&IssuerDetails) -> io::Result<()>,
 ) -> Result<(), TestIssuerError> {
     let (mut signals, parent) = (Signals::listen()?, getppid());
     let TestIssuerOptions { seed, at, port, algorithm, services } = options;
@@ -120,7 +120,7 @@ async fn run(
     };
     let compiled = on_loopback(services, algorithm, public, &global.keys_url())?;
     let policy = compiled.policy.clone();
-    let configured = Configured {
+    let configured = LoadedConfig {
         compiled,
         directory: directory.path().to_owned(),
         federation_directory: directory.path().to_owned(),
@@ -130,7 +130,7 @@ async fn run(
         rules: None,
     };
     let node = start(seed, configured, &seams).await?;
-    let report = Started {
+    let report = IssuerDetails {
         issuer: policy.issuer.clone(),
         client_id: CLIENT,
         client_secret: SECRET,
@@ -176,7 +176,11 @@ async fn run(
 }
 
 /// Creates the region's keys and its database, and starts its node.
-async fn start(seed: u64, configured: Configured, seams: &Seams) -> Result<Node, TestIssuerError> {
+async fn start(
+    seed: u64,
+    configured: LoadedConfig,
+    seams: &Seams,
+) -> Result<Node, TestIssuerError> {
     let new = NewPairwise::WithNewDatabase { database_exists: false };
     Scope::new(seed, "keys").run(|| initialise_key_store(&configured, new, seams))?;
     initialise_node(&configured, &Host::new(seams.clone())).await.map_err(Box::new)?;

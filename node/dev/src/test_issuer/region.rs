@@ -12,8 +12,8 @@ use exequatur_policy::{
     claims::Pointer,
     client::{Client, ClientId, SecretHash, UpstreamIds},
     config::{
-        Compiled, Keys, Listen, NodeSettings, SourceFile, StatusLists, UpstreamFetch, compile,
-        secret_hash_text,
+        CompiledConfig, Keys, Listen, NodeSettings, SourceFile, StatusLists, UpstreamFetch,
+        compile, secret_hash_text,
     },
     region_policy::{RegionPolicy, Resource},
     residency::ClaimRule,
@@ -130,11 +130,11 @@ fn listed<'t>(table: &'t toml::Table, key: &str) -> BTreeSet<&'t str> {
 /// Returns the configuration of a region on loopback with the services and clients of `theirs`, or
 /// with one example service. `provider_keys` is the URL of the keys that sign the global tokens.
 pub(super) fn on_loopback(
-    theirs: Option<Compiled>,
+    theirs: Option<CompiledConfig>,
     algorithm: Option<Algorithm>,
     public: SocketAddr,
     provider_keys: &str,
-) -> Result<Compiled, TestIssuerError> {
+) -> Result<CompiledConfig, TestIssuerError> {
     let mut ours = template()?;
     let theirs = theirs.unwrap_or_else(|| ours.clone());
     // The ledger's only region has the name of theirs.
@@ -164,11 +164,11 @@ pub(super) fn on_loopback(
             .collect(),
         ..settings
     };
-    Ok(Compiled { policy, settings, ..ours })
+    Ok(CompiledConfig { policy, settings, ..ours })
 }
 
 /// Compiles the region of a test issuer without a file.
-fn template() -> Result<Compiled, TestIssuerError> {
+fn template() -> Result<CompiledConfig, TestIssuerError> {
     let [region, federation] = completed(EXAMPLE_SERVICES).ok_or(TestIssuerError::Template)?;
     let source = |text| SourceFile { name: "test-issuer".to_owned(), text };
     let compiled =
@@ -247,7 +247,7 @@ fn rules(resources: &BTreeMap<String, Resource>, rule: &ClaimRule) -> Vec<ClaimR
 mod tests {
     use super::*;
 
-    fn compiled(services: &str) -> Compiled {
+    fn compiled(services: &str) -> CompiledConfig {
         let [region, federation] = completed(services).unwrap();
         let source = |text| SourceFile { name: "x.toml".to_owned(), text };
         let compiled = compile(&source(region), &source(federation), &|_| Err(String::new()));
@@ -282,7 +282,7 @@ mod tests {
         clients.for_each(|client| client.transfers.push("eu-us".to_owned()));
         let public = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
         let ours = on_loopback(Some(theirs), Some(Algorithm::EdDsa), public, "http://127.0.0.1:2");
-        let Compiled { policy, settings, .. } = ours.unwrap();
+        let CompiledConfig { policy, settings, .. } = ours.unwrap();
         assert_eq!(policy.issuer, "http://127.0.0.1:1");
         assert_eq!((policy.home_elsewhere(), policy.certificate_base.as_deref()), (None, None));
         let service = &policy.resources["https://api.example/a"];

@@ -65,15 +65,15 @@ impl Scope {
 pub(super) fn seams(machine: &Seams, at: Option<UnixTime>) -> Seams {
     Seams {
         clock: Arc::new(TestClock { machine: Arc::clone(&machine.clock), at }),
-        entropy: Arc::new(Seeded(Arc::clone(&machine.entropy))),
+        entropy: Arc::new(SeededEntropy(Arc::clone(&machine.entropy))),
         blocking: Arc::clone(&machine.blocking),
     }
 }
 
 /// The machine's randomness, except for the work in a [`Scope`].
-struct Seeded(Arc<dyn Entropy>);
+struct SeededEntropy(Arc<dyn Entropy>);
 
-impl Entropy for Seeded {
+impl Entropy for SeededEntropy {
     fn fill(&self, bytes: &mut [u8]) -> Result<(), EntropyError> {
         match SCOPE.try_with(|scope| scope.fill(bytes)) {
             Ok(()) => Ok(()),

@@ -11,8 +11,9 @@ use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 
 use super::{
-    BACK_INTERVAL, BACK_MAX, DrillRunner, seconds,
-    seen::{Counts, Seen},
+    BACK_INTERVAL, BACK_MAX, DrillRunner,
+    observations::{Counts, DrillObservations},
+    seconds,
 };
 use crate::Figures;
 
@@ -22,7 +23,7 @@ const SEARCHED: Ttl = Ttl::from_seconds(60);
 
 /// The record of the operator's command.
 #[derive(Debug, Deserialize)]
-struct Commanded {
+struct CommandRecord {
     at: UnixTime,
     event: String,
     operator: String,
@@ -33,7 +34,7 @@ impl DrillRunner {
     /// Records the figures of the drill that has stopped this node, if there was one.
     pub(super) async fn record_return(&self) {
         let Some(plan) = self.drills.survived() else { return };
-        let Some(Commanded { at, operator, .. }) = self.command(plan).await else {
+        let Some(CommandRecord { at, operator, .. }) = self.command(plan).await else {
             tracing::error!(
                 "the audit log has no record of the beginning of the drill, so there is no report: \
                  repeat the drill"
@@ -46,7 +47,7 @@ impl DrillRunner {
         let back_after = self.clock.monotonic().saturating_sub(length);
         let since = Duration::from_secs(self.clock.now().since(at));
         let (consensus, policy) = (&self.consensus, self.region.policy());
-        let seen = Seen::new(plan.length, Counts::default());
+        let seen = DrillObservations::new(plan.length, Counts::default());
         let figures = Figures {
             began_by: operator,
             began_at: at,
@@ -75,7 +76,7 @@ impl DrillRunner {
     }
 
     /// Finds the operator's command in the audit log of this node.
-    async fn command(&self, plan: &DrillPlan) -> Option<Commanded> {
+    async fn command(&self, plan: &DrillPlan) -> Option<CommandRecord> {
         let store = &self.store;
         let oldest = self.clock.now().minus(plan.length).minus(SEARCHED);
         let mut end = store.audit_tail().await.ok()?.size();
@@ -97,8 +98,8 @@ impl DrillRunner {
 }
 
 /// Reads a record, if an operator has begun a drill with it.
-fn parse_begin_record(record: &[u8]) -> Option<Commanded> {
-    let read = serde_json::from_slice::<Commanded>(record).ok()?;
+fn parse_begin_record(record: &[u8]) -> Option<CommandRecord> {
+    let read = serde_json::from_slice::<CommandRecord>(record).ok()?;
     let is_one = read.event == EventKind::OperatorActing.as_str()
         && read.action == Action::BeginDrill.as_str();
     is_one.then_some(read)

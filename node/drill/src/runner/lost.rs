@@ -4,7 +4,7 @@
 use std::{ops::RangeInclusive, time::Duration};
 
 use exequatur_core::time::UnixTime;
-use exequatur_store::{OutboxKey, OutboxState, Outstanding};
+use exequatur_store::{OutboxKey, OutboxQuery, OutboxState};
 use tokio::time::{sleep, timeout};
 
 use super::{BACK_INTERVAL, DrillRunner};
@@ -13,7 +13,7 @@ use super::{BACK_INTERVAL, DrillRunner};
 const DRAIN_MAX: Duration = Duration::from_secs(10);
 
 /// The key and the state of each row that is pending or rejected.
-type Undelivered = Vec<(OutboxKey, OutboxState)>;
+type UndeliveredRows = Vec<(OutboxKey, OutboxState)>;
 
 impl DrillRunner {
     /// Returns the number of lost revocations, of those that were requested from `began` until now.
@@ -23,8 +23,8 @@ impl DrillRunner {
     }
 
     /// Reads the outbox, with the rows that have expired since `began`.
-    async fn undelivered(&self, began: UnixTime) -> Option<Undelivered> {
-        let mut which = Outstanding { after: None, beyond: None, now: began };
+    async fn undelivered(&self, began: UnixTime) -> Option<UndeliveredRows> {
+        let mut which = OutboxQuery { after: None, beyond: None, now: began };
         let mut rows = Vec::new();
         loop {
             let page = self.store.outbox(which).await.ok()?;
@@ -39,7 +39,7 @@ impl DrillRunner {
 /// rows that are left.
 async fn lost<F>(period: RangeInclusive<UnixTime>, mut read: impl FnMut() -> F) -> Option<u64>
 where
-    F: Future<Output = Option<Undelivered>>,
+    F: Future<Output = Option<UndeliveredRows>>,
 {
     let mut left = None;
     let drain = async {

@@ -3,7 +3,7 @@
 
 mod leader_loss;
 mod lost;
-mod seen;
+mod observations;
 
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
@@ -32,7 +32,7 @@ use exequatur_policy::{
 use exequatur_store::Store;
 use tokio::time::{sleep, timeout};
 
-use self::seen::{Counts, Seen, interrupted_features};
+use self::observations::{Counts, DrillObservations, interrupted_features};
 use crate::{Figures, rounded};
 
 /// The interval at which the node checks that a drill may continue.
@@ -77,7 +77,7 @@ pub struct DrillRunner {
 }
 
 /// A drill that this node runs.
-struct Followed {
+struct ActiveDrill {
     running: RunningDrill,
     /// The time of the operator's command.
     began_at: UnixTime,
@@ -87,7 +87,7 @@ struct Followed {
     stand_in: Option<RegionNumber>,
     /// The time at which the stand-in last served, on the monotonic clock.
     served_at: Duration,
-    seen: Seen,
+    seen: DrillObservations,
 }
 
 impl DrillRunner {
@@ -152,21 +152,21 @@ impl DrillRunner {
         Ok(())
     }
 
-    fn begin(&self, running: RunningDrill, began_at: UnixTime) -> Followed {
+    fn begin(&self, running: RunningDrill, began_at: UnixTime) -> ActiveDrill {
         let stand_in = running.plan.stand_in.as_ref();
         let began = self.clock.monotonic();
-        Followed {
+        ActiveDrill {
             began_at,
             began,
             stand_in: stand_in.and_then(|name| self.consensus.region_number(name).ok()),
             served_at: began,
-            seen: Seen::new(running.plan.length, Counts::from_metrics(&self.metrics)),
+            seen: DrillObservations::new(running.plan.length, Counts::from_metrics(&self.metrics)),
             running,
         }
     }
 
     /// Watches the drill until it must end, and returns the reason.
-    async fn follow(&self, drill: &mut Followed) -> &'static str {
+    async fn follow(&self, drill: &mut ActiveDrill) -> &'static str {
         let mut look = every(LOOK_INTERVAL);
         loop {
             look.tick().await;
@@ -202,11 +202,11 @@ impl DrillRunner {
     }
 
     /// Returns the time since the region stopped issuing tokens.
-    fn passed(&self, drill: &Followed) -> Duration {
+    fn passed(&self, drill: &ActiveDrill) -> Duration {
         self.clock.monotonic().saturating_sub(drill.began)
     }
 
-    fn obstacle(&self, drill: &Followed, stand_in: StandInState) -> Option<Obstacle> {
+    fn obstacle(&self, drill: &ActiveDrill, stand_in: StandInState) -> Option<Obstacle> {
         let scene = self.region.scene();
         let Some(region) = drill.stand_in else { return drill.running.plan.drill.obstacle(&scene) };
         let consensus = &self.consensus;
@@ -217,7 +217,7 @@ impl DrillRunner {
     }
 
     /// Asks the stand-in about this region's clients.
-    async fn ask(&self, drill: &mut Followed) -> StandInState {
+    async fn ask(&self, drill: &mut ActiveDrill) -> StandInState {
         let Some(stand_in) = drill.stand_in else { return StandInState::Silent };
         let question = StandInQuestion::default();
         let Ok(answer) = self.consensus.ask_region(stand_in, question).await else {
@@ -232,7 +232,7 @@ impl DrillRunner {
     }
 
     /// Ends the drill, brings the region back, and records the figures.
-    async fn finish(&self, mut drill: Followed, why: &'static str) {
+    async fn finish(&self, mut drill: ActiveDrill, why: &'static str) {
         let (ended, took) = (self.clock.monotonic(), self.passed(&drill));
         self.end(drill.running.began);
         let counts = Counts::from_metrics(&self.metrics);

@@ -12,11 +12,11 @@ use exequatur_audit::{Frontier, PublicRecord};
 use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
-    Append, Appended, AuditLogState, AuditLogStore, Binding, Claim, Erasure, IssuedToken, Location,
-    LogClaim, LogId, Note, NoteStore, OpenMode, OutboxChanges, OutboxKey, OutboxMoment,
-    OutboxState, Outstanding, Purged, RecordId, Restoration, RestoreOutcome, StatusList, Store,
-    StoreError, StoredEdge, StoredLog, StoredRecord, StoredRegistration, StoredRow, StreamPosition,
-    StreamStore, TokenData, create, open,
+    AppendItem, AppendResult, AuditLogState, AuditLogStore, Binding, Claim, Erasure, IssuedToken,
+    Location, LogClaim, LogId, Note, NoteStore, OpenMode, OutboxChanges, OutboxKey, OutboxMoment,
+    OutboxQuery, OutboxState, PurgeCounts, RecordId, Restoration, RestoreOutcome, StatusList,
+    Store, StoreError, StoredEdge, StoredLog, StoredRecord, StoredRegistration, StoredRow,
+    StreamPosition, StreamStore, TokenData, create, open,
 };
 use futures_util::future::BoxFuture;
 use tempfile::TempDir;
@@ -185,8 +185,8 @@ impl Store for FaultyStore {
     fn append<'a>(
         &'a self,
         base: &'a Frontier,
-        batch: Vec<Append>,
-    ) -> BoxFuture<'a, Result<Appended, StoreError>> {
+        batch: Vec<AppendItem>,
+    ) -> BoxFuture<'a, Result<AppendResult, StoreError>> {
         Box::pin(async move {
             self.appends.fetch_add(1, Ordering::SeqCst);
             let fault = self.faults.lock().unwrap().pop_front();
@@ -294,7 +294,7 @@ impl Store for FaultyStore {
         self.real.register(registration)
     }
 
-    fn outbox(&self, which: Outstanding) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
+    fn outbox(&self, which: OutboxQuery) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
         self.real.outbox(which)
     }
 
@@ -320,7 +320,7 @@ impl Store for FaultyStore {
         self.real.reopen_outbox(epoch, index)
     }
 
-    fn purge(&self, now: UnixTime) -> BoxFuture<'_, Result<Purged, StoreError>> {
+    fn purge(&self, now: UnixTime) -> BoxFuture<'_, Result<PurgeCounts, StoreError>> {
         self.real.purge(now)
     }
 

@@ -9,7 +9,7 @@ use std::{
 use exequatur_audit::Frontier;
 use exequatur_core::time::UnixTime;
 use exequatur_exchange::revocation::Revocation;
-use exequatur_store::Append;
+use exequatur_store::AppendItem;
 
 /// The time for which a batch is kept. It covers the lag of any standby that is fit for promotion.
 const KEPT_FOR: Duration = Duration::from_secs(60);
@@ -20,7 +20,7 @@ pub(super) const KEPT_BYTES_MAX: usize = 64 * 1_024 * 1_024;
 /// What one request has saved.
 #[derive(Clone, Debug)]
 pub(super) struct KeptItem {
-    pub(super) append: Append,
+    pub(super) append: AppendItem,
     /// Ends the login that the request has begun or continued.
     pub(super) login: Option<Revocation>,
 }
@@ -50,7 +50,7 @@ impl KeptItem {
     }
 
     fn bytes(&self) -> usize {
-        let Append { record, replays, outbox, stored_tokens, .. } = &self.append;
+        let AppendItem { record, replays, outbox, stored_tokens, .. } = &self.append;
         let record = record.iter().map(|record| {
             record.record.capacity() + record.personal.as_ref().map_or(0, |part| part.bytes.len())
         });
@@ -62,7 +62,7 @@ impl KeptItem {
     /// Removes what the region has deleted by `now`: the personal part of a record from before
     /// `erased_before`, and the data of tokens that have expired.
     pub(super) fn expire(&mut self, now: UnixTime, erased_before: UnixTime) {
-        let Append { record, recorded_at, stored_tokens, .. } = &mut self.append;
+        let AppendItem { record, recorded_at, stored_tokens, .. } = &mut self.append;
         stored_tokens.retain(|token| token.expires_at >= now);
         if let Some(record) = record.as_mut().filter(|_| *recorded_at < erased_before) {
             record.erase_personal();
@@ -182,12 +182,12 @@ mod tests {
     /// Returns an item that uses the value `n` and stores the token `n`. Item 0 has no record.
     fn item(n: u8) -> KeptItem {
         let salts = Salts { record: [n; 32], personal: [n; 32] };
-        let append = Append {
+        let append = AppendItem {
             record: (n > 0).then(|| seal(vec![n], Some(vec![n]), &salts)),
             recorded_at: at(n.into()),
             replays: vec![ReplayEntry { key: [n; 32], expires_at: at(100) }],
             stored_tokens: vec![StoredToken { id: [n; 32], expires_at: at(100), sealed: vec![] }],
-            ..Append::default()
+            ..AppendItem::default()
         };
         KeptItem { append, login: None }
     }
@@ -276,7 +276,7 @@ mod tests {
         for (now, erased_before, remains) in [(100, 5, true), (101, 6, false)] {
             let mut expired = item(5);
             expired.expire(at(now), at(erased_before));
-            let Append { record, stored_tokens, .. } = &expired.append;
+            let AppendItem { record, stored_tokens, .. } = &expired.append;
             assert_eq!(record.as_ref().unwrap().personal.is_some(), remains);
             assert_eq!(!stored_tokens.is_empty(), remains);
             assert_eq!(expired.leaf(), item(5).leaf());

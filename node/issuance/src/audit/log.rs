@@ -14,7 +14,7 @@ use exequatur_exchange::{
 };
 use exequatur_platform::{clock::within, failpoint};
 use exequatur_policy::region_policy::TokenForm;
-use exequatur_store::{Append, Head, LogId, RowMac, StoreError, StreamPosition};
+use exequatur_store::{AppendItem, Head, LogId, RowMac, StoreError, StreamPosition};
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -38,7 +38,7 @@ pub struct AuditItem {
     /// The part with personal data, as JSON bytes. It can be erased later.
     pub personal: Option<Vec<u8>>,
     /// The data that is saved with the record. Its own record is empty until it is sealed.
-    pub append: Append,
+    pub append: AppendItem,
     /// Ends the login that the request begins or continues.
     pub login: Option<Revocation>,
 }
@@ -49,7 +49,7 @@ impl AuditItem {
         Ok(Self {
             record: Some(record.to_json()?),
             personal: record.personal_to_json()?,
-            append: Append { recorded_at: record.at(), ..Append::default() },
+            append: AppendItem { recorded_at: record.at(), ..AppendItem::default() },
             login: None,
         })
     }
@@ -127,7 +127,7 @@ fn has_remote_readers(sealed: &Value) -> bool {
 
 /// The position of a saved record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Saved {
+pub struct SavedRecord {
     /// The number of the record in this node's log, from zero.
     pub seq: u64,
 }
@@ -166,7 +166,7 @@ pub enum RecordError {
 
 /// The reason why the log cannot be written, for readiness and operators.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Trouble {
+pub enum AuditFault {
     /// The database reported an error.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -193,7 +193,7 @@ pub enum Trouble {
 /// let forged = crate::audit::Recorded { value: "token", seq: 0 };
 /// ```
 #[derive(Debug)]
-pub struct Recorded<T> {
+pub struct RecordedValue<T> {
     value: T,
     seq: u64,
 }
@@ -221,7 +221,7 @@ pub(super) enum Command {
     /// The log contradicted its anchor while it had this history.
     Contradiction(LogHistory),
     /// An operator accepts the losses. The answer is false if the node is not halted.
-    AcceptLosses(oneshot::Sender<Result<bool, Trouble>>),
+    AcceptLosses(oneshot::Sender<Result<bool, AuditFault>>),
 }
 
 /// The state that the writer shares with the handles.
@@ -230,12 +230,12 @@ pub(super) struct State {
     pub(super) head: Head,
     pub(super) history: LogHistory,
     pub(super) halt: Option<Halt>,
-    pub(super) trouble: Option<Trouble>,
+    pub(super) trouble: Option<AuditFault>,
 }
 
 /// The channel for the result of an item: the position of its record if it has one, or the reason
 /// why the item is not durable.
-pub(super) type Answer = oneshot::Sender<Result<Option<Saved>, RecordError>>;
+pub(super) type Answer = oneshot::Sender<Result<Option<SavedRecord>, RecordError>>;
 
 /// An item, and the channel to its caller.
 #[derive(Debug)]
@@ -260,13 +260,13 @@ impl AuditLog {
     ///
     /// # Errors
     /// See [`RecordError`]. While the database fails, this method returns immediately.
-    pub async fn record(&self, item: AuditItem) -> Result<Saved, RecordError> {
-        failpoint!("audit-not-written", Ok(Saved { seq: 0 }));
+    pub async fn record(&self, item: AuditItem) -> Result<SavedRecord, RecordError> {
+        failpoint!("audit-not-written", Ok(SavedRecord { seq: 0 }));
         self.save(item).await?.ok_or(RecordError::Unavailable)
     }
 
     /// Saves a record that needs no further data, and waits until it is durable.
-    pub async fn record_only(&self, record: &AuditRecord) -> Result<Saved, RecordError> {
+    pub async fn record_only(&self, record: &AuditRecord) -> Result<SavedRecord, RecordError> {
         self.record(AuditItem::from_record(record).map_err(|_| RecordError::Unavailable)?).await
     }
 
@@ -275,7 +275,7 @@ impl AuditLog {
         self.save(AuditItem::default().once(used)).await.map(|_| ())
     }
 
-    async fn save(&self, item: AuditItem) -> Result<Option<Saved>, RecordError> {
+    async fn save(&self, item: AuditItem) -> Result<Option<SavedRecord>, RecordError> {
         let parts = [&item.record, &item.personal];
         let got = parts.into_iter().flatten().map(Vec::len).sum();
         if got > RECORD_BYTES_MAX {
@@ -304,16 +304,16 @@ impl AuditLog {
         &self,
         value: T,
         item: AuditItem,
-    ) -> Result<Recorded<T>, RecordError> {
+    ) -> Result<RecordedValue<T>, RecordError> {
         if self.halted().is_some() {
             return Err(RecordError::Halted);
         }
-        let Saved { seq } = self.record(item).await?;
+        let SavedRecord { seq } = self.record(item).await?;
         // The writer may have found a loss while the item waited.
         if self.halted().is_some() {
             return Err(RecordError::Halted);
         }
-        Ok(Recorded { value, seq })
+        Ok(RecordedValue { value, seq })
     }
 
     /// Returns the current head of the log's tree.
@@ -324,9 +324,9 @@ impl AuditLog {
 
     /// Returns the reason why nothing can be recorded now, or `None` if the log works.
     #[must_use]
-    pub fn fault(&self) -> Option<Trouble> {
+    pub fn fault(&self) -> Option<AuditFault> {
         if self.queue.is_closed() {
-            return Some(self.state.borrow().trouble.clone().unwrap_or(Trouble::Stopped));
+            return Some(self.state.borrow().trouble.clone().unwrap_or(AuditFault::Stopped));
         }
         self.state.borrow().trouble.clone()
     }
@@ -368,13 +368,13 @@ impl AuditLog {
     ///
     /// # Errors
     /// The database fails. The node may still continue when it works again.
-    pub async fn accept_losses(&self) -> Result<bool, Trouble> {
+    pub async fn accept_losses(&self) -> Result<bool, AuditFault> {
         if let Some(trouble) = self.fault() {
             return Err(trouble);
         }
         let (answer, answered) = oneshot::channel();
-        self.commands.send(Command::AcceptLosses(answer)).await.map_err(|_| Trouble::Stopped)?;
-        answered.await.map_err(|_| Trouble::Stopped)?
+        self.commands.send(Command::AcceptLosses(answer)).await.map_err(|_| AuditFault::Stopped)?;
+        answered.await.map_err(|_| AuditFault::Stopped)?
     }
 
     /// Returns the reason why this log authorizes nothing, or `None` if it is not halted. Other events
@@ -396,7 +396,7 @@ impl AuditLog {
     }
 }
 
-impl<T> Recorded<T> {
+impl<T> RecordedValue<T> {
     /// Returns the number of the record.
     #[must_use]
     pub const fn seq(&self) -> u64 {
@@ -410,7 +410,7 @@ impl<T> Recorded<T> {
     }
 }
 
-impl<T> Deref for Recorded<T> {
+impl<T> Deref for RecordedValue<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -418,23 +418,23 @@ impl<T> Deref for Recorded<T> {
     }
 }
 
-impl From<&Trouble> for RecordError {
-    fn from(trouble: &Trouble) -> Self {
+impl From<&AuditFault> for RecordError {
+    fn from(trouble: &AuditFault) -> Self {
         match trouble {
-            Trouble::Store(StoreError::Full) => Self::Full,
-            Trouble::Store(StoreError::Fenced) => Self::Fenced,
-            Trouble::Store(
+            AuditFault::Store(StoreError::Full) => Self::Full,
+            AuditFault::Store(StoreError::Fenced) => Self::Fenced,
+            AuditFault::Store(
                 StoreError::Unavailable { .. }
                 | StoreError::Behind
                 | StoreError::NotDurable { .. }
                 | StoreError::Damaged { .. }
                 | StoreError::Refused { .. },
             )
-            | Trouble::Deadline
-            | Trouble::Entropy(_)
-            | Trouble::Seal(_)
-            | Trouble::Encoding
-            | Trouble::Stopped => Self::Unavailable,
+            | AuditFault::Deadline
+            | AuditFault::Entropy(_)
+            | AuditFault::Seal(_)
+            | AuditFault::Encoding
+            | AuditFault::Stopped => Self::Unavailable,
         }
     }
 }

@@ -1,9 +1,9 @@
 //! The region's audit log. A record is durable before anything is signed.
 //!
 //! [`open_log`] returns a handle that adds records, and a writer that the supervisor runs. The
-//! writer saves all queued records in one transaction. Only a durable save creates a [`Recorded`],
-//! and only a [`Recorded`] can be signed. [`exequatur_audit`] defines and seals the
-//! records, and [`Store`](exequatur_store::Store) saves them.
+//! writer saves all queued records in one transaction. Only a durable save creates a
+//! [`RecordedValue`], and only a [`RecordedValue`] can be signed. [`exequatur_audit`] defines and
+//! seals the records, and [`Store`](exequatur_store::Store) saves them.
 //!
 //! In a federation, a [`Sealer`] anchors the log's heads in the ledger, a [`Witness`] cosigns the
 //! heads of other regions' logs, and a [`HeadKeeper`] saves final heads for auditors.
@@ -31,15 +31,16 @@ mod writer_test;
 pub use exequatur_store::{IssuedToken, OutboxRow, ReplayEntry, StoredToken};
 pub use head_keeper::HeadKeeper;
 pub use log::{
-    AuditItem, AuditLog, LogHistory, RECORD_BYTES_MAX, RecordError, Recorded, Saved, Trouble,
+    AuditFault, AuditItem, AuditLog, LogHistory, RECORD_BYTES_MAX, RecordError, RecordedValue,
+    SavedRecord,
 };
 pub use refusals::{
-    COUNT_INTERVAL, Counted, CountedRefusals, KINDS_MAX, RECORDS_MAX, RefusalCount,
+    COUNT_INTERVAL, CountedRefusals, CounterKey, KINDS_MAX, RECORDS_MAX, RefusalCount,
 };
 pub use sealer::{Sealer, SealerParts};
 pub use stream::{StreamCopier, StreamParts, StreamReport, audit_streams};
 pub use witness::Witness;
 pub use writer::{
-    AuditWriter, BATCH_MAX, Federation, LossParts, OnRevoked, PersonalKeys, QUEUE_MAX,
-    WriterStopped, open_log,
+    AuditWriter, BATCH_MAX, Federation, LossParts, PersonalKeys, QUEUE_MAX, RevocationCallback,
+    WriterError, open_log,
 };

@@ -35,7 +35,7 @@ pub(super) enum Grace {
 }
 
 /// The facts of one look.
-pub(super) struct Look {
+pub(super) struct LogSurvey {
     pub(super) own: LogId,
     pub(super) server: ServerIdentity,
     /// The logs of the region, each with the number of its anchored records.
@@ -45,7 +45,11 @@ pub(super) struct Look {
 
 impl OtherLogs {
     /// Returns the logs that are to be closed, each with the gap to record first.
-    pub(super) fn observe(&mut self, look: &Look, grace: Grace) -> Vec<(StoredLog, Option<Gap>)> {
+    pub(super) fn observe(
+        &mut self,
+        look: &LogSurvey,
+        grace: Grace,
+    ) -> Vec<(StoredLog, Option<Gap>)> {
         let all = look.logs.iter().map(|(stored, _)| stored);
         let is_continued = |log| all.clone().any(|stored| stored.predecessor == Some(log));
         // The nodes that live take turns, so that only one of them records a loss.
@@ -79,7 +83,7 @@ impl OtherLogs {
     }
 }
 
-fn gap(stored: &StoredLog, anchored: u64, look: &Look) -> Option<Gap> {
+fn gap(stored: &StoredLog, anchored: u64, look: &LogSurvey) -> Option<Gap> {
     let evidence = LossEvidence {
         continuity: match anchored.saturating_sub(stored.edge.size()) {
             0 => Continuity::Whole,
@@ -110,7 +114,8 @@ mod tests {
         let server = ServerIdentity { started: 1, timeline: Some(2) };
         let mut others = OtherLogs::default();
         (1..100).find_map(|n| {
-            let look = Look { own: LogId(own), server, logs: logs(n), now: UnixTime::default() };
+            let look =
+                LogSurvey { own: LogId(own), server, logs: logs(n), now: UnixTime::default() };
             let (_, gap) = others.observe(&look, Grace::Full).pop()?;
             Some((n, gap.map(|gap| gap.lost_records)))
         })

@@ -20,11 +20,11 @@ pub const RECORDS_MAX: u32 = 5;
 pub const KINDS_MAX: usize = 4_096;
 
 /// The kind for events beyond [`KINDS_MAX`].
-const OTHER: Counted = Counted::Stranger("other");
+const OTHER: CounterKey = CounterKey::Stranger("other");
 
 /// A kind of events that are counted together.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Counted {
+pub enum CounterKey {
     /// A client authenticated at an endpoint with a single-use assertion, and the request caused no
     /// other record.
     Authentication(ClientId, &'static str),
@@ -37,7 +37,7 @@ pub enum Counted {
 /// The events since the counts were last taken.
 #[derive(Debug, Default)]
 pub struct CountedRefusals {
-    tallies: Mutex<BTreeMap<Counted, Tally>>,
+    tallies: Mutex<BTreeMap<CounterKey, Tally>>,
 }
 
 #[derive(Debug, Default)]
@@ -54,7 +54,7 @@ struct Tally {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusalCount {
     /// The kind of event.
-    pub what: Counted,
+    pub what: CounterKey,
     /// The number of events.
     pub count: u64,
     /// The time of the first event.
@@ -66,7 +66,7 @@ pub struct RefusalCount {
 impl CountedRefusals {
     /// Returns whether an event may have its own record, and reserves this record. Otherwise the
     /// caller must count the event.
-    pub fn reserve_record(&self, what: &Counted) -> bool {
+    pub fn reserve_record(&self, what: &CounterKey) -> bool {
         let mut tallies = lock(&self.tallies);
         if !tallies.contains_key(what) && tallies.len() >= KINDS_MAX {
             return false;
@@ -78,20 +78,20 @@ impl CountedRefusals {
     }
 
     /// Counts an event.
-    pub fn count(&self, what: Counted, now: UnixTime) {
+    pub fn count(&self, what: CounterKey, now: UnixTime) {
         self.add(RefusalCount { what, count: 1, from: now, to: now });
     }
 
     /// Returns all kinds of events, in order.
     #[must_use]
-    pub fn kinds(&self) -> Vec<Counted> {
+    pub fn kinds(&self) -> Vec<CounterKey> {
         lock(&self.tallies).keys().cloned().collect()
     }
 
     /// Takes the count of one kind and resets it. Counts are taken one at a time, so that a caller
     /// that is stopped while it records one does not lose the others.
     #[must_use]
-    pub fn take(&self, what: &Counted) -> Option<RefusalCount> {
+    pub fn take(&self, what: &CounterKey) -> Option<RefusalCount> {
         let Tally { count, from, to, .. } = lock(&self.tallies).remove(what)?;
         (count > 0).then(|| RefusalCount { what: what.clone(), count, from, to })
     }
@@ -124,13 +124,13 @@ impl RefusalCount {
             from,
         };
         let event = match self.what.clone() {
-            Counted::Authentication(client, endpoint) => {
+            CounterKey::Authentication(client, endpoint) => {
                 Event::ClientAuthenticatedCounted { client: client.into(), endpoint, count, from }
             }
-            Counted::Refusal(client, endpoint, reason) => {
+            CounterKey::Refusal(client, endpoint, reason) => {
                 refused(Some(client.into()), Some(endpoint), reason)
             }
-            Counted::Stranger(reason) => refused(None, None, reason),
+            CounterKey::Stranger(reason) => refused(None, None, reason),
         };
         AuditRecord::new(self.to, None, event)
     }
@@ -142,15 +142,15 @@ mod tests {
 
     use super::*;
 
-    const MALFORMED: Counted = Counted::Stranger("malformed");
-    const UNKNOWN: Counted = Counted::Stranger("unknown_client");
+    const MALFORMED: CounterKey = CounterKey::Stranger("malformed");
+    const UNKNOWN: CounterKey = CounterKey::Stranger("unknown_client");
 
     const fn at(seconds: u64) -> UnixTime {
         UnixTime::from_seconds(seconds)
     }
 
-    fn refusal(endpoint: &'static str) -> Counted {
-        Counted::Refusal(ClientId::new("gateway"), endpoint, "subject_token_malformed")
+    fn refusal(endpoint: &'static str) -> CounterKey {
+        CounterKey::Refusal(ClientId::new("gateway"), endpoint, "subject_token_malformed")
     }
 
     fn all(counted: &CountedRefusals) -> Vec<RefusalCount> {
@@ -221,7 +221,7 @@ mod tests {
         let counted = CountedRefusals::default();
         for n in 0..KINDS_MAX + 10 {
             let client = ClientId::new(&format!("client-{n}"));
-            let kind = Counted::Authentication(client, "introspect");
+            let kind = CounterKey::Authentication(client, "introspect");
             assert_eq!(counted.reserve_record(&kind), n < KINDS_MAX);
             counted.count(kind, at(1));
         }
@@ -252,6 +252,6 @@ mod tests {
             "client": "gateway", "endpoint": "introspect", "count": 7, "from": 3,
         });
         let client = ClientId::new("gateway");
-        assert_eq!(record(Counted::Authentication(client, "introspect")), authenticated);
+        assert_eq!(record(CounterKey::Authentication(client, "introspect")), authenticated);
     }
 }

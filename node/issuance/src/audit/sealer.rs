@@ -13,7 +13,7 @@ use exequatur_cluster::{
     consensus::{Answer, Consensus, ProposeError},
     identity::{LedgerSignError, sign_for_ledger},
 };
-use exequatur_core::fixed::{Fixed, List};
+use exequatur_core::fixed::{FixedBytes, List};
 use exequatur_ledger::{
     AnchorCheckpoint, Command, KeyPurpose, LedgerId, LogName, Objection, Outcome, Rejection,
     TreeHead, checkpoint_body,
@@ -184,11 +184,11 @@ impl Sealer {
     ) -> Result<(), SealError> {
         let signer = self.parts.signers.for_purpose(KeyPurpose::Audit).ok_or(SealError::NoKey)?;
         let kid = thumbprint(signer.key_id().as_str()).ok_or(SealError::NoKey)?;
-        let head = TreeHead { size: edge.size(), root: Fixed(edge.root()) };
+        let head = TreeHead { size: edge.size(), root: FixedBytes(edge.root()) };
         let body = checkpoint_body(&ledger.cluster, self.name, &head);
         let signature = sign_for_ledger(signer.as_ref(), &body).await?;
         // A proof has at most one hash for each level of the tree, and one more.
-        let proof = List::new(proof.into_iter().map(Fixed).collect()).unwrap_or_default();
+        let proof = List::new(proof.into_iter().map(FixedBytes).collect()).unwrap_or_default();
         let log = self.name.log;
         let command = AnchorCheckpoint { log, head, kid, signature, proof };
         let command = Command::AnchorCheckpoint(command);
@@ -234,7 +234,11 @@ impl Sealer {
         let kept = self.edges.iter().rfind(|edge| edge.size() <= anchor.size);
         let mut edge = kept.cloned().unwrap_or_default();
         self.extend(&mut edge, anchor.size).await?;
-        if Fixed(edge.root()) == anchor.root { Ok(edge) } else { Err(SealError::Contradiction) }
+        if FixedBytes(edge.root()) == anchor.root {
+            Ok(edge)
+        } else {
+            Err(SealError::Contradiction)
+        }
     }
 
     /// Adds the leaves up to a size, page by page.

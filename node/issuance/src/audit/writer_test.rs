@@ -11,12 +11,12 @@ use exequatur_core::{region::RegionNumber, time::UnixTime};
 use exequatur_exchange::seal::ReaderKey;
 use exequatur_ledger::{Mode, Revoke, Target};
 use exequatur_platform::entropy::{NoEntropy, SystemEntropy};
-use exequatur_store::{Append, Lease, OutboxKey, Store, StoreError, verify};
+use exequatur_store::{AppendItem, Lease, OutboxKey, Store, StoreError, verify};
 use futures_util::future::join_all;
 
 use super::{
-    AuditItem, AuditLog, AuditWriter, BATCH_MAX, OutboxRow, PersonalKeys, QUEUE_MAX,
-    RECORD_BYTES_MAX, RecordError, ReplayEntry, Saved, Trouble, WriterStopped,
+    AuditFault, AuditItem, AuditLog, AuditWriter, BATCH_MAX, OutboxRow, PersonalKeys, QUEUE_MAX,
+    RECORD_BYTES_MAX, RecordError, ReplayEntry, SavedRecord, WriterError,
     faulty::{Fault, FaultyStore},
     open_log,
 };
@@ -25,7 +25,7 @@ fn item(n: u32) -> AuditItem {
     AuditItem {
         record: Some(format!(r#"{{"n":{n}}}"#).into_bytes()),
         personal: Some(b"alice".to_vec()),
-        append: Append { recorded_at: UnixTime::from_seconds(1), ..Append::default() },
+        append: AppendItem { recorded_at: UnixTime::from_seconds(1), ..AppendItem::default() },
         login: None,
     }
 }
@@ -203,9 +203,9 @@ async fn a_replay_is_refused_alone() {
         assert_eq!(
             outcomes,
             [
-                Ok(Saved { seq: 0 }),
+                Ok(SavedRecord { seq: 0 }),
                 Err(RecordError::Replayed { key: [1; 32] }),
-                Ok(Saved { seq: 1 })
+                Ok(SavedRecord { seq: 1 })
             ]
         );
         let again = log.record_authorization("token", once(3, 1)).await;
@@ -225,13 +225,13 @@ async fn a_full_database_refuses_at_once_says_why_and_recovers_by_itself() {
     store.expect(vec![Fault::Fails(StoreError::Full); 3]);
     run_with_writer(writer, async {
         assert_eq!(log.record(item(0)).await, Err(RecordError::Full));
-        assert_eq!(log.fault(), Some(Trouble::Store(StoreError::Full)));
+        assert_eq!(log.fault(), Some(AuditFault::Store(StoreError::Full)));
         assert!(log.fault().unwrap().to_string().contains("full"));
         let tried = store.appends();
         assert_eq!(log.record(item(1)).await, Err(RecordError::Full));
         assert_eq!(store.appends(), tried);
         wait_until_healthy(&log).await;
-        assert_eq!(log.record(item(2)).await, Ok(Saved { seq: 0 }));
+        assert_eq!(log.record(item(2)).await, Ok(SavedRecord { seq: 0 }));
         assert_eq!(verify(&*store, None).await.unwrap().head.size, 1);
     })
     .await;
@@ -246,7 +246,7 @@ async fn after_a_save_whose_answer_was_lost_the_log_goes_on_behind_it() {
         assert_eq!(log.record(item(0)).await, Err(RecordError::Unavailable));
         wait_until_healthy(&log).await;
         assert_eq!(log.head().size, 1);
-        assert_eq!(log.record(item(1)).await, Ok(Saved { seq: 1 }));
+        assert_eq!(log.record(item(1)).await, Ok(SavedRecord { seq: 1 }));
         assert_eq!(verify(&*store, None).await.unwrap().head, log.head());
     })
     .await;
@@ -263,9 +263,9 @@ async fn a_database_that_hangs_is_unavailable_within_the_deadline() {
         while log.fault().is_none() {
             assert!(watched.changed().await);
         }
-        assert_eq!(log.fault(), Some(Trouble::Deadline));
+        assert_eq!(log.fault(), Some(AuditFault::Deadline));
         wait_until_healthy(&log).await;
-        assert_eq!(log.record(item(1)).await, Ok(Saved { seq: 0 }));
+        assert_eq!(log.record(item(1)).await, Ok(SavedRecord { seq: 0 }));
     })
     .await;
 }
@@ -280,7 +280,7 @@ async fn a_writer_whose_log_was_taken_over_ends() {
     assert!(ended.unwrap_err().to_string().contains("another process took over this audit log"));
     assert_eq!(log.record(item(1)).await, Err(RecordError::Fenced));
     assert_eq!(store.appends(), 1);
-    assert_eq!(log.fault(), Some(Trouble::Store(StoreError::Fenced)));
+    assert_eq!(log.fault(), Some(AuditFault::Store(StoreError::Fenced)));
 }
 
 #[tokio::test]
@@ -291,9 +291,9 @@ async fn a_disk_that_lost_data_ends_the_writer() {
     store.expect([Fault::Fails(lost.clone())]);
     let (recorded, ended) = tokio::join!(log.record(item(0)), writer.run());
     assert_eq!(recorded, Err(RecordError::Unavailable));
-    assert!(matches!(ended, Err(WriterStopped { .. })), "{ended:?}");
+    assert!(matches!(ended, Err(WriterError { .. })), "{ended:?}");
     assert_eq!(log.record(item(1)).await, Err(RecordError::Unavailable));
-    assert_eq!(log.fault(), Some(Trouble::Store(lost)));
+    assert_eq!(log.fault(), Some(AuditFault::Store(lost)));
 }
 
 #[tokio::test]
@@ -349,7 +349,7 @@ async fn a_writer_that_is_dropped_leaves_whole_records_only() {
             tokio::task::yield_now().await;
         }
         drop(running);
-        assert_eq!(log.fault(), Some(Trouble::Stopped));
+        assert_eq!(log.fault(), Some(AuditFault::Stopped));
         let size = verify(&*store, None).await.unwrap().head.size;
         assert!(size == before || size == before + 20, "{before} {size}");
     }

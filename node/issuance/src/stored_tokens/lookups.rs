@@ -9,7 +9,7 @@ use exequatur_store::{Store, StoreError};
 use tokio::sync::{Semaphore, oneshot};
 
 /// The encrypted data of one lookup, or `None` if there is none.
-type Found = Result<Option<Vec<u8>>, StoreError>;
+type LookupResult = Result<Option<Vec<u8>>, StoreError>;
 
 /// The lookups of one kind of sender. They never use more than one database connection.
 pub(super) struct Lookups {
@@ -21,7 +21,7 @@ pub(super) struct Lookups {
 
 struct Lookup {
     id: [u8; 32],
-    answer: oneshot::Sender<Found>,
+    answer: oneshot::Sender<LookupResult>,
 }
 
 impl Lookups {
@@ -36,7 +36,12 @@ impl Lookups {
     }
 
     /// Returns the data stored under `id`, unless it has expired at `now`.
-    pub(super) async fn find(&self, store: &dyn Store, id: [u8; 32], now: UnixTime) -> Found {
+    pub(super) async fn find(
+        &self,
+        store: &dyn Store,
+        id: [u8; 32],
+        now: UnixTime,
+    ) -> LookupResult {
         // If the request that sent the query for this lookup is cancelled, the lookup keeps its
         // place. Otherwise impatient requests could delay it again and again.
         let mut turn = pin!(self.turn.acquire());
@@ -61,7 +66,7 @@ impl Lookups {
 
     /// Sends a query for `id` and all lookups that wait, and returns the data of `id`. They arrived
     /// at almost the same time, so `now` applies to all of them.
-    async fn query(&self, store: &dyn Store, id: [u8; 32], now: UnixTime) -> Found {
+    async fn query(&self, store: &dyn Store, id: [u8; 32], now: UnixTime) -> LookupResult {
         let mut asked = std::mem::take(&mut *lock(&self.waiting));
         asked.retain(|lookup| !lookup.answer.is_closed());
         let ids = std::iter::once(id).chain(asked.iter().map(|lookup| lookup.id)).collect();
@@ -82,7 +87,7 @@ mod tests {
     use std::sync::Arc;
 
     use exequatur_audit::Frontier;
-    use exequatur_store::{Append, StoredToken};
+    use exequatur_store::{AppendItem, StoredToken};
     use futures_util::{
         FutureExt as _,
         future::{FusedFuture as _, join_all},
@@ -97,7 +102,8 @@ mod tests {
     async fn store() -> Arc<FaultyStore> {
         let store = FaultyStore::new().await;
         let token = |n: u8| StoredToken { id: [n; 32], expires_at: NOW, sealed: vec![n] };
-        let append = Append { stored_tokens: (0..10).map(token).collect(), ..Append::default() };
+        let append =
+            AppendItem { stored_tokens: (0..10).map(token).collect(), ..AppendItem::default() };
         store.append(&Frontier::empty(), vec![append]).await.unwrap();
         store
     }

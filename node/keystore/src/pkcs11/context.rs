@@ -61,7 +61,7 @@ pub(super) struct Module {
 }
 
 /// Permission to call the library, valid until it is dropped.
-pub(super) struct Entered<'a> {
+pub(super) struct LibraryGuard<'a> {
     module: &'a Module,
     life: RwLockReadGuard<'a, u64>,
 }
@@ -79,7 +79,7 @@ pub(super) struct LiveSession {
 pub(super) struct EnteredSession<'a> {
     live: &'a LiveSession,
     session: &'a Session,
-    _entered: Entered<'a>,
+    _entered: LibraryGuard<'a>,
 }
 
 /// A session's access to the slot's objects.
@@ -126,9 +126,9 @@ impl Module {
     }
 
     /// Enters the library. Blocks while the library restarts.
-    pub(super) fn enter(&self) -> Entered<'_> {
+    pub(super) fn enter(&self) -> LibraryGuard<'_> {
         let life = self.life.read().unwrap_or_else(PoisonError::into_inner);
-        Entered { module: self, life }
+        LibraryGuard { module: self, life }
     }
 
     /// Adds the library's requirements to an error message.
@@ -180,7 +180,7 @@ impl Module {
     }
 }
 
-impl Entered<'_> {
+impl LibraryGuard<'_> {
     /// Returns the number of the library's current life.
     pub(super) fn generation(&self) -> u64 {
         *self.life
@@ -213,7 +213,7 @@ impl Entered<'_> {
     }
 }
 
-impl Deref for Entered<'_> {
+impl Deref for LibraryGuard<'_> {
     type Target = Pkcs11;
 
     fn deref(&self) -> &Pkcs11 {

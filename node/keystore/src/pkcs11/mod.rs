@@ -57,7 +57,7 @@ use self::{
     records::SlotRecords,
     secrets::SealedSecrets,
     session_pool::{PoolSettings, SessionPool},
-    signer::{Machinery, Pkcs11Signer, SlotDevice},
+    signer::{Pkcs11Signer, SignerState, SlotDevice},
     slot::OpenSlot,
 };
 use super::{
@@ -107,7 +107,7 @@ pub struct Pkcs11KeyStore {
     region: RegionId,
     secrets: SealedSecrets,
     entropy: Arc<dyn Entropy>,
-    machinery: Arc<Machinery>,
+    machinery: Arc<SignerState>,
     /// The signer of every key that was returned to a caller.
     signers: Mutex<Vec<Arc<Pkcs11Signer>>>,
     keys_in_making: AtomicUsize,
@@ -137,7 +137,7 @@ impl Pkcs11KeyStore {
         let (region, path) = (config.region, config.secrets_file);
         let secrets = SealedSecrets { slot: Arc::clone(&slot), region: region.clone(), path };
         let (made, rejected) = (AtomicU64::new(0), AtomicU64::new(0));
-        let machinery = Arc::new(Machinery { pool, clock, made, rejected });
+        let machinery = Arc::new(SignerState { pool, clock, made, rejected });
         let library = config.module;
         let (signers, keys_in_making) = (Mutex::default(), AtomicUsize::new(0));
         Ok(Self { slot, library, region, secrets, entropy, machinery, signers, keys_in_making })
@@ -391,7 +391,7 @@ impl KeyStore for Pkcs11KeyStore {
     }
 
     fn health(&self) -> KeyStoreHealth {
-        let Machinery { pool, made, rejected, .. } = &*self.machinery;
+        let SignerState { pool, made, rejected, .. } = &*self.machinery;
         KeyStoreHealth {
             available: lock(&self.signers).iter().all(|signer| signer.is_available()),
             workers_hung: pool.workers_hung(),

@@ -43,13 +43,13 @@ pub(super) struct SealedSecrets {
 #[serde(deny_unknown_fields)]
 struct SecretsFile {
     version: u8,
-    secrets: BTreeMap<String, Sealed>,
+    secrets: BTreeMap<String, SealedSecret>,
 }
 
 /// An encrypted secret. Both members are in base64url.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Sealed {
+struct SealedSecret {
     iv: String,
     sealed: String,
 }
@@ -150,10 +150,10 @@ impl SealedSecrets {
         name: &str,
         secret: &Secret32,
         iv: [u8; IV_BYTES],
-    ) -> Result<Sealed, KeyStoreError> {
+    ) -> Result<SealedSecret, KeyStoreError> {
         let sealed = key.seal(session, &self.authenticated(name), iv, secret);
         let sealed = sealed.map_err(|error| self.failed(error))?;
-        Ok(Sealed { iv: base64url(&iv), sealed: base64url(&sealed) })
+        Ok(SealedSecret { iv: base64url(&iv), sealed: base64url(&sealed) })
     }
 
     fn unseal(
@@ -161,7 +161,7 @@ impl SealedSecrets {
         session: &EnteredSession<'_>,
         key: &StoreKey,
         name: &str,
-        sealed: &Sealed,
+        sealed: &SealedSecret,
     ) -> Result<Secret32, KeyStoreError> {
         let iv = from_base64url(&sealed.iv).and_then(|iv| <[u8; IV_BYTES]>::try_from(iv).ok());
         let iv = iv.ok_or_else(|| self.unreadable())?;

@@ -62,10 +62,10 @@ pub(super) struct PoolSettings {
 
 /// A pool of threads that sign. Dropping it stops all workers that are not stuck.
 pub(super) struct SessionPool {
-    shared: Arc<Shared>,
+    shared: Arc<PoolCore>,
 }
 
-struct Shared {
+struct PoolCore {
     device: Arc<dyn Device>,
     clock: Arc<dyn Clock>,
     settings: PoolSettings,
@@ -92,11 +92,11 @@ struct State {
 
 struct Worker {
     /// The worker's calls in the device, or `None` while it waits for work.
-    busy: Option<Busy>,
+    busy: Option<BusyPeriod>,
     abandoned: bool,
 }
 
-struct Busy {
+struct BusyPeriod {
     /// The time at which the worker took the calls.
     since: Duration,
     /// The numbers of the calls. There are none while the worker opens its first session.
@@ -139,7 +139,7 @@ impl SessionPool {
         clock: Arc<dyn Clock>,
         settings: PoolSettings,
     ) -> io::Result<Self> {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(PoolCore {
             device,
             clock,
             settings,
@@ -229,7 +229,7 @@ impl Drop for Answers {
     }
 }
 
-impl Shared {
+impl PoolCore {
     /// Returns whether the queue is filled to the fraction 1/`part`. It is full if it has its
     /// maximum length, or if another call would wait for the deadline.
     fn is_filled(&self, state: &mut State, part: u32) -> bool {
@@ -312,7 +312,7 @@ impl Shared {
             let calls = state.take(self.settings.workers);
             if let (Some(first), Some(last)) = (calls.first(), calls.last()) {
                 let numbers = first.number..last.number.saturating_add(1);
-                let busy = Busy { since: self.clock.monotonic(), calls: numbers };
+                let busy = BusyPeriod { since: self.clock.monotonic(), calls: numbers };
                 if let Some(worker) = state.workers.get_mut(&id) {
                     worker.busy = Some(busy);
                 }
@@ -351,7 +351,7 @@ impl State {
         let Some(worker) = self.workers.get_mut(&id) else { return false };
         worker.abandoned = worker.abandoned && !short;
         let is_needed = !worker.abandoned;
-        if let Some(Busy { since, calls }) = worker.busy.take()
+        if let Some(BusyPeriod { since, calls }) = worker.busy.take()
             && !calls.is_empty()
         {
             self.returns = self.returns.saturating_add(1);
@@ -373,7 +373,7 @@ impl State {
     }
 }
 
-fn start_worker(shared: &Arc<Shared>, state: &mut State) -> io::Result<()> {
+fn start_worker(shared: &Arc<PoolCore>, state: &mut State) -> io::Result<()> {
     let id = state.workers_started;
     let of_worker = Arc::clone(shared);
     // The caller holds the lock on the state, so the entry exists when the worker first looks for
@@ -385,13 +385,13 @@ fn start_worker(shared: &Arc<Shared>, state: &mut State) -> io::Result<()> {
     })?;
     state.workers_started = id.saturating_add(1);
     // Opening the session is also a call to the device, which can hang.
-    let busy = Some(Busy { since: shared.clock.monotonic(), calls: 0..0 });
+    let busy = Some(BusyPeriod { since: shared.clock.monotonic(), calls: 0..0 });
     state.workers.insert(id, Worker { busy, abandoned: false });
     Ok(())
 }
 
 /// Abandons the workers that are stuck and starts new ones.
-fn replace_stuck_workers(shared: &Arc<Shared>) {
+fn replace_stuck_workers(shared: &Arc<PoolCore>) {
     let settings = shared.settings;
     let now = shared.clock.monotonic();
     let mut state = lock(&shared.state);
@@ -414,7 +414,7 @@ fn replace_stuck_workers(shared: &Arc<Shared>) {
 }
 
 /// The main loop of a worker. It handles calls until the pool closes or the worker is replaced.
-fn work(shared: &Shared, id: u64) {
+fn work(shared: &PoolCore, id: u64) {
     let mut connection = shared.device.connect().ok();
     while let Some(calls) = shared.next_calls(id) {
         let mut answers = Answers(Vec::with_capacity(calls.len()));

@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use super::*;
 use crate::{
     Defect, Signer as _,
-    pkcs11::signer::{Machinery, Pkcs11Signer},
+    pkcs11::signer::{Pkcs11Signer, SignerState},
 };
 
 /// A short deadline, because tests with a hanging device wait for it.
@@ -34,7 +34,7 @@ enum Behaviour {
 }
 
 #[derive(Default)]
-struct Double {
+struct FakeDevice {
     script: Mutex<VecDeque<Behaviour>>,
     connections: AtomicUsize,
     calls: AtomicUsize,
@@ -42,16 +42,16 @@ struct Double {
     pair: Option<Ed25519KeyPair>,
 }
 
-struct DoubleConnection(Arc<Double>);
+struct FakeConnection(Arc<FakeDevice>);
 
-impl Device for Arc<Double> {
+impl Device for Arc<FakeDevice> {
     fn connect(&self) -> Result<Box<dyn Connection>, DeviceError> {
         self.connections.fetch_add(1, Ordering::SeqCst);
-        Ok(Box::new(DoubleConnection(Self::clone(self))))
+        Ok(Box::new(FakeConnection(Self::clone(self))))
     }
 }
 
-impl Connection for DoubleConnection {
+impl Connection for FakeConnection {
     fn sign(&mut self, _: &KeyReference, input: &Input) -> Result<Vec<u8>, DeviceError> {
         self.0.calls.fetch_add(1, Ordering::SeqCst);
         let behaviour = self.0.script.lock().unwrap().pop_front();
@@ -72,7 +72,7 @@ impl Connection for DoubleConnection {
     }
 }
 
-impl Double {
+impl FakeDevice {
     fn then_fails(&self, error: DeviceError) {
         self.script.lock().unwrap().push_back(Behaviour::Fail(error));
     }
@@ -96,7 +96,7 @@ fn key(algorithm: Algorithm) -> KeyReference {
 }
 
 /// Returns a pool with one worker.
-fn pool(double: &Arc<Double>, clock: &Arc<HandClock>, deadline: Duration) -> SessionPool {
+fn pool(double: &Arc<FakeDevice>, clock: &Arc<HandClock>, deadline: Duration) -> SessionPool {
     let settings = PoolSettings { workers: 1, deadline };
     let clock: Arc<dyn Clock> = Arc::<HandClock>::clone(clock);
     SessionPool::start(Arc::new(Arc::clone(double)), clock, settings).unwrap()
@@ -131,7 +131,7 @@ fn failed() -> DeviceError {
 
 #[tokio::test]
 async fn a_call_that_failed_once_succeeds_on_a_new_session() {
-    let (double, clock) = (Arc::<Double>::default(), Arc::default());
+    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::default());
     let pool = pool(&double, &clock, NO_DEADLINE);
     for passing in [failed(), DeviceError::KeyAbsent] {
         double.then_fails(passing);
@@ -143,7 +143,7 @@ async fn a_call_that_failed_once_succeeds_on_a_new_session() {
 
 #[tokio::test]
 async fn a_call_that_fails_on_a_new_session_too_is_not_tried_a_third_time() {
-    let (double, clock) = (Arc::<Double>::default(), Arc::default());
+    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::default());
     let pool = pool(&double, &clock, NO_DEADLINE);
     double.then_fails(failed());
     double.then_fails(failed());
@@ -155,7 +155,7 @@ async fn a_call_that_fails_on_a_new_session_too_is_not_tried_a_third_time() {
 
 #[tokio::test]
 async fn what_only_an_operator_can_mend_is_tried_once() {
-    let (double, clock) = (Arc::<Double>::default(), Arc::default());
+    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::default());
     let pool = pool(&double, &clock, NO_DEADLINE);
     for (error, defect) in [
         (DeviceError::PinRefused, Defect::PinRefused),
@@ -171,7 +171,7 @@ async fn what_only_an_operator_can_mend_is_tried_once() {
 
 #[tokio::test]
 async fn a_worker_that_hangs_is_given_up_and_replaced_and_the_pool_does_not_drain() {
-    let (double, clock) = (Arc::<Double>::default(), Arc::<HandClock>::default());
+    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
     let pool = pool(&double, &clock, DEADLINE);
     let mut held = Vec::new();
     for hung in 1..=3 {
@@ -190,7 +190,7 @@ async fn a_worker_that_hangs_is_given_up_and_replaced_and_the_pool_does_not_drai
 
 #[tokio::test]
 async fn a_pause_of_the_whole_machine_is_no_time_in_the_device() {
-    let (double, clock) = (Arc::<Double>::default(), Arc::<HandClock>::default());
+    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
     let all: Arc<dyn Clock> = Arc::<HandClock>::clone(&clock);
     let running = Arc::new(RunningClock::new(all, DEADLINE / 4));
     let settings = PoolSettings { workers: 1, deadline: DEADLINE };
@@ -208,7 +208,7 @@ async fn a_pause_of_the_whole_machine_is_no_time_in_the_device() {
 
 #[tokio::test]
 async fn a_device_that_hangs_for_good_cannot_take_more_than_so_many_threads() {
-    let (double, clock) = (Arc::<Double>::default(), Arc::<HandClock>::default());
+    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
     let pool = pool(&double, &clock, DEADLINE);
     let mut held = Vec::new();
     for _ in 0..=WORKERS_HUNG_MAX {
@@ -234,7 +234,7 @@ async fn a_device_that_hangs_for_good_cannot_take_more_than_so_many_threads() {
 
 #[tokio::test]
 async fn an_abandoned_worker_whose_place_is_taken_goes_when_its_call_returns() {
-    let (double, clock) = (Arc::<Double>::default(), Arc::<HandClock>::default());
+    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
     let pool = pool(&double, &clock, DEADLINE);
     let (is_inside, let_go) = double.then_hangs();
     let mut call = pin!(sign(&pool, b"stuck"));
@@ -253,7 +253,7 @@ async fn an_abandoned_worker_whose_place_is_taken_goes_when_its_call_returns() {
 
 #[tokio::test]
 async fn calls_beyond_the_queue_are_turned_away_at_once_and_the_others_are_served() {
-    let (double, clock) = (Arc::<Double>::default(), Arc::<HandClock>::default());
+    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
     let pool = pool(&double, &clock, NO_DEADLINE);
     let (is_inside, let_go) = double.then_hangs();
     let mut first = pin!(sign(&pool, b"first"));
@@ -274,7 +274,7 @@ async fn calls_beyond_the_queue_are_turned_away_at_once_and_the_others_are_serve
 }
 
 /// Lets the device take `time` for a call.
-async fn takes(double: &Arc<Double>, clock: &HandClock, pool: &SessionPool, time: Duration) {
+async fn takes(double: &Arc<FakeDevice>, clock: &HandClock, pool: &SessionPool, time: Duration) {
     let (is_inside, let_go) = double.then_hangs();
     let mut call = pin!(sign(pool, b"message"));
     started(&mut call).await;
@@ -286,7 +286,7 @@ async fn takes(double: &Arc<Double>, clock: &HandClock, pool: &SessionPool, time
 
 #[tokio::test]
 async fn calls_that_would_wait_for_longer_than_the_deadline_are_refused_at_once() {
-    let (double, clock) = (Arc::<Double>::default(), Arc::<HandClock>::default());
+    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
     let pool = pool(&double, &clock, NO_DEADLINE);
     takes(&double, &clock, &pool, NO_DEADLINE / 4).await;
     let (is_inside, let_go) = double.then_hangs();
@@ -312,7 +312,7 @@ async fn calls_that_would_wait_for_longer_than_the_deadline_are_refused_at_once(
 
 #[tokio::test]
 async fn a_call_that_waits_too_long_for_a_device_that_answers_others_is_no_failure_of_the_device() {
-    let (double, clock) = (Arc::<Double>::default(), Arc::<HandClock>::default());
+    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
     let pool = pool(&double, &clock, DEADLINE);
     let [first, second] = [double.then_hangs(), double.then_hangs()];
     let mut calls = [b"first", b"other", b"third"].map(|text| Box::pin(sign(&pool, text)));
@@ -333,7 +333,7 @@ async fn a_call_that_waits_too_long_for_a_device_that_answers_others_is_no_failu
 
 #[tokio::test]
 async fn calls_that_a_worker_takes_together_are_all_answered() {
-    let (double, clock) = (Arc::<Double>::default(), Arc::<HandClock>::default());
+    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
     let pool = pool(&double, &clock, NO_DEADLINE);
     // Signatures that take less than a millisecond on average are taken together.
     takes(&double, &clock, &pool, Duration::from_millis(1)).await;
@@ -365,7 +365,7 @@ async fn calls_that_a_worker_takes_together_are_all_answered() {
 
 #[tokio::test]
 async fn a_call_whose_caller_went_away_is_not_signed() {
-    let (double, clock) = (Arc::<Double>::default(), Arc::<HandClock>::default());
+    let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
     let pool = pool(&double, &clock, NO_DEADLINE);
     let (is_inside, let_go) = double.then_hangs();
     let mut first = pin!(sign(&pool, b"first"));
@@ -387,10 +387,11 @@ fn ed25519() -> (Ed25519KeyPair, PublicKey) {
 }
 
 /// Returns a signer for this device that expects the public key `public`.
-fn signer(double: &Arc<Double>, clock: &Arc<HandClock>, public: PublicKey) -> Pkcs11Signer {
+fn signer(double: &Arc<FakeDevice>, clock: &Arc<HandClock>, public: PublicKey) -> Pkcs11Signer {
     let pool = pool(double, clock, NO_DEADLINE);
     let clock: Arc<dyn Clock> = Arc::<HandClock>::clone(clock);
-    let machinery = Machinery { pool, clock, made: AtomicU64::new(0), rejected: AtomicU64::new(0) };
+    let machinery =
+        SignerState { pool, clock, made: AtomicU64::new(0), rejected: AtomicU64::new(0) };
     Pkcs11Signer::new(key(Algorithm::EdDsa), public, Arc::new(machinery))
 }
 
@@ -398,7 +399,7 @@ fn signer(double: &Arc<Double>, clock: &Arc<HandClock>, public: PublicKey) -> Pk
 async fn a_signature_of_another_key_is_never_released() {
     let (pair, _) = ed25519();
     let (_, pinned) = ed25519();
-    let double = Arc::new(Double { pair: Some(pair), ..Double::default() });
+    let double = Arc::new(FakeDevice { pair: Some(pair), ..FakeDevice::default() });
     let signer = signer(&double, &Arc::default(), pinned);
     assert_eq!(signer.sign(b"message").await, Err(SignError::Rejected));
 }
@@ -406,7 +407,7 @@ async fn a_signature_of_another_key_is_never_released() {
 #[tokio::test]
 async fn a_load_that_the_device_cannot_carry_does_not_open_the_breaker() {
     let (pair, public) = ed25519();
-    let double = Arc::new(Double { pair: Some(pair), ..Double::default() });
+    let double = Arc::new(FakeDevice { pair: Some(pair), ..FakeDevice::default() });
     let signer = signer(&double, &Arc::default(), public);
     let (is_inside, let_go) = double.then_hangs();
     let mut calls: Vec<_> = (0..=QUEUE_CALLS_MAX).map(|_| signer.sign(b"message")).collect();
@@ -431,7 +432,7 @@ async fn a_load_that_the_device_cannot_carry_does_not_open_the_breaker() {
 #[tokio::test]
 async fn a_device_that_fails_again_and_again_is_left_alone_and_found_again() {
     let (pair, public) = ed25519();
-    let double = Arc::new(Double { pair: Some(pair), ..Double::default() });
+    let double = Arc::new(FakeDevice { pair: Some(pair), ..FakeDevice::default() });
     let clock = Arc::default();
     let signer = signer(&double, &clock, public.clone());
     for _ in 0..5 {

@@ -17,7 +17,7 @@ use exequatur_platform::clock::Clock;
 use exequatur_verify::jose::{Algorithm, KeyId, PublicKey, sha256};
 
 use super::{
-    super::{Outage, SignError, Signer, Signing},
+    super::{Outage, SignError, SignFuture, Signer},
     breaker::Breaker,
     context::{Access, LiveSession},
     device::{Connection, Device, DeviceError, Input, KeyReference},
@@ -27,7 +27,7 @@ use super::{
 };
 
 /// The state that all signers of a key store share.
-pub(super) struct Machinery {
+pub(super) struct SignerState {
     pub(super) pool: SessionPool,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) made: AtomicU64,
@@ -40,11 +40,15 @@ pub(super) struct Pkcs11Signer {
     key_id: KeyId,
     public_key: PublicKey,
     breaker: Breaker,
-    machinery: Arc<Machinery>,
+    machinery: Arc<SignerState>,
 }
 
 impl Pkcs11Signer {
-    pub(super) fn new(key: KeyReference, public_key: PublicKey, machinery: Arc<Machinery>) -> Self {
+    pub(super) fn new(
+        key: KeyReference,
+        public_key: PublicKey,
+        machinery: Arc<SignerState>,
+    ) -> Self {
         let key_id = public_key.thumbprint();
         Self { key: Arc::new(key), key_id, public_key, breaker: Breaker::default(), machinery }
     }
@@ -60,7 +64,7 @@ impl Pkcs11Signer {
     }
 
     async fn sign_guarded(&self, message: &[u8]) -> Result<Vec<u8>, SignError> {
-        let Machinery { pool, clock, made, .. } = &*self.machinery;
+        let SignerState { pool, clock, made, .. } = &*self.machinery;
         if !self.breaker.admits(clock.monotonic()) {
             return Err(SignError::Unavailable(Outage::BreakerOpen));
         }
@@ -110,7 +114,7 @@ impl Signer for Pkcs11Signer {
         &self.public_key
     }
 
-    fn sign<'a>(&'a self, message: &'a [u8]) -> Signing<'a> {
+    fn sign<'a>(&'a self, message: &'a [u8]) -> SignFuture<'a> {
         Box::pin(self.sign_guarded(message))
     }
 

@@ -17,7 +17,7 @@ use exequatur_platform::{clock::Clock, sync::lock};
 
 use super::{
     Pkcs11OpenError,
-    context::{Access, Entered, LiveSession, Module},
+    context::{Access, LibraryGuard, LiveSession, Module},
     device::DeviceError,
     login::{Login, read_pin},
 };
@@ -183,13 +183,13 @@ impl OpenSlot {
         Ok(entered.get_mechanism_list(self.number(&entered)?)?)
     }
 
-    fn token(&self, entered: &Entered<'_>) -> Result<Token, DeviceError> {
+    fn token(&self, entered: &LibraryGuard<'_>) -> Result<Token, DeviceError> {
         entered.token(self.number(entered)?)
     }
 
     fn logged_in(
         &self,
-        entered: &Entered<'_>,
+        entered: &LibraryGuard<'_>,
         token: &Token,
         access: Access,
     ) -> Result<LiveSession, DeviceError> {
@@ -208,7 +208,7 @@ impl OpenSlot {
     }
 
     /// Returns the slot's number in the current life of the library.
-    fn number(&self, entered: &Entered<'_>) -> Result<Slot, DeviceError> {
+    fn number(&self, entered: &LibraryGuard<'_>) -> Result<Slot, DeviceError> {
         let mut found = lock(&self.found);
         if found.0 != entered.generation() {
             let slot = search(&self.module, entered, &self.name);
@@ -269,7 +269,7 @@ impl Restarts {
 /// Returns the only slot with this name, and its token.
 fn search(
     module: &Module,
-    entered: &Entered<'_>,
+    entered: &LibraryGuard<'_>,
     name: &SlotName,
 ) -> Result<(Slot, Token), Pkcs11OpenError> {
     let slots = entered.get_slots_with_token().map_err(|error| module.failed(error))?;

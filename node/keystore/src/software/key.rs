@@ -155,9 +155,9 @@ mod tests {
     use super::*;
 
     /// Returns the same bytes each time.
-    struct Repeating(u8);
+    struct RepeatingEntropy(u8);
 
-    impl Entropy for Repeating {
+    impl Entropy for RepeatingEntropy {
         fn fill(&self, bytes: &mut [u8]) -> Result<(), EntropyError> {
             bytes.fill(self.0);
             Ok(())
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn the_same_random_bytes_lead_to_the_same_key_of_an_elliptic_curve() {
         let public = |algorithm, byte| {
-            let key = PrivateKey::draw(algorithm, &Repeating(byte)).unwrap();
+            let key = PrivateKey::draw(algorithm, &RepeatingEntropy(byte)).unwrap();
             let again = PrivateKey::from_pkcs8(algorithm, &key.to_pkcs8().unwrap()).unwrap();
             let public = key.public_key().unwrap();
             let signature = again.sign(&SystemRandom::new(), b"message").unwrap();
@@ -180,7 +180,7 @@ mod tests {
         }
         assert_ne!(public(Algorithm::Rs256, 1), public(Algorithm::Rs256, 1));
         // The number is above the order of the curve.
-        assert!(PrivateKey::draw(Algorithm::Es256, &Repeating(0xff)).is_none());
+        assert!(PrivateKey::draw(Algorithm::Es256, &RepeatingEntropy(0xff)).is_none());
     }
 
     #[test]

@@ -4,25 +4,25 @@ use std::{io, sync::Mutex};
 
 use exequatur_cluster::{
     consensus::AnchorSink,
-    identity::{AnchorChange, Anchors, DirectoryFacts, DirectoryState, StartRefused},
+    identity::{AnchorChange, Anchors, DirectoryFacts, DirectoryState, StartRefusal},
 };
 use exequatur_ledger::{LogId, Vote};
 use exequatur_platform::sync::lock;
 
 /// The anchors, and the values that were last written to them.
 #[derive(Debug)]
-pub(super) struct Remembering {
+pub(super) struct AnchorCache {
     anchors: Anchors,
     facts: Mutex<DirectoryFacts>,
 }
 
-impl Remembering {
+impl AnchorCache {
     pub(super) const fn new(anchors: Anchors, facts: DirectoryFacts) -> Self {
         Self { anchors, facts: Mutex::new(facts) }
     }
 
     /// Compares the directory with the anchors.
-    pub(super) fn examine(&self, found: &DirectoryFacts) -> Result<(), StartRefused> {
+    pub(super) fn examine(&self, found: &DirectoryFacts) -> Result<(), StartRefusal> {
         self.anchors.examine(&DirectoryState::Present(*found))
     }
 
@@ -44,7 +44,7 @@ impl Remembering {
     }
 }
 
-impl AnchorSink for Remembering {
+impl AnchorSink for AnchorCache {
     fn vote(&self, vote: &Vote) -> io::Result<()> {
         self.change(AnchorChange::Vote, |facts| facts.vote = Some(*vote))
     }

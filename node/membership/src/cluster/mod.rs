@@ -11,7 +11,7 @@ mod start;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use exequatur_cluster::{
-    consensus::{Consensus, FaultSignal, OlderThanLedger, Task, control::RECOVER_ADVICE},
+    consensus::{Consensus, FaultSignal, OutdatedProgram, Task, control::RECOVER_ADVICE},
     peer::{PeerServer, limits::PeerLimits},
 };
 use exequatur_core::time::Ttl;
@@ -22,7 +22,7 @@ use exequatur_platform::{
     telemetry::{health::Condition, metrics::Metrics},
 };
 use exequatur_policy::region_policy::RegionPolicy;
-use exequatur_revocation::{Diverged, Prober, ViewAge};
+use exequatur_revocation::{Divergence, Prober, ViewAge};
 use futures_util::FutureExt as _;
 use tokio::{
     runtime::{Handle, Runtime},
@@ -31,13 +31,13 @@ use tokio::{
 };
 
 use self::{
-    anchor::Remembering,
+    anchor::AnchorCache,
     next_epoch::EpochWatch,
-    start::{Assembled, assemble},
+    start::{ClusterComponents, assemble},
 };
 use crate::{
     cluster_error::{ClusterError, ClusterFault, Restart},
-    configured::Configured,
+    configured::LoadedConfig,
     machine::MemberMachine,
     policy_activation::PolicyActivation,
     registry::Registry,
@@ -68,8 +68,8 @@ pub struct ClusterPart {
     parts: JoinSet<&'static str>,
     stop: watch::Sender<bool>,
     fault: FaultSignal,
-    older: watch::Receiver<Option<OlderThanLedger>>,
-    diverged: watch::Receiver<Option<Diverged>>,
+    older: watch::Receiver<Option<OutdatedProgram>>,
+    diverged: watch::Receiver<Option<Divergence>>,
     /// A signal that the node must be restarted.
     pub restart: watch::Receiver<Option<Restart>>,
     /// The age of the revocation view, which the leader confirms; `None` if this node is the only
@@ -95,7 +95,7 @@ impl ClusterPart {
     /// Starts consensus, and listens for connections of other nodes if the region has
     /// `listen.peer`. `database_has_clock` is true if the database is on a server.
     pub async fn start<M: MemberMachine>(
-        configured: &Configured,
+        configured: &LoadedConfig,
         keys: &Arc<dyn KeyStore>,
         machine: &Arc<M>,
         metrics: &Arc<Metrics>,
@@ -145,13 +145,13 @@ impl ClusterPart {
     }
 
     fn run<M: MemberMachine>(
-        assembled: Assembled<M::Acceptor>,
+        assembled: ClusterComponents<M::Acceptor>,
         port: Option<PeerPort<M::Listener>>,
         runtime: Option<Runtime>,
         seams: &Seams,
         metrics: &Arc<Metrics>,
     ) -> Self {
-        let Assembled {
+        let ClusterComponents {
             running,
             greeter,
             acceptor,
@@ -351,7 +351,7 @@ fn spawn_tasks(
 
 /// Keeps the anchors up to date with the position of the Raft log, and reports those that fall
 /// behind. Never returns.
-async fn keep_anchor(consensus: Arc<Consensus>, anchors: Arc<Remembering>) {
+async fn keep_anchor(consensus: Arc<Consensus>, anchors: Arc<AnchorCache>) {
     match consensus.keep_anchor(|| anchors.lagging_anchor()).await {}
 }
 

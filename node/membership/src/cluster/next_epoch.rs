@@ -8,7 +8,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use exequatur_cluster::{
-    consensus::{Consensus, FaultSignal, LogStore, OpenLogError, Opened},
+    consensus::{Consensus, FaultSignal, LogStore, OpenLogError, OpenedLog},
     identity::{ClusterDirectory, DirectoryFacts, EpochDocument, Pin, build},
     peer::{
         Dialer, Greeter, LocalPeerState, Observations, limits::PeerLimits, transport::PeerConnector,
@@ -19,12 +19,12 @@ use exequatur_keystore::KeyStore;
 use exequatur_ledger::{
     IdentityKey, LogState,
     membership::{
-        EpochNotice, FollowRefused, FollowerFacts, Greeting, LEADERLESS_MIN, LEVELS, Losses,
-        NodeId, PeerStatus, voters::all_voters,
+        EpochNotice, FollowError, FollowerFacts, Greeting, LEADERLESS_MIN, LEVELS, Losses, NodeId,
+        PeerStatus, voters::all_voters,
     },
 };
 use exequatur_platform::{
-    blocking::{self, Blocking},
+    blocking::{self, BlockingExecutor},
     clock::every,
     error_chain::with_causes,
     telemetry::metrics::Metrics,
@@ -37,14 +37,14 @@ use tokio::{
 };
 
 use super::{
-    anchor::Remembering,
+    anchor::AnchorCache,
     local_peer_state::LocalKey,
     recover::send_again,
     start::{credential_files, facts, log_parts, peer_directory},
 };
 use crate::{
     cluster_error::{ClusterError, Restart},
-    configured::Configured,
+    configured::LoadedConfig,
     identity::{Membership, OpenIdentity, open_identity_with},
     machine::{MemberMachine, PeerLinks},
     registry::{addresses, registrations},
@@ -60,7 +60,7 @@ const PART: &str = "epoch";
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The place of a node in its federation, from which it may follow into another epoch.
-pub(super) struct Following {
+pub(super) struct EpochFollower {
     pub(super) directory: ClusterDirectory,
     pub(super) pin: Pin,
     identities: BTreeMap<RegionNumber, IdentityKey>,
@@ -70,13 +70,13 @@ pub(super) struct Following {
 pub(super) struct EpochWatch {
     pub(super) consensus: Arc<Consensus>,
     pub(super) observations: Arc<Observations>,
-    pub(super) following: Following,
+    pub(super) following: EpochFollower,
     pub(super) restarts: watch::Sender<Option<Restart>>,
     /// Runs the access to files, which must not delay the heartbeats of Raft.
-    pub(super) blocking: Arc<dyn Blocking>,
+    pub(super) blocking: Arc<dyn BlockingExecutor>,
 }
 
-impl Following {
+impl EpochFollower {
     pub(super) fn new(
         directory: ClusterDirectory,
         pin: Pin,
@@ -106,7 +106,7 @@ impl EpochWatch {
     pub(super) async fn run(self) {
         let mut look = every(LOOK_INTERVAL);
         let (mut led, mut saved) = (Instant::now(), self.observations.losses());
-        let mut refusals: Vec<FollowRefused> = Vec::new();
+        let mut refusals: Vec<FollowError> = Vec::new();
         loop {
             look.tick().await;
             self.save_losses(&mut saved).await;
@@ -173,10 +173,10 @@ impl EpochWatch {
 
     /// Returns the sentence about an epoch that the node does not join. There is none if the notice
     /// is old, or if the node only waits.
-    async fn problem(&self, refused: &FollowRefused) -> Option<String> {
+    async fn problem(&self, refused: &FollowError) -> Option<String> {
         match refused {
-            FollowRefused::NotLater { .. } | FollowRefused::HasLeader { .. } => None,
-            FollowRefused::HasMore { its, .. } => {
+            FollowError::NotLater { .. } | FollowError::HasLeader { .. } => None,
+            FollowError::HasMore { its, .. } => {
                 let (consensus, its) = (Arc::clone(&self.consensus), *its);
                 let reading = self.on_disk(move || consensus.revocations_after(its));
                 let (Ok(missing) | Err(missing)) = reading.await;
@@ -185,10 +185,10 @@ impl EpochWatch {
                      new epoch what must stay revoked, then let this node join as a new node"
                 ))
             }
-            FollowRefused::Signature { .. }
-            | FollowRefused::OtherHistory { .. }
-            | FollowRefused::OtherCandidate { .. }
-            | FollowRefused::Votes { .. } => Some(refused.to_string()),
+            FollowError::Signature { .. }
+            | FollowError::OtherHistory { .. }
+            | FollowError::OtherCandidate { .. }
+            | FollowError::Votes { .. } => Some(refused.to_string()),
         }
     }
 
@@ -214,7 +214,7 @@ impl EpochWatch {
 /// # Errors
 /// A file cannot be read or written. A later start tries again.
 pub async fn follow_epoch<M: MemberMachine>(
-    configured: &Configured,
+    configured: &LoadedConfig,
     keys: &Arc<dyn KeyStore>,
     machine: &Arc<M>,
     metrics: &Arc<Metrics>,
@@ -225,19 +225,19 @@ pub async fn follow_epoch<M: MemberMachine>(
     let (given, decided) = (directory.ballot()?, directory.next_epoch()?);
     let Some(pin) = pin.filter(|_| given.is_some() || decided.is_some()) else { return Ok(()) };
     let unstarted = facts(&node, &pin, None);
-    let remembering = Arc::new(Remembering::new(anchors, unstarted));
+    let remembering = Arc::new(AnchorCache::new(anchors, unstarted));
     let (data, fault) = (Arc::new(machine.disk(directory.path())), FaultSignal::default());
     // The log stays open, so that no other process changes it.
     let opened = LogStore::open(log_parts(machine, &data, &remembering, &fault)?);
     let (_log, found) = match opened {
-        Ok(Opened { store, facts: found }) => (Some(store), facts(&node, &pin, Some(found))),
+        Ok(OpenedLog { store, facts: found }) => (Some(store), facts(&node, &pin, Some(found))),
         // The node has never started.
         Err(OpenLogError::Missing { .. }) => (None, unstarted),
         Err(error) => return Err(error.into()),
     };
     remembering.examine(&found)?;
     let federation = membership.federation();
-    let following = Following::new(directory, pin, federation);
+    let following = EpochFollower::new(directory, pin, federation);
     let may_follow = |notice: &EpochNotice| {
         let facts = following.facts(notice);
         FollowerFacts { last: found.last, given: given.as_ref(), ..facts }.may_follow(notice)
@@ -271,13 +271,13 @@ pub async fn follow_epoch<M: MemberMachine>(
 
 /// Creates the directory of the next epoch, with an empty log, and puts it in place of the old one.
 async fn enter_next_epoch<M: MemberMachine>(
-    configured: &Configured,
+    configured: &LoadedConfig,
     machine: &M,
-    following: &Following,
+    following: &EpochFollower,
     found: &DirectoryFacts,
     notice: &EpochNotice,
 ) -> Result<(), ClusterError> {
-    let Following { directory, pin, .. } = following;
+    let EpochFollower { directory, pin, .. } = following;
     let start = &notice.start;
     let (begins, kept) = (EpochDocument::Notice(notice), stored_policies::KEPT);
     let next =
@@ -324,12 +324,12 @@ async fn ask<C: PeerConnector, A>(
     own: Greeting,
     key: Arc<LocalKey>,
     to: NodeId,
-    may_follow: impl Fn(&EpochNotice) -> Result<(), FollowRefused>,
+    may_follow: impl Fn(&EpochNotice) -> Result<(), FollowError>,
 ) -> Result<EpochNotice, ClusterError> {
     tracing::warn!(%to, "this node has yielded: waiting until that node founds the next epoch");
     let PeerLinks { connector, credential_refresh, .. } = links;
     let (observations, limits) = (Arc::new(Observations::default()), PeerLimits::default());
-    let local_peer_state = Arc::new(Outside(own));
+    let local_peer_state = Arc::new(OutsiderState(own));
     let greeter = Greeter { local_peer_state, key, observations: Arc::clone(&observations) };
     let greeter = Arc::new(greeter);
     let dialer = &Dialer { connector, greeter, limits };
@@ -364,9 +364,9 @@ async fn ask<C: PeerConnector, A>(
 }
 
 /// A node that takes part in no epoch. It accepts no other node.
-struct Outside(Greeting);
+struct OutsiderState(Greeting);
 
-impl LocalPeerState for Outside {
+impl LocalPeerState for OutsiderState {
     fn greeting(&self, to: NodeId) -> Greeting {
         Greeting { to, ..self.0 }
     }

@@ -10,21 +10,21 @@ use std::{
 };
 
 use exequatur_cluster::{
-    consensus::{FaultSignal, LogStore, OpenLogError, Opened, Snapshots},
+    consensus::{FaultSignal, LogStore, OpenLogError, OpenedLog, Snapshots},
     identity::{
         AnchorChange, ClusterDirectory, DirectoryError, DirectoryFacts, EpochDocument,
         FoundingError, LedgerSignError, NodeKey, make_ticket, sign_command, sign_for_ledger,
     },
     peer::{NodeEntry, limits::PeerLimits, transport::PeerConnector as _},
 };
-use exequatur_core::fixed::{Digest, Fixed, List, TooMany};
+use exequatur_core::fixed::{CapacityError, Digest, FixedBytes, List};
 use exequatur_keystore::Signer;
 use exequatur_ledger::{
     Command, Header, IdentityKey, Ledger, LedgerId, LogId, LogState, Member, Membership as Voters,
     RecoveryFault, SnapshotHead,
     membership::{
-        Ballot, EpochNotice, EpochStart, Mandate, NodeDescription, NodeId, RecoveryFacts, Yielding,
-        thumbprint,
+        Ballot, BallotContent, EpochNotice, EpochStart, Mandate, NodeDescription, NodeId,
+        RecoveryFacts, thumbprint,
     },
 };
 use exequatur_platform::{clock::within, telemetry::metrics::Metrics};
@@ -32,12 +32,12 @@ use exequatur_verify::jose::sha256;
 use futures_util::future::join_all;
 
 use super::{
-    anchor::Remembering,
+    anchor::AnchorCache,
     start::{credential_files, facts, log_parts, open_state, peer_directory},
 };
 use crate::{
     cluster_error::ClusterError,
-    configured::{Configured, location, log_binding},
+    configured::{LoadedConfig, location, log_binding},
     identity::{IdentityError, Membership, OpenIdentity, open_identity_with},
     machine::MemberMachine,
     stored_policies,
@@ -47,12 +47,12 @@ use crate::{
 /// process can open them.
 pub struct Survivor<'c, M> {
     machine: &'c M,
-    configured: &'c Configured,
+    configured: &'c LoadedConfig,
     directory: ClusterDirectory,
     description: NodeDescription,
     signer: Arc<dyn Signer>,
     key: NodeKey,
-    remembering: Arc<Remembering>,
+    remembering: Arc<AnchorCache>,
     store: LogStore,
     /// The facts about the directory that are compared with the anchor.
     facts: DirectoryFacts,
@@ -97,8 +97,8 @@ pub enum RecoverError {
     Write(#[source] io::Error),
 }
 
-impl From<TooMany> for RecoverError {
-    fn from(error: TooMany) -> Self {
+impl From<CapacityError> for RecoverError {
+    fn from(error: CapacityError) -> Self {
         Self::Fault(error.into())
     }
 }
@@ -108,7 +108,7 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
     ///
     /// # Errors
     /// The node is running, or its data is damaged or was rolled back.
-    pub fn open(machine: &'c M, configured: &'c Configured) -> Result<Self, RecoverError> {
+    pub fn open(machine: &'c M, configured: &'c LoadedConfig) -> Result<Self, RecoverError> {
         let keys = machine
             .open_keys(configured)
             .map_err(|error| refused(IdentityError::KeyStore(error.into())))?;
@@ -120,12 +120,12 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
 
         let fault = FaultSignal::default();
         let data = Arc::new(machine.disk(directory.path()));
-        let remembering = Arc::new(Remembering::new(anchors, facts(&node, &pin, None)));
+        let remembering = Arc::new(AnchorCache::new(anchors, facts(&node, &pin, None)));
         let opened = LogStore::open(log_parts(machine, &data, &remembering, &fault)?);
         if let Err(OpenLogError::Missing { .. }) = opened {
             return Err(RecoveryFault::NotBegun.into());
         }
-        let Opened { store, facts: found } = opened.map_err(ClusterError::LogOpen)?;
+        let OpenedLog { store, facts: found } = opened.map_err(ClusterError::LogOpen)?;
         let facts = facts(&node, &pin, Some(found));
         remembering.examine(&facts).map_err(ClusterError::Refused)?;
         let (_, state) = open_state(machine, data, &store, pin.genesis, &fault)?;
@@ -210,7 +210,7 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
     ///
     /// # Errors
     /// The ballot cannot be created or written. In that case, the node has not yielded.
-    pub fn yield_epoch(&self, yielding: Yielding) -> Result<PathBuf, RecoverError> {
+    pub fn yield_epoch(&self, yielding: BallotContent) -> Result<PathBuf, RecoverError> {
         if self.given.is_none() {
             // This counts as a start, so that the anchor rejects a copy of the directory without
             // the ballot.
@@ -244,7 +244,7 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
         let start = EpochStart {
             cluster,
             epoch,
-            genesis: Fixed(sha256(&genesis.seal())),
+            genesis: FixedBytes(sha256(&genesis.seal())),
             previous: self.ledger.genesis(),
             last: self.last,
             committed,
@@ -294,13 +294,13 @@ impl<'c, M: MemberMachine> Survivor<'c, M> {
 /// Sends the region's revocations to the federation again, except those up to entry `committed`.
 /// They are in the ledger, and may have been lifted since.
 pub(super) async fn send_again<M: MemberMachine>(
-    configured: &Configured,
+    configured: &LoadedConfig,
     machine: &M,
     node: NodeId,
     epoch: u32,
     committed: u64,
 ) -> Result<(), ClusterError> {
-    let Configured { compiled, directory, .. } = configured;
+    let LoadedConfig { compiled, directory, .. } = configured;
     let binding = log_binding(&compiled.policy.region, node);
     let location = location(&compiled.settings, directory);
     let store = machine.open_database(&location, &binding).await;

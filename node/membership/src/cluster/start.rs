@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, path::Path, sync::Arc};
 use exequatur_cluster::{
     consensus::{
         ConsensusParts, FaultSignal, FederationMap, Gossip, LogDisk as _, LogParts, LogStore,
-        Network, OpenLogError, Opened, RaftId, RaftMember, Running, SharedLedger, Snapshots,
-        StateMachine, StateMachineParts, Task, start,
+        Network, OpenLogError, OpenedLog, RaftId, RaftMember, RunningConsensus, SharedLedger,
+        Snapshots, StateMachine, StateMachineParts, Task, start,
     },
     identity::{
         AnchorChange, Anchors, ClusterDirectory, DirectoryFacts, NodeIdentity, Pin, make_ticket,
@@ -24,20 +24,20 @@ use exequatur_keystore::{KeyStore, Signer};
 use exequatur_ledger::{
     Batch, Bearer, Command, Member, Proposal,
     membership::{
-        EpochNotice, HasYielded, Losses, NodeDescription, NodeId, NodeTicket, thumbprint,
+        EpochNotice, Losses, NodeDescription, NodeId, NodeTicket, YieldedError, thumbprint,
     },
 };
 use exequatur_platform::{net::certificate::PairFiles, telemetry::metrics::Metrics};
 use exequatur_policy::config::FederationSettings;
 
 use super::{
-    anchor::Remembering,
+    anchor::AnchorCache,
     local_peer_state::{LocalKey, NodePeerState},
-    next_epoch::Following,
+    next_epoch::EpochFollower,
 };
 use crate::{
     cluster_error::ClusterError,
-    configured::{Configured, resolve},
+    configured::{LoadedConfig, resolve},
     identity::{IdentityError, Membership, OpenIdentity, open_identity_with},
     machine::{MemberMachine, PeerLinks},
     policy_activation::Policies,
@@ -45,16 +45,16 @@ use crate::{
 };
 
 /// The parts that are opened before any task starts.
-pub(super) struct Assembled<A> {
-    pub(super) running: Running,
+pub(super) struct ClusterComponents<A> {
+    pub(super) running: RunningConsensus,
     pub(super) greeter: Arc<Greeter>,
     /// Secures connections from other nodes; `None` if there are none.
     pub(super) acceptor: Option<A>,
     pub(super) credentials: Task,
     pub(super) fault: FaultSignal,
     pub(super) policies: Policies,
-    pub(super) following: Following,
-    pub(super) anchors: Arc<Remembering>,
+    pub(super) following: EpochFollower,
+    pub(super) anchors: Arc<AnchorCache>,
     pub(super) registry: Arc<Registry>,
 }
 
@@ -68,17 +68,17 @@ struct Place {
 
 /// Opens all parts and starts consensus on the current runtime.
 pub(super) async fn assemble<M: MemberMachine>(
-    configured: Configured,
+    configured: LoadedConfig,
     keys: Arc<dyn KeyStore>,
     machine: Arc<M>,
     metrics: Arc<Metrics>,
-) -> Result<Assembled<M::Acceptor>, ClusterError> {
+) -> Result<ClusterComponents<M::Acceptor>, ClusterError> {
     let clock = &machine.seams().clock;
     let membership = Membership::from_config(&configured)?;
     let federation = membership.federation();
     let identity = open_identity_with(&membership, keys.as_ref())?;
     if let Some(ballot) = identity.directory.ballot()? {
-        return Err(HasYielded::by(&ballot).into());
+        return Err(YieldedError::by(&ballot).into());
     }
     let place = place(&membership, &identity)?;
     let registry = Arc::new(Registry::new(&configured, &identity, &place.pin, clock));
@@ -127,14 +127,14 @@ pub(super) async fn assemble<M: MemberMachine>(
         place: registry.place(),
     })
     .await?;
-    Ok(Assembled {
+    Ok(ClusterComponents {
         running,
         greeter,
         acceptor,
         credentials,
         fault,
         policies,
-        following: Following::new(directory, place.pin, federation),
+        following: EpochFollower::new(directory, place.pin, federation),
         anchors,
         registry,
     })
@@ -177,7 +177,7 @@ struct Disk {
     snapshots: Snapshots,
     state: StateMachine,
     starts: u64,
-    anchors: Arc<Remembering>,
+    anchors: Arc<AnchorCache>,
 }
 
 /// Opens the log, compares it with the anchors, counts the start, and loads the state.
@@ -191,7 +191,7 @@ fn open_disk<M: MemberMachine>(
 ) -> Result<Disk, ClusterError> {
     let data = Arc::new(machine.disk(directory));
     let unstarted = facts(node, &place.pin, None);
-    let remembering = Arc::new(Remembering::new(anchors, unstarted));
+    let remembering = Arc::new(AnchorCache::new(anchors, unstarted));
     let parts = log_parts(machine, &data, &remembering, fault)?;
     let opened = match LogStore::open(parts.clone()) {
         Err(OpenLogError::Missing { .. }) => {
@@ -211,7 +211,7 @@ fn open_disk<M: MemberMachine>(
         }
         opened => opened?,
     };
-    let Opened { store, facts: found, .. } = opened;
+    let OpenedLog { store, facts: found, .. } = opened;
     let present = facts(node, &place.pin, Some(found));
     remembering.examine(&present)?;
     store.pin_genesis(place.pin.genesis).map_err(ClusterError::Log)?;
@@ -228,14 +228,14 @@ fn open_disk<M: MemberMachine>(
 pub(super) fn log_parts<M: MemberMachine>(
     machine: &M,
     data: &Arc<M::Disk>,
-    remembering: &Arc<Remembering>,
+    remembering: &Arc<AnchorCache>,
     fault: &FaultSignal,
 ) -> Result<LogParts, ClusterError> {
     Ok(LogParts {
         disk: Arc::<M::Disk>::clone(data),
         executor: machine.disk_worker("raft-log").map_err(ClusterError::Thread)?,
         reads: machine.disk_worker("raft-reads").map_err(ClusterError::Thread)?,
-        anchor: Arc::<Remembering>::clone(remembering),
+        anchor: Arc::<AnchorCache>::clone(remembering),
         fault: fault.clone(),
     })
 }
@@ -337,7 +337,7 @@ pub(super) fn facts(
 /// Returns the sources of the credentials for connections with other nodes, or `None` if the node
 /// has no such connections. Files win over the identity keys of the regions.
 pub(super) fn credential_files(
-    configured: &Configured,
+    configured: &LoadedConfig,
     federation: &FederationSettings,
     node: NodeId,
     signer: &Arc<dyn Signer>,

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{
     super::{
-        CallError, Cause, Done,
+        ActionReceipt, CallError, Cause,
         action::Order,
         worker::{AdminWorker, Job},
     },
@@ -151,7 +151,7 @@ async fn one_request_id_is_carried_out_once() {
     let request = id();
     lab.cluster.fail(ControlError::NoQuorum);
     assert_eq!(expect_failure(client.drain(request).await).0, Cause::NoQuorum);
-    assert_eq!(client.drain(request).await, Ok(Done { repeated: false }));
+    assert_eq!(client.drain(request).await, Ok(ActionReceipt { repeated: false }));
     assert_eq!(lab.cluster.asked().len(), 3);
 }
 
@@ -175,7 +175,7 @@ async fn what_was_begun_ends_and_is_recorded_also_without_the_operator() {
         lab.cluster.open_gate(1);
     };
     let (again, ()) = tokio::join!(again, open);
-    assert_eq!(again, Ok(Done { repeated: true }));
+    assert_eq!(again, Ok(ActionReceipt { repeated: true }));
     assert_eq!(lab.cluster.asked(), ["transfer_leader Some(0000000000000002)"]);
     let records = lab.records().await;
     assert_eq!((records.len(), &records[1]["outcome"]), (2, &json!("done")));
@@ -218,7 +218,7 @@ async fn a_revert_of_the_rules_does_not_wait_for_another_action() {
         lab.cluster.open_gate(2);
     };
     let (drained, reverted, ()) = tokio::join!(client.drain(id()), reverting, open);
-    let done = Ok(Done { repeated: false });
+    let done = Ok(ActionReceipt { repeated: false });
     assert_eq!((&drained, &reverted), (&done, &done));
 }
 
@@ -253,7 +253,7 @@ async fn a_stopping_service_finishes_running_actions() {
         cluster.open_gate(1);
     };
     let (outcome, ()) = tokio::join!(client.drain(id()), stop);
-    assert_eq!(outcome, Ok(Done { repeated: false }));
+    assert_eq!(outcome, Ok(ActionReceipt { repeated: false }));
     drop(client);
     assert_eq!(lab.ended().await.cut, 0);
     assert!(!lab.path("admin.sock").exists());

@@ -8,12 +8,12 @@ use std::{
 };
 
 use exequatur_cluster::consensus::control::{
-    Acting, AuditLogStatus, Cluster, ClusterStatus, ControlError, DrillStatus, KeyStatus,
+    ActionFuture, AuditLogStatus, Cluster, ClusterStatus, ControlError, DrillStatus, KeyStatus,
     NodeState, NodeStatus, RegionChange, RegionStatus, StandInStatus, TableStatus, ViewState,
     ViewStatus, VoterCheck,
 };
 use exequatur_core::{
-    fixed::{Digest, Fixed},
+    fixed::{Digest, FixedBytes},
     region::{RegionId, RegionNumber},
     time::UnixTime,
 };
@@ -23,7 +23,9 @@ use exequatur_ledger::{
     Proposal, Revoke, StatusTarget, Target,
     membership::{Build, LevelRange, NodeId},
 };
-use exequatur_operator::{OperatorRequestId, RequestedRevocation, Revoked, Revoker, Revoking};
+use exequatur_operator::{
+    OperatorRequestId, RequestedRevocation, RevocationReceipt, RevokeFuture, Revoker,
+};
 use exequatur_policy::{
     drill::{Drill, DrillPlan, Obstacle},
     operator::Operator,
@@ -36,14 +38,14 @@ use tokio::sync::Semaphore;
 pub(super) struct MemoryCluster {
     pub(super) status: Mutex<ClusterStatus>,
     store: Arc<dyn Store>,
-    asked: Mutex<Vec<Asked>>,
+    asked: Mutex<Vec<ReceivedAction>>,
     failures: Mutex<VecDeque<ControlError>>,
     gate: Semaphore,
 }
 
 /// An action that reached the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Asked {
+pub(super) struct ReceivedAction {
     pub(super) what: String,
     /// The number of durable audit records when the action arrived.
     pub(super) records: u64,
@@ -64,7 +66,7 @@ impl MemoryCluster {
         self.asked.lock().unwrap().iter().map(|asked| asked.what.clone()).collect()
     }
 
-    pub(super) fn last(&self) -> Asked {
+    pub(super) fn last(&self) -> ReceivedAction {
         self.asked.lock().unwrap().last().unwrap().clone()
     }
 
@@ -83,10 +85,10 @@ impl MemoryCluster {
         self.gate.add_permits(actions);
     }
 
-    fn note<T: Send + 'static>(&self, what: String, result: T) -> Acting<'_, T> {
+    fn note<T: Send + 'static>(&self, what: String, result: T) -> ActionFuture<'_, T> {
         Box::pin(async move {
             let records = self.store.audit_tail().await.unwrap().size();
-            self.asked.lock().unwrap().push(Asked { what, records });
+            self.asked.lock().unwrap().push(ReceivedAction { what, records });
             self.gate.acquire().await.unwrap().forget();
             let failure = self.failures.lock().unwrap().pop_front();
             failure.map_or(Ok(result), Err)
@@ -100,14 +102,19 @@ impl Revoker for MemoryCluster {
         _operator: &'a Operator,
         _id: OperatorRequestId,
         revocation: &'a RequestedRevocation<'a>,
-    ) -> Revoking<'a> {
+    ) -> RevokeFuture<'a> {
         let RevocationTarget::Client(id) = revocation.target else {
             panic!("the tests revoke only clients")
         };
         let what = format!("revoke client {id} {:?}", revocation.measure);
         Box::pin(async move {
             self.note(what, ()).await?;
-            Ok(Revoked { receipt: "r".to_owned(), agreed: true, may_return: false, effect: None })
+            Ok(RevocationReceipt {
+                receipt: "r".to_owned(),
+                agreed: true,
+                may_return: false,
+                effect: None,
+            })
         })
     }
 }
@@ -117,56 +124,56 @@ impl Cluster for MemoryCluster {
         self.status.lock().unwrap().clone()
     }
 
-    fn remove(&self, node: NodeId) -> Acting<'_, ()> {
+    fn remove(&self, node: NodeId) -> ActionFuture<'_, ()> {
         self.note(format!("remove {node}"), ())
     }
 
-    fn transfer_leader(&self, to: Option<NodeId>) -> Acting<'_, ()> {
+    fn transfer_leader(&self, to: Option<NodeId>) -> ActionFuture<'_, ()> {
         self.note(format!("transfer_leader {to:?}"), ())
     }
 
-    fn drain(&self) -> Acting<'_, ()> {
+    fn drain(&self) -> ActionFuture<'_, ()> {
         self.note("drain".to_owned(), ())
     }
 
-    fn snapshot(&self) -> Acting<'_, ()> {
+    fn snapshot(&self) -> ActionFuture<'_, ()> {
         self.note("snapshot".to_owned(), ())
     }
 
-    fn activate_policy(&self, version: u64) -> Acting<'_, ()> {
+    fn activate_policy(&self, version: u64) -> ActionFuture<'_, ()> {
         self.note(format!("activate_policy {version}"), ())
     }
 
-    fn raise_level(&self, level: u16) -> Acting<'_, ()> {
+    fn raise_level(&self, level: u16) -> ActionFuture<'_, ()> {
         self.note(format!("raise_level {level}"), ())
     }
 
-    fn set_region(&self, change: RegionChange) -> Acting<'_, ()> {
+    fn set_region(&self, change: RegionChange) -> ActionFuture<'_, ()> {
         let RegionChange { region, state, stand_in } = change;
         self.note(format!("set_region {region} {state:?} {stand_in:?}"), ())
     }
 
-    fn new_origin(&self) -> Acting<'_, ()> {
+    fn new_origin(&self) -> ActionFuture<'_, ()> {
         self.note("new_origin".to_owned(), ())
     }
 
-    fn attest_in(&self, region: RegionId, digest: Digest) -> Acting<'_, String> {
+    fn attest_in(&self, region: RegionId, digest: Digest) -> ActionFuture<'_, String> {
         self.note(format!("attest_in {region}"), digest.to_string())
     }
 
-    fn plan_drill(&self, _: DrillPlan) -> Acting<'_, Option<Obstacle>> {
+    fn plan_drill(&self, _: DrillPlan) -> ActionFuture<'_, Option<Obstacle>> {
         Box::pin(ready(Ok(Some(Obstacle::OtherDrill))))
     }
 
-    fn begin_drill(&self, plan: DrillPlan, _: &str) -> Acting<'_, ()> {
+    fn begin_drill(&self, plan: DrillPlan, _: &str) -> ActionFuture<'_, ()> {
         self.note(format!("begin_drill {} {}", plan.drill, plan.length.seconds()), ())
     }
 
-    fn end_drill(&self) -> Acting<'_, ()> {
+    fn end_drill(&self) -> ActionFuture<'_, ()> {
         self.note("end_drill".to_owned(), ())
     }
 
-    fn acknowledge_loss(&self, node: NodeId) -> Acting<'_, ()> {
+    fn acknowledge_loss(&self, node: NodeId) -> ActionFuture<'_, ()> {
         self.note(format!("acknowledge_loss {node}"), ())
     }
 
@@ -174,15 +181,15 @@ impl Cluster for MemoryCluster {
         Ok(with_permissions.to_string().into_bytes())
     }
 
-    fn roll_out(&self, version: String, share: u16, limits: StopLimits) -> Acting<'_, ()> {
+    fn roll_out(&self, version: String, share: u16, limits: StopLimits) -> ActionFuture<'_, ()> {
         self.note(format!("roll_out {version} {share} {} {}", limits.refusals, limits.delay_us), ())
     }
 
-    fn revert_rules(&self, reason: Option<String>) -> Acting<'_, ()> {
+    fn revert_rules(&self, reason: Option<String>) -> ActionFuture<'_, ()> {
         self.note(format!("revert_rules {reason:?}"), ())
     }
 
-    fn entry(&self, index: Option<u64>) -> Acting<'_, LogEntry> {
+    fn entry(&self, index: Option<u64>) -> ActionFuture<'_, LogEntry> {
         self.note(format!("entry {index:?}"), revocation(index.unwrap_or(118)))
     }
 }
@@ -247,14 +254,14 @@ pub(super) fn status() -> ClusterStatus {
         snapshot_index: Some(100),
         purged_index: Some(0),
         replicated_time: UnixTime::from_seconds(1_800_000_000),
-        state_digest: Fixed([3; 32]),
-        policy: Fixed([4; 32]),
+        state_digest: FixedBytes([3; 32]),
+        policy: FixedBytes([4; 32]),
         policy_version: 3,
         audit_logs: vec![AuditLogStatus {
             region: "eu-central".to_owned(),
             log: u64::MAX,
             anchored: 12,
-            root: Fixed([5; 32]),
+            root: FixedBytes([5; 32]),
             anchored_at: UnixTime::from_seconds(1_800_000_000),
             witnessed: 9,
         }],
@@ -267,7 +274,7 @@ pub(super) fn status() -> ClusterStatus {
         .map(|state| KeyStatus {
             region: "us-east".to_owned(),
             purpose: KeyPurpose::Witness,
-            kid: Fixed([6; 32]),
+            kid: FixedBytes([6; 32]),
             state,
             published_at: UnixTime::from_seconds(1_799_000_000),
             public_key: Some(

@@ -17,18 +17,18 @@ use super::{
 
 /// The outcome of a raw request: the HTTP status, the gRPC status and the cause.
 #[derive(Debug, PartialEq, Eq)]
-struct Raw {
+struct RawResponse {
     http: u16,
     grpc: Option<String>,
     cause: Option<String>,
 }
 
-struct Asker {
+struct RawClient {
     sender: http2::SendRequest<Full<Bytes>>,
     _tasks: JoinSet<()>,
 }
 
-impl Asker {
+impl RawClient {
     async fn new(lab: &Lab) -> Self {
         let io = TokioIo::new(UnixStream::connect(lab.path("admin.sock")).await.unwrap());
         let (sender, connection) = http2::handshake(TokioExecutor::new(), io).await.unwrap();
@@ -37,7 +37,10 @@ impl Asker {
         Self { sender, _tasks: tasks }
     }
 
-    async fn send(&mut self, request: http::Request<Full<Bytes>>) -> Result<Raw, hyper::Error> {
+    async fn send(
+        &mut self,
+        request: http::Request<Full<Bytes>>,
+    ) -> Result<RawResponse, hyper::Error> {
         let (parts, body) = self.sender.send_request(request).await?.into_parts();
         let collected = body.collect().await?;
         let find = |name: &str| {
@@ -46,11 +49,11 @@ impl Asker {
             Some(found.to_str().unwrap().to_owned())
         };
         let (grpc, cause) = (find("grpc-status"), find("exequatur-cause"));
-        Ok(Raw { http: parts.status.as_u16(), grpc, cause })
+        Ok(RawResponse { http: parts.status.as_u16(), grpc, cause })
     }
 
     /// Sends a gRPC call with these bytes as its message, and returns the outcome.
-    async fn call(&mut self, method: &str, message: &[u8]) -> Raw {
+    async fn call(&mut self, method: &str, message: &[u8]) -> RawResponse {
         let mut body = vec![0];
         body.extend_from_slice(&u32::try_from(message.len()).unwrap().to_be_bytes());
         body.extend_from_slice(message);
@@ -74,7 +77,7 @@ const INTERNAL: &str = "13";
 #[tokio::test]
 async fn messages_that_are_none_are_refused_and_recorded() {
     let lab = Lab::local().await;
-    let mut asker = Asker::new(&lab).await;
+    let mut asker = RawClient::new(&lab).await;
     let request_id = id().to_bytes();
     let act = |action| wire::ActRequest { request_id: request_id.clone(), action: Some(action) };
     let remove = Action::Remove;
@@ -107,7 +110,7 @@ async fn messages_that_are_none_are_refused_and_recorded() {
 #[tokio::test]
 async fn bytes_that_are_no_message_reach_no_handler() {
     let lab = Lab::local().await;
-    let mut asker = Asker::new(&lab).await;
+    let mut asker = RawClient::new(&lab).await;
     for garbage in [&[0xff; 10][..], &[0x0a, 0x7f], &[0x11, 1, 2, 3], &[0x80; 64]] {
         let raw = asker.call("Act", garbage).await;
         assert_eq!(raw.grpc.as_deref(), Some(INTERNAL), "{garbage:x?}");
@@ -124,12 +127,12 @@ async fn bytes_that_are_no_message_reach_no_handler() {
 #[tokio::test]
 async fn messages_and_heads_have_a_limit() {
     let lab = Lab::local().await;
-    let mut asker = Asker::new(&lab).await;
+    let mut asker = RawClient::new(&lab).await;
     let raw = asker.call("Act", &[0; 5_000]).await;
     assert_eq!(raw.grpc.as_deref(), Some(OUT_OF_RANGE));
     let raw = asker.call("Act", &[0; 1_000_000]).await;
     assert_ne!(raw.grpc.as_deref(), Some("0"));
-    let mut asker = Asker::new(&lab).await;
+    let mut asker = RawClient::new(&lab).await;
     let mut long = request("/exequatur.admin.v1.Admin/Act", vec![0; 5]);
     long.headers_mut().insert("x-long", "x".repeat(64 * 1024).parse().unwrap());
     match asker.send(long).await {
@@ -144,7 +147,7 @@ async fn messages_and_heads_have_a_limit() {
 #[tokio::test]
 async fn there_is_nothing_but_the_service() {
     let lab = Lab::local().await;
-    let mut asker = Asker::new(&lab).await;
+    let mut asker = RawClient::new(&lab).await;
     assert_eq!(asker.call("Shutdown", &[]).await.grpc.as_deref(), Some(UNIMPLEMENTED));
     for path in [
         "/",
@@ -163,7 +166,7 @@ async fn there_is_nothing_but_the_service() {
 #[tokio::test]
 async fn what_a_browser_can_send_is_refused() {
     let lab = Lab::local().await;
-    let mut asker = Asker::new(&lab).await;
+    let mut asker = RawClient::new(&lab).await;
     for media in ["text/plain", "application/x-www-form-urlencoded", "multipart/form-data"] {
         let mut request = request("/exequatur.admin.v1.Admin/Act", vec![0; 5]);
         request.headers_mut().insert("content-type", media.parse().unwrap());
@@ -196,7 +199,7 @@ async fn idle_connections_keep_no_operator_out() {
 #[tokio::test]
 async fn a_deadline_of_the_client_changes_nothing() {
     let lab = Lab::local().await;
-    let mut asker = Asker::new(&lab).await;
+    let mut asker = RawClient::new(&lab).await;
     for timeout in ["1n", "99999999H", "x", "-1S", ""] {
         let action = Some(Action::Snapshot(wire::Empty {}));
         let message = wire::ActRequest { request_id: id().to_bytes(), action }.encode_to_vec();

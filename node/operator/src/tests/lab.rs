@@ -12,7 +12,7 @@ use exequatur_issuance::audit::{
 use exequatur_platform::{
     clock::SystemClock,
     entropy::SystemEntropy,
-    net::{certificate::PairFiles, serve::Drained},
+    net::{certificate::PairFiles, serve::DrainOutcome},
     telemetry::metrics::Metrics,
     test_certificates::{Authority, Pair},
 };
@@ -45,7 +45,7 @@ pub(super) struct Lab {
     /// The address as `localhost:port`, or an empty text for a Unix socket.
     address: String,
     stop: Option<oneshot::Sender<()>>,
-    server: JoinSet<Drained>,
+    server: JoinSet<DrainOutcome>,
     _tasks: JoinSet<()>,
 }
 
@@ -152,7 +152,7 @@ impl Lab {
         self.stop.take().unwrap().send(()).unwrap();
     }
 
-    pub(super) async fn ended(&mut self) -> Drained {
+    pub(super) async fn ended(&mut self) -> DrainOutcome {
         self.server.join_next().await.unwrap().unwrap()
     }
 

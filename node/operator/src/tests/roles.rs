@@ -1,9 +1,9 @@
 //! Tests of every role with every method, over both transports.
 
 use exequatur_cluster::consensus::control::RegionChange;
-use exequatur_core::{fixed::Fixed, region::RegionId, time::Ttl};
+use exequatur_core::{fixed::FixedBytes, region::RegionId, time::Ttl};
 use exequatur_exchange::revocation::{RevocationMode, RevocationTarget};
-use exequatur_issuance::audit::Counted;
+use exequatur_issuance::audit::CounterKey;
 use exequatur_ledger::RegionState;
 use exequatur_policy::{
     drill::{Drill, DrillPlan},
@@ -31,7 +31,7 @@ async fn call(client: &mut AdminClient, action: Action) -> Option<Cause> {
         Action::NewOrigin => client.new_origin(id()).await.map(drop),
         Action::Attest => {
             let region = RegionId::new("us-east").unwrap();
-            client.attest_in(id(), &region, &Fixed([7; 32])).await.map(drop)
+            client.attest_in(id(), &region, &FixedBytes([7; 32])).await.map(drop)
         }
         Action::BeginDrill => {
             let (drill, length) = (Drill::Evacuation, Ttl::from_seconds(60));
@@ -134,8 +134,8 @@ async fn a_caller_that_is_not_listed_is_refused_even_if_it_is_a_node() {
     }
     assert!(lab.cluster.asked().is_empty());
     assert!(lab.records().await.is_empty(), "strangers buy no disk writes");
-    let not_listed = Counted::Stranger("admin_not_listed");
-    let not_one_uri = Counted::Stranger("admin_not_one_uri");
+    let not_listed = CounterKey::Stranger("admin_not_listed");
+    let not_one_uri = CounterKey::Stranger("admin_not_one_uri");
     assert_eq!(lab.counted.kinds(), [not_listed.clone(), not_one_uri]);
     let strangers = 2 * Action::ALL.len() as u64;
     assert_eq!(lab.counted.take(&not_listed).unwrap().count, strangers);
@@ -156,7 +156,7 @@ async fn one_operator_cannot_crowd_out_the_audit_log() {
         }
     }
     assert_eq!(refused, Some(Cause::RateLimited));
-    assert_eq!(lab.counted.kinds(), [Counted::Stranger("admin_rate_limited")]);
+    assert_eq!(lab.counted.kinds(), [CounterKey::Stranger("admin_rate_limited")]);
     // The rate limit of the other operator is not affected.
     assert_eq!(call(&mut lab.connect_as(OPERATOR).await, Action::Drain).await, None);
 }

@@ -16,10 +16,10 @@ use crate::sync::lock;
 pub struct RunningClock {
     clock: Arc<dyn Clock>,
     step_max: Duration,
-    last: Mutex<Reading>,
+    last: Mutex<ClockReading>,
 }
 
-struct Reading {
+struct ClockReading {
     /// The time of the other clock.
     clock: Duration,
     /// The time that was counted until then.
@@ -30,7 +30,7 @@ impl RunningClock {
     /// Creates a clock that counts the time of `clock` from zero.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>, step_max: Duration) -> Self {
-        let last = Mutex::new(Reading { clock: clock.monotonic(), counted: Duration::ZERO });
+        let last = Mutex::new(ClockReading { clock: clock.monotonic(), counted: Duration::ZERO });
         Self { clock, step_max, last }
     }
 }
@@ -45,7 +45,7 @@ impl Clock for RunningClock {
         // The clock is read under the lock, so that no thread records an earlier time.
         let now = self.clock.monotonic();
         let step = now.saturating_sub(last.clock).min(self.step_max);
-        *last = Reading { clock: now, counted: last.counted.saturating_add(step) };
+        *last = ClockReading { clock: now, counted: last.counted.saturating_add(step) };
         last.counted
     }
 

@@ -44,7 +44,7 @@ pub(crate) struct Activity {
 
 /// The reason why a peer is too slow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lapse {
+pub(crate) enum TimeoutKind {
     /// There was no request for a while. The connection can be closed gracefully.
     Idle,
     /// A request head is incomplete, or the peer does not read a response.
@@ -117,7 +117,7 @@ impl Activity {
 
     /// Returns the time at which the peer becomes too slow if nothing happens until then, and the
     /// reason. Returns `None` while a request is in progress and the peer reads the response.
-    pub(crate) fn deadline(&self, limits: &Limits) -> Option<(Instant, Lapse)> {
+    pub(crate) fn deadline(&self, limits: &Limits) -> Option<(Instant, TimeoutKind)> {
         let after = |since: &AtomicU64, limit: Duration, lapse| {
             let since = since.load(Ordering::Relaxed);
             (since != NEVER).then(|| (self.started + Duration::from_millis(since) + limit, lapse))
@@ -125,15 +125,15 @@ impl Activity {
         let streams = lock(&self.streams);
         let waiting = streams.iter().filter_map(Weak::upgrade);
         let stalled = waiting
-            .filter_map(|stream| after(&stream, limits.write_stall, Lapse::Slow))
-            .chain(after(&self.write_blocked_since, limits.write_stall, Lapse::Slow))
+            .filter_map(|stream| after(&stream, limits.write_stall, TimeoutKind::Slow))
+            .chain(after(&self.write_blocked_since, limits.write_stall, TimeoutKind::Slow))
             .min_by_key(|(at, _)| *at);
         drop(streams);
         if self.in_flight.load(Ordering::Relaxed) > 0 {
             return stalled;
         }
-        let head = after(&self.head_since, limits.header_read, Lapse::Slow);
-        let idle = after(&self.idle_since, limits.idle, Lapse::Idle);
+        let head = after(&self.head_since, limits.header_read, TimeoutKind::Slow);
+        let idle = after(&self.idle_since, limits.idle, TimeoutKind::Idle);
         [stalled, head, idle].into_iter().flatten().min_by_key(|(at, _)| *at)
     }
 
@@ -169,12 +169,12 @@ impl Drop for InFlight {
 
 /// A socket that records its progress.
 #[derive(Debug)]
-pub(crate) struct Watched<Io> {
+pub(crate) struct WatchedSocket<Io> {
     io: Io,
     activity: Arc<Activity>,
 }
 
-impl<Io> Watched<Io> {
+impl<Io> WatchedSocket<Io> {
     pub(crate) const fn new(io: Io, activity: Arc<Activity>) -> Self {
         Self { io, activity }
     }
@@ -185,7 +185,7 @@ impl<Io> Watched<Io> {
     }
 }
 
-impl<Io: AsyncRead + Unpin> AsyncRead for Watched<Io> {
+impl<Io: AsyncRead + Unpin> AsyncRead for WatchedSocket<Io> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -200,7 +200,7 @@ impl<Io: AsyncRead + Unpin> AsyncRead for Watched<Io> {
     }
 }
 
-impl<Io: AsyncWrite + Unpin> AsyncWrite for Watched<Io> {
+impl<Io: AsyncWrite + Unpin> AsyncWrite for WatchedSocket<Io> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -249,7 +249,7 @@ mod tests {
         let limits = Limits::public();
         let activity = Activity::start();
         let due = activity.started + limits.header_read;
-        assert_eq!(activity.deadline(&limits), Some((due, Lapse::Slow)));
+        assert_eq!(activity.deadline(&limits), Some((due, TimeoutKind::Slow)));
     }
 
     #[test]
@@ -259,7 +259,7 @@ mod tests {
         let _request = activity.begin(Version::HTTP_11);
         assert_eq!(activity.deadline(&limits), None);
         activity.write_waits(true);
-        assert!(matches!(activity.deadline(&limits), Some((_, Lapse::Slow))));
+        assert!(matches!(activity.deadline(&limits), Some((_, TimeoutKind::Slow))));
         activity.write_waits(false);
         assert_eq!(activity.deadline(&limits), None);
     }
@@ -270,11 +270,11 @@ mod tests {
         let activity = activity_after_a_request(Version::HTTP_11);
         let (idle, lapse) = activity.deadline(&limits).unwrap();
         assert!(idle >= activity.started + limits.idle);
-        assert_eq!(lapse, Lapse::Idle);
+        assert_eq!(lapse, TimeoutKind::Idle);
         activity.note_bytes_received();
         let (head, lapse) = activity.deadline(&limits).unwrap();
         assert!(head < idle);
-        assert_eq!(lapse, Lapse::Slow);
+        assert_eq!(lapse, TimeoutKind::Slow);
     }
 
     #[test]

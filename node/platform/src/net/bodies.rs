@@ -28,11 +28,11 @@ pub(crate) struct Bodies {
 #[derive(Debug, Default)]
 struct Table {
     next: u64,
-    in_progress: BTreeMap<u64, UnderWay>,
+    in_progress: BTreeMap<u64, BodyInProgress>,
 }
 
 #[derive(Debug)]
-struct UnderWay {
+struct BodyInProgress {
     connection: Arc<Activity>,
     /// Dropping this sender notifies the body that it lost its slot.
     _kept: oneshot::Sender<Infallible>,
@@ -63,7 +63,7 @@ impl Bodies {
         let number = table.next;
         table.next += 1;
         let connection = Arc::clone(connection);
-        table.in_progress.insert(number, UnderWay { connection, _kept: sender });
+        table.in_progress.insert(number, BodyInProgress { connection, _kept: sender });
         Slot { bodies: Arc::clone(self), number, kept }
     }
 }
@@ -72,7 +72,7 @@ impl Table {
     /// Removes the oldest body. If `connection` already uses its share of slots, removes its own
     /// oldest body.
     fn make_room(&mut self, connection: &Arc<Activity>, share: usize) {
-        let is_own = |body: &UnderWay| Arc::ptr_eq(&body.connection, connection);
+        let is_own = |body: &BodyInProgress| Arc::ptr_eq(&body.connection, connection);
         let has_share = self.in_progress.values().filter(|body| is_own(body)).count() >= share;
         let oldest = self.in_progress.iter().find(|(_, body)| !has_share || is_own(body));
         if let Some(number) = oldest.map(|(number, _)| *number) {

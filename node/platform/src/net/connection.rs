@@ -18,11 +18,11 @@ use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tower::{Service, ServiceExt as _};
 
-use crate::net::activity::{Activity, Lapse, Watched};
+use crate::net::activity::{Activity, TimeoutKind, WatchedSocket};
 use crate::net::bodies::Bodies;
 use crate::net::body::RequestBody;
 use crate::net::limits::Limits;
-use crate::net::listener::{Remote, RemoteOrigin};
+use crate::net::listener::{RemoteOrigin, RemotePeer};
 use crate::net::protocol::builder;
 use crate::net::streaming::track_long_lived;
 use crate::net::target::names_one_addressee;
@@ -33,7 +33,7 @@ use crate::telemetry::metrics::ConnectionMeters;
 pub(crate) const FAREWELL: Duration = Duration::from_secs(1);
 
 /// The state that all connections of a listener share.
-pub(crate) struct Shared<S> {
+pub(crate) struct ListenerState<S> {
     service: S,
     tls: Option<TlsAcceptor>,
     limits: Limits,
@@ -45,7 +45,7 @@ pub(crate) struct Shared<S> {
     http2: Builder<TokioExecutor>,
 }
 
-impl<S> Shared<S> {
+impl<S> ListenerState<S> {
     pub(crate) fn new(service: S, tls: Tls, limits: Limits, meters: ConnectionMeters) -> Self {
         let tls = match tls {
             Tls::Plain => None,
@@ -63,7 +63,7 @@ impl<S> Shared<S> {
 #[derive(Clone, Debug)]
 struct Session<S> {
     service: S,
-    remote: Remote,
+    remote: RemotePeer,
     limits: Limits,
     bodies: Arc<Bodies>,
     activity: Arc<Activity>,
@@ -71,13 +71,13 @@ struct Session<S> {
 
 /// Serves `io` until the peer ends it or [`Activity::end`] is called.
 pub(crate) async fn serve_connection<S: Answers>(
-    shared: Arc<Shared<S>>,
+    shared: Arc<ListenerState<S>>,
     io: impl Transport,
     origin: RemoteOrigin,
     activity: Arc<Activity>,
 ) {
     let Some(acceptor) = &shared.tls else {
-        let remote = Remote { origin, certificates: None };
+        let remote = RemotePeer { origin, certificates: None };
         return serve_http(&shared, &shared.either, boxed(io), remote, activity).await;
     };
     let mut ending = activity.end_signal();
@@ -95,7 +95,7 @@ pub(crate) async fn serve_connection<S: Answers>(
     let certificates = certificates.map(|chain| chain.iter().cloned().collect());
     let http2 = tls.alpn_protocol() == Some(ALPN_HTTP2);
     let builder = if http2 { &shared.http2 } else { &shared.http1 };
-    let remote = Remote { origin, certificates };
+    let remote = RemotePeer { origin, certificates };
     serve_http(&shared, builder, boxed(stream), remote, activity).await;
 }
 
@@ -146,10 +146,10 @@ fn handshake_failed(
 }
 
 fn serve_http<'a, S: Answers>(
-    shared: &'a Shared<S>,
+    shared: &'a ListenerState<S>,
     builder: &'a Builder<TokioExecutor>,
     io: impl Transport,
-    remote: Remote,
+    remote: RemotePeer,
     activity: Arc<Activity>,
 ) -> BoxFuture<'a, ()> {
     activity.connected();
@@ -160,7 +160,7 @@ fn serve_http<'a, S: Answers>(
         bodies: Arc::clone(&shared.bodies),
         activity: Arc::clone(&activity),
     };
-    let io = TokioIo::new(Watched::new(io, Arc::clone(&activity)));
+    let io = TokioIo::new(WatchedSocket::new(io, Arc::clone(&activity)));
     let service = service_fn(move |request: Request<Incoming>| {
         let activity = Arc::clone(&session.activity);
         let in_flight = activity.begin(request.version());
@@ -199,7 +199,7 @@ fn bad_host_response() -> Response<Body> {
 }
 
 /// Serves a connection until the peer or the listener ends it, or the peer is too slow.
-async fn drive<C, S>(connection: C, activity: &Activity, shared: &Shared<S>)
+async fn drive<C, S>(connection: C, activity: &Activity, shared: &ListenerState<S>)
 where
     C: GracefulConnection,
     C::Error: std::fmt::Debug,
@@ -234,15 +234,15 @@ where
                         Some(_) => return,
                         None => farewell = None,
                     },
-                    Some(Lapse::Idle) if farewell.is_none() => {
+                    Some(TimeoutKind::Idle) if farewell.is_none() => {
                         farewell = Some(now + FAREWELL);
                         connection.as_mut().graceful_shutdown();
                     }
-                    Some(Lapse::Slow) => {
+                    Some(TimeoutKind::Slow) => {
                         shared.meters.timeouts.inc();
                         return;
                     }
-                    Some(Lapse::Idle) | None => {}
+                    Some(TimeoutKind::Idle) | None => {}
                 }
             }
         }
@@ -251,13 +251,13 @@ where
 
 /// The time of the connection's next check: its deadline, the end of its closing time, or `look`.
 fn next_look(
-    deadline: Option<(Instant, Lapse)>,
+    deadline: Option<(Instant, TimeoutKind)>,
     farewell: Option<Instant>,
     look: Instant,
 ) -> Instant {
     // While the connection is closing, its idle deadline has already passed and must not wake the
     // task again.
-    let deadline = deadline.filter(|(_, lapse)| farewell.is_none() || *lapse != Lapse::Idle);
+    let deadline = deadline.filter(|(_, lapse)| farewell.is_none() || *lapse != TimeoutKind::Idle);
     [farewell, deadline.map(|(at, _)| at)].into_iter().flatten().fold(look, Ord::min)
 }
 
@@ -269,7 +269,7 @@ mod tests {
     fn an_expired_idle_time_is_ignored_during_the_farewell() {
         let now = Instant::now();
         let after = |seconds| now + Duration::from_secs(seconds);
-        let (idle, slow) = (Some((now, Lapse::Idle)), Some((after(1), Lapse::Slow)));
+        let (idle, slow) = (Some((now, TimeoutKind::Idle)), Some((after(1), TimeoutKind::Slow)));
         assert_eq!(next_look(idle, None, after(9)), now);
         assert_eq!(next_look(idle, Some(after(2)), after(9)), after(2));
         assert_eq!(next_look(slow, Some(after(2)), after(9)), after(1));

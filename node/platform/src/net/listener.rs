@@ -73,7 +73,7 @@ impl fmt::Display for RemoteOrigin {
 
 /// The peer of a connection. Each request has this value in its extensions.
 #[derive(Clone, Debug)]
-pub struct Remote {
+pub struct RemotePeer {
     /// The origin of the connection.
     pub origin: RemoteOrigin,
     /// The certificates that the peer proved to own, leaf first, or `None` without TLS client
@@ -81,7 +81,7 @@ pub struct Remote {
     pub certificates: Option<Arc<[CertificateDer<'static>]>>,
 }
 
-impl Remote {
+impl RemotePeer {
     /// Returns the network address of the peer, or `None` for a process on this machine.
     #[must_use]
     pub const fn address(&self) -> Option<IpAddr> {

@@ -23,5 +23,5 @@ pub mod tls;
 
 pub use body::{BodyError, read_body, whole};
 pub use media_type::is_media_type;
-pub use streaming::LongLived;
+pub use streaming::LongLivedResponse;
 pub use target::authority;

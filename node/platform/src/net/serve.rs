@@ -10,7 +10,7 @@ use tokio::task::{Id, JoinError, JoinSet};
 
 use crate::net::activity::Activity;
 pub use crate::net::connection::Answers;
-use crate::net::connection::{FAREWELL, Shared, serve_connection};
+use crate::net::connection::{FAREWELL, ListenerState, serve_connection};
 use crate::net::limits::Limits;
 use crate::net::listener::{Listener, RemoteOrigin};
 use crate::net::tls::Tls;
@@ -20,7 +20,7 @@ use crate::telemetry::metrics::ConnectionMeters;
 #[derive(Debug)]
 pub struct Server<S> {
     /// The service that handles requests. Each request has its
-    /// [`Remote`](crate::net::listener::Remote) in its extensions.
+    /// [`RemotePeer`](crate::net::listener::RemotePeer) in its extensions.
     pub service: S,
     /// The TLS mode of the listener.
     pub tls: Tls,
@@ -32,7 +32,7 @@ pub struct Server<S> {
 
 /// The result of a server's shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Drained {
+pub struct DrainOutcome {
     /// The number of connections that were closed because they did not end in time.
     pub cut: usize,
 }
@@ -45,9 +45,9 @@ impl<S: Answers> Server<S> {
         self,
         mut listener: L,
         stop: impl Future<Output = ()>,
-    ) -> Drained {
+    ) -> DrainOutcome {
         let Self { service, tls, limits, meters } = self;
-        let shared = Arc::new(Shared::new(service, tls, limits, meters.clone()));
+        let shared = Arc::new(ListenerState::new(service, tls, limits, meters.clone()));
         let mut connections = JoinSet::new();
         // The connections that the server has not asked to close.
         let mut open: HashMap<Id, Arc<Activity>> = HashMap::new();
@@ -138,19 +138,19 @@ fn is_connection_error(error: &std::io::Error) -> bool {
 }
 
 /// Waits for connections to end, and closes the remaining ones after [`Limits::drain`].
-pub async fn drain(mut connections: JoinSet<()>, limits: &Limits) -> Drained {
+pub async fn drain(mut connections: JoinSet<()>, limits: &Limits) -> DrainOutcome {
     let all_ended = async {
         while let Some(ended) = connections.join_next().await {
             report_panic(ended);
         }
     };
     if tokio::time::timeout(limits.drain, all_ended).await.is_ok() {
-        return Drained { cut: 0 };
+        return DrainOutcome { cut: 0 };
     }
     let cut = connections.len();
     tracing::warn!(cut, "connections did not end in time and are closed");
     connections.shutdown().await;
-    Drained { cut }
+    DrainOutcome { cut }
 }
 
 /// Logs a panic in the task of a connection.

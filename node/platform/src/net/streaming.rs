@@ -21,7 +21,7 @@ use crate::net::activity::{Activity, InFlight, NEVER};
 /// Marks a response as long-lived in its extensions. Peers must read other responses within the
 /// idle time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LongLived;
+pub struct LongLivedResponse;
 
 /// Returns the response. If it is marked as long-lived, its request counts as in progress until the
 /// body ends.
@@ -30,16 +30,16 @@ pub(crate) fn track_long_lived(
     in_flight: InFlight,
     activity: &Arc<Activity>,
 ) -> Response<Body> {
-    if response.extensions().get::<LongLived>().is_none() {
+    if response.extensions().get::<LongLivedResponse>().is_none() {
         return response;
     }
     let waiting = activity.stream();
     let activity = Arc::clone(activity);
-    response.map(|body| Body::new(Kept { body, waiting, activity, _in_flight: in_flight }))
+    response.map(|body| Body::new(TrackedBody { body, waiting, activity, _in_flight: in_flight }))
 }
 
 pin_project! {
-    struct Kept {
+    struct TrackedBody {
         #[pin]
         body: Body,
         // The time since which the peer has not read a chunk that was available.
@@ -49,7 +49,7 @@ pin_project! {
     }
 }
 
-impl HttpBody for Kept {
+impl HttpBody for TrackedBody {
     type Data = Bytes;
     type Error = axum::Error;
 

@@ -20,7 +20,7 @@ use super::{
 
 /// The access that a process needs to a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Needs {
+pub enum RequiredAccess {
     /// Reads the file.
     Read,
     /// Reads and replaces the file, and creates others in its directory.
@@ -44,22 +44,22 @@ impl ForeignFiles {
     ///
     /// # Errors
     /// Returns all files and directories to which another user must give access.
-    pub fn check(files: impl IntoIterator<Item = (PathBuf, Needs)>) -> Result<(), Self> {
+    pub fn check(files: impl IntoIterator<Item = (PathBuf, RequiredAccess)>) -> Result<(), Self> {
         let mut foreign: BTreeMap<PathBuf, Ownership> = BTreeMap::new();
         let mut directories = BTreeSet::new();
         for (file, needs) in files {
             let denied = match needs {
-                Needs::Read => denies(&file, Access::READ_OK).then(|| file.clone()),
-                Needs::Write => {
+                RequiredAccess::Read => denies(&file, Access::READ_OK).then(|| file.clone()),
+                RequiredAccess::Write => {
                     if denies(directory(&file), Access::WRITE_OK) {
                         foreign.extend(barrier(directory(&file)));
                     }
                     denies(&file, Access::READ_OK | Access::WRITE_OK).then(|| file.clone())
                 }
-                Needs::Contents => denied_in(&file),
+                RequiredAccess::Contents => denied_in(&file),
             };
             let Some((place, found)) = denied.and_then(|path| barrier(&path)) else { continue };
-            if needs == Needs::Contents && place.starts_with(&file) && !found.read_only {
+            if needs == RequiredAccess::Contents && place.starts_with(&file) && !found.read_only {
                 directories.insert(file);
             }
             foreign.insert(place, found);
@@ -123,7 +123,9 @@ mod tests {
         let file = directory.path().join("keys");
         fs::write(&file, "").unwrap();
         let files = [file, directory.path().join("absent"), directory.path().join("no/file")];
-        let needed = files.into_iter().flat_map(|f| [(f.clone(), Needs::Read), (f, Needs::Write)]);
+        let needed = files
+            .into_iter()
+            .flat_map(|f| [(f.clone(), RequiredAccess::Read), (f, RequiredAccess::Write)]);
         ForeignFiles::check(needed).unwrap();
     }
 

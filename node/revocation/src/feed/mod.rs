@@ -105,7 +105,7 @@ impl Feed {
     ) -> Result<impl Stream<Item = Bytes> + Send + use<>, TooManyFeeds> {
         let slot = self.slots.take(client)?;
         let position = last.and_then(Position::parse);
-        let following = Following {
+        let following = Subscription {
             feed: Arc::clone(self),
             changes: self.changes.subscribe(),
             position,
@@ -114,7 +114,7 @@ impl Feed {
             state: State::Begin,
             _place: slot,
         };
-        Ok(unfold(following, Following::next))
+        Ok(unfold(following, Subscription::next))
     }
 
     /// Returns the number of events so far.
@@ -177,7 +177,7 @@ impl Feed {
 }
 
 /// One client's progress through the events.
-struct Following {
+struct Subscription {
     feed: Arc<Feed>,
     changes: watch::Receiver<Changes>,
     position: Option<Position>,
@@ -196,7 +196,7 @@ enum State {
     Partial,
 }
 
-impl Following {
+impl Subscription {
     /// Returns the next piece, or `None` when the node stops or the client should reconnect.
     async fn next(mut self) -> Option<(Bytes, Self)> {
         let mut text = String::new();

@@ -8,7 +8,7 @@ use futures_util::StreamExt as _;
 
 use super::*;
 
-type Pieces = Pin<Box<dyn Stream<Item = Bytes> + Send>>;
+type ChunkStream = Pin<Box<dyn Stream<Item = Bytes> + Send>>;
 
 fn feed() -> Arc<Feed> {
     let meters = Metrics::new().status_lists.clone();
@@ -16,7 +16,7 @@ fn feed() -> Arc<Feed> {
     Arc::new(Feed::new("https://eu.example", entropy, meters).unwrap())
 }
 
-fn follow(feed: &Arc<Feed>, last: Option<&str>) -> Pieces {
+fn follow(feed: &Arc<Feed>, last: Option<&str>) -> ChunkStream {
     Box::pin(feed.follow(&ClientId::new("api"), last).unwrap())
 }
 
@@ -24,7 +24,7 @@ fn status(index: u32) -> StatusReference {
     StatusReference { list: ListId::new(1), index }
 }
 
-async fn piece(pieces: &mut Pieces) -> String {
+async fn piece(pieces: &mut ChunkStream) -> String {
     String::from_utf8(pieces.next().await.unwrap().to_vec()).unwrap()
 }
 

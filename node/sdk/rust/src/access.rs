@@ -9,11 +9,11 @@ use serde_json::{Map, Value};
 /// A valid token.
 #[derive(Clone)]
 pub struct Access {
-    said: Arc<Said>,
+    said: Arc<AccessClaims>,
     since: Option<u64>,
 }
 
-struct Said {
+struct AccessClaims {
     payload: Map<String, Value>,
     subject: String,
     client: String,
@@ -26,7 +26,7 @@ impl Access {
         let text = |name: &str| payload.get(name)?.as_str().map(str::to_owned);
         let (subject, client) = (text("sub")?, text("client_id")?);
         let expires = payload.get("exp").and_then(numeric_date)?;
-        let said = Arc::new(Said { payload, subject, client, expires });
+        let said = Arc::new(AccessClaims { payload, subject, client, expires });
         Some(Self { said, since: None })
     }
 

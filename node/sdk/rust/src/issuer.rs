@@ -20,7 +20,7 @@ use exequatur_verify::{
 };
 use serde_json::{Map, Value, json};
 
-use crate::{refused::Reason, service::CLOCKS_APART};
+use crate::{refusal::Reason, service::CLOCKS_APART};
 
 /// The time for which events are remembered. A token lives for an hour at most, and the list
 /// contains its revocation long before that.
@@ -55,11 +55,11 @@ pub(crate) struct Issuer {
     pub(crate) home: Option<String>,
     /// The issuer that publishes the status lists.
     publisher: String,
-    published: RwLock<Published>,
+    published: RwLock<PublishedDocuments>,
 }
 
 #[derive(Default)]
-struct Published {
+struct PublishedDocuments {
     keys: JwkSet,
     keys_fetched: UnixTime,
     lists: HashMap<ListId, Arc<StatusList>>,
@@ -267,11 +267,11 @@ impl Issuer {
         Ok((status, list.is_old(now) || (is_poor && list.fetched != now)))
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Published> {
+    fn read(&self) -> RwLockReadGuard<'_, PublishedDocuments> {
         self.published.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Published> {
+    fn write(&self) -> RwLockWriteGuard<'_, PublishedDocuments> {
         self.published.write().unwrap_or_else(PoisonError::into_inner)
     }
 }

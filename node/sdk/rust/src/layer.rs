@@ -10,7 +10,7 @@ use std::{
 use http::Response;
 use tower::{Layer, Service};
 
-use crate::{Refused, Request, Verifier};
+use crate::{Refusal, Request, Verifier};
 
 /// Refuses requests without a valid token. Handlers find the [`Access`](crate::Access) in the
 /// request's extensions.
@@ -22,7 +22,7 @@ pub struct RequireLayer {
 
 /// The service of a [`RequireLayer`].
 #[derive(Clone, Debug)]
-pub struct Require<S> {
+pub struct RequireService<S> {
     inner: S,
     layer: RequireLayer,
 }
@@ -42,14 +42,14 @@ impl Verifier {
 }
 
 impl<S> Layer<S> for RequireLayer {
-    type Service = Require<S>;
+    type Service = RequireService<S>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        Require { inner, layer: self.clone() }
+        RequireService { inner, layer: self.clone() }
     }
 }
 
-impl<S, B, R> Service<http::Request<B>> for Require<S>
+impl<S, B, R> Service<http::Request<B>> for RequireService<S>
 where
     S: Service<http::Request<B>, Response = Response<R>, Future: Send> + Clone + Send + 'static,
     B: Send + 'static,
@@ -89,7 +89,7 @@ where
     }
 }
 
-fn answer<R: Default>(refused: &Refused) -> Response<R> {
+fn answer<R: Default>(refused: &Refusal) -> Response<R> {
     let mut response = Response::new(R::default());
     *response.status_mut() = refused.status();
     *response.headers_mut() = refused.headers();

@@ -30,7 +30,7 @@ mod fetch;
 mod home_status;
 mod issuer;
 mod layer;
-mod refused;
+mod refusal;
 mod service;
 pub mod testing;
 mod used_proofs;
@@ -44,8 +44,8 @@ use http::Uri;
 
 pub use access::Access;
 pub use issuer::Status;
-pub use layer::{ClientCertificate, Require, RequireLayer};
-pub use refused::{Reason, Refused};
+pub use layer::{ClientCertificate, RequireLayer, RequireService};
+pub use refusal::{Reason, Refusal};
 pub use verifier::{Request, Verifier};
 
 /// The number of tokens that are not verified again, by default.

@@ -18,7 +18,7 @@ use crate::{
     access::Access,
     home_status::HomeStatus,
     issuer::{Issuer, Status},
-    refused::{Reason, Refused, Scheme},
+    refusal::{Reason, Refusal, Scheme},
     used_proofs::{ProofUse, UsedProofs},
 };
 
@@ -27,11 +27,11 @@ pub(crate) const CLOCKS_APART: Ttl = Ttl::from_seconds(60);
 /// The prefix of opaque tokens.
 const OPAQUE: &str = "exq_";
 /// The question whether the home region serves. It is the first issuer.
-const IN_SERVICE: Due = Due { issuer: 0, document: Document::InService };
+const IN_SERVICE: DueDocument = DueDocument { issuer: 0, document: Document::InService };
 
 /// What a request presents.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Presented<'a> {
+pub(crate) struct PresentedCredentials<'a> {
     pub(crate) authorization: &'a str,
     pub(crate) proof: &'a str,
     pub(crate) method: &'a str,
@@ -42,7 +42,7 @@ pub(crate) struct Presented<'a> {
 
 /// A document that should be fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Due {
+pub(crate) struct DueDocument {
     /// The position of the issuer.
     pub(crate) issuer: usize,
     pub(crate) document: Document,
@@ -111,15 +111,15 @@ impl Service {
     /// Returns who sends a request, and the documents that should be renewed.
     ///
     /// # Errors
-    /// Returns the reason. [`Refused::due`] is a document that could change the answer. After an
+    /// Returns the reason. [`Refusal::due`] is a document that could change the answer. After an
     /// attempt to fetch it, it is among `tried`.
     pub(crate) fn verify(
         &self,
-        request: &Presented<'_>,
+        request: &PresentedCredentials<'_>,
         scopes: &[&str],
         now: UnixTime,
-        tried: &[Due],
-    ) -> Result<(Access, Vec<Due>), Refused> {
+        tried: &[DueDocument],
+    ) -> Result<(Access, Vec<DueDocument>), Refusal> {
         let (scheme, text) = request.authorization.split_once(' ').ok_or(Reason::Missing)?;
         let scheme = if scheme.eq_ignore_ascii_case("Bearer") {
             Scheme::Bearer
@@ -137,7 +137,7 @@ impl Service {
             let proof = self.check(&token, request, scheme, &digest, now)?;
             let has = |needed: &&str| token.access.scopes().any(|scope| scope == *needed);
             if !scopes.iter().all(has) {
-                return Err(Refused::scope(scopes));
+                return Err(Refusal::scope(scopes));
             }
             let (access, due) = self.judge(&token, now, tried)?;
             proof.map_or(Ok(()), |proof| lock(&self.proofs).add(proof, now))?;
@@ -147,7 +147,7 @@ impl Service {
     }
 
     /// Returns a verified token. One that was seen before is not verified again.
-    fn token(&self, text: &str, digest: [u8; 32], now: UnixTime) -> Result<Arc<Token>, Refused> {
+    fn token(&self, text: &str, digest: [u8; 32], now: UnixTime) -> Result<Arc<Token>, Refusal> {
         let known = lock(&self.tokens).get(&digest).cloned();
         // A key that is no longer published ends its tokens.
         let is_current = |token: &Arc<Token>| {
@@ -163,7 +163,7 @@ impl Service {
     }
 
     /// Checks what depends neither on the request nor on the times of the token.
-    fn read(&self, text: &str, now: UnixTime) -> Result<Token, Refused> {
+    fn read(&self, text: &str, now: UnixTime) -> Result<Token, Refusal> {
         if text.starts_with(OPAQUE) {
             return Err(Reason::Opaque.into());
         }
@@ -192,7 +192,8 @@ impl Service {
         let (key, algorithm) = issuer.key(&kid).ok_or_else(|| {
             let is_known = issuer.has_current_keys(now);
             let reason = if is_known { Reason::KeyUnknown } else { Reason::Unavailable };
-            Refused::from(reason).until(Some(Due { issuer: position, document: Document::Keys }))
+            Refusal::from(reason)
+                .until(Some(DueDocument { issuer: position, document: Document::Keys }))
         })?;
         jws.verify(&key, algorithm).map_err(|_| Reason::Signature)?;
         if !jws.payload().get("aud").is_some_and(|aud| self.is_named_in(aud)) {
@@ -223,11 +224,11 @@ impl Service {
     fn check(
         &self,
         token: &Token,
-        request: &Presented<'_>,
+        request: &PresentedCredentials<'_>,
         scheme: Scheme,
         digest: &[u8; 32],
         now: UnixTime,
-    ) -> Result<Option<ProofUse>, Refused> {
+    ) -> Result<Option<ProofUse>, Refusal> {
         if token.access.expires() <= now.seconds() {
             return Err(Reason::Expired.into());
         }
@@ -245,10 +246,10 @@ impl Service {
                 }
                 let proof = Proof::read(request.proof)?;
                 if proof.key.as_str() != thumbprint {
-                    return Err(Refused::proof("`jwk`"));
+                    return Err(Refusal::proof("`jwk`"));
                 }
                 if !request.path.starts_with('/') || request.path.contains('#') {
-                    return Err(Refused::proof("`htu`"));
+                    return Err(Refusal::proof("`htu`"));
                 }
                 let url = &format!("{}{}", self.base_url, request.path);
                 let expected =
@@ -271,18 +272,20 @@ impl Service {
         &self,
         token: &Token,
         now: UnixTime,
-        tried: &[Due],
-    ) -> Result<(Access, Vec<Due>), Refused> {
+        tried: &[DueDocument],
+    ) -> Result<(Access, Vec<DueDocument>), Refusal> {
         let (status, due) = self.token_status(token.issuer, token.begins, token.status, now)?;
         let access = match status {
             Status::Valid => token.access.clone(),
             Status::Revoked => return Err(Reason::Revoked.into()),
             Status::Unknown { since } => {
-                let list =
-                    Due { issuer: token.issuer, document: Document::List(token.status.list) };
+                let list = DueDocument {
+                    issuer: token.issuer,
+                    document: Document::List(token.status.list),
+                };
                 let needed = due.contains(&list).then_some(list);
                 if !self.accept_unknown || needed.is_some_and(|list| !tried.contains(&list)) {
-                    return Err(Refused::from(Reason::Unknown).with_since(since).until(needed));
+                    return Err(Refusal::from(Reason::Unknown).with_since(since).until(needed));
                 }
                 token.access.clone().with_since(since.unwrap_or_default())
             }
@@ -296,7 +299,7 @@ impl Service {
         &self,
         claims: &Map<String, Value>,
         now: UnixTime,
-    ) -> Result<(Status, Vec<Due>), Refused> {
+    ) -> Result<(Status, Vec<DueDocument>), Refusal> {
         let named = claims.get("iss").and_then(Value::as_str);
         let mut issuers = self.issuers.iter().enumerate();
         let issuer = issuers.find(|(_, issuer)| named == Some(issuer.issuer.as_str()));
@@ -314,8 +317,8 @@ impl Service {
         begins: UnixTime,
         token: StatusReference,
         now: UnixTime,
-    ) -> Result<(Status, Vec<Due>), Refused> {
-        let due = |document| Some(Due { issuer: position, document });
+    ) -> Result<(Status, Vec<DueDocument>), Refusal> {
+        let due = |document| Some(DueDocument { issuer: position, document });
         let (list, keys) = (due(Document::List(token.list)), due(Document::Keys));
         let issuer = self.issuers.get(position).ok_or(Reason::Issuer)?;
         if issuer.has_reported(token) {
@@ -323,7 +326,7 @@ impl Service {
         }
         let keys = keys.filter(|_| issuer.has_old_keys(now));
         if keys.is_some() && !issuer.has_current_keys(now) {
-            return Err(Refused::from(Reason::Unavailable).until(keys));
+            return Err(Refusal::from(Reason::Unavailable).until(keys));
         }
         let home = if issuer.home.is_some() { self.check_stand_in(begins, now)? } else { None };
         match issuer.status(token, self.max_staleness, now) {
@@ -331,20 +334,24 @@ impl Service {
             Ok((status, is_old)) => {
                 Ok((status, [list.filter(|_| is_old), keys, home].into_iter().flatten().collect()))
             }
-            Err(Reason::Unavailable) => Err(Refused::from(Reason::Unavailable).until(list)),
+            Err(Reason::Unavailable) => Err(Refusal::from(Reason::Unavailable).until(list)),
             Err(reason) => Err(reason.into()),
         }
     }
 
     /// Refuses the token of a stand-in unless the home region was found out of service.
-    fn check_stand_in(&self, begins: UnixTime, now: UnixTime) -> Result<Option<Due>, Refused> {
+    fn check_stand_in(
+        &self,
+        begins: UnixTime,
+        now: UnixTime,
+    ) -> Result<Option<DueDocument>, Refusal> {
         let home = *lock(&self.home);
         let due = home.is_old(now).then_some(IN_SERVICE);
         if home.admits(begins, now) {
             return Ok(due);
         }
         let reason = if due.is_some() { Reason::Unavailable } else { Reason::HomeServes };
-        Err(Refused::from(reason).until(due))
+        Err(Refusal::from(reason).until(due))
     }
 }
 

@@ -9,7 +9,7 @@ use exequatur_verify::jose::sha256;
 use lru::LruCache;
 
 use crate::{
-    refused::{Reason, Refused},
+    refusal::{Reason, Refusal},
     service::CLOCKS_APART,
 };
 
@@ -51,13 +51,13 @@ impl UsedProofs {
     ///
     /// # Errors
     /// The proof was used before, or may have been.
-    pub(crate) fn add(&mut self, proof: ProofUse, now: UnixTime) -> Result<(), Refused> {
+    pub(crate) fn add(&mut self, proof: ProofUse, now: UnixTime) -> Result<(), Refusal> {
         if self.proofs.contains(&proof.id) {
             return Err(Reason::ProofReplayed.into());
         }
         let floor = self.floors.peek(&proof.key).copied().unwrap_or_default();
         if proof.issued <= floor.max(self.floor) {
-            return Err(Refused::proof("`iat`"));
+            return Err(Refusal::proof("`iat`"));
         }
         self.proofs.put(proof.id, proof);
         while let Some(oldest) = self.proofs.peek_lru().map(|(_, oldest)| *oldest) {

@@ -9,8 +9,8 @@ use http::{HeaderMap, header};
 use serde_json::{Map, Value, json};
 
 use crate::{
-    Access, Config, Reason, Refused, Status,
-    service::{Document, Due, Presented, Service},
+    Access, Config, Reason, Refusal, Status,
+    service::{Document, DueDocument, PresentedCredentials, Service},
     used_proofs::PROOFS_KEPT,
 };
 
@@ -80,11 +80,15 @@ fn ask(service: &Service, step: &Value, now: UnixTime) -> Map<String, Value> {
     given
 }
 
-fn verify(service: &Service, step: &Value, now: UnixTime) -> Result<(Access, Vec<Due>), Refused> {
+fn verify(
+    service: &Service,
+    step: &Value,
+    now: UnixTime,
+) -> Result<(Access, Vec<DueDocument>), Refusal> {
     let request = &step["request"];
     let member = |name: &str| request[name].as_str().unwrap_or_default();
     let certificate = request["certificate"].as_str().map(|text| STANDARD.decode(text).unwrap());
-    let presented = Presented {
+    let presented = PresentedCredentials {
         authorization: member("authorization"),
         proof: member("proof"),
         method: member("method"),
@@ -96,8 +100,8 @@ fn verify(service: &Service, step: &Value, now: UnixTime) -> Result<(Access, Vec
     service.verify(&presented, &scopes, now, &[])
 }
 
-fn named(service: &Service, due: &[Due]) -> Option<Vec<String>> {
-    let name = |due: &Due| {
+fn named(service: &Service, due: &[DueDocument]) -> Option<Vec<String>> {
+    let name = |due: &DueDocument| {
         let issuer = &service.issuers[due.issuer];
         match due.document {
             Document::InService => format!("{}/in-service", issuer.issuer),
@@ -113,7 +117,7 @@ fn object(value: Value) -> Map<String, Value> {
     members
 }
 
-fn describe_status(service: &Service, status: Status, due: &[Due]) -> Map<String, Value> {
+fn describe_status(service: &Service, status: Status, due: &[DueDocument]) -> Map<String, Value> {
     let (answer, since) = match status {
         Status::Valid => ("valid", None),
         Status::Revoked => ("revoked", None),
@@ -124,7 +128,7 @@ fn describe_status(service: &Service, status: Status, due: &[Due]) -> Map<String
 
 fn describe_rejection(
     service: &Service,
-    refused: &Refused,
+    refused: &Refusal,
     is_request: bool,
 ) -> Map<String, Value> {
     let mut given = object(json!({
@@ -149,7 +153,7 @@ fn describe_headers(headers: &HeaderMap) -> Value {
     json!({ *name: value.to_str().unwrap() })
 }
 
-fn describe_access(service: &Service, access: &Access, due: &[Due]) -> Map<String, Value> {
+fn describe_access(service: &Service, access: &Access, due: &[DueDocument]) -> Map<String, Value> {
     let scopes: BTreeSet<&str> = access.scopes().collect();
     object(json!({
         "answer": "valid",

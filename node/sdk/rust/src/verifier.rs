@@ -22,10 +22,10 @@ use tokio::{
 };
 
 use crate::{
-    Access, Config, ConfigError, Credentials, Refused, Status,
+    Access, Config, ConfigError, Credentials, Refusal, Status,
     fetch::{FetchError, Fetcher},
     issuer::{Issuer, ListError},
-    service::{Document, Due, Presented, Service},
+    service::{Document, DueDocument, PresentedCredentials, Service},
     testing::Documents,
     used_proofs::PROOFS_KEPT,
 };
@@ -48,7 +48,7 @@ const FEED_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// them in the background. Clones share everything. It needs a `tokio` runtime.
 #[derive(Clone)]
 pub struct Verifier {
-    known: Arc<Known>,
+    known: Arc<VerifierState>,
     /// The tasks end with the last clone.
     tasks: Arc<Mutex<Tasks>>,
 }
@@ -66,7 +66,7 @@ pub struct Request<'a> {
     pub certificate: Option<&'a [u8]>,
 }
 
-struct Known {
+struct VerifierState {
     service: Service,
     fetcher: Fetcher,
     feed: Option<Credentials>,
@@ -76,7 +76,7 @@ struct Known {
 #[derive(Default)]
 struct Tasks {
     running: JoinSet<()>,
-    renewals: HashMap<Due, Renewal>,
+    renewals: HashMap<DueDocument, Renewal>,
 }
 
 /// The last attempt to fetch a document: the time from which it may be fetched again, or `None`
@@ -110,7 +110,7 @@ impl Verifier {
         test: Option<Arc<Documents>>,
     ) -> Result<Self, ConfigError> {
         config.check()?;
-        let known = Known {
+        let known = VerifierState {
             service: Service::new(config, PROOFS_KEPT)?,
             fetcher: Fetcher::new(test)?,
             feed: config.feed.clone(),
@@ -123,10 +123,10 @@ impl Verifier {
     ///
     /// # Errors
     /// Returns the reason why the request must not be served.
-    pub async fn verify(&self, request: &Request<'_>, scopes: &[&str]) -> Result<Access, Refused> {
+    pub async fn verify(&self, request: &Request<'_>, scopes: &[&str]) -> Result<Access, Refusal> {
         let authorization = joined_header(request.headers, header::AUTHORIZATION);
         let proof = joined_header(request.headers, PROOF);
-        let presented = Presented {
+        let presented = PresentedCredentials {
             authorization: &authorization,
             proof: &proof,
             method: request.method.as_str(),
@@ -134,7 +134,7 @@ impl Verifier {
             certificate: request.certificate,
         };
         let service = &self.known.service;
-        let decide = |now, tried: &[Due]| service.verify(&presented, scopes, now, tried);
+        let decide = |now, tried: &[DueDocument]| service.verify(&presented, scopes, now, tried);
         let (access, due) = self.decide(decide).await?;
         for due in due {
             drop(self.renew(due));
@@ -146,7 +146,7 @@ impl Verifier {
     ///
     /// # Errors
     /// The claims are not from a configured issuer, or no current status list is available.
-    pub async fn status(&self, claims: &Map<String, Value>) -> Result<Status, Refused> {
+    pub async fn status(&self, claims: &Map<String, Value>) -> Result<Status, Refusal> {
         let service = &self.known.service;
         let (status, due) = self.decide(|now, _| service.status(claims, now)).await?;
         // The list is the first document.
@@ -174,8 +174,8 @@ impl Verifier {
     /// Decides. Waits for a document if that could change the answer, and decides again.
     async fn decide<T>(
         &self,
-        decide: impl Fn(UnixTime, &[Due]) -> Result<T, Refused>,
-    ) -> Result<T, Refused> {
+        decide: impl Fn(UnixTime, &[DueDocument]) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
         self.follow_feed();
         let deadline = Instant::now() + WAIT;
         let mut tried = Vec::new();
@@ -193,7 +193,7 @@ impl Verifier {
     }
 
     /// Fetches a document in the background, unless that is in progress or was tried a moment ago.
-    fn renew(&self, due: Due) -> Renewal {
+    fn renew(&self, due: DueDocument) -> Renewal {
         let mut tasks = self.tasks();
         if let Some(last) = tasks.renewals.get(&due) {
             let next = *last.borrow();
@@ -229,9 +229,9 @@ impl Verifier {
     }
 }
 
-impl Known {
+impl VerifierState {
     /// Fetches a document. Returns the time before which it should not be fetched again.
-    async fn renew(&self, due: Due) -> Duration {
+    async fn renew(&self, due: DueDocument) -> Duration {
         let Some(issuer) = self.service.issuers.get(due.issuer) else { return FAILURE_PAUSE };
         let (renewed, pause) = match due.document {
             Document::InService => (self.ask_home(issuer).await, Duration::ZERO),

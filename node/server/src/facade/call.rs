@@ -18,11 +18,11 @@ use exequatur_exchange::{
     token::RegionalToken,
 };
 use exequatur_issuance::{
-    audit::{AuditItem, Counted, RecordError},
+    audit::{AuditItem, CounterKey, RecordError},
     issuer::IssueError,
 };
 use exequatur_platform::{
-    net::listener::Remote,
+    net::listener::RemotePeer,
     telemetry::{metrics::Endpoint, trace::TraceParent},
 };
 use exequatur_policy::{
@@ -31,7 +31,7 @@ use exequatur_policy::{
 use http::{HeaderName, request::Parts};
 
 use super::{
-    message::{refused::Refused, request_id::RequestId},
+    message::{refused::RequestRefusal, request_id::RequestId},
     state::{Facade, SharedState, refusal_log::RefusedRequest},
 };
 
@@ -76,7 +76,7 @@ impl<'f> Call<'f> {
             endpoint,
             request_id: parts.extensions.get().map(RequestId::to_string).unwrap_or_default(),
             now: facade.shared.clock.now(),
-            network: parts.extensions.get().and_then(Remote::address).map(CallerAddress::new),
+            network: parts.extensions.get().and_then(RemotePeer::address).map(CallerAddress::new),
             parent: OnceLock::new(),
             started,
             assertion_used: AtomicBool::new(false),
@@ -128,11 +128,11 @@ impl<'f> Call<'f> {
     pub(super) async fn save_replay(
         &self,
         client: &AuthenticatedClient<'_>,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), RequestRefusal> {
         let is_used = self.assertion_used.load(Ordering::Relaxed);
         let Some(replay) = client.replay().filter(|_| !is_used) else { return Ok(()) };
         let (client, endpoint) = (client.client().id.clone(), self.endpoint.name());
-        let kind = Counted::Authentication(client.clone(), endpoint);
+        let kind = CounterKey::Authentication(client.clone(), endpoint);
         let event = Event::ClientAuthenticated { client: client.into(), endpoint };
         let record = AuditRecord::new(self.now, Some(self.request_id.clone()), event);
         self.record(&record, Some(kind), Some(replay)).await?;
@@ -145,8 +145,8 @@ impl<'f> Call<'f> {
     pub(super) async fn record_refusal(
         &self,
         client: &AuthenticatedClient<'_>,
-        refused: Refused,
-    ) -> Refused {
+        refused: RequestRefusal,
+    ) -> RequestRefusal {
         let id = refused.refusal.id;
         self.log(Some(&client.client().id), &refused.refusal);
         self.facade.count_refused(&client.client().id, id);
@@ -177,8 +177,8 @@ impl<'f> Call<'f> {
         &self,
         client: &AuthenticatedClient<'_>,
         id: RefusalId,
-    ) -> Counted {
-        Counted::Refusal(client.client().id.clone(), self.endpoint.name(), id.as_str())
+    ) -> CounterKey {
+        CounterKey::Refusal(client.client().id.clone(), self.endpoint.name(), id.as_str())
     }
 
     /// Saves a record and marks the client's assertion as used. After the first few events of a
@@ -187,9 +187,9 @@ impl<'f> Call<'f> {
     async fn record(
         &self,
         record: &AuditRecord,
-        kind: Option<Counted>,
+        kind: Option<CounterKey>,
         replay: Option<Replay>,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), RequestRefusal> {
         let SharedState { audit, counted, .. } = self.shared;
         if let Some(kind) = kind.clone().filter(|kind| !counted.reserve_record(kind)) {
             if let Some(replay) = replay {
@@ -218,7 +218,7 @@ pub(super) fn fresh_nonce(facade: &Facade) -> String {
 }
 
 /// Returns the refusal of a request whose record could not be saved.
-pub(super) fn audit_refusal(error: &RecordError) -> Refused {
+pub(super) fn audit_refusal(error: &RecordError) -> RequestRefusal {
     match error {
         RecordError::Replayed { .. } => refusal::CLIENT_ASSERTION_REPLAYED
             .because("an earlier request has used the assertion, and it is valid once")
@@ -228,7 +228,7 @@ pub(super) fn audit_refusal(error: &RecordError) -> Refused {
         | RecordError::TooLarge { .. }
         | RecordError::Full
         | RecordError::Fenced
-        | RecordError::Unavailable => Refused::because(refusal::AUDIT_UNAVAILABLE, error),
+        | RecordError::Unavailable => RequestRefusal::because(refusal::AUDIT_UNAVAILABLE, error),
     }
 }
 

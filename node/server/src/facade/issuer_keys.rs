@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use exequatur_core::refusal;
-use exequatur_exchange::verified::{IssuerKeys, Presented};
+use exequatur_exchange::verified::{IssuerKeys, PresentedToken};
 use exequatur_platform::telemetry::metrics::Endpoint;
 use exequatur_providers::{KeyRequest, KeysError, RefreshError, Sender};
 use exequatur_verify::jose::JwkSet;
 
-use super::{call::Call, message::refused::Refused};
+use super::{call::Call, message::refused::RequestRefusal};
 
 /// Returns the keys of the issuer that a token names, if that issuer is trusted. If they do not
 /// verify the token, they may be out of date and are fetched once more.
 pub(super) async fn issuer_keys(
     call: &Call<'_>,
-    presented: &Presented,
-) -> Result<Option<IssuerKeys>, Refused> {
+    presented: &PresentedToken,
+) -> Result<Option<IssuerKeys>, RequestRefusal> {
     let keys = find_keys(call, presented, None).await?;
     if let Some(IssuerKeys::Available(set)) = &keys
         && !presented.is_signed_by(call.policy(), set)
@@ -29,9 +29,9 @@ pub(super) async fn issuer_keys(
 /// set is needed.
 pub(super) async fn find_keys(
     call: &Call<'_>,
-    presented: &Presented,
+    presented: &PresentedToken,
     failed: Option<&Arc<JwkSet>>,
-) -> Result<Option<IssuerKeys>, Refused> {
+) -> Result<Option<IssuerKeys>, RequestRefusal> {
     let trusted = presented.issuer().filter(|issuer| call.policy().upstreams.contains_key(*issuer));
     let Some(issuer) = trusted else { return Ok(None) };
     // No key verifies a token whose algorithm is not accepted.
@@ -50,7 +50,7 @@ pub(super) async fn find_keys(
         Ok(keys) => Ok(Some(IssuerKeys::Available(keys))),
         Err(KeysError::Unavailable { retry_after, cause, .. }) => {
             let id = refusal::ISSUER_KEYS_UNAVAILABLE;
-            let mut refused = Refused::until(id, retry_after.seconds());
+            let mut refused = RequestRefusal::until(id, retry_after.seconds());
             // Other causes are faults of the provider, which are logged once.
             if *cause == RefreshError::Paused {
                 refused.refusal = id.because(format!("no key verifies the token: {cause}"));

@@ -13,9 +13,9 @@ use exequatur_issuance::stored_tokens::{LookupSender, StoredTokenError};
 use exequatur_verify::jose::{JwkSet, UnverifiedJws, sha256};
 use serde_json::{Map, Value};
 
-use super::{message::refused::Refused, state::Facade};
+use super::{message::refused::RequestRefusal, state::Facade};
 
-impl From<StoredTokenError> for Refused {
+impl From<StoredTokenError> for RequestRefusal {
     fn from(error: StoredTokenError) -> Self {
         Self::because(refusal::TOKEN_UNREADABLE, &error)
     }
@@ -144,10 +144,10 @@ fn verify(facade: &Facade, jws: &UnverifiedJws, digest: &[u8; 32]) -> Option<Arc
 
 /// Refuses the request if the token's trailer is encrypted with a key that this node does not have.
 /// Such a token must not be reported as inactive.
-pub(super) fn refuse_unreadable(token: Option<&RegionalToken>) -> Result<(), Refused> {
+pub(super) fn refuse_unreadable(token: Option<&RegionalToken>) -> Result<(), RequestRefusal> {
     match token.map(RegionalToken::sealed) {
         Some(Err(error @ UnsealError::KeyUnknown { .. })) => {
-            Err(Refused::because(refusal::SEAL_KEY_MISSING, &error))
+            Err(RequestRefusal::because(refusal::SEAL_KEY_MISSING, &error))
         }
         _ => Ok(()),
     }

@@ -38,4 +38,4 @@ pub use state::{
     Facade,
     documents::{Documents, DocumentsError},
 };
-pub(crate) use state::{Served, SharedState};
+pub(crate) use state::{ServedRegion, SharedState};

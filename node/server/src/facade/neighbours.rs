@@ -9,10 +9,10 @@ use std::{
 
 use exequatur_audit::{AuditRecord, Event};
 use exequatur_cluster::consensus::{
-    Answering, StandInAnswer, StandInQuestion, StandsIn, control::ControlError,
+    StandInAnswer, StandInFuture, StandInQuestion, StandInResponder, control::ControlError,
 };
 use exequatur_core::{
-    fixed::{Digest, Fixed},
+    fixed::{Digest, FixedBytes},
     region::{RegionId, RegionNumber},
 };
 use exequatur_issuance::{drills::Drills, statement::Evidence};
@@ -32,8 +32,8 @@ pub(crate) struct Neighbours {
     signed: Mutex<BTreeMap<RegionNumber, Duration>>,
 }
 
-impl StandsIn for Neighbours {
-    fn answer(&self, from: RegionNumber, question: StandInQuestion) -> Answering<'_> {
+impl StandInResponder for Neighbours {
+    fn answer(&self, from: RegionNumber, question: StandInQuestion) -> StandInFuture<'_> {
         Box::pin(self.answer_to(from, question))
     }
 }
@@ -104,7 +104,7 @@ impl Neighbours {
             sha256: digest.to_string(),
             log: store.log().to_string(),
             records: tail.size(),
-            root: Fixed(tail.root()).to_string(),
+            root: FixedBytes(tail.root()).to_string(),
             requested_by: name.to_string(),
         };
         let signed = self.facade.issuer.sign_evidence(&evidence).await;

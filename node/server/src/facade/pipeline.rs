@@ -10,9 +10,9 @@ use exequatur_exchange::authenticate::{
     Attestation, AuthenticatedClient, ClaimedKey, ClientCredentials, KeySource, authenticate,
     challenged_until, needs_newer_keys,
 };
-use exequatur_issuance::audit::Counted;
+use exequatur_issuance::audit::CounterKey;
 use exequatur_platform::{
-    net::{BodyError, listener::Remote, read_body},
+    net::{BodyError, listener::RemotePeer, read_body},
     telemetry::{
         metrics::Endpoint,
         trace::{TraceParent, traced},
@@ -32,7 +32,7 @@ use super::{
         credentials,
         error_response::{render, render_denial},
         form::Form,
-        refused::Refused,
+        refused::RequestRefusal,
     },
     revoke,
     state::Facade,
@@ -58,7 +58,7 @@ pub(super) async fn serve(facade: &Facade, endpoint: Endpoint, request: Request)
             facade.outages.answered(&*facade.shared.clock);
             answer.into_response()
         }
-        Err(Refused { refusal, retry_after_seconds, fault }) => {
+        Err(RequestRefusal { refusal, retry_after_seconds, fault }) => {
             if let Some(fault) = fault {
                 facade.outages.refused(refusal.id, &fault, &*facade.shared.clock);
             }
@@ -93,12 +93,16 @@ pub(super) async fn serve(facade: &Facade, endpoint: Endpoint, request: Request)
 }
 
 impl<'f> Call<'f> {
-    async fn run(&self, parts: &Parts, body: Result<Bytes, BodyError>) -> Result<Answer, Refused> {
+    async fn run(
+        &self,
+        parts: &Parts,
+        body: Result<Bytes, BodyError>,
+    ) -> Result<Answer, RequestRefusal> {
         // Count these refusals instead of recording each one: unauthenticated requests and clients
         // above their rate must not cause disk writes.
-        let counted = |refused: Refused| {
+        let counted = |refused: RequestRefusal| {
             let reason = refused.refusal.id.as_str();
-            self.shared.counted.count(Counted::Stranger(reason), self.now);
+            self.shared.counted.count(CounterKey::Stranger(reason), self.now);
             self.log(None, &refused.refusal);
             refused
         };
@@ -108,7 +112,7 @@ impl<'f> Call<'f> {
         }
         let client = self.admit(parts, &form).await.map_err(counted)?;
         if let Err(wait) = self.facade.rates.check(client.client().id.as_str()) {
-            let refused = Refused::after(refusal::RATE_LIMITED, wait);
+            let refused = RequestRefusal::after(refusal::RATE_LIMITED, wait);
             self.shared.counted.count(self.counted_refusal(&client, refused.refusal.id), self.now);
             return Err(refused);
         }
@@ -138,7 +142,7 @@ impl<'f> Call<'f> {
         }
     }
 
-    fn form(&self, parts: &Parts, body: Result<Bytes, BodyError>) -> Result<Form, Refused> {
+    fn form(&self, parts: &Parts, body: Result<Bytes, BodyError>) -> Result<Form, RequestRefusal> {
         let is_asked_by_url = self.is_asked_by_url(parts);
         if parts.uri.query().is_some() && !is_asked_by_url {
             return Err(refusal::PARAMETER_IN_QUERY.into());
@@ -165,7 +169,11 @@ impl<'f> Call<'f> {
         self.endpoint == Endpoint::Verify && parts.method != Method::POST
     }
 
-    async fn admit(&self, parts: &Parts, form: &Form) -> Result<AuthenticatedClient<'f>, Refused> {
+    async fn admit(
+        &self,
+        parts: &Parts,
+        form: &Form,
+    ) -> Result<AuthenticatedClient<'f>, RequestRefusal> {
         let mut credentials = if self.is_asked_by_url(parts) {
             credentials::from_gateway_headers(&parts.headers)?
         } else {
@@ -200,7 +208,7 @@ impl<'f> Call<'f> {
     async fn renew_published_keys(
         &self,
         credentials: &mut ClientCredentials,
-    ) -> Result<bool, Refused> {
+    ) -> Result<bool, RequestRefusal> {
         let (assertion, published) = match credentials {
             ClientCredentials::Assertion { assertion, published, .. } => {
                 (assertion.as_str(), published)
@@ -228,7 +236,7 @@ impl<'f> Call<'f> {
         &self,
         assertion: &str,
         failed: Option<&Arc<JwkSet>>,
-    ) -> Result<Option<Arc<JwkSet>>, Refused> {
+    ) -> Result<Option<Arc<JwkSet>>, RequestRefusal> {
         let (shared, policy) = (self.shared, self.policy());
         if shared.client_keys.is_empty() && !policy.authenticates_workloads() {
             return Ok(None);
@@ -243,7 +251,7 @@ impl<'f> Call<'f> {
             Ok(keys) => Ok(Some(keys)),
             // The reason has already been logged once.
             Err(KeysError::Unavailable { retry_after, .. }) => {
-                Err(Refused::until(unavailable, retry_after.seconds()))
+                Err(RequestRefusal::until(unavailable, retry_after.seconds()))
             }
             Err(KeysError::UnknownIssuer) => Err(refusal::INTERNAL_FAULT.into()),
         }
@@ -251,8 +259,8 @@ impl<'f> Call<'f> {
 
     /// Identifies a client that sends no credentials other than its TLS certificate (RFC 8705
     /// section 2).
-    fn certificate(&self, parts: &Parts, form: &Form) -> Result<ClientCredentials, Refused> {
-        let remote = parts.extensions.get::<Remote>();
+    fn certificate(&self, parts: &Parts, form: &Form) -> Result<ClientCredentials, RequestRefusal> {
+        let remote = parts.extensions.get::<RemotePeer>();
         let chain = remote.and_then(|remote| remote.certificates.as_deref());
         let (Some(chain), Some(client)) = (chain, form.optional("client_id")?) else {
             return Ok(ClientCredentials::Absent);

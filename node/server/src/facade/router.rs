@@ -11,7 +11,7 @@ use axum::{
     routing::{get, post},
 };
 use exequatur_core::refusal;
-use exequatur_issuance::audit::Counted;
+use exequatur_issuance::audit::CounterKey;
 use exequatur_platform::{net::authority, telemetry::metrics::Endpoint};
 use http::{
     Uri,
@@ -23,7 +23,7 @@ use super::{
     message::{error_response::render, request_id::RequestId},
     pipeline,
     public::{authorize, challenge, error_text, in_service, jwks, metadata, refuse, status_list},
-    stack::{Unserved, readable_from_any_origin},
+    stack::{StackRefusal, readable_from_any_origin},
     state::Facade,
 };
 
@@ -80,13 +80,17 @@ fn endpoints(facade: &Arc<Facade>) -> Router<Arc<Facade>> {
 }
 
 /// Creates the response for a request that reached no handler.
-pub fn stack_refusal_response(facade: &Facade, why: Unserved, id: Option<&RequestId>) -> Response {
+pub fn stack_refusal_response(
+    facade: &Facade,
+    why: StackRefusal,
+    id: Option<&RequestId>,
+) -> Response {
     let refusal = match why {
-        Unserved::ContentEncoded => refusal::CONTENT_TYPE_UNSUPPORTED,
-        Unserved::Overloaded | Unserved::TimedOut => refusal::OVERLOADED,
-        Unserved::NoEntropy | Unserved::Panicked => refusal::INTERNAL_FAULT,
+        StackRefusal::ContentEncoded => refusal::CONTENT_TYPE_UNSUPPORTED,
+        StackRefusal::Overloaded | StackRefusal::TimedOut => refusal::OVERLOADED,
+        StackRefusal::NoEntropy | StackRefusal::Panicked => refusal::INTERNAL_FAULT,
     };
-    facade.shared.counted.count(Counted::Stranger(refusal.as_str()), facade.shared.clock.now());
+    facade.shared.counted.count(CounterKey::Stranger(refusal.as_str()), facade.shared.clock.now());
     let id = id.map(RequestId::to_string).unwrap_or_default();
     render(&facade.policy.issuer, &refusal.into(), &id, why.retry_after_seconds())
 }

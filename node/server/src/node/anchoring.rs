@@ -15,13 +15,13 @@ use exequatur_store::{Store, StoreError};
 use super::tasks::Tasks;
 
 /// Anchors this node's log and cosigns the logs of other regions.
-pub(super) struct Anchoring {
+pub(super) struct AnchorTask {
     sealer: Sealer,
     keeper: HeadKeeper,
     witness: Witness,
 }
 
-impl Anchoring {
+impl AnchorTask {
     /// Creates the tasks, and compares the log with the federation's anchor.
     pub(super) async fn open(
         consensus: &Arc<Consensus>,

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The parts of a node from which its tasks are created.
-pub(super) struct Serving {
+pub(super) struct TaskParts {
     pub(super) facade: Arc<Facade>,
     pub(super) state: SharedState,
     pub(super) store: Arc<dyn Store>,
@@ -46,8 +46,8 @@ pub(super) struct Serving {
 }
 
 /// Creates the tasks that every node runs.
-pub(super) fn region_tasks(serving: &Serving) -> Tasks {
-    let Serving { facade, state, store, key_rotator, health, seams, audit, .. } = serving;
+pub(super) fn region_tasks(serving: &TaskParts) -> Tasks {
+    let TaskParts { facade, state, store, key_rotator, health, seams, audit, .. } = serving;
     let mut parts = Tasks::default();
     for issuer in std::iter::once(facade).chain(facade.stand_ins()) {
         parts.forever(Arc::clone(issuer).keep_provider_keys_fresh());
@@ -100,8 +100,8 @@ pub(super) fn region_tasks(serving: &Serving) -> Tasks {
 }
 
 /// Starts to follow the region's files and the roll-out of its rules.
-fn follow_rules(serving: &Serving, parts: &mut Tasks) {
-    let Serving { facade, state, store, health, seams, rules, .. } = serving;
+fn follow_rules(serving: &TaskParts, parts: &mut Tasks) {
+    let TaskParts { facade, state, store, health, seams, rules, .. } = serving;
     let Some(file) = rules else { return };
     let watch = RulesWatch::new(WatchParts {
         versions: facade.rules(),
@@ -118,8 +118,8 @@ fn follow_rules(serving: &Serving, parts: &mut Tasks) {
 }
 
 /// Starts the copies of the audit log for other systems.
-fn copy_audit_log(serving: &Serving, parts: &mut Tasks) {
-    let Serving { facade, state, store, health, seams, audit, directory, .. } = serving;
+fn copy_audit_log(serving: &TaskParts, parts: &mut Tasks) {
+    let TaskParts { facade, state, store, health, seams, audit, directory, .. } = serving;
     if audit.streams.is_empty() {
         return;
     }

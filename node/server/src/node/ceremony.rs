@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use exequatur_core::{fixed::Fixed, region::RegionId, time::UnixTime};
+use exequatur_core::{fixed::FixedBytes, region::RegionId, time::UnixTime};
 use exequatur_issuance::secrets::SECRETS;
 use exequatur_keystore::{Custody, KeyStore, Purpose};
 use exequatur_platform::private_file::{PrivateFileError, Replacement};
@@ -92,7 +92,7 @@ impl CeremonyRecord {
         let path = directory.join(name);
         let text = format!("{:#}\n", json!(self)).into_bytes();
         Replacement::begin(&path)?.commit(&text)?;
-        let checksum = Fixed(sha256(&text)).to_string();
+        let checksum = FixedBytes(sha256(&text)).to_string();
         Ok((path, checksum))
     }
 }

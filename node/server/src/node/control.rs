@@ -4,7 +4,7 @@ use std::{pin::Pin, sync::Arc};
 
 use exequatur_cluster::consensus::{
     Consensus, ServedClient, StandInQuestion,
-    control::{Acting, Cluster, ClusterStatus, ControlError, RegionChange, ViewStatus},
+    control::{ActionFuture, Cluster, ClusterStatus, ControlError, RegionChange, ViewStatus},
 };
 use exequatur_core::{fixed::Digest, region::RegionId};
 use exequatur_drill::DrilledRegion;
@@ -91,35 +91,35 @@ impl Cluster for OperatorsView {
         })
     }
 
-    fn remove(&self, node: NodeId) -> Acting<'_, ()> {
+    fn remove(&self, node: NodeId) -> ActionFuture<'_, ()> {
         Box::pin(self.consensus.remove(node))
     }
 
-    fn transfer_leader(&self, to: Option<NodeId>) -> Acting<'_, ()> {
+    fn transfer_leader(&self, to: Option<NodeId>) -> ActionFuture<'_, ()> {
         Box::pin(self.consensus.hand_over(to))
     }
 
-    fn drain(&self) -> Acting<'_, ()> {
+    fn drain(&self) -> ActionFuture<'_, ()> {
         Box::pin(self.consensus.drain())
     }
 
-    fn snapshot(&self) -> Acting<'_, ()> {
+    fn snapshot(&self) -> ActionFuture<'_, ()> {
         Box::pin(self.consensus.snapshot())
     }
 
-    fn activate_policy(&self, version: u64) -> Acting<'_, ()> {
+    fn activate_policy(&self, version: u64) -> ActionFuture<'_, ()> {
         Box::pin(self.policies.activate(version))
     }
 
-    fn raise_level(&self, level: u16) -> Acting<'_, ()> {
+    fn raise_level(&self, level: u16) -> ActionFuture<'_, ()> {
         Box::pin(self.consensus.raise_level(level))
     }
 
-    fn set_region(&self, change: RegionChange) -> Acting<'_, ()> {
+    fn set_region(&self, change: RegionChange) -> ActionFuture<'_, ()> {
         Box::pin(async move { self.consensus.set_region(&change).await })
     }
 
-    fn new_origin(&self) -> Acting<'_, ()> {
+    fn new_origin(&self) -> ActionFuture<'_, ()> {
         Box::pin(async move {
             match self.audit.accept_losses().await {
                 Ok(true) => Ok(()),
@@ -129,7 +129,7 @@ impl Cluster for OperatorsView {
         })
     }
 
-    fn attest_in(&self, region: RegionId, digest: Digest) -> Acting<'_, String> {
+    fn attest_in(&self, region: RegionId, digest: Digest) -> ActionFuture<'_, String> {
         Box::pin(async move {
             let region = self.consensus.region_number(&region)?;
             let question = StandInQuestion { begins: false, attest: Some(digest) };
@@ -137,11 +137,11 @@ impl Cluster for OperatorsView {
         })
     }
 
-    fn plan_drill(&self, plan: DrillPlan) -> Acting<'_, Option<Obstacle>> {
+    fn plan_drill(&self, plan: DrillPlan) -> ActionFuture<'_, Option<Obstacle>> {
         Box::pin(async move { self.obstacle(&plan, false).await })
     }
 
-    fn begin_drill(&self, plan: DrillPlan, operator: &str) -> Acting<'_, ()> {
+    fn begin_drill(&self, plan: DrillPlan, operator: &str) -> ActionFuture<'_, ()> {
         let operator = operator.to_owned();
         Box::pin(async move {
             if self.drills.current().is_some() {
@@ -161,11 +161,11 @@ impl Cluster for OperatorsView {
         })
     }
 
-    fn end_drill(&self) -> Acting<'_, ()> {
+    fn end_drill(&self) -> ActionFuture<'_, ()> {
         Box::pin(async move { self.drills.end().map(drop).ok_or(ControlError::NoDrill) })
     }
 
-    fn acknowledge_loss(&self, node: NodeId) -> Acting<'_, ()> {
+    fn acknowledge_loss(&self, node: NodeId) -> ActionFuture<'_, ()> {
         let known = self.consensus.acknowledge_loss(node);
         Box::pin(async move { if known { Ok(()) } else { Err(ControlError::NoLoss(node)) } })
     }
@@ -176,20 +176,20 @@ impl Cluster for OperatorsView {
         report.map_err(|error| ControlError::Local(error.to_string()))
     }
 
-    fn roll_out(&self, version: String, share: u16, limits: StopLimits) -> Acting<'_, ()> {
+    fn roll_out(&self, version: String, share: u16, limits: StopLimits) -> ActionFuture<'_, ()> {
         Box::pin(async move {
             let rules = self.rules.as_ref().ok_or_else(ControlError::no_rules)?;
             rules.roll_out(&version, share, limits).await
         })
     }
 
-    fn revert_rules(&self, reason: Option<String>) -> Acting<'_, ()> {
+    fn revert_rules(&self, reason: Option<String>) -> ActionFuture<'_, ()> {
         Box::pin(async move {
             self.rules.as_ref().ok_or_else(ControlError::no_rules)?.revert(reason).await
         })
     }
 
-    fn entry(&self, index: Option<u64>) -> Acting<'_, LogEntry> {
+    fn entry(&self, index: Option<u64>) -> ActionFuture<'_, LogEntry> {
         Box::pin(self.consensus.entry(index))
     }
 }

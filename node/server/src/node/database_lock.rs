@@ -5,7 +5,7 @@
 use std::{sync::Arc, time::Duration};
 
 use exequatur_cluster::consensus::Consensus;
-use exequatur_ledger::IssuanceBlocked;
+use exequatur_ledger::IssuanceBlock;
 use exequatur_platform::clock::Clock;
 use exequatur_revocation::ViewAge;
 use exequatur_store::{Hold, HoldError, Store};
@@ -85,7 +85,7 @@ async fn confirm(
     let database = Box::pin(hold.confirm(store.log(), store.writer_epoch())).await?;
     age.held(asked);
     let agrees = consensus.shared().compare_clock(asked, database, age.now());
-    consensus.report(CLOCK, (!agrees).then(|| IssuanceBlocked::DatabaseClock.to_string()));
+    consensus.report(CLOCK, (!agrees).then(|| IssuanceBlock::DatabaseClock.to_string()));
     Ok(())
 }
 

@@ -16,7 +16,7 @@ use exequatur_issuance::{
 };
 use exequatur_keystore::KeyStore;
 use exequatur_ledger::KeyPurpose;
-use exequatur_membership::{Configured, resolve};
+use exequatur_membership::{LoadedConfig, resolve};
 use exequatur_platform::{
     entropy::draw,
     rate::{ClientRate, ClientRateLimiter},
@@ -25,30 +25,30 @@ use exequatur_platform::{
 };
 use exequatur_policy::{
     client::Rate,
-    config::{Compiled, NodeSettings, StatusLists, UpstreamFetch},
+    config::{CompiledConfig, NodeSettings, StatusLists, UpstreamFetch},
     region_policy::RegionPolicy,
     subject::PairwiseKey,
 };
-use exequatur_providers::{Fetch, Introspector, IssuerSource, KeyAges, KeySets};
+use exequatur_providers::{DocumentFetcher, Introspector, IssuerSource, KeyAges, KeySets};
 use exequatur_revocation::{
-    DrawnList, Feed, IssuedAt, Outbox, Publisher, PublisherParts, SharedView, StatusIndexes,
+    CreatedList, Feed, IssuedAt, Outbox, Publisher, PublisherParts, SharedView, StatusIndexes,
     ViewAge, decoys::DecoySeed,
 };
 use exequatur_store::{RowKey, RowMac, StatusList, Store};
 use exequatur_verify::status_list::ListId;
 
 use super::{Machine, StartError};
-use crate::facade::{ClientAuthorities, Documents, Facade, Served, SharedState};
+use crate::facade::{ClientAuthorities, Documents, Facade, ServedRegion, SharedState};
 
 /// The parts of the endpoints' state that need no database. Any fault in them stops the start
 /// before the database is taken over from another running node.
-pub(super) struct Prepared {
-    own: Served,
+pub(super) struct EarlyParts {
+    own: ServedRegion,
     /// The parts for other regions' users, each with the keys of that region's providers.
-    stand_ins: Vec<(Served, KeySets)>,
+    stand_ins: Vec<(ServedRegion, KeySets)>,
     keys: KeySets,
     client_keys: KeySets,
-    neighbours: Option<Arc<dyn Fetch>>,
+    neighbours: Option<Arc<dyn DocumentFetcher>>,
     metrics: Arc<Metrics>,
     settings: StatusLists,
     held: HeldKeys,
@@ -60,19 +60,19 @@ pub(super) struct Prepared {
 }
 
 /// The parts that come from the database and the federation.
-pub(super) struct Added {
+pub(super) struct LateParts {
     pub(super) audit: AuditLog,
     pub(super) revocations: Arc<SharedView>,
     pub(super) outbox: Outbox,
     pub(super) view_age: Arc<ViewAge>,
-    pub(super) list: DrawnList,
+    pub(super) list: CreatedList,
     pub(super) issued_at: IssuedAt,
     pub(super) signers: Signers,
     pub(super) issuance_gate: IssuanceGate,
     pub(super) store: Arc<dyn Store>,
 }
 
-impl Prepared {
+impl EarlyParts {
     /// Returns the keys that encrypt personal data in the audit log.
     pub(super) fn personal_keys(&self) -> PersonalKeys {
         self.own.seal.own.clone()
@@ -85,12 +85,12 @@ impl Prepared {
     }
 
     pub(super) fn new(
-        configured: &Configured,
+        configured: &LoadedConfig,
         keys: &dyn KeyStore,
         metrics: &Arc<Metrics>,
         machine: &impl Machine,
     ) -> Result<Self, StartError> {
-        let Compiled { policy, settings, stand_ins, .. } = &configured.compiled;
+        let CompiledConfig { policy, settings, stand_ins, .. } = &configured.compiled;
         // Load keys before secrets: if both are missing, the error then names what `init` creates
         // first.
         let held = held_keys(keys, settings)?;
@@ -129,10 +129,10 @@ impl Prepared {
     /// the endpoints share with the tasks of the node.
     pub(super) fn complete(
         self,
-        added: Added,
+        added: LateParts,
         seams: &Seams,
     ) -> (Arc<Facade>, SharedState, Publisher) {
-        let Added { signers, issuance_gate, store, .. } = added;
+        let LateParts { signers, issuance_gate, store, .. } = added;
         // Stored tokens are encrypted with this region's own keys, even for users of other regions.
         let (keys, entropy) = (self.own.seal.clone(), || Arc::clone(&seams.entropy));
         let stored_tokens = StoredTokens::new(Arc::clone(&store), keys, entropy());
@@ -169,7 +169,7 @@ impl Prepared {
             clock: Arc::clone(&shared.clock),
             blocking: Arc::clone(&seams.blocking),
         });
-        let other = |(served, keys): (Served, KeySets)| {
+        let other = |(served, keys): (ServedRegion, KeySets)| {
             let issuance_gate = issuance_gate.standing_in_for(&served.policy);
             let shared = SharedState { keys: Arc::new(keys), ..shared.clone() };
             Arc::new(Facade::new(served, issuance_gate, signers.clone(), shared, Vec::new()))
@@ -186,9 +186,9 @@ fn build_served_region(
     pairwise: PairwiseKey,
     seal: SealKeys,
     held: &HeldKeys,
-    configured: &Configured,
+    configured: &LoadedConfig,
     machine: &impl Machine,
-) -> Result<Served, StartError> {
+) -> Result<ServedRegion, StartError> {
     let NodeSettings { keys, status_list, .. } = &configured.compiled.settings;
     let (answers, publish_every) = (RESPONSE_ALGORITHM, status_list.publish_every);
     // After a change of `keys.access_token.algorithm`, the previous keys still sign for a while.
@@ -196,7 +196,7 @@ fn build_served_region(
     let signing = signing.chain(policy.resources.values().filter_map(|r| r.algorithm));
     let signing = signing.collect::<BTreeSet<_>>();
     let documents = Documents::new(policy, &signing, answers, keys.delegated, publish_every)?;
-    Ok(Served {
+    Ok(ServedRegion {
         introspector: introspector(policy, configured, machine)?,
         documents: Documents { certificates: keys.certificates, ..documents },
         authorities: ClientAuthorities::load(policy)?,
@@ -221,7 +221,7 @@ fn rate(rate: Rate) -> ClientRate {
 /// Returns the providers of this region, or of one that it stands in for, by issuer.
 fn upstreams<'c>(
     policy: &RegionPolicy,
-    configured: &'c Configured,
+    configured: &'c LoadedConfig,
 ) -> impl Iterator<Item = (&'c String, &'c UpstreamFetch)> + use<'c> {
     let settings = &configured.compiled.settings;
     let upstreams = if policy.region == configured.compiled.policy.region {
@@ -234,7 +234,7 @@ fn upstreams<'c>(
 
 fn issuer_keys(
     policy: &RegionPolicy,
-    configured: &Configured,
+    configured: &LoadedConfig,
     machine: &impl Machine,
 ) -> Result<KeySets, StartError> {
     let mut sources = Vec::new();
@@ -268,7 +268,7 @@ fn client_keys<'l>(
 /// one.
 fn introspector(
     policy: &RegionPolicy,
-    configured: &Configured,
+    configured: &LoadedConfig,
     machine: &impl Machine,
 ) -> Result<Option<Arc<Introspector>>, StartError> {
     let directory = &configured.directory;
@@ -286,14 +286,14 @@ fn introspector(
 fn neighbours<'l>(
     mut policies: impl Iterator<Item = &'l RegionPolicy>,
     machine: &impl Machine,
-) -> Result<Option<Arc<dyn Fetch>>, StartError> {
+) -> Result<Option<Arc<dyn DocumentFetcher>>, StartError> {
     let forwards =
         |policy: &RegionPolicy| policy.upstreams.values().any(|u| !u.forward_logouts.is_empty());
     Ok(policies.any(forwards).then(|| machine.fetcher(None)).transpose()?)
 }
 
 /// Creates a new status list and saves it permanently.
-pub(super) async fn draw_list(store: &dyn Store, seams: &Seams) -> Result<DrawnList, StartError> {
+pub(super) async fn draw_list(store: &dyn Store, seams: &Seams) -> Result<CreatedList, StartError> {
     loop {
         let list_id = u64::from_be_bytes(draw(seams.entropy.as_ref())?);
         let seed = draw(seams.entropy.as_ref())?;
@@ -308,7 +308,7 @@ pub(super) async fn draw_list(store: &dyn Store, seams: &Seams) -> Result<DrawnL
         };
         if store.draw_status_list(list).await? {
             let (id, decoys) = (ListId::new(list_id), DecoySeed::new(&seed));
-            return Ok(DrawnList { id, drawn_at, decoys });
+            return Ok(CreatedList { id, drawn_at, decoys });
         }
     }
 }

@@ -3,8 +3,8 @@
 
 use std::path::PathBuf;
 
-use exequatur_membership::{Configured, resolve};
-use exequatur_platform::private_file::{ForeignFiles, Needs};
+use exequatur_membership::{LoadedConfig, resolve};
+use exequatur_platform::private_file::{ForeignFiles, RequiredAccess};
 use exequatur_policy::config::{KeyProvider, StoreEngine};
 
 use super::named_files;
@@ -16,17 +16,17 @@ const BESIDE: [&str; 3] = [".lock", "-shm", "-wal"];
 ///
 /// # Errors
 /// Returns all files to which another user must give access.
-pub fn check_file_access(configured: &Configured) -> Result<(), ForeignFiles> {
+pub fn check_file_access(configured: &LoadedConfig) -> Result<(), ForeignFiles> {
     let settings = &configured.compiled.settings;
     let path = |file: &String| resolve(&configured.directory, file);
     let named = configured.compiled.files.iter().filter(|file| file.is_secret());
-    let mut files: Vec<(PathBuf, Needs)> =
-        named.map(|file| (named_files::path(file, configured), Needs::Read)).collect();
+    let mut files: Vec<(PathBuf, RequiredAccess)> =
+        named.map(|file| (named_files::path(file, configured), RequiredAccess::Read)).collect();
     let mut replaced = vec![path(&settings.cluster.anchor)];
     if let StoreEngine::Sqlite(file) = &settings.store.engine {
         replaced.push(path(file));
     }
-    files.extend(replaced.iter().map(|file| (file.clone(), Needs::Write)));
+    files.extend(replaced.iter().map(|file| (file.clone(), RequiredAccess::Write)));
     if let KeyProvider::Software { file, .. } = &settings.keys.provider {
         replaced.push(path(file));
     }
@@ -34,9 +34,9 @@ pub fn check_file_access(configured: &Configured) -> Result<(), ForeignFiles> {
         files.extend(BESIDE.map(|end| {
             let mut name = file.clone().into_os_string();
             name.push(end);
-            (PathBuf::from(name), Needs::Read)
+            (PathBuf::from(name), RequiredAccess::Read)
         }));
     }
-    files.push((path(&settings.cluster.directory), Needs::Contents));
+    files.push((path(&settings.cluster.directory), RequiredAccess::Contents));
     ForeignFiles::check(files)
 }

@@ -6,12 +6,12 @@ use std::{io, sync::Arc};
 use exequatur_audit::{AuditRecord, Event};
 use exequatur_cluster::consensus::DataDirectory;
 use exequatur_issuance::{
-    audit::{RecordError, WriterStopped, open_log},
+    audit::{RecordError, WriterError, open_log},
     key_plan::RegionKeysError,
     secrets::own_keys,
 };
 use exequatur_keystore::KeyStore;
-use exequatur_membership::{Configured, IdentityError, location, log_binding, node_id, resolve};
+use exequatur_membership::{IdentityError, LoadedConfig, location, log_binding, node_id, resolve};
 use exequatur_platform::seams::Seams;
 use exequatur_policy::operator::Action;
 use exequatur_store::{OpenError, OpenMode, StoreError, open};
@@ -33,11 +33,11 @@ pub enum HandOverRecordError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
-    Writer(#[from] WriterStopped),
+    Writer(#[from] WriterError),
 }
 
 /// Returns whether a process runs the node of this machine, and so writes its audit log.
-pub fn is_node_running(configured: &Configured) -> Result<bool, HandOverRecordError> {
+pub fn is_node_running(configured: &LoadedConfig) -> Result<bool, HandOverRecordError> {
     let directory = resolve(&configured.directory, &configured.compiled.settings.cluster.directory);
     DataDirectory::new(directory).is_in_use().map_err(HandOverRecordError::Directory)
 }
@@ -45,7 +45,7 @@ pub fn is_node_running(configured: &Configured) -> Result<bool, HandOverRecordEr
 /// Appends the record of a hand-over to the log of this machine's node, and waits until it is
 /// durable. Call this only while the node is stopped: it takes the log over from its writer.
 pub async fn record_hand_over(
-    configured: &Configured,
+    configured: &LoadedConfig,
     keys: &dyn KeyStore,
     seams: &Seams,
     action: Action,

@@ -7,7 +7,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_keystore::KeyStore;
 use exequatur_platform::{
-    blocking::{self, Blocking},
+    blocking::{self, BlockingExecutor},
     clock::every,
     error_chain::with_causes,
     sync::lock,
@@ -29,7 +29,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct KeyStoreWatch {
     pub(super) keys: Arc<dyn KeyStore>,
     pub(super) facade: Arc<Facade>,
-    pub(super) blocking: Arc<dyn Blocking>,
+    pub(super) blocking: Arc<dyn BlockingExecutor>,
     pub(super) condition: Condition,
     /// Signals that another node of the region relies on this node's health.
     pub(super) asked: Arc<Notify>,

@@ -9,12 +9,12 @@ use exequatur_issuance::{
 };
 use exequatur_keystore::{
     KeyStore, Purpose,
-    delegated::Delegating,
+    delegated::DelegatingKeyStore,
     doctor::{self, Check, DoctorReport, Examination},
     pkcs11::{self, ProbeStep},
     software::SoftwareKeyStore,
 };
-use exequatur_membership::{Configured, KeyStoreConfig, open_key_store};
+use exequatur_membership::{KeyStoreConfig, LoadedConfig, open_key_store};
 use exequatur_platform::seams::Seams;
 
 use super::{StartError, check_file_access};
@@ -22,7 +22,7 @@ use super::{StartError, check_file_access};
 /// Opens the key store for a running node. If the settings delegate signing, access tokens are
 /// signed by a key in memory.
 pub(super) fn open_running_key_store(
-    configured: &Configured,
+    configured: &LoadedConfig,
     seams: &Seams,
 ) -> Result<Arc<dyn KeyStore>, RegionKeysError> {
     let store = open_key_store(configured, seams)?;
@@ -33,7 +33,7 @@ pub(super) fn open_running_key_store(
     tracing::warn!(
         "access tokens are signed by a key in memory, which a key in the key store certifies"
     );
-    let store = Delegating::new(store);
+    let store = DelegatingKeyStore::new(store);
     store.create(Purpose::AccessTokenDelegated, keys.algorithm, seams.clock.now())?;
     Ok(Arc::new(store))
 }
@@ -41,7 +41,7 @@ pub(super) fn open_running_key_store(
 /// Opens the key store to restore secrets into it. If a software key store is missing, it is
 /// created first.
 pub fn open_or_create_key_store(
-    configured: &Configured,
+    configured: &LoadedConfig,
     seams: &Seams,
 ) -> Result<Arc<dyn KeyStore>, StartError> {
     make_key_file(&KeyStoreConfig::from(configured), seams)?;
@@ -80,7 +80,7 @@ pub enum NewPairwise {
 /// # Errors
 /// A part cannot be created, or was lost. Parts that were created before remain.
 pub fn initialise_key_store(
-    configured: &Configured,
+    configured: &LoadedConfig,
     new_pairwise: NewPairwise,
     seams: &Seams,
 ) -> Result<Vec<String>, StartError> {
@@ -129,7 +129,7 @@ pub fn initialise_key_store(
 /// known.
 #[must_use]
 pub fn examine_key_store(
-    configured: &Configured,
+    configured: &LoadedConfig,
     seams: &Seams,
     progress: &mut dyn FnMut(&Check),
 ) -> DoctorReport {
@@ -159,7 +159,7 @@ pub fn examine_key_store(
 
 /// Signs once in the HSM of the settings, and changes nothing. `progress` receives each step.
 pub fn probe_key_store(
-    configured: &Configured,
+    configured: &LoadedConfig,
     seams: &Seams,
     progress: &mut dyn FnMut(ProbeStep),
 ) {

@@ -50,7 +50,7 @@ pub(super) struct Listeners<L> {
     pub(super) operations_address: SocketAddr,
     tls: Tls,
     /// The listener for clients with certificates.
-    certified: Option<Certified<L>>,
+    certified: Option<MutualTlsListener<L>>,
     watch: Option<CertificateWatch>,
     limits: Limits,
     stack: StackLimits,
@@ -59,7 +59,7 @@ pub(super) struct Listeners<L> {
 }
 
 /// A listener that requests certificates from clients.
-struct Certified<L> {
+struct MutualTlsListener<L> {
     listener: L,
     address: SocketAddr,
     tls: Tls,
@@ -89,7 +89,7 @@ pub(super) async fn bind<M: Machine>(
         (Some(address), Some(watch)) => {
             let tls = Tls::terminate(watch.current(), any_client_certificate())?;
             let (listener, address) = bound(machine, "mtls", address).await?;
-            Some(Certified { listener, address, tls })
+            Some(MutualTlsListener { listener, address, tls })
         }
         _ => None,
     };
@@ -181,7 +181,7 @@ impl<L: Listener> Listeners<L> {
             limits: self.limits,
             meters: metrics.connections("public"),
         };
-        let certified = self.certified.map(|Certified { listener, tls, .. }| {
+        let certified = self.certified.map(|MutualTlsListener { listener, tls, .. }| {
             let (service, limits) = (public.service.clone(), self.limits);
             let meters = metrics.connections("mtls");
             (Server { service, tls, limits, meters }, listener)

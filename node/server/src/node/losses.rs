@@ -19,7 +19,7 @@ use exequatur_platform::{
     seams::Seams,
     telemetry::health::Health,
 };
-use exequatur_policy::config::Compiled;
+use exequatur_policy::config::CompiledConfig;
 use exequatur_revocation::Outbox;
 use exequatur_store::{Head, LogId, RowMac, StatusList, Store, StoreError};
 use exequatur_verify::status_list::ListId;
@@ -99,7 +99,7 @@ impl Federation for NodeFederation {
 }
 
 pub(super) fn loss_parts(
-    Compiled { policy, settings, .. }: &Compiled,
+    CompiledConfig { policy, settings, .. }: &CompiledConfig,
     consensus: &Arc<Consensus>,
     outbox: &Outbox,
     health: &Health,

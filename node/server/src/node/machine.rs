@@ -16,7 +16,7 @@ use exequatur_cluster::{
 use exequatur_core::region::RegionId;
 use exequatur_issuance::key_plan::RegionKeysError;
 use exequatur_keystore::KeyStore;
-use exequatur_membership::{ClusterError, Configured, MemberMachine, PeerLinks};
+use exequatur_membership::{ClusterError, LoadedConfig, MemberMachine, PeerLinks};
 use exequatur_operator::{AdminEndpoint, AdminListenError, AdminListener};
 use exequatur_platform::{
     net::{
@@ -26,9 +26,10 @@ use exequatur_platform::{
     seams::Seams,
     telemetry::metrics::Metrics,
 };
-use exequatur_providers::{Fetch, FetchLimits, HttpFetcher, RootsError, TrustRoots};
+use exequatur_providers::{DocumentFetcher, FetchLimits, HttpFetcher, RootsError, TrustRoots};
 use exequatur_store::{
-    Binding, Entrance, Hold, Location, LogId, Occupants, OpenError, OpenMode, Sharing, Store,
+    Binding, FoundingLock, Hold, Location, LogId, OpenError, OpenMode, RegionNodes, SharingMode,
+    Store,
 };
 use tokio::{
     net::TcpListener,
@@ -54,7 +55,7 @@ pub trait Machine: MemberMachine {
 
     /// Returns the client that fetches the keys of a global issuer. `ca_file` names CA certificates
     /// to trust in addition to the system's.
-    fn fetcher(&self, ca_file: Option<&Path>) -> Result<Arc<dyn Fetch>, RootsError>;
+    fn fetcher(&self, ca_file: Option<&Path>) -> Result<Arc<dyn DocumentFetcher>, RootsError>;
 }
 
 /// The production implementation: TCP and TLS, files, threads.
@@ -88,11 +89,11 @@ impl MemberMachine for Host {
         Ok((listener, address))
     }
 
-    fn open_keys(&self, configured: &Configured) -> Result<Arc<dyn KeyStore>, RegionKeysError> {
+    fn open_keys(&self, configured: &LoadedConfig) -> Result<Arc<dyn KeyStore>, RegionKeysError> {
         open_running_key_store(configured, &self.seams)
     }
 
-    async fn enter_database(&self, location: &Location) -> Result<Option<Entrance>, OpenError> {
+    async fn enter_database(&self, location: &Location) -> Result<Option<FoundingLock>, OpenError> {
         exequatur_store::enter(location).await
     }
 
@@ -100,13 +101,13 @@ impl MemberMachine for Host {
         &self,
         location: &Location,
         region: &RegionId,
-        entrance: Option<&mut Entrance>,
-    ) -> Result<Occupants, OpenError> {
+        entrance: Option<&mut FoundingLock>,
+    ) -> Result<RegionNodes, OpenError> {
         if let Some(entrance) = entrance {
             return Ok(entrance.region_nodes(region).await?.unwrap_or_default());
         }
         let registrations = exequatur_store::registered(location, region).await?;
-        Ok(Occupants { registrations, in_use: false })
+        Ok(RegionNodes { registrations, in_use: false })
     }
 
     async fn has_database(
@@ -139,7 +140,7 @@ impl MemberMachine for Host {
     async fn hold_database(
         &self,
         location: &Location,
-        sharing: Sharing,
+        sharing: SharingMode,
     ) -> Result<Option<Hold>, OpenError> {
         exequatur_store::hold(location, sharing).await
     }
@@ -194,7 +195,7 @@ impl Machine for Host {
         bound.await.map(Some)
     }
 
-    fn fetcher(&self, ca_file: Option<&Path>) -> Result<Arc<dyn Fetch>, RootsError> {
+    fn fetcher(&self, ca_file: Option<&Path>) -> Result<Arc<dyn DocumentFetcher>, RootsError> {
         let system = self.roots.get_or_init(TrustRoots::system);
         let own = ca_file.map(|file| system.with_ca_file(file)).transpose()?;
         Ok(Arc::new(HttpFetcher::new(own.as_ref().unwrap_or(system), FetchLimits::STANDARD)?))

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_exchange::revocation::RevocationStatus;
-use exequatur_issuance::audit::{AuditLog, BATCH_MAX, COUNT_INTERVAL, Counted, CountedRefusals};
+use exequatur_issuance::audit::{AuditLog, BATCH_MAX, COUNT_INTERVAL, CountedRefusals, CounterKey};
 use exequatur_ledger::{LOGOUTS_PER_REGION_MAX, Ledger};
 use exequatur_platform::{
     clock::every,
@@ -254,7 +254,7 @@ pub(super) async fn flush_counts(counted: &CountedRefusals, audit: &AuditLog) {
     kinds.for_each_concurrent(BATCH_MAX, |kind| flush_count(counted, audit, kind)).await;
 }
 
-async fn flush_count(counted: &CountedRefusals, audit: &AuditLog, kind: Counted) {
+async fn flush_count(counted: &CountedRefusals, audit: &AuditLog, kind: CounterKey) {
     let Some(row) = counted.take(&kind) else { return };
     if audit.record_only(&row.to_record()).await.is_err() {
         counted.restore(row);

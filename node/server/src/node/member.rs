@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use exequatur_cluster::consensus::{Consensus, StandsIn};
-use exequatur_core::fixed::Fixed;
+use exequatur_cluster::consensus::{Consensus, StandInResponder};
+use exequatur_core::fixed::FixedBytes;
 use exequatur_drill::DrillRunner;
 use exequatur_issuance::{drills::Drills, issuance_gate::IssuanceGate, keyring::KeyRing};
-use exequatur_ledger::{PolicyVersion, Staged};
+use exequatur_ledger::{PolicyVersion, StagedPolicy};
 use exequatur_membership::{
-    ClusterPart, Configured, PolicyActivation, Registry, RequiredProposals,
+    ClusterPart, LoadedConfig, PolicyActivation, Registry, RequiredProposals,
 };
 use exequatur_operator::{AdminListener, AdminParts, AdminService};
 use exequatur_platform::seams::Seams;
@@ -18,7 +18,7 @@ use exequatur_revocation::OutboxSender;
 use tokio::sync::watch;
 
 use super::{
-    StartError, anchoring::Anchoring, background_tasks::Serving, control::OperatorsView,
+    StartError, anchoring::AnchorTask, background_tasks::TaskParts, control::OperatorsView,
     health_exchange::HealthExchange, key_store_watch::KeyStoreWatch, revoking::OperatorsRevoker,
     tasks::Tasks,
 };
@@ -27,10 +27,10 @@ use crate::{facade::Neighbours, rules::RulesControl};
 /// The parts for these tasks before the node serves requests.
 pub(super) struct Member {
     /// The policy in `federation.toml`, which may not be in force yet.
-    policy: Staged,
+    policy: StagedPolicy,
     /// The federation's conditions for issuing tokens.
     issuance_gate: IssuanceGate,
-    anchoring: Anchoring,
+    anchoring: AnchorTask,
     sender: OutboxSender,
     admin: Option<(AdminListener, Roles)>,
     registry: Arc<Registry>,
@@ -38,12 +38,12 @@ pub(super) struct Member {
 }
 
 /// Returns the policy in `federation.toml`, which the operator wants to be in force.
-pub(super) fn wanted_policy(configured: &Configured) -> Result<Staged, StartError> {
+pub(super) fn wanted_policy(configured: &LoadedConfig) -> Result<StagedPolicy, StartError> {
     // A policy that the region has accepted is staged already.
     let next = configured.next.as_ref().filter(|next| !next.is_accepted);
     let next = next.map(|next| &next.settings);
     let wanted: &FederationSettings = next.unwrap_or(&configured.compiled.federation);
-    Ok(Staged { policy: wanted.policy, regions: wanted.regions_table()? })
+    Ok(StagedPolicy { policy: wanted.policy, regions: wanted.regions_table()? })
 }
 
 /// Returns the conditions under which the federation lets this node issue tokens.
@@ -61,9 +61,9 @@ pub(super) fn gate_of_member(
 
 impl Member {
     pub(super) fn new(
-        policy: Staged,
+        policy: StagedPolicy,
         issuance_gate: IssuanceGate,
-        anchoring: Anchoring,
+        anchoring: AnchorTask,
         sender: OutboxSender,
         admin: Option<(AdminListener, Roles)>,
         cluster: &ClusterPart,
@@ -76,11 +76,11 @@ impl Member {
     pub(super) fn serve(
         self,
         parts: &mut Tasks,
-        serving: &Serving,
+        serving: &TaskParts,
         consensus: &Arc<Consensus>,
         stopped: watch::Receiver<bool>,
     ) {
-        let Serving { facade, state, store, key_rotator, health, drills, .. } = serving;
+        let TaskParts { facade, state, store, key_rotator, health, drills, .. } = serving;
         parts.spawn(ClusterPart::report(Arc::clone(consensus), health.condition("consensus")));
         let required_proposals = RequiredProposals {
             consensus: Arc::clone(consensus),
@@ -88,7 +88,7 @@ impl Member {
             keys: Arc::clone(&key_rotator.keys),
             rotate_every: key_rotator.rotate_every,
             overlap: key_rotator.overlap,
-            configuration: Fixed(facade.policy().own_digest),
+            configuration: FixedBytes(facade.policy().own_digest),
             policy: self.policy,
             drills: Arc::clone(drills),
             audit: state.audit.clone(),
@@ -140,8 +140,8 @@ impl Member {
 }
 
 /// Exchanges health with other nodes, and watches the key store, which their questions test.
-fn exchange_health(parts: &mut Tasks, serving: &Serving, consensus: &Arc<Consensus>) {
-    let Serving { facade, state, key_rotator, health, seams, .. } = serving;
+fn exchange_health(parts: &mut Tasks, serving: &TaskParts, consensus: &Arc<Consensus>) {
+    let TaskParts { facade, state, key_rotator, health, seams, .. } = serving;
     let key_store = KeyStoreWatch {
         keys: Arc::clone(&key_rotator.store),
         facade: Arc::clone(facade),
@@ -161,9 +161,9 @@ fn exchange_health(parts: &mut Tasks, serving: &Serving, consensus: &Arc<Consens
 
 /// Answers other regions' questions about their users, and this region's about its drill, until the
 /// node stops.
-fn answer_neighbours(parts: &mut Tasks, serving: &Serving, consensus: &Consensus) {
+fn answer_neighbours(parts: &mut Tasks, serving: &TaskParts, consensus: &Consensus) {
     let (facade, drills) = (Arc::clone(&serving.facade), Arc::clone(&serving.drills));
-    let answers: Arc<dyn StandsIn> = Arc::new(Neighbours::new(facade, drills));
+    let answers: Arc<dyn StandInResponder> = Arc::new(Neighbours::new(facade, drills));
     consensus.answer_with(&answers);
     parts.spawn(async move {
         std::future::pending::<()>().await;

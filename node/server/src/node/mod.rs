@@ -31,23 +31,23 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use axum::Router;
 use exequatur_cluster::consensus::Consensus;
 use exequatur_issuance::{
-    audit::{AuditWriter, RecordError, WriterStopped},
+    audit::{AuditWriter, RecordError, WriterError},
     drills::Drills,
     key_rotation::KeyRotator,
 };
 use exequatur_ledger::KeyPurpose;
 use exequatur_membership::{
-    ClusterFault, ClusterPart, Configured, PolicyActivation, Restart, follow_epoch, location,
+    ClusterFault, ClusterPart, LoadedConfig, PolicyActivation, Restart, follow_epoch, location,
     with_own_identity,
 };
 use exequatur_operator::Revoker;
 use exequatur_platform::{clock::within, seams::Seams, telemetry::metrics::Metrics};
 use exequatur_policy::{
-    config::{Compiled, NodeSettings},
+    config::{CompiledConfig, NodeSettings},
     freshness::ViewFacts,
 };
 use exequatur_revocation::{Cascade, FeedNotifier, Isolation, IssuedAt, Publisher};
-use exequatur_store::{Hold, HoldError, Sharing, StoreError};
+use exequatur_store::{Hold, HoldError, SharingMode, StoreError};
 use futures_util::{
     FutureExt as _,
     future::{BoxFuture, LocalBoxFuture},
@@ -58,12 +58,12 @@ use tokio::{
 };
 
 use self::{
-    background_tasks::Serving,
-    facade::{Added, Prepared},
+    background_tasks::TaskParts,
+    facade::{EarlyParts, LateParts},
     member::{Member, gate_of_member, wanted_policy},
     revoking::OperatorsRevoker,
     start_record::record_start,
-    startup_state::{Opened, open_region},
+    startup_state::{DatabaseParts, open_region},
 };
 use crate::facade::{SharedState, router};
 
@@ -82,7 +82,7 @@ pub use start_error::StartError;
 
 /// A node that is built and has opened its listeners, but does not serve requests yet.
 pub struct Node<M: Machine = Host> {
-    serving: Serving,
+    serving: TaskParts,
     endpoints: Router,
     writer: AuditWriter,
     hold: Option<Hold>,
@@ -97,7 +97,7 @@ pub struct Node<M: Machine = Host> {
 pub enum NodeFault {
     /// The audit writer stopped: recently written records may be lost.
     #[error(transparent)]
-    Audit(#[from] WriterStopped),
+    Audit(#[from] WriterError),
     /// The first record could not be written.
     #[error("cannot record the start of the node in the audit log")]
     StartRecord(#[from] RecordError),
@@ -136,7 +136,7 @@ impl Node {
     /// # Errors
     /// See [`StartError`]. Nothing is left open.
     pub fn start(
-        configured: Configured,
+        configured: LoadedConfig,
         seams: Seams,
     ) -> LocalBoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async {
@@ -164,15 +164,15 @@ impl<M: Machine> Node<M> {
     ///
     /// # Errors
     /// See [`StartError`]. Nothing is left open.
-    pub async fn start_on(configured: Configured, machine: Arc<M>) -> Result<Self, StartError> {
+    pub async fn start_on(configured: LoadedConfig, machine: Arc<M>) -> Result<Self, StartError> {
         let seams = machine.seams().clone();
         let keys = machine.open_keys(&configured)?;
         let configured = with_own_identity(configured, keys.as_ref())?;
-        let Configured { compiled, directory, .. } = &configured;
-        let Compiled { settings, .. } = compiled;
+        let LoadedConfig { compiled, directory, .. } = &configured;
+        let CompiledConfig { settings, .. } = compiled;
         let wanted = wanted_policy(&configured)?;
         let metrics = Arc::new(Metrics::new());
-        let prepared = Prepared::new(&configured, keys.as_ref(), &metrics, machine.as_ref())?;
+        let prepared = EarlyParts::new(&configured, keys.as_ref(), &metrics, machine.as_ref())?;
         let (location, sharing) = (location(settings, directory), sharing_mode(settings));
         let hold = machine.hold_database(&location, sharing).await?;
         Box::pin(follow_epoch(&configured, &keys, &machine, &metrics)).await?;
@@ -196,14 +196,14 @@ impl<M: Machine> Node<M> {
                 return Err(error);
             }
         };
-        let Opened { audit, writer, revocations, outbox, sender, anchoring, list } = opened;
+        let DatabaseParts { audit, writer, revocations, outbox, sender, anchoring, list } = opened;
         let complete = || database_lock::view_age(hold.as_ref(), &seams.clock);
         let view_age = cluster.view_age.as_ref().map_or_else(complete, Arc::clone);
         let drills = Arc::new(Drills::new(Arc::clone(&seams.clock), Arc::clone(&metrics)));
         let ring = Arc::clone(signers.ring());
         let issuance_gate =
             gate_of_member(consensus, &compiled.federation.policy, &ring, &seams, &drills);
-        let added = Added {
+        let added = LateParts {
             audit,
             revocations,
             outbox,
@@ -218,7 +218,7 @@ impl<M: Machine> Node<M> {
         let endpoints = router(Arc::clone(&facade));
         let member = Member::new(wanted, issuance_gate, anchoring, sender, admin, &cluster);
         let key_rotator = KeyRotator::new(ring, state.audit.clone(), keys, settings, &seams);
-        let serving = Serving {
+        let serving = TaskParts {
             facade,
             state,
             store,
@@ -335,7 +335,7 @@ impl<M: Machine> Node<M> {
     async fn serve_until(self, stop: impl Future<Output = ()> + Send) -> Result<(), NodeFault> {
         let Self { serving, endpoints, writer, listeners, member, .. } = self;
         let (mut hold, mut cluster, mut publisher) = (self.hold, self.cluster, self.publisher);
-        let Serving { facade, state, key_rotator, health, drills, .. } = &serving;
+        let TaskParts { facade, state, key_rotator, health, drills, .. } = &serving;
         let SharedState { revocations: view, view_age: age, feed, .. } = state;
         let store = Arc::clone(&serving.store);
         let mut cascade = build_cascade(&serving);
@@ -405,8 +405,8 @@ impl<M: Machine> Node<M> {
     }
 }
 
-fn build_cascade(serving: &Serving) -> Cascade {
-    let Serving { facade, state, rules, .. } = serving;
+fn build_cascade(serving: &TaskParts) -> Cascade {
+    let TaskParts { facade, state, rules, .. } = serving;
     let SharedState { store, revocations, view_age, clock, outbox, .. } = state;
     let (store, clock, versions) = (Arc::clone(store), Arc::clone(clock), facade.rules());
     // A node that was not started with files has no others.
@@ -420,8 +420,8 @@ fn build_cascade(serving: &Serving) -> Cascade {
 
 /// Returns the nodes that may share the database. A node without connections does not receive the
 /// revocations of others.
-const fn sharing_mode(settings: &NodeSettings) -> Sharing {
-    if settings.listen.peer.is_some() { Sharing::Members } else { Sharing::Alone }
+const fn sharing_mode(settings: &NodeSettings) -> SharingMode {
+    if settings.listen.peer.is_some() { SharingMode::Members } else { SharingMode::Alone }
 }
 
 /// Resolves when the node must be restarted.
@@ -431,7 +431,7 @@ async fn restarts(mut restart: watch::Receiver<Option<Restart>>) {
     }
 }
 
-fn writer_fault(ended: Option<Result<Result<(), WriterStopped>, JoinError>>) -> NodeFault {
+fn writer_fault(ended: Option<Result<Result<(), WriterError>, JoinError>>) -> NodeFault {
     match ended {
         Some(Ok(Err(stopped))) => stopped.into(),
         Some(Ok(Ok(())) | Err(_)) | None => NodeFault::Ended { part: "the audit writer" },

@@ -10,7 +10,7 @@ use std::{
 };
 
 use exequatur_core::time::UnixTime;
-use exequatur_membership::{Configured, read_file, resolve};
+use exequatur_membership::{LoadedConfig, read_file, resolve};
 use exequatur_platform::{
     error_chain::with_causes,
     net::certificate::{PairFiles, pair::PairContents},
@@ -52,15 +52,15 @@ pub enum FileFaultKind {
 
 /// Adds the fingerprints of the files with certificate authorities to the values of a
 /// configuration. The compilation does not read these files.
-pub fn fingerprint_authorities(configured: &mut Configured) {
-    let Configured { compiled, directory, federation_directory, .. } = configured;
+pub fn fingerprint_authorities(configured: &mut LoadedConfig) {
+    let LoadedConfig { compiled, directory, federation_directory, .. } = configured;
     compiled.fingerprint_authorities(|file| {
         read_file(&resolve_in(file, directory, federation_directory)).ok()
     });
 }
 
 /// Returns the path of a file on this machine.
-pub(super) fn path(file: &NamedFile, configured: &Configured) -> PathBuf {
+pub(super) fn path(file: &NamedFile, configured: &LoadedConfig) -> PathBuf {
     resolve_in(file, &configured.directory, &configured.federation_directory)
 }
 
@@ -71,7 +71,7 @@ fn resolve_in(file: &NamedFile, region: &Path, federation: &Path) -> PathBuf {
     }
 }
 
-fn check(file: &NamedFile, configured: &Configured) -> Option<FileFault> {
+fn check(file: &NamedFile, configured: &LoadedConfig) -> Option<FileFault> {
     let path = path(file, configured);
     if file.is_secret() {
         let error = private_file::check(&path).err()?;
@@ -110,7 +110,7 @@ fn fault(file: &NamedFile, kind: FileFaultKind, message: String) -> FileFault {
 }
 
 /// Returns the paths of the listeners' certificates, each with the path of its key.
-fn pairs(configured: &Configured) -> Vec<(&str, &str)> {
+fn pairs(configured: &LoadedConfig) -> Vec<(&str, &str)> {
     let settings = &configured.compiled.settings;
     let mut pairs = Vec::new();
     if let Transport::Tls { certificate, private_key } = &settings.listen.transport {
@@ -126,7 +126,7 @@ fn pairs(configured: &Configured) -> Vec<(&str, &str)> {
 
 /// Finds the faults in the files that the configuration names. Whether a missing file is an error
 /// depends on the machine: see [`FileFaultKind`].
-pub async fn check_files(configured: &Configured, now: UnixTime) -> Vec<FileFault> {
+pub async fn check_files(configured: &LoadedConfig, now: UnixTime) -> Vec<FileFault> {
     let files = &configured.compiled.files;
     let mut faults: Vec<FileFault> =
         files.iter().filter_map(|file| check(file, configured)).collect();

@@ -12,14 +12,14 @@ use exequatur_issuance::{
 };
 use exequatur_ledger::KeyThumbprint;
 use exequatur_operator::{
-    OperatorRequestId, RequestedRevocation, RevokeError, Revoked, Revoker, Revoking,
+    OperatorRequestId, RequestedRevocation, RevocationReceipt, RevokeError, RevokeFuture, Revoker,
 };
 use exequatur_platform::clock::Clock;
 use exequatur_policy::operator::{Action, Operator};
 use exequatur_revocation::Outbox;
 use exequatur_store::Store;
 
-use super::background_tasks::Serving;
+use super::background_tasks::TaskParts;
 use crate::facade::Facade;
 
 /// Carries out revocations: those of keys and regions itself, and all others with the state of the
@@ -35,7 +35,7 @@ pub(super) struct OperatorsRevoker {
 }
 
 impl OperatorsRevoker {
-    pub(super) fn new(serving: &Serving, consensus: Arc<Consensus>) -> Self {
+    pub(super) fn new(serving: &TaskParts, consensus: Arc<Consensus>) -> Self {
         Self {
             facade: Arc::clone(&serving.facade),
             consensus,
@@ -54,7 +54,7 @@ impl Revoker for OperatorsRevoker {
         operator: &'a Operator,
         id: OperatorRequestId,
         revocation: &'a RequestedRevocation<'a>,
-    ) -> Revoking<'a> {
+    ) -> RevokeFuture<'a> {
         Box::pin(async move {
             if let RevocationTarget::Region(name) = revocation.target {
                 self.region(operator, id, name, None, revocation).await
@@ -77,7 +77,7 @@ impl OperatorsRevoker {
         name: &str,
         key: Option<KeyThumbprint>,
         revocation: &RequestedRevocation<'_>,
-    ) -> Result<Revoked, RevokeError> {
+    ) -> Result<RevocationReceipt, RevokeError> {
         if revocation.measure != RevocationMode::Cutoff {
             return Err(OrderError::NotBlockable.into());
         }
@@ -117,7 +117,12 @@ impl OperatorsRevoker {
                 "cannot record the outcome of an operator's revocation in the audit log");
         }
         done?;
-        Ok(Revoked { receipt: String::new(), agreed: true, may_return: false, effect: None })
+        Ok(RevocationReceipt {
+            receipt: String::new(),
+            agreed: true,
+            may_return: false,
+            effect: None,
+        })
     }
 
     async fn record(&self, id: OperatorRequestId, event: Event) -> Result<(), RevokeError> {

@@ -56,7 +56,7 @@ pub enum StartError {
     #[error("cannot read the file in which this node notes its starts")]
     ListsFile(#[source] exequatur_platform::private_file::PrivateFileError),
     #[error("cannot compare the audit log with the database")]
-    AuditLog(#[from] exequatur_issuance::audit::Trouble),
+    AuditLog(#[from] exequatur_issuance::audit::AuditFault),
     #[error(transparent)]
     Regions(#[from] RegionsTableError),
     #[error("cannot read this node's copy of the state of the roll-out")]

@@ -7,32 +7,34 @@ use exequatur_issuance::{
     audit::{AuditLog, AuditWriter, OutboxRow, PersonalKeys, open_log},
     keyring::Signers,
 };
-use exequatur_membership::{ClusterPart, Configured, location, log_binding, own_address, resolve};
+use exequatur_membership::{
+    ClusterPart, LoadedConfig, location, log_binding, own_address, resolve,
+};
 use exequatur_platform::{
     seams::Seams,
     telemetry::{health::Health, metrics::Metrics},
 };
-use exequatur_revocation::{DrawnList, Outbox, OutboxParts, OutboxSender, SharedView};
+use exequatur_revocation::{CreatedList, Outbox, OutboxParts, OutboxSender, SharedView};
 use exequatur_store::{AuthenticatedStore, RolloutFile, Store};
 
 use super::{
     Machine, StartError,
-    anchoring::Anchoring,
-    facade::{Prepared, draw_list},
+    anchoring::AnchorTask,
+    facade::{EarlyParts, draw_list},
     losses::{EarlierLists, loss_parts},
 };
 
 /// Opens the region's database, registers the node in it, and reads what the node needs of it.
 /// Also returns the conditions of the node, the first of which reports false rows.
 pub(super) async fn open_region<M: Machine>(
-    configured: &Configured,
+    configured: &LoadedConfig,
     cluster: &ClusterPart,
-    prepared: &Prepared,
+    prepared: &EarlyParts,
     signers: &Signers,
     metrics: &Arc<Metrics>,
     machine: &Arc<M>,
-) -> Result<(Arc<dyn Store>, Health, Opened), StartError> {
-    let (consensus, Configured { compiled, directory, .. }) = (&cluster.consensus, configured);
+) -> Result<(Arc<dyn Store>, Health, DatabaseParts), StartError> {
+    let (consensus, LoadedConfig { compiled, directory, .. }) = (&cluster.consensus, configured);
     let binding = log_binding(&compiled.policy.region, consensus.own().node);
     let place = location(&compiled.settings, directory);
     let files = resolve(directory, &compiled.settings.cluster.directory);
@@ -51,8 +53,16 @@ pub(super) async fn open_region<M: Machine>(
         let address = own_address(configured, consensus, cluster.peer).await;
         cluster.registry.begin(store.as_ref(), consensus, address).await?;
         let (personal, seams) = (prepared.personal_keys(), machine.seams());
-        Opened::read(&store, personal, consensus, signers, metrics, seams, (configured, &health))
-            .await
+        DatabaseParts::read(
+            &store,
+            personal,
+            consensus,
+            signers,
+            metrics,
+            seams,
+            (configured, &health),
+        )
+        .await
     };
     match opened.await {
         Ok(opened) => Ok((store, health, opened)),
@@ -74,17 +84,17 @@ async fn refuse_outdated(store: &dyn Store, epoch: u32) -> Result<(), StartError
 }
 
 /// The parts that are created with data from the database.
-pub(super) struct Opened {
+pub(super) struct DatabaseParts {
     pub(super) audit: AuditLog,
     pub(super) writer: AuditWriter,
     pub(super) revocations: Arc<SharedView>,
     pub(super) outbox: Outbox,
     pub(super) sender: OutboxSender,
-    pub(super) anchoring: Anchoring,
-    pub(super) list: DrawnList,
+    pub(super) anchoring: AnchorTask,
+    pub(super) list: CreatedList,
 }
 
-impl Opened {
+impl DatabaseParts {
     pub(super) async fn read(
         store: &Arc<dyn Store>,
         keys: PersonalKeys,
@@ -92,7 +102,7 @@ impl Opened {
         signers: &Signers,
         metrics: &Metrics,
         seams: &Seams,
-        (Configured { compiled, directory, .. }, health): (&Configured, &Health),
+        (LoadedConfig { compiled, directory, .. }, health): (&LoadedConfig, &Health),
     ) -> Result<Self, StartError> {
         let (audit, writer) = open_log(Arc::clone(store), Arc::clone(&seams.entropy), keys).await?;
         let revocations = Arc::new(SharedView::new(consensus.own().region, consensus.shared()));
@@ -112,10 +122,10 @@ impl Opened {
             .metered(metrics.audit.clone(), Arc::clone(&seams.clock))
             .on_revoked(Box::new(move |rows| view.hold(revokes(rows))))
             .on_recovered_revocations(Box::new(move |rows| {
-                resumed.resume(revokes(rows).collect())
+                resumed.resume(revokes(rows).collect());
             }));
         let (anchoring, continuity) =
-            Anchoring::open(consensus, signers, store, &audit, seams).await?;
+            AnchorTask::open(consensus, signers, store, &audit, seams).await?;
         let files = resolve(directory, &compiled.settings.cluster.directory);
         let earlier = EarlierLists::read(&files).map_err(StartError::ListsFile)?;
         let lacks_start = earlier.restore(store.as_ref(), seams.clock.now()).await?;

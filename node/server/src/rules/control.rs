@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use exequatur_cluster::consensus::control::ControlError;
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_exchange::comparison::Comparison;
 use exequatur_platform::clock::{Clock, within};
 use exequatur_policy::{
@@ -65,7 +65,7 @@ impl RulesControl {
         let (versions, view) = (&self.versions, self.versions.view.load());
         RulesReport {
             installed: versions.installed.id.clone(),
-            installed_sha256: Fixed(versions.installed.policy.own_digest).to_string(),
+            installed_sha256: FixedBytes(versions.installed.policy.own_digest).to_string(),
             next: view.next.as_ref().map(|next| next.id.clone()),
             next_fault: view.next_fault.clone(),
             rollout: view.rollout.clone(),

@@ -9,7 +9,7 @@ use std::{
 
 use exequatur_membership::read_file;
 use exequatur_policy::{
-    config::{Compiled, Severity, SourceFile, compile},
+    config::{CompiledConfig, Severity, SourceFile, compile},
     region_policy::RegionPolicy,
     rollout::RulesVersion,
 };
@@ -19,14 +19,14 @@ use super::Version;
 
 /// A file and everything that it names, as last read.
 #[derive(Default)]
-pub(super) struct Watched {
+pub(super) struct WatchedFile {
     digest: Option<[u8; 32]>,
     /// The files that it names.
     named: Vec<String>,
 }
 
 /// A change of a watched file.
-pub(super) enum Changed {
+pub(super) enum FileChange {
     /// The file and what it names are the same.
     Nothing,
     /// The file does not exist.
@@ -35,23 +35,26 @@ pub(super) enum Changed {
     Now(Result<Box<RegionPolicy>, String>),
 }
 
-impl Watched {
+impl WatchedFile {
     /// Reads a region file, and compiles it if it or a file that it names has changed.
-    pub(super) fn read(&mut self, path: &Path, federation: &str) -> Changed {
+    pub(super) fn read(&mut self, path: &Path, federation: &str) -> FileChange {
         let text = match read_file(path) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 let was_known = self.digest.take().is_some();
-                return if was_known { Changed::Absent } else { Changed::Nothing };
+                return if was_known { FileChange::Absent } else { FileChange::Nothing };
             }
             Err(error) => {
                 // No file has this digest, so the next one is compiled.
                 self.digest = Some([0; 32]);
-                return Changed::Now(Err(format!("`{}` cannot be read: {error}", path.display())));
+                return FileChange::Now(Err(format!(
+                    "`{}` cannot be read: {error}",
+                    path.display()
+                )));
             }
         };
         if self.digest == Some(self.content_digest(path, &text)) {
-            return Changed::Nothing;
+            return FileChange::Nothing;
         }
         let named = RefCell::new(Vec::new());
         let load = |file: &str| {
@@ -66,8 +69,8 @@ impl Watched {
         let compiled = compile(&region, &federation, &load);
         self.named = named.into_inner();
         self.digest = Some(self.content_digest(path, &text));
-        Changed::Now(match compiled {
-            Ok(Compiled { policy, .. }) => Ok(Box::new(policy)),
+        FileChange::Now(match compiled {
+            Ok(CompiledConfig { policy, .. }) => Ok(Box::new(policy)),
             Err(found) => {
                 let first = found.into_iter().find(|found| found.severity == Severity::Error);
                 let first = first.map(|found| found.message).unwrap_or_default();

@@ -23,7 +23,9 @@ use exequatur_exchange::{
 use exequatur_platform::sync::lock;
 use exequatur_policy::{
     region_policy::RegionPolicy,
-    rollout::{Assigned, ComparedDecisions, Rollout, RolloutSubject, RulesVersion, SubjectWindow},
+    rollout::{
+        Assignment, ComparedDecisions, Rollout, RolloutSubject, RulesVersion, SubjectWindow,
+    },
 };
 
 pub(crate) use control::RulesControl;
@@ -95,7 +97,7 @@ pub(crate) struct Selection {
 }
 
 /// A decision of one version, with its duration.
-pub(crate) struct Decided<'a> {
+pub(crate) struct TimedDecision<'a> {
     pub(crate) outcome: Result<&'a UnsignedToken, &'a Refusal>,
     pub(crate) took: Duration,
 }
@@ -148,9 +150,9 @@ impl RuleVersions {
         let Some(rollout) = view.open_rollout() else { return Ok(self.installed(&view)) };
         let subject = subject(&rollout.version);
         let (wanted, is_new) = match rollout.assign(subject.bucket(), view.agreed) {
-            Assigned::Undecided => return Err(refusal::RULES_CHANGING),
-            Assigned::Base => (&rollout.base, false),
-            Assigned::New => (&rollout.version, true),
+            Assignment::Undecided => return Err(refusal::RULES_CHANGING),
+            Assignment::Base => (&rollout.base, false),
+            Assignment::New => (&rollout.version, true),
         };
         if *wanted == self.installed.id {
             return Ok(Selection { is_new, subject: Some(subject), ..self.installed(&view) });
@@ -216,8 +218,8 @@ impl RuleVersions {
         request_id: &str,
         client: &str,
         selection: &Selection,
-        installed: &Decided<'_>,
-        next: &Decided<'_>,
+        installed: &TimedDecision<'_>,
+        next: &TimedDecision<'_>,
     ) {
         let found = differences(client, installed.outcome, next.outcome);
         let limits = self.view.load().open_rollout().map(|rollout| rollout.limits);

@@ -22,7 +22,7 @@ use tempfile::TempDir;
 use tokio::{sync::Notify, task::JoinSet};
 
 use super::{
-    files::{Changed, Watched},
+    files::{FileChange, WatchedFile},
     nodes::SeenNotes,
     watch::state,
     *,
@@ -124,8 +124,8 @@ impl Region {
     }
 
     fn policy(&self, file: &str) -> Arc<RegionPolicy> {
-        let read = Watched::default().read(&self.path(file), FEDERATION);
-        let Changed::Now(Ok(policy)) = read else { panic!("the region file has errors") };
+        let read = WatchedFile::default().read(&self.path(file), FEDERATION);
+        let FileChange::Now(Ok(policy)) = read else { panic!("the region file has errors") };
         Arc::new(*policy)
     }
 

@@ -7,7 +7,7 @@ use exequatur_core::time::Ttl;
 use exequatur_issuance::audit::AuditLog;
 use exequatur_membership::RulesFile;
 use exequatur_platform::{
-    blocking::{self, Blocking},
+    blocking::{self, BlockingExecutor},
     clock::{Clock, next_tick, within},
     telemetry::health::Condition,
 };
@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 
 use super::{
     NodeRules, RuleVersions, Version, View,
-    files::{Changed, Watched, drift},
+    files::{FileChange, WatchedFile, drift},
     nodes::{ROLLOUT, SeenNotes},
 };
 
@@ -45,7 +45,7 @@ pub(crate) struct WatchParts {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) audit: AuditLog,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) blocking: Arc<dyn Blocking>,
+    pub(crate) blocking: Arc<dyn BlockingExecutor>,
     pub(crate) condition: Condition,
     /// Wakes the task after an operator has changed the state.
     pub(crate) changed: Arc<Notify>,
@@ -72,8 +72,8 @@ pub(crate) struct RulesWatch {
 /// The watched files: the next version and the installed one.
 #[derive(Default)]
 struct Files {
-    next: Watched,
-    installed: Watched,
+    next: WatchedFile,
+    installed: WatchedFile,
 }
 
 impl RulesWatch {
@@ -147,7 +147,7 @@ impl RulesWatch {
             let installed = if file.reports_drift {
                 files.installed.read(&file.path, &federation)
             } else {
-                Changed::Nothing
+                FileChange::Nothing
             };
             (files, next, installed)
         });
@@ -158,9 +158,9 @@ impl RulesWatch {
         self.files = Some(files);
         let applied = &self.parts.versions.installed;
         match next {
-            Changed::Nothing => {}
-            Changed::Absent => (self.view.next, self.view.next_fault) = (None, None),
-            Changed::Now(found) => {
+            FileChange::Nothing => {}
+            FileChange::Absent => (self.view.next, self.view.next_fault) = (None, None),
+            FileChange::Now(found) => {
                 let staged = found.and_then(|found| {
                     applied.policy.with_rules_from(&found).map_err(|fault| fault.to_string())
                 });
@@ -177,12 +177,12 @@ impl RulesWatch {
             }
         }
         match installed {
-            Changed::Nothing => {}
-            Changed::Absent => self.drift = Some("the region file is missing".to_owned()),
-            Changed::Now(Ok(found)) => {
+            FileChange::Nothing => {}
+            FileChange::Absent => self.drift = Some("the region file is missing".to_owned()),
+            FileChange::Now(Ok(found)) => {
                 self.drift = drift(&self.parts.file.path, applied, &found);
             }
-            Changed::Now(Err(fault)) => self.drift = Some(fault),
+            FileChange::Now(Err(fault)) => self.drift = Some(fault),
         }
     }
 

@@ -27,15 +27,15 @@ use std::{
 };
 
 use exequatur_audit::Frontier;
-use exequatur_core::{fixed::Fixed, time::UnixTime};
+use exequatur_core::{fixed::FixedBytes, time::UnixTime};
 use exequatur_ledger::FinalHead;
 use exequatur_platform::{sync::lock, telemetry::health::Condition};
 use futures_util::future::BoxFuture;
 
 use self::{alarm::Alarm, codes::Codes, notes::Timelines};
 use super::{
-    Append, Appended, Claim, Erasure, IssuedToken, LogId, Note, OutboxChanges, OutboxKey,
-    OutboxMoment, OutboxState, Outstanding, Purged, StatusList, Store, StoreError, StoredEdge,
+    AppendItem, AppendResult, Claim, Erasure, IssuedToken, LogId, Note, OutboxChanges, OutboxKey,
+    OutboxMoment, OutboxQuery, OutboxState, PurgeCounts, StatusList, Store, StoreError, StoredEdge,
     StoredRecord, StoredRegistration, StoredRow, TokenData, UNREADABLE_TRAILER,
 };
 use crate::RowKey;
@@ -106,7 +106,7 @@ impl AuthenticatedStore {
     }
 
     /// Computes the codes of the rows of a batch.
-    fn authenticate(&self, batch: &mut [Append]) {
+    fn authenticate(&self, batch: &mut [AppendItem]) {
         for item in batch {
             for row in &mut item.outbox {
                 row.mac = self.codes.outbox(row.key, &row.revoke);
@@ -124,7 +124,7 @@ impl AuthenticatedStore {
         let false_rows: Vec<StoredRow> = rows.extract_if(.., is_false).collect();
         if let Some(first) = false_rows.first() {
             self.alarm.raise("outbox");
-            tracing::warn!(rows = false_rows.len(), receipt = %Fixed(first.key.receipt),
+            tracing::warn!(rows = false_rows.len(), receipt = %FixedBytes(first.key.receipt),
                 "rows of the outbox are not authentic and are not sent: delete them");
         }
         rows
@@ -145,8 +145,8 @@ impl Store for AuthenticatedStore {
     fn append<'a>(
         &'a self,
         base: &'a Frontier,
-        mut batch: Vec<Append>,
-    ) -> BoxFuture<'a, Result<Appended, StoreError>> {
+        mut batch: Vec<AppendItem>,
+    ) -> BoxFuture<'a, Result<AppendResult, StoreError>> {
         self.authenticate(&mut batch);
         self.database.append(base, batch)
     }
@@ -170,7 +170,7 @@ impl Store for AuthenticatedStore {
         })
     }
 
-    fn outbox(&self, mut which: Outstanding) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
+    fn outbox(&self, mut which: OutboxQuery) -> BoxFuture<'_, Result<Vec<StoredRow>, StoreError>> {
         Box::pin(async move {
             // An empty result is the end, so read past pages without a true row.
             loop {
@@ -324,7 +324,7 @@ impl Store for AuthenticatedStore {
         self.database.reopen_outbox(epoch, index)
     }
 
-    fn purge(&self, now: UnixTime) -> BoxFuture<'_, Result<Purged, StoreError>> {
+    fn purge(&self, now: UnixTime) -> BoxFuture<'_, Result<PurgeCounts, StoreError>> {
         self.database.purge(now)
     }
 

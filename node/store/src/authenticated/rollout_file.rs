@@ -14,7 +14,7 @@ use std::{
 };
 
 use exequatur_platform::{
-    blocking::{self, Blocking},
+    blocking::{self, BlockingExecutor},
     error_chain::with_causes,
     private_file::{self, PrivateFileError, Replacement},
     sync::lock,
@@ -31,7 +31,7 @@ const BYTES_MAX: usize = 1_024 * 1_024;
 /// The file with the latest state of the roll-out that a node has seen.
 pub struct RolloutFile {
     path: PathBuf,
-    blocking: Arc<dyn Blocking>,
+    blocking: Arc<dyn BlockingExecutor>,
     at_start: Option<Note>,
     /// The lowest revision that is later than the one in the file.
     next: AtomicU64,
@@ -44,7 +44,10 @@ impl RolloutFile {
     ///
     /// # Errors
     /// The file cannot be read, or has an impossible length.
-    pub fn open(directory: &Path, blocking: Arc<dyn Blocking>) -> Result<Self, PrivateFileError> {
+    pub fn open(
+        directory: &Path,
+        blocking: Arc<dyn BlockingExecutor>,
+    ) -> Result<Self, PrivateFileError> {
         let path = directory.join(ROLLOUT_FILE);
         let at_start = match private_file::read(&path, size_of::<u64>(), BYTES_MAX) {
             Ok(bytes) => bytes.split_first_chunk().map(|(revision, value)| Note {

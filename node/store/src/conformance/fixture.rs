@@ -3,7 +3,7 @@
 use std::{str::FromStr, sync::Arc};
 
 use exequatur_audit::{Frontier, Salts, seal};
-use exequatur_core::{fixed::Fixed, region::RegionId, time::UnixTime};
+use exequatur_core::{fixed::FixedBytes, region::RegionId, time::UnixTime};
 use exequatur_ledger::{
     login_key,
     trailer::{SubjectDigest, Trailer},
@@ -16,8 +16,9 @@ use sqlx::{
 use tempfile::TempDir;
 
 use crate::{
-    Append, AppendOutcome, Binding, ClaimStage, IssuedToken, Location, LogClaim, LogId, LoginFiles,
-    OpenError, OpenMode, ReplayEntry, RowMac, Store, StoreError, StoredToken, create, open,
+    AppendItem, AppendOutcome, Binding, ClaimStage, IssuedToken, Location, LogClaim, LogId,
+    LoginFiles, OpenError, OpenMode, ReplayEntry, RowMac, Store, StoreError, StoredToken, create,
+    open,
 };
 
 /// The environment variable with the URL of the server on which tests create databases. The URL has
@@ -25,7 +26,7 @@ use crate::{
 const POSTGRES_URL: &str = "EXEQUATUR_TEST_POSTGRES_URL";
 
 /// The digest of the person in [`issuing`].
-pub(super) const PERSON: Fixed<16> = Fixed([1; 16]);
+pub(super) const PERSON: FixedBytes<16> = FixedBytes([1; 16]);
 
 /// A code that the database saves as it is.
 pub(super) const MAC: RowMac = RowMac([3; 16]);
@@ -131,14 +132,14 @@ pub(super) const fn at(seconds: u64) -> UnixTime {
 }
 
 /// Returns a record with a personal part, recorded at second 1,000 plus `n`.
-pub(super) fn item(n: u32) -> Append {
+pub(super) fn item(n: u32) -> AppendItem {
     let mut salts = Salts { record: [7; 32], personal: [9; 32] };
     salts.record[..4].copy_from_slice(&n.to_be_bytes());
     let record = format!(r#"{{"n":{n}}}"#).into_bytes();
-    Append {
+    AppendItem {
         record: Some(seal(record, Some(format!("person {n}").into_bytes()), &salts)),
         recorded_at: at(1_000 + u64::from(n)),
-        ..Append::default()
+        ..AppendItem::default()
     }
 }
 
@@ -148,26 +149,26 @@ pub(super) const fn replayed(key: u8) -> AppendOutcome {
 }
 
 /// Returns the record of [`item`] with replay entries that expire at second 500.
-pub(super) fn once(n: u32, keys: &[u8]) -> Append {
+pub(super) fn once(n: u32, keys: &[u8]) -> AppendItem {
     let replay = |key: &u8| ReplayEntry { key: [*key; 32], expires_at: at(500) };
-    Append { replays: keys.iter().map(replay).collect(), ..item(n) }
+    AppendItem { replays: keys.iter().map(replay).collect(), ..item(n) }
 }
 
 /// Returns the record of [`item`] with stored token data of 40 bytes that expires at second 500.
-pub(super) fn storing(n: u8) -> Append {
+pub(super) fn storing(n: u8) -> AppendItem {
     let token = StoredToken { id: [n; 32], expires_at: at(500), sealed: vec![n; 40] };
-    Append { stored_tokens: vec![token], ..item(n.into()) }
+    AppendItem { stored_tokens: vec![token], ..item(n.into()) }
 }
 
 /// Returns the record of [`item`] with a token of [`PERSON`] that has the index `n`. A hundred tokens
 /// expire in each second from 500 on.
-pub(super) fn issuing(n: u32) -> Append {
+pub(super) fn issuing(n: u32) -> AppendItem {
     let subject = Some(SubjectDigest::from_fixed(PERSON));
     let trailer = Trailer { subject, ..Trailer::default() }.to_bytes();
     let (list_id, expires_at) = (u64::MAX - u64::from(n % 3), at(500 + u64::from(n / 100)));
     let issued =
         IssuedToken { list_id, index: n, expires_at, trailer, kid: None, abroad: false, mac: MAC };
-    Append { issued: Some(issued), ..item(n) }
+    AppendItem { issued: Some(issued), ..item(n) }
 }
 
 /// Returns the indexes of the first page of the tokens of [`PERSON`], in ascending order.
@@ -187,7 +188,7 @@ pub(super) async fn stored(store: &dyn Store, n: u8, second: u64) -> Option<Vec<
 }
 
 /// Appends a batch to the stored log.
-pub(super) async fn append(store: &dyn Store, batch: Vec<Append>) -> Vec<AppendOutcome> {
+pub(super) async fn append(store: &dyn Store, batch: Vec<AppendItem>) -> Vec<AppendOutcome> {
     let base = store.audit_tail().await.unwrap();
     store.append(&base, batch).await.unwrap().outcomes
 }

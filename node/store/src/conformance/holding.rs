@@ -8,8 +8,8 @@ use sqlx::{Connection as _, PgConnection};
 
 use super::fixture::Fixture;
 use crate::{
-    Hold, HoldError, Location, Occupants, OpenError, Sharing, Store, StoredRegistration, enter,
-    hold,
+    Hold, HoldError, Location, OpenError, RegionNodes, SharingMode, Store, StoredRegistration,
+    enter, hold,
 };
 
 const WAITING: &str = "SELECT pid::text FROM pg_stat_activity WHERE datname = current_database() \
@@ -24,7 +24,7 @@ async fn wait_for_row(fixture: &Fixture, query: &'static str) {
     }
 }
 
-async fn held(fixture: &Fixture, sharing: Sharing) -> Hold {
+async fn held(fixture: &Fixture, sharing: SharingMode) -> Hold {
     hold(&fixture.location, sharing).await.unwrap().unwrap()
 }
 
@@ -42,20 +42,20 @@ async fn learned(hold: &mut Hold, store: &Arc<dyn Store>) -> Result<UnixTime, Ho
 #[tokio::test]
 async fn nodes_of_a_federation_share_a_database_and_one_without_waits_for_their_end() {
     let test = async |fixture: &Fixture| {
-        let none = hold(&fixture.location, Sharing::Alone).await.err().unwrap();
+        let none = hold(&fixture.location, SharingMode::Alone).await.err().unwrap();
         assert!(matches!(none, OpenError::Missing { .. }), "{none:?}");
         fixture.create().await.unwrap();
-        let first = held(fixture, Sharing::Members).await;
-        let second = held(fixture, Sharing::Members).await;
+        let first = held(fixture, SharingMode::Members).await;
+        let second = held(fixture, SharingMode::Members).await;
         let ending = async {
             wait_for_row(fixture, WAITING).await;
             first.release().await;
             second.release().await;
         };
-        let (waited, ()) = tokio::join!(hold(&fixture.location, Sharing::Alone), ending);
+        let (waited, ()) = tokio::join!(hold(&fixture.location, SharingMode::Alone), ending);
         let waited = waited.err().unwrap();
         assert!(matches!(waited, OpenError::Released { .. }), "{waited:?}");
-        held(fixture, Sharing::Alone).await.release().await;
+        held(fixture, SharingMode::Alone).await.release().await;
     };
     Fixture::postgres().await.run(test).await;
 }
@@ -64,7 +64,7 @@ async fn nodes_of_a_federation_share_a_database_and_one_without_waits_for_their_
 async fn a_node_that_lost_its_connection_takes_the_lock_again_unless_another_has_it() {
     let test = async |fixture: &Fixture| {
         let store = fixture.created().await;
-        let mut hold = held(fixture, Sharing::Alone).await;
+        let mut hold = held(fixture, SharingMode::Alone).await;
         let time = async || {
             let now = "SELECT extract(epoch FROM clock_timestamp())::bigint::text";
             fixture.texts(now).await[0].parse::<u64>().unwrap()
@@ -99,7 +99,7 @@ async fn a_node_that_lost_its_connection_takes_the_lock_again_unless_another_has
 async fn a_node_learns_that_another_process_writes_its_log() {
     let test = async |fixture: &Fixture| {
         let store = fixture.created().await;
-        let mut hold = held(fixture, Sharing::Members).await;
+        let mut hold = held(fixture, SharingMode::Members).await;
         learned(&mut hold, &store).await.unwrap();
         let later = fixture.open().await.unwrap();
         let ended = learned(&mut hold, &store).await.unwrap_err();
@@ -126,10 +126,10 @@ async fn machines_enter_a_region_one_after_the_other_and_see_its_nodes() {
         };
         let (second, ()) = tokio::join!(enter(&fixture.location), beginning);
         let mut second = second.unwrap().unwrap();
-        let stopped = Occupants { registrations: vec![document], in_use: false };
+        let stopped = RegionNodes { registrations: vec![document], in_use: false };
         assert_eq!(second.region_nodes(&region).await.unwrap(), Some(stopped.clone()));
-        let node = held(fixture, Sharing::Members).await;
-        let running = Occupants { in_use: true, ..stopped };
+        let node = held(fixture, SharingMode::Members).await;
+        let running = RegionNodes { in_use: true, ..stopped };
         assert_eq!(second.region_nodes(&region).await.unwrap(), Some(running));
         node.release().await;
         let other = second.region_nodes(&RegionId::new("us-east").unwrap()).await.unwrap_err();

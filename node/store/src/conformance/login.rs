@@ -17,7 +17,7 @@ use tokio::{
 
 use super::fixture::{Fixture, append, binding, item};
 use crate::{
-    AppendOutcome, HoldError, Location, LoginFiles, OpenError, OpenMode, Sharing, Store,
+    AppendOutcome, HoldError, Location, LoginFiles, OpenError, OpenMode, SharingMode, Store,
     StoreError, hold, open,
 };
 
@@ -33,12 +33,12 @@ const ASK_PASSWORD: [u8; 9] = [b'R', 0, 0, 0, 8, 0, 0, 0, 3];
 /// Stands in front of the server of the tests, which accepts every login, and asks for a password.
 struct Gate {
     location: Location,
-    door: Arc<Mutex<Door>>,
+    door: Arc<Mutex<FakeLoginServer>>,
     directory: TempDir,
     _connections: JoinSet<()>,
 }
 
-struct Door {
+struct FakeLoginServer {
     /// The only accepted password.
     password: &'static str,
     /// SQLSTATE and message for other passwords.
@@ -58,7 +58,7 @@ impl Gate {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let near = listener.local_addr().unwrap().to_string();
         let url = url.replace(&format!("{}:{}", server.0, server.1), &near);
-        let door = Arc::new(Mutex::new(Door {
+        let door = Arc::new(Mutex::new(FakeLoginServer {
             password,
             refusal: ("28P01", "password authentication failed for user \"exequatur\""),
             presented: String::new(),
@@ -92,7 +92,7 @@ impl Gate {
     }
 }
 
-async fn serve(listener: TcpListener, server: (String, u16), door: Arc<Mutex<Door>>) {
+async fn serve(listener: TcpListener, server: (String, u16), door: Arc<Mutex<FakeLoginServer>>) {
     let mut connections = JoinSet::new();
     loop {
         let (client, _) = listener.accept().await.unwrap();
@@ -102,7 +102,11 @@ async fn serve(listener: TcpListener, server: (String, u16), door: Arc<Mutex<Doo
     }
 }
 
-async fn admit(mut client: TcpStream, server: (String, u16), door: &Mutex<Door>) -> io::Result<()> {
+async fn admit(
+    mut client: TcpStream,
+    server: (String, u16),
+    door: &Mutex<FakeLoginServer>,
+) -> io::Result<()> {
     let mut startup = message(&mut client).await?;
     if startup[4..] == TLS_REQUEST {
         client.write_all(b"N").await?;
@@ -183,7 +187,7 @@ async fn the_lock_is_taken_again_with_the_new_password() {
     let test = async |fixture: &Fixture| {
         let store = fixture.created().await;
         let gate = Gate::start(fixture, "first").await;
-        let mut hold = hold(&gate.location, Sharing::Alone).await.unwrap().unwrap();
+        let mut hold = hold(&gate.location, SharingMode::Alone).await.unwrap().unwrap();
         gate.accept("second");
         gate.write("second");
         fixture.texts(CUT).await;

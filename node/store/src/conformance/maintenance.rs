@@ -1,7 +1,7 @@
 //! Tests of purging and erasing, and of the data that a node reads at its start.
 
 use exequatur_core::{
-    fixed::{Fixed, List},
+    fixed::{FixedBytes, List},
     region::{RegionId, RegionNumber},
 };
 use exequatur_ledger::{
@@ -18,8 +18,8 @@ use super::fixture::{
     stored, storing,
 };
 use crate::{
-    Append, AppendOutcome, Erasure, ISSUED_PAGE, IssuedToken, OpenMode, Purged, ReplayEntry,
-    StatusList, StoredRegistration, create, open, registered,
+    AppendItem, AppendOutcome, Erasure, ISSUED_PAGE, IssuedToken, OpenMode, PurgeCounts,
+    ReplayEntry, StatusList, StoredRegistration, create, open, registered,
 };
 
 pub(super) async fn living_tokens_are_read_in_order_until_they_expire(fixture: &Fixture) {
@@ -34,8 +34,8 @@ pub(super) async fn living_tokens_are_read_in_order_until_they_expire(fixture: &
         mac: MAC,
     };
     let count = ISSUED_PAGE + 10;
-    let issuing = |n: u32| Append { issued: Some(token(n)), ..item(n) };
-    let batch: Vec<Append> = (0..count).map(issuing).collect();
+    let issuing = |n: u32| AppendItem { issued: Some(token(n)), ..item(n) };
+    let batch: Vec<AppendItem> = (0..count).map(issuing).collect();
     append(&*store, batch).await;
     let mut read = Vec::new();
     loop {
@@ -65,8 +65,8 @@ pub(super) async fn a_token_is_found_by_each_of_its_search_keys(fixture: &Fixtur
         let ancestor = |index: &u32| Ancestor { region, status: reference(*index), client };
         Trailer {
             home: Some(region),
-            subject: Some(SubjectDigest::from_fixed(Fixed([subject; 16]))),
-            session: Some(SessionDigest::from_fixed(Fixed([session; 16]))),
+            subject: Some(SubjectDigest::from_fixed(FixedBytes([subject; 16]))),
+            session: Some(SessionDigest::from_fixed(FixedBytes([session; 16]))),
             ancestors: List::new(ancestors.iter().map(ancestor).collect()).unwrap(),
             ..Trailer::default()
         }
@@ -86,14 +86,14 @@ pub(super) async fn a_token_is_found_by_each_of_its_search_keys(fixture: &Fixtur
         token(3, &of(2, 13, &[6])),
         token(4, &Trailer::default()),
     ];
-    let issuing = |token: &IssuedToken| Append { issued: Some(*token), ..item(token.index) };
+    let issuing = |token: &IssuedToken| AppendItem { issued: Some(*token), ..item(token.index) };
     append(&*store, tokens.iter().map(issuing).collect()).await;
     let found = async |keys: &[u64]| {
         let found = store.issued_with(keys.to_vec(), None, at(0)).await.unwrap();
         assert!(found.iter().all(|found| tokens.contains(found)));
         found.iter().map(|token| token.index).collect::<Vec<_>>()
     };
-    let login = |byte| login_key(&Fixed([byte; 16]));
+    let login = |byte| login_key(&FixedBytes([byte; 16]));
     for (keys, expected) in [
         (vec![], vec![]),
         (vec![login(1)], vec![1, 2]),
@@ -149,11 +149,11 @@ pub(super) async fn the_tokens_of_a_busy_service_are_found_page_by_page(fixture:
 pub(super) async fn what_is_held_is_found_until_it_expires_or_is_taken_back(fixture: &Fixture) {
     let store = fixture.created().await;
     let storing =
-        |n: u8| Append { stored_tokens: storing(n).stored_tokens, ..once(n.into(), &[n]) };
+        |n: u8| AppendItem { stored_tokens: storing(n).stored_tokens, ..once(n.into(), &[n]) };
     append(&*store, vec![storing(1), storing(2)]).await;
     assert_eq!(stored(&*store, 1, 500).await, Some(vec![1; 40]));
     assert_eq!(stored(&*store, 1, 501).await, None);
-    append(&*store, vec![Append { taken_back: vec![[1; 32], [9; 32]], ..item(3) }]).await;
+    append(&*store, vec![AppendItem { taken_back: vec![[1; 32], [9; 32]], ..item(3) }]).await;
     assert_eq!(stored(&*store, 1, 500).await, None);
     assert_eq!(stored(&*store, 2, 500).await, Some(vec![2; 40]));
     // The single-use value of the deleted item can be used again, the other one cannot.
@@ -173,7 +173,7 @@ pub(super) async fn a_value_that_was_used_prevents_taking_back(fixture: &Fixture
     append(&*store, vec![once(3, &[11])]).await;
     let taking_back = |n: u8| {
         let (id, mark) = ([n; 32], n + 10);
-        Append { taken_back: vec![id, [mark; 32]], ..once(4, &[mark]) }
+        AppendItem { taken_back: vec![id, [mark; 32]], ..once(4, &[mark]) }
     };
     let outcomes = append(&*store, vec![taking_back(1), taking_back(2)]).await;
     assert_eq!(outcomes, [replayed(11), AppendOutcome::Saved { seq: 3 }]);
@@ -186,10 +186,10 @@ pub(super) async fn a_value_that_was_used_prevents_taking_back(fixture: &Fixture
 pub(super) async fn purging_spares_what_expires_this_second(fixture: &Fixture) {
     let store = fixture.created().await;
     append(&*store, vec![once(0, &[1]), storing(1)]).await;
-    assert_eq!(store.purge(at(500)).await.unwrap(), Purged::default());
+    assert_eq!(store.purge(at(500)).await.unwrap(), PurgeCounts::default());
     assert!(stored(&*store, 1, 500).await.is_some());
     assert_eq!(append(&*store, vec![once(2, &[1])]).await, [replayed(1)]);
-    let purged = Purged { replays: 1, stored_tokens: 1, ..Purged::default() };
+    let purged = PurgeCounts { replays: 1, stored_tokens: 1, ..PurgeCounts::default() };
     assert_eq!(store.purge(at(501)).await.unwrap(), purged);
     assert_eq!(stored(&*store, 1, 0).await, None);
     assert_eq!(append(&*store, vec![once(2, &[1])]).await, [AppendOutcome::Saved { seq: 2 }]);

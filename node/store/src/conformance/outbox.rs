@@ -8,8 +8,8 @@ use sqlx::{Connection as _, PgConnection};
 
 use super::fixture::{Fixture, MAC, append, at, item, once, replayed};
 use crate::{
-    Append, AppendOutcome, Claim, Lease, Location, OUTBOX_PAGE, OutboxChanges, OutboxKey,
-    OutboxMoment, OutboxRow, OutboxState, Outstanding, Store, StoredRow,
+    AppendItem, AppendOutcome, Claim, Lease, Location, OUTBOX_PAGE, OutboxChanges, OutboxKey,
+    OutboxMoment, OutboxQuery, OutboxRow, OutboxState, Store, StoredRow,
 };
 
 const HERE: u64 = u64::MAX - 1;
@@ -39,15 +39,15 @@ fn row_until(key: OutboxKey, expires_at: u64) -> OutboxRow {
     OutboxRow { mac: MAC, ..OutboxRow::new(key, revoke, at(50), lease) }
 }
 
-pub(super) fn leaving(n: u32, rows: impl IntoIterator<Item = OutboxRow>) -> Append {
-    Append { outbox: rows.into_iter().collect(), ..item(n) }
+pub(super) fn leaving(n: u32, rows: impl IntoIterator<Item = OutboxRow>) -> AppendItem {
+    AppendItem { outbox: rows.into_iter().collect(), ..item(n) }
 }
 
-pub(super) const fn outstanding(now: u64) -> Outstanding {
-    Outstanding { after: None, beyond: None, now: at(now) }
+pub(super) const fn outstanding(now: u64) -> OutboxQuery {
+    OutboxQuery { after: None, beyond: None, now: at(now) }
 }
 
-async fn read(store: &dyn Store, which: Outstanding) -> Vec<(OutboxKey, OutboxState)> {
+async fn read(store: &dyn Store, which: OutboxQuery) -> Vec<(OutboxKey, OutboxState)> {
     let rows = store.outbox(which).await.unwrap();
     rows.into_iter().map(|row| (row.key, row.state)).collect()
 }
@@ -187,7 +187,7 @@ pub(super) async fn what_is_decided_stays_so_and_is_left_out_or_told(fixture: &F
     store.settle_outbox(late).await.unwrap();
     let open = [(key(2, 0), OutboxState::Rejected { index: 9 }), (key(3, 0), OutboxState::Pending)];
     assert_eq!(read(&*store, outstanding(0)).await, open);
-    let beyond = |index| Outstanding { beyond: Some(index), ..outstanding(0) };
+    let beyond = |index| OutboxQuery { beyond: Some(index), ..outstanding(0) };
     assert_eq!(read(&*store, beyond(8)).await, open);
     let rows = read(&*store, beyond(7)).await;
     assert_eq!(rows[0], (key(1, 0), OutboxState::Committed { index: 8 }));

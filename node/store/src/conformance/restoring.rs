@@ -8,7 +8,7 @@ use super::fixture::{
     Fixture, MAC, append, indexes_found, issuing, item, once, replayed, stored, storing,
 };
 use crate::{
-    Append, ClaimStage, LogClaim, RecordId, Restoration, RestoreOutcome, ServerIdentity, Store,
+    AppendItem, ClaimStage, LogClaim, RecordId, Restoration, RestoreOutcome, ServerIdentity, Store,
     StoreError, verify,
 };
 
@@ -63,7 +63,7 @@ async fn a_lost_epoch_stops_no_writer_and_is_never_given_again() {
         let server = first.log_state().await.unwrap().server;
         let lose = format!("UPDATE audit_log SET writer_epoch = {}", first.writer_epoch());
         let write = async |store: &dyn Store| {
-            let batch: Vec<Append> = Vec::new();
+            let batch: Vec<AppendItem> = Vec::new();
             store.append(&Frontier::empty(), batch).await.map(drop)
         };
         let second = fixture.open().await.unwrap();

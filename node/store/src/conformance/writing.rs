@@ -6,7 +6,7 @@ use exequatur_audit::Frontier;
 use tokio::task::JoinSet;
 
 use super::fixture::{Fixture, append, at, empty_tail, item, once, replayed, stored, storing};
-use crate::{Append, AppendOutcome, StoreError};
+use crate::{AppendItem, AppendOutcome, StoreError};
 
 const fn saved(seq: u64) -> AppendOutcome {
     AppendOutcome::Saved { seq }
@@ -34,7 +34,7 @@ pub(super) async fn records_get_consecutive_numbers_and_are_read_back_as_written
 pub(super) async fn a_replayed_item_is_lost_alone(fixture: &Fixture) {
     let store = fixture.created().await;
     assert_eq!(append(&*store, vec![once(0, &[1])]).await, [saved(0)]);
-    let lost = Append { stored_tokens: storing(5).stored_tokens, ..once(2, &[1]) };
+    let lost = AppendItem { stored_tokens: storing(5).stored_tokens, ..once(2, &[1]) };
     let batch = vec![once(1, &[2]), lost, item(3)];
     assert_eq!(append(&*store, batch).await, [saved(1), replayed(1), saved(2)]);
     let page = store.audit_page(0, 10).await.unwrap();
@@ -81,7 +81,7 @@ pub(super) async fn an_item_with_a_used_key_leaves_no_other_key_behind(fixture: 
 
 pub(super) async fn an_item_without_a_record_uses_up_its_keys_alone(fixture: &Fixture) {
     let store = fixture.created().await;
-    let unrecorded = |key| Append { record: None, ..once(0, &[key]) };
+    let unrecorded = |key| AppendItem { record: None, ..once(0, &[key]) };
     let batch = vec![unrecorded(1), item(1), unrecorded(1)];
     assert_eq!(append(&*store, batch).await, [AppendOutcome::Unrecorded, saved(0), replayed(1)]);
     assert_eq!(append(&*store, vec![unrecorded(2)]).await, [AppendOutcome::Unrecorded]);

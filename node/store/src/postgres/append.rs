@@ -8,9 +8,9 @@ use sqlx::{AssertSqlSafe, Connection as _, Postgres, Transaction};
 
 use super::{PostgresStore, classify};
 use crate::{
-    AdmittedBatch, Append, Appended, IssuedToken, OutboxKey, OutboxRow, OutboxState, PROOF_BYTES,
-    Restoration, RestoreOutcome, StoreError, StoredRecord, StoredToken, backend::Backend as _,
-    batch, column,
+    AdmittedBatch, AppendItem, AppendResult, IssuedToken, OutboxKey, OutboxRow, OutboxState,
+    PROOF_BYTES, Restoration, RestoreOutcome, StoreError, StoredRecord, StoredToken,
+    backend::Backend as _, batch, column,
 };
 
 /// What an insert does if the row exists.
@@ -33,8 +33,8 @@ impl PostgresStore {
     pub(super) async fn append_batch(
         &self,
         base: &Frontier,
-        batch: Vec<Append>,
-    ) -> Result<Appended, StoreError> {
+        batch: Vec<AppendItem>,
+    ) -> Result<AppendResult, StoreError> {
         let wanted = batch::replay_entries(&batch);
         let mut connection = self.connection().await?;
         let mut tx = connection.begin().await.map_err(classify)?;
@@ -75,7 +75,7 @@ impl PostgresStore {
         tx: &mut Transaction<'_, Postgres>,
         admitted: AdmittedBatch,
         on_conflict: OnConflict,
-    ) -> Result<Appended, StoreError> {
+    ) -> Result<AppendResult, StoreError> {
         self.insert_records(tx, &admitted.records, on_conflict).await?;
         insert_outbox(tx, admitted.outbox, on_conflict).await?;
         insert_issued(tx, &admitted.issued, on_conflict).await?;

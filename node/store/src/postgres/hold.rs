@@ -24,7 +24,7 @@ use super::{
     session::Session,
 };
 use crate::{
-    HoldError, LogId, LoginFiles, OpenError, OpenMode, Sharing, StoreError, column::to_time,
+    HoldError, LogId, LoginFiles, OpenError, OpenMode, SharingMode, StoreError, column::to_time,
 };
 
 /// The first half of the lock's key: "exeq". The second half is the object id of the table
@@ -50,7 +50,7 @@ const KEEPALIVE: [(&str, &str); 4] = [
 pub struct Hold {
     route: Arc<Route>,
     location: String,
-    sharing: Sharing,
+    sharing: SharingMode,
     /// The session, or `None` after the connection was lost.
     session: Option<Session>,
     /// The process id of the server for the last session that had the lock.
@@ -63,7 +63,7 @@ pub struct Hold {
 pub(crate) async fn hold(
     url: &str,
     files: &LoginFiles,
-    sharing: Sharing,
+    sharing: SharingMode,
 ) -> Result<Hold, OpenError> {
     let route = Route::shared(url, files, OpenMode::Write).await?;
     let location = route.location();
@@ -189,13 +189,13 @@ impl Hold {
 /// not exist), and the session's process id.
 async fn try_lock(
     session: &mut PgConnection,
-    sharing: Sharing,
+    sharing: SharingMode,
 ) -> Result<(Option<bool>, i32), sqlx::Error> {
     let statement = match sharing {
-        Sharing::Alone => {
+        SharingMode::Alone => {
             "SELECT pg_try_advisory_lock($1, to_regclass('region')::oid::int), pg_backend_pid()"
         }
-        Sharing::Members => {
+        SharingMode::Members => {
             "SELECT pg_try_advisory_lock_shared($1, to_regclass('region')::oid::int), pg_backend_pid()"
         }
     };

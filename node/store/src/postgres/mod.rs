@@ -13,8 +13,8 @@ mod append;
 mod choice;
 mod copy;
 mod endpoint;
-mod entrance;
 mod fault;
+mod founding_lock;
 mod hold;
 mod login;
 mod open;
@@ -27,8 +27,8 @@ use exequatur_core::time::UnixTime;
 use sqlx::{Connection as _, FromRow, Postgres, SqlSafeStr, postgres::PgRow};
 
 use super::{
-    Append, Appended, ISSUED_PAGE, OUTBOX_PAGE, OpenMode, OutboxKey, OutboxMoment, OutboxState,
-    Restoration, RestoreOutcome, ServerIdentity, StoreError,
+    AppendItem, AppendResult, ISSUED_PAGE, OUTBOX_PAGE, OpenMode, OutboxKey, OutboxMoment,
+    OutboxState, Restoration, RestoreOutcome, ServerIdentity, StoreError,
     backend::{Backend, Columns, Value, delete_expired, query},
     column::{self, ChangeCursor, ChangedColumns, IssuedRow},
     error::{POOL_MODE, without_code},
@@ -39,8 +39,8 @@ use pool::{Pool, PoolSession};
 
 pub(super) use copy::copy;
 pub(super) use endpoint::local_address;
-pub(super) use entrance::enter;
-pub use entrance::{Entrance, Occupants};
+pub(super) use founding_lock::enter;
+pub use founding_lock::{FoundingLock, RegionNodes};
 pub use hold::Hold;
 pub(super) use hold::hold;
 pub(super) use open::{create, open};
@@ -119,7 +119,11 @@ impl Backend for PostgresStore {
         .await
     }
 
-    async fn save(&self, base: &Frontier, batch: Vec<Append>) -> Result<Appended, StoreError> {
+    async fn save(
+        &self,
+        base: &Frontier,
+        batch: Vec<AppendItem>,
+    ) -> Result<AppendResult, StoreError> {
         self.append_batch(base, batch).await
     }
 

@@ -6,56 +6,60 @@ use exequatur_audit::Frontier;
 use exequatur_core::time::UnixTime;
 use sqlx::{AssertSqlSafe, Connection, Sqlite, SqliteConnection, Transaction};
 
-use super::{SqliteStore, chunk::Chunked, classify};
+use super::{SqliteStore, chunk::ChunkedStatement, classify};
 use crate::{
-    Append, Appended, IssuedToken, OutboxKey, OutboxRow, OutboxState, PROOF_BYTES, StoreError,
-    StoredRecord, StoredToken, batch, column,
+    AppendItem, AppendResult, IssuedToken, OutboxKey, OutboxRow, OutboxState, PROOF_BYTES,
+    StoreError, StoredRecord, StoredToken, batch, column,
 };
 
 /// The statements of an append, in all sizes. `OR FAIL` saves SQLite a journal for undoing a single
 /// statement, which is not needed because any failure here undoes the whole transaction.
 pub(super) struct Statements {
-    known: Chunked,
-    replays: Chunked,
-    records: Chunked,
-    outbox: Chunked,
-    issued: Chunked,
-    stored_tokens: Chunked,
-    pub(super) settle: Chunked,
-    pub(super) found: Chunked,
+    known: ChunkedStatement,
+    replays: ChunkedStatement,
+    records: ChunkedStatement,
+    outbox: ChunkedStatement,
+    issued: ChunkedStatement,
+    stored_tokens: ChunkedStatement,
+    pub(super) settle: ChunkedStatement,
+    pub(super) found: ChunkedStatement,
 }
 
 impl Statements {
     pub(super) fn new() -> Self {
         Self {
-            known: Chunked::new("SELECT key FROM replay WHERE key IN (VALUES", 1, ")"),
-            replays: Chunked::new("INSERT OR FAIL INTO replay (key, expires_at) VALUES", 2, ""),
-            records: Chunked::new(
+            known: ChunkedStatement::new("SELECT key FROM replay WHERE key IN (VALUES", 1, ")"),
+            replays: ChunkedStatement::new(
+                "INSERT OR FAIL INTO replay (key, expires_at) VALUES",
+                2,
+                "",
+            ),
+            records: ChunkedStatement::new(
                 "INSERT OR FAIL INTO audit_record (log, seq, recorded_at, record, salt, personal, \
                  personal_salt, personal_digest, leaf) VALUES",
                 9,
                 "",
             ),
-            outbox: Chunked::new(
+            outbox: ChunkedStatement::new(
                 "INSERT OR FAIL INTO outbox (receipt, position, revocation, mac, state, \
                  created_at, expires_at, lease_holder, lease_until, changed) VALUES",
                 10,
                 "",
             ),
-            issued: Chunked::new(
+            issued: ChunkedStatement::new(
                 "INSERT OR FAIL INTO issued_token (id, expires_at, list_id, list_index, trailer, \
                  kid, abroad, mac) VALUES",
                 8,
                 "",
             ),
-            stored_tokens: Chunked::new(
+            stored_tokens: ChunkedStatement::new(
                 "INSERT OR FAIL INTO stored_token (id, expires_at, sealed) VALUES",
                 3,
                 "",
             ),
             // `MATERIALIZED` prevents SQLite from scanning the whole outbox and searching the
             // values for each row.
-            settle: Chunked::new(
+            settle: ChunkedStatement::new(
                 "WITH done AS MATERIALIZED (VALUES",
                 5,
                 ") UPDATE outbox SET state = done.column3, decided_at = done.column4, \
@@ -63,7 +67,7 @@ impl Statements {
                  AND outbox.position = done.column2 AND outbox.state = 0",
             ),
             // `+` prevents SQLite from reading the index of `expires_at` instead of the ids.
-            found: Chunked::new(
+            found: ChunkedStatement::new(
                 "SELECT expires_at, list_id, list_index, trailer, kid, abroad, mac \
                  FROM issued_token WHERE id IN (VALUES",
                 1,
@@ -79,7 +83,7 @@ impl Statements {
     pub(super) fn texts(&self) -> impl Iterator<Item = &str> {
         let Self { known, replays, records, outbox, issued, stored_tokens, settle, found } = self;
         let all = [known, replays, records, outbox, issued, stored_tokens, settle, found];
-        all.into_iter().flat_map(Chunked::texts)
+        all.into_iter().flat_map(ChunkedStatement::texts)
     }
 }
 
@@ -87,8 +91,8 @@ impl SqliteStore {
     pub(super) async fn append_batch(
         &self,
         base: &Frontier,
-        batch: Vec<Append>,
-    ) -> Result<Appended, StoreError> {
+        batch: Vec<AppendItem>,
+    ) -> Result<AppendResult, StoreError> {
         let mut connection = self.writer.acquire().await.map_err(classify)?;
         let result = self.append_on(&mut connection, base, batch).await;
         if !matches!(result, Ok(_) | Err(StoreError::Behind | StoreError::Fenced)) {
@@ -103,8 +107,8 @@ impl SqliteStore {
         &self,
         connection: &mut SqliteConnection,
         base: &Frontier,
-        batch: Vec<Append>,
-    ) -> Result<Appended, StoreError> {
+        batch: Vec<AppendItem>,
+    ) -> Result<AppendResult, StoreError> {
         let wanted = batch::replay_entries(&batch);
         let mut tx = connection.begin_with("BEGIN IMMEDIATE").await.map_err(classify)?;
         if batch.is_empty() {

@@ -10,11 +10,11 @@ use std::sync::Arc;
 const SIZES: [usize; 7] = [64, 32, 16, 8, 4, 2, 1];
 
 /// One statement for all chunk sizes.
-pub(super) struct Chunked {
+pub(super) struct ChunkedStatement {
     texts: [Arc<str>; SIZES.len()],
 }
 
-impl Chunked {
+impl ChunkedStatement {
     /// Creates the statements. `head` is the part before the rows, such as `INSERT INTO t (a, b)
     /// VALUES`; `tail` is the part after them.
     pub(super) fn new(head: &str, columns: usize, tail: &str) -> Self {
@@ -33,7 +33,7 @@ impl Chunked {
 }
 
 #[cfg(test)]
-impl Chunked {
+impl ChunkedStatement {
     pub(super) fn texts(&self) -> impl Iterator<Item = &str> {
         self.texts.iter().map(AsRef::as_ref)
     }
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn pieces_cover_any_number_of_rows_with_few_statements() {
-        let chunked = Chunked::new("INSERT INTO t (a) VALUES", 1, "");
+        let chunked = ChunkedStatement::new("INSERT INTO t (a) VALUES", 1, "");
         for rows in 0..=256 {
             let sizes: Vec<usize> = chunked.pieces(rows).map(|piece| piece.0).collect();
             assert_eq!(sizes.iter().sum::<usize>(), rows);

@@ -20,8 +20,8 @@ use sqlx::{
 };
 
 use super::{
-    Append, Appended, OUTBOX_PAGE, OpenMode, OutboxKey, OutboxMoment, OutboxState, Restoration,
-    RestoreOutcome, ServerIdentity, StoreError,
+    AppendItem, AppendResult, OUTBOX_PAGE, OpenMode, OutboxKey, OutboxMoment, OutboxState,
+    Restoration, RestoreOutcome, ServerIdentity, StoreError,
     backend::{Backend, Columns, Value, delete_expired, query},
     column::{self, ChangeCursor, ChangedColumns, IssuedRow},
     error::without_code,
@@ -121,7 +121,11 @@ impl Backend for SqliteStore {
         .await
     }
 
-    async fn save(&self, base: &Frontier, batch: Vec<Append>) -> Result<Appended, StoreError> {
+    async fn save(
+        &self,
+        base: &Frontier,
+        batch: Vec<AppendItem>,
+    ) -> Result<AppendResult, StoreError> {
         self.append_batch(base, batch).await
     }
 
@@ -257,12 +261,12 @@ mod tests {
         (directory, store)
     }
 
-    fn large(n: u8) -> Append {
+    fn large(n: u8) -> AppendItem {
         let salts = Salts { record: [n; 32], personal: [n; 32] };
-        Append {
+        AppendItem {
             record: Some(seal(vec![n; 20_000], None, &salts)),
             recorded_at: UnixTime::from_seconds(1),
-            ..Append::default()
+            ..AppendItem::default()
         }
     }
 

@@ -9,7 +9,7 @@ use std::{
 use exequatur_cluster::consensus::control::{
     AuditLogStatus, ClusterStatus, NodeState, NodeStatus, RegionStatus, ViewState, ViewStatus,
 };
-use exequatur_core::{fixed::Fixed, region::RegionId, time::UnixTime};
+use exequatur_core::{fixed::FixedBytes, region::RegionId, time::UnixTime};
 use exequatur_exchange::seal::ReaderKey;
 use exequatur_issuance::audit::{CountedRefusals, PersonalKeys, open_log};
 use exequatur_ledger::membership::{Build, LEVELS, NodeId};
@@ -200,7 +200,7 @@ fn status() -> ClusterStatus {
             region: "eu-central".to_owned(),
             log: 1,
             anchored: 1_200,
-            root: Fixed([5; 32]),
+            root: FixedBytes([5; 32]),
             anchored_at: UnixTime::from_seconds(1_800_000_000),
             witnessed: 1_190,
         }],

@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use crate::harness::{files::AUDIENCE, process::require};
 
-pub(crate) struct Global(GlobalIssuer);
+pub(crate) struct FakeProvider(GlobalIssuer);
 
-impl Global {
+impl FakeProvider {
     pub(crate) fn start() -> Self {
         Self(require(GlobalIssuer::start()))
     }

@@ -8,7 +8,7 @@
 
 use std::{collections::BTreeMap, fs, path::Path, thread};
 
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::Ledger;
 use exequatur_verify::jose::sha256;
 
@@ -56,7 +56,7 @@ impl History {
 
 /// Has every node that runs write a snapshot, and checks that it holds what it must.
 pub(crate) fn check(lab: &mut Lab) {
-    let genesis = Fixed(sha256(&fs::read(lab.genesis_file()).unwrap()));
+    let genesis = FixedBytes(sha256(&fs::read(lab.genesis_file()).unwrap()));
     let running = lab.running();
     // The log of a leader has every entry that was acknowledged.
     let leader = lab.leader();

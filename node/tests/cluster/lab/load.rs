@@ -45,7 +45,7 @@ pub(crate) enum Answer {
 
 /// Revocations of tokens with successive indexes in one list.
 #[derive(Clone, Copy, Debug)]
-struct Revoked {
+struct RevokedRange {
     owner: RegionNumber,
     list: ListId,
     first: u32,
@@ -53,7 +53,7 @@ struct Revoked {
 
 /// Every revocation that was acknowledged.
 #[derive(Default)]
-pub(crate) struct Acknowledged(Mutex<Vec<Revoked>>);
+pub(crate) struct AcknowledgedRevocations(Mutex<Vec<RevokedRange>>);
 
 impl Switchboard {
     /// One more node, which does not run yet.
@@ -72,7 +72,7 @@ impl Switchboard {
     }
 
     /// Has a node propose to revoke tokens that were not revoked before.
-    pub(crate) fn revoke(&self, node: usize, acknowledged: &Acknowledged) -> Answer {
+    pub(crate) fn revoke(&self, node: usize, acknowledged: &AcknowledgedRevocations) -> Answer {
         let (lines, revoked) = {
             let mut all = self.0.lock().unwrap();
             let line = &mut all[node];
@@ -81,9 +81,9 @@ impl Switchboard {
             line.next += TOKENS;
             let owner = RegionNumber::new(line.region).unwrap();
             let list = ListId::new(u64::from(line.region) << 32 | node as u64);
-            (lines, Revoked { owner, list, first })
+            (lines, RevokedRange { owner, list, first })
         };
-        let Revoked { list, first, .. } = revoked;
+        let RevokedRange { list, first, .. } = revoked;
         let answer = lines.ask(&format!("revoke {:016x} {first} {TOKENS}", list.bits()));
         match answer.as_deref().map(|answer| answer.split_once(' ').unwrap_or((answer, ""))) {
             Some(("decided", index)) => {
@@ -97,7 +97,7 @@ impl Switchboard {
     }
 }
 
-impl Acknowledged {
+impl AcknowledgedRevocations {
     /// How many proposals.
     pub(crate) fn count(&self) -> usize {
         self.0.lock().unwrap().len()
@@ -113,7 +113,7 @@ impl Acknowledged {
     pub(crate) fn require_all_in(&self, ledger: &Ledger, whose: &str) {
         // No token is as young as this one, so that only its own index covers it.
         let youngest = LedgerPosition { epoch: u32::MAX, index: u64::MAX };
-        for Revoked { owner, list, first } in self.0.lock().unwrap().iter() {
+        for RevokedRange { owner, list, first } in self.0.lock().unwrap().iter() {
             for index in *first..first + TOKENS {
                 let token = StatusTarget { list: *list, index };
                 let covered =
@@ -134,7 +134,7 @@ impl Load {
     pub(crate) fn start(
         nodes: &[usize],
         switchboard: &Arc<Switchboard>,
-        acknowledged: &Arc<Acknowledged>,
+        acknowledged: &Arc<AcknowledgedRevocations>,
     ) -> Self {
         let over = Arc::new(AtomicBool::new(false));
         let callers = nodes.iter().map(|node| {
@@ -179,11 +179,11 @@ impl Drop for Load {
 
 #[test]
 fn a_revocation_that_is_missing_is_noticed() {
-    let acknowledged = Acknowledged::default();
-    let ledger = Ledger::new(exequatur_core::fixed::Fixed([1; 32]));
+    let acknowledged = AcknowledgedRevocations::default();
+    let ledger = Ledger::new(exequatur_core::fixed::FixedBytes([1; 32]));
     acknowledged.require_all_in(&ledger, "an empty ledger");
     let owner = RegionNumber::new(1).unwrap();
-    acknowledged.0.lock().unwrap().push(Revoked { owner, list: ListId::new(7), first: 0 });
+    acknowledged.0.lock().unwrap().push(RevokedRange { owner, list: ListId::new(7), first: 0 });
     let missing = std::panic::AssertUnwindSafe(|| acknowledged.require_all_in(&ledger, "it"));
     assert!(std::panic::catch_unwind(missing).is_err());
 }

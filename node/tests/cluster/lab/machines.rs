@@ -3,7 +3,7 @@
 
 use exequatur_testkit::wait::retry;
 
-use super::{Lab, Plan, files::REGIONS, site::Said, wait_for};
+use super::{Lab, Plan, files::REGIONS, site::CommandOutput, wait_for};
 use crate::harness::proxy::page;
 
 /// What a node logs when it restarts itself with another policy.
@@ -48,7 +48,7 @@ impl Lab {
     }
 
     /// Runs the gate of "Machine by machine" in `production.md` once.
-    pub(crate) fn gate(&self, machine: usize) -> Said {
+    pub(crate) fn gate(&self, machine: usize) -> CommandOutput {
         let page = page();
         let line = page.lines().find_map(|line| line.strip_prefix("until sudo ")).unwrap();
         let gate = format!("sudo {}", line.split_once("; do ").unwrap().0);

@@ -21,7 +21,7 @@ use files::{NO_ISSUER, REGIONS};
 use http::Addresses;
 use invariants::History;
 use lines::Lines;
-use load::{Acknowledged, Answer, Load, Switchboard};
+use load::{AcknowledgedRevocations, Answer, Load, Switchboard};
 use network::Network;
 use site::Site;
 use status::Status;
@@ -63,7 +63,7 @@ pub(crate) struct Lab {
     pub(crate) authorities: Vec<Authority>,
     network: Option<Network>,
     pub(crate) switchboard: Arc<Switchboard>,
-    pub(crate) acknowledged: Arc<Acknowledged>,
+    pub(crate) acknowledged: Arc<AcknowledgedRevocations>,
     history: History,
     /// How often each node has said that it took new certificates.
     reloads: BTreeMap<usize, usize>,

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::super::{
     lab::{Lab, files::REGIONS, http::CLIENT, wait_until},
     long::logins::keep,
-    revocation::{Issued, OF_PERSON, World},
+    revocation::{OF_PERSON, TrackedToken, World},
 };
 use crate::harness::process::require;
 
@@ -43,7 +43,7 @@ pub(super) fn share_key(lab: &Lab, from: usize, to: usize) {
 }
 
 /// What a region says of a token, once it has heard of the key and knows how old its view is.
-fn introspect_when_known(world: &World, node: usize, issued: &Issued) -> Value {
+fn introspect_when_known(world: &World, node: usize, issued: &TrackedToken) -> Value {
     let reply = world.ask_until(node, "/introspect", &[("token", &issued.token)], |reply| {
         !["view_stale", "region_key_unknown"].contains(&reply.error_id())
     });
@@ -51,7 +51,7 @@ fn introspect_when_known(world: &World, node: usize, issued: &Issued) -> Value {
     reply.json
 }
 
-fn is_dead(world: &World, node: usize, issued: &Issued) -> bool {
+fn is_dead(world: &World, node: usize, issued: &TrackedToken) -> bool {
     introspect_when_known(world, node, issued) == json!({"active": false})
 }
 
@@ -84,7 +84,7 @@ fn a_token_of_another_region_is_judged_from_what_is_replicated() {
     assert_eq!(names, protocol, "claims stay at home, and no `[[import]]` accepts scopes");
     assert_eq!((&answer["active"], &answer["client_id"]), (&json!(true), &json!(CLIENT)));
     assert!(is_dead(&world, ELSEWHERE, &first), "nothing is sealed for it");
-    let altered = Issued { token: format!("{}A", first.token), status: first.status };
+    let altered = TrackedToken { token: format!("{}A", first.token), status: first.status };
     assert!(is_dead(&world, ABROAD, &altered));
     // A token of the region that is asked, for its own service, is not the other's affair.
     let theirs = world.exchange(ABROAD, "edsger");

@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf};
 
-use exequatur_core::{fixed::Fixed, region::RegionNumber, time::UnixTime};
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
 use exequatur_ledger::{Batch, Command, Header, Ledger, Proposal, Tick, membership::NodeId};
 use exequatur_verify::jose::sha256;
 
@@ -25,7 +25,7 @@ fn a_node_that_differs_from_the_majority_stops_and_the_others_go_on() {
 
     // Something happened here that happened nowhere else; every checksum is right.
     let file = newest(&lab, odd);
-    let genesis = Fixed(sha256(&fs::read(lab.genesis_file()).unwrap()));
+    let genesis = FixedBytes(sha256(&fs::read(lab.genesis_file()).unwrap()));
     let (head, mut ledger) = Ledger::restore(&fs::read(&file).unwrap(), genesis).unwrap();
     let header = Header {
         region: RegionNumber::new(1).unwrap(),

@@ -9,17 +9,17 @@ use super::super::{
         http::{Answer, exchange_of, wall_seconds},
         wait_until,
     },
-    revocation::{Issued, OF_PERSON, World},
+    revocation::{OF_PERSON, TrackedToken, World},
 };
 use crate::harness::postgres::database;
 
 /// What a region must keep.
-struct Kept {
-    revoked: Issued,
-    valid: Issued,
+struct TokenPair {
+    revoked: TrackedToken,
+    valid: TrackedToken,
 }
 
-impl Kept {
+impl TokenPair {
     /// Revokes a token and blocks a person.
     fn begin(world: &World) -> Self {
         let (revoked, valid) = (world.exchange(0, "ada"), world.exchange(0, "grace"));
@@ -46,13 +46,13 @@ impl Kept {
 }
 
 /// Whether a token is valid that was not revoked. On a slow machine, it may have expired.
-fn is_valid(world: &World, machine: usize, issued: &Issued) -> bool {
+fn is_valid(world: &World, machine: usize, issued: &TrackedToken) -> bool {
     let expires_at = payload_of(&issued.token)["exp"].as_u64().unwrap();
     world.is_active(machine, issued) || expires_at <= wall_seconds()
 }
 
 /// `sub` and `kid` of a token.
-fn user_and_key(issued: &Issued) -> [Value; 2] {
+fn user_and_key(issued: &TrackedToken) -> [Value; 2] {
     [payload_of(&issued.token)["sub"].clone(), header_of(&issued.token)["kid"].clone()]
 }
 
@@ -79,7 +79,7 @@ fn a_region_that_starts_after_the_next_change_gets_the_policy_from_the_others() 
 fn one_machine_becomes_a_federation_of_three_regions_while_clients_use_it() {
     let mut world = World::single_region("sqlite:region.db");
     world.lab.start(0);
-    let kept = Kept::begin(&world);
+    let kept = TokenPair::begin(&world);
     let subject = world.sign(&world.claims("joan", "eu-central", 60));
     let clients = Clients::start(world.lab.sites[0].public(), subject);
     clients.are_served();

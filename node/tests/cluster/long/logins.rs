@@ -5,7 +5,7 @@ use exequatur_platform::failpoints::USED_LONG_AGO;
 
 use super::super::{
     lab::{Lab, http::Answer},
-    revocation::{Issued, World},
+    revocation::{TrackedToken, World},
 };
 
 const HOME: usize = 0;
@@ -24,7 +24,7 @@ fn refresh(world: &World, token: &str) -> Answer {
     world.ask_until(HOME, "/token", &form, |reply| reply.status != 503)
 }
 
-fn next(world: &World, token: &str) -> (Issued, String) {
+fn next(world: &World, token: &str) -> (TrackedToken, String) {
     let reply = refresh(world, token);
     assert_eq!(reply.status, 200, "{reply:?}");
     let text = |name: &str| reply.json[name].as_str().unwrap().to_owned();
@@ -39,7 +39,7 @@ fn a_refresh_token_is_good_once_and_a_stolen_one_ends_the_login() {
     let (second, newer) = next(&world, &token);
     assert_eq!(next(&world, &token).1, newer);
     // A client that did not receive the answer repeats the request, possibly several times at once.
-    let again: Vec<(Issued, String)> = std::thread::scope(|scope| {
+    let again: Vec<(TrackedToken, String)> = std::thread::scope(|scope| {
         let asked: Vec<_> = (0..4).map(|_| scope.spawn(|| next(&world, &newer))).collect();
         asked.into_iter().map(|asked| asked.join().unwrap()).collect()
     });

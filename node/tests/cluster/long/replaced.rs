@@ -6,7 +6,7 @@ use exequatur_platform::failpoints::ABSENCE_IS_SHORT;
 
 use super::super::{
     lab::{Lab, wait_for, wait_until},
-    revocation::{Issued, World},
+    revocation::{TrackedToken, World},
 };
 use crate::harness::postgres::database;
 
@@ -29,11 +29,11 @@ fn return_empty(lab: &mut Lab, machine: usize) {
 }
 
 /// Returns a token that outlasts the test.
-fn token(world: &World, machine: usize, person: &str) -> Issued {
+fn token(world: &World, machine: usize, person: &str) -> TrackedToken {
     world.exchange_token(machine, &world.sign(&world.claims(person, "eu-central", 900)))
 }
 
-fn revoked(world: &World, machine: usize, person: &str) -> Issued {
+fn revoked(world: &World, machine: usize, person: &str) -> TrackedToken {
     let issued = token(world, machine, person);
     assert_eq!(world.revoke_until_acknowledged(machine, &issued.token).status, 200);
     issued

@@ -6,7 +6,7 @@ use exequatur_testkit::jwt::payload_of;
 use serde_json::Value;
 
 use super::super::{
-    lab::{Plan, site::Said, wait_for, wait_until},
+    lab::{Plan, site::CommandOutput, wait_for, wait_until},
     long::borders::allow_billing_call,
     revocation::World,
 };
@@ -16,7 +16,7 @@ use crate::harness::postgres::database;
 const PEOPLE: usize = 20;
 
 /// Repeats `exequatur policy` while the node is busy or has just started.
-fn policy(world: &World, node: usize, words: &[&str]) -> Said {
+fn policy(world: &World, node: usize, words: &[&str]) -> CommandOutput {
     let words = [&["policy"], words].concat();
     wait_for("an answer of the node", || {
         Some(world.lab.sites[node].exequatur(&words)).filter(|said| said.code != Some(2))

@@ -6,9 +6,9 @@ use exequatur_audit::Frontier;
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::FinalHead;
 use exequatur_store::{
-    AdmittedBatch, Append, Appended, IssuedToken, LogId, Note, OutboxKey, Purged, RecordId,
-    Restoration, RestoreOutcome, RowMac, ServerIdentity, StatusList, StoreError, StoredEdge,
-    StoredRecord, StoredToken, StreamPosition, admit, admit_again, replay_entries,
+    AdmittedBatch, AppendItem, AppendResult, IssuedToken, LogId, Note, OutboxKey, PurgeCounts,
+    RecordId, Restoration, RestoreOutcome, RowMac, ServerIdentity, StatusList, StoreError,
+    StoredEdge, StoredRecord, StoredToken, StreamPosition, admit, admit_again, replay_entries,
 };
 
 use super::row::Row;
@@ -63,8 +63,8 @@ impl Tables {
         &mut self,
         writer: Writer,
         base: &Frontier,
-        batch: Vec<Append>,
-    ) -> Result<Appended, StoreError> {
+        batch: Vec<AppendItem>,
+    ) -> Result<AppendResult, StoreError> {
         self.check(writer, base)?;
         let mut used = replay_entries(&batch);
         used.retain(|key, _| !self.replays.contains_key(key));
@@ -97,7 +97,7 @@ impl Tables {
     }
 
     /// Saves all rows of a batch except its replay entries. Rows that exist stay as they are.
-    fn write(&mut self, log: LogId, admitted: AdmittedBatch) -> Appended {
+    fn write(&mut self, log: LogId, admitted: AdmittedBatch) -> AppendResult {
         let AdmittedBatch { records, outbox, issued, stored_tokens, taken_back, appended, .. } =
             admitted;
         let stored = self.logs.entry(log).or_default();
@@ -119,7 +119,7 @@ impl Tables {
     }
 
     /// Deletes the rows that a node considers expired at `now`. `truth` is the real time.
-    pub(super) fn purge(&mut self, now: UnixTime, truth: UnixTime) -> Purged {
+    pub(super) fn purge(&mut self, now: UnixTime, truth: UnixTime) -> PurgeCounts {
         let (replays, outbox) = (self.replays.len(), self.outbox.len());
         let (tokens, stored_tokens) = (self.issued.len(), self.stored_tokens.len());
         let ends = self.replays.values().copied();
@@ -138,7 +138,7 @@ impl Tables {
             final_heads += (before - log.final_heads.len()) as u64;
         }
         let purged = |before: usize, after: usize| (before - after) as u64;
-        Purged {
+        PurgeCounts {
             replays: purged(replays, self.replays.len()),
             outbox: purged(outbox, self.outbox.len()),
             issued: purged(tokens, self.issued.len()),

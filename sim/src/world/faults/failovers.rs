@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
-use super::{Fault, Planned, Timetable, plan};
+use super::{Fault, PlannedFault, Timetable, plan};
 
 /// The time at which the first standby may fall behind, in milliseconds.
 const FIRST_MS: (u64, u64) = (9_000, 14_000);
@@ -20,7 +20,7 @@ const GONE_MS: u64 = 50_000;
 
 /// Returns the faults of a seed, ordered by their start. One world in three also has the random
 /// faults of other worlds.
-pub(crate) fn failovers(seed: u64, machines: usize, until: Duration) -> Vec<Planned> {
+pub(crate) fn failovers(seed: u64, machines: usize, until: Duration) -> Vec<PlannedFault> {
     let mut draws = SmallRng::seed_from_u64(seed);
     let mut table = Timetable::new(until);
     if draws.random_ratio(1, 3) {
@@ -109,8 +109,9 @@ mod tests {
             assert!(planned.iter().all(|p| p.from < p.until && p.until <= until), "{planned:?}");
             let losses = planned.iter().filter(|p| matches!(p.fault, Fault::CommitsLost { .. }));
             for loss in losses.clone() {
-                let crashes =
-                    |p: &Planned| matches!(p.fault, Fault::Crash { .. }) && p.from == loss.until;
+                let crashes = |p: &PlannedFault| {
+                    matches!(p.fault, Fault::Crash { .. }) && p.from == loss.until
+                };
                 *(if planned.iter().any(crashes) { &mut with_crash } else { &mut alone }) += 1;
                 in_a_row += losses.clone().filter(|next| next.from == loss.until).count();
             }

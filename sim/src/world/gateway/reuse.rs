@@ -11,8 +11,8 @@ use super::{
         invariants::{one_refresh, unrecorded_ends},
         tokens::Person,
     },
-    Answer, Gateway, PAUSE_MS, PEOPLE, RESOURCE, Shared, Target, TokenIndex, WorldError, elapsed,
-    host, member, neighbour, one_token_a_grant, send, token_in,
+    Answer, Gateway, PAUSE_MS, PEOPLE, RESOURCE, Target, TokenIndex, WorldError, WorldState,
+    elapsed, host, member, neighbour, one_token_a_grant, send, token_in,
 };
 
 /// The number of the latest values that are presented just after a failover.
@@ -38,7 +38,7 @@ impl Gateway {
     /// Uses values and presents them again, until the recovery begins. Returns the tokens whose
     /// login must end, because its refresh token has worked twice.
     pub(crate) async fn reuse_values(&self) -> Result<Vec<TokenIndex>, WorldError> {
-        let Shared { failovers, regions, .. } = self.shared.as_ref();
+        let WorldState { failovers, regions, .. } = self.shared.as_ref();
         let mut draws = SmallRng::seed_from_u64(!self.seed);
         let mut promotions = failovers.promotions(self.region);
         promotions.extend(failovers.promotions(neighbour(self.region, *regions)));
@@ -122,7 +122,7 @@ impl Gateway {
         session: &str,
         request: &[u8],
     ) -> Option<(TokenIndex, Vec<u8>)> {
-        let Shared { tokens, trace, homes, .. } = self.shared.as_ref();
+        let WorldState { tokens, trace, homes, .. } = self.shared.as_ref();
         let answer = send(&self.shared, self.shared.machine_of(region), request).await;
         let Ok(Answer { status: 200, body, machine }) = answer else {
             self.report_unserved("single-use value", &answer);
@@ -136,7 +136,7 @@ impl Gateway {
 
     /// Presents a value again. Returns a token whose login must end because of that.
     async fn present_again(&self, value: &SpentValue) -> Option<TokenIndex> {
-        let Shared { tokens, trace, failovers, .. } = self.shared.as_ref();
+        let WorldState { tokens, trace, failovers, .. } = self.shared.as_ref();
         let SpentValue { person, session, region, request, token, next } = value;
         tokens.sentence(*person);
         tokens.asked(&tokens.for_session(session), elapsed());
@@ -162,7 +162,7 @@ impl Gateway {
 
     /// Checks the tokens that were issued for one grant.
     pub(super) fn check_grant(&self, person: Person, got: &[TokenIndex]) {
-        let Shared { tokens, trace, failovers, .. } = self.shared.as_ref();
+        let WorldState { tokens, trace, failovers, .. } = self.shared.as_ref();
         let uses: Vec<_> = got.iter().filter_map(|token| self.issuance(*token)).collect();
         let is_excused = matches!(uses[..], [first, second] if failovers.may_repeat(first, second));
         if is_excused {
@@ -186,7 +186,7 @@ impl Gateway {
     /// Checks that the region's tokens without a record, and those in `doomed`, are inactive and
     /// marked in their status lists by `deadline`.
     pub(crate) async fn check_unrecorded_tokens(&self, doomed: &[TokenIndex], deadline: Duration) {
-        let Shared { tokens, trace, failovers, .. } = self.shared.as_ref();
+        let WorldState { tokens, trace, failovers, .. } = self.shared.as_ref();
         let mut ended = Vec::new();
         let open = loop {
             let logs = failovers.read_logs(self.region);

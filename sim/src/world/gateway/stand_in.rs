@@ -4,8 +4,8 @@ use exequatur_core::issuer::STAND_IN_PATH;
 use exequatur_verify::jose::UnverifiedJws;
 
 use super::{
-    Answer, Gateway, Login, PEOPLE, RESOURCE, Shared, Target, TokenIndex, body::token_in, elapsed,
-    host, neighbour, send,
+    Answer, Gateway, Login, PEOPLE, RESOURCE, Target, TokenIndex, WorldState, body::token_in,
+    elapsed, host, neighbour, send,
 };
 use crate::load::request::in_place_of;
 
@@ -16,7 +16,7 @@ impl Gateway {
         person: u64,
         login: &Login,
     ) -> Option<TokenIndex> {
-        let Shared { client, trace, tokens, regions, homes, .. } = self.shared.as_ref();
+        let WorldState { client, trace, tokens, regions, homes, .. } = self.shared.as_ref();
         let other = neighbour(self.region, *regions);
         let target = Target { host: &host(other), issuer: "", resource: RESOURCE };
         let request = in_place_of(self.name(), &client.exchange(&target, &login.token));

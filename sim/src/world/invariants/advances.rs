@@ -12,19 +12,23 @@ pub(crate) static IS: Invariant = Invariant {
 
 /// The progress of a process.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in super::super) struct Reached {
+pub(in super::super) struct RaftProgress {
     term: u64,
     committed: Option<u64>,
     applied: Option<u64>,
 }
 
-impl Reached {
+impl RaftProgress {
     pub(in super::super) const fn from_status(status: &ClusterStatus) -> Self {
         Self { term: status.term, committed: status.committed_index, applied: status.applied_index }
     }
 }
 
-pub(in super::super) fn check(region: &str, before: Reached, now: Reached) -> Option<String> {
+pub(in super::super) fn check(
+    region: &str,
+    before: RaftProgress,
+    now: RaftProgress,
+) -> Option<String> {
     let back =
         now.term < before.term || now.committed < before.committed || now.applied < before.applied;
     back.then(|| format!("{region}: {before:?}, then {now:?}"))

@@ -16,9 +16,9 @@ pub(crate) static IS: Invariant = Invariant {
 
 /// The committed entries of each epoch, with the time at which a leader first had each.
 #[derive(Debug, Default)]
-pub(in super::super) struct Committed(BTreeMap<u32, Vec<(Duration, u64)>>);
+pub(in super::super) struct CommitTimes(BTreeMap<u32, Vec<(Duration, u64)>>);
 
-impl Committed {
+impl CommitTimes {
     /// Records the last committed entry of a leader. Followers may have an entry before a leader
     /// with a slow disk, which has not acknowledged it then.
     pub(in super::super) fn note(&mut self, status: &ClusterStatus, at: Duration) {
@@ -41,7 +41,7 @@ impl Committed {
 pub(in super::super) fn check(
     status: &ClusterStatus,
     until: Duration,
-    committed: &Committed,
+    committed: &CommitTimes,
 ) -> Option<String> {
     let missing = committed.last_before(status.epoch, until)?;
     let applied = status.applied_index.unwrap_or_default();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{
     super::{
         provider::Login,
-        tokens::{Ended, Revoked},
+        tokens::{LogoutRecord, RevocationExtent},
     },
     Invariant,
     revoked_everywhere::BOUND,
@@ -20,7 +20,7 @@ pub(crate) static IS: Invariant = Invariant {
 /// Returns a violation if `machine` accepted a login in a request sent at `asked`, although it had
 /// to know by then that the login had ended.
 pub(in super::super) fn check(
-    ended: &Ended,
+    ended: &LogoutRecord,
     machine: usize,
     login: &Login,
     asked: Duration,
@@ -29,7 +29,7 @@ pub(in super::super) fn check(
     let known = if machine == ended.by {
         ended.answered < asked
     } else {
-        ended.how == Revoked::Everywhere && ended.answered + BOUND < asked
+        ended.how == RevocationExtent::Everywhere && ended.answered + BOUND < asked
     };
     let over = known && (whole || ended.session.as_ref() == Some(&login.session));
     over.then(|| {

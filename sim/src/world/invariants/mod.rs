@@ -50,7 +50,7 @@ pub(crate) struct Invariant {
 
 /// A check of a region's answer about a token. Returns a description of the violation, if there is
 /// one.
-type Check = fn(&Said<'_>) -> Option<String>;
+type Check = fn(&TokenObservation<'_>) -> Option<String>;
 
 pub(crate) const ALL: [&Invariant; 31] = [
     &revoked_at_home::IS,
@@ -87,7 +87,7 @@ pub(crate) const ALL: [&Invariant; 31] = [
 ];
 
 /// A region's answer about a token, with the known facts.
-pub(super) struct Said<'a> {
+pub(super) struct TokenObservation<'a> {
     pub(super) token: &'a Token,
     /// The token's index.
     pub(super) index: TokenIndex,
@@ -108,7 +108,7 @@ pub(super) const OF_ANSWERS: [(&Invariant, Check); 3] = [
     (&revoked_everywhere::IS, revoked_everywhere::check),
 ];
 
-impl Said<'_> {
+impl TokenObservation<'_> {
     /// Returns a violation if the machine accepted the token although it had been `what` since
     /// `since`, and the request was sent after the end of `grace`.
     fn accepted_after(

@@ -1,7 +1,7 @@
 //! Tokens that were not revoked stay active. Without this check, a region that refuses everything
 //! would pass.
 
-use super::{Invariant, Said};
+use super::{Invariant, TokenObservation};
 
 pub(crate) static IS: Invariant = Invariant {
     id: "I-R8",
@@ -9,7 +9,7 @@ pub(crate) static IS: Invariant = Invariant {
     source: "RFC 7662 section 2.2",
 };
 
-pub(in super::super) fn check(said: &Said<'_>) -> Option<String> {
+pub(in super::super) fn check(said: &TokenObservation<'_>) -> Option<String> {
     let wrongly = !said.active && !said.token.asked && !said.sentenced;
     wrongly.then(|| {
         format!("machine {} refuses token {}, which was not revoked", said.machine + 1, said.index)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Invariant, Said};
+use super::{Invariant, TokenObservation};
 
 pub(crate) static IS: Invariant = Invariant {
     id: "I-R2",
@@ -10,7 +10,7 @@ pub(crate) static IS: Invariant = Invariant {
     source: "RFC 7009 section 2.2",
 };
 
-pub(super) fn check(said: &Said<'_>) -> Option<String> {
+pub(super) fn check(said: &TokenObservation<'_>) -> Option<String> {
     let since = said.token.refused.get(said.machine).copied().flatten();
     said.accepted_after(since, Duration::ZERO, "refused there")
 }

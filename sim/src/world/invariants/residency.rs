@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::{
     super::{
-        Shared,
+        WorldState,
         provider::{PEOPLE, markers},
         region::Region,
     },
@@ -30,7 +30,7 @@ pub(crate) static IS: Invariant = Invariant {
 
 /// Searches network traffic and files for personal data. To prove that the search works, it also
 /// searches the audit logs of the home regions, where the data must be found.
-pub(in super::super) fn check(regions: &[Arc<Region>], shared: &Shared) -> Vec<String> {
+pub(in super::super) fn check(regions: &[Arc<Region>], shared: &WorldState) -> Vec<String> {
     let all = |region: &Arc<Region>| (0..PEOPLE).flat_map(|p| markers(&region.site, p)).collect();
     // Machines of one region have the same users and the same database.
     let first_machines = regions.get(..shared.regions).unwrap_or(regions);

@@ -8,7 +8,7 @@ use super::{
         history::{Operation, is_linearizable},
         tokens::TokenIndex,
     },
-    Invariant, Said,
+    Invariant, TokenObservation,
 };
 
 pub(crate) static IS: Invariant = Invariant {
@@ -18,7 +18,7 @@ pub(crate) static IS: Invariant = Invariant {
     source: "RFC 7009 section 2.2",
 };
 
-pub(super) fn check(said: &Said<'_>) -> Option<String> {
+pub(super) fn check(said: &TokenObservation<'_>) -> Option<String> {
     let since = said.token.dead_at_home.filter(|_| said.machine == said.token.home);
     said.accepted_after(since, Duration::ZERO, "revoked there")
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{Invariant, Said};
+use super::{Invariant, TokenObservation};
 
 pub(crate) static IS: Invariant = Invariant {
     id: "I-R3",
@@ -19,6 +19,6 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(1);
 /// Time from the acknowledgement until every region must refuse the token.
 pub(in super::super) const BOUND: Duration = STALENESS_MAX.saturating_add(ANSWERED_WITHIN);
 
-pub(super) fn check(said: &Said<'_>) -> Option<String> {
+pub(super) fn check(said: &TokenObservation<'_>) -> Option<String> {
     said.accepted_after(said.token.dead_everywhere, BOUND, "revoked everywhere")
 }

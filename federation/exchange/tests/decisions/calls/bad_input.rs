@@ -24,7 +24,7 @@ use super::{
         borders::{person, refused},
         bound::key,
         ledger::{self, region},
-        world::{Ask, GLOBAL, ISSUER, US_ISSUER, World, read, signed_by, with},
+        world::{GLOBAL, ISSUER, TestRequest, US_ISSUER, World, read, signed_by, with},
     },
     ARCHIVE, BANK, BILLING, EXPORTS, ONE, ORDERS, PARCELS, Region, Regions, VAULT, view_aged,
 };
@@ -38,7 +38,7 @@ const ROWS: &[Row] = &[
         refused_by("billing-api", r, |_| ())
     }),
     ("2 the gateway's own token", "requester_not_allowed", |r| refused_by("gateway-eu", r, |_| ())),
-    ("3 a client that may only introspect", "requester_not_allowed", of_watcher),
+    ("3 a client that may only introspect", "requester_not_allowed", watcher_case),
     ("4 a client without the grant", "grant_not_allowed", |r| refused_by("orders-idle", r, |_| ())),
     ("5 a target of the client, not of the service", "call_not_allowed", |r| {
         refused_by("orders-api", r, |ask| ask.request.resource = vec![ARCHIVE.to_owned()])
@@ -97,7 +97,7 @@ const ROWS: &[Row] = &[
         r.eu.world.now = r.eu.find(&token).unwrap().expires();
         r.eu.refusal("orders-api", &token, |_| ())
     }),
-    ("18 a hundred exchanges of one token", "", a_hundred_times),
+    ("18 a hundred exchanges of one token", "", repeat_100_times),
     ("19 a revoked token", "subject_token_revoked", |r| {
         let token = r.first();
         r.revoke_token(&token);
@@ -128,7 +128,7 @@ const ROWS: &[Row] = &[
         refused_by("orders-api", r, |_| ())
     }),
     ("24 a revocation that is not decided", "revocation_undecided", undecided),
-    ("25 a revocation at the same moment", "", at_the_same_moment),
+    ("25 a revocation at the same moment", "", token_racing_revocation),
     ("26 a fifth call, abroad", "chain_too_long", |r| {
         let calls = [("orders-api", BILLING), ("billing-api", ORDERS), ("orders-api", BILLING)];
         let token = r.remote_token(&r.grant(&r.chain(&calls).unwrap()));
@@ -143,7 +143,7 @@ const ROWS: &[Row] = &[
         let token = r.first_of(&with(&person(), &json!({"may_act": {"azp": "gateway"}})));
         r.eu.refusal("orders-api", &token, |_| ())
     }),
-    ("28 a service in another region", "chain_too_long", of_named_actor),
+    ("28 a service in another region", "chain_too_long", named_actor_case),
     ("29 a client that does not want to be named", "", |r| {
         let token = r.eu.call("orders-quiet", &r.first(), BILLING).unwrap();
         assert_eq!(r.eu.payload(&token)["act"]["sub"], "client:orders-quiet");
@@ -300,7 +300,7 @@ fn each_bad_input_has_its_own_answer() {
 fn refused_by(
     client: &'static str,
     regions: &Regions,
-    change: impl FnOnce(&mut Ask<'_>),
+    change: impl FnOnce(&mut TestRequest<'_>),
 ) -> &'static str {
     regions.eu.refusal(client, &regions.first(), change)
 }

@@ -23,7 +23,7 @@ use super::{
         borders::person,
         bound::key,
         ledger::{self, region},
-        world::{Ask, GLOBAL, ISSUER, US_ISSUER, signed},
+        world::{GLOBAL, ISSUER, TestRequest, US_ISSUER, signed},
     },
     BILLING, MAIL, NOTES, ORDERS, PARCELS, Region, Regions,
 };
@@ -32,7 +32,7 @@ use super::{
 /// service, for the other region, and for the stock service there.
 fn tokens(regions: &Regions) -> [String; 4] {
     let eu = &regions.eu;
-    let bound = |mut ask: Ask<'_>, thumbprint: &str, scope: Option<&str>| {
+    let bound = |mut ask: TestRequest<'_>, thumbprint: &str, scope: Option<&str>| {
         ask.proved = Some(key(thumbprint));
         ask.request.scope = scope.map(str::to_owned);
         eu.deliver(&eu.decide(&ask).unwrap())

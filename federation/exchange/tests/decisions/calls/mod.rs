@@ -29,7 +29,7 @@ use exequatur_exchange::{
 use exequatur_ledger::{KeyPurpose, Mode, Outcome, StatusTarget, Target};
 use exequatur_policy::{
     client::ClientId,
-    freshness::{AsOf, ViewFacts},
+    freshness::{ViewCompleteness, ViewFacts},
     region_policy::TokenForm,
 };
 use exequatur_verify::jose::UnverifiedJws;
@@ -39,7 +39,7 @@ use super::{
     borders::{person, show},
     ledger::{self, revoke},
     sealed::numbered_federation,
-    world::{Ask, ISSUER, World, jwks, seal_keys, signed_as_issued},
+    world::{ISSUER, TestRequest, World, jwks, seal_keys, signed_as_issued},
 };
 
 const ORDERS: &str = "https://api.eu.example/orders";
@@ -105,7 +105,7 @@ impl Region {
     }
 
     /// Returns the request of a service that exchanges a token, as the node reads it.
-    fn ask(&self, client: &'static str, token: &str) -> Ask<'_> {
+    fn ask(&self, client: &'static str, token: &str) -> TestRequest<'_> {
         let ask = self.world.ask_with(token).by_client(client).with_random_byte(self.draw());
         let mut ask = ask.to(&[], &[]);
         let registered = &self.world.policy.clients[&ClientId::new(client)];
@@ -117,12 +117,12 @@ impl Region {
         ask
     }
 
-    fn decide(&self, ask: &Ask<'_>) -> Result<Authorization, Refusal> {
+    fn decide(&self, ask: &TestRequest<'_>) -> Result<Authorization, Refusal> {
         ask.decide_by(self.grant_input(ask))
     }
 
     /// Returns the tokens of a request, with what the region has stored about them.
-    fn grant_input(&self, ask: &Ask<'_>) -> GrantInput<'static> {
+    fn grant_input(&self, ask: &TestRequest<'_>) -> GrantInput<'static> {
         let Some(RegionalSubject::Own(Some(token))) = &ask.received else { return ask.tokens() };
         let stored = self.stored.borrow();
         let subject = stored.get(&presented_subject_id(&ask.text));
@@ -146,7 +146,7 @@ impl Region {
         &self,
         client: &'static str,
         token: &str,
-        change: impl FnOnce(&mut Ask<'_>),
+        change: impl FnOnce(&mut TestRequest<'_>),
     ) -> &'static str {
         let mut ask = self.ask(client, token).to(&[BILLING], &[]);
         change(&mut ask);
@@ -229,7 +229,7 @@ impl Regions {
     fn redeem(
         &self,
         grant: &str,
-        change: impl FnOnce(&mut Ask<'_>),
+        change: impl FnOnce(&mut TestRequest<'_>),
     ) -> Result<Authorization, Refusal> {
         let mut ask =
             self.us.world.ask_with(grant).by_client("billing-eu").with_random_byte(self.us.draw());
@@ -254,5 +254,5 @@ fn view_aged(seconds: u64) -> ViewFacts {
         boottime: std::time::Duration::from_secs(seconds),
         wall: std::time::Duration::from_secs(ledger::NOW + seconds),
     };
-    ViewFacts { now: moment(seconds), as_of: AsOf::Probe(moment(0)) }
+    ViewFacts { now: moment(seconds), as_of: ViewCompleteness::Probe(moment(0)) }
 }

@@ -14,14 +14,17 @@ use crate::{
 const ANNOTATIONS: [&str; 6] = ["acr", "drop", "id", "lifetime", "max_age", "note"];
 
 /// A mistake in the annotations of a policy, with a hint.
-pub(super) type Mistake = (String, Option<String>);
+pub(super) type AnnotationError = (String, Option<String>);
 
 impl Effect {
     /// Reads the annotations of a policy. With `names`, also checks the names in them.
-    pub(super) fn read(policy: &Policy, names: Option<&Vocabulary>) -> (Self, Vec<Mistake>) {
+    pub(super) fn read(
+        policy: &Policy,
+        names: Option<&Vocabulary>,
+    ) -> (Self, Vec<AnnotationError>) {
         let (mut effect, mut mistakes) = (Self::default(), Vec::new());
         for (name, value) in policy.annotations() {
-            let duration = |mistakes: &mut Vec<Mistake>| match Ttl::parse(value) {
+            let duration = |mistakes: &mut Vec<AnnotationError>| match Ttl::parse(value) {
                 Ok(ttl) if ttl.seconds() > 0 => Some(ttl),
                 Ok(_) => {
                     mistakes.push((format!("`@{name}` must be longer than 0 s"), None));
@@ -64,7 +67,7 @@ fn check_known(
     value: &str,
     known: Option<&BTreeSet<String>>,
     what: &str,
-) -> Option<Mistake> {
+) -> Option<AnnotationError> {
     let known = known?;
     if known.contains(value) {
         return None;

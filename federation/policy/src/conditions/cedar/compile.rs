@@ -8,9 +8,11 @@ use cedar_policy::{
 };
 use miette::Diagnostic;
 
-use super::{Evaluation, annotations::Mistake, request::Names};
+use super::{Evaluation, annotations::AnnotationError, request::Names};
 use crate::{
-    conditions::{ConditionPolicy, Effect, Finding, Source, Vocabulary, policies::Compiled},
+    conditions::{
+        ConditionPolicy, Effect, Finding, Source, Vocabulary, policies::CompiledConditions,
+    },
     config::is_name,
 };
 
@@ -27,7 +29,10 @@ struct Compiler {
 }
 
 /// Parses the policies of all conditions. With `names`, also checks the names in them.
-pub(in crate::conditions) fn compile(sources: &[Source], names: Option<&Vocabulary>) -> Compiled {
+pub(in crate::conditions) fn compile(
+    sources: &[Source],
+    names: Option<&Vocabulary>,
+) -> CompiledConditions {
     let mut compiler = Compiler::default();
     for (at, source) in sources.iter().enumerate() {
         compiler.parse(at, source, names);
@@ -42,7 +47,7 @@ pub(in crate::conditions) fn compile(sources: &[Source], names: Option<&Vocabula
     if let (Some(evaluation), Some(names)) = (&evaluation, names) {
         check(&evaluation.all, names, sources, &mut findings);
     }
-    Compiled { policies, evaluation, findings }
+    CompiledConditions { policies, evaluation, findings }
 }
 
 impl Compiler {
@@ -83,7 +88,7 @@ impl Compiler {
     ) {
         let text = policy.to_cedar().unwrap_or_default();
         let line = line_number(&source.text, source.text.find(&text));
-        let mut mistake = |(message, hint): Mistake| {
+        let mut mistake = |(message, hint): AnnotationError| {
             let message = format!("`{name}`: {message}");
             self.findings.insert(Finding { hint, ..Finding::error(at, line, message) });
         };

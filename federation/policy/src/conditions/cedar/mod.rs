@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use cedar_policy::{AuthorizationError, Authorizer, EvaluationError, Policy, PolicyId, PolicySet};
 use serde_json::Value;
 
-use super::{ConditionPolicy, Facts, NotEvaluated, Vocabulary, reads::Reads};
+use super::{ConditionError, ConditionPolicy, Facts, Vocabulary, reads::Reads};
 use guard::guard_all;
 use request::{CedarRequest, Names, ReadFacts};
 use results::Results;
@@ -52,7 +52,7 @@ impl Evaluation {
         policies: &[ConditionPolicy],
         vocabulary: &Vocabulary,
         facts: &Facts<'_>,
-    ) -> Result<Vec<usize>, NotEvaluated> {
+    ) -> Result<Vec<usize>, ConditionError> {
         let evaluated = || self.evaluate(policies, vocabulary, facts);
         match ReadFacts::new(facts, &self.reads).digest() {
             Some(digest) => self.results.get_or_evaluate(digest, evaluated),
@@ -65,10 +65,10 @@ impl Evaluation {
         policies: &[ConditionPolicy],
         vocabulary: &Vocabulary,
         facts: &Facts<'_>,
-    ) -> Result<Vec<usize>, NotEvaluated> {
+    ) -> Result<Vec<usize>, ConditionError> {
         let Self { names, reads, all, guarded, .. } = self;
         let request = names.request(&ReadFacts::new(facts, reads), vocabulary);
-        let request = request.ok_or_else(|| NotEvaluated {
+        let request = request.ok_or_else(|| ConditionError {
             policy: policies.first().map(|policy| policy.name.clone()).unwrap_or_default(),
             reason: "the request has no form in Cedar".to_owned(),
             unreadable: None,
@@ -89,7 +89,7 @@ impl Evaluation {
 fn evaluate(
     policies: &PolicySet,
     request: &CedarRequest<'_>,
-) -> Result<BTreeSet<String>, NotEvaluated> {
+) -> Result<BTreeSet<String>, ConditionError> {
     let response = Authorizer::new().is_authorized(&request.request, policies, &request.entities);
     let diagnostics = response.diagnostics();
     let name = |id: &PolicyId| {
@@ -99,7 +99,7 @@ fn evaluate(
     let fault = |error: &AuthorizationError| {
         let AuthorizationError::PolicyEvaluationError(error) = error;
         let (reason, unreadable) = reason(error.inner(), request);
-        NotEvaluated { policy: name(error.policy_id()), reason, unreadable }
+        ConditionError { policy: name(error.policy_id()), reason, unreadable }
     };
     // Policies are evaluated in any order, but the same request must have the same result.
     if let Some(first) = diagnostics.errors().map(fault).min_by(|a, b| a.policy.cmp(&b.policy)) {

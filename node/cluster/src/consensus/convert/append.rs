@@ -1,6 +1,6 @@
 //! Converts append requests and their responses.
 
-use exequatur_core::fixed::TooMany;
+use exequatur_core::fixed::CapacityError;
 use exequatur_ledger::LogEntry;
 use openraft::{
     alias::LogIdOf,
@@ -26,7 +26,7 @@ pub const ENTRIES_MAX: usize = 128;
 /// The membership in an entry has too many nodes for a record.
 pub(crate) fn wire_append(
     request: &AppendEntriesRequest<TypeConfig>,
-) -> Result<proto::AppendRequest, TooMany> {
+) -> Result<proto::AppendRequest, CapacityError> {
     let seal = |entry| from_entry(entry).map(|entry| entry.seal().into());
     Ok(proto::AppendRequest {
         vote: wire_vote(&request.vote),

@@ -1,6 +1,6 @@
 //! Converts log entries.
 
-use exequatur_core::fixed::TooMany;
+use exequatur_core::fixed::CapacityError;
 use exequatur_ledger::{EntryPayload, LogEntry};
 use openraft::alias::{EntryOf, EntryPayloadOf};
 
@@ -11,7 +11,7 @@ use crate::consensus::TypeConfig;
 ///
 /// # Errors
 /// The membership in the entry has too many nodes for a record.
-pub(crate) fn from_entry(entry: &EntryOf<TypeConfig>) -> Result<LogEntry, TooMany> {
+pub(crate) fn from_entry(entry: &EntryOf<TypeConfig>) -> Result<LogEntry, CapacityError> {
     let payload = match &entry.payload {
         EntryPayloadOf::<TypeConfig>::Blank => EntryPayload::Blank,
         EntryPayloadOf::<TypeConfig>::Normal(batch) => EntryPayload::Batch(batch.clone()),

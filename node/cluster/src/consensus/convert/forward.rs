@@ -14,7 +14,7 @@ use crate::consensus::proposer::Answer;
 
 /// The leader's response to forwarded proposals.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Forwarded {
+pub enum ForwardResponse {
     /// Each proposal has an answer.
     Answered(Vec<Answer>),
     /// The receiver is not the leader.
@@ -44,16 +44,16 @@ pub(crate) fn read_proposals(message: &proto::ProposeRequest) -> Result<Batch, W
 }
 
 /// Encodes the response to forwarded proposals.
-pub(crate) fn wire_forwarded(forwarded: &Forwarded) -> proto::ProposeResponse {
+pub(crate) fn wire_forwarded(forwarded: &ForwardResponse) -> proto::ProposeResponse {
     let reply = match forwarded {
-        Forwarded::Answered(answers) => {
+        ForwardResponse::Answered(answers) => {
             let answers = answers.iter().map(wire_answer).collect();
             Reply::Answers(proto::Answers { answers })
         }
-        Forwarded::NotLeader { leader } => {
+        ForwardResponse::NotLeader { leader } => {
             Reply::NotLeader(proto::NotLeader { leader: leader.map(NodeId::bits) })
         }
-        Forwarded::Overloaded { retry_after } => Reply::Overloaded(proto::Overloaded {
+        ForwardResponse::Overloaded { retry_after } => Reply::Overloaded(proto::Overloaded {
             retry_after_ms: u32::try_from(retry_after.as_millis()).unwrap_or(u32::MAX),
         }),
     };
@@ -67,20 +67,20 @@ pub(crate) fn wire_forwarded(forwarded: &Forwarded) -> proto::ProposeResponse {
 pub(crate) fn read_forwarded(
     message: proto::ProposeResponse,
     sent: usize,
-) -> Result<Forwarded, WireError> {
+) -> Result<ForwardResponse, WireError> {
     Ok(match required("the result of proposals", message.result)? {
         Reply::Answers(proto::Answers { answers }) => {
             if answers.len() != sent {
                 return Err(WireError::Field { what: "number of answers" });
             }
-            Forwarded::Answered(answers.iter().map(read_answer).collect::<Result<_, _>>()?)
+            ForwardResponse::Answered(answers.iter().map(read_answer).collect::<Result<_, _>>()?)
         }
         Reply::NotLeader(proto::NotLeader { leader }) => {
-            Forwarded::NotLeader { leader: leader.and_then(NodeId::new) }
+            ForwardResponse::NotLeader { leader: leader.and_then(NodeId::new) }
         }
-        Reply::Overloaded(proto::Overloaded { retry_after_ms }) => {
-            Forwarded::Overloaded { retry_after: Duration::from_millis(retry_after_ms.into()) }
-        }
+        Reply::Overloaded(proto::Overloaded { retry_after_ms }) => ForwardResponse::Overloaded {
+            retry_after: Duration::from_millis(retry_after_ms.into()),
+        },
     })
 }
 
@@ -136,10 +136,10 @@ mod tests {
         let decided = outcomes.map(|outcome| Answer::Decided { index: u64::MAX, outcome });
         let answers: Vec<Answer> = decided.chain(rejections.map(Answer::Rejected)).collect();
         for forwarded in [
-            Forwarded::Answered(answers.clone()),
-            Forwarded::NotLeader { leader: None },
-            Forwarded::NotLeader { leader: NodeId::new(7) },
-            Forwarded::Overloaded { retry_after: Duration::from_millis(20) },
+            ForwardResponse::Answered(answers.clone()),
+            ForwardResponse::NotLeader { leader: None },
+            ForwardResponse::NotLeader { leader: NodeId::new(7) },
+            ForwardResponse::Overloaded { retry_after: Duration::from_millis(20) },
         ] {
             let read = read_forwarded(wire_forwarded(&forwarded), answers.len());
             assert_eq!(read, Ok(forwarded));
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn answers_that_are_not_one_for_each_proposal_or_say_nothing_are_refused() {
         let applied = Answer::Decided { index: 1, outcome: Outcome::Applied };
-        let two = wire_forwarded(&Forwarded::Answered(vec![applied; 2]));
+        let two = wire_forwarded(&ForwardResponse::Answered(vec![applied; 2]));
         assert!(read_forwarded(two, 3).is_err());
         assert!(read_forwarded(proto::ProposeResponse { result: None }, 1).is_err());
         let wrong = [

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use exequatur_core::fixed::{Digest, Fixed};
+use exequatur_core::fixed::{Digest, FixedBytes};
 use exequatur_ledger::{NODES_MAX, membership::Registration};
 use exequatur_platform::telemetry::health::Capability;
 
@@ -62,7 +62,7 @@ pub(crate) fn wire_gossip(call: &GossipCall) -> proto::GossipRequest {
 /// The digest is invalid.
 pub(crate) fn read_gossip(message: &proto::GossipRequest) -> Result<GossipCall, WireError> {
     let digest = |bytes: &Bytes| {
-        let digest = bytes.as_ref().try_into().map(Fixed);
+        let digest = bytes.as_ref().try_into().map(FixedBytes);
         digest.map_err(|_| WireError::Field { what: "the digest of a policy" })
     };
     Ok(GossipCall {
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn every_call_and_every_answer_comes_back_as_it_was_sent() {
-        for policy in [None, Some(Fixed([9; 32]))] {
+        for policy in [None, Some(FixedBytes([9; 32]))] {
             let call =
                 GossipCall { policy, asks_health: policy.is_none(), ..GossipCall::default() };
             assert_eq!(read_gossip(&wire_gossip(&call)), Ok(call));

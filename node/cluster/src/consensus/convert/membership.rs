@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use exequatur_core::fixed::{List, TooMany};
+use exequatur_core::fixed::{CapacityError, List};
 use exequatur_ledger::{Membership, membership::NodeId};
 use openraft::errors::MembershipError;
 
@@ -15,7 +15,7 @@ type RaftMembership = openraft::Membership<RaftId, RaftMember>;
 ///
 /// # Errors
 /// The membership has too many nodes or configurations for a record.
-pub(crate) fn from_membership(membership: &RaftMembership) -> Result<Membership, TooMany> {
+pub(crate) fn from_membership(membership: &RaftMembership) -> Result<Membership, CapacityError> {
     let configurations = membership
         .get_joint_config()
         .iter()

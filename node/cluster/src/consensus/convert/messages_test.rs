@@ -1,6 +1,6 @@
 //! Tests that every message survives encoding and decoding, and that invalid bytes are harmless.
 
-use exequatur_core::{fixed::Fixed, region::RegionNumber, time::UnixTime};
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber, time::UnixTime};
 use exequatur_ledger::{
     Batch, Command, EntryPayload, Header, LogEntry, LogId, Proposal, Tick, Vote, membership::NodeId,
 };
@@ -127,7 +127,7 @@ fn an_offer_says_the_same_after_travelling() {
         SnapshotMetaOf::<TypeConfig> { last_log_id, last_membership },
         SnapshotMetaOf::<TypeConfig>::default(),
     ] {
-        let offer = Offer { vote: vote(5, true), digest: Fixed([7; 32]), length: 9, meta };
+        let offer = Offer { vote: vote(5, true), digest: FixedBytes([7; 32]), length: 9, meta };
         assert_eq!(read_offer(&round_trip(&wire_offer(&offer).unwrap())), Ok(offer));
     }
 }

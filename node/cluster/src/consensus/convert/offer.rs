@@ -1,7 +1,7 @@
 //! Converts snapshot offers: the metadata that a node receives before the snapshot's bytes.
 
 use bytes::Bytes;
-use exequatur_core::fixed::{Digest, Fixed, TooMany};
+use exequatur_core::fixed::{CapacityError, Digest, FixedBytes};
 use exequatur_ledger::{EntryPayload, LogEntry};
 use openraft::alias::{LeaderIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
 
@@ -27,7 +27,7 @@ pub(crate) struct Offer {
 ///
 /// # Errors
 /// The membership has too many nodes for a record.
-pub(crate) fn wire_offer(offer: &Offer) -> Result<proto::SnapshotOffer, TooMany> {
+pub(crate) fn wire_offer(offer: &Offer) -> Result<proto::SnapshotOffer, CapacityError> {
     let stored = &offer.meta.last_membership;
     let membership = match stored.log_id() {
         None => Bytes::new(),
@@ -51,7 +51,7 @@ pub(crate) fn wire_offer(offer: &Offer) -> Result<proto::SnapshotOffer, TooMany>
 /// The message is invalid.
 pub(crate) fn read_offer(message: &proto::SnapshotOffer) -> Result<Offer, WireError> {
     let vote = read_vote("the leader's vote", &message.vote)?;
-    let digest = message.digest.as_ref().try_into().map(Fixed);
+    let digest = message.digest.as_ref().try_into().map(FixedBytes);
     let digest = digest.map_err(|_| WireError::Field { what: "the digest of the snapshot" })?;
     let what = "the last entry of the snapshot";
     let last_log_id = read_log_id(what, message.last)?;

@@ -1,7 +1,7 @@
 //! Converts probes and the leader's responses.
 
 use bytes::Bytes;
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{DigestVerdict, StateDigest, membership::NodeId};
 
 use super::{
@@ -12,7 +12,7 @@ use super::{
 
 /// A node's response to a request for the read index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Probed {
+pub enum ProbeReply {
     /// The node is the leader. A quorum has confirmed this since the request arrived.
     Confirmed(ProbeConfirmation),
     /// The node is not the leader.
@@ -50,13 +50,13 @@ pub(crate) fn read_probe(message: &proto::ProbeRequest) -> Result<Option<StateDi
     let Some(state) = &message.state else { return Ok(None) };
     let digest = state.digest.as_ref().try_into();
     let digest = digest.map_err(|_| WireError::Field { what: "the digest of a state" })?;
-    Ok(Some(StateDigest { index: state.index, digest: Fixed(digest) }))
+    Ok(Some(StateDigest { index: state.index, digest: FixedBytes(digest) }))
 }
 
 /// Encodes the response to a probe.
-pub(crate) fn wire_probed(probed: &Probed) -> proto::ProbeResponse {
+pub(crate) fn wire_probed(probed: &ProbeReply) -> proto::ProbeResponse {
     let reply = match probed {
-        Probed::Confirmed(ProbeConfirmation { read_index, verdict }) => {
+        ProbeReply::Confirmed(ProbeConfirmation { read_index, verdict }) => {
             let verdict = match verdict {
                 DigestVerdict::Unknown => WireVerdict::Unknown(proto::Empty {}),
                 DigestVerdict::Same => WireVerdict::Same(proto::Empty {}),
@@ -65,10 +65,10 @@ pub(crate) fn wire_probed(probed: &Probed) -> proto::ProbeResponse {
             };
             Reply::Confirmed(proto::Confirmed { read_index: *read_index, verdict: Some(verdict) })
         }
-        Probed::NotLeader { leader } => {
+        ProbeReply::NotLeader { leader } => {
             Reply::NotLeader(proto::NotLeader { leader: leader.map(NodeId::bits) })
         }
-        Probed::NoQuorum => Reply::NoQuorum(proto::Empty {}),
+        ProbeReply::NoQuorum => Reply::NoQuorum(proto::Empty {}),
     };
     proto::ProbeResponse { result: Some(reply) }
 }
@@ -77,7 +77,7 @@ pub(crate) fn wire_probed(probed: &Probed) -> proto::ProbeResponse {
 ///
 /// # Errors
 /// The message is invalid.
-pub(crate) fn read_probed(message: &proto::ProbeResponse) -> Result<Probed, WireError> {
+pub(crate) fn read_probed(message: &proto::ProbeResponse) -> Result<ProbeReply, WireError> {
     Ok(match required("the result of a probe", message.result.as_ref())? {
         Reply::Confirmed(proto::Confirmed { read_index, verdict }) => {
             let verdict = match required("how ledgers compare", verdict.as_ref())? {
@@ -86,12 +86,12 @@ pub(crate) fn read_probed(message: &proto::ProbeResponse) -> Result<Probed, Wire
                 WireVerdict::Differs(_) => DigestVerdict::Differs,
                 WireVerdict::Minority(index) => DigestVerdict::Minority { index: *index },
             };
-            Probed::Confirmed(ProbeConfirmation { read_index: *read_index, verdict })
+            ProbeReply::Confirmed(ProbeConfirmation { read_index: *read_index, verdict })
         }
         Reply::NotLeader(proto::NotLeader { leader }) => {
-            Probed::NotLeader { leader: leader.and_then(NodeId::new) }
+            ProbeReply::NotLeader { leader: leader.and_then(NodeId::new) }
         }
-        Reply::NoQuorum(_) => Probed::NoQuorum,
+        Reply::NoQuorum(_) => ProbeReply::NoQuorum,
     })
 }
 
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn every_probe_and_every_answer_comes_back_as_it_was_sent() {
-        let state = StateDigest { index: u64::MAX, digest: Fixed([9; 32]) };
+        let state = StateDigest { index: u64::MAX, digest: FixedBytes([9; 32]) };
         for state in [None, Some(state)] {
             assert_eq!(read_probe(&wire_probe(state.as_ref())), Ok(state));
         }
@@ -111,12 +111,13 @@ mod tests {
             DigestVerdict::Differs,
             DigestVerdict::Minority { index: u64::MAX },
         ];
-        let confirmed = verdicts
-            .map(|verdict| Probed::Confirmed(ProbeConfirmation { read_index: u64::MAX, verdict }));
+        let confirmed = verdicts.map(|verdict| {
+            ProbeReply::Confirmed(ProbeConfirmation { read_index: u64::MAX, verdict })
+        });
         let others = [
-            Probed::NotLeader { leader: None },
-            Probed::NotLeader { leader: NodeId::new(7) },
-            Probed::NoQuorum,
+            ProbeReply::NotLeader { leader: None },
+            ProbeReply::NotLeader { leader: NodeId::new(7) },
+            ProbeReply::NoQuorum,
         ];
         for probed in confirmed.into_iter().chain(others) {
             assert_eq!(read_probed(&wire_probed(&probed)), Ok(probed));

@@ -1,7 +1,7 @@
 //! Converts the questions of a region about its users in another region, and the answers.
 
 use bytes::Bytes;
-use exequatur_core::fixed::{Digest, Fixed};
+use exequatur_core::fixed::{Digest, FixedBytes};
 
 use super::{WireError, proto};
 
@@ -59,7 +59,7 @@ pub(crate) fn wire_question(question: &StandInQuestion) -> proto::StandInRequest
 /// The digest is invalid.
 pub(crate) fn read_question(message: &proto::StandInRequest) -> Result<StandInQuestion, WireError> {
     let field = WireError::Field { what: "the digest of a report" };
-    let digest = |bytes: &Bytes| bytes.as_ref().try_into().map(Fixed).map_err(|_| field);
+    let digest = |bytes: &Bytes| bytes.as_ref().try_into().map(FixedBytes).map_err(|_| field);
     let attest = message.attest.as_ref().map(digest).transpose()?;
     Ok(StandInQuestion { begins: message.begins, attest })
 }
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn questions_and_answers_come_back_as_they_were_sent() {
-        for attest in [None, Some(Fixed([7; 32]))] {
+        for attest in [None, Some(FixedBytes([7; 32]))] {
             let question = StandInQuestion { begins: attest.is_none(), attest };
             assert_eq!(read_question(&wire_question(&question)), Ok(question));
         }

@@ -31,7 +31,7 @@ struct Inner {
     /// The log without any unsynced write.
     durable: Vec<u8>,
     /// The writes since the last sync.
-    pending: Vec<Pending>,
+    pending: Vec<PendingWrite>,
     snapshots: BTreeMap<String, Vec<u8>>,
     capacity: Option<u64>,
     /// The number of further syncs that succeed, or `None` if all do.
@@ -47,7 +47,7 @@ struct Inner {
 }
 
 #[derive(Clone, Debug)]
-enum Pending {
+enum PendingWrite {
     Write(usize, Vec<u8>),
     SetLen(usize),
 }
@@ -76,12 +76,12 @@ impl SimulatedDisk {
         let mut image = std::mem::take(&mut inner.durable);
         for pending in std::mem::take(&mut inner.pending) {
             match pending {
-                Pending::SetLen(len) => {
+                PendingWrite::SetLen(len) => {
                     if rng.random() {
                         image.resize(len, 0);
                     }
                 }
-                Pending::Write(offset, bytes) => {
+                PendingWrite::Write(offset, bytes) => {
                     for (number, sector) in bytes.chunks(SECTOR).enumerate() {
                         let at = offset + number * SECTOR;
                         if rng.random() && at + sector.len() <= image.len() {
@@ -294,7 +294,7 @@ impl StorageBackend for SimulatedFile {
         let len = usize::try_from(len).unwrap();
         inner.events.push(Event::SetLen);
         inner.log.as_mut().unwrap().resize(len, 0);
-        inner.pending.push(Pending::SetLen(len));
+        inner.pending.push(PendingWrite::SetLen(len));
         Ok(())
     }
 
@@ -316,8 +316,8 @@ impl StorageBackend for SimulatedFile {
         inner.events.push(Event::Sync);
         for pending in std::mem::take(&mut inner.pending) {
             match pending {
-                Pending::SetLen(len) => inner.durable.resize(len, 0),
-                Pending::Write(offset, bytes) => {
+                PendingWrite::SetLen(len) => inner.durable.resize(len, 0),
+                PendingWrite::Write(offset, bytes) => {
                     inner.durable[offset..offset + bytes.len()].copy_from_slice(&bytes);
                 }
             }
@@ -330,16 +330,16 @@ impl StorageBackend for SimulatedFile {
         let offset = usize::try_from(offset).unwrap();
         inner.events.push(Event::Write);
         inner.log.as_mut().unwrap()[offset..offset + data.len()].copy_from_slice(data);
-        inner.pending.push(Pending::Write(offset, data.to_vec()));
+        inner.pending.push(PendingWrite::Write(offset, data.to_vec()));
         Ok(())
     }
 }
 
 /// Runs each job immediately.
 #[derive(Debug, Default)]
-pub(crate) struct Inline;
+pub(crate) struct InlineExecutor;
 
-impl DiskExecutor for Inline {
+impl DiskExecutor for InlineExecutor {
     fn run(&self, job: Job) {
         job();
     }
@@ -347,15 +347,15 @@ impl DiskExecutor for Inline {
 
 /// Stores jobs until a test runs them. Clones share their jobs.
 #[derive(Clone, Default)]
-pub(crate) struct Held(Arc<Mutex<VecDeque<Job>>>);
+pub(crate) struct ManualExecutor(Arc<Mutex<VecDeque<Job>>>);
 
-impl std::fmt::Debug for Held {
+impl std::fmt::Debug for ManualExecutor {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Held")
     }
 }
 
-impl Held {
+impl ManualExecutor {
     pub(crate) fn run_all(&self) {
         loop {
             let job = self.0.lock().unwrap().pop_front();
@@ -365,7 +365,7 @@ impl Held {
     }
 }
 
-impl DiskExecutor for Held {
+impl DiskExecutor for ManualExecutor {
     fn run(&self, job: Job) {
         self.0.lock().unwrap().push_back(job);
     }

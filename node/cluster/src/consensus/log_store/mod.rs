@@ -39,7 +39,7 @@ use super::{
     fault::{FaultSignal, StorageFault},
 };
 
-pub use open::{OpenLogError, Opened};
+pub use open::{OpenLogError, OpenedLog};
 pub use reader::LogReader;
 pub use space::DiskSpace;
 
@@ -85,11 +85,11 @@ pub struct LogParts {
 /// The log of a node. Clones share the same log.
 #[derive(Clone, Debug)]
 pub struct LogStore {
-    shared: Arc<Shared>,
+    shared: Arc<LogStoreState>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct LogStoreState {
     /// The database, or `None` once the store is closed.
     database: RwLock<Option<Database>>,
     /// The state of the writer, which is locked during a write. INVARIANT: consensus never locks
@@ -106,7 +106,7 @@ struct Shared {
     parts: LogParts,
 }
 
-impl Shared {
+impl LogStoreState {
     fn queue(&self) -> MutexGuard<'_, Queue> {
         // A panic cannot leave the queue inconsistent, because each change is complete before
         // anything can panic.

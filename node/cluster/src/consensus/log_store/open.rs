@@ -12,7 +12,7 @@ use redb::{Builder, Database, DatabaseError};
 use tokio::sync::{Semaphore, watch};
 
 use super::{
-    LogParts, LogStore, QUEUE_BYTES_MAX, Shared,
+    LogParts, LogStore, LogStoreState, QUEUE_BYTES_MAX,
     durable::{self, ReadError},
     queue::Queue,
     writer::WriterState,
@@ -28,7 +28,7 @@ const CACHE_BYTES: usize = 4 * 1024 * 1024;
 
 /// An opened log.
 #[derive(Debug)]
-pub struct Opened {
+pub struct OpenedLog {
     /// The log.
     pub store: LogStore,
     /// The facts about the node in the log.
@@ -103,7 +103,7 @@ impl LogStore {
     ///
     /// # Errors
     /// The log does not exist, another process uses it, it is damaged, or the disk fails.
-    pub fn open(parts: LogParts) -> Result<Opened, OpenLogError> {
+    pub fn open(parts: LogParts) -> Result<OpenedLog, OpenLogError> {
         failpoint!("log-open");
         let place = parts.disk.place();
         let damaged = |cause: String| OpenLogError::Damaged { place: place.clone(), cause };
@@ -122,13 +122,13 @@ impl LogStore {
         }
         // The database may panic if the file was modified by another program.
         let (database, state) = catch_unwind(AssertUnwindSafe(|| read(bytes)))
-            .unwrap_or_else(|_| Err(Unopened::Damaged("the database panicked".to_owned())))
+            .unwrap_or_else(|_| Err(OpenFailure::Damaged("the database panicked".to_owned())))
             .map_err(|unopened| match unopened {
-                Unopened::InUse => OpenLogError::InUse { place: place.clone() },
-                Unopened::Disk(source) => OpenLogError::Disk { place: place.clone(), source },
-                Unopened::Damaged(cause) => damaged(cause),
+                OpenFailure::InUse => OpenLogError::InUse { place: place.clone() },
+                OpenFailure::Disk(source) => OpenLogError::Disk { place: place.clone(), source },
+                OpenFailure::Damaged(cause) => damaged(cause),
             })?;
-        let shared = Shared {
+        let shared = LogStoreState {
             database: RwLock::new(Some(database)),
             writer: Mutex::new(WriterState { state, anchored: None }),
             durable: watch::Sender::new(state.last),
@@ -144,39 +144,39 @@ impl LogStore {
             vote: state.vote,
             last: state.last,
         };
-        Ok(Opened { store: Self { shared: Arc::new(shared) }, facts })
+        Ok(OpenedLog { store: Self { shared: Arc::new(shared) }, facts })
     }
 }
 
-enum Unopened {
+enum OpenFailure {
     InUse,
     Disk(io::Error),
     Damaged(String),
 }
 
-impl From<ReadError> for Unopened {
+impl From<ReadError> for OpenFailure {
     fn from(error: ReadError) -> Self {
         Self::Damaged(error.to_string())
     }
 }
 
 /// Returns the reason for an error of the database.
-fn classify_open_error(error: DatabaseError) -> Unopened {
+fn classify_open_error(error: DatabaseError) -> OpenFailure {
     if matches!(error, DatabaseError::DatabaseAlreadyOpen) {
-        return Unopened::InUse;
+        return OpenFailure::InUse;
     }
     // Missing bytes always mean damage. All other errors are caused by the disk.
     let damage = [io::ErrorKind::InvalidData, io::ErrorKind::UnexpectedEof];
     if let DatabaseError::Storage(redb::StorageError::Io(error)) = error {
         if damage.contains(&error.kind()) {
-            return Unopened::Damaged(error.to_string());
+            return OpenFailure::Damaged(error.to_string());
         }
-        return Unopened::Disk(error);
+        return OpenFailure::Disk(error);
     }
-    Unopened::Damaged(error.to_string())
+    OpenFailure::Damaged(error.to_string())
 }
 
-fn read(bytes: Box<dyn LogBytes>) -> Result<(Database, LogState), Unopened> {
+fn read(bytes: Box<dyn LogBytes>) -> Result<(Database, LogState), OpenFailure> {
     let mut options = Builder::new();
     // This verifies every page. The file is small, and a flipped bit must be detected now.
     options.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);

@@ -90,7 +90,7 @@ impl LogChange {
 
 /// An entry in memory.
 #[derive(Debug)]
-struct Kept {
+struct QueuedEntry {
     entry: EntryOf<TypeConfig>,
     bytes: usize,
 }
@@ -101,7 +101,7 @@ pub(super) struct Queue {
     /// True if a job that will process the queue is scheduled.
     pub(super) scheduled: bool,
     /// The last entries without a gap, including those that are not written yet.
-    tail: BTreeMap<u64, Kept>,
+    tail: BTreeMap<u64, QueuedEntry>,
     tail_bytes: usize,
     /// The index below which every entry is durable.
     durable_next: u64,
@@ -150,7 +150,7 @@ impl Queue {
         let index = entry.log_id.index;
         self.last = Some(entry.log_id);
         self.tail_bytes += bytes;
-        if let Some(before) = self.tail.insert(index, Kept { entry, bytes }) {
+        if let Some(before) = self.tail.insert(index, QueuedEntry { entry, bytes }) {
             self.tail_bytes -= before.bytes;
         }
     }

@@ -17,7 +17,7 @@ use openraft::{
 use tokio::sync::oneshot;
 
 use super::{
-    Shared,
+    LogStoreState,
     durable::{self, ReadError},
 };
 use crate::consensus::{
@@ -31,11 +31,11 @@ const ENTRIES_MAX: u64 = 128;
 /// Reads the log.
 #[derive(Clone, Debug)]
 pub struct LogReader {
-    shared: Arc<Shared>,
+    shared: Arc<LogStoreState>,
 }
 
 impl LogReader {
-    pub(super) const fn new(shared: Arc<Shared>) -> Self {
+    pub(super) const fn new(shared: Arc<LogStoreState>) -> Self {
         Self { shared }
     }
 

@@ -9,7 +9,7 @@ use std::{
 use exequatur_ledger::{LogId, LogState};
 use exequatur_platform::{error_chain::with_causes, failpoint};
 
-use super::{Shared, durable, queue::LogChange};
+use super::{LogStoreState, durable, queue::LogChange};
 use crate::consensus::{convert::from_log_id, fault::StorageFault};
 
 /// The writer's knowledge of the disk.
@@ -20,7 +20,7 @@ pub(super) struct WriterState {
     pub(super) anchored: Option<Option<LogId>>,
 }
 
-impl Shared {
+impl LogStoreState {
     /// Queues a change, and schedules the writer.
     pub(super) fn enqueue(self: &Arc<Self>, change: LogChange) -> io::Result<()> {
         self.check()?;

@@ -36,7 +36,7 @@ const STALLED: Duration = Duration::from_secs(5);
 type Answer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// Counts the appends sent so far.
-struct Sent {
+struct AppendCounter {
     appends: watch::Sender<u64>,
     /// One more than the highest commit index in the appends sent so far.
     committed: Arc<AtomicU64>,
@@ -70,7 +70,7 @@ where
     }
     let (appends, sent) = watch::channel(0);
     let committed = Arc::new(AtomicU64::new(0));
-    let outbound = outbound(input, Sent { appends, committed: Arc::clone(&committed) });
+    let outbound = outbound(input, AppendCounter { appends, committed: Arc::clone(&committed) });
     let opened = connection
         .lane
         .call(STALLED, async |mut client| client.append_stream(outbound).await)
@@ -98,7 +98,10 @@ where
 
 /// Encodes the appends. The stream ends before an append that cannot be encoded. That append is
 /// never acknowledged, which openraft detects.
-fn outbound<S>(input: S, sent: Sent) -> impl Stream<Item = proto::AppendRequest> + Send + 'static
+fn outbound<S>(
+    input: S,
+    sent: AppendCounter,
+) -> impl Stream<Item = proto::AppendRequest> + Send + 'static
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {

@@ -10,11 +10,11 @@ use tonic::Code;
 use super::lane::{CallError, Lanes, Purpose};
 use crate::{
     consensus::{
-        GossipAnswer, GossipCall, MembersCheck, Probed, ReadIndexError, StandInAnswer,
+        GossipAnswer, GossipCall, MembersCheck, ProbeReply, ReadIndexError, StandInAnswer,
         StandInQuestion,
         control::ControlError,
         convert::{
-            Forwarded,
+            ForwardResponse,
             proto::{Empty, peer_client::PeerClient},
             read_check, read_done, read_forwarded, read_gossip_answer, read_probed, read_stand_in,
             wire_gossip, wire_probe, wire_proposals, wire_question, wire_successor,
@@ -68,7 +68,7 @@ impl<C: PeerConnector> Forwarder<C> {
         leader: NodeId,
         batch: &Batch,
         limit: Duration,
-    ) -> Result<Forwarded, ForwardError> {
+    ) -> Result<ForwardResponse, ForwardError> {
         let message = wire_proposals(batch);
         let answer = self
             .lanes
@@ -103,7 +103,7 @@ impl<C: PeerConnector> Forwarder<C> {
         leader: NodeId,
         state: Option<&StateDigest>,
         limit: Duration,
-    ) -> Result<Probed, ReadIndexError> {
+    ) -> Result<ProbeReply, ReadIndexError> {
         let message = wire_probe(state);
         let answer = self
             .lanes

@@ -53,23 +53,23 @@ pub(super) enum Purpose {
 #[derive(Debug)]
 pub(super) struct Lanes<C> {
     dialer: Arc<Dialer<C>>,
-    lanes: Mutex<ByPurpose<C>>,
+    lanes: Mutex<LaneMap<C>>,
 }
 
-type ByPurpose<C> = BTreeMap<(NodeId, Purpose), Arc<Lane<C>>>;
+type LaneMap<C> = BTreeMap<(NodeId, Purpose), Arc<Lane<C>>>;
 
 /// The connection to one node for one purpose.
 #[derive(Debug)]
 pub(super) struct Lane<C> {
     dialer: Arc<Dialer<C>>,
     node: NodeId,
-    open: Mutex<Option<Open>>,
+    open: Mutex<Option<OpenChannel>>,
     /// A reference count: each open connection has a copy.
     connected: Arc<()>,
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenChannel {
     channel: Channel,
     /// The time since which no call has had a response, or `None` if the last one had.
     silent_since: Option<Instant>,
@@ -147,7 +147,7 @@ impl<C: PeerConnector> Lane<C> {
         let open = open.get_or_insert_with(|| {
             let connected = Arc::downgrade(&self.connected);
             let channel = channel(Arc::clone(&self.dialer), self.node, connected);
-            Open { channel, silent_since: None }
+            OpenChannel { channel, silent_since: None }
         });
         PeerClient::new(open.channel.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)

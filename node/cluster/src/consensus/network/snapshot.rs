@@ -66,7 +66,7 @@ pub(super) async fn send<C: PeerConnector>(
         Err(CallError::TimedOut(waited)) => lane.silent(*waited),
         Err(CallError::Read(_)) => snapshot.mark_suspect(),
         Err(CallError::Refused(status)) if status.code() == Code::DataLoss => {
-            snapshot.mark_suspect()
+            snapshot.mark_suspect();
         }
         Err(CallError::Refused(_) | CallError::Answer(_)) => {}
     }
@@ -151,13 +151,13 @@ mod tests {
     use super::*;
     use crate::consensus::{
         Snapshots,
-        disk::simulated::{Inline, SimulatedDisk},
+        disk::simulated::{InlineExecutor, SimulatedDisk},
         log_store::tests::fixture::GENESIS,
     };
 
     async fn snapshot() -> SnapshotFile {
         let disk = Arc::new(SimulatedDisk::default());
-        let snapshots = Snapshots::new(disk, Arc::new(Inline), GENESIS);
+        let snapshots = Snapshots::new(disk, Arc::new(InlineExecutor), GENESIS);
         snapshots.save(SnapshotHead::default(), Ledger::new(GENESIS)).await.unwrap()
     }
 

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_ledger::membership::Certified;
+use exequatur_ledger::membership::CertifiedNode;
 use exequatur_platform::{failpoint, sync::lock};
 use futures_util::{Stream, StreamExt as _, stream};
 use openraft::{
@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tonic::{Status, Streaming};
 
 use super::{
-    OlderThanLedger, RoomCheck, gate::Gate, refuse_from_leader, refuse_without_room, stopped_status,
+    OutdatedProgram, RoomCheck, gate::Gate, refuse_from_leader, refuse_without_room, stopped_status,
 };
 use crate::consensus::{
     SnapshotFile, TypeConfig,
@@ -39,8 +39,8 @@ pub(super) type Answers =
 /// The stream of appends from one leader.
 pub(super) struct Appends {
     pub(super) gate: Gate,
-    pub(super) leader: Certified,
-    pub(super) older: watch::Sender<Option<OlderThanLedger>>,
+    pub(super) leader: CertifiedNode,
+    pub(super) older: watch::Sender<Option<OutdatedProgram>>,
     pub(super) room: Arc<RoomCheck>,
     pub(super) stream: Streaming<proto::AppendRequest>,
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use exequatur_ledger::membership::{Certified, NodeId};
+use exequatur_ledger::membership::{CertifiedNode, NodeId};
 use openraft::alias::VoteOf;
 use tonic::{Request, Status};
 
@@ -12,34 +12,34 @@ use crate::{
 };
 
 /// Returns true if this node leads and a quorum still follows it.
-pub(super) type LeadsHere = dyn Fn() -> bool + Send + Sync;
+pub(super) type LeadershipCheck = dyn Fn() -> bool + Send + Sync;
 
 /// Decides which nodes may make which calls.
 #[derive(Clone)]
 pub(super) struct Gate {
     local_peer_state: Arc<dyn LocalPeerState>,
     contact: Arc<LeaderContact>,
-    leads_here: Arc<LeadsHere>,
+    leads_here: Arc<LeadershipCheck>,
 }
 
 impl Gate {
     pub(super) const fn new(
         local_peer_state: Arc<dyn LocalPeerState>,
         contact: Arc<LeaderContact>,
-        leads_here: Arc<LeadsHere>,
+        leads_here: Arc<LeadershipCheck>,
     ) -> Self {
         Self { local_peer_state, contact, leads_here }
     }
 
     /// Returns the calling member.
-    pub(super) fn member<T>(&self, request: &Request<T>) -> Result<Certified, Status> {
-        let certified = request.extensions().get::<Certified>().copied();
+    pub(super) fn member<T>(&self, request: &Request<T>) -> Result<CertifiedNode, Status> {
+        let certified = request.extensions().get::<CertifiedNode>().copied();
         let caller = certified.ok_or_else(|| Status::unauthenticated("no verified certificate"))?;
         self.belongs(caller)?;
         Ok(caller)
     }
 
-    fn belongs(&self, caller: Certified) -> Result<(), Status> {
+    fn belongs(&self, caller: CertifiedNode) -> Result<(), Status> {
         if self.local_peer_state.peer_status(caller.node).belongs_to(caller.region) {
             return Ok(());
         }
@@ -48,7 +48,7 @@ impl Gate {
 
     /// Returns the calling voter. Candidates and leaders raise the term, so only voters may
     /// campaign; [`Self::leader`] decides who may lead.
-    pub(super) fn voter<T>(&self, request: &Request<T>) -> Result<Certified, Status> {
+    pub(super) fn voter<T>(&self, request: &Request<T>) -> Result<CertifiedNode, Status> {
         let caller = self.member(request)?;
         self.may_lead(caller.node)?;
         Ok(caller)
@@ -63,7 +63,7 @@ impl Gate {
     }
 
     /// Returns the calling leader.
-    pub(super) fn leader<T>(&self, request: &Request<T>) -> Result<Certified, Status> {
+    pub(super) fn leader<T>(&self, request: &Request<T>) -> Result<CertifiedNode, Status> {
         let caller = self.member(request)?;
         self.recheck_leader(caller)?;
         Ok(caller)
@@ -75,7 +75,7 @@ impl Gate {
     /// can lead too, because the entries that made it a voter may be the ones that it sends.
     /// Otherwise this node could never catch up. A node that is in contact with its leader, or that
     /// leads with a quorum, uses its own list of voters.
-    pub(super) fn recheck_leader(&self, caller: Certified) -> Result<(), Status> {
+    pub(super) fn recheck_leader(&self, caller: CertifiedNode) -> Result<(), Status> {
         self.belongs(caller)?;
         let followed = match self.contact.present() {
             Some(leader) => leader == caller.node,
@@ -85,12 +85,16 @@ impl Gate {
     }
 
     /// Records that consensus follows this leader, because it knows no later one.
-    pub(super) fn follows(&self, leader: Certified) {
+    pub(super) fn follows(&self, leader: CertifiedNode) {
         self.contact.heard(leader.node);
     }
 
     /// Checks that the caller leads with its own vote.
-    pub(super) fn leads(&self, caller: Certified, vote: &VoteOf<TypeConfig>) -> Result<(), Status> {
+    pub(super) fn leads(
+        &self,
+        caller: CertifiedNode,
+        vote: &VoteOf<TypeConfig>,
+    ) -> Result<(), Status> {
         self.check_vote_sender(caller, vote)?;
         if from_vote(vote).committed {
             return Ok(());
@@ -101,7 +105,7 @@ impl Gate {
     /// Checks that the caller is a candidate with its own vote.
     pub(super) fn campaigns(
         &self,
-        caller: Certified,
+        caller: CertifiedNode,
         vote: &VoteOf<TypeConfig>,
     ) -> Result<(), Status> {
         self.check_vote_sender(caller, vote)?;
@@ -114,7 +118,7 @@ impl Gate {
     #[expect(clippy::unused_self, reason = "all questions are asked of the gate")]
     fn check_vote_sender(
         &self,
-        caller: Certified,
+        caller: CertifiedNode,
         vote: &VoteOf<TypeConfig>,
     ) -> Result<(), Status> {
         let named = from_vote(vote).node;

@@ -16,7 +16,7 @@ use std::{sync::Arc, time::Duration};
 
 use exequatur_ledger::{
     Batch, StateDigest,
-    membership::{Certified, NodeId},
+    membership::{CertifiedNode, NodeId},
 };
 use exequatur_platform::failpoint;
 use openraft::{
@@ -30,11 +30,11 @@ use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
-    GossipAnswer, GossipCall, LeaderContact, MembersCheck, Probed, SnapshotFile, Snapshots,
+    GossipAnswer, GossipCall, LeaderContact, MembersCheck, ProbeReply, SnapshotFile, Snapshots,
     StandInAnswer, StandInQuestion, TypeConfig,
     control::ControlError,
     convert::{
-        Forwarded, WireError, last_appended,
+        ForwardResponse, WireError, last_appended,
         proto::{self, peer_server::PeerServer},
         read_append, read_ballot, read_gossip, read_probe, read_proposals, read_question,
         read_successor, read_transfer, to_stream_result, wire_append_result, wire_ballot_answer,
@@ -44,7 +44,7 @@ use super::{
 };
 use crate::peer::{LocalPeerState, limits::MESSAGE_BYTES_MAX};
 use gate::Gate;
-use snapshot::Incoming;
+use snapshot::IncomingSnapshot;
 
 pub use deadline::Deadline;
 pub use snapshot::{OfferedSnapshot, ReadSnapshot};
@@ -57,26 +57,30 @@ const CALL: Duration = Duration::from_secs(30);
 const NO_ROOM: &str = "its disk has no space for log entries";
 
 /// Serves other nodes' requests that are not part of Raft. Most are for the leader.
-pub trait Leads: Send + Sync + 'static {
+pub trait RequestHandler: Send + Sync + 'static {
     /// Returns the results of the proposals, which all belong to the region of `from`.
-    fn take(&self, from: Certified, batch: Batch) -> impl Future<Output = Forwarded> + Send;
+    fn take(
+        &self,
+        from: CertifiedNode,
+        batch: Batch,
+    ) -> impl Future<Output = ForwardResponse> + Send;
 
     /// Lets a quorum confirm that this node leads, and returns the read index.
     fn probed(
         &self,
-        from: Certified,
+        from: CertifiedNode,
         state: Option<StateDigest>,
-    ) -> impl Future<Output = Probed> + Send;
+    ) -> impl Future<Output = ProbeReply> + Send;
 
     /// Transfers leadership, as an operator of another node has requested.
     fn hand_over(
         &self,
-        from: Certified,
+        from: CertifiedNode,
         to: Option<NodeId>,
     ) -> impl Future<Output = Result<(), ControlError>> + Send;
 
     /// Returns the reason why this node does not follow the leader `from`, or could not lead.
-    fn check_voter(&self, _from: Certified) -> Option<String> {
+    fn check_voter(&self, _from: CertifiedNode) -> Option<String> {
         None
     }
 
@@ -88,13 +92,13 @@ pub trait Leads: Send + Sync + 'static {
     /// Answers a question of another region about its users. Any node can do this.
     fn stand_in(
         &self,
-        from: Certified,
+        from: CertifiedNode,
         question: StandInQuestion,
     ) -> impl Future<Output = Result<StandInAnswer, ControlError>> + Send;
 
     /// Takes what another node tells outside of the ledger, and returns what this node knows. Every
     /// node can do this.
-    fn gossip(&self, _from: Certified, _call: GossipCall) -> GossipAnswer {
+    fn gossip(&self, _from: CertifiedNode, _call: GossipCall) -> GossipAnswer {
         GossipAnswer::default()
     }
 }
@@ -109,7 +113,7 @@ pub type RoomCheck = dyn Fn(u64) -> bool + Send + Sync;
     "the ledger uses a newer release than this node ({what}, sent by leader {leader}): upgrade \
      this node"
 )]
-pub struct OlderThanLedger {
+pub struct OutdatedProgram {
     /// The sender.
     pub leader: NodeId,
     /// The unknown content.
@@ -137,7 +141,7 @@ where
     /// Reads a snapshot before it is installed.
     pub read_snapshot: Arc<ReadSnapshot>,
     /// Reports that this node must stop because it is older than the ledger.
-    pub older: watch::Sender<Option<OlderThanLedger>>,
+    pub older: watch::Sender<Option<OutdatedProgram>>,
 }
 
 /// The service for other nodes.
@@ -149,8 +153,8 @@ where
     gate: Gate,
     leader: Arc<P>,
     room: Arc<RoomCheck>,
-    incoming: Arc<Incoming>,
-    older: watch::Sender<Option<OlderThanLedger>>,
+    incoming: Arc<IncomingSnapshot>,
+    older: watch::Sender<Option<OutdatedProgram>>,
 }
 
 /// The service for connections between nodes. Pass it to [`crate::peer::PeerServer`].
@@ -159,14 +163,14 @@ pub type PeerCalls<SM, P> = Deadline<PeerServer<PeerService<SM, P>>>;
 impl<SM, P> PeerService<SM, P>
 where
     SM: RaftStateMachine<TypeConfig, SnapshotData = SnapshotFile>,
-    P: Leads,
+    P: RequestHandler,
 {
     /// Creates the service with its limits. Compression and reflection are disabled.
     pub fn calls(parts: Parts<SM, P>) -> PeerCalls<SM, P> {
         let (own, contact) = (parts.raft.clone(), Arc::clone(&parts.contact));
         let leads_here = Arc::new(move || contact.leads_here(&own));
         let room = Arc::clone(&parts.room);
-        let incoming = Arc::new(Incoming::new(parts.snapshots, parts.read_snapshot, room));
+        let incoming = Arc::new(IncomingSnapshot::new(parts.snapshots, parts.read_snapshot, room));
         let service = Self {
             raft: parts.raft,
             gate: Gate::new(parts.local_peer_state, parts.contact, leads_here),
@@ -189,12 +193,12 @@ where
 
 /// Stops the node if a leader sent content of a newer release.
 fn refuse_from_leader(
-    older: &watch::Sender<Option<OlderThanLedger>>,
+    older: &watch::Sender<Option<OutdatedProgram>>,
     leader: NodeId,
     error: &WireError,
 ) -> Status {
     if matches!(error, WireError::Later { .. }) {
-        let found = OlderThanLedger { leader, what: error.to_string() };
+        let found = OutdatedProgram { leader, what: error.to_string() };
         tracing::error!(%found, "this node cannot continue");
         older.send_replace(Some(found));
     }
@@ -229,7 +233,7 @@ fn stopped_status(error: &(impl std::error::Error + ?Sized)) -> Status {
 impl<SM, P> proto::peer_server::Peer for PeerService<SM, P>
 where
     SM: RaftStateMachine<TypeConfig, SnapshotData = SnapshotFile>,
-    P: Leads,
+    P: RequestHandler,
 {
     type AppendStreamStream = append::Answers;
     type InstallSnapshotStream = snapshot::Progresses;

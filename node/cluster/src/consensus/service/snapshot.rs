@@ -62,16 +62,16 @@ pub(super) type Progresses =
     Pin<Box<dyn Stream<Item = Result<SnapshotProgress, Status>> + Send + 'static>>;
 
 /// The snapshot that is being received.
-pub(super) struct Incoming {
+pub(super) struct IncomingSnapshot {
     snapshots: Snapshots,
     read: Arc<ReadSnapshot>,
     room: Arc<RoomCheck>,
-    partial: Mutex<Partial>,
+    partial: Mutex<PartialSnapshot>,
 }
 
 /// A partially received snapshot.
 #[derive(Default)]
-struct Partial {
+struct PartialSnapshot {
     /// The number of the latest call. Only this call may add chunks.
     call: u64,
     /// The snapshot, and the name of the file with the received part.
@@ -83,7 +83,7 @@ struct Partial {
 
 /// A call that transfers a snapshot.
 pub(super) struct Transfer {
-    incoming: Arc<Incoming>,
+    incoming: Arc<IncomingSnapshot>,
     call: u64,
     vote: VoteOf<TypeConfig>,
     offered: OfferedSnapshot,
@@ -120,7 +120,7 @@ fn not_stored(error: &io::Error) -> Status {
     Status::resource_exhausted(format!("the snapshot cannot be stored: {error}"))
 }
 
-impl Incoming {
+impl IncomingSnapshot {
     pub(super) fn new(snapshots: Snapshots, read: Arc<ReadSnapshot>, room: Arc<RoomCheck>) -> Self {
         Self { snapshots, read, room, partial: Mutex::default() }
     }
@@ -162,7 +162,7 @@ impl Incoming {
     }
 }
 
-impl Partial {
+impl PartialSnapshot {
     fn restart(&mut self, offered: Option<(OfferedSnapshot, Arc<str>)>) {
         self.touched = offered.is_some().then(Instant::now);
         self.offered = offered;
@@ -232,7 +232,7 @@ impl Transfer {
     }
 
     /// Returns the received part if this is still the latest call.
-    fn partial(&self) -> Result<MutexGuard<'_, Partial>, Status> {
+    fn partial(&self) -> Result<MutexGuard<'_, PartialSnapshot>, Status> {
         let partial = lock(&self.incoming.partial);
         let own = partial.offered.as_ref().is_some_and(|(_, file)| Arc::ptr_eq(file, &self.file));
         if partial.call == self.call && own {

@@ -34,7 +34,7 @@ use super::{
     convert::{from_log_id, from_membership, to_log_id, to_membership},
     fault::{FaultSignal, StorageFault},
     log_store::{DiskSpace, LogReader},
-    snapshots::{SnapshotFile, Snapshots, Valid},
+    snapshots::{SnapshotFile, Snapshots, VerifiedSnapshot},
 };
 
 pub use builder::SnapshotBuilder;
@@ -234,7 +234,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         });
         failpoint!("snapshot-install");
         let installed = self.parts.snapshots.install(*received).await;
-        let Valid { head, ledger, length } =
+        let VerifiedSnapshot { head, ledger, length } =
             installed.map_err(|error| self.failed(refused(error.to_string())))?;
         failpoint!("snapshot-installed");
         self.demand.covered(self.demand.bytes(), length);

@@ -11,9 +11,9 @@ const ENTRIES_MAX: usize = 4_096;
 
 /// The digests after the most recent entries.
 #[derive(Debug, Default)]
-pub(super) struct Recent(Mutex<VecDeque<(u64, Digest)>>);
+pub(super) struct RecentDigests(Mutex<VecDeque<(u64, Digest)>>);
 
-impl Recent {
+impl RecentDigests {
     /// Adds the digest after the next applied entry. If the entry does not follow the last one, as
     /// after a snapshot, the list starts again.
     pub(super) fn note(&self, index: u64, digest: Digest) {
@@ -38,17 +38,17 @@ impl Recent {
 
 #[cfg(test)]
 mod tests {
-    use exequatur_core::fixed::Fixed;
+    use exequatur_core::fixed::FixedBytes;
 
     use super::*;
 
     fn digest(index: u64) -> Digest {
-        Fixed([u8::try_from(index % 251).unwrap(); 32])
+        FixedBytes([u8::try_from(index % 251).unwrap(); 32])
     }
 
     #[test]
     fn the_last_digests_are_found_by_their_entries() {
-        let recent = Recent::default();
+        let recent = RecentDigests::default();
         assert_eq!(recent.at(0), None);
         let kept = ENTRIES_MAX as u64;
         for index in 5..5 + kept + 3 {
@@ -63,7 +63,7 @@ mod tests {
     #[test]
     fn a_snapshot_begins_again_whatever_it_covers() {
         for next in [3, 5, 7, 9] {
-            let recent = Recent::default();
+            let recent = RecentDigests::default();
             recent.note(4, digest(4));
             recent.note(5, digest(5));
             recent.note(next, digest(next + 100));

@@ -19,7 +19,7 @@ use exequatur_ledger::{DatabaseClock, Ledger, LogId, Membership, Revoke, clocks_
 use exequatur_platform::{failpoint, sync::lock};
 use tokio::sync::watch;
 
-use super::recent::Recent;
+use super::recent::RecentDigests;
 
 /// The polling interval for readers that are not urgent. A busy ledger changes thousands of times
 /// per second, and a notification for each change would cost more than applying it.
@@ -99,7 +99,7 @@ impl Overlay {
 #[derive(Clone, Debug)]
 pub struct SharedLedger {
     view: Arc<ArcSwap<LedgerView>>,
-    recent: Arc<Recent>,
+    recent: Arc<RecentDigests>,
     applied: Arc<watch::Sender<Option<LogId>>>,
     /// True while this node's clock disagrees with that of the region's database.
     clock_apart: Arc<AtomicBool>,
@@ -121,7 +121,7 @@ impl SharedLedger {
     /// Returns a ledger without any entry.
     #[must_use]
     pub fn empty() -> Self {
-        Self::new(LedgerView::empty(exequatur_core::fixed::Fixed([0; 32])))
+        Self::new(LedgerView::empty(exequatur_core::fixed::FixedBytes([0; 32])))
     }
 
     /// Returns the ledger of the golden federation after each of its four regions has reported a
@@ -129,7 +129,7 @@ impl SharedLedger {
     #[cfg(any(test, feature = "testing"))]
     #[expect(clippy::unwrap_used, reason = "only tests call it")]
     pub fn with_times(times: [UnixTime; 4]) -> Self {
-        use exequatur_core::fixed::Fixed;
+        use exequatur_core::fixed::FixedBytes;
         use exequatur_ledger::{Batch, Command, Header, Proposal, Tick};
         use exequatur_verify::jose::sha256;
 
@@ -137,7 +137,7 @@ impl SharedLedger {
             "../../../../../federation/ledger/testdata/golden/level-1/proposal-Genesis.hex"
         );
         let founding = hex::decode(golden.replace('\n', "")).unwrap();
-        let mut ledger = Ledger::new(Fixed(sha256(&founding)));
+        let mut ledger = Ledger::new(FixedBytes(sha256(&founding)));
         ledger.apply(0, &Batch::open(&founding).unwrap());
         let nodes: Vec<_> = ledger.members().map(|(node, row)| (node, row.region)).collect();
         for ((node, region), proposed_at) in nodes.into_iter().zip(times) {
@@ -145,7 +145,7 @@ impl SharedLedger {
             let tick = Proposal::unsigned(header, Command::Tick(Tick {})).unwrap();
             ledger.apply(1, &Batch::from_proposal(&tick).unwrap());
         }
-        Self::new(LedgerView { ledger, ..LedgerView::empty(Fixed([0; 32])) })
+        Self::new(LedgerView { ledger, ..LedgerView::empty(FixedBytes([0; 32])) })
     }
 
     /// Adds a revocation to the published state that may be in force but is not applied.

@@ -10,7 +10,7 @@ use super::{Demand, LedgerView, Overlay, SharedLedger, StateMachine, StateMachin
 use crate::consensus::{
     TypeConfig,
     fault::StorageFault,
-    snapshots::{Found, Valid},
+    snapshots::{ExistingSnapshots, VerifiedSnapshot},
 };
 
 /// The number of entries that are read at a time.
@@ -44,7 +44,7 @@ impl StateMachine {
         let (committed, last) = parts.log.ends();
         let purged = parts.log.purged();
         let valid = usable(found, purged, last)?;
-        let Valid { head, ledger, length } = valid.unwrap_or_else(|| Valid {
+        let VerifiedSnapshot { head, ledger, length } = valid.unwrap_or_else(|| VerifiedSnapshot {
             head: SnapshotHead::default(),
             ledger: Ledger::new(parts.genesis),
             length: 0,
@@ -120,10 +120,10 @@ impl StateMachine {
 /// Returns the newest valid snapshot. Returns an error if the snapshot and the log together do not
 /// reach the last known position of this node.
 fn usable(
-    found: Found,
+    found: ExistingSnapshots,
     purged: Option<LogId>,
     last: Option<LogId>,
-) -> Result<Option<Valid>, RestoreError> {
+) -> Result<Option<VerifiedSnapshot>, RestoreError> {
     let purged = purged.map(|id| id.index);
     let log_end = last.map_or(0, |id| id.index + 1);
     let covered =

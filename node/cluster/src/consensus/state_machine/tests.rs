@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
-use exequatur_core::{fixed::Fixed, region::RegionNumber};
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
 use exequatur_ledger::Member;
 use openraft::{
     Config, Raft, SnapshotPolicy,
@@ -20,7 +20,7 @@ use crate::consensus::{
     LogStore, RaftId, RaftMember, Snapshots,
     disk::{
         SnapshotDisk as _,
-        simulated::{Inline, SimulatedDisk},
+        simulated::{InlineExecutor, SimulatedDisk},
     },
     log_store::tests::fixture::{
         GENESIS, append, blank, bytes_of, fresh, log_id, node, parts, revocation, revoke, sent,
@@ -87,7 +87,7 @@ fn try_start(disk: &SimulatedDisk) -> Result<Node, RestoreError> {
     let log = parts(disk);
     let fault = log.fault.clone();
     let store = LogStore::open(log).unwrap().store;
-    let snapshots = Snapshots::new(Arc::new(disk.clone()), Arc::new(Inline), GENESIS);
+    let snapshots = Snapshots::new(Arc::new(disk.clone()), Arc::new(InlineExecutor), GENESIS);
     let machine = StateMachine::open(StateMachineParts {
         log: store.reader(),
         space: store.space(),
@@ -153,7 +153,8 @@ async fn a_raft_of_one_node_writes_makes_snapshots_purges_and_comes_back_as_it_w
     let found = start(&disk);
     let (shared, snapshots) = (found.machine.shared(), found.snapshots.clone());
     let running = raft(found).await;
-    let member = RaftMember(Member { region: RegionNumber::new(1).unwrap(), key: Fixed([7; 32]) });
+    let member =
+        RaftMember(Member { region: RegionNumber::new(1).unwrap(), key: FixedBytes([7; 32]) });
     running.initialize(BTreeMap::from([(RaftId(node()), member)])).await.unwrap();
     running.wait(LIMIT).state(openraft::ServerState::Leader, "").await.unwrap();
     for client in 0..20 {

@@ -2,8 +2,8 @@
 
 use std::{io, sync::Arc};
 
-use exequatur_core::{fixed::Fixed, region::RegionNumber};
-use exequatur_ledger::membership::{Certified, HelloRefused, NodeId};
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
+use exequatur_ledger::membership::{CertifiedNode, HelloRefusal, NodeId};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
@@ -15,40 +15,43 @@ use crate::peer::{
     DialError, Dialer, Directory, GreetError, PeerServer,
     limits::PeerLimits,
     testing::{World, node_id},
-    transport::{PeerAcceptor, PeerConnectError, PeerConnector, Secured},
+    transport::{PeerAcceptor, PeerConnectError, PeerConnector, SecuredConnection},
 };
 
 /// A transport that sends the id of its node without any proof.
-struct Asserted {
-    own: Certified,
+struct PlainConnector {
+    own: CertifiedNode,
     directory: Arc<Directory>,
 }
 
 /// A transport that accepts the id that the other node sends.
-struct Believing;
+struct PlainAcceptor;
 
-const CHANNEL: Fixed<32> = Fixed([5; 32]);
+const CHANNEL: FixedBytes<32> = FixedBytes([5; 32]);
 
-impl PeerConnector for Asserted {
+impl PeerConnector for PlainConnector {
     type Io = TcpStream;
 
-    async fn connect(&self, node: NodeId) -> Result<Secured<TcpStream>, PeerConnectError> {
+    async fn connect(
+        &self,
+        node: NodeId,
+    ) -> Result<SecuredConnection<TcpStream>, PeerConnectError> {
         let entry = self.directory.entry(node).unwrap();
         let region = self.directory.regions[&entry.region];
         let mut io = TcpStream::connect(&entry.address).await.unwrap();
         io.write_u16(self.own.region.number()).await.unwrap();
         io.write_u64(self.own.node.bits()).await.unwrap();
-        Ok(Secured { io, certified: Certified { region, node }, channel: CHANNEL })
+        Ok(SecuredConnection { io, certified: CertifiedNode { region, node }, channel: CHANNEL })
     }
 }
 
-impl PeerAcceptor<TcpStream> for Believing {
+impl PeerAcceptor<TcpStream> for PlainAcceptor {
     type Io = TcpStream;
 
-    async fn secure(&self, mut io: TcpStream) -> Result<Secured<TcpStream>, io::Error> {
+    async fn secure(&self, mut io: TcpStream) -> Result<SecuredConnection<TcpStream>, io::Error> {
         let region = RegionNumber::new(io.read_u16().await?).unwrap();
         let node = NodeId::new(io.read_u64().await?).unwrap();
-        Ok(Secured { io, certified: Certified { region, node }, channel: CHANNEL })
+        Ok(SecuredConnection { io, certified: CertifiedNode { region, node }, channel: CHANNEL })
     }
 }
 
@@ -60,7 +63,7 @@ async fn nodes_speak_over_any_transport_and_still_prove_their_keys() {
     world.settle(2, listener.local_addr().unwrap());
     let client = world.node(1).await;
     let serving = PeerServer {
-        acceptor: Believing,
+        acceptor: PlainAcceptor,
         greeter: Arc::clone(&server.greeter),
         service: whoami(),
         limits: PeerLimits::default(),
@@ -70,8 +73,11 @@ async fn nodes_speak_over_any_transport_and_still_prove_their_keys() {
     tasks.spawn(serving.serve(listener, std::future::pending()));
 
     let dialer = |node: u64| Dialer {
-        connector: Asserted {
-            own: Certified { region: world.members[&node_id(node)].region, node: node_id(node) },
+        connector: PlainConnector {
+            own: CertifiedNode {
+                region: world.members[&node_id(node)].region,
+                node: node_id(node),
+            },
             directory: Arc::clone(&client.directory),
         },
         greeter: Arc::clone(&client.greeter),
@@ -83,5 +89,5 @@ async fn nodes_speak_over_any_transport_and_still_prove_their_keys() {
     let DialError::Greet { source: GreetError::RefusedByPeer(refused), .. } = error else {
         panic!("{error:?}");
     };
-    assert_eq!(refused, HelloRefused::Certificate);
+    assert_eq!(refused, HelloRefusal::Certificate);
 }

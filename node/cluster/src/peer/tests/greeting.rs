@@ -2,27 +2,27 @@
 
 use std::sync::Arc;
 
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{
     LogId,
-    membership::{EpochNotice, EpochStart, HELLO_BYTES_MAX, HelloRefused},
+    membership::{EpochNotice, EpochStart, HELLO_BYTES_MAX, HelloRefusal},
 };
 use tokio::io::AsyncWriteExt as _;
 
 use super::wire::{Calls, Stranger, channel, greet, hello, two, verdict};
 use crate::peer::{
     DialError, GreetError, LocalPeerState as _, Observations,
-    testing::{Known, TestNode, World, node_id, until},
+    testing::{TestNode, TestPeerFacts, World, node_id, until},
 };
 
 /// Returns the refusal by the server after a change of the client's state.
-async fn refusal(change: impl FnOnce(&mut Known)) -> HelloRefused {
+async fn refusal(change: impl FnOnce(&mut TestPeerFacts)) -> HelloRefusal {
     let (_world, client, _server, _serving) = two().await;
     client.local_peer_state.change(change);
     refused(&client).await
 }
 
-async fn refused(client: &TestNode) -> HelloRefused {
+async fn refused(client: &TestNode) -> HelloRefusal {
     let error = client.dialer().dial(node_id(2)).await.unwrap_err();
     let DialError::Greet { source: GreetError::RefusedByPeer(refused), .. } = error else {
         panic!("{error:?}");
@@ -32,20 +32,20 @@ async fn refused(client: &TestNode) -> HelloRefused {
 
 #[tokio::test]
 async fn another_cluster_epoch_genesis_or_level_is_refused() {
-    assert_eq!(refusal(|k| k.own.cluster = Fixed([9; 16])).await, HelloRefused::Cluster);
-    assert_eq!(refusal(|k| k.own.epoch = 1).await, HelloRefused::Cluster);
-    assert_eq!(refusal(|k| k.own.genesis = Fixed([9; 32])).await, HelloRefused::Genesis);
+    assert_eq!(refusal(|k| k.own.cluster = FixedBytes([9; 16])).await, HelloRefusal::Cluster);
+    assert_eq!(refusal(|k| k.own.epoch = 1).await, HelloRefusal::Cluster);
+    assert_eq!(refusal(|k| k.own.genesis = FixedBytes([9; 32])).await, HelloRefusal::Genesis);
     assert_eq!(
         refusal(|k| (k.own.levels.lowest, k.own.levels.highest) = (2, 3)).await,
-        HelloRefused::Level
+        HelloRefusal::Level
     );
 }
 
 #[tokio::test]
 async fn a_certificate_of_one_node_and_the_greeting_of_another_are_refused() {
-    assert_eq!(refusal(|k| k.own.node = node_id(3)).await, HelloRefused::Certificate);
+    assert_eq!(refusal(|k| k.own.node = node_id(3)).await, HelloRefusal::Certificate);
     let region = exequatur_core::region::RegionNumber::new(3).unwrap();
-    assert_eq!(refusal(|k| k.own.region = region).await, HelloRefused::Certificate);
+    assert_eq!(refusal(|k| k.own.region = region).await, HelloRefusal::Certificate);
 }
 
 #[tokio::test]
@@ -54,14 +54,14 @@ async fn a_node_that_is_no_member_or_has_another_key_is_refused() {
     server.local_peer_state.change(|known| {
         known.members.remove(&node_id(1));
     });
-    assert_eq!(refused(&client).await, HelloRefused::Member);
+    assert_eq!(refused(&client).await, HelloRefusal::Member);
     let other = world.members[&node_id(3)].key;
     server.local_peer_state.change(|known| {
         let mut member = world.members[&node_id(1)];
         member.key = other;
         known.members.insert(node_id(1), member);
     });
-    assert_eq!(refused(&client).await, HelloRefused::Proof);
+    assert_eq!(refused(&client).await, HelloRefusal::Proof);
 }
 
 #[tokio::test]
@@ -72,7 +72,7 @@ async fn the_client_judges_the_server_by_the_same_rules() {
     });
     let error = client.dialer().dial(node_id(2)).await.unwrap_err();
     let refused =
-        matches!(error, DialError::Greet { source: GreetError::Refused(HelloRefused::Member), .. });
+        matches!(error, DialError::Greet { source: GreetError::Refused(HelloRefusal::Member), .. });
     assert!(refused, "{error:?}");
 }
 
@@ -86,14 +86,14 @@ async fn a_greeting_that_was_recorded_on_another_connection_is_refused() {
     assert_eq!(verdict(&answer), Ok(()));
     let mut second = stranger().connect(&serving).await.unwrap();
     let answer = greet(&mut second, &recorded).await.unwrap();
-    assert_eq!(verdict(&answer), Err(HelloRefused::Proof));
+    assert_eq!(verdict(&answer), Err(HelloRefusal::Proof));
 }
 
 #[tokio::test]
 async fn what_is_no_greeting_is_not_answered() {
     let (world, client, server, serving) = two().await;
     let stranger = || Stranger::with(world.authority(1).sign(&World::uri(1, 1)));
-    let good = hello(&client, &server, &Fixed([0; 32])).seal();
+    let good = hello(&client, &server, &FixedBytes([0; 32])).seal();
     let mut flipped = good.clone();
     flipped[20] ^= 1;
     for frame in [&[][..], &good[..good.len() - 1], &flipped, &vec![0; HELLO_BYTES_MAX + 1]] {
@@ -114,9 +114,9 @@ async fn a_node_that_forgot_what_it_held_or_runs_twice_is_refused() {
     server.greeter.observations.held(node_id(1), 10);
     client.dialer().dial(node_id(2)).await.unwrap();
     client.local_peer_state.change(|known| known.own.flushed = 9);
-    assert_eq!(refused(&client).await, HelloRefused::RolledBack);
+    assert_eq!(refused(&client).await, HelloRefusal::RolledBack);
     client.local_peer_state.change(|known| (known.own.starts, known.own.flushed) = (3, 10));
-    assert_eq!(refused(&client).await, HelloRefused::RolledBack);
+    assert_eq!(refused(&client).await, HelloRefusal::RolledBack);
     // The server reports it, and a restarted one refuses the node too.
     let losses = server.greeter.observations.losses();
     let loss = losses.nodes[&node_id(1)];
@@ -136,7 +136,7 @@ async fn a_node_of_an_earlier_epoch_gets_the_notice_of_the_next_one() {
     let start = EpochStart {
         cluster: start.cluster,
         epoch: 1,
-        genesis: Fixed([7; 32]),
+        genesis: FixedBytes([7; 32]),
         previous: start.genesis,
         last: LogId { term: 3, leader: node_id(2), index: 300 },
         committed: 299,
@@ -144,7 +144,7 @@ async fn a_node_of_an_earlier_epoch_gets_the_notice_of_the_next_one() {
         founder: node_id(2),
         key,
     };
-    let notice = EpochNotice { start, signature: Fixed([1; 64]) };
+    let notice = EpochNotice { start, signature: FixedBytes([1; 64]) };
     server.local_peer_state.change(|known| (known.own.epoch, known.notice) = (1, Some(notice)));
     let error = client.dialer().dial(node_id(2)).await.unwrap_err();
     let later =
@@ -153,8 +153,8 @@ async fn a_node_of_an_earlier_epoch_gets_the_notice_of_the_next_one() {
     assert_eq!(client.greeter.observations.notices(), [notice]);
     // Nodes of another federation or of a later epoch learn nothing.
     server.local_peer_state.change(|known| known.own.epoch = 0);
-    client.local_peer_state.change(|known| known.own.cluster = Fixed([9; 16]));
-    assert_eq!(refused(&client).await, HelloRefused::Cluster);
+    client.local_peer_state.change(|known| known.own.cluster = FixedBytes([9; 16]));
+    assert_eq!(refused(&client).await, HelloRefusal::Cluster);
 }
 
 #[tokio::test]
@@ -167,6 +167,6 @@ async fn the_live_connection_of_a_removed_node_is_cut() {
     });
     calls.ended().await;
     assert!(calls.call().await.is_err());
-    assert_eq!(refused(&client).await, HelloRefused::Member);
+    assert_eq!(refused(&client).await, HelloRefusal::Member);
     drop(Arc::clone(&server.greeter));
 }

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_keystore::{Outage, SignError, Signer, Signing};
+use exequatur_keystore::{Outage, SignError, SignFuture, Signer};
 use exequatur_platform::{
     clock::{Clock, testing::HandClock},
     telemetry::metrics::Metrics,
@@ -47,12 +47,12 @@ async fn only_the_identity_key_of_its_region_certifies_a_node() {
 }
 
 /// An identity key whose key store can be away.
-struct Remote {
+struct RemoteKey {
     key: Arc<dyn Signer>,
     is_away: AtomicBool,
 }
 
-impl Signer for Remote {
+impl Signer for RemoteKey {
     fn key_id(&self) -> &KeyId {
         self.key.key_id()
     }
@@ -65,7 +65,7 @@ impl Signer for Remote {
         self.key.public_key()
     }
 
-    fn sign<'a>(&'a self, message: &'a [u8]) -> Signing<'a> {
+    fn sign<'a>(&'a self, message: &'a [u8]) -> SignFuture<'a> {
         if self.is_away.load(Ordering::SeqCst) {
             return Box::pin(async { Err(SignError::Unavailable(Outage::BreakerOpen)) });
         }
@@ -76,8 +76,8 @@ impl Signer for Remote {
 #[tokio::test]
 async fn a_node_renews_its_certificate_before_the_end_and_tries_again() {
     let mut world = World::new();
-    let key = Arc::new(Remote { key: signer(), is_away: AtomicBool::new(false) });
-    world.use_identity(1, Arc::<Remote>::clone(&key));
+    let key = Arc::new(RemoteKey { key: signer(), is_away: AtomicBool::new(false) });
+    world.use_identity(1, Arc::<RemoteKey>::clone(&key));
     let hands = Arc::new(HandClock::default());
     let clock: Arc<dyn Clock> = Arc::<HandClock>::clone(&hands);
     let (files, metrics) = (world.credential_files(1), Arc::new(Metrics::new()));

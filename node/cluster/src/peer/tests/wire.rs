@@ -3,8 +3,8 @@
 use std::{convert::Infallible, sync::Arc};
 
 use bytes::Bytes;
-use exequatur_core::fixed::Fixed;
-use exequatur_ledger::membership::{Certified, End, Hello, HelloRefused, PEER_PROTOCOL};
+use exequatur_core::fixed::FixedBytes;
+use exequatur_ledger::membership::{CertifiedNode, End, Hello, HelloRefusal, PEER_PROTOCOL};
 use exequatur_platform::{net::tls::provider, test_certificates::Pair};
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Empty, Full};
@@ -27,19 +27,19 @@ use tokio_rustls::client::TlsStream;
 use crate::peer::{
     LocalPeerState as _, PeerHandler,
     limits::PeerLimits,
-    testing::{Serving, TestNode, World},
+    testing::{TestNode, TestServer, World},
     transport::PeerIo,
 };
 
 pub(super) fn whoami() -> impl PeerHandler {
     tower::service_fn(|request: Request<Incoming>| async move {
-        let caller = request.extensions().get::<Certified>().unwrap();
+        let caller = request.extensions().get::<CertifiedNode>().unwrap();
         Ok::<_, Infallible>(Response::new(Full::new(Bytes::from(caller.node.to_string()))))
     })
 }
 
 /// Starts node 2 as the server and node 1 as the client.
-pub(super) async fn two() -> (World, TestNode, TestNode, Serving) {
+pub(super) async fn two() -> (World, TestNode, TestNode, TestServer) {
     let mut world = World::new();
     let server = world.node(2).await;
     let serving = server.serve(PeerLimits::default(), whoami()).await;
@@ -83,9 +83,9 @@ impl Calls {
 
 /// A verifier that checks only that the server has the key of its certificate.
 #[derive(Debug)]
-struct Anybody;
+struct AnyServerVerifier;
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AnyServerVerifier {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,
@@ -135,13 +135,13 @@ impl Stranger {
 
     /// Opens a TLS connection. The handshake is complete for the client, but the server may still
     /// reject it.
-    pub(super) async fn connect(self, to: &Serving) -> std::io::Result<TlsStream<TcpStream>> {
+    pub(super) async fn connect(self, to: &TestServer) -> std::io::Result<TlsStream<TcpStream>> {
         let versions = if self.old { [&TLS12] } else { [&TLS13] };
         let builder = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&versions)
             .unwrap()
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Anybody));
+            .with_custom_certificate_verifier(Arc::new(AnyServerVerifier));
         let mut config = match self.pair {
             Some(Pair { certificate, key }) => {
                 let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
@@ -156,20 +156,25 @@ impl Stranger {
     }
 
     /// Returns true if the server responds to a valid greeting of `node`.
-    pub(super) async fn answered(self, to: &Serving, node: &TestNode, server: &TestNode) -> bool {
+    pub(super) async fn answered(
+        self,
+        to: &TestServer,
+        node: &TestNode,
+        server: &TestNode,
+    ) -> bool {
         let Ok(mut io) = self.connect(to).await else { return false };
         let hello = hello(node, server, &channel(&io));
         greet(&mut io, &hello.seal()).await.is_some()
     }
 }
 
-pub(super) fn channel(io: &TlsStream<TcpStream>) -> Fixed<32> {
+pub(super) fn channel(io: &TlsStream<TcpStream>) -> FixedBytes<32> {
     let label = b"EXPORTER-exequatur-peer";
-    Fixed(io.get_ref().1.export_keying_material([0; 32], label, None).unwrap())
+    FixedBytes(io.get_ref().1.export_keying_material([0; 32], label, None).unwrap())
 }
 
 /// Returns the greeting of `node` to `server` as the initiator.
-pub(super) fn hello(node: &TestNode, server: &TestNode, channel: &Fixed<32>) -> Hello {
+pub(super) fn hello(node: &TestNode, server: &TestNode, channel: &FixedBytes<32>) -> Hello {
     let greeting = node.local_peer_state.greeting(server.id);
     let signature = node.greeter.key.sign(&greeting.signing_bytes(End::Initiator, channel));
     Hello { greeting, key: node.greeter.key.identity(), signature: signature.unwrap() }
@@ -189,8 +194,8 @@ pub(super) async fn greet<Io: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Returns the server's decision in its response to a greeting.
-pub(super) fn verdict(answer: &[u8]) -> Result<(), HelloRefused> {
-    match HelloRefused::open(answer) {
+pub(super) fn verdict(answer: &[u8]) -> Result<(), HelloRefusal> {
+    match HelloRefusal::open(answer) {
         Ok(refused) => Err(refused),
         Err(_) => {
             Hello::open(answer).unwrap();

@@ -23,7 +23,7 @@ use std::{
 use exequatur_audit::{ExportedEvent, PublicRecord};
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_platform::{
-    blocking::{self, Blocking, BrokeOff},
+    blocking::{self, BlockingExecutor, JobError},
     clock::Clock,
     error_chain::with_causes,
     sync::lock,
@@ -62,7 +62,7 @@ pub struct StreamParts {
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// Runs writes, which may block.
-    pub blocking: Arc<dyn Blocking>,
+    pub blocking: Arc<dyn BlockingExecutor>,
     /// The metrics.
     pub metrics: Arc<Metrics>,
 }
@@ -96,7 +96,7 @@ struct Progress {
 #[derive(Debug, thiserror::Error)]
 enum StreamError {
     #[error(transparent)]
-    BrokeOff(#[from] BrokeOff),
+    BrokeOff(#[from] JobError),
     #[error("another process copies the same log")]
     Moved,
     #[error(transparent)]

@@ -18,12 +18,12 @@ const DELAY_MAX: Duration = Duration::from_secs(300);
 
 /// Reports how far the streams are behind the log.
 pub struct StreamReport {
-    streams: Vec<Watched>,
+    streams: Vec<WatchedStream>,
     log: AuditLog,
     clock: Arc<dyn Clock>,
 }
 
-struct Watched {
+struct WatchedStream {
     progress: Arc<Progress>,
     /// A size that the log had, and the time at which it had it. Once the stream has copied so many
     /// records, the present size replaces it.
@@ -34,7 +34,8 @@ impl StreamReport {
     pub(super) fn new(streams: Vec<Arc<Progress>>, parts: &StreamParts) -> Self {
         let (log, clock) = (parts.log.clone(), Arc::clone(&parts.clock));
         let goal = (log.head().size, clock.monotonic());
-        let streams = streams.into_iter().map(|progress| Watched { progress, goal }).collect();
+        let streams =
+            streams.into_iter().map(|progress| WatchedStream { progress, goal }).collect();
         Self { streams, log, clock }
     }
 
@@ -59,7 +60,7 @@ impl StreamReport {
     }
 }
 
-impl Watched {
+impl WatchedStream {
     fn poll(&mut self, size: u64, now: Duration) -> Option<String> {
         let Progress { stream, next, fault, meters } = self.progress.as_ref();
         let next = next.load(Ordering::Relaxed);

@@ -28,8 +28,8 @@ use tokio::time::Instant;
 use super::{
     super::{
         kept::{KeptBatches, KeptItem},
-        log::{AuditItem, Trouble},
-        other_logs::{Grace, Look},
+        log::{AuditFault, AuditItem},
+        other_logs::{Grace, LogSurvey},
     },
     AuditWriter,
     repair::timed,
@@ -97,7 +97,7 @@ impl AuditWriter {
         parts: LossParts,
         continuity: Continuity,
         lacks_start: bool,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), AuditFault> {
         parts.condition.show(None);
         let AuditLogState { server, stored, .. } = timed(self.store.log_state()).await?;
         self.at_start = Some((stored.clone(), parts.clock.now()));
@@ -126,7 +126,7 @@ impl AuditWriter {
     }
 
     /// Writes the first record of a log whose writer ended before it could.
-    async fn record_predecessor(&mut self, log: LogId) -> Result<(), Trouble> {
+    async fn record_predecessor(&mut self, log: LogId) -> Result<(), AuditFault> {
         let look = self.survey_logs().await?;
         let Some((stored, anchored)) = look.logs.iter().find(|(stored, _)| stored.log == log)
         else {
@@ -151,7 +151,7 @@ impl AuditWriter {
         evidence: &LossEvidence,
         stored: &StoredLog,
         displaced: Vec<KeptItem>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), AuditFault> {
         let losses = self.losses()?;
         let Some(gap) = evidence.gap(losses.clock.now()) else { return Ok(()) };
         failpoint!("loss-not-recorded", {
@@ -176,7 +176,7 @@ impl AuditWriter {
     /// Handles a log that contradicts its anchor, although the database has all that the writer has
     /// acknowledged. Either the node has learned of the anchor only after its start, or someone else
     /// has written the log.
-    pub(super) async fn handle_contradiction(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn handle_contradiction(&mut self) -> Result<(), AuditFault> {
         let anchor = self.losses()?.federation.anchors().remove(&self.log);
         let stored = timed(self.store.log_state()).await?.stored;
         let mut evidence = LossEvidence {
@@ -196,7 +196,7 @@ impl AuditWriter {
     }
 
     /// Records the gaps for which the node has halted. Returns false if there are none.
-    pub(super) async fn accept_losses(&mut self) -> Result<bool, Trouble> {
+    pub(super) async fn accept_losses(&mut self) -> Result<bool, AuditFault> {
         self.compare().await?;
         let was_halted = self.halt.is_some() || self.suspension.is_some();
         if let Some(HaltedLog { why, displaced }) = &self.halt {
@@ -213,7 +213,7 @@ impl AuditWriter {
     }
 
     /// Looks at the logs of the region's other nodes, if that is due.
-    pub(super) async fn check_other_logs(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn check_other_logs(&mut self) -> Result<(), AuditFault> {
         let Some(losses) = self.losses.as_ref().filter(|_| self.halt.is_none()) else {
             return Ok(());
         };
@@ -225,7 +225,7 @@ impl AuditWriter {
     }
 
     /// Closes the logs that have no writer, and records their gaps or halts for them.
-    async fn close_others(&mut self, on_loss: OnLoss, grace: Grace) -> Result<(), Trouble> {
+    async fn close_others(&mut self, on_loss: OnLoss, grace: Grace) -> Result<(), AuditFault> {
         let (look, mut suspension) = (self.survey_logs().await?, None);
         for (stored, gap) in self.others.observe(&look, grace) {
             let mut record = None;
@@ -249,7 +249,7 @@ impl AuditWriter {
         Ok(())
     }
 
-    async fn survey_logs(&self) -> Result<Look, Trouble> {
+    async fn survey_logs(&self) -> Result<LogSurvey, AuditFault> {
         let losses = self.losses()?;
         // INVARIANT: read the anchors before the rows. A log that grows has later anchors.
         let mut anchors = losses.federation.anchors();
@@ -260,7 +260,7 @@ impl AuditWriter {
         }
         // The database has lost these logs as a whole.
         logs.extend(anchors.into_iter().map(|(log, (head, _))| (StoredLog::empty(log), head.size)));
-        Ok(Look { own: self.log, server: self.server, logs, now: losses.clock.now() })
+        Ok(LogSurvey { own: self.log, server: self.server, logs, now: losses.clock.now() })
     }
 
     /// Begins the log that follows `stored`. Acknowledged items that the old one lacks follow the
@@ -270,7 +270,7 @@ impl AuditWriter {
         stored: &StoredLog,
         gap: Gap,
         displaced: Vec<KeptItem>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), AuditFault> {
         let first = self.loss_item(stored, gap, continued).await?;
         let next = LogId(u64::from_be_bytes(draw(self.entropy.as_ref())?));
         (self.predecessor, self.log, self.halt) = (Some(stored.log), next, None);
@@ -293,7 +293,7 @@ impl AuditWriter {
         stored: &StoredLog,
         gap: Gap,
         event: fn(String, Loss) -> Event,
-    ) -> Result<Vec<KeptItem>, Trouble> {
+    ) -> Result<Vec<KeptItem>, AuditFault> {
         let losses = self.losses()?;
         let now = losses.clock.now();
         let since = gap.lost_from.minus(LIST_USE_SLACK).max(now.minus(TOKENS_CUTOFF_LIFETIME));
@@ -342,13 +342,13 @@ impl AuditWriter {
 
     /// Ends the token of an item, or its login, because another node has accepted the same
     /// single-use value.
-    pub(super) fn end_reused(&mut self, item: &KeptItem) -> Result<(), Trouble> {
+    pub(super) fn end_reused(&mut self, item: &KeptItem) -> Result<(), AuditFault> {
         failpoint!("reuse-not-ended", Ok(()));
         let (Some(token), Some(record)) = (&item.append.issued, &item.append.record) else {
             return Ok(());
         };
         let TokenRecord { token_id, client, parent_sha256 } =
-            serde_json::from_slice(&record.record).map_err(|_| Trouble::Encoding)?;
+            serde_json::from_slice(&record.record).map_err(|_| AuditFault::Encoding)?;
         let client = client.into();
         let event = match item.login {
             Some(_) => Event::LoginEnded { client, parent_sha256, reused: true },
@@ -371,15 +371,15 @@ impl AuditWriter {
         now: UnixTime,
         event: Event,
         rows: Vec<OutboxRow>,
-    ) -> Result<Vec<KeptItem>, Trouble> {
+    ) -> Result<Vec<KeptItem>, AuditFault> {
         let item = AuditItem::from_record(&AuditRecord::new(now, None, event));
-        self.seal(vec![item.map_err(|_| Trouble::Encoding)?.leaving(rows)])
+        self.seal(vec![item.map_err(|_| AuditFault::Encoding)?.leaving(rows)])
     }
 
     /// Returns the parts that handle a loss. A writer that is no part of a node has none, and writes
     /// nothing after a loss.
-    fn losses(&self) -> Result<Arc<LossParts>, Trouble> {
-        self.losses.clone().ok_or(Trouble::Store(exequatur_store::StoreError::Behind))
+    fn losses(&self) -> Result<Arc<LossParts>, AuditFault> {
+        self.losses.clone().ok_or(AuditFault::Store(exequatur_store::StoreError::Behind))
     }
 }
 

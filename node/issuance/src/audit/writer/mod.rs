@@ -23,8 +23,8 @@ use exequatur_platform::{
     telemetry::metrics::AuditMeters,
 };
 use exequatur_store::{
-    Append, AppendOutcome, Appended, AuditLogState, Head, LogId, ServerIdentity, Store, StoreError,
-    StoredLog,
+    AppendItem, AppendOutcome, AppendResult, AuditLogState, Head, LogId, ServerIdentity, Store,
+    StoreError, StoredLog,
 };
 use tokio::{
     sync::{mpsc, watch},
@@ -41,7 +41,8 @@ use super::{
     OutboxRow,
     kept::{KEPT_BYTES_MAX, KeptBatches, KeptItem},
     log::{
-        Answer, AuditItem, AuditLog, Command, Job, LogHistory, RecordError, Saved, State, Trouble,
+        Answer, AuditFault, AuditItem, AuditLog, Command, Job, LogHistory, RecordError,
+        SavedRecord, State,
     },
     other_logs::OtherLogs,
 };
@@ -72,8 +73,8 @@ pub struct AuditWriter {
     commands: mpsc::Receiver<Command>,
     state: watch::Sender<State>,
     meters: Option<(AuditMeters, Arc<dyn Clock>)>,
-    on_revoked: Option<OnRevoked>,
-    on_found: Option<OnRevoked>,
+    on_revoked: Option<RevocationCallback>,
+    on_found: Option<RevocationCallback>,
     losses: Option<Arc<LossParts>>,
 
     log: LogId,
@@ -109,12 +110,12 @@ pub struct AuditWriter {
 pub type PersonalKeys = Versions<ReaderKey>;
 
 /// A callback for revocations that are durable. Each call receives those of one transaction.
-pub type OnRevoked = Box<dyn Fn(Vec<OutboxRow>) + Send + Sync>;
+pub type RevocationCallback = Box<dyn Fn(Vec<OutboxRow>) + Send + Sync>;
 
 /// The error that ends the writer while the node still runs.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the audit writer failed: {0}")]
-pub struct WriterStopped(StoreError);
+pub struct WriterError(StoreError);
 
 /// Reads the log's right edge, and returns a handle and a writer that continue the log.
 pub async fn open_log(
@@ -169,7 +170,7 @@ impl AuditWriter {
     /// Adds a callback for revocations. The writer calls it as soon as a revocation is durable,
     /// because the caller may no longer be waiting.
     #[must_use]
-    pub fn on_revoked(self, on_revoked: OnRevoked) -> Self {
+    pub fn on_revoked(self, on_revoked: RevocationCallback) -> Self {
         Self { on_revoked: Some(on_revoked), ..self }
     }
 
@@ -177,7 +178,7 @@ impl AuditWriter {
     /// and those of the writer itself. They must not apply earlier: if they were not saved, their
     /// tokens would become active again.
     #[must_use]
-    pub fn on_recovered_revocations(self, on_found: OnRevoked) -> Self {
+    pub fn on_recovered_revocations(self, on_found: RevocationCallback) -> Self {
         Self { on_found: Some(on_found), ..self }
     }
 
@@ -186,7 +187,7 @@ impl AuditWriter {
     /// # Errors
     /// The process must end: another process writes the log, or the disk lost data that it should
     /// have kept. In that case, another sync could succeed although data is lost.
-    pub async fn run(mut self) -> Result<(), WriterStopped> {
+    pub async fn run(mut self) -> Result<(), WriterError> {
         let mut jobs = Vec::with_capacity(BATCH_MAX);
         let mut checks = every(CHECK_INTERVAL);
         loop {
@@ -218,7 +219,7 @@ impl AuditWriter {
         if store.is_shared() { KEPT_BYTES_MAX } else { 0 }
     }
 
-    async fn handle_command(&mut self, command: Command) -> Result<(), Trouble> {
+    async fn handle_command(&mut self, command: Command) -> Result<(), AuditFault> {
         match command {
             Command::Contradiction(history) => {
                 self.compare().await?;
@@ -271,7 +272,7 @@ impl AuditWriter {
     }
 
     /// Saves all jobs in one transaction and sends each caller the outcome. The list is then empty.
-    async fn save(&mut self, jobs: &mut Vec<Job>) -> Result<(), Trouble> {
+    async fn save(&mut self, jobs: &mut Vec<Job>) -> Result<(), AuditFault> {
         let (items, answers): (Vec<AuditItem>, Vec<Answer>) =
             jobs.drain(..).map(|job| (job.item, job.answer)).unzip();
         let started = self.meters.as_ref().map(|(_, clock)| clock.monotonic());
@@ -282,7 +283,7 @@ impl AuditWriter {
                     reply(
                         answer,
                         match outcome {
-                            AppendOutcome::Saved { seq } => Ok(Some(Saved { seq })),
+                            AppendOutcome::Saved { seq } => Ok(Some(SavedRecord { seq })),
                             AppendOutcome::Unrecorded => Ok(None),
                             AppendOutcome::Replayed { key } => Err(RecordError::Replayed { key }),
                         },
@@ -299,15 +300,18 @@ impl AuditWriter {
         }
     }
 
-    async fn save_items(&mut self, items: Vec<AuditItem>) -> Result<Vec<AppendOutcome>, Trouble> {
+    async fn save_items(
+        &mut self,
+        items: Vec<AuditItem>,
+    ) -> Result<Vec<AppendOutcome>, AuditFault> {
         let mut items = self.seal(items)?;
         let mut appended = self.append(&items).await;
-        if matches!(appended, Err(Trouble::Store(StoreError::Behind))) {
+        if matches!(appended, Err(AuditFault::Store(StoreError::Behind))) {
             // The server is another one, or has another end of the log.
             self.repair().await?;
             appended = self.append(&items).await;
         }
-        let Appended { frontier, outcomes } = match appended {
+        let AppendResult { frontier, outcomes } = match appended {
             Ok(appended) => appended,
             Err(trouble) => {
                 self.doubtful = items;
@@ -333,7 +337,7 @@ impl AuditWriter {
         meters.fsync_seconds.observe(clock.monotonic().saturating_sub(started).as_secs_f64());
     }
 
-    async fn append(&self, items: &[KeptItem]) -> Result<Appended, Trouble> {
+    async fn append(&self, items: &[KeptItem]) -> Result<AppendResult, AuditFault> {
         failpoint!("audit-append");
         let batch = items.iter().map(|item| item.append.clone()).collect();
         let appended = timed(self.store.append(self.kept.edge(), batch)).await?;
@@ -341,7 +345,7 @@ impl AuditWriter {
         Ok(appended)
     }
 
-    fn seal(&self, items: Vec<AuditItem>) -> Result<Vec<KeptItem>, Trouble> {
+    fn seal(&self, items: Vec<AuditItem>) -> Result<Vec<KeptItem>, AuditFault> {
         let mut random = vec![0; items.len() * SALT_BYTES];
         self.entropy.fill(&mut random)?;
         let (drawn, _) = random.as_chunks::<32>();
@@ -350,7 +354,7 @@ impl AuditWriter {
             let salts = Salts { record: *record, personal: *personal };
             let personal = self.personal(item.personal, &salts)?;
             let record = item.record.map(|record| seal(record, personal, &salts));
-            Ok(KeptItem { append: Append { record, ..item.append }, login: item.login })
+            Ok(KeptItem { append: AppendItem { record, ..item.append }, login: item.login })
         });
         let sealed: Vec<KeptItem> = sealed.collect::<Result<_, SealError>>()?;
         failpoint!("audit-written-twice", Ok([&sealed[..]; 2].concat()));
@@ -370,14 +374,14 @@ impl AuditWriter {
     }
 
     /// Waits until records can be saved again. Returns false when all handles are dropped.
-    async fn recover(&mut self) -> Result<bool, WriterStopped> {
+    async fn recover(&mut self) -> Result<bool, WriterError> {
         loop {
             let trouble = self.state.borrow().trouble.clone();
             match trouble {
                 None => return Ok(true),
-                Some(Trouble::Store(
+                Some(AuditFault::Store(
                     error @ (StoreError::NotDurable { .. } | StoreError::Fenced),
-                )) => return Err(WriterStopped(error)),
+                )) => return Err(WriterError(error)),
                 Some(_) => {}
             }
             if !self.refuse_for(PROBE_INTERVAL).await {
@@ -389,7 +393,7 @@ impl AuditWriter {
     }
 
     /// Repairs the log and saves an empty batch, which proves that saving works.
-    async fn probe(&mut self) -> Result<(), Trouble> {
+    async fn probe(&mut self) -> Result<(), AuditFault> {
         self.repair().await?;
         timed(self.store.append(self.kept.edge(), Vec::new())).await.map(drop)
     }
@@ -409,7 +413,7 @@ impl AuditWriter {
 }
 
 /// Calls a callback, unless there are no revocations.
-fn notify(callback: Option<&OnRevoked>, revoked: impl Iterator<Item = OutboxRow>) {
+fn notify(callback: Option<&RevocationCallback>, revoked: impl Iterator<Item = OutboxRow>) {
     let all: Vec<OutboxRow> = revoked.collect();
     if let Some(callback) = callback.filter(|_| !all.is_empty()) {
         callback(all);
@@ -417,6 +421,6 @@ fn notify(callback: Option<&OnRevoked>, revoked: impl Iterator<Item = OutboxRow>
 }
 
 /// Sends the outcome to the caller, who may have stopped waiting.
-fn reply(answer: Answer, outcome: Result<Option<Saved>, RecordError>) {
+fn reply(answer: Answer, outcome: Result<Option<SavedRecord>, RecordError>) {
     drop(answer.send(outcome));
 }

@@ -9,15 +9,15 @@ use std::{collections::BTreeSet, time::Duration};
 use exequatur_audit::{Continuity, Frontier, LossEvidence};
 use exequatur_platform::{clock::within, failpoint};
 use exequatur_store::{
-    Append, AuditLogState, ClaimStage, Head, LEAVES_PAGE, LogClaim, Restoration, RestoreOutcome,
-    RowMac, ServerIdentity, StoreError, StoredEdge,
+    AppendItem, AuditLogState, ClaimStage, Head, LEAVES_PAGE, LogClaim, Restoration,
+    RestoreOutcome, RowMac, ServerIdentity, StoreError, StoredEdge,
 };
 use tokio::time::{Instant, sleep};
 
 use super::{
     super::{
         kept::KeptItem,
-        log::{Trouble, WAIT_MAX},
+        log::{AuditFault, WAIT_MAX},
     },
     AuditWriter, BATCH_MAX, notify,
 };
@@ -37,7 +37,7 @@ const RESTORED_MAX: usize = 2 * BATCH_MAX;
 
 impl AuditWriter {
     /// Does the periodic work: compares the log, ages the kept batches, and looks at other logs.
-    pub(super) async fn check(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn check(&mut self) -> Result<(), AuditFault> {
         self.report_loss();
         if !self.store.is_shared() {
             return Ok(());
@@ -56,7 +56,7 @@ impl AuditWriter {
     }
 
     /// Repairs the log if the database has another end, or is another server.
-    pub(super) async fn compare(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn compare(&mut self) -> Result<(), AuditFault> {
         let AuditLogState { server, stored, is_claimed } = timed(self.store.log_state()).await?;
         let is_open = !self.vouches() || stored.timeline == server.timeline;
         if server == self.server && is_claimed && is_open && stored.edge == *self.kept.edge() {
@@ -66,7 +66,7 @@ impl AuditWriter {
     }
 
     /// Makes the database have everything that the writer has acknowledged, or handles the loss.
-    pub(super) async fn repair(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn repair(&mut self) -> Result<(), AuditFault> {
         let server = timed(self.store.log_state()).await?.server;
         let has_failed_over = server.timeline != self.server.timeline;
         self.is_repairing |= server != self.server;
@@ -99,21 +99,25 @@ impl AuditWriter {
         self.losses.is_some() && self.halt.is_none()
     }
 
-    async fn confirm(&mut self, server: ServerIdentity) -> Result<(), Trouble> {
+    async fn confirm(&mut self, server: ServerIdentity) -> Result<(), AuditFault> {
         let stage = if self.vouches() { ClaimStage::Confirmed } else { ClaimStage::Unconfirmed };
         self.claim(server, stage).await?;
         self.claimed_at = Instant::now();
         Ok(())
     }
 
-    async fn claim(&self, server: ServerIdentity, stage: ClaimStage) -> Result<Frontier, Trouble> {
+    async fn claim(
+        &self,
+        server: ServerIdentity,
+        stage: ClaimStage,
+    ) -> Result<Frontier, AuditFault> {
         let (log, predecessor, mac) = (self.log, self.predecessor, RowMac::default());
         timed(self.store.claim_log(LogClaim { log, predecessor, mac, server, stage })).await
     }
 
     /// Saves the kept items that the database lacks. Returns its right edge, which is the writer's
     /// unless the kept items do not continue it.
-    async fn save_missing(&mut self, server: ServerIdentity) -> Result<Frontier, Trouble> {
+    async fn save_missing(&mut self, server: ServerIdentity) -> Result<Frontier, AuditFault> {
         let mut tail = self.claim(server, ClaimStage::Repairing).await?;
         if tail.size() == 0 && self.losses.is_some() {
             // So a log has an edge at every moment, and only a deletion leaves it without one.
@@ -139,7 +143,7 @@ impl AuditWriter {
     }
 
     /// Keeps the items of a batch whose outcome was unknown, as far as the database has them.
-    async fn resolve_doubt(&mut self, tail: &Frontier) -> Result<(), Trouble> {
+    async fn resolve_doubt(&mut self, tail: &Frontier) -> Result<(), AuditFault> {
         let size = self.kept.edge().size();
         if !self.doubtful.is_empty() && tail.size() > size {
             let saved = timed(self.store.audit_leaves(size, LEAVES_PAGE)).await?;
@@ -163,7 +167,7 @@ impl AuditWriter {
         &mut self,
         base: Frontier,
         items: &mut [KeptItem],
-    ) -> Result<Frontier, Trouble> {
+    ) -> Result<Frontier, AuditFault> {
         if let Some(losses) = &self.losses {
             let now = losses.clock.now();
             items.iter_mut().for_each(|item| item.expire(now, now.minus(losses.keep)));
@@ -192,7 +196,7 @@ impl AuditWriter {
         &mut self,
         found: &Frontier,
         has_failed_over: bool,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), AuditFault> {
         let first = self.kept.first_seq();
         let mut leaves = Vec::new();
         let end = found.size().min(self.kept.edge().size());
@@ -244,14 +248,14 @@ impl AuditWriter {
     }
 }
 
-fn to_append(item: &KeptItem) -> Append {
-    failpoint!("values-not-restored", Append { replays: Vec::new(), ..item.append.clone() });
+fn to_append(item: &KeptItem) -> AppendItem {
+    failpoint!("values-not-restored", AppendItem { replays: Vec::new(), ..item.append.clone() });
     item.append.clone()
 }
 
 /// Waits for the database, at most as long as a caller does.
 pub(super) async fn timed<T>(
     work: impl Future<Output = Result<T, StoreError>>,
-) -> Result<T, Trouble> {
-    Ok(within(WAIT_MAX, work).await.map_err(|_| Trouble::Deadline)??)
+) -> Result<T, AuditFault> {
+    Ok(within(WAIT_MAX, work).await.map_err(|_| AuditFault::Deadline)??)
 }

@@ -13,10 +13,10 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use super::harness::{Running, SHORT, ask, echo, metrics, patient, read_to_close};
+use super::harness::{RunningServer, SHORT, ask, echo, metrics, patient, read_to_close};
 use crate::net::limits::Limits;
 use crate::net::listener::{Listener, RemoteOrigin};
-use crate::net::serve::{Drained, Server};
+use crate::net::serve::{DrainOutcome, Server};
 use crate::net::tls::Tls;
 
 /// Returns a handler that reports its start and ends when the test permits it.
@@ -34,7 +34,7 @@ pub(super) fn gated() -> (Router, Arc<Semaphore>, Arc<Semaphore>) {
 #[tokio::test]
 async fn a_request_under_way_is_answered_before_the_server_ends() {
     let (router, begun, may_end) = gated();
-    let mut server = Running::start(patient(), Tls::Plain, router).await;
+    let mut server = RunningServer::start(patient(), Tls::Plain, router).await;
     let mut stream = server.connect().await;
     stream.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
     let _begun = begun.acquire().await.unwrap();
@@ -43,19 +43,19 @@ async fn a_request_under_way_is_answered_before_the_server_ends() {
     may_end.add_permits(1);
     let answer = read_to_close(&mut stream).await;
     assert!(answer.ends_with("done"), "{answer}");
-    assert_eq!(server.ended().await, Drained { cut: 0 });
+    assert_eq!(server.ended().await, DrainOutcome { cut: 0 });
 }
 
 #[tokio::test]
 async fn idle_and_silent_connections_do_not_hold_up_the_stop() {
-    let mut server = Running::plain(patient()).await;
+    let mut server = RunningServer::plain(patient()).await;
     let mut idle = server.connect().await;
     assert!(ask(&mut idle).await.contains("200 OK"));
     let mut silent = server.connect().await;
     // If the server has answered a later connection, it has accepted the silent one.
     assert!(ask(&mut server.connect().await).await.contains("200 OK"));
     server.stop();
-    assert_eq!(server.ended().await, Drained { cut: 0 });
+    assert_eq!(server.ended().await, DrainOutcome { cut: 0 });
     assert_eq!(read_to_close(&mut idle).await, "");
     assert_eq!(read_to_close(&mut silent).await, "");
 }
@@ -63,19 +63,20 @@ async fn idle_and_silent_connections_do_not_hold_up_the_stop() {
 #[tokio::test]
 async fn a_request_that_hangs_is_cut_when_the_drain_time_is_over() {
     let (router, begun, _never) = gated();
-    let mut server = Running::start(Limits { drain: SHORT, ..patient() }, Tls::Plain, router).await;
+    let mut server =
+        RunningServer::start(Limits { drain: SHORT, ..patient() }, Tls::Plain, router).await;
     let mut stream = server.connect().await;
     stream.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
     let _begun = begun.acquire().await.unwrap();
     server.stop();
-    assert_eq!(server.ended().await, Drained { cut: 1 });
+    assert_eq!(server.ended().await, DrainOutcome { cut: 1 });
     assert_eq!(read_to_close(&mut stream).await, "");
 }
 
 /// A listener without sockets. It returns the given results in order and then waits forever.
-struct Scripted(VecDeque<io::Result<DuplexStream>>);
+struct ScriptedListener(VecDeque<io::Result<DuplexStream>>);
 
-impl Listener for Scripted {
+impl Listener for ScriptedListener {
     type Io = DuplexStream;
 
     async fn accept(&mut self) -> io::Result<(DuplexStream, RemoteOrigin)> {
@@ -92,7 +93,7 @@ impl Listener for Scripted {
 async fn accept_errors_do_not_stop_the_loop() {
     const EMFILE: i32 = 24;
     let (mut client, server_end) = tokio::io::duplex(4_096);
-    let listener = Scripted(VecDeque::from([
+    let listener = ScriptedListener(VecDeque::from([
         Err(io::Error::from_raw_os_error(EMFILE)),
         Err(io::ErrorKind::ConnectionAborted.into()),
         Err(io::Error::from_raw_os_error(EMFILE)),

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 use crate::net::body::{BodyError, read_body};
 use crate::net::limits::Limits;
-use crate::net::serve::{Drained, Server};
+use crate::net::serve::{DrainOutcome, Server};
 use crate::net::target::authority;
 use crate::net::tls::Tls;
 use crate::telemetry::metrics::{ConnectionMeters, Metrics};
@@ -28,14 +28,14 @@ pub(super) const LONG: Duration = Duration::from_secs(3_600);
 pub(super) const SHORT: Duration = Duration::from_millis(150);
 
 /// A running server. Dropping it closes all connections.
-pub(super) struct Running {
+pub(super) struct RunningServer {
     pub(super) address: SocketAddr,
     pub(super) meters: ConnectionMeters,
     stop: Option<oneshot::Sender<()>>,
-    server: JoinSet<Drained>,
+    server: JoinSet<DrainOutcome>,
 }
 
-impl Running {
+impl RunningServer {
     pub(super) async fn start(limits: Limits, tls: Tls, router: Router) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -61,7 +61,7 @@ impl Running {
         self.stop.take().unwrap().send(()).unwrap();
     }
 
-    pub(super) async fn ended(&mut self) -> Drained {
+    pub(super) async fn ended(&mut self) -> DrainOutcome {
         self.server.join_next().await.unwrap().unwrap()
     }
 }

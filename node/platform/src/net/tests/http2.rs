@@ -15,9 +15,9 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 
-use super::harness::{Running, SHORT, patient, until};
+use super::harness::{RunningServer, SHORT, patient, until};
 use crate::net::limits::Limits;
-use crate::net::serve::Drained;
+use crate::net::serve::DrainOutcome;
 
 const HEADERS: u8 = 0x1;
 const RST_STREAM: u8 = 0x3;
@@ -58,7 +58,7 @@ async fn goaway(io: &mut (impl tokio::io::AsyncRead + Unpin)) -> Option<u32> {
 async fn streams_reset_before_they_are_served_end_the_connection() {
     // The limit is lower than the HTTP library's default of 20, so that the test checks the
     // configured one.
-    let server = Running::plain(Limits { reset_streams_max: 4, ..patient() }).await;
+    let server = RunningServer::plain(Limits { reset_streams_max: 4, ..patient() }).await;
     let mut stream = server.connect().await;
     let mut bytes = hello(&[]);
     for id in (1..=31).step_by(2) {
@@ -78,7 +78,7 @@ fn hello(settings: &[u8]) -> Vec<u8> {
 
 #[tokio::test]
 async fn a_header_block_without_end_ends_the_connection() {
-    let server = Running::plain(patient()).await;
+    let server = RunningServer::plain(patient()).await;
     let mut stream = server.connect().await;
     let mut bytes = hello(&[]);
     bytes.extend(frame(HEADERS, END_STREAM, 1, GET));
@@ -94,7 +94,7 @@ async fn a_header_block_without_end_ends_the_connection() {
 #[tokio::test]
 async fn an_answer_that_may_not_be_sent_does_not_hold_the_connection() {
     const INITIAL_WINDOW_SIZE_0: &[u8] = &[0, 4, 0, 0, 0, 0];
-    let server = Running::plain(Limits { idle: SHORT, ..patient() }).await;
+    let server = RunningServer::plain(Limits { idle: SHORT, ..patient() }).await;
     let mut stream = server.connect().await;
     let mut bytes = hello(INITIAL_WINDOW_SIZE_0);
     bytes.extend(frame(HEADERS, END_STREAM_AND_HEADERS, 1, GET));
@@ -105,16 +105,16 @@ async fn an_answer_that_may_not_be_sent_does_not_hold_the_connection() {
 
 #[tokio::test]
 async fn idle_connections_do_not_hold_up_the_stop() {
-    let mut server = Running::plain(patient()).await;
+    let mut server = RunningServer::plain(patient()).await;
     let mut tasks = JoinSet::new();
     let mut sender = connect(&server, &mut tasks).await;
     let get = Request::get("http://eu.example/").body(Empty::new()).unwrap();
     assert_eq!(sender.send_request(get).await.unwrap().status(), StatusCode::OK);
     server.stop();
-    assert_eq!(server.ended().await, Drained { cut: 0 });
+    assert_eq!(server.ended().await, DrainOutcome { cut: 0 });
 }
 
-async fn connect<B>(server: &Running, tasks: &mut JoinSet<()>) -> http2::SendRequest<B>
+async fn connect<B>(server: &RunningServer, tasks: &mut JoinSet<()>) -> http2::SendRequest<B>
 where
     B: Body<Data = Bytes, Error = Infallible> + Send + Unpin + 'static,
 {
@@ -128,7 +128,7 @@ where
 
 #[tokio::test]
 async fn requests_of_one_connection_are_answered_side_by_side() {
-    let server = Running::plain(patient()).await;
+    let server = RunningServer::plain(patient()).await;
     let mut tasks = JoinSet::new();
     let mut sender = connect(&server, &mut tasks).await;
     let get = || Request::get("http://eu.example/").body(Empty::new()).unwrap();
@@ -143,7 +143,7 @@ async fn requests_of_one_connection_are_answered_side_by_side() {
 
 #[tokio::test]
 async fn a_body_that_is_given_up_ends_its_request_and_not_the_connection() {
-    let server = Running::plain(Limits { bodies_max: 1, ..patient() }).await;
+    let server = RunningServer::plain(Limits { bodies_max: 1, ..patient() }).await;
     let mut tasks = JoinSet::new();
     let mut sender = connect::<BoxBody<Bytes, Infallible>>(&server, &mut tasks).await;
     let silent = || StreamBody::new(stream::pending::<Result<Frame<Bytes>, Infallible>>());
@@ -160,7 +160,7 @@ async fn a_body_that_is_given_up_ends_its_request_and_not_the_connection() {
 async fn a_header_list_over_the_limit_is_refused() {
     // The limit is lower than the HTTP library's default of 16 KiB, so that the test checks the
     // configured one.
-    let server = Running::plain(Limits { header_bytes_max: 8 * 1024, ..patient() }).await;
+    let server = RunningServer::plain(Limits { header_bytes_max: 8 * 1024, ..patient() }).await;
     let mut tasks = JoinSet::new();
     let mut sender = connect(&server, &mut tasks).await;
     let mut request = Request::get("http://eu.example/");
@@ -174,7 +174,7 @@ async fn a_header_list_over_the_limit_is_refused() {
 
 #[tokio::test]
 async fn a_connection_without_streams_is_closed_when_idle() {
-    let server = Running::plain(Limits { idle: SHORT, ..patient() }).await;
+    let server = RunningServer::plain(Limits { idle: SHORT, ..patient() }).await;
     let mut tasks = JoinSet::new();
     let mut sender = connect(&server, &mut tasks).await;
     let get = Request::get("http://eu.example/").body(Empty::new()).unwrap();

@@ -2,7 +2,7 @@
 
 use tokio::io::AsyncWriteExt as _;
 
-use super::harness::{Running, SHORT, patient, read_to_close};
+use super::harness::{RunningServer, SHORT, patient, read_to_close};
 use crate::net::limits::Limits;
 
 /// The HTTP library's limit for the headers of an HTTP/1 request. Any other limit would cost an
@@ -10,7 +10,7 @@ use crate::net::limits::Limits;
 const HEADERS_MAX: usize = 100;
 
 /// Writes `bytes`, closes the sending side, and returns everything that the server sends.
-async fn send(server: &Running, bytes: &[u8]) -> String {
+async fn send(server: &RunningServer, bytes: &[u8]) -> String {
     let mut stream = server.connect().await;
     // The server may close the connection before it has read everything. Only its response matters.
     let _sent = stream.write_all(bytes).await;
@@ -98,7 +98,7 @@ const HEADS_AND_FRAMING: &[(&str, &str, &str)] = &[
 
 #[tokio::test]
 async fn malformed_requests_are_refused_and_well_formed_ones_served() {
-    let server = Running::plain(limits()).await;
+    let server = RunningServer::plain(limits()).await;
     for (name, request, status) in HEADS_AND_FRAMING {
         let answer = send(&server, request.as_bytes()).await;
         assert_eq!(statuses(&answer), [*status], "{name}: {answer}");
@@ -107,7 +107,7 @@ async fn malformed_requests_are_refused_and_well_formed_ones_served() {
 
 #[tokio::test]
 async fn a_request_with_length_and_coding_is_the_last_of_its_connection() {
-    let server = Running::plain(patient()).await;
+    let server = RunningServer::plain(patient()).await;
     for head in [
         "Content-Length: 5\r\nTransfer-Encoding: chunked",
         "Transfer-Encoding: chunked\r\nContent-Length: 5",
@@ -123,14 +123,14 @@ async fn a_request_with_length_and_coding_is_the_last_of_its_connection() {
 
 #[tokio::test]
 async fn an_absolute_target_names_the_addressee_and_host_does_not() {
-    let server = Running::plain(limits()).await;
+    let server = RunningServer::plain(limits()).await;
     let request = b"GET http://eu.example/ HTTP/1.1\r\nHost: us.example\r\n\r\n";
     assert!(send(&server, request).await.ends_with("eu.example 0"));
 }
 
 #[tokio::test]
 async fn heads_over_the_limits_are_refused() {
-    let server = Running::plain(limits()).await;
+    let server = RunningServer::plain(limits()).await;
     let long = format!("GET / HTTP/1.1\r\nHost: a\r\nX-A: {}\r\n\r\n", "a".repeat(100_000));
     assert_eq!(statuses(&send(&server, long.as_bytes()).await), ["431"]);
     let many = format!("GET / HTTP/1.1\r\nHost: a\r\n{}\r\n", "X: y\r\n".repeat(1_000));
@@ -144,7 +144,7 @@ async fn heads_over_the_limits_are_refused() {
 
 #[tokio::test]
 async fn bodies_over_the_limit_are_refused_declared_or_not() {
-    let server = Running::plain(Limits { body_bytes_max: 10, ..limits() }).await;
+    let server = RunningServer::plain(Limits { body_bytes_max: 10, ..limits() }).await;
     for (name, rest, status) in [
         ("declared, nothing sent", "Content-Length: 11\r\n\r\n", "413"),
         ("declared and exact", "Content-Length: 10\r\n\r\n0123456789", "200"),
@@ -167,7 +167,7 @@ async fn bodies_over_the_limit_are_refused_declared_or_not() {
 
 #[tokio::test]
 async fn a_chunk_extension_of_a_megabyte_is_refused() {
-    let server = Running::plain(limits()).await;
+    let server = RunningServer::plain(limits()).await;
     let request = format!(
         "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3;x={}\r\nabc\r\n0\r\n\r\n",
         "a".repeat(1_000_000),

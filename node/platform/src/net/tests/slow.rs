@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::drain::gated;
-use super::harness::{LONG, Running, SHORT, ask, patient, read_answer, read_to_close, until};
+use super::harness::{LONG, RunningServer, SHORT, ask, patient, read_answer, read_to_close, until};
 use crate::net::limits::Limits;
 use crate::net::tls::Tls;
 
@@ -17,7 +17,7 @@ const MORE_THAN_SOCKETS_HOLD: usize = 32 * 1024 * 1024;
 
 #[tokio::test]
 async fn a_connection_that_says_nothing_is_closed() {
-    let server = Running::plain(Limits { header_read: SHORT, ..patient() }).await;
+    let server = RunningServer::plain(Limits { header_read: SHORT, ..patient() }).await;
     assert_eq!(read_to_close(&mut server.connect().await).await, "");
     until(|| server.meters.open.get() == 0).await;
     assert_eq!(server.meters.timeouts.get(), 1);
@@ -25,7 +25,7 @@ async fn a_connection_that_says_nothing_is_closed() {
 
 #[tokio::test]
 async fn half_a_head_is_cut_even_before_http2_can_be_told_from_http1() {
-    let server = Running::plain(Limits { header_read: SHORT, ..patient() }).await;
+    let server = RunningServer::plain(Limits { header_read: SHORT, ..patient() }).await;
     for half in ["GET / HTTP/1.1\r\nHost: eu.exa", "PRI * HTTP/2.0\r\n\r\nSM", "P"] {
         let mut stream = server.connect().await;
         stream.write_all(half.as_bytes()).await.unwrap();
@@ -36,7 +36,7 @@ async fn half_a_head_is_cut_even_before_http2_can_be_told_from_http1() {
 
 #[tokio::test]
 async fn a_head_sent_byte_by_byte_is_cut() {
-    let server = Running::plain(Limits { header_read: SHORT, ..patient() }).await;
+    let server = RunningServer::plain(Limits { header_read: SHORT, ..patient() }).await;
     let (mut reading, mut writing) = server.connect().await.into_split();
     let trickle = async {
         writing.write_all(b"GET / HTTP/1.1\r\nX-Slow: ").await.unwrap();
@@ -51,7 +51,7 @@ async fn a_head_sent_byte_by_byte_is_cut() {
 #[tokio::test]
 async fn a_second_head_has_the_same_deadline_as_the_first() {
     let limits = Limits { header_read: SHORT, idle: LONG, ..patient() };
-    let server = Running::plain(limits).await;
+    let server = RunningServer::plain(limits).await;
     let mut stream = server.connect().await;
     assert!(ask(&mut stream).await.contains("200 OK"));
     stream.write_all(b"GET / HT").await.unwrap();
@@ -60,7 +60,7 @@ async fn a_second_head_has_the_same_deadline_as_the_first() {
 
 #[tokio::test]
 async fn an_idle_connection_is_closed_and_not_counted_as_slow() {
-    let server = Running::plain(Limits { idle: SHORT, ..patient() }).await;
+    let server = RunningServer::plain(Limits { idle: SHORT, ..patient() }).await;
     let mut stream = server.connect().await;
     assert!(ask(&mut stream).await.contains("200 OK"));
     assert_eq!(read_to_close(&mut stream).await, "");
@@ -70,7 +70,7 @@ async fn an_idle_connection_is_closed_and_not_counted_as_slow() {
 
 #[tokio::test]
 async fn a_body_that_does_not_arrive_in_time_gets_408_and_the_connection_ends() {
-    let server = Running::plain(Limits { body_read: SHORT, ..patient() }).await;
+    let server = RunningServer::plain(Limits { body_read: SHORT, ..patient() }).await;
     let (mut reading, mut writing) = server.connect().await.into_split();
     let trickle = async {
         writing
@@ -90,7 +90,7 @@ async fn a_peer_that_does_not_read_its_answer_is_cut() {
     let body = vec![b'x'; MORE_THAN_SOCKETS_HOLD];
     let router = Router::new().route("/", get(move || async move { body }));
     let limits = Limits { write_stall: SHORT, header_read: SHORT, ..patient() };
-    let server = Running::start(limits, Tls::Plain, router).await;
+    let server = RunningServer::start(limits, Tls::Plain, router).await;
     let mut stream = server.connect().await;
     stream.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
     until(|| server.meters.timeouts.get() == 1).await;
@@ -99,7 +99,7 @@ async fn a_peer_that_does_not_read_its_answer_is_cut() {
 
 #[tokio::test]
 async fn a_full_listener_ends_the_connection_that_is_idle_longest() {
-    let server = Running::plain(Limits { connections_max: 2, ..patient() }).await;
+    let server = RunningServer::plain(Limits { connections_max: 2, ..patient() }).await;
     let mut silent = server.connect().await;
     let mut second = server.connect().await;
     assert!(ask(&mut second).await.contains("200 OK"));
@@ -113,7 +113,7 @@ async fn a_full_listener_ends_the_connection_that_is_idle_longest() {
 async fn a_connection_with_a_request_under_way_makes_no_room_for_another() {
     let (router, begun, may_end) = gated();
     let limits = Limits { connections_max: 1, ..patient() };
-    let server = Running::start(limits, Tls::Plain, router).await;
+    let server = RunningServer::start(limits, Tls::Plain, router).await;
     let mut busy = server.connect().await;
     busy.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
     let _begun = begun.acquire().await.unwrap();
@@ -125,7 +125,7 @@ async fn a_connection_with_a_request_under_way_makes_no_room_for_another() {
 }
 
 /// Sends the headers of a request, and returns when the server waits for the body of three bytes.
-async fn begin(server: &Running) -> TcpStream {
+async fn begin(server: &RunningServer) -> TcpStream {
     let mut stream = server.connect().await;
     let head = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\nExpect: 100-continue\r\n\r\n";
     stream.write_all(head).await.unwrap();
@@ -137,7 +137,7 @@ async fn begin(server: &Running) -> TcpStream {
 
 #[tokio::test]
 async fn of_too_many_bodies_under_way_the_oldest_is_given_up() {
-    let server = Running::plain(Limits { bodies_max: 2, ..patient() }).await;
+    let server = RunningServer::plain(Limits { bodies_max: 2, ..patient() }).await;
     let mut oldest = begin(&server).await;
     let mut others = [begin(&server).await, begin(&server).await];
     let answer = read_to_close(&mut oldest).await;
@@ -150,7 +150,7 @@ async fn of_too_many_bodies_under_way_the_oldest_is_given_up() {
 
 #[tokio::test]
 async fn pipelined_requests_are_answered_in_order() {
-    let server = Running::plain(patient()).await;
+    let server = RunningServer::plain(patient()).await;
     let mut stream = server.connect().await;
     let two = b"GET / HTTP/1.1\r\nHost: a\r\n\r\nGET / HTTP/1.1\r\nHost: b\r\n\r\n";
     stream.write_all(two).await.unwrap();

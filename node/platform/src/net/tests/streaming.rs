@@ -20,8 +20,8 @@ use tokio::{
     task::JoinSet,
 };
 
-use super::harness::{Running, SHORT, patient, read_to_close, until};
-use crate::net::{LongLived, limits::Limits, tls::Tls};
+use super::harness::{RunningServer, SHORT, patient, read_to_close, until};
+use crate::net::{LongLivedResponse, limits::Limits, tls::Tls};
 
 /// The number of chunks. The pauses between them are longer than the idle time, and the whole
 /// response takes longer than `FAREWELL`.
@@ -41,7 +41,7 @@ fn without_end() -> Body {
 
 fn long_lived(body: Body) -> Response {
     let mut response = Response::new(body);
-    response.extensions_mut().insert(LongLived);
+    response.extensions_mut().insert(LongLivedResponse);
     response
 }
 
@@ -53,8 +53,8 @@ fn router() -> Router {
         .route("/short", get(async || "short".into_response()))
 }
 
-async fn start(limits: Limits) -> Running {
-    Running::start(limits, Tls::Plain, router()).await
+async fn start(limits: Limits) -> RunningServer {
+    RunningServer::start(limits, Tls::Plain, router()).await
 }
 
 #[tokio::test]
@@ -117,7 +117,7 @@ async fn a_long_answer_that_is_read_goes_on() {
 }
 
 /// Reads a response without end for this time. Returns false if it ends.
-async fn stream_stays_open(server: &Running, time: Duration) -> bool {
+async fn stream_stays_open(server: &RunningServer, time: Duration) -> bool {
     let mut stream = server.connect().await;
     stream.write_all(b"GET /endless HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
     let began = std::time::Instant::now();

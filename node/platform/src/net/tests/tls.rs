@@ -12,33 +12,33 @@ use tokio::{io::AsyncWriteExt as _, net::TcpStream};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::harness::{
-    Running, SHORT, ask, echo, metrics, patient, read_to_close, self_signed, until,
+    RunningServer, SHORT, ask, echo, metrics, patient, read_to_close, self_signed, until,
 };
 use crate::{
     clock::{Clock as _, SystemClock},
     net::{
         certificate::{CertificateWatch, PairError, PairFiles, Reload},
         limits::Limits,
-        listener::Remote,
+        listener::RemotePeer,
         tls::{Tls, no_client_certificates, provider},
     },
     private_file::{PrivateFileError, Replacement},
 };
 
 /// A server with a certificate on disk, and the watch that reloads it.
-struct Served {
-    server: Running,
+struct TlsServer {
+    server: RunningServer,
     watch: CertificateWatch,
     directory: TempDir,
 }
 
-impl Served {
+impl TlsServer {
     async fn start(limits: Limits, pair: &(String, String)) -> Self {
         let directory = TempDir::new().unwrap();
         install(&directory, pair);
         let watch = open(&directory).await.unwrap();
         let tls = Tls::terminate(watch.current(), no_client_certificates()).unwrap();
-        let server = Running::start(limits, tls, echo()).await;
+        let server = RunningServer::start(limits, tls, echo()).await;
         Self { server, watch, directory }
     }
 }
@@ -72,7 +72,7 @@ fn client(roots: &[&str]) -> ClientConfig {
         .with_no_client_auth()
 }
 
-async fn connect(server: &Running, config: ClientConfig) -> TlsStream<TcpStream> {
+async fn connect(server: &RunningServer, config: ClientConfig) -> TlsStream<TcpStream> {
     let name = ServerName::try_from("localhost").unwrap();
     let connector = TlsConnector::from(Arc::new(config));
     connector.connect(name, server.connect().await).await.unwrap()
@@ -85,7 +85,7 @@ fn leaf(stream: &TlsStream<TcpStream>) -> CertificateDer<'static> {
 #[tokio::test]
 async fn alpn_chooses_http2_and_falls_back_to_http1() {
     let pair = self_signed();
-    let served = Served::start(patient(), &pair).await;
+    let served = TlsServer::start(patient(), &pair).await;
     for (offered, chosen) in
         [(vec!["h2", "http/1.1"], Some("h2")), (vec!["http/1.1"], Some("http/1.1")), (vec![], None)]
     {
@@ -101,7 +101,7 @@ async fn alpn_chooses_http2_and_falls_back_to_http1() {
 
 #[tokio::test]
 async fn plain_http_on_a_tls_port_gets_no_http_answer() {
-    let served = Served::start(patient(), &self_signed()).await;
+    let served = TlsServer::start(patient(), &self_signed()).await;
     let mut stream = served.server.connect().await;
     stream.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
     assert!(!read_to_close(&mut stream).await.contains("HTTP"));
@@ -111,7 +111,7 @@ async fn plain_http_on_a_tls_port_gets_no_http_answer() {
 #[tokio::test]
 async fn a_handshake_that_never_ends_is_cut() {
     let limits = Limits { handshake: SHORT, ..patient() };
-    let served = Served::start(limits, &self_signed()).await;
+    let served = TlsServer::start(limits, &self_signed()).await;
     let half_a_record_head = b"\x16\x03\x01";
     for begun in [&b""[..], half_a_record_head] {
         let mut stream = served.server.connect().await;
@@ -125,7 +125,7 @@ async fn a_handshake_that_never_ends_is_cut() {
 #[tokio::test]
 async fn a_connection_silent_after_its_handshake_is_cut() {
     let pair = self_signed();
-    let served = Served::start(Limits { header_read: SHORT, ..patient() }, &pair).await;
+    let served = TlsServer::start(Limits { header_read: SHORT, ..patient() }, &pair).await;
     let mut stream = connect(&served.server, client(&[&pair.0])).await;
     assert_eq!(read_to_close(&mut stream).await, "");
 }
@@ -142,10 +142,10 @@ async fn handlers_see_the_client_certificate() {
     let watch = open(&directory).await.unwrap();
     let tls = Tls::terminate(watch.current(), verifier.build().unwrap()).unwrap();
     let router = axum::Router::new().fallback(|request: axum::extract::Request| async move {
-        let remote = request.extensions().get::<Remote>().unwrap();
+        let remote = request.extensions().get::<RemotePeer>().unwrap();
         remote.certificates.as_ref().unwrap()[0].to_vec()
     });
-    let server = Running::start(patient(), tls, router).await;
+    let server = RunningServer::start(patient(), tls, router).await;
     let mut trusted = RootCertStore::empty();
     trusted.add(der(&pair.0)).unwrap();
     let key = PrivateKeyDer::from_pem_slice(client_key.as_bytes()).unwrap();
@@ -169,7 +169,7 @@ async fn handlers_see_the_client_certificate() {
 #[tokio::test]
 async fn a_new_certificate_is_served_to_new_connections_and_old_ones_go_on() {
     let (old, new) = (self_signed(), self_signed());
-    let mut served = Served::start(patient(), &old).await;
+    let mut served = TlsServer::start(patient(), &old).await;
     let roots = [old.0.as_str(), new.0.as_str()];
     let mut before = connect(&served.server, client(&roots)).await;
     assert!(ask(&mut before).await.contains("200 OK"));
@@ -195,7 +195,7 @@ fn dated(from: i32, until: i32) -> (String, String) {
 #[tokio::test]
 async fn a_bad_pair_is_reported_once_and_the_old_one_serves_on() {
     let (good, other) = (self_signed(), self_signed());
-    let mut served = Served::start(patient(), &good).await;
+    let mut served = TlsServer::start(patient(), &good).await;
     let cases: &[(&str, (String, String))] = &[
         ("does not match certificate", (good.0.clone(), other.1.clone())),
         ("holds no certificate", (String::new(), good.1.clone())),

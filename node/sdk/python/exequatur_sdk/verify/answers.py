@@ -34,7 +34,7 @@ _REFUSALS = {
 REASONS = frozenset(_REFUSALS)
 
 
-class Refused(Exception):
+class Refusal(Exception):
     """A request that must not be served. `status` and `headers` are the HTTP answer.
 
     `since` is set for `unknown`: no revocation before this time is missing (seconds since 1970).

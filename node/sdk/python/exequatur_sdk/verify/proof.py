@@ -9,7 +9,7 @@ from typing import NamedTuple
 from urllib.parse import unquote_to_bytes
 
 from .._jose import encode
-from .answers import Refused
+from .answers import Refusal
 from .signed import Jws, public_key, seconds
 
 PROOF_BYTES_MAX = 16 * 1024
@@ -44,12 +44,12 @@ class UsedProofs:
         self._lock = threading.Lock()
 
     def use(self, proof: Proof, now: int) -> None:
-        """Raises Refused if the proof was used before, or may have been."""
+        """Raises Refusal if the proof was used before, or may have been."""
         with self._lock:
             if (proof.key, proof.jti) in self._issued:
-                raise Refused("proof_replayed")
+                raise Refusal("proof_replayed")
             if proof.issued <= max(self._floor, self._floors.get(proof.key, 0)):
-                raise Refused("proof_invalid", detail="`iat`")
+                raise Refusal("proof_invalid", detail="`iat`")
             self._issued[proof.key, proof.jti] = proof.issued
             while self._issued:
                 (key, _), issued = next(iter(self._issued.items()))
@@ -67,12 +67,12 @@ class UsedProofs:
 
 
 def check_proof(text: str, method: str, url: str, token_digest: bytes, thumbprint: str, now: int) -> Proof:
-    """Checks a proof as RFC 9449 section 4.3 requires. Raises Refused."""
+    """Checks a proof as RFC 9449 section 4.3 requires. Raises Refusal."""
     try:
         proof = Jws(text, PROOF_BYTES_MAX)
         key = public_key(proof.header["jwk"])
     except (AttributeError, KeyError, ValueError):
-        raise Refused("proof_invalid", detail="it is not a JWS with a public key") from None
+        raise Refusal("proof_invalid", detail="it is not a JWS with a public key") from None
     claims = proof.claims
     jti, address = claims.get("jti"), _normal(claims.get("htu"))
     try:
@@ -91,7 +91,7 @@ def check_proof(text: str, method: str, url: str, token_digest: bytes, thumbprin
     }
     for name, is_right in holds.items():
         if not is_right:
-            raise Refused("proof_invalid", detail=f"`{name}`")
+            raise Refusal("proof_invalid", detail=f"`{name}`")
     return Proof(thumbprint, jti, seconds(claims["iat"]))
 
 

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from urllib.parse import quote, urlsplit
 
 from .._jose import hash_sha256
-from .answers import Access, Refused
+from .answers import Access, Refusal
 from .documents import LIST_SIZE, HomeStatus, Issuer, PublishedKey
 from .proof import CLOCKS_APART_SECONDS, PROOFS_KEPT, Proof, UsedProofs, check_proof
 from .signed import Jws, is_index, modern, seconds, string
@@ -92,14 +92,14 @@ class Service:
     def verify(
         self, request: Any, scopes: tuple[str, ...], now: int, tried: Collection[Due] = ()
     ) -> tuple[Access, tuple[Due, ...]]:
-        """Returns who sends a request, and the documents that should be renewed. Raises Refused.
+        """Returns who sends a request, and the documents that should be renewed. Raises Refusal.
 
-        `Refused.due` is a document that could change the answer. After an attempt to fetch it, it is among `tried`.
+        `Refusal.due` is a document that could change the answer. After an attempt to fetch it, it is among `tried`.
         """
         scheme, _, text = _header(request.headers, "Authorization").partition(" ")
         scheme, text = _SCHEMES.get(scheme.lower()), text.strip()
         if scheme is None or not text:
-            raise Refused("missing")
+            raise Refusal("missing")
         try:
             digest = hashlib.sha256(text.encode(errors="replace")).digest()
             token = self._tokens.get(digest)
@@ -109,24 +109,24 @@ class Service:
                 self._keep(digest, token)
             access = token.access
             if access.expires <= now:
-                raise Refused("expired")
+                raise Refusal("expired")
             if token.begins > now + CLOCKS_APART_SECONDS:
-                raise Refused("not_yet_valid")
+                raise Refusal("not_yet_valid")
             proof = None
             if token.bound_to is not None or scheme == "DPoP":
                 proof = self._check_binding(token.bound_to, request, scheme, digest, now)
             if not access.scopes.issuperset(scopes):
-                raise Refused("scope", scopes=scopes)
+                raise Refusal("scope", scopes=scopes)
             (answer, since), due = self._status(token.issuer, token.begins, token.list, token.index, now)
             if answer != "valid":
                 listed = Due(token.issuer, token.list)
                 needed = listed if listed in due else None
                 if answer == "revoked" or not self._accept_unknown or (needed and needed not in tried):
-                    raise Refused(answer, since=since, due=needed)
+                    raise Refusal(answer, since=since, due=needed)
                 access = access._replace(since=since or 0)
             if proof is not None:
                 self._proofs.use(proof, now)
-        except Refused as refused:
+        except Refusal as refused:
             refused.scheme = scheme
             raise
         return access, due
@@ -140,29 +140,29 @@ class Service:
     def _read(self, text: str, now: int) -> Token:
         """Checks what depends neither on the request nor on the times of the token."""
         if text.startswith("exq_"):
-            raise Refused("opaque")
+            raise Refusal("opaque")
         try:
             signed = Jws(text, TOKEN_BYTES_MAX)
         except ValueError:
-            raise Refused("malformed") from None
+            raise Refusal("malformed") from None
         if signed.typ != self._typ:
-            raise Refused("wrong_type")
+            raise Refusal("wrong_type")
         claims = signed.claims
         issuer = self.issuers.get(str(claims.get("iss")))
         if issuer is None or claims.get("exq_home") != issuer.home:
-            raise Refused("issuer")
+            raise Refusal("issuer")
         key = issuer.keys.get(signed.parameter("kid"))
         if key is None:
-            raise Refused("key_unknown" if issuer.has_current_keys(now) else "unavailable", due=Due(issuer))
+            raise Refusal("key_unknown" if issuer.has_current_keys(now) else "unavailable", due=Due(issuer))
         if modern(signed.parameter("alg")) != key.algorithm or not signed.is_signed_with(key.key):
-            raise Refused("signature")
+            raise Refusal("signature")
         audience = claims.get("aud")
         if audience != self._audience and not (isinstance(audience, list) and self._audience in audience):
-            raise Refused("audience")
+            raise Refusal("audience")
         try:
             return _token(signed, issuer, key)
         except (AttributeError, KeyError, TypeError, ValueError):
-            raise Refused("malformed") from None
+            raise Refusal("malformed") from None
 
     def _check_binding(self, bound_to: Any, request: Any, scheme: str, digest: bytes, now: int) -> Proof | None:
         """Checks that the sender has the token's key (RFC 9449 section 7, RFC 8705 section 3)."""
@@ -170,7 +170,7 @@ class Service:
             case {"jkt": str(thumbprint), **others} if not others:
                 proof = _header(request.headers, "DPoP")
                 if scheme != "DPoP" or not proof:
-                    raise Refused("proof_missing")
+                    raise Refusal("proof_missing")
                 path = _path(request)
                 url = self._base_url + path if path.startswith("/") else ""
                 return check_proof(proof, request.method, url, digest, thumbprint, now)
@@ -178,19 +178,19 @@ class Service:
                 certificate = getattr(request, "certificate", None)
                 shown = certificate and hash_sha256(certificate)
                 if not shown or shown != thumbprint:
-                    raise Refused("certificate")
+                    raise Refusal("certificate")
                 return None
-        raise Refused("binding")
+        raise Refusal("binding")
 
     def status(self, claims: Mapping[str, Any], now: int) -> tuple[Status, tuple[Due, ...]]:
-        """Returns the status of a token that another library has verified. Raises Refused."""
+        """Returns the status of a token that another library has verified. Raises Refusal."""
         issuer = self.issuers.get(str(claims.get("iss")))
         if issuer is None:
-            raise Refused("issuer")
+            raise Refusal("issuer")
         try:
             begins, reference = seconds(claims.get("iat", now)), _reference(claims, issuer)
         except (KeyError, OverflowError, TypeError, ValueError):
-            raise Refused("malformed") from None
+            raise Refusal("malformed") from None
         return self._status(issuer, begins, *reference, now)
 
     def _status(self, issuer: Issuer, begins: int, uri: str, index: int, now: int) -> tuple[Status, tuple[Due, ...]]:
@@ -200,16 +200,16 @@ class Service:
         due: tuple[Due, ...] = ()
         if issuer.has_old_keys(now):
             if not issuer.has_current_keys(now):
-                raise Refused("unavailable", due=Due(issuer))
+                raise Refusal("unavailable", due=Due(issuer))
             due = (Due(issuer),)
         if issuer.home is not None:
             due += self._check_stand_in(begins, now)
         known = issuer.lists.get(uri)
         if known is None or known.expires <= now:
-            raise Refused("unavailable", due=Due(issuer, uri))
+            raise Refusal("unavailable", due=Due(issuer, uri))
         status = known.status(index)
         if status is None:
-            raise Refused("malformed")
+            raise Refusal("malformed")
         dated = known if known.as_of is not None else issuer.dated.get(uri, known)
         if status != 0 or (dated is not known and dated.status(index) != 0):
             return _REVOKED
@@ -228,7 +228,7 @@ class Service:
         is_old = self.home.is_old(now)
         if self.home.admits(begins, now):
             return (self.in_service,) if is_old else ()
-        raise Refused("unavailable", due=self.in_service) if is_old else Refused("home_serves")
+        raise Refusal("unavailable", due=self.in_service) if is_old else Refusal("home_serves")
 
 
 def _path(request: Any) -> str:

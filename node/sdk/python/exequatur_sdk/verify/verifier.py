@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any
 
 from .._http import require_secure
-from .answers import Access, Refused
+from .answers import Access, Refusal
 from .documents import LIST_BYTES_MAX, Issuer, KeyUnknown
 from .http import Http
 from .service import Due, Service, Status
@@ -88,7 +88,7 @@ class Verifier:
         self._follower: threading.Thread | None = None
 
     def verify(self, request: Any, *scopes: str) -> Access:
-        """Returns who sends a request. Raises Refused if the token is not valid or lacks one of the scopes.
+        """Returns who sends a request. Raises Refusal if the token is not valid or lacks one of the scopes.
 
         The request is an object with `method`, `url` and `headers`, as in FastAPI and Flask, or a `Request`.
         """
@@ -121,7 +121,7 @@ class Verifier:
         while True:
             try:
                 return decide(int(time.time()), tried)
-            except Refused as refused:
+            except Refusal as refused:
                 if refused.due is None or refused.due in tried:
                     raise
                 tried.append(refused.due)

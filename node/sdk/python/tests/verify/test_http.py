@@ -6,7 +6,7 @@ import time
 import unittest
 from unittest import mock
 
-from exequatur_sdk.verify import Refused, Request, Verifier
+from exequatur_sdk.verify import Refusal, Request, Verifier
 from exequatur_sdk.verify.http import Http, parse_events
 
 from tests.verify.server import FEED, Server
@@ -33,7 +33,7 @@ class Connections(unittest.TestCase):
             try:
                 verifying.verify(Request("GET", "/", {"Authorization": f"Bearer {token}"}))
                 return "valid"
-            except Refused as refused:
+            except Refusal as refused:
                 return refused.reason
 
         def revoked(number, token):
@@ -71,7 +71,7 @@ class Connections(unittest.TestCase):
             verifying = Verifier(issuer, other.region.audience, stand_ins=[stand_in])
             try:
                 return verifying.verify(Request("GET", "/", {"Authorization": f"Bearer {token}"})).home
-            except Refused as refused:
+            except Refusal as refused:
                 return refused.reason
 
         for status, expected in {204: "home_serves", 429: "unavailable", 404: "unavailable", 503: "eu"}.items():

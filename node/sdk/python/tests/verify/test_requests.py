@@ -6,7 +6,7 @@ import unittest
 
 import starlette.requests
 import werkzeug.test
-from exequatur_sdk.verify import Refused, Request
+from exequatur_sdk.verify import Refusal, Request
 from exequatur_sdk.verify.service import Service
 
 from tests.verify.test_vectors import VECTORS, take
@@ -56,7 +56,7 @@ class Requests(unittest.TestCase):
         # Servers decode `%3F` in the path.
         requests += [make("a", "/orders/7?/admin") for make in (asgi, wsgi)]
         for number, request in enumerate(requests):
-            with self.subTest(number), self.assertRaisesRegex(Refused, "`htu`"):
+            with self.subTest(number), self.assertRaisesRegex(Refusal, "`htu`"):
                 verify(request)
 
     def test_no_member_of_a_token_or_a_proof_causes_another_error(self):
@@ -67,5 +67,5 @@ class Requests(unittest.TestCase):
                 for odd in altered(json.loads(base64.urlsafe_b64decode(parts[place] + "=="))):
                     part = base64.urlsafe_b64encode(odd.encode()).decode().rstrip("=")
                     changed = scheme + space + ".".join([*parts[:place], part, *parts[place + 1 :]])
-                    with self.subTest(odd[:200]), self.assertRaises(Refused):
+                    with self.subTest(odd[:200]), self.assertRaises(Refusal):
                         verify(Request("GET", "/orders/7", HEADERS | {name: changed}))

@@ -9,7 +9,7 @@ import sys
 import tempfile
 import unittest
 
-from exequatur_sdk.verify.answers import REASONS, Refused
+from exequatur_sdk.verify.answers import REASONS, Refusal
 from exequatur_sdk.verify.service import Request, Service
 
 FILE = pathlib.Path(__file__).parents[3] / "vectors/verify.json"
@@ -31,7 +31,7 @@ def answer(service, step, now):
         certificate = base64.b64decode(given["certificate"]) if "certificate" in given else None
         request = Request(given["method"], given["path"], headers, certificate)
         access, due = service.verify(request, tuple(step.get("scopes", ())), now)
-    except Refused as refused:
+    except Refusal as refused:
         made = {"answer": refused.reason, "since": refused.since, "due": named(refused.due)}
         return made if "claims" in step else made | {"status": refused.status, "headers": refused.headers}
     return {

@@ -6,7 +6,7 @@ import threading
 import unittest
 from unittest import mock
 
-from exequatur_sdk.verify import Refused, Request, Verifier, verifier
+from exequatur_sdk.verify import Refusal, Request, Verifier, verifier
 from exequatur_sdk.verify.testing import TestRegion
 
 DOCUMENTS = ["/.well-known/openid-configuration", "/jwks"]
@@ -36,7 +36,7 @@ class Verifying(unittest.TestCase):
         self.enterContext(mock.patch.object(verifier, "WAIT_SECONDS", 60))
 
     def assert_refused(self, reason, verifying, token, *scopes):
-        with self.assertRaises(Refused) as refused:
+        with self.assertRaises(Refusal) as refused:
             verifying.verify(bearer(token), *scopes)
         self.assertEqual(refused.exception.reason, reason)
 
@@ -127,7 +127,7 @@ class Verifying(unittest.TestCase):
             stolen._jwk = following._jwk
             for _ in range(gap, 300, gap):
                 clock.return_value += gap
-                with contextlib.suppress(Refused):
+                with contextlib.suppress(Refusal):
                     verifying.verify(bearer(stolen.token()))
                 for renewal in list(verifying._renewals.values()):
                     renewal.done.wait()

@@ -32,11 +32,11 @@ const STAND_IN: &str = "/for/eu";
 pub(crate) struct Region {
     pub(crate) issuer: String,
     pub(crate) feed: UnboundedSender<String>,
-    state: Arc<Published>,
+    state: Arc<RegionDouble>,
     _server: JoinSet<()>,
 }
 
-struct Published {
+struct RegionDouble {
     issuer: String,
     region: TestRegion,
     keys_asked: AtomicU32,
@@ -49,7 +49,7 @@ impl Region {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let issuer = format!("http://{}", listener.local_addr().unwrap());
         let (feed, events) = unbounded_channel();
-        let state = Arc::new(Published {
+        let state = Arc::new(RegionDouble {
             issuer: issuer.clone(),
             region: TestRegion::new(&Config::new(&issuer, AUDIENCE), 7).unwrap(),
             keys_asked: AtomicU32::new(0),
@@ -96,7 +96,7 @@ pub(crate) fn revoked(token: &str) -> String {
     format!("event: revoked\nid: a-2\ndata: {data}\n\n")
 }
 
-async fn document(State(state): State<Arc<Published>>, uri: Uri) -> Result<String, StatusCode> {
+async fn document(State(state): State<Arc<RegionDouble>>, uri: Uri) -> Result<String, StatusCode> {
     if uri.path() == "/jwks" {
         state.keys_asked.fetch_add(1, Ordering::SeqCst);
     }
@@ -110,12 +110,12 @@ async fn document(State(state): State<Arc<Published>>, uri: Uri) -> Result<Strin
     ))
 }
 
-async fn in_service(State(state): State<Arc<Published>>) -> StatusCode {
+async fn in_service(State(state): State<Arc<RegionDouble>>) -> StatusCode {
     StatusCode::from_u16(state.in_service.load(Ordering::SeqCst)).unwrap()
 }
 
 /// Sends what the test sends, to the first client. Others get an empty feed.
-async fn revocations(State(state): State<Arc<Published>>) -> Body {
+async fn revocations(State(state): State<Arc<RegionDouble>>) -> Body {
     let Some(events) = state.events.lock().unwrap().take() else { return Body::empty() };
     let next = |mut events: UnboundedReceiver<String>| async move {
         let text = events.recv().await?;

@@ -33,8 +33,8 @@ export type Reason = keyof typeof REFUSALS;
 export const REASONS = Object.keys(REFUSALS) as Reason[];
 
 /** A request that must not be served. `status` and `headers` are the HTTP answer. */
-export class Refused extends Error {
-  override readonly name = 'Refused';
+export class Refusal extends Error {
+  override readonly name = 'Refusal';
   readonly reason: Reason;
   readonly status: number;
   /** For `unknown`: the time since which revocations are not known, in seconds since 1970. */

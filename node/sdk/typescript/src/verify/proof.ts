@@ -1,7 +1,7 @@
 // Proofs of possession (DPoP, RFC 9449).
 
 import { calculateJwkThumbprint } from 'jose';
-import { Refused } from './answers.js';
+import { Refusal } from './answers.js';
 import { Jws, publicMembers } from './signed.js';
 
 const PROOF_BYTES_MAX = 16 * 1024;
@@ -33,12 +33,12 @@ export class UsedProofs {
     this.#kept = kept;
   }
 
-  /** Throws Refused if the proof was used before, or may have been. */
+  /** Throws Refusal if the proof was used before, or may have been. */
   use(proof: Proof, now: number): void {
     const name = `${proof.key} ${proof.jti}`;
-    if (this.#proofs.has(name)) throw new Refused('proof_replayed');
+    if (this.#proofs.has(name)) throw new Refusal('proof_replayed');
     if (proof.issued <= Math.max(this.#floor, this.#floors.get(proof.key) ?? 0)) {
-      throw new Refused('proof_invalid', { detail: '`iat`' });
+      throw new Refusal('proof_invalid', { detail: '`iat`' });
     }
     this.#proofs.set(name, proof);
     for (const [oldest, { key, issued }] of this.#proofs) {
@@ -72,7 +72,7 @@ export interface Expected {
   now: number;
 }
 
-/** Checks a proof as RFC 9449 section 4.3 requires. Throws Refused. */
+/** Checks a proof as RFC 9449 section 4.3 requires. Throws Refusal. */
 export async function checkProof(text: string, expected: Expected): Promise<Proof> {
   const { proof, key, thumbprint } = await read(text);
   const { htm, htu, ath, iat, jti } = proof.claims;
@@ -88,7 +88,7 @@ export async function checkProof(text: string, expected: Expected): Promise<Proo
     ['jti', typeof jti === 'string' && jti !== '' && Buffer.byteLength(jti) <= JTI_BYTES_MAX],
   ];
   const wrong = holds.find(([, isRight]) => !isRight);
-  if (wrong) throw new Refused('proof_invalid', { detail: `\`${wrong[0]}\`` });
+  if (wrong) throw new Refusal('proof_invalid', { detail: `\`${wrong[0]}\`` });
   return { key: thumbprint, jti, issued: Math.floor(iat) };
 }
 
@@ -98,7 +98,7 @@ async function read(text: string) {
     const key = publicMembers(proof.header.jwk);
     return { proof, key, thumbprint: await calculateJwkThumbprint(key) };
   } catch {
-    throw new Refused('proof_invalid', { detail: 'it is not a JWS with a public key' });
+    throw new Refusal('proof_invalid', { detail: 'it is not a JWS with a public key' });
   }
 }
 

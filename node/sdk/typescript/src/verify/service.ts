@@ -2,7 +2,7 @@
 
 import { hash } from 'node:crypto';
 import { type Claims, isObject } from '../claims.js';
-import { Access, Refused } from './answers.js';
+import { Access, Refusal } from './answers.js';
 import { HomeStatus, Issuer, LIST_SIZE, type PublishedKey } from './documents.js';
 import { CLOCKS_APART_SECONDS, PROOFS_KEPT, type Proof, UsedProofs, checkProof } from './proof.js';
 import { Jws, isIndex, seconds, string } from './signed.js';
@@ -102,20 +102,20 @@ export class Service {
   }
 
   /**
-   * Returns who sends a request, and the documents that should be renewed. Throws Refused.
+   * Returns who sends a request, and the documents that should be renewed. Throws Refusal.
    *
-   * `Refused.due` is a document that could change the answer. After an attempt to fetch it, it is among `tried`.
+   * `Refusal.due` is a document that could change the answer. After an attempt to fetch it, it is among `tried`.
    */
   async verify(request: Request, scopes: readonly string[], now: number, tried: Due[] = []): Promise<[Access, Due[]]> {
     const authorization = header(request, 'authorization');
     const space = authorization.indexOf(' ');
     const scheme = SCHEMES.get(authorization.slice(0, Math.max(space, 0)).toLowerCase());
     const text = authorization.slice(space + 1).trim();
-    if (!scheme || !text) throw new Refused('missing');
+    if (!scheme || !text) throw new Refusal('missing');
     try {
       return await this.#verify(request, scheme, text, scopes, now, tried);
     } catch (error) {
-      if (error instanceof Refused) error.scheme = scheme;
+      if (error instanceof Refusal) error.scheme = scheme;
       throw error;
     }
   }
@@ -137,18 +137,18 @@ export class Service {
       if (this.#tokens.size > (this.#options.tokensKept ?? 4096)) deleteFirst(this.#tokens);
     }
     let { access } = token;
-    if (access.expires <= now) throw new Refused('expired');
-    if (token.begins > now + CLOCKS_APART_SECONDS) throw new Refused('not_yet_valid');
+    if (access.expires <= now) throw new Refusal('expired');
+    if (token.begins > now + CLOCKS_APART_SECONDS) throw new Refusal('not_yet_valid');
     const proof =
       token.isBound || scheme === 'DPoP'
         ? await this.#checkBinding(token.boundTo, request, scheme, digest, now)
         : undefined;
-    if (!scopes.every((scope) => access.scopes.has(scope))) throw new Refused('scope', { scopes });
+    if (!scopes.every((scope) => access.scopes.has(scope))) throw new Refusal('scope', { scopes });
     const [{ answer, since }, due] = this.#status(token.issuer, token.begins, token.list, token.index, now);
     if (answer !== 'valid') {
       const needed = due.find(({ url }) => url === token.list);
       const isAccepted = answer === 'unknown' && this.#options.acceptUnknown && (!needed || isAmong(needed, tried));
-      if (!isAccepted) throw new Refused(answer, { since, due: needed });
+      if (!isAccepted) throw new Refusal(answer, { since, due: needed });
       access = access.withSince(since ?? 0);
     }
     if (proof) this.#proofs.use(proof, now);
@@ -157,16 +157,16 @@ export class Service {
 
   /** Checks what depends neither on the request nor on the times of the token. */
   async #read(text: string, now: number): Promise<Token> {
-    if (text.startsWith('exq_')) throw new Refused('opaque');
+    if (text.startsWith('exq_')) throw new Refusal('opaque');
     const signed = orMalformed(() => new Jws(text, TOKEN_BYTES_MAX));
-    if (signed.typ !== this.#typ) throw new Refused('wrong_type');
+    if (signed.typ !== this.#typ) throw new Refusal('wrong_type');
     const { iss, aud, exq_home } = signed.claims;
     const issuer = this.issuers.get(iss);
-    if (!issuer || exq_home !== issuer.home) throw new Refused('issuer');
+    if (!issuer || exq_home !== issuer.home) throw new Refusal('issuer');
     const key = issuer.keys.get(signed.parameter('kid'));
-    if (!key) throw new Refused(issuer.hasCurrentKeys(now) ? 'key_unknown' : 'unavailable', { due: { issuer } });
-    if (signed.algorithm !== key.algorithm || !(await signed.isSignedWith(key.key))) throw new Refused('signature');
-    if (aud !== this.#audience && !(Array.isArray(aud) && aud.includes(this.#audience))) throw new Refused('audience');
+    if (!key) throw new Refusal(issuer.hasCurrentKeys(now) ? 'key_unknown' : 'unavailable', { due: { issuer } });
+    if (signed.algorithm !== key.algorithm || !(await signed.isSignedWith(key.key))) throw new Refusal('signature');
+    if (aud !== this.#audience && !(Array.isArray(aud) && aud.includes(this.#audience))) throw new Refusal('audience');
     return orMalformed(() => readToken(signed, issuer, key));
   }
 
@@ -182,24 +182,24 @@ export class Service {
     if (others.length === 0 && typeof thumbprint === 'string') {
       if (name === 'jkt') {
         const proof = header(request, 'dpop');
-        if (scheme !== 'DPoP' || !proof) throw new Refused('proof_missing');
+        if (scheme !== 'DPoP' || !proof) throw new Refusal('proof_missing');
         const path = pathOf(request);
         const url = path === undefined ? '' : this.#baseUrl + path;
         return checkProof(proof, { method: request.method ?? '', url, digest, thumbprint, now });
       }
       if (name === 'x5t#S256' && scheme === 'Bearer') {
         const certificate = request.certificate ?? certificateOf(request.socket);
-        if (!certificate || hash('sha256', certificate, 'base64url') !== thumbprint) throw new Refused('certificate');
+        if (!certificate || hash('sha256', certificate, 'base64url') !== thumbprint) throw new Refusal('certificate');
         return undefined;
       }
     }
-    throw new Refused('binding');
+    throw new Refusal('binding');
   }
 
-  /** Returns the status of a token that another library has verified. Throws Refused. */
+  /** Returns the status of a token that another library has verified. Throws Refusal. */
   status(claims: Claims, now: number): [Status, Due[]] {
     const issuer = this.issuers.get(claims.iss);
-    if (!issuer) throw new Refused('issuer');
+    if (!issuer) throw new Refusal('issuer');
     const [list, index] = orMalformed(() => readReference(claims, issuer));
     const begins = orMalformed(() => seconds(claims.iat ?? now));
     return this.#status(issuer, begins, list, index, now);
@@ -208,13 +208,13 @@ export class Service {
   /** Checks what depends on the age of documents. */
   #status(issuer: Issuer, begins: number, uri: string, index: number, now: number): [Status, Due[]] {
     if (issuer.hasReported(uri, index)) return [{ answer: 'revoked' }, []];
-    if (!issuer.hasCurrentKeys(now)) throw new Refused('unavailable', { due: { issuer } });
+    if (!issuer.hasCurrentKeys(now)) throw new Refusal('unavailable', { due: { issuer } });
     const due: Due[] = issuer.hasOldKeys(now) ? [{ issuer }] : [];
     if (issuer.home !== undefined) due.push(...this.#checkStandIn(begins, now));
     const known = issuer.lists.get(uri);
-    if (!known || known.expires <= now) throw new Refused('unavailable', { due: { issuer, url: uri } });
+    if (!known || known.expires <= now) throw new Refusal('unavailable', { due: { issuer, url: uri } });
     const status = known.status(index);
-    if (status === undefined) throw new Refused('malformed');
+    if (status === undefined) throw new Refusal('malformed');
     const dated = known.asOf === undefined ? (issuer.dated.get(uri) ?? known) : known;
     if (status !== 0 || dated.status(index) !== 0) return [{ answer: 'revoked' }, []];
     const since = Math.max(dated.asOf ?? 0, issuer.asOf ?? 0) || undefined;
@@ -231,7 +231,7 @@ export class Service {
   #checkStandIn(begins: number, now: number): Due[] {
     const isOld = this.home.isOld(now);
     if (this.home.admits(begins, now)) return isOld ? [this.inService] : [];
-    throw isOld ? new Refused('unavailable', { due: this.inService }) : new Refused('home_serves');
+    throw isOld ? new Refusal('unavailable', { due: this.inService }) : new Refusal('home_serves');
   }
 }
 
@@ -276,7 +276,7 @@ function orMalformed<T>(read: () => T): T {
   try {
     return read();
   } catch {
-    throw new Refused('malformed');
+    throw new Refusal('malformed');
   }
 }
 

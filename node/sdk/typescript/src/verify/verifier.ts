@@ -2,7 +2,7 @@
 
 import type { Claims } from '../claims.js';
 import { type Fetch, requireSecure } from '../http.js';
-import { type Access, Refused } from './answers.js';
+import { type Access, Refusal } from './answers.js';
 import { type Issuer, KeyUnknown, LIST_BYTES_MAX } from './documents.js';
 import { type Credentials, events, get, isInService } from './http.js';
 import { type Due, type Options, type Request, Service, type Status, isAmong } from './service.js';
@@ -56,7 +56,7 @@ export class Verifier {
     this.#fail = options.onFailure ?? ((failure) => process.emitWarning(failure));
   }
 
-  /** Returns who sends a request. Throws Refused if the token is not valid or lacks one of the scopes. */
+  /** Returns who sends a request. Throws Refusal if the token is not valid or lacks one of the scopes. */
   async verify(request: Request, ...scopes: string[]): Promise<Access> {
     const [access, due] = await this.#decide((now, tried) => this.#service.verify(request, scopes, now, tried));
     for (const document of due) this.#renew(document);
@@ -98,7 +98,7 @@ export class Verifier {
       try {
         return await decide(now(), tried);
       } catch (error) {
-        const due = error instanceof Refused ? error.due : undefined;
+        const due = error instanceof Refusal ? error.due : undefined;
         if (!due || isAmong(due, tried)) throw error;
         tried.push(due);
       }

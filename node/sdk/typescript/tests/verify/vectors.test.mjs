@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { readFile } from 'node:fs/promises';
 import { test } from 'node:test';
-import { REASONS, Refused } from '../../dist/verify/answers.js';
+import { REASONS, Refusal } from '../../dist/verify/answers.js';
 import { Service } from '../../dist/verify/service.js';
 
 const vectors = JSON.parse(await readFile(new URL('../../../vectors/verify.json', import.meta.url), 'utf8'));
@@ -48,7 +48,7 @@ async function answer(service, step, now) {
       due: named(due),
     };
   } catch (error) {
-    if (!(error instanceof Refused)) throw error;
+    if (!(error instanceof Refusal)) throw error;
     const { reason, since, due, status, headers } = error;
     return { answer: reason, since, due: named(due), ...(step.claims ? {} : { status, headers }) };
   }

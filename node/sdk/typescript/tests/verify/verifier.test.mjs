@@ -4,12 +4,12 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { test } from 'node:test';
-import { Refused, Verifier } from '../../dist/verify/index.js';
+import { Refusal, Verifier } from '../../dist/verify/index.js';
 import { Service } from '../../dist/verify/service.js';
 import { TestRegion } from '../../dist/verify/testing.js';
 
 const bearer = (token) => ({ method: 'GET', url: '/orders', headers: { authorization: `Bearer ${token}` } });
-const refusedAs = (reason) => (error) => error instanceof Refused && error.reason === reason;
+const refusedAs = (reason) => (error) => error instanceof Refusal && error.reason === reason;
 const refuses = (verifier, token, reason) => assert.rejects(verifier.verify(bearer(token)), refusedAs(reason));
 
 /** A region that counts requests, and can be away. */

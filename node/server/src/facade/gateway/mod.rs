@@ -30,7 +30,7 @@ use super::{
     message::{
         answer::{AS_OF, Answer},
         form::Form,
-        refused::Refused,
+        refused::RequestRefusal,
     },
     state::swapped_tokens::SwappedToken,
     token::{exchange_for_gateway, proofs},
@@ -83,7 +83,7 @@ struct SentToken<'r> {
 }
 
 /// A token with what the region knows of it.
-struct Judged {
+struct TokenVerdict {
     token: Introspection,
     /// The time up to which all revocations are known.
     as_of: UnixTime,
@@ -96,7 +96,7 @@ pub(super) async fn answer(
     client: &AuthenticatedClient<'_>,
     parts: &Parts,
     form: &Form,
-) -> Result<Answer, Refused> {
+) -> Result<Answer, RequestRefusal> {
     let is_form = parts.method == Method::POST;
     let other = call.facade.rules.other();
     let conditions = conditions(call, other.as_deref(), client, form, is_form)?;
@@ -113,7 +113,7 @@ pub(super) async fn answer(
     };
     check(call, &conditions, &judged.token, &sent, &parts.headers)?;
     call.save_replay(client).await?;
-    let Judged { as_of, mut headers, .. } = judged;
+    let TokenVerdict { as_of, mut headers, .. } = judged;
     headers.insert(AS_OF, HeaderValue::from(as_of.seconds()));
     Ok(Answer::Allowed(headers))
 }
@@ -124,7 +124,7 @@ fn conditions<'p>(
     client: &AuthenticatedClient<'_>,
     form: &Form,
     is_form: bool,
-) -> Result<GatewayConditions<'p>, Refused> {
+) -> Result<GatewayConditions<'p>, RequestRefusal> {
     let is_known = if is_form { form.has_only(&OF_FORM) } else { form.has_only(&OF_URL) };
     if !is_known {
         return Err(refusal::PARAMETER_NOT_ACCEPTED.into());
@@ -169,10 +169,10 @@ fn judge(
     client: &AuthenticatedClient<'_>,
     sent: &SentToken<'_>,
     found: &TokenLookup,
-) -> Result<Judged, Refused> {
+) -> Result<TokenVerdict, RequestRefusal> {
     let (token, as_of) = found.judge(call, client, sent.text)?;
     let headers = headers(&token, sent.authorization.clone())?;
-    Ok(Judged { token, as_of, headers })
+    Ok(TokenVerdict { token, as_of, headers })
 }
 
 /// Returns the regional token for a global one. A regional token passes unchanged.
@@ -181,7 +181,7 @@ async fn exchange_if_global(
     client: &AuthenticatedClient<'_>,
     conditions: &GatewayConditions<'_>,
     sent: &SentToken<'_>,
-) -> Result<Judged, Refused> {
+) -> Result<TokenVerdict, RequestRefusal> {
     let key = conditions.cache_key(client, &decision_digest(call, sent.text));
     if let Some(judged) = cached_verdict(call, client, &key)? {
         return Ok(judged);
@@ -228,11 +228,11 @@ fn cached_verdict(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
     key: &[u8; 32],
-) -> Result<Option<Judged>, Refused> {
+) -> Result<Option<TokenVerdict>, RequestRefusal> {
     let Some(known) = call.facade.swapped.find(key, call.now) else { return Ok(None) };
     let found = TokenLookup::from_cached(call.facade, &known.token);
     let (token, as_of) = found.judge(call, client, "")?;
-    Ok(token.is_active().then(|| Judged { token, as_of, headers: known.headers.clone() }))
+    Ok(token.is_active().then(|| TokenVerdict { token, as_of, headers: known.headers.clone() }))
 }
 
 async fn exchange(
@@ -241,7 +241,7 @@ async fn exchange(
     conditions: &GatewayConditions<'_>,
     key: [u8; 32],
     global_token: &str,
-) -> Result<Judged, Refused> {
+) -> Result<TokenVerdict, RequestRefusal> {
     let scope = conditions.scope();
     let form = Form::from_iter([
         ("grant_type", GRANT_TOKEN_EXCHANGE),
@@ -269,7 +269,7 @@ async fn exchange(
         };
         call.facade.swapped.keep(key, swapped);
     }
-    Ok(Judged { token, as_of, headers })
+    Ok(TokenVerdict { token, as_of, headers })
 }
 
 fn check(
@@ -278,7 +278,7 @@ fn check(
     token: &Introspection,
     sent: &SentToken<'_>,
     headers: &HeaderMap,
-) -> Result<(), Refused> {
+) -> Result<(), RequestRefusal> {
     let by_clock = |refusal: Refusal| {
         if depends_on_clock(&refusal) { call.judged_by_clock(refusal) } else { refusal }
     };

@@ -8,10 +8,10 @@ use exequatur_core::{
     time::Ttl,
 };
 use exequatur_exchange::revocation::Revocation;
-use exequatur_issuance::audit::Counted;
+use exequatur_issuance::audit::CounterKey;
 use exequatur_platform::{
     clock::Clock as _,
-    net::listener::{Remote, RemoteOrigin},
+    net::listener::{RemoteOrigin, RemotePeer},
     telemetry::{logs::testing::LogLines, metrics::Endpoint},
 };
 use exequatur_policy::client::ClientId;
@@ -111,7 +111,7 @@ async fn a_condition_decides_about_each_request_with_the_same_token() {
             let origin = RemoteOrigin::Network((address, 443).into());
             let query = format!("resource={ORDERS}&swap=true");
             let question = question(&query, &format!("Bearer {global_token}"));
-            ask(&lab, question.extension(Remote { origin, certificates: None })).await
+            ask(&lab, question.extension(RemotePeer { origin, certificates: None })).await
         };
         let first = send([10, 1, 2, 3]).await;
         let second = send([10, 1, 2, 3]).await;
@@ -177,7 +177,7 @@ async fn requests_of_strangers_are_counted_and_a_stale_view_is_not_their_fault()
     let refused = lab.records("refused").await;
     assert_eq!(refused.len(), 6, "five of each reason");
     let reason = "access_token_invalid";
-    let kind = Counted::Refusal(ClientId::new("gateway"), "verify", reason);
+    let kind = CounterKey::Refusal(ClientId::new("gateway"), "verify", reason);
     assert_eq!(lab.facade.shared.counted.take(&kind).map(|row| row.count), Some(95));
 }
 

@@ -10,7 +10,7 @@ use exequatur_core::{
 };
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
-    foreign::{ForeignToken, NotForeign},
+    foreign::{ForeignToken, ForeignTokenError},
     introspection::{
         Introspection, introspect, introspect_foreign, introspect_unknown, judge_view,
     },
@@ -29,7 +29,7 @@ use super::{
     message::{
         answer::{Answer, JSON},
         form::Form,
-        refused::Refused,
+        refused::RequestRefusal,
     },
     state::Facade,
 };
@@ -42,7 +42,7 @@ pub(super) async fn answer(
     client: &AuthenticatedClient<'_>,
     headers: &HeaderMap,
     form: &Form,
-) -> Result<Answer, Refused> {
+) -> Result<Answer, RequestRefusal> {
     // The parameter `token_type_hint` is ignored, because a wrong hint must not change the result
     // (RFC 7662 section 2.1).
     let text = form.required("token")?;
@@ -73,7 +73,7 @@ pub(super) struct TokenLookup {
 
 impl TokenLookup {
     /// Looks a text up.
-    pub(super) async fn find(facade: &Facade, text: &str) -> Result<Self, Refused> {
+    pub(super) async fn find(facade: &Facade, text: &str) -> Result<Self, RequestRefusal> {
         let (found, read) = if OpaqueToken::is_well_formed(OpaqueUse::Access, text) {
             (find_opaque(facade, text, LookupSender::Stranger).await?, None)
         } else {
@@ -107,7 +107,7 @@ impl TokenLookup {
         call: &Call<'_>,
         client: &AuthenticatedClient<'_>,
         text: &str,
-    ) -> Result<(Introspection, UnixTime), Refused> {
+    ) -> Result<(Introspection, UnixTime), RequestRefusal> {
         let shared = call.shared;
         // INVARIANT: read the age of the view before the view itself. In the reverse order, the
         // response could lack a revocation that its `as_of` time claims to include.
@@ -148,11 +148,11 @@ async fn sign_response(
     client: &AuthenticatedClient<'_>,
     answer: &Introspection,
     as_of: UnixTime,
-) -> Result<Vec<u8>, Refused> {
+) -> Result<Vec<u8>, RequestRefusal> {
     let (issuer, caller) = (&call.facade.issuer, client.client().id.as_str());
     match issuer.sign_introspection(call.policy(), caller, answer, call.now, as_of).await {
         Ok(signed) => Ok(signed.as_str().as_bytes().to_vec()),
-        Err(error) => Err(Refused::because(signing_refusal(&error), &error)),
+        Err(error) => Err(RequestRefusal::because(signing_refusal(&error), &error)),
     }
 }
 
@@ -163,7 +163,7 @@ fn find_foreign(
     text: &str,
     read: &UnverifiedJws,
     ledger: &Ledger,
-) -> Result<Result<Arc<ForeignToken>, &'static str>, Refused> {
+) -> Result<Result<Arc<ForeignToken>, &'static str>, RequestRefusal> {
     let facade = call.facade;
     let digest = sha256(text.as_bytes());
     let found = match facade.foreign.find(&digest) {
@@ -174,8 +174,8 @@ fn find_foreign(
                 facade.foreign.keep(&digest, &token);
                 token
             }
-            Err(NotForeign::NoToken(cause)) => return Ok(Err(cause)),
-            Err(NotForeign::KeyUnknown) => return Err(refusal::REGION_KEY_UNKNOWN.into()),
+            Err(ForeignTokenError::NoToken(cause)) => return Ok(Err(cause)),
+            Err(ForeignTokenError::KeyUnknown) => return Err(refusal::REGION_KEY_UNKNOWN.into()),
         },
     };
     refuse_unreadable(Some(found.token()))?;

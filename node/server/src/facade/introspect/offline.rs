@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::facade::{
     call::Call,
-    message::{answer::Answer, refused::Refused},
+    message::{answer::Answer, refused::RequestRefusal},
 };
 
 /// The header with the last event that a client has received (WHATWG HTML section 9.2.4).
@@ -27,7 +27,7 @@ const RETRY_AFTER_SECONDS: u32 = 10;
 pub(crate) async fn lists(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
-) -> Result<Answer, Refused> {
+) -> Result<Answer, RequestRefusal> {
     call.save_replay(client).await?;
     let issuer = call.policy().publisher();
     let ids = call.shared.lists.ids();
@@ -42,7 +42,7 @@ pub(crate) async fn feed(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
     headers: &HeaderMap,
-) -> Result<Answer, Refused> {
+) -> Result<Answer, RequestRefusal> {
     may_follow(call.policy(), client)?;
     // A region that stands in for another serves that region's feed only while it is asked to do
     // so.
@@ -53,7 +53,7 @@ pub(crate) async fn feed(
     let last = headers.get(LAST_EVENT_ID).and_then(|value| value.to_str().ok());
     let pieces = call.shared.feed.follow(&client.client().id, last);
     let pieces =
-        pieces.map_err(|_| Refused::until(refusal::TOO_MANY_FEEDS, RETRY_AFTER_SECONDS))?;
+        pieces.map_err(|_| RequestRefusal::until(refusal::TOO_MANY_FEEDS, RETRY_AFTER_SECONDS))?;
     let (view, clock) = (Arc::clone(&call.shared.revocations), Arc::clone(&call.shared.clock));
     let (region, number) = (call.policy().region_number, client.client().id.number());
     let is_allowed = move || view.current().check_not_blocked(region, number, clock.now()).is_ok();

@@ -11,12 +11,12 @@ use exequatur_core::{
 };
 use exequatur_exchange::{
     revocation::{self, RevocationMode},
-    verified::{Logout, LogoutFault, Presented, RefusedLogout, logged_out, takes_logouts},
+    verified::{Logout, LogoutFault, PresentedToken, RefusedLogout, logged_out, takes_logouts},
 };
 use exequatur_issuance::audit::{AuditItem, RecordError};
 use exequatur_ledger::Revoke;
 use exequatur_platform::clock::within;
-use exequatur_revocation::{Draft, Outbox, Sent, entries_abroad};
+use exequatur_revocation::{Draft, Outbox, SendOutcome, entries_abroad};
 use exequatur_verify::jose::UnverifiedJws;
 use futures_util::future::join;
 use tokio::time::Instant;
@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use super::{
     call::{Call, audit_refusal},
     issuer_keys::issuer_keys,
-    message::{answer::Answer, form::Form, refused::Refused},
+    message::{answer::Answer, form::Form, refused::RequestRefusal},
     state::forwarded_logouts::FORWARDED,
 };
 
@@ -34,16 +34,16 @@ const LOOK_MAX: Duration = Duration::from_secs(1);
 /// Responds with status 200 once the logout is durable and in force in this region. The node then
 /// sends it to the other regions until they have accepted it. Regions to which the token itself is
 /// forwarded have accepted it as well.
-pub(super) async fn answer(call: &Call<'_>, form: &Form) -> Result<Answer, Refused> {
+pub(super) async fn answer(call: &Call<'_>, form: &Form) -> Result<Answer, RequestRefusal> {
     let (facade, shared) = (call.facade, call.shared);
     let outbox = shared.outbox.as_ref().filter(|_| takes_logouts(call.policy()));
     let closed = || refusal::NOT_FOUND.because("no `[[upstream]]` has a `logout_audience`");
     let outbox = outbox.ok_or_else(closed)?;
     let token = form.required("logout_token")?;
     let is_first = form.optional(FORWARDED)?.is_none();
-    let presented = Presented::Read(UnverifiedJws::parse(token));
+    let presented = PresentedToken::Read(UnverifiedJws::parse(token));
     let keys = issuer_keys(call, &presented).await?;
-    let Presented::Read(read) = presented else { return Err(refusal::INTERNAL_FAULT.into()) };
+    let PresentedToken::Read(read) = presented else { return Err(refusal::INTERNAL_FAULT.into()) };
     let present = shared.revocations.present(shared.view_age.facts().age(), call.now);
     let logout = logged_out(call.policy(), read, keys.as_ref(), present)
         .map_err(|refused| report_and_refuse(call, refused))?;
@@ -94,16 +94,20 @@ async fn deliver(
     draft: &Draft,
     item: &AuditItem,
     fault: Option<RecordError>,
-) -> Result<(), Refused> {
+) -> Result<(), RequestRefusal> {
     let sent = if let Some(fault) = fault {
         let sent = outbox.send_unrecorded(draft, item, &call.shared.view_age).await;
-        sent.filter(|sent| *sent != Sent::Unsaved).ok_or_else(|| audit_refusal(&fault))?
+        sent.filter(|sent| *sent != SendOutcome::Unsaved).ok_or_else(|| audit_refusal(&fault))?
     } else {
         let (saved, mut delivery) = (Instant::now(), outbox.deliver(draft));
         delivery.propose().await;
         delivery.end(saved).await
     };
-    if let Sent::Refused(_) = sent { Err(refusal::REVOCATION_REFUSED.into()) } else { Ok(()) }
+    if let SendOutcome::Refused(_) = sent {
+        Err(refusal::REVOCATION_REFUSED.into())
+    } else {
+        Ok(())
+    }
 }
 
 /// Returns the revocations of the login's tokens that other regions accept. If the database does
@@ -151,11 +155,11 @@ async fn forward(
     receivers: &BTreeMap<RegionId, String>,
     token: &str,
     key: [u8; 32],
-) -> Result<(), Refused> {
+) -> Result<(), RequestRefusal> {
     let Some(fetch) = call.shared.neighbours.as_deref() else { return Ok(()) };
     let (clock, forwarded) = (call.shared.clock.as_ref(), &call.facade.forwarded_logouts);
     forwarded.forward(fetch, clock, receivers, token, key).await.map_err(|wait| {
         let seconds = u32::try_from(wait.as_secs() + 1).unwrap_or(u32::MAX);
-        Refused::until(refusal::LOGOUT_NOT_FORWARDED, seconds)
+        RequestRefusal::until(refusal::LOGOUT_NOT_FORWARDED, seconds)
     })
 }

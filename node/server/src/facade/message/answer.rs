@@ -5,7 +5,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use exequatur_core::time::UnixTime;
-use exequatur_platform::net::LongLived;
+use exequatur_platform::net::LongLivedResponse;
 use http::{
     HeaderMap, HeaderName, HeaderValue, StatusCode,
     header::{CACHE_CONTROL, CONTENT_TYPE},
@@ -67,7 +67,7 @@ impl Answer {
         };
         let mut response = Response::new(body);
         if long_lived {
-            response.extensions_mut().insert(LongLived);
+            response.extensions_mut().insert(LongLivedResponse);
         }
         let headers = response.headers_mut();
         if long_lived {

@@ -7,14 +7,14 @@ use exequatur_platform::{error_chain::with_causes, rate::RetryAfter};
 
 /// A refused request.
 #[derive(Clone, Debug)]
-pub(crate) struct Refused {
+pub(crate) struct RequestRefusal {
     pub(crate) refusal: Refusal,
     pub(crate) retry_after_seconds: Option<u32>,
     /// The fault that caused the refusal. It is logged once, not for each request.
     pub(crate) fault: Option<String>,
 }
 
-impl Refused {
+impl RequestRefusal {
     /// Refuses a request that may succeed after this number of seconds.
     pub(crate) fn until(id: RefusalId, seconds: u32) -> Self {
         Self { retry_after_seconds: Some(seconds), ..id.into() }
@@ -30,13 +30,13 @@ impl Refused {
     }
 }
 
-impl From<RefusalId> for Refused {
+impl From<RefusalId> for RequestRefusal {
     fn from(id: RefusalId) -> Self {
         Refusal::from(id).into()
     }
 }
 
-impl From<Refusal> for Refused {
+impl From<Refusal> for RequestRefusal {
     fn from(refusal: Refusal) -> Self {
         Self { refusal, retry_after_seconds: None, fault: None }
     }

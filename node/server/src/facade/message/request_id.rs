@@ -55,9 +55,9 @@ impl fmt::Debug for RequestId {
 mod tests {
     use super::*;
 
-    struct Counting;
+    struct CountingEntropy;
 
-    impl Entropy for Counting {
+    impl Entropy for CountingEntropy {
         fn fill(&self, bytes: &mut [u8]) -> Result<(), EntropyError> {
             bytes.iter_mut().zip(0..).for_each(|(byte, n)| *byte = n);
             Ok(())
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn header_and_text_are_the_same_22_characters() {
-        let id = RequestId::draw(&Counting).unwrap();
+        let id = RequestId::draw(&CountingEntropy).unwrap();
         assert_eq!(id.to_string(), "AAECAwQFBgcICQoLDA0ODw");
         assert_eq!(id.header().unwrap(), "AAECAwQFBgcICQoLDA0ODw");
     }

@@ -11,7 +11,7 @@ use axum::{
 };
 use bytes::Bytes;
 use exequatur_core::refusal::{self, RefusalId};
-use exequatur_issuance::audit::Counted;
+use exequatur_issuance::audit::CounterKey;
 use http::{
     HeaderValue, StatusCode,
     header::{CACHE_CONTROL, CONTENT_TYPE},
@@ -80,7 +80,7 @@ pub(super) async fn error_text(
 /// redirection URI here.
 pub(super) async fn authorize(State(facade): State<Arc<Facade>>) -> Response {
     let refused = refusal::LOGIN_NOT_OFFERED;
-    facade.shared.counted.count(Counted::Stranger(refused.as_str()), facade.shared.clock.now());
+    facade.shared.counted.count(CounterKey::Stranger(refused.as_str()), facade.shared.clock.now());
     (StatusCode::BAD_REQUEST, explanation_response(refused)).into_response()
 }
 
@@ -91,7 +91,7 @@ fn explanation_response(id: RefusalId) -> Response {
 
 /// Creates the refusal of a request without credentials, and counts it.
 pub(super) fn refuse(facade: &Facade, request: &Request, id: RefusalId) -> Response {
-    facade.shared.counted.count(Counted::Stranger(id.as_str()), facade.shared.clock.now());
+    facade.shared.counted.count(CounterKey::Stranger(id.as_str()), facade.shared.clock.now());
     let request_id = request.extensions().get().map(RequestId::to_string).unwrap_or_default();
     render(&facade.policy.issuer, &id.into(), &request_id, None)
 }

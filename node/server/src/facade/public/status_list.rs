@@ -9,7 +9,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use exequatur_core::refusal;
-use exequatur_revocation::Found;
+use exequatur_revocation::ListLookup;
 use exequatur_verify::status_list::{self, ListId};
 use http::{
     HeaderMap, HeaderValue, StatusCode,
@@ -35,15 +35,15 @@ pub(crate) async fn answer(
     let found = match ListId::from_hex(&id) {
         Some(list) if view.as_of().is_some() => lists.find_dated(list).await,
         Some(list) => lists.find(list),
-        None => Found::Unknown,
+        None => ListLookup::Unknown,
     };
     let list = match found {
-        Found::Published(list) => list,
+        ListLookup::Published(list) => list,
         // No publication has succeeded since the list was created, so there is no older version to
         // serve.
-        Found::Unsigned => return refuse(&facade, &request, refusal::SIGNING_UNAVAILABLE),
-        Found::Undated => return refuse(&facade, &request, refusal::VIEW_STALE),
-        Found::Unknown => return refuse(&facade, &request, refusal::STATUS_LIST_UNKNOWN),
+        ListLookup::Unsigned => return refuse(&facade, &request, refusal::SIGNING_UNAVAILABLE),
+        ListLookup::Undated => return refuse(&facade, &request, refusal::VIEW_STALE),
+        ListLookup::Unknown => return refuse(&facade, &request, refusal::STATUS_LIST_UNKNOWN),
     };
     let mut response = if is_known(request.headers(), &list.etag) {
         StatusCode::NOT_MODIFIED.into_response()

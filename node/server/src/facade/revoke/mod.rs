@@ -13,7 +13,7 @@ use exequatur_exchange::{
 };
 use exequatur_issuance::audit::AuditItem;
 use exequatur_platform::failpoint;
-use exequatur_revocation::{Draft, Outbox, Requester, Sent};
+use exequatur_revocation::{Draft, Outbox, Requester, SendOutcome};
 use exequatur_verify::jose::base64url;
 use tokio::time::Instant;
 
@@ -21,14 +21,14 @@ use self::revocable::{RevocableText, find_revocable};
 use super::{
     call::{Call, audit_refusal},
     lookup::find_login,
-    message::{answer::Answer, form::Form, refused::Refused},
+    message::{answer::Answer, form::Form, refused::RequestRefusal},
 };
 
 pub(super) async fn answer(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
     form: &Form,
-) -> Result<Answer, Refused> {
+) -> Result<Answer, RequestRefusal> {
     // The parameter `token_type_hint` is ignored, because a wrong hint must not change the result
     // (RFC 7009 section 2.1).
     let text = form.required("token")?;
@@ -64,7 +64,7 @@ async fn end_login(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
     login: &StoredLogin,
-) -> Result<Answer, Refused> {
+) -> Result<Answer, RequestRefusal> {
     if *login.client() != client.client().id {
         return Err(refusal::TOKEN_OF_ANOTHER_CLIENT.into());
     }
@@ -78,7 +78,7 @@ fn login_ended_event(login: &StoredLogin, reused: bool) -> Event {
 }
 
 /// Ends the login of a refresh token that was used twice.
-pub(super) async fn end_reused(call: &Call<'_>, refresh_token: &str) -> Result<(), Refused> {
+pub(super) async fn end_reused(call: &Call<'_>, refresh_token: &str) -> Result<(), RequestRefusal> {
     let Some(login) = find_login(call.facade, refresh_token).await? else { return Ok(()) };
     let record =
         AuditRecord::new(call.now, Some(call.request_id.clone()), login_ended_event(&login, true));
@@ -97,7 +97,7 @@ fn item(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
     event: Event,
-) -> Result<AuditItem, Refused> {
+) -> Result<AuditItem, RequestRefusal> {
     let record = AuditRecord::new(call.now, Some(call.request_id.clone()), event);
     let item = AuditItem::from_record(&record).map_err(|_| refusal::INTERNAL_FAULT)?;
     Ok(match client.replay() {
@@ -106,7 +106,7 @@ fn item(
     })
 }
 
-async fn record(call: &Call<'_>, item: AuditItem) -> Result<Instant, Refused> {
+async fn record(call: &Call<'_>, item: AuditItem) -> Result<Instant, RequestRefusal> {
     call.shared.audit.record(item).await.map_err(|e| audit_refusal(&e))?;
     call.assertion_is_used();
     Ok(Instant::now())
@@ -118,7 +118,7 @@ async fn send(
     client: &AuthenticatedClient<'_>,
     revocation: Revocation,
     item: AuditItem,
-) -> Result<Answer, Refused> {
+) -> Result<Answer, RequestRefusal> {
     let outbox = call.shared.outbox.as_ref().ok_or(refusal::INTERNAL_FAULT)?;
     let draft = outbox.draft(vec![outbox.token_revocation(revocation)]);
     let draft = draft.map_err(|_| refusal::INTERNAL_FAULT)?;
@@ -140,17 +140,22 @@ async fn send(
     outcome(call, outbox, &draft, sent)
 }
 
-fn outcome(call: &Call<'_>, outbox: &Outbox, draft: &Draft, sent: Sent) -> Result<Answer, Refused> {
+fn outcome(
+    call: &Call<'_>,
+    outbox: &Outbox,
+    draft: &Draft,
+    sent: SendOutcome,
+) -> Result<Answer, RequestRefusal> {
     failpoint!("revoke-answer");
     failpoint!("revoke-answered-early", Ok(Answer::Receipt(draft.receipt())));
     match sent {
-        Sent::Committed => {
+        SendOutcome::Committed => {
             call.shared.metrics.revocations.inc();
             Ok(Answer::Receipt(draft.receipt()))
         }
-        Sent::Refused(_) => Err(refusal::REVOCATION_REFUSED.into()),
-        Sent::Unknown if outbox.is_shared() => Err(refusal::REVOCATION_PENDING.into()),
-        Sent::Unknown => Err(refusal::REVOCATION_PENDING_HERE.into()),
-        Sent::Unsaved => Err(refusal::AUDIT_UNAVAILABLE.into()),
+        SendOutcome::Refused(_) => Err(refusal::REVOCATION_REFUSED.into()),
+        SendOutcome::Unknown if outbox.is_shared() => Err(refusal::REVOCATION_PENDING.into()),
+        SendOutcome::Unknown => Err(refusal::REVOCATION_PENDING_HERE.into()),
+        SendOutcome::Unsaved => Err(refusal::AUDIT_UNAVAILABLE.into()),
     }
 }

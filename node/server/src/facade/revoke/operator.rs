@@ -6,16 +6,18 @@ use std::{sync::Arc, time::Duration};
 use exequatur_audit::{AuditRecord, Event};
 use exequatur_cluster::consensus::control::ControlError;
 use exequatur_exchange::revocation::{
-    self, OrderError, RevocationMode, RevocationTarget, RevocationView, Unrevocable,
+    self, NotRevocableError, OrderError, RevocationMode, RevocationTarget, RevocationView,
 };
 use exequatur_issuance::audit::AuditItem;
 use exequatur_ledger::Revoke;
 use exequatur_operator::{
-    OperatorRequestId, RequestedRevocation, RevocationEffect, RevokeError, Revoked,
+    OperatorRequestId, RequestedRevocation, RevocationEffect, RevocationReceipt, RevokeError,
 };
 use exequatur_platform::clock::within;
 use exequatur_policy::operator::Operator;
-use exequatur_revocation::{Draft, Ended, Outbox, Requester, RevocationTally, Sent};
+use exequatur_revocation::{
+    Draft, Outbox, Requester, RevocationImpact, RevocationTally, SendOutcome,
+};
 use exequatur_store::Store;
 use tokio::time::Instant;
 
@@ -44,7 +46,7 @@ impl Facade {
         id: OperatorRequestId,
         revocation: &RequestedRevocation<'_>,
         store: &dyn Store,
-    ) -> Result<Revoked, RevokeError> {
+    ) -> Result<RevocationReceipt, RevokeError> {
         let (measure, facade) = (revocation.measure, self.for_home(revocation.home)?);
         let shared = &facade.shared;
         let outbox = shared.outbox.as_ref().ok_or(ControlError::NoQuorum)?;
@@ -95,7 +97,7 @@ impl Facade {
         } else {
             Some(facade.effect(&named, &revocations, &before, store).await)
         };
-        Ok(Revoked { receipt: draft.receipt(), agreed, may_return, effect })
+        Ok(RevocationReceipt { receipt: draft.receipt(), agreed, may_return, effect })
     }
 
     /// Finds what a text revokes, for this region's users or those of a region that it stands in
@@ -103,7 +105,7 @@ impl Facade {
     async fn find_at_any_issuer(&self, text: &str) -> Result<RevocableText, RevokeError> {
         let mut found = find_revocable(self, text).await?;
         for other in &self.stand_ins {
-            if matches!(found, RevocableText::Nothing(Unrevocable::Elsewhere)) {
+            if matches!(found, RevocableText::Nothing(NotRevocableError::Elsewhere)) {
                 found = find_revocable(other, text).await?;
             }
         }
@@ -119,7 +121,7 @@ impl Facade {
         store: &dyn Store,
     ) -> RevocationEffect {
         let now = self.shared.clock.now();
-        let of_one = |alive: bool| Some(Ended { tokens: alive.into(), known: true });
+        let of_one = |alive: bool| Some(RevocationImpact { tokens: alive.into(), known: true });
         let ended = if let RevocationTarget::Token(token) = named {
             of_one(token.expires() > now && !before.is_revoked(&token.revocable(), now))
         } else if let RevocationTarget::Login(login) = named {
@@ -167,10 +169,10 @@ async fn deliver(
         outbox.send(draft, item, Requester::Operator, &shared.audit, &shared.view_age).await?
     };
     match sent {
-        Sent::Unsaved => Err(RevokeError::Unsaved),
-        Sent::Committed => Ok(true),
-        Sent::Unknown => Ok(false),
-        Sent::Refused(objection) => Err(RevokeError::Refused(objection)),
+        SendOutcome::Unsaved => Err(RevokeError::Unsaved),
+        SendOutcome::Committed => Ok(true),
+        SendOutcome::Unknown => Ok(false),
+        SendOutcome::Refused(objection) => Err(RevokeError::Refused(objection)),
     }
 }
 

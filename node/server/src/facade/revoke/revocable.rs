@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_exchange::{
-    revocation::{Unrevocable, bare_token},
+    revocation::{NotRevocableError, bare_token},
     seal::UnsealError,
     stored_login::StoredLogin,
     token::{OpaqueToken, OpaqueUse, RegionalToken},
@@ -37,7 +37,7 @@ pub(super) enum RevocableText {
     /// The login of a refresh token.
     Login(Box<StoredLogin>),
     /// Nothing, for this reason.
-    Nothing(Unrevocable),
+    Nothing(NotRevocableError),
 }
 
 /// Finds what a text revokes.
@@ -49,14 +49,14 @@ pub(super) async fn find_revocable(
     let text = bare_token(text);
     let read = UnverifiedJws::parse(text).ok();
     let own = facade.opaque_origin();
-    if let Some(reason) = Unrevocable::by_form(&facade.policy, own, text, read.as_ref()) {
+    if let Some(reason) = NotRevocableError::by_form(&facade.policy, own, text, read.as_ref()) {
         return Ok(Nothing(reason));
     }
     if OpaqueToken::is_well_formed(OpaqueUse::Refresh, text) {
         let stored = find_stored(facade, sha256(text.as_bytes()), LookupSender::Client).await?;
         return Ok(match stored.as_ref().map(StoredLogin::from_stored) {
             Some(Some(login)) => Login(Box::new(login)),
-            Some(None) => Nothing(Unrevocable::Unconfirmed),
+            Some(None) => Nothing(NotRevocableError::Unconfirmed),
             None => confirm_unknown(facade).await?,
         });
     }
@@ -68,7 +68,7 @@ pub(super) async fn find_revocable(
     }
     let (issuer, keys) = (&facade.policy.issuer, facade.issuer.keys());
     let Some(jws) = read.filter(|jws| jws.issuer() == Some(issuer)) else {
-        return Ok(Nothing(Unrevocable::Unknown));
+        return Ok(Nothing(NotRevocableError::Unknown));
     };
     let kid = jws.kid().unwrap_or_default();
     let for_grants = keys.verifying(KeyPurpose::BorderGrant, kid);
@@ -77,7 +77,7 @@ pub(super) async fn find_revocable(
     }
     let grant = RegionalToken::verify_grant(&jws, &JwkSet::from_keys(for_grants), issuer);
     let grant = grant.map(|grant| Arc::new(grant.open(&facade.seal)));
-    Ok(grant.map_or(Nothing(Unrevocable::Unknown), Token))
+    Ok(grant.map_or(Nothing(NotRevocableError::Unknown), Token))
 }
 
 /// Confirms that a token which the database lacks is unknown. After a failover, the machine that
@@ -94,7 +94,7 @@ async fn confirm_unknown(facade: &Facade) -> Result<RevocableText, StoredTokenEr
             return Err(StoredTokenError::Restoring);
         }
     }
-    Ok(RevocableText::Nothing(Unrevocable::Unknown))
+    Ok(RevocableText::Nothing(NotRevocableError::Unknown))
 }
 
 /// Finds a token whose key is revoked, or is not known to this node yet. The token, or others that
@@ -108,24 +108,24 @@ async fn find_recorded(
     let shared = &facade.shared;
     let claimed = RegionalToken::from_stored(jws.payload(), &facade.policy.issuer);
     let Some(token) = claimed.map(|token| token.open(&facade.seal)) else {
-        return Ok(Nothing(Unrevocable::Unknown));
+        return Ok(Nothing(NotRevocableError::Unknown));
     };
     let trailer = match token.sealed() {
         Ok(trailer) => trailer.to_bytes(),
-        Err(UnsealError::KeyUnknown { .. }) => return Ok(Nothing(Unrevocable::Unconfirmed)),
-        Err(_) => return Ok(Nothing(Unrevocable::Unknown)),
+        Err(UnsealError::KeyUnknown { .. }) => return Ok(Nothing(NotRevocableError::Unconfirmed)),
+        Err(_) => return Ok(Nothing(NotRevocableError::Unknown)),
     };
     // The record of a border grant lasts as long as the token that it is for.
     let until = jws.payload().get("exq_until").and_then(Value::as_u64);
     let until = until.map_or(token.expires(), UnixTime::from_seconds);
     if until <= shared.revocations.past(shared.clock.now()) {
-        return Ok(Nothing(Unrevocable::Unknown));
+        return Ok(Nothing(NotRevocableError::Unknown));
     }
     let record = within(LOOK_MAX, find_record(shared.store.as_ref(), token.status(), until)).await;
     let is_confirmed = record.map_err(|_| StoredTokenError::Late)??.is_some_and(|record| {
         record.trailer == trailer && token.expires() <= until.plus(GRANT_OUTLIVES)
     });
-    Ok(if is_confirmed { Token(Arc::new(token)) } else { Nothing(Unrevocable::Unconfirmed) })
+    Ok(if is_confirmed { Token(Arc::new(token)) } else { Nothing(NotRevocableError::Unconfirmed) })
 }
 
 /// Finds the record of the token that has this index and expires at this time.

@@ -77,7 +77,7 @@ pub struct StackParts<F> {
 
 /// The reason why the stack responds instead of the endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unserved {
+pub enum StackRefusal {
     /// The body is compressed or otherwise encoded: status 415.
     ContentEncoded,
     /// The source of randomness failed: status 503.
@@ -98,7 +98,7 @@ impl StackLimits {
     }
 }
 
-impl Unserved {
+impl StackRefusal {
     /// Returns the value of `Retry-After`, or `None` if a retry cannot help.
     pub(crate) const fn retry_after_seconds(self) -> Option<u32> {
         match self {
@@ -126,7 +126,7 @@ pub fn stack<F, B>(
 + 'static
 + use<F, B>
 where
-    F: Fn(Unserved, Option<&RequestId>) -> Response<Body> + Clone + Send + Sync + 'static,
+    F: Fn(StackRefusal, Option<&RequestId>) -> Response<Body> + Clone + Send + Sync + 'static,
     B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
 {
     let StackParts { limits, entropy, metrics, draining, render } = parts;
@@ -156,9 +156,9 @@ where
         let render = render.clone();
         async move {
             let answer = match id {
-                None => Err(Unserved::NoEntropy),
+                None => Err(StackRefusal::NoEntropy),
                 // The body is not read.
-                Some(_) if !is_identity_encoded(&request) => Err(Unserved::ContentEncoded),
+                Some(_) if !is_identity_encoded(&request) => Err(StackRefusal::ContentEncoded),
                 Some(id) => {
                     request.extensions_mut().insert(id);
                     // The whole request is read above the limits, so that a slow sender does not
@@ -181,7 +181,7 @@ where
 /// A handler panicked. The panic message is written to standard error only.
 #[derive(Debug, thiserror::Error)]
 #[error("the request's handler panicked")]
-struct HandlerPanicked;
+struct HandlerPanic;
 
 /// Calls the handler of a request. A panic ends only this request and not its connection, which
 /// others may share.
@@ -189,27 +189,27 @@ async fn answer(
     routes: Router,
     request: Request<Body>,
     panics: Counter,
-) -> Result<Response<Body>, HandlerPanicked> {
+) -> Result<Response<Body>, HandlerPanic> {
     // This is unwind safe: state that a panicking handler may have left incomplete is behind locks
     // that become poisoned, or in a transaction that is rolled back.
     let caught = AssertUnwindSafe(routes.oneshot(request)).catch_unwind().await;
     let Ok(response) = caught.map_err(|_payload| {
         panics.inc();
         tracing::error!("the handler of a request panicked");
-        HandlerPanicked
+        HandlerPanic
     })?;
     Ok(response)
 }
 
 /// Returns the outcome for an error of a layer.
-fn classify_layer_error(error: &BoxError) -> Unserved {
+fn classify_layer_error(error: &BoxError) -> StackRefusal {
     if error.is::<Elapsed>() {
-        Unserved::TimedOut
-    } else if error.is::<HandlerPanicked>() {
-        Unserved::Panicked
+        StackRefusal::TimedOut
+    } else if error.is::<HandlerPanic>() {
+        StackRefusal::Panicked
     } else {
         debug_assert!(error.is::<Overloaded>(), "unexpected error in the HTTP stack: {error}");
-        Unserved::Overloaded
+        StackRefusal::Overloaded
     }
 }
 

@@ -18,11 +18,11 @@ use tower::ServiceExt as _;
 
 use super::*;
 
-fn render(unserved: Unserved, id: Option<&RequestId>) -> Response<Body> {
+fn render(unserved: StackRefusal, id: Option<&RequestId>) -> Response<Body> {
     let status = match unserved {
-        Unserved::ContentEncoded => StatusCode::UNSUPPORTED_MEDIA_TYPE,
-        Unserved::Panicked => StatusCode::INTERNAL_SERVER_ERROR,
-        Unserved::Overloaded | Unserved::TimedOut | Unserved::NoEntropy => {
+        StackRefusal::ContentEncoded => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+        StackRefusal::Panicked => StatusCode::INTERNAL_SERVER_ERROR,
+        StackRefusal::Overloaded | StackRefusal::TimedOut | StackRefusal::NoEntropy => {
             StatusCode::SERVICE_UNAVAILABLE
         }
     };
@@ -30,9 +30,9 @@ fn render(unserved: Unserved, id: Option<&RequestId>) -> Response<Body> {
     (status, format!("{unserved:?} {id}")).into_response()
 }
 
-type Render = fn(Unserved, Option<&RequestId>) -> Response<Body>;
+type RenderFn = fn(StackRefusal, Option<&RequestId>) -> Response<Body>;
 
-fn parts() -> StackParts<Render> {
+fn parts() -> StackParts<RenderFn> {
     StackParts {
         limits: StackLimits { in_flight_max: 1, request: Duration::from_secs(3_600) },
         entropy: Arc::new(SystemEntropy::default()),
@@ -55,7 +55,7 @@ fn trip() -> &'static str {
     panic!("secret")
 }
 
-async fn send(parts: StackParts<Render>, request: Request<Body>) -> (Response<()>, String) {
+async fn send(parts: StackParts<RenderFn>, request: Request<Body>) -> (Response<()>, String) {
     let response = stack(routes(), parts).oneshot(request).await.unwrap();
     let (parts, body) = response.into_parts();
     let bytes = body.collect().await.unwrap().to_bytes();
@@ -259,6 +259,6 @@ async fn the_serve_loop_serves_the_stack() {
 
 #[test]
 fn only_what_can_pass_says_when_to_retry() {
-    assert_eq!(Unserved::Overloaded.retry_after_seconds(), Some(1));
-    assert_eq!(Unserved::ContentEncoded.retry_after_seconds(), None);
+    assert_eq!(StackRefusal::Overloaded.retry_after_seconds(), Some(1));
+    assert_eq!(StackRefusal::ContentEncoded.retry_after_seconds(), None);
 }

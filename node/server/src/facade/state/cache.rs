@@ -20,11 +20,11 @@ const SEEN_MAX: usize = 16_384;
 
 /// Verified tokens by the SHA-256 of their text.
 pub(crate) struct TokenCache<T> {
-    kept: Mutex<Kept<T>>,
+    kept: Mutex<CacheState<T>>,
     meters: CacheMeters,
 }
 
-struct Kept<T> {
+struct CacheState<T> {
     tokens: LruCache<[u8; 32], Arc<T>>,
     /// Parts of the digests of tokens that were used once; a newer token replaces an older one. A
     /// false match only caches a token one use too early.
@@ -35,7 +35,7 @@ impl<T> TokenCache<T> {
     /// Creates an empty cache.
     #[must_use]
     pub(crate) fn new(meters: CacheMeters) -> Self {
-        let kept = Kept { tokens: LruCache::new(ENTRIES_MAX), seen: vec![0; SEEN_MAX] };
+        let kept = CacheState { tokens: LruCache::new(ENTRIES_MAX), seen: vec![0; SEEN_MAX] };
         Self { kept: Mutex::new(kept), meters }
     }
 
@@ -56,7 +56,7 @@ impl<T> TokenCache<T> {
     }
 }
 
-impl<T> Kept<T> {
+impl<T> CacheState<T> {
     fn was_seen_before(&mut self, digest: &[u8; 32]) -> bool {
         let [slot, mark] = [0, 8].map(|at| {
             let part = digest.get(at..at + 8).and_then(|bytes| bytes.try_into().ok());

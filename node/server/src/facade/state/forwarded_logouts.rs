@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, num::NonZeroUsize, sync::Mutex, time::Duration}
 
 use exequatur_core::region::RegionId;
 use exequatur_platform::{clock::Clock, error_chain::with_causes, sync::lock};
-use exequatur_providers::{Fetch, PostForm, RemoteUrl};
+use exequatur_providers::{DocumentFetcher, PostForm, RemoteUrl};
 use form_urlencoded::Serializer;
 use futures_util::future::join_all;
 use lru::LruCache;
@@ -50,7 +50,7 @@ impl ForwardedLogouts {
     /// Some region has not accepted the token. It can be sent again after this time.
     pub(crate) async fn forward(
         &self,
-        fetch: &dyn Fetch,
+        fetch: &dyn DocumentFetcher,
         clock: &dyn Clock,
         to: &BTreeMap<RegionId, String>,
         token: &str,
@@ -118,7 +118,7 @@ impl ForwardedLogouts {
     }
 }
 
-async fn post(fetch: &dyn Fetch, address: &str, body: &str) -> Result<(), String> {
+async fn post(fetch: &dyn DocumentFetcher, address: &str, body: &str) -> Result<(), String> {
     let address = RemoteUrl::configured(address).map_err(|error| with_causes(&error))?;
     let form = PostForm { authorization: None, body: body.to_owned().into(), is_question: false };
     fetch.fetch(&address, Some(form)).await.map_err(|error| with_causes(&error))?;
@@ -144,7 +144,7 @@ mod tests {
     const NEAR: &str = "https://near.example/logout";
     const FAR: &str = "https://far.example/logout";
 
-    impl Fetch for Neighbours {
+    impl DocumentFetcher for Neighbours {
         fn fetch<'a>(
             &'a self,
             url: &'a RemoteUrl,

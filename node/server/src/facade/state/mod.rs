@@ -30,7 +30,7 @@ use exequatur_platform::{
     clock::Clock, entropy::Entropy, rate::ClientRateLimiter, telemetry::metrics::Metrics,
 };
 use exequatur_policy::{region_policy::RegionPolicy, subject::PairwiseKey};
-use exequatur_providers::{Fetch, Introspector, KeySets};
+use exequatur_providers::{DocumentFetcher, Introspector, KeySets};
 use exequatur_revocation::{
     Feed, IssuedAt, Outbox, PublishedLists, SharedView, StatusIndexes, ViewAge,
 };
@@ -86,7 +86,7 @@ pub struct Facade {
 }
 
 /// The policy of a region whose users are served, and the parts that belong to it.
-pub(crate) struct Served {
+pub(crate) struct ServedRegion {
     pub(crate) policy: Arc<RegionPolicy>,
     /// The key for pseudonyms.
     pub(crate) pairwise: PairwiseKey,
@@ -126,7 +126,7 @@ pub(crate) struct SharedState {
     /// The faults of providers' logout tokens.
     pub(crate) refused_logouts: Arc<RefusedLogouts>,
     /// The HTTP client for other regions, which forwards logouts.
-    pub(crate) neighbours: Option<Arc<dyn Fetch>>,
+    pub(crate) neighbours: Option<Arc<dyn DocumentFetcher>>,
     /// Assigns status list indexes to new tokens.
     pub(crate) indexes: Arc<StatusIndexes>,
     pub(crate) lists: Arc<PublishedLists>,
@@ -144,13 +144,14 @@ impl Facade {
     /// Creates the state for the users of one region. `issuance_gate` contains the federation's
     /// conditions for issuing tokens to them.
     pub(crate) fn new(
-        served: Served,
+        served: ServedRegion,
         issuance_gate: IssuanceGate,
         signers: Signers,
         shared: SharedState,
         stand_ins: Vec<Arc<Self>>,
     ) -> Self {
-        let Served { policy, pairwise, seal, documents, authorities, introspector, rates } = served;
+        let ServedRegion { policy, pairwise, seal, documents, authorities, introspector, rates } =
+            served;
         let SharedState { metrics, clock, .. } = &shared;
         Self {
             rules: Arc::new(RuleVersions::new(Arc::clone(&policy))),

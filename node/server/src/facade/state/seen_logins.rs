@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Mutex};
 
 use exequatur_exchange::{
-    authorization::Exchanged,
+    authorization::ExchangeOrigin,
     verified::{Logout, Party},
 };
 use exequatur_platform::sync::lock;
@@ -16,8 +16,8 @@ pub(crate) struct SeenLogins(Mutex<BTreeSet<String>>);
 
 impl SeenLogins {
     /// Records the provider of an exchanged token, if the token names no session.
-    pub(crate) fn note(&self, exchanged: &Exchanged) {
-        let Exchanged { upstream, party, names_session, .. } = exchanged;
+    pub(crate) fn note(&self, exchanged: &ExchangeOrigin) {
+        let ExchangeOrigin { upstream, party, names_session, .. } = exchanged;
         if *names_session || matches!(party, Party::Service(_)) {
             return;
         }

@@ -13,7 +13,7 @@ use std::{
 
 use exequatur_cluster::consensus::{ServedClient, StandInAnswer, control::StandInStatus};
 use exequatur_core::refusal::RefusalId;
-use exequatur_exchange::{requested_grant::Asked, verified::is_identity_assertion};
+use exequatur_exchange::{requested_grant::RequestedGrant, verified::is_identity_assertion};
 use exequatur_ledger::{KeyPurpose, NoStandIn};
 use exequatur_platform::{clock::every, sync::lock, telemetry::health::Condition};
 use exequatur_policy::{
@@ -52,34 +52,34 @@ fn faults(policy: &RegionPolicy, unusable: &BTreeSet<String>) -> Vec<String> {
 
 /// Returns what a refused request wanted, if the region's stand-in cannot do it either. `assertion`
 /// is the parameter of that name.
-fn interruption(asked: &Asked<'_>, assertion: Option<&str>) -> Option<Interruption> {
+fn interruption(asked: &RequestedGrant<'_>, assertion: Option<&str>) -> Option<Interruption> {
     match asked {
-        Asked::Refresh(_) => Some(Interruption::StoredLogins),
+        RequestedGrant::Refresh(_) => Some(Interruption::StoredLogins),
         // The provider issues identity assertions for the stand-in too.
-        Asked::Redemption(_)
+        RequestedGrant::Redemption(_)
             if assertion.is_some_and(|it| is_identity_assertion(&UnverifiedJws::parse(it))) =>
         {
             None
         }
-        Asked::Redemption(_) => Some(Interruption::Arrivals),
-        Asked::Exchange(_)
+        RequestedGrant::Redemption(_) => Some(Interruption::Arrivals),
+        RequestedGrant::Exchange(_)
             if asked.is_for_external_server() || asked.key_purpose() == KeyPurpose::BorderGrant =>
         {
             Some(Interruption::BorderCrossings)
         }
-        Asked::Call(_) => Some(Interruption::Calls),
-        Asked::Exchange(_) | Asked::Own(_) => None,
+        RequestedGrant::Call(_) => Some(Interruption::Calls),
+        RequestedGrant::Exchange(_) | RequestedGrant::Own(_) => None,
     }
 }
 
 /// What clients got here since the last drill of their region began. The region itself counts only
 /// the requests that it refuses because it is out of service.
 #[derive(Debug, Default)]
-pub(crate) struct ServedClients(Mutex<BTreeMap<ClientId, Served>>);
+pub(crate) struct ServedClients(Mutex<BTreeMap<ClientId, ClientOutcome>>);
 
 /// What a client got.
 #[derive(Clone, Copy, Debug, Default)]
-struct Served {
+struct ClientOutcome {
     /// The time of its first token on the monotonic clock.
     first: Option<Duration>,
     /// The time of its first request that failed.
@@ -105,7 +105,7 @@ impl ServedClients {
 
     /// Returns the figures of each client at `now`.
     fn figures(&self, now: Duration) -> Vec<ServedClient> {
-        let figures = |(client, served): (&ClientId, &Served)| {
+        let figures = |(client, served): (&ClientId, &ClientOutcome)| {
             let ago = |at: Option<Duration>| at.map(|at| milliseconds(now.saturating_sub(at)));
             ServedClient {
                 client: client.as_str().to_owned(),
@@ -149,7 +149,7 @@ impl Facade {
     pub(crate) fn count_unserved(
         &self,
         client: &ClientId,
-        asked: &Asked<'_>,
+        asked: &RequestedGrant<'_>,
         assertion: Option<&str>,
     ) {
         if self.is_stand_in() {

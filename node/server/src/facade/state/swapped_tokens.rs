@@ -17,7 +17,7 @@ use http::HeaderMap;
 use lru::LruCache;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard as AsyncMutexGuard};
 
-use crate::facade::message::refused::Refused;
+use crate::facade::message::refused::RequestRefusal;
 
 /// The maximum number of cached tokens. With about 8 KiB for each, they use 64 MiB.
 const TOKENS_MAX: NonZeroUsize = NonZeroUsize::new(8_192).unwrap();
@@ -43,10 +43,10 @@ pub(crate) struct SwappedTokens {
 }
 
 /// The refusal of the exchange in progress, for the requests that wait for it.
-type Slot = Arc<AsyncMutex<Option<Refused>>>;
+type Slot = Arc<AsyncMutex<Option<RequestRefusal>>>;
 
 /// The place of a request among those with the same global token.
-pub(crate) struct Turn<'t> {
+pub(crate) struct ExchangeTurn<'t> {
     tokens: &'t SwappedTokens,
     key: [u8; 32],
     slot: Slot,
@@ -73,7 +73,7 @@ impl SwappedTokens {
     }
 
     /// Returns the place of a request that needs a new token, or `None` if too many are waiting.
-    pub(crate) fn turn(&self, key: [u8; 32]) -> Option<Turn<'_>> {
+    pub(crate) fn turn(&self, key: [u8; 32]) -> Option<ExchangeTurn<'_>> {
         let mut turns = lock(&self.turns);
         // The table has one reference to each slot, and each request another one.
         let waiting: usize = turns.values().map(|slot| Arc::strong_count(slot) - 1).sum();
@@ -81,14 +81,14 @@ impl SwappedTokens {
             return None;
         }
         let slot = Arc::clone(turns.entry(key).or_default());
-        Some(Turn { tokens: self, key, slot })
+        Some(ExchangeTurn { tokens: self, key, slot })
     }
 }
 
-impl Turn<'_> {
+impl ExchangeTurn<'_> {
     /// Waits until no other request exchanges the token. The value is the refusal of the request
     /// before this one, if it was refused.
-    pub(crate) async fn begin(&self) -> AsyncMutexGuard<'_, Option<Refused>> {
+    pub(crate) async fn begin(&self) -> AsyncMutexGuard<'_, Option<RequestRefusal>> {
         self.slot.lock().await
     }
 
@@ -106,7 +106,7 @@ impl Turn<'_> {
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for ExchangeTurn<'_> {
     /// Removes the slot of a request that was cancelled, unless others wait.
     fn drop(&mut self) {
         // The table has one reference, and this value the other.

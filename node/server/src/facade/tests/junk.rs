@@ -7,7 +7,7 @@ use std::sync::{
 };
 
 use exequatur_core::oauth::{GRANT_TOKEN_EXCHANGE, TokenType};
-use exequatur_issuance::audit::Counted;
+use exequatur_issuance::audit::CounterKey;
 use exequatur_platform::{
     clock::Clock as _,
     entropy::{Entropy, EntropyError, SystemEntropy},
@@ -78,7 +78,7 @@ async fn of_many_malformed_tokens_five_have_records_and_the_rest_is_counted() {
         assert_eq!(answer.error(), (400, "subject_token_malformed".to_owned()));
     }
     assert_eq!(lab.records("refused").await.len(), 5);
-    let kind = Counted::Refusal(ClientId::new("gateway"), "token", "subject_token_malformed");
+    let kind = CounterKey::Refusal(ClientId::new("gateway"), "token", "subject_token_malformed");
     assert_eq!(lab.facade.shared.counted.take(&kind).map(|row| row.count), Some(95));
     exchange_junk(&lab).await;
     assert_eq!(lab.records("refused").await.len(), 6, "the next interval has records again");
@@ -86,9 +86,9 @@ async fn of_many_malformed_tokens_five_have_records_and_the_rest_is_counted() {
 
 /// Returns each number a thousand times, so that only a free index is drawn again.
 #[derive(Default)]
-struct Repeating(AtomicU32);
+struct RepeatingEntropy(AtomicU32);
 
-impl Entropy for Repeating {
+impl Entropy for RepeatingEntropy {
     fn fill(&self, bytes: &mut [u8]) -> Result<(), EntropyError> {
         let number = self.0.fetch_add(1, Ordering::SeqCst) / 1_000;
         bytes.copy_from_slice(&number.to_be_bytes());
@@ -102,7 +102,7 @@ async fn refused_requests_use_up_no_status_list_index() {
     for refused in [0, 20] {
         let mut lab = Lab::start().await;
         lab.confirm();
-        let drawn = StatusIndexes::new(&list(), Arc::new(Repeating::default()));
+        let drawn = StatusIndexes::new(&list(), Arc::new(RepeatingEntropy::default()));
         lab.facade.shared.indexes = Arc::new(drawn);
         for _ in 0..refused {
             exchange_junk(&lab).await;
@@ -122,7 +122,7 @@ async fn an_assertion_without_a_record_is_used_up_and_its_second_use_is_recorded
         assert_eq!(answer.error(), (200, String::new()));
     }
     assert_eq!(lab.records("client_authenticated").await.len(), 5);
-    let kind = Counted::Authentication(ClientId::new("signer"), "introspect");
+    let kind = CounterKey::Authentication(ClientId::new("signer"), "introspect");
     for _ in 0..7 {
         let again = lab.introspect_by_assertion(lab.clock.now()).await;
         assert_eq!(again.error(), (401, "client_assertion_replayed".to_owned()));

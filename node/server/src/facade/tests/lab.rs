@@ -15,7 +15,7 @@ use axum::{body::Body, extract::Request, response::Response};
 use bytes::Bytes;
 use exequatur_cluster::consensus::SharedLedger;
 use exequatur_core::{
-    fixed::Fixed,
+    fixed::FixedBytes,
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
@@ -27,7 +27,7 @@ use exequatur_issuance::{
     keyring::Signers,
     stored_tokens::StoredTokens,
 };
-use exequatur_keystore::{HeldKey, Outage, SignError, Signer, Signing};
+use exequatur_keystore::{HeldKey, Outage, SignError, SignFuture, Signer};
 use exequatur_ledger::KeyPurpose;
 use exequatur_platform::{
     clock::{Clock, testing::HandClock},
@@ -36,9 +36,11 @@ use exequatur_platform::{
     telemetry::metrics::{Endpoint, Metrics},
 };
 use exequatur_policy::{region_policy::RegionPolicy, subject::PairwiseKey};
-use exequatur_providers::{Fetch, FetchError, IssuerSource, KeyAges, KeySets, PostForm, RemoteUrl};
+use exequatur_providers::{
+    DocumentFetcher, FetchError, IssuerSource, KeyAges, KeySets, PostForm, RemoteUrl,
+};
 use exequatur_revocation::{
-    DrawnList, Feed, IssuedAt, SharedView, StatusIndexes, ViewAge, decoys::DecoySeed,
+    CreatedList, Feed, IssuedAt, SharedView, StatusIndexes, ViewAge, decoys::DecoySeed,
 };
 use exequatur_store::Store;
 use exequatur_testkit::{
@@ -60,7 +62,7 @@ use tokio::{sync::oneshot, task::JoinSet};
 use crate::facade::{
     message::certificates::ClientAuthorities,
     pipeline::serve,
-    state::{Facade, Served, SharedState, documents::Documents},
+    state::{Facade, ServedRegion, SharedState, documents::Documents},
 };
 
 const GLOBAL: &str = "https://login.example.com/realms/global";
@@ -144,7 +146,7 @@ impl Signer for SlowSigner {
         &self.public
     }
 
-    fn sign<'a>(&'a self, message: &'a [u8]) -> Signing<'a> {
+    fn sign<'a>(&'a self, message: &'a [u8]) -> SignFuture<'a> {
         Box::pin(async move {
             if self.is_overloaded() {
                 return Err(SignError::Unavailable(Outage::Overloaded));
@@ -168,7 +170,7 @@ impl Signer for SlowSigner {
 /// A fetcher that returns the provider's key set.
 struct Jwks(String);
 
-impl Fetch for Jwks {
+impl DocumentFetcher for Jwks {
     fn fetch<'a>(
         &'a self,
         _: &'a RemoteUrl,
@@ -202,8 +204,8 @@ pub(crate) fn policy() -> RegionPolicy {
     files().policy()
 }
 
-pub(crate) fn list() -> DrawnList {
-    DrawnList {
+pub(crate) fn list() -> CreatedList {
+    CreatedList {
         id: ListId::new(1),
         drawn_at: UnixTime::default(),
         decoys: DecoySeed::new(&[3; 32]),
@@ -256,7 +258,7 @@ impl Lab {
         let (own, feeds) = (Arc::<SystemEntropy>::clone(&entropy), metrics.status_lists.clone());
         let feed = Feed::new(&policy.issuer, own, feeds);
         let client_keys = KeySets::new([], KeyAges::STANDARD, Arc::clone(&time)).unwrap();
-        let served = Served {
+        let served = ServedRegion {
             documents: documents(&policy),
             policy,
             pairwise: PairwiseKey::new(&[7; 32]),
@@ -403,7 +405,7 @@ impl Lab {
         let time: Arc<dyn Clock> = Arc::<HandClock>::clone(&self.clock);
         let metrics = Arc::clone(&self.facade.shared.metrics);
         let drills = Arc::new(Drills::new(Arc::clone(&time), metrics));
-        let (keys, policy) = (Arc::clone(self.facade.issuer.keys()), Fixed([0; 32]));
+        let (keys, policy) = (Arc::clone(self.facade.issuer.keys()), FixedBytes([0; 32]));
         IssuanceGate::for_member(ledger, RegionNumber::FIRST, keys, policy, time, drills)
     }
 

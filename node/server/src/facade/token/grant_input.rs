@@ -8,24 +8,24 @@ use exequatur_exchange::{
     authenticate::AuthenticatedClient,
     decision::GrantInput,
     grants::RegionalSubject,
-    requested_grant::Asked,
+    requested_grant::RequestedGrant,
     stored_login::{EarlierUse, StoredLogin},
     stored_subject::StoredSubject,
     token::{OpaqueToken, OpaqueUse, RegionalToken},
-    verified::{IssuerKeys, Presented, TokenFacts},
+    verified::{IssuerKeys, PresentedToken, TokenFacts},
 };
 use exequatur_issuance::{audit::RecordError, stored_tokens::StoredTokenError};
 use exequatur_ledger::Ledger;
 use exequatur_platform::failpoint;
 use exequatur_policy::trust::Upstream;
-use exequatur_providers::Unanswered;
+use exequatur_providers::IntrospectionError;
 use exequatur_verify::jose::{JwsError, UnverifiedJws, sha256};
 
 use crate::facade::{
     call::{Call, audit_refusal},
     issuer_keys::{find_keys, issuer_keys},
     lookup::{find, find_login, find_parsed, find_subject, refuse_unreadable},
-    message::{form::Form, refused::Refused},
+    message::{form::Form, refused::RequestRefusal},
     state::Facade,
 };
 
@@ -36,7 +36,7 @@ const REFUSED_RETRY_SECONDS: u32 = 60;
 
 /// The subject token of an exchange, before it is known whether the request can succeed.
 pub(super) struct SubjectToken {
-    presented: Presented,
+    presented: PresentedToken,
     /// The token, if a region should have issued it.
     regional: Option<RegionalSubject>,
 }
@@ -48,7 +48,7 @@ impl SubjectToken {
         client: &AuthenticatedClient<'_>,
         form: &Form,
         grant_type: &str,
-    ) -> Result<Option<Self>, Refused> {
+    ) -> Result<Option<Self>, RequestRefusal> {
         if grant_type != GRANT_TOKEN_EXCHANGE {
             return Ok(None);
         }
@@ -57,7 +57,7 @@ impl SubjectToken {
         let mut regional =
             RegionalSubject::classify(call.policy(), client.client(), text, &presented);
         if let Some(RegionalSubject::Own(token)) = &mut regional {
-            *token = if let Presented::Read(Ok(jws)) = &presented {
+            *token = if let PresentedToken::Read(Ok(jws)) = &presented {
                 find_parsed(call.facade, jws)
             } else {
                 find(call.facade, text).await?
@@ -77,7 +77,7 @@ impl SubjectToken {
 }
 
 /// The tokens that a client sent, with the keys of their issuers.
-pub(super) enum Sent {
+pub(super) enum PresentedTokens {
     Tokens(Box<TokenFacts>, Option<Box<TokenFacts>>),
     /// A token of this region, what is stored about its subject, and whether there is an actor
     /// token.
@@ -87,11 +87,11 @@ pub(super) enum Sent {
     Nothing,
 }
 
-impl Sent {
+impl PresentedTokens {
     /// Returns true if the subject token should be cached once it is verified.
     pub(super) fn is_first_seen(&self) -> bool {
         let Self::Tokens(subject, _) = self else { return false };
-        matches!(subject.presented, Presented::Verified(_))
+        matches!(subject.presented, PresentedToken::Verified(_))
     }
 
     /// Returns what the decision reads.
@@ -116,28 +116,28 @@ pub(super) async fn gather(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
     form: &Form,
-    asked: &Asked<'_>,
+    asked: &RequestedGrant<'_>,
     subject: Option<SubjectToken>,
-) -> Result<Sent, Refused> {
+) -> Result<PresentedTokens, RequestRefusal> {
     match asked {
-        Asked::Exchange(_) => {}
-        Asked::Redemption(_) => {
-            let presented = Presented::Read(UnverifiedJws::parse(form.required("assertion")?));
+        RequestedGrant::Exchange(_) => {}
+        RequestedGrant::Redemption(_) => {
+            let presented = PresentedToken::Read(UnverifiedJws::parse(form.required("assertion")?));
             let keys = issuer_keys(call, &presented).await?;
-            let Presented::Read(assertion) = presented else {
+            let PresentedToken::Read(assertion) = presented else {
                 return Err(refusal::INTERNAL_FAULT.into());
             };
-            return Ok(Sent::Grant(Box::new(assertion), keys));
+            return Ok(PresentedTokens::Grant(Box::new(assertion), keys));
         }
-        Asked::Call(_) => return gather_call(call, form, subject).await,
-        Asked::Own(_) => return Ok(Sent::Nothing),
-        Asked::Refresh(_) => {
+        RequestedGrant::Call(_) => return gather_call(call, form, subject).await,
+        RequestedGrant::Own(_) => return Ok(PresentedTokens::Nothing),
+        RequestedGrant::Refresh(_) => {
             let login = find_login(call.facade, form.required("refresh_token")?).await?;
             let used = match &login {
                 Some(login) => earlier_use(call, login).await?,
                 None => None,
             };
-            return Ok(Sent::Login(login.map(Box::new), used));
+            return Ok(PresentedTokens::Login(login.map(Box::new), used));
         }
     }
     let text = form.required("subject_token")?;
@@ -151,7 +151,7 @@ pub(super) async fn gather(
         }
         None => None,
     };
-    Ok(Sent::Tokens(Box::new(subject), actor))
+    Ok(PresentedTokens::Tokens(Box::new(subject), actor))
 }
 
 /// Collects a token that a service has received, and what the region has stored about its subject.
@@ -159,19 +159,22 @@ async fn gather_call(
     call: &Call<'_>,
     form: &Form,
     subject: Option<SubjectToken>,
-) -> Result<Sent, Refused> {
+) -> Result<PresentedTokens, RequestRefusal> {
     let Some(RegionalSubject::Own(Some(token))) = subject.and_then(|subject| subject.regional)
     else {
         return Err(refusal::INTERNAL_FAULT.into());
     };
     let subject = find_subject(call.facade, form.required("subject_token")?).await?;
     let has_actor = form.optional("actor_token")?.is_some();
-    Ok(Sent::Call(token, subject.map(Box::new), has_actor))
+    Ok(PresentedTokens::Call(token, subject.map(Box::new), has_actor))
 }
 
 /// Returns the earlier use of a login's refresh token, or `None` if it was not used. The next
 /// refresh token was created at that time.
-async fn earlier_use(call: &Call<'_>, login: &StoredLogin) -> Result<Option<EarlierUse>, Refused> {
+async fn earlier_use(
+    call: &Call<'_>,
+    login: &StoredLogin,
+) -> Result<Option<EarlierUse>, RequestRefusal> {
     if find_next(call.facade, login).await?.is_none() {
         return Ok(None);
     }
@@ -196,10 +199,10 @@ async fn find_next(
 }
 
 /// Reads a token, unless it was verified before.
-fn read(facade: &Facade, text: &str) -> Presented {
+fn read(facade: &Facade, text: &str) -> PresentedToken {
     match facade.subjects.find(&sha256(text.as_bytes())) {
-        Some(known) => Presented::Known(known),
-        None => Presented::Read(UnverifiedJws::parse(text)),
+        Some(known) => PresentedToken::Known(known),
+        None => PresentedToken::Read(UnverifiedJws::parse(text)),
     }
 }
 
@@ -208,22 +211,22 @@ async fn gather_token(
     call: &Call<'_>,
     client: &str,
     text: &str,
-    presented: Presented,
-) -> Result<TokenFacts, Refused> {
-    if let (Some(introspector), Some(upstream), Presented::Read(read)) =
+    presented: PresentedToken,
+) -> Result<TokenFacts, RequestRefusal> {
+    if let (Some(introspector), Some(upstream), PresentedToken::Read(read)) =
         (&call.facade.introspector, call.policy().introspected_upstream(), &presented)
         && may_belong_to_provider(upstream, text, read)
     {
         let asked = introspector.ask(upstream, client, text).await;
         let token = asked.map_err(|error| introspection_refusal(&error))?;
-        return Ok(TokenFacts { presented: Presented::Introspected(token), keys: None });
+        return Ok(TokenFacts { presented: PresentedToken::Introspected(token), keys: None });
     }
     let keys = find_keys(call, &presented, None).await?;
     let Some(IssuerKeys::Available(set)) = &keys else {
         return Ok(TokenFacts { presented, keys });
     };
     let presented = presented.verified(call.policy(), set);
-    if !matches!(presented, Presented::Read(Ok(_))) {
+    if !matches!(presented, PresentedToken::Read(Ok(_))) {
         return Ok(TokenFacts { presented, keys });
     }
     let keys = find_keys(call, &presented, Some(set)).await?;
@@ -232,12 +235,14 @@ async fn gather_token(
 
 /// Returns the refusal of a token that its provider did not introspect. `/readyz` and the log name
 /// the fault of the provider.
-fn introspection_refusal(error: &Unanswered) -> Refused {
+fn introspection_refusal(error: &IntrospectionError) -> RequestRefusal {
     match error {
-        Unanswered::Busy => Refused::because(refusal::ISSUER_SILENT, error),
-        Unanswered::Fetch(_) | Unanswered::NoAnswer(_) => refusal::ISSUER_SILENT.into(),
-        Unanswered::RegionRefused => {
-            Refused::until(refusal::ISSUER_REFUSES_REGION, REFUSED_RETRY_SECONDS)
+        IntrospectionError::Busy => RequestRefusal::because(refusal::ISSUER_SILENT, error),
+        IntrospectionError::Fetch(_) | IntrospectionError::NoAnswer(_) => {
+            refusal::ISSUER_SILENT.into()
+        }
+        IntrospectionError::RegionRefused => {
+            RequestRefusal::until(refusal::ISSUER_REFUSES_REGION, REFUSED_RETRY_SECONDS)
         }
     }
 }

@@ -14,17 +14,17 @@ use exequatur_exchange::{
     authenticate::AuthenticatedClient,
     authorization::{Authorization, Origin},
     binding::{ProofFacts, ProvedKey, prove},
-    context::{Drawn, IssueContext, Sealing},
+    context::{IssueContext, LoginIds, SealingContext},
     record::authorization_record,
     request::ExchangeRequest,
-    requested_grant::{Asked, precheck},
+    requested_grant::{RequestedGrant, precheck},
     single_use::Replay,
     stored_login::Continuation,
     token::{OpaqueToken, OpaqueUse, TokenId},
 };
 use exequatur_issuance::{
     audit::{AuditItem, RecordError},
-    issuer::{IssueError, Issued},
+    issuer::{IssueError, SignedAuthorization},
 };
 use exequatur_ledger::KeyPurpose;
 use exequatur_platform::{entropy::draw, failpoint};
@@ -34,13 +34,15 @@ use exequatur_verify::jose::{Algorithm, KeyId};
 use http::HeaderMap;
 
 use self::{
-    grant_input::{Sent, SubjectToken, gather},
+    grant_input::{PresentedTokens, SubjectToken, gather},
     parameters::{parse, render},
-    staged::{Prechecked, check_deliverable, decide_staged, note_rules, precheck_staged, select},
+    staged::{
+        PrecheckedRequest, check_deliverable, decide_staged, note_rules, precheck_staged, select,
+    },
 };
 use super::{
     call::{Call, PROOF, audit_refusal, signing_refusal},
-    message::{answer::Answer, form::Form, refused::Refused},
+    message::{answer::Answer, form::Form, refused::RequestRefusal},
     revoke::end_reused,
     state::Facade,
 };
@@ -51,8 +53,8 @@ pub(super) async fn answer(
     client: &AuthenticatedClient<'_>,
     headers: &HeaderMap,
     form: &Form,
-) -> Result<Answer, Refused> {
-    let is_reused = |answer: &Result<Answer, Refused>| {
+) -> Result<Answer, RequestRefusal> {
+    let is_reused = |answer: &Result<Answer, RequestRefusal>| {
         answer.as_ref().is_err_and(|refused| refused.refusal.id == refusal::REFRESH_TOKEN_REUSED)
     };
     let answer = attempt(call, client, headers, form).await;
@@ -73,7 +75,7 @@ async fn attempt(
     client: &AuthenticatedClient<'_>,
     headers: &HeaderMap,
     form: &Form,
-) -> Result<Answer, Refused> {
+) -> Result<Answer, RequestRefusal> {
     render(call, &issue(call, client, Some(headers), form).await?)
 }
 
@@ -83,7 +85,7 @@ pub(super) async fn exchange_for_gateway(
     call: &Call<'_>,
     gateway: &AuthenticatedClient<'_>,
     form: &Form,
-) -> Result<Issued, Refused> {
+) -> Result<SignedAuthorization, RequestRefusal> {
     issue(call, gateway, None, form).await
 }
 
@@ -93,7 +95,7 @@ async fn issue(
     client: &AuthenticatedClient<'_>,
     headers: Option<&HeaderMap>,
     form: &Form,
-) -> Result<Issued, Refused> {
+) -> Result<SignedAuthorization, RequestRefusal> {
     let request = parse(form)?;
     let subject = SubjectToken::read(call, client, form, &request.grant_type).await?;
     let regional = subject.as_ref().and_then(SubjectToken::regional);
@@ -103,7 +105,7 @@ async fn issue(
     // A version that is only compared must not change the answer, not even its error.
     let refusal = checked.refusal.as_ref().filter(|_| rules.other().is_none());
     let issued = issue_checked(call, client, headers, form, &request, subject, &checked).await;
-    issued.map_err(|refused| refusal.cloned().map_or(refused, Refused::from))
+    issued.map_err(|refused| refusal.cloned().map_or(refused, RequestRefusal::from))
 }
 
 /// Issues a token for a request that one version of the rules may permit.
@@ -114,8 +116,8 @@ async fn issue_checked(
     form: &Form,
     request: &ExchangeRequest,
     subject: Option<SubjectToken>,
-    checked: &Prechecked<'_>,
-) -> Result<Issued, Refused> {
+    checked: &PrecheckedRequest<'_>,
+) -> Result<SignedAuthorization, RequestRefusal> {
     let (facade, asked) = (call.facade, checked.asked);
     // Refuse the request if the view cannot be used, before a provider's keys are fetched. This may
     // take long, so the decision judges a newer view.
@@ -128,7 +130,7 @@ async fn issue_checked(
     let sent = gather(call, client, form, &asked, subject).await?;
     let first_seen = sent.is_first_seen();
     let keeps_login = headers.is_some() && client.client().refresh_for.is_some();
-    let Decided { rules, signed_by, authorization } =
+    let PermittedRequest { rules, signed_by, authorization } =
         decide(call, client, request, checked, sent, proved.as_ref(), keeps_login)?;
     let is_opaque = authorization.token.form == TokenForm::Opaque;
     let opaque = is_opaque.then(|| random_opaque_token(facade, OpaqueUse::Access)).transpose()?;
@@ -148,7 +150,7 @@ async fn issue_checked(
 }
 
 /// A permitted request.
-struct Decided {
+struct PermittedRequest {
     /// The version of the rules that permitted it.
     rules: Selection,
     signed_by: KeyPurpose,
@@ -161,11 +163,11 @@ fn decide(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
     request: &ExchangeRequest,
-    checked: &Prechecked<'_>,
-    sent: Sent,
+    checked: &PrecheckedRequest<'_>,
+    sent: PresentedTokens,
     proved: Option<&ProvedKey>,
     keeps_login: bool,
-) -> Result<Decided, Refused> {
+) -> Result<PermittedRequest, RequestRefusal> {
     let (facade, shared, asked) = (call.facade, call.shared, checked.asked);
     // Read the age of the view first, then the ledger position for the new token, then the
     // revocations. A revocation that arrives in between has a later position than the token, and so
@@ -195,16 +197,17 @@ fn decide(
         now: call.now,
         token_id: TokenId::new(draw(shared.entropy.as_ref()).map_err(|_| refusal::INTERNAL_FAULT)?),
         status: status.reference(),
-        login: login
-            .as_ref()
-            .map(|(index, refresh_tokens)| Drawn { reference: index.reference(), refresh_tokens }),
+        login: login.as_ref().map(|(index, refresh_tokens)| LoginIds {
+            reference: index.reference(),
+            refresh_tokens,
+        }),
         view,
         network: call.network,
         proved,
         key: &key,
         algorithm,
         pairwise: &facade.pairwise,
-        sealing: Sealing { keys: &facade.seal, position },
+        sealing: SealingContext { keys: &facade.seal, position },
         revocations: &revocations,
     };
     let decided = decide_staged(call, &rules, request, selected, grant_input, context);
@@ -215,7 +218,7 @@ fn decide(
         return Err(refusal.into());
     }
     assign(status, login, &authorization);
-    Ok(Decided { rules, signed_by, authorization })
+    Ok(PermittedRequest { rules, signed_by, authorization })
 }
 
 /// Counts the claims that a decision could not read.
@@ -228,7 +231,10 @@ fn count_unreadable(facade: &Facade, decided: &Result<Authorization, Refusal>) {
 }
 
 /// Returns the key that will sign the requested token.
-fn signing_key(facade: &Facade, asked: &Asked<'_>) -> Result<(KeyId, Algorithm), RefusalId> {
+fn signing_key(
+    facade: &Facade,
+    asked: &RequestedGrant<'_>,
+) -> Result<(KeyId, Algorithm), RefusalId> {
     let (keys, purpose) = (facade.issuer.keys(), asked.key_purpose());
     let signing = if asked.is_for_external_server() {
         keys.signing_kept(purpose)
@@ -256,16 +262,20 @@ fn note(facade: &Facade, origin: &Origin, first_seen: bool) {
 }
 
 /// The identifiers under which a login is stored, if the token begins one.
-type DrawnLogin<'f> = (ReservedIndex<'f>, [OpaqueToken; 2]);
+type ReservedLoginIds<'f> = (ReservedIndex<'f>, [OpaqueToken; 2]);
 
-fn draw_login(facade: &Facade) -> Result<DrawnLogin<'_>, RefusalId> {
+fn draw_login(facade: &Facade) -> Result<ReservedLoginIds<'_>, RefusalId> {
     let index = facade.shared.indexes.reserve().map_err(|_| refusal::INTERNAL_FAULT)?;
     let token = || random_opaque_token(facade, OpaqueUse::Refresh);
     Ok((index, [token()?, token()?]))
 }
 
 /// Assigns the status list indexes that an authorization uses. The others become free again.
-fn assign(status: ReservedIndex<'_>, login: Option<DrawnLogin<'_>>, authorization: &Authorization) {
+fn assign(
+    status: ReservedIndex<'_>,
+    login: Option<ReservedLoginIds<'_>>,
+    authorization: &Authorization,
+) {
     let reserved = std::iter::once(status).chain(login.map(|(index, _)| index));
     let used = reserved.filter(|index| authorization.uses(index.reference()));
     used.for_each(ReservedIndex::assign);
@@ -281,7 +291,7 @@ fn proved_key(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
     headers: &HeaderMap,
-) -> Result<Option<ProvedKey>, Refused> {
+) -> Result<Option<ProvedKey>, RequestRefusal> {
     let certificate = client.proved();
     if !headers.contains_key(PROOF) {
         return Ok(certificate);
@@ -313,7 +323,7 @@ fn audit_item(
     rules: &Selection,
     authorization: &Authorization,
     opaque: Option<&OpaqueToken>,
-) -> Result<AuditItem, Refused> {
+) -> Result<AuditItem, RequestRefusal> {
     let (facade, shared) = (call.facade, call.shared);
     if opaque.is_none() && facade.issuer.is_overloaded(authorization) {
         return Err(refusal::OVERLOADED.into());
@@ -343,7 +353,7 @@ async fn record_and_issue(
     authorization: Box<Authorization>,
     item: AuditItem,
     opaque: Option<OpaqueToken>,
-) -> Result<Issued, Refused> {
+) -> Result<SignedAuthorization, RequestRefusal> {
     let (facade, shared) = (call.facade, call.shared);
     let replays = authorization.replays.clone();
     let recorded = shared.audit.record_authorization(authorization, item).await;
@@ -368,17 +378,21 @@ async fn signing_failed(
     call: &Call<'_>,
     authorization: &Authorization,
     error: &IssueError,
-) -> Refused {
+) -> RequestRefusal {
     let event = Event::SigningFailed {
         token_id: authorization.token.id.to_string(),
         kid: authorization.key.clone(),
     };
-    let refused = Refused::because(signing_refusal(error), error);
+    let refused = RequestRefusal::because(signing_refusal(error), error);
     record_undelivered(call, event, authorization, refused).await
 }
 
 /// Records that a signed token was not delivered, because the view had become stale.
-async fn withheld(call: &Call<'_>, issued: &Issued, refusal: Refusal) -> Refused {
+async fn withheld(
+    call: &Call<'_>,
+    issued: &SignedAuthorization,
+    refusal: Refusal,
+) -> RequestRefusal {
     let event = Event::TokenWithheld {
         token_id: issued.authorization.token.id.to_string(),
         error_id: refusal.id.as_str(),
@@ -393,8 +407,8 @@ async fn record_undelivered(
     call: &Call<'_>,
     event: Event,
     authorization: &Authorization,
-    refused: Refused,
-) -> Refused {
+    refused: RequestRefusal,
+) -> RequestRefusal {
     let (audit, now) = (&call.shared.audit, call.shared.clock.now());
     let record = AuditRecord::new(now, Some(call.request_id.clone()), event);
     let Ok(item) = AuditItem::from_record(&record) else { return refusal::INTERNAL_FAULT.into() };

@@ -2,13 +2,13 @@
 
 use exequatur_core::refusal;
 use exequatur_exchange::{request::ExchangeRequest, verified::resources_of_assertion};
-use exequatur_issuance::issuer::Issued;
+use exequatur_issuance::issuer::SignedAuthorization;
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::facade::{
     call::Call,
-    message::{answer::Answer, form::Form, refused::Refused},
+    message::{answer::Answer, form::Form, refused::RequestRefusal},
 };
 
 /// The response of RFC 8693 section 2.2.1 and RFC 6749 section 5.1.
@@ -28,7 +28,7 @@ struct TokenAnswer<'a> {
 }
 
 /// Reads all parameters of the request from the form.
-pub(super) fn parse(form: &Form) -> Result<ExchangeRequest, Refused> {
+pub(super) fn parse(form: &Form) -> Result<ExchangeRequest, RequestRefusal> {
     let owned = |text: Option<&str>| text.map(str::to_owned);
     let mut resource: Vec<String> = form.all("resource").map(str::to_owned).collect();
     if let Some(assertion) = form.optional("assertion")?
@@ -53,7 +53,10 @@ pub(super) fn parse(form: &Form) -> Result<ExchangeRequest, Refused> {
 const OTHER_MEMBERS_BYTES: usize = 256;
 
 /// Creates the response with an issued token.
-pub(super) fn render(call: &Call<'_>, issued: &Issued) -> Result<Answer, Refused> {
+pub(super) fn render(
+    call: &Call<'_>,
+    issued: &SignedAuthorization,
+) -> Result<Answer, RequestRefusal> {
     let token = &issued.authorization.token;
     let continuation = issued.authorization.continuation.as_ref();
     let (issued_token_type, token_type) = issued.authorization.types();

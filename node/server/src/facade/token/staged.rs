@@ -11,21 +11,21 @@ use exequatur_exchange::{
     decision::{GrantInput, decide},
     grants::RegionalSubject,
     request::ExchangeRequest,
-    requested_grant::{Asked, precheck},
+    requested_grant::{RequestedGrant, precheck},
     rollout_subject::rollout_subject,
 };
-use exequatur_issuance::issuer::Issued;
+use exequatur_issuance::issuer::SignedAuthorization;
 use exequatur_ledger::KeyPurpose;
 use exequatur_policy::{region_policy::RegionPolicy, rollout::RulesVersion};
 
 use crate::{
     facade::call::Call,
-    rules::{Decided, Selection},
+    rules::{Selection, TimedDecision},
 };
 
 /// A request that one of the versions permits, as far as [`precheck`] can judge it.
-pub(super) struct Prechecked<'p> {
-    pub(super) asked: Asked<'p>,
+pub(super) struct PrecheckedRequest<'p> {
+    pub(super) asked: RequestedGrant<'p>,
     /// The refusal of the installed version, if only the other one permits the request.
     pub(super) refusal: Option<Refusal>,
 }
@@ -38,13 +38,13 @@ pub(super) fn precheck_staged<'p>(
     client: &AuthenticatedClient<'p>,
     request: &ExchangeRequest,
     subject: Option<&RegionalSubject>,
-) -> Result<Prechecked<'p>, Refusal> {
+) -> Result<PrecheckedRequest<'p>, Refusal> {
     let refusal = match precheck(call.policy(), client, request, subject) {
-        Ok(asked) => return Ok(Prechecked { asked, refusal: None }),
+        Ok(asked) => return Ok(PrecheckedRequest { asked, refusal: None }),
         Err(refusal) => refusal,
     };
     match other.map(|other| precheck(other, client, request, subject)) {
-        Some(Ok(asked)) => Ok(Prechecked { asked, refusal: Some(refusal) }),
+        Some(Ok(asked)) => Ok(PrecheckedRequest { asked, refusal: Some(refusal) }),
         Some(Err(_)) | None => Err(refusal),
     }
 }
@@ -83,7 +83,7 @@ pub(super) fn decide_staged(
     call: &Call<'_>,
     selection: &Selection,
     request: &ExchangeRequest,
-    asked: Result<Asked<'_>, Refusal>,
+    asked: Result<RequestedGrant<'_>, Refusal>,
     grant_input: GrantInput<'_>,
     context: IssueContext<'_>,
 ) -> Result<Authorization, Refusal> {
@@ -110,7 +110,7 @@ pub(super) fn check_deliverable(
     call: &Call<'_>,
     rules: &Selection,
     signed_by: KeyPurpose,
-    issued: &Issued,
+    issued: &SignedAuthorization,
 ) -> Result<(), Refusal> {
     issued.authorization.check_freshness(&rules.policy, &call.view())?;
     let gate = &call.facade.issuance_gate;
@@ -130,8 +130,8 @@ fn decide_by(
     decide(asked, grant_input, IssueContext { policy, ..context })
 }
 
-fn timed_decision(outcome: &Result<Authorization, Refusal>, took: Duration) -> Decided<'_> {
-    Decided { outcome: outcome.as_ref().map(|authorization| &authorization.token), took }
+fn timed_decision(outcome: &Result<Authorization, Refusal>, took: Duration) -> TimedDecision<'_> {
+    TimedDecision { outcome: outcome.as_ref().map(|authorization| &authorization.token), took }
 }
 
 fn timed<T>(call: &Call<'_>, work: impl FnOnce() -> T) -> (T, Duration) {

@@ -9,7 +9,7 @@ use exequatur_exchange::seal::{ReaderKey, Versions};
 use exequatur_issuance::audit::{faulty::FaultyStore, open_log};
 use exequatur_platform::clock::Clock;
 use exequatur_providers::KeyAges;
-use exequatur_store::{Append, AppendOutcome, ReplayEntry};
+use exequatur_store::{AppendItem, AppendOutcome, ReplayEntry};
 
 use super::*;
 
@@ -57,24 +57,24 @@ async fn maintenance_of(ledger: SharedLedger, wall: UnixTime) -> Maintenance {
 }
 
 /// Returns a record with personal data, and a replay entry that expires when it is recorded.
-fn item(number: u8, at: UnixTime) -> Append {
+fn item(number: u8, at: UnixTime) -> AppendItem {
     let salts = Salts { record: [number; 32], personal: [number; 32] };
-    Append {
+    AppendItem {
         record: Some(seal(b"{}".to_vec(), Some(b"ada".to_vec()), &salts)),
         recorded_at: at,
         replays: vec![ReplayEntry { key: [number; 32], expires_at: at }],
-        ..Append::default()
+        ..AppendItem::default()
     }
 }
 
-async fn append(store: &dyn Store, batch: Vec<Append>) -> Vec<AppendOutcome> {
+async fn append(store: &dyn Store, batch: Vec<AppendItem>) -> Vec<AppendOutcome> {
     let base = store.audit_tail().await.unwrap();
     store.append(&base, batch).await.unwrap().outcomes
 }
 
 /// Returns true if the replay entry of an item exists, and saves it otherwise.
 async fn is_replayed(store: &dyn Store, number: u8) -> bool {
-    let again = Append { record: None, ..item(number, NOW) };
+    let again = AppendItem { record: None, ..item(number, NOW) };
     append(store, vec![again]).await == [AppendOutcome::Replayed { key: [number; 32] }]
 }
 

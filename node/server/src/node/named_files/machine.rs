@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use exequatur_membership::{
-    Configured, MemberMachine as _, location, log_binding, node_id, resolve,
+    LoadedConfig, MemberMachine as _, location, log_binding, node_id, resolve,
 };
 use exequatur_operator::check_socket_path;
 use exequatur_platform::{error_chain::with_causes, seams::Seams, telemetry::metrics::Metrics};
@@ -12,13 +12,13 @@ use exequatur_policy::config::{AdminAddress, ConfigFile, KeyProvider, StoreEngin
 use exequatur_store::{Binding, LogId, OpenError, OpenMode, open};
 
 use super::{FileFault, FileFaultKind};
-use crate::node::{Host, StartError, facade::Prepared};
+use crate::node::{Host, StartError, facade::EarlyParts};
 
 /// Finds the faults of this machine. Call this only on the machine of the node. `files` are the
 /// faults of the named files. If there are any, keys and secrets are not loaded, because that would
 /// report the same faults again.
 pub async fn check_machine(
-    configured: &Configured,
+    configured: &LoadedConfig,
     files: &[FileFault],
     seams: Seams,
 ) -> Vec<FileFault> {
@@ -53,14 +53,14 @@ pub async fn check_machine(
 }
 
 /// Loads keys and secrets as a node does at its start. This changes nothing and takes no lock.
-fn load_keys(configured: &Configured, seams: Seams) -> Result<(), StartError> {
+fn load_keys(configured: &LoadedConfig, seams: Seams) -> Result<(), StartError> {
     let host = Host::new(seams);
     let keys = host.open_keys(configured)?;
-    Prepared::new(configured, keys.as_ref(), &Arc::new(Metrics::new()), &host).map(drop)
+    EarlyParts::new(configured, keys.as_ref(), &Arc::new(Metrics::new()), &host).map(drop)
 }
 
 /// Returns the key and the value in the region file at which an error of [`load_keys`] is shown.
-fn faulty_setting<'c>(configured: &'c Configured, error: &StartError) -> (&'static str, &'c str) {
+fn faulty_setting<'c>(configured: &'c LoadedConfig, error: &StartError) -> (&'static str, &'c str) {
     let secret = configured.compiled.files.iter().find(|file| file.key == "secret_file");
     match (secret, &configured.compiled.settings.keys.provider) {
         (Some(file), _) if matches!(error, StartError::Introspector(_)) => (file.key, &file.path),
@@ -70,7 +70,7 @@ fn faulty_setting<'c>(configured: &'c Configured, error: &StartError) -> (&'stat
 }
 
 /// Opens the region's database for reading, which is possible while the node runs, and closes it.
-async fn open_database(configured: &Configured) -> Result<(), OpenError> {
+async fn open_database(configured: &LoadedConfig) -> Result<(), OpenError> {
     let region = &configured.compiled.policy.region;
     // Without a node, the database has no log for it, which the error says.
     let binding = match node_id(configured) {

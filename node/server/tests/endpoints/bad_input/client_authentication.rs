@@ -4,7 +4,7 @@ use std::sync::Barrier;
 
 use exequatur_testkit::{
     Lab, MARKER,
-    case::{Case, Expected, case, granted, refused, stranger},
+    case::{Case, Expectation, case, granted, refused, stranger},
     http::basic,
     jwt::{Jwt, assertion},
     keys::Key,
@@ -129,10 +129,10 @@ fn an_assertion_is_good_for_one_request_whatever_became_of_it() {
             "scope_unknown",
         ),
         refused("after a refused request", request(&lab).assertion(&refused_once), REPLAYED),
-        case("to introspect", introspect(&introspected), Expected::Inactive(authenticated)),
+        case("to introspect", introspect(&introspected), Expectation::Inactive(authenticated)),
         refused("to introspect again", introspect(&introspected), REPLAYED),
         refused("to exchange after that", request(&lab).assertion(&introspected), REPLAYED),
-        case("to revoke", revoke(&revoked), Expected::Empty(authenticated)),
+        case("to revoke", revoke(&revoked), Expectation::Empty(authenticated)),
         refused("to revoke again", revoke(&revoked), REPLAYED),
     ];
     lab.judge(&cases, 0);

@@ -26,7 +26,7 @@ fn bare(query: &str) -> HttpRequest {
     request.header("Proxy-Authorization", &basic("watcher", SECRET))
 }
 
-fn gateway_request(token: &str, query: &str) -> HttpRequest {
+fn verify(token: &str, query: &str) -> HttpRequest {
     bare(query).header("Authorization", &format!("Bearer {token}"))
 }
 
@@ -37,7 +37,7 @@ fn a_gateway_learns_who_sent_a_request_and_no_header_is_empty() {
     let by_form = OAuthRequest::new(VERIFY).basic("watcher", SECRET);
     let by_form = by_form.set("resource", ORDERS).set("token", &token).set("scope", "orders:read");
     let mut answers: Vec<Answer> = ["", "&scope=orders:read&role=reader", "&swap=true"]
-        .map(|query| gateway_request(&token, query).send(lab.public()))
+        .map(|query| verify(&token, query).send(lab.public()))
         .into();
     answers.push(lab.send(&by_form));
     for answer in answers {
@@ -51,7 +51,7 @@ fn a_gateway_learns_who_sent_a_request_and_no_header_is_empty() {
         assert_eq!(answer.header("cache-control"), "no-store");
     }
     assert_eq!(lab.send(&lab.revoke(&token)).status, 200);
-    let revoked = gateway_request(&token, "").send(lab.public());
+    let revoked = verify(&token, "").send(lab.public());
     assert_eq!((revoked.status, revoked.error_id()), (401, "access_token_invalid"));
 }
 
@@ -62,54 +62,29 @@ fn a_refusal_says_whose_fault_it_is_and_repeats_nothing() {
     let asked = lab.exchange(&lab.subject_token()).set("scope", "orders:read");
     let reading = lab.issued_by(&asked);
     let by = |client: &str, secret: &str| {
-        let mut request = gateway_request(&token, "");
+        let mut request = verify(&token, "");
         request.headers.retain(|(name, _)| name != "Proxy-Authorization");
         request.header("Proxy-Authorization", &basic(client, secret))
     };
-    let mut anonymous = gateway_request(&token, "");
+    let mut anonymous = verify(&token, "");
     anonymous.headers.retain(|(name, _)| name != "Proxy-Authorization");
-    let twice = gateway_request(&token, "").header("Authorization", "Bearer x");
+    let twice = verify(&token, "").header("Authorization", "Bearer x");
     let other_scheme = bare("").header("Authorization", &basic(MARKER, MARKER));
     let cases = [
         ("no token", bare(""), 401, "access_token_missing"),
         ("credentials for the service", other_scheme, 401, "access_token_missing"),
-        ("junk", gateway_request(MARKER, ""), 401, "access_token_invalid"),
-        ("a global token", gateway_request(&lab.subject_token(), ""), 401, "access_token_invalid"),
+        ("junk", verify(MARKER, ""), 401, "access_token_invalid"),
+        ("a global token", verify(&lab.subject_token(), ""), 401, "access_token_invalid"),
         ("two headers", twice, 401, "access_token_invalid"),
-        (
-            "a role that is missing",
-            gateway_request(&token, "&role=admin"),
-            403,
-            "access_token_role",
-        ),
-        (
-            "a missing scope",
-            gateway_request(&reading, "&scope=orders:write"),
-            403,
-            "access_token_scope",
-        ),
-        (
-            "an unknown scope",
-            gateway_request(&token, &format!("&scope={MARKER}")),
-            500,
-            "scope_unknown",
-        ),
-        ("an unknown parameter", gateway_request(&token, "&x=1"), 500, "parameter_not_accepted"),
-        (
-            "a role without a value",
-            gateway_request(&token, "&role="),
-            500,
-            "parameter_not_accepted",
-        ),
-        ("a token in the URL", gateway_request(&token, "&token=x"), 500, "parameter_not_accepted"),
-        (
-            "another value of swap",
-            gateway_request(&token, "&swap=1"),
-            500,
-            "parameter_not_accepted",
-        ),
-        ("two services", gateway_request(&token, "&resource=x"), 500, "parameter_repeated"),
-        ("no grant", gateway_request(&lab.subject_token(), "&swap=true"), 500, "grant_not_allowed"),
+        ("a role that is missing", verify(&token, "&role=admin"), 403, "access_token_role"),
+        ("a missing scope", verify(&reading, "&scope=orders:write"), 403, "access_token_scope"),
+        ("an unknown scope", verify(&token, &format!("&scope={MARKER}")), 500, "scope_unknown"),
+        ("an unknown parameter", verify(&token, "&x=1"), 500, "parameter_not_accepted"),
+        ("a role without a value", verify(&token, "&role="), 500, "parameter_not_accepted"),
+        ("a token in the URL", verify(&token, "&token=x"), 500, "parameter_not_accepted"),
+        ("another value of swap", verify(&token, "&swap=1"), 500, "parameter_not_accepted"),
+        ("two services", verify(&token, "&resource=x"), 500, "parameter_repeated"),
+        ("no grant", verify(&lab.subject_token(), "&swap=true"), 500, "grant_not_allowed"),
         ("no gateway", anonymous, 500, "client_authentication_missing"),
         ("a wrong secret", by("watcher", MARKER), 500, "client_authentication_failed"),
         ("a client that may not ask", by("idle", SECRET), 500, "gateway_not_allowed"),

@@ -3,7 +3,7 @@
 
 use exequatur_testkit::{
     Lab, MARKER,
-    case::{Case, Expected, case, inactive, refused, stranger},
+    case::{Case, Expectation, case, inactive, refused, stranger},
     jwt::{Jwt, header_of, parts, payload_of, with},
     lab::INTROSPECT,
     region::{ISSUER, ORDERS, SECRET},
@@ -79,7 +79,9 @@ fn signed(lab: &Lab, token: &str) -> Vec<Case> {
     let among_others = accepting(lab.introspect(MARKER).header("Accept", SIGNED), "text/html, */*");
     let by_another = accepting(lab.introspect(token).basic("biller", SECRET), SIGNED);
     [("rather not", rather_not), ("among others", among_others), ("by another", by_another)]
-        .map(|(name, request)| case(format!("signed: {name}"), request, Expected::InactiveSigned))
+        .map(|(name, request)| {
+            case(format!("signed: {name}"), request, Expectation::InactiveSigned)
+        })
         .into()
 }
 
@@ -95,7 +97,7 @@ fn unsigned(lab: &Lab) -> Vec<Case> {
 
 fn parameters(lab: &Lab, token: &str) -> Vec<Case> {
     let assertion = || lab.assertion().header("kid", "signer-es").sign(&lab.keys.signer_es);
-    let authenticated = Expected::Inactive(Some("client_authenticated"));
+    let authenticated = Expectation::Inactive(Some("client_authenticated"));
     let bare = OAuthRequest::new(INTROSPECT);
     vec![
         refused("introspect nothing", lab.introspect("x").remove("token"), "parameter_missing"),

@@ -4,24 +4,24 @@ use std::{collections::HashSet, mem::discriminant};
 
 use exequatur_testkit::{
     Lab, MARKER,
-    case::{Expected, case},
+    case::{Expectation, case},
     requests::{Case, authentications, exchanges},
 };
 
 /// The table, with what a node must answer and record.
-fn table(lab: &Lab) -> Vec<(Case, Expected)> {
-    let expecting = |cases: Vec<Case>, refused: fn(&'static str) -> Expected| {
+fn table(lab: &Lab) -> Vec<(Case, Expectation)> {
+    let expecting = |cases: Vec<Case>, refused: fn(&'static str) -> Expectation| {
         cases.into_iter().map(move |case| match case.refusal {
-            "" => (case, Expected::Granted),
+            "" => (case, Expectation::Granted),
             id => (case, refused(id)),
         })
     };
-    let exchanges = expecting(exchanges(lab), Expected::Refused);
+    let exchanges = expecting(exchanges(lab), Expectation::Refused);
     // Who does not authenticate is only counted.
-    exchanges.chain(expecting(authentications(lab), Expected::Stranger)).collect()
+    exchanges.chain(expecting(authentications(lab), Expectation::Stranger)).collect()
 }
 
-fn judge(lab: Lab, table: Vec<(Case, Expected)>) {
+fn judge(lab: Lab, table: Vec<(Case, Expectation)>) {
     let sent =
         table.into_iter().map(|(sent, expected)| case(sent.name, (&sent.request).into(), expected));
     lab.judge(&sent.collect::<Vec<_>>(), 0);

@@ -3,7 +3,7 @@
 
 use exequatur_testkit::{
     Lab, MARKER,
-    case::{Case, Expected, case, refused},
+    case::{Case, Expectation, case, refused},
     jwt::{Jwt, header_of, parts, payload_of},
     region::{SECRET, Variation},
 };
@@ -104,7 +104,7 @@ fn unknown(lab: &Lab, token: &str) -> Vec<Case> {
         ("a forged token", forged),
         ("a token of an untrusted issuer", strange),
     ]
-    .map(|(name, text)| case(format!("revoke {name}"), lab.revoke(&text), Expected::Empty(None)))
+    .map(|(name, text)| case(format!("revoke {name}"), lab.revoke(&text), Expectation::Empty(None)))
     .into()
 }
 
@@ -125,12 +125,12 @@ fn parameters(lab: &Lab, token: &str) -> [Case; 3] {
 }
 
 fn own(lab: &Lab, token: &str) -> Vec<Case> {
-    let revoked = Expected::Empty(Some("token_revoked"));
+    let revoked = Expectation::Empty(Some("token_revoked"));
     let hinted = lab.revoke(token).set("token_type_hint", "refresh_token");
     let strange = lab.revoke(token).set("token_type_hint", MARKER);
     vec![
         case("revoke with a wrong hint", hinted, revoked),
         case("revoke again, with a strange hint", strange, revoked),
-        case("introspect what was revoked", lab.introspect(token), Expected::Inactive(None)),
+        case("introspect what was revoked", lab.introspect(token), Expectation::Inactive(None)),
     ]
 }

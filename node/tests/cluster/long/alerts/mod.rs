@@ -20,7 +20,7 @@ use super::super::{
     revocation::World,
 };
 use crate::harness::process::Process;
-use prometheus::Reading;
+use prometheus::MetricsSample;
 
 /// The node that clients ask.
 const HOME: usize = 0;
@@ -132,8 +132,8 @@ impl Drill {
         lasting
     }
 
-    fn read(&self) -> Reading {
-        Reading::scrape(&self.targets)
+    fn read(&self) -> MetricsSample {
+        MetricsSample::scrape(&self.targets)
     }
 
     fn lab(&mut self) -> &mut Lab {

@@ -20,9 +20,9 @@ const GROWTH: [(&str, f64); 4] = [
 ];
 
 /// The values of all nodes at one time, by metric and labels.
-pub(super) struct Reading(BTreeMap<(String, String), f64>);
+pub(super) struct MetricsSample(BTreeMap<(String, String), f64>);
 
-impl Reading {
+impl MetricsSample {
     /// Collects the metrics that the rules name, and adds `up`, `job` and `instance` as Prometheus
     /// does.
     pub(super) fn scrape(targets: &[Addresses]) -> Self {

@@ -7,13 +7,13 @@ use exequatur_testkit::wait::retry;
 
 use super::super::super::{
     lab::{http::exchange_of, wait_until},
-    revocation::{Issued, World},
+    revocation::{TrackedToken, World},
 };
 
 /// A region, with the tokens that it has issued.
 pub(super) struct Machines {
     pub(super) world: World,
-    pub(super) issued: Vec<Issued>,
+    pub(super) issued: Vec<TrackedToken>,
 }
 
 impl Machines {
@@ -71,7 +71,7 @@ impl Machines {
     /// Checks that the server has every token that a client got, and that all logs are intact.
     pub(super) fn finish(self, server: &PostgresServer) {
         let saved = server.query("SELECT list_id, list_index FROM issued_token").unwrap();
-        for Issued { status, .. } in &self.issued {
+        for TrackedToken { status, .. } in &self.issued {
             let row = format!("{}|{}", status.list.bits().cast_signed(), status.index);
             assert!(saved.lines().any(|line| line == row), "the token {row} is lost");
         }

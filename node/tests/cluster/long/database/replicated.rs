@@ -7,8 +7,8 @@ use serde_json::Value;
 use super::{
     super::{
         super::{
-            lab::{http::Answer, site::Said, wait_until},
-            revocation::{Issued, World},
+            lab::{http::Answer, site::CommandOutput, wait_until},
+            revocation::{TrackedToken, World},
         },
         logins::keep,
     },
@@ -81,14 +81,14 @@ impl ReplicatedRegion {
     }
 
     /// Returns the next access token and refresh token of a login.
-    pub(super) fn refresh(&self, machine: usize, token: &str) -> (Issued, String) {
+    pub(super) fn refresh(&self, machine: usize, token: &str) -> (TrackedToken, String) {
         let reply = self.try_refresh(machine, token);
         assert_eq!(reply.status, 200, "{reply:?}");
         let text = |name: &str| reply.json[name].as_str().unwrap().to_owned();
         (World::issued(&text("access_token")), text("refresh_token"))
     }
 
-    pub(super) fn has_record(&self, issued: &Issued) -> bool {
+    pub(super) fn has_record(&self, issued: &TrackedToken) -> bool {
         let id = payload_of(&issued.token)["jti"].clone();
         self.events("token_authorized").iter().any(|record| record["token_id"] == id)
     }
@@ -102,7 +102,7 @@ impl ReplicatedRegion {
     }
 
     /// Waits until a token is inactive and marked in its status list on every running machine.
-    pub(super) fn wait_until_ended(&self, issued: &Issued) {
+    pub(super) fn wait_until_ended(&self, issued: &TrackedToken) {
         for machine in self.world.lab.running() {
             wait_until("an inactive token", || !self.world.is_active(machine, issued));
             wait_until("a marked token", || self.world.is_listed(machine, issued.status));
@@ -132,7 +132,7 @@ impl ReplicatedRegion {
     }
 
     /// Runs `audit verify --anchored` for a log until it exits with this code.
-    pub(super) fn verify(&self, machine: usize, log: &str, code: i32) -> Said {
+    pub(super) fn verify(&self, machine: usize, log: &str, code: i32) -> CommandOutput {
         retry("the verdict on a log", || {
             let words = ["audit", "verify", "--anchored", "--log", log];
             let said = self.world.lab.sites[machine].exequatur(&words);

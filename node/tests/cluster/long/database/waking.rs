@@ -17,7 +17,7 @@ use super::super::super::{
         http::{Answer, CLIENT, SECRET, exchange_of, form_request, wall_seconds},
         wait_until,
     },
-    revocation::{Issued, OF_PERSON, World},
+    revocation::{OF_PERSON, TrackedToken, World},
 };
 use crate::harness::postgres::database;
 
@@ -72,7 +72,7 @@ fn wake(
     world: &mut World,
     machine: usize,
     (paused_at, seconds): (u64, u64),
-    revoked: &Issued,
+    revoked: &TrackedToken,
     login: Option<&str>,
 ) {
     let introspection = form_request("/introspect", &[("token", &revoked.token)]);

@@ -17,18 +17,18 @@ use crate::consensus::{
     StateMachineParts, TypeConfig,
     disk::{
         DataDirectory, DiskExecutor, DiskThread, SnapshotDisk,
-        simulated::{Inline, SimulatedDisk},
+        simulated::{InlineExecutor, SimulatedDisk},
     },
 };
 
 /// A state machine for the test suite, which does what consensus never does: it leaves out entries,
 /// and installs the snapshot of another node without sending it.
-struct Lenient {
+struct LenientStateMachine {
     machine: StateMachine,
     snapshots: Snapshots,
 }
 
-impl RaftStateMachine<TypeConfig> for Lenient {
+impl RaftStateMachine<TypeConfig> for LenientStateMachine {
     type SnapshotData = SnapshotFile;
     type SnapshotBuilder = SnapshotBuilder;
 
@@ -78,7 +78,7 @@ fn build(
     parts: LogParts,
     snapshots: Arc<dyn SnapshotDisk>,
     executor: Arc<dyn DiskExecutor>,
-) -> (LogStore, Lenient) {
+) -> (LogStore, LenientStateMachine) {
     let fault = parts.fault.clone();
     LogStore::create(&*parts.disk, node()).unwrap();
     let store = LogStore::open(parts).unwrap().store;
@@ -91,23 +91,26 @@ fn build(
         fault,
     })
     .unwrap();
-    (store, Lenient { machine, snapshots })
+    (store, LenientStateMachine { machine, snapshots })
 }
 
-struct OnSimulatedDisk;
+struct SimulatedStoreBuilder;
 
-impl StoreBuilder<TypeConfig, LogStore, Lenient> for OnSimulatedDisk {
-    async fn build(&self) -> Result<((), LogStore, Lenient), StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, LogStore, LenientStateMachine> for SimulatedStoreBuilder {
+    async fn build(&self) -> Result<((), LogStore, LenientStateMachine), StorageError<TypeConfig>> {
         let disk = SimulatedDisk::default();
-        let (store, machine) = build(parts(&disk), Arc::new(disk.clone()), Arc::new(Inline));
+        let (store, machine) =
+            build(parts(&disk), Arc::new(disk.clone()), Arc::new(InlineExecutor));
         Ok(((), store, machine))
     }
 }
 
-struct OnFiles;
+struct FileStoreBuilder;
 
-impl StoreBuilder<TypeConfig, LogStore, Lenient, TempDir> for OnFiles {
-    async fn build(&self) -> Result<(TempDir, LogStore, Lenient), StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, LogStore, LenientStateMachine, TempDir> for FileStoreBuilder {
+    async fn build(
+        &self,
+    ) -> Result<(TempDir, LogStore, LenientStateMachine), StorageError<TypeConfig>> {
         let directory = TempDir::new().unwrap();
         let disk = Arc::new(DataDirectory::new(directory.path()));
         let executor: Arc<dyn DiskExecutor> = Arc::new(DiskThread::start("log").unwrap());
@@ -126,10 +129,10 @@ impl StoreBuilder<TypeConfig, LogStore, Lenient, TempDir> for OnFiles {
 // The suite pauses for stores that delete entries later. This log never returns a deleted entry.
 #[tokio::test(start_paused = true)]
 async fn the_log_on_a_simulated_disk_is_what_openraft_expects() {
-    Suite::test_all(OnSimulatedDisk).await.unwrap();
+    Suite::test_all(SimulatedStoreBuilder).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_log_on_files_is_what_openraft_expects() {
-    Suite::test_all(OnFiles).await.unwrap();
+    Suite::test_all(FileStoreBuilder).await.unwrap();
 }

@@ -16,7 +16,7 @@ use super::fixture::{log_id, node, parts_with, revoke, vote};
 use crate::consensus::{
     LogStore, TypeConfig,
     convert::{from_log_id, from_vote},
-    disk::simulated::{Event, Held, SimulatedDisk},
+    disk::simulated::{Event, ManualExecutor, SimulatedDisk},
 };
 
 #[derive(Clone, Debug)]
@@ -71,7 +71,7 @@ type Answer = OneshotReceiverOf<TypeConfig, std::io::Result<()>>;
 
 struct Run {
     store: LogStore,
-    writer: Held,
+    writer: ManualExecutor,
     /// The state of the log after each step.
     history: Vec<Model>,
     /// The pending acknowledgements, each with the length of the history at its change.
@@ -82,7 +82,7 @@ struct Run {
 
 impl Run {
     fn open(disk: &SimulatedDisk, model: Model) -> Self {
-        let writer = Held::default();
+        let writer = ManualExecutor::default();
         let opened = LogStore::open(parts_with(disk, Arc::new(writer.clone()))).unwrap();
         Self { store: opened.store, writer, history: vec![model], answers: Vec::new(), answered: 1 }
     }
@@ -158,7 +158,8 @@ impl Run {
 }
 
 async fn on_disk(disk: &SimulatedDisk) -> Model {
-    let mut store = LogStore::open(parts_with(disk, Arc::new(Held::default()))).unwrap().store;
+    let mut store =
+        LogStore::open(parts_with(disk, Arc::new(ManualExecutor::default()))).unwrap().store;
     let state = store.get_log_state().await.unwrap();
     let mut reader = store.reader();
     let found = Model {
@@ -228,7 +229,7 @@ proptest! {
 async fn a_purge_is_remembered_even_of_the_whole_log() {
     let disk = SimulatedDisk::default();
     LogStore::create(&disk, node()).unwrap();
-    let writer = Held::default();
+    let writer = ManualExecutor::default();
     let mut store = LogStore::open(parts_with(&disk, Arc::new(writer.clone()))).unwrap().store;
     store.purge(log_id(3, 41)).await.unwrap();
     writer.run_all();

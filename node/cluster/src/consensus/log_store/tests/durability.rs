@@ -17,15 +17,15 @@ use super::fixture::{
 use crate::consensus::{
     FaultSignal, LogParts, LogStore, OpenLogError, StorageFault,
     convert::{from_log_id, from_vote},
-    disk::simulated::{Event, Held, Inline, SimulatedDisk},
+    disk::simulated::{Event, InlineExecutor, ManualExecutor, SimulatedDisk},
 };
 
 /// Creates a log whose writer runs only when the test starts it.
-fn held() -> (SimulatedDisk, Held, LogStore) {
+fn held() -> (SimulatedDisk, ManualExecutor, LogStore) {
     let (disk, store) = fresh();
     drop(store);
     disk.lose_unsynced();
-    let writer = Held::default();
+    let writer = ManualExecutor::default();
     let store = LogStore::open(parts_with(&disk, Arc::new(writer.clone()))).unwrap().store;
     disk.take_events();
     (disk, writer, store)
@@ -57,7 +57,7 @@ async fn entries_can_be_read_before_they_are_durable_and_a_crash_then_loses_them
     assert_eq!(reopened.reader().read(0, 9).unwrap(), [blank(1, 0)]);
 }
 
-async fn append_now(store: &LogStore, writer: &Held, index: u64) {
+async fn append_now(store: &LogStore, writer: &ManualExecutor, index: u64) {
     let waiting = submit(store, vec![blank(1, index)]).await.unwrap();
     writer.run_all();
     waiting.await.unwrap().unwrap();
@@ -106,9 +106,9 @@ async fn an_entry_that_replaces_a_durable_one_is_not_applied_before_it_is_durabl
 }
 
 /// Records the order in which tasks are woken.
-struct Woken(u64, Arc<Mutex<Vec<u64>>>);
+struct WakeRecorder(u64, Arc<Mutex<Vec<u64>>>);
 
-impl Wake for Woken {
+impl Wake for WakeRecorder {
     fn wake(self: Arc<Self>) {
         self.1.lock().unwrap().push(self.0);
     }
@@ -121,7 +121,7 @@ async fn many_appends_are_one_transaction_and_are_answered_in_order_after_its_sy
     let mut waiting = Vec::new();
     for index in 0..50 {
         let mut flushed = submit(&store, vec![revoke(1, index, 5)]).await.unwrap();
-        let waker = Waker::from(Arc::new(Woken(index, Arc::clone(&order))));
+        let waker = Waker::from(Arc::new(WakeRecorder(index, Arc::clone(&order))));
         assert!(pin!(&mut flushed).poll(&mut Context::from_waker(&waker)).is_pending());
         waiting.push(flushed);
     }
@@ -260,7 +260,7 @@ async fn entries_that_are_no_longer_in_memory_are_read_on_another_thread() {
     append(&store, vec![blank(1, 0), blank(1, 1)]).await.unwrap();
     drop(store);
     disk.lose_unsynced();
-    let reads = Held::default();
+    let reads = ManualExecutor::default();
     let parts = LogParts { reads: Arc::new(reads.clone()), ..parts(&disk) };
     let store = LogStore::open(parts).unwrap().store;
     let mut reader = store.reader();
@@ -332,7 +332,7 @@ fn a_directory_knows_its_node_its_starts_and_its_genesis() {
     assert_eq!((opened.facts.node, opened.facts.starts, opened.facts.genesis), (node(), 0, None));
     opened.store.pin_genesis(GENESIS).unwrap();
     opened.store.pin_genesis(GENESIS).unwrap();
-    let other = opened.store.pin_genesis(exequatur_core::fixed::Fixed([1; 32]));
+    let other = opened.store.pin_genesis(exequatur_core::fixed::FixedBytes([1; 32]));
     assert!(other.unwrap_err().to_string().contains("belongs to the federation of genesis"));
     assert_eq!(opened.store.begin_start().unwrap(), 1);
     disk.lose_unsynced();
@@ -358,8 +358,8 @@ async fn two_processes_cannot_open_one_log() {
     LogStore::create(&*disk, node()).unwrap();
     let parts = || LogParts {
         disk: disk.clone(),
-        executor: Arc::new(Inline),
-        reads: Arc::new(Inline),
+        executor: Arc::new(InlineExecutor),
+        reads: Arc::new(InlineExecutor),
         anchor: Arc::new(SimulatedDisk::default()),
         fault: FaultSignal::default(),
     };

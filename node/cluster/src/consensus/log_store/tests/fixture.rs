@@ -4,7 +4,7 @@ use std::{io, sync::Arc};
 
 use bytes::Bytes;
 use exequatur_core::{
-    fixed::{Digest, Fixed},
+    fixed::{Digest, FixedBytes},
     region::RegionNumber,
     time::UnixTime,
 };
@@ -23,27 +23,27 @@ use crate::consensus::{
     RaftId, SnapshotFile, Snapshots, TypeConfig,
     disk::{
         DiskExecutor,
-        simulated::{Inline, SimulatedDisk},
+        simulated::{InlineExecutor, SimulatedDisk},
     },
     fault::FaultSignal,
     snapshots::restore,
 };
 
-pub(crate) const GENESIS: Digest = Fixed([9; 32]);
+pub(crate) const GENESIS: Digest = FixedBytes([9; 32]);
 
 pub(crate) fn node() -> NodeId {
     NodeId::new(7).unwrap()
 }
 
 pub(crate) fn parts(disk: &SimulatedDisk) -> LogParts {
-    parts_with(disk, Arc::new(Inline))
+    parts_with(disk, Arc::new(InlineExecutor))
 }
 
 pub(crate) fn parts_with(disk: &SimulatedDisk, executor: Arc<dyn DiskExecutor>) -> LogParts {
     LogParts {
         disk: Arc::new(disk.clone()),
         executor,
-        reads: Arc::new(Inline),
+        reads: Arc::new(InlineExecutor),
         anchor: Arc::new(disk.clone()),
         fault: FaultSignal::default(),
     }

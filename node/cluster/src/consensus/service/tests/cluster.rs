@@ -11,7 +11,9 @@ use super::{
     proxy::Path,
 };
 use crate::{
-    consensus::{Answer, ENTRIES_MAX, ForwardError, Forwarded, leader::wait_for_leader_change},
+    consensus::{
+        Answer, ENTRIES_MAX, ForwardError, ForwardResponse, leader::wait_for_leader_change,
+    },
     peer::testing::{node_id, until},
 };
 
@@ -141,7 +143,7 @@ async fn proposals_are_handed_to_the_leader_and_their_outcomes_come_back() {
     let forwarder = &federation.members[&from].forwarder;
     let proposals = batch(&[tick(from, region, 1), tick(from, region, 2)]);
     let forwarded = forwarder.propose(node_id(leader), &proposals, LIMIT).await.unwrap();
-    let Forwarded::Answered(answers) = forwarded else { panic!("{forwarded:?}") };
+    let ForwardResponse::Answered(answers) = forwarded else { panic!("{forwarded:?}") };
     assert_eq!(answers.len(), 2);
     for answer in answers {
         assert!(matches!(answer, Answer::Decided { outcome: Outcome::Applied, .. }), "{answer:?}");
@@ -150,7 +152,7 @@ async fn proposals_are_handed_to_the_leader_and_their_outcomes_come_back() {
     let third = 6 - leader - from;
     federation.applied(third, index).await;
     let forwarded = forwarder.propose(node_id(third), &proposals, LIMIT).await.unwrap();
-    assert_eq!(forwarded, Forwarded::NotLeader { leader: Some(node_id(leader)) });
+    assert_eq!(forwarded, ForwardResponse::NotLeader { leader: Some(node_id(leader)) });
 
     let foreign = batch(&[tick(leader, u16::try_from(leader).unwrap(), 3)]);
     let refused = forwarder.propose(node_id(leader), &foreign, LIMIT).await.unwrap_err();

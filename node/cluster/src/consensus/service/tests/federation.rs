@@ -10,11 +10,11 @@ use std::{
     time::Duration,
 };
 
-use exequatur_core::{fixed::Fixed, time::UnixTime};
+use exequatur_core::{fixed::FixedBytes, time::UnixTime};
 use exequatur_ledger::{
     Batch, BatchBuilder, Command, DigestVerdict, Header, Ledger, Proposal, SnapshotHead,
     StateDigest, Tick,
-    membership::{Certified, NodeId},
+    membership::{CertifiedNode, NodeId},
 };
 use exequatur_platform::clock::SystemClock;
 use exequatur_verify::jose::sha256;
@@ -31,14 +31,14 @@ use super::{
 };
 use crate::{
     consensus::{
-        Answer, ENTRIES_MAX, Forwarded, Forwarder, LeaderContact, Leads, Network, OlderThanLedger,
-        Parts, PeerService, ProbeConfirmation, Probed, RaftId, RaftMember, StandInAnswer,
-        StandInQuestion, TypeConfig, control::ControlError, network::Followers,
+        Answer, ENTRIES_MAX, ForwardResponse, Forwarder, LeaderContact, Network, OutdatedProgram,
+        Parts, PeerService, ProbeConfirmation, ProbeReply, RaftId, RaftMember, RequestHandler,
+        StandInAnswer, StandInQuestion, TypeConfig, control::ControlError, network::Followers,
     },
     peer::{
         TlsConnector,
         limits::PeerLimits,
-        testing::{Serving, TestNode, World, node_id, until},
+        testing::{TestNode, TestServer, World, node_id, until},
     },
 };
 
@@ -54,8 +54,8 @@ pub(super) struct Member {
     pub(super) node: TestNode,
     pub(super) raft: TestRaft,
     pub(super) machine: Machine,
-    pub(super) serving: Serving,
-    pub(super) older: watch::Receiver<Option<OlderThanLedger>>,
+    pub(super) serving: TestServer,
+    pub(super) older: watch::Receiver<Option<OutdatedProgram>>,
     pub(super) forwarder: Forwarder<TlsConnector>,
     /// The followers that lag, according to this node.
     pub(super) followers: Arc<Followers>,
@@ -72,47 +72,51 @@ pub(super) struct Federation {
 /// Writes all forwarded proposals in one entry.
 struct Proposer(TestRaft);
 
-impl Leads for Proposer {
-    async fn take(&self, _from: Certified, batch: Batch) -> Forwarded {
+impl RequestHandler for Proposer {
+    async fn take(&self, _from: CertifiedNode, batch: Batch) -> ForwardResponse {
         match self.0.client_write(batch).await {
             Ok(written) => {
                 let index = written.log_id.index;
                 let answer = |outcome| Answer::Decided { index, outcome };
-                Forwarded::Answered(written.data.0.into_iter().map(answer).collect())
+                ForwardResponse::Answered(written.data.0.into_iter().map(answer).collect())
             }
             Err(error) => {
                 let leader = match error.api_error() {
                     Some(ClientWriteError::ForwardToLeader(forward)) => forward.leader_id,
                     _ => None,
                 };
-                Forwarded::NotLeader { leader: leader.map(|id| id.0) }
+                ForwardResponse::NotLeader { leader: leader.map(|id| id.0) }
             }
         }
     }
 
-    async fn probed(&self, _from: Certified, _state: Option<StateDigest>) -> Probed {
+    async fn probed(&self, _from: CertifiedNode, _state: Option<StateDigest>) -> ProbeReply {
         match self.0.get_read_log_id(ReadPolicy::ReadIndex).await {
-            Ok((id, _)) => Probed::Confirmed(ProbeConfirmation {
+            Ok((id, _)) => ProbeReply::Confirmed(ProbeConfirmation {
                 read_index: id.log_id().index,
                 verdict: DigestVerdict::Unknown,
             }),
             Err(error) => match error.api_error() {
-                Some(LinearizableReadError::QuorumNotEnough(_)) => Probed::NoQuorum,
+                Some(LinearizableReadError::QuorumNotEnough(_)) => ProbeReply::NoQuorum,
                 Some(LinearizableReadError::ForwardToLeader(forward)) => {
-                    Probed::NotLeader { leader: forward.leader_id.map(|id| id.0) }
+                    ProbeReply::NotLeader { leader: forward.leader_id.map(|id| id.0) }
                 }
-                None => Probed::NotLeader { leader: None },
+                None => ProbeReply::NotLeader { leader: None },
             },
         }
     }
 
-    async fn hand_over(&self, _from: Certified, _to: Option<NodeId>) -> Result<(), ControlError> {
+    async fn hand_over(
+        &self,
+        _from: CertifiedNode,
+        _to: Option<NodeId>,
+    ) -> Result<(), ControlError> {
         Err(ControlError::NotLeader { leader: None })
     }
 
     async fn stand_in(
         &self,
-        _from: Certified,
+        _from: CertifiedNode,
         _question: StandInQuestion,
     ) -> Result<StandInAnswer, ControlError> {
         Err(ControlError::NotLeader { leader: None })
@@ -258,7 +262,7 @@ async fn start(node: TestNode, listener: TcpListener, proxy: Proxy, heartbeat_ms
         snapshots: snapshots(),
         read_snapshot: Arc::new(|bytes, offered| {
             let bytes = bytes.read(0, usize::try_from(offered.length).unwrap())?;
-            if bytes.starts_with(b"bad") || Fixed(sha256(&bytes)) != offered.digest {
+            if bytes.starts_with(b"bad") || FixedBytes(sha256(&bytes)) != offered.digest {
                 return Err(io::ErrorKind::InvalidData.into());
             }
             Ok((SnapshotHead::default(), Ledger::new(offered.digest)))

@@ -11,7 +11,7 @@ use super::{
     raw::{append, client},
 };
 use crate::{
-    consensus::{Answer, Forwarded},
+    consensus::{Answer, ForwardResponse},
     peer::testing::node_id,
 };
 
@@ -44,7 +44,7 @@ async fn a_call_on_a_silent_lane_ends_and_the_next_one_passes_after_healing() {
     let forwarder = &federation.members[&from].forwarder;
     let limit = Duration::from_secs(60);
     let handed = forwarder.propose(node_id(leader), &batch(&[tick(from, region, 1)]), limit).await;
-    assert!(matches!(handed, Ok(Forwarded::Answered(_))), "{handed:?}");
+    assert!(matches!(handed, Ok(ForwardResponse::Answered(_))), "{handed:?}");
     // Only calls to the leader pass its proxy. The leader's own calls do not, so it continues to
     // lead.
     federation.members[&leader].proxy.set(Path::Silent);
@@ -55,7 +55,9 @@ async fn a_call_on_a_silent_lane_ends_and_the_next_one_passes_after_healing() {
     let decided = loop {
         let proposals = batch(&[tick(from, region, serial)]);
         let at = node_id(federation.leader().await);
-        if let Ok(Forwarded::Answered(decided)) = forwarder.propose(at, &proposals, limit).await {
+        if let Ok(ForwardResponse::Answered(decided)) =
+            forwarder.propose(at, &proposals, limit).await
+        {
             break decided;
         }
         serial += 1;

@@ -6,7 +6,7 @@ use exequatur_ledger::DigestVerdict;
 
 use super::{federation::Federation, proxy::Path};
 use crate::{
-    consensus::{ProbeConfirmation, Probed, ReadIndexError},
+    consensus::{ProbeConfirmation, ProbeReply, ReadIndexError},
     peer::testing::node_id,
 };
 
@@ -21,7 +21,7 @@ async fn roles(federation: &Federation) -> (u64, [u64; 2]) {
 }
 
 impl Federation {
-    async fn probe(&self, from: u64, to: u64) -> Result<Probed, ReadIndexError> {
+    async fn probe(&self, from: u64, to: u64) -> Result<ProbeReply, ReadIndexError> {
         self.members[&from].forwarder.probe(node_id(to), None, LIMIT).await
     }
 
@@ -31,7 +31,7 @@ impl Federation {
         for _ in 0..600 {
             let leader = self.leader().await;
             let asking = if leader == others[0] { others[1] } else { others[0] };
-            if let Ok(Probed::Confirmed(confirmation)) = self.probe(asking, leader).await {
+            if let Ok(ProbeReply::Confirmed(confirmation)) = self.probe(asking, leader).await {
                 return confirmation;
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -46,14 +46,14 @@ async fn a_leader_says_how_far_the_ledger_goes_and_others_say_who_leads() {
     let (leader, [asking, other]) = roles(&federation).await;
     let index = federation.write(1).await;
     let probed = federation.probe(asking, leader).await.unwrap();
-    let Probed::Confirmed(ProbeConfirmation { read_index, verdict: DigestVerdict::Unknown }) =
+    let ProbeReply::Confirmed(ProbeConfirmation { read_index, verdict: DigestVerdict::Unknown }) =
         probed
     else {
         panic!("{probed:?}")
     };
     assert!(read_index >= index, "{read_index}, and {index} was acknowledged");
     federation.applied(other, index).await;
-    let expected = Probed::NotLeader { leader: Some(node_id(leader)) };
+    let expected = ProbeReply::NotLeader { leader: Some(node_id(leader)) };
     assert_eq!(federation.probe(asking, other).await, Ok(expected));
 }
 
@@ -65,7 +65,7 @@ async fn a_leader_that_reaches_no_quorum_does_not_confirm_itself_though_it_can_b
         federation.members[&other].proxy.set(Path::Silent);
     }
     let probed = federation.probe(others[0], leader).await.unwrap();
-    assert!(matches!(probed, Probed::NoQuorum | Probed::NotLeader { .. }), "{probed:?}");
+    assert!(matches!(probed, ProbeReply::NoQuorum | ProbeReply::NotLeader { .. }), "{probed:?}");
 
     for other in others {
         federation.members[&other].proxy.set(Path::Open);

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use exequatur_core::fixed::Fixed;
+use exequatur_core::fixed::FixedBytes;
 use exequatur_ledger::{Ledger, Outcome, SnapshotHead};
 use exequatur_verify::jose::sha256;
 use futures_util::{Stream, TryStreamExt as _};
@@ -24,18 +24,22 @@ use openraft::{
 
 use crate::consensus::{
     Outcomes, SnapshotFile, Snapshots, TypeConfig,
-    disk::simulated::{Inline, SimulatedDisk},
+    disk::simulated::{InlineExecutor, SimulatedDisk},
 };
 
 /// Creates a store for snapshots in memory.
 pub(super) fn snapshots() -> Snapshots {
-    Snapshots::new(Arc::new(SimulatedDisk::default()), Arc::new(Inline), Fixed([0; 32]))
+    Snapshots::new(
+        Arc::new(SimulatedDisk::default()),
+        Arc::new(InlineExecutor),
+        FixedBytes([0; 32]),
+    )
 }
 
 /// Returns a snapshot with these bytes, which need not be a ledger's. Their SHA-256 is in place of
 /// the ledger's digest.
 async fn snapshot_of(bytes: Bytes) -> SnapshotFile {
-    let (snapshots, digest) = (snapshots(), Fixed(sha256(&bytes)));
+    let (snapshots, digest) = (snapshots(), FixedBytes(sha256(&bytes)));
     let name = snapshots.name_incoming();
     snapshots.receive(Arc::clone(&name), 0, bytes).await.unwrap();
     snapshots

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use exequatur_cluster::consensus::SharedLedger;
 use exequatur_core::{
-    fixed::Fixed,
+    fixed::FixedBytes,
     oauth::{
         GRANT_JWT_BEARER, GRANT_REFRESH_TOKEN, GRANT_TOKEN_EXCHANGE, TYP_BORDER_GRANT,
         TYP_IDENTITY_ASSERTION, TokenType,
@@ -77,7 +77,7 @@ async fn in_drill(policy: RegionPolicy) -> (Lab, Arc<Drills>, String) {
     let received = lab.token(RELAY).await;
     let time: Arc<dyn Clock> = Arc::<HandClock>::clone(&lab.clock);
     let drills = Arc::new(Drills::new(Arc::clone(&time), Arc::clone(&lab.facade.shared.metrics)));
-    let (keys, policy) = (Arc::clone(lab.facade.issuer.keys()), Fixed([0; 32]));
+    let (keys, policy) = (Arc::clone(lab.facade.issuer.keys()), FixedBytes([0; 32]));
     // By a ledger without entries, no region may issue tokens.
     let (ledger, region) = (SharedLedger::empty(), RegionNumber::FIRST);
     let gate = IssuanceGate::for_member(ledger, region, keys, policy, time, Arc::clone(&drills));

@@ -25,14 +25,14 @@ const TRIES: u32 = 30;
 const TRY_EVERY: Duration = Duration::from_secs(1);
 
 /// The lock, with the session that has it.
-pub struct Entrance {
+pub struct FoundingLock {
     location: String,
     session: Session,
 }
 
 /// The nodes of a region, according to its database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Occupants {
+pub struct RegionNodes {
     /// The registrations of the nodes.
     pub registrations: Vec<Vec<u8>>,
     /// True if a node uses the database now.
@@ -40,7 +40,7 @@ pub struct Occupants {
 }
 
 /// Implements [`store::enter`](crate::enter) for PostgreSQL.
-pub(crate) async fn enter(url: &str, files: &LoginFiles) -> Result<Entrance, OpenError> {
+pub(crate) async fn enter(url: &str, files: &LoginFiles) -> Result<FoundingLock, OpenError> {
     let route = Route::shared(url, files, OpenMode::Write).await?;
     let location = route.location();
     let mut session = route.open().await?;
@@ -54,14 +54,14 @@ pub(crate) async fn enter(url: &str, files: &LoginFiles) -> Result<Entrance, Ope
         .await
         .map_err(|error| to_open_error(&location, error))?;
         if locked {
-            return Ok(Entrance { location, session });
+            return Ok(FoundingLock { location, session });
         }
         tokio::time::sleep(TRY_EVERY).await;
     }
     Err(OpenError::Entering { location })
 }
 
-impl Entrance {
+impl FoundingLock {
     /// Returns the nodes that the region has, or `None` if the database has no tables of a region.
     ///
     /// # Errors
@@ -69,7 +69,7 @@ impl Entrance {
     pub fn region_nodes<'a>(
         &'a mut self,
         region: &'a RegionId,
-    ) -> BoxFuture<'a, Result<Option<Occupants>, OpenError>> {
+    ) -> BoxFuture<'a, Result<Option<RegionNodes>, OpenError>> {
         Box::pin(async move {
             let (location, session) = (self.location.as_str(), &mut *self.session);
             let error = |error| to_open_error(location, error);
@@ -108,7 +108,7 @@ impl Entrance {
             .fetch_one(&mut *session)
             .await
             .map_err(error)?;
-            Ok(Some(Occupants { registrations, in_use }))
+            Ok(Some(RegionNodes { registrations, in_use }))
         })
     }
 

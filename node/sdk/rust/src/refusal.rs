@@ -5,7 +5,7 @@ use std::fmt;
 use exequatur_verify::jose::ProofError;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 
-use crate::service::Due;
+use crate::service::DueDocument;
 
 /// The time after which a client may try again if revocations are not known. The feed reports its
 /// age as often.
@@ -61,12 +61,12 @@ pub enum Reason {
 /// A request that must not be served.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}{detail}", .reason.texts().1)]
-pub struct Refused {
+pub struct Refusal {
     reason: Reason,
     detail: &'static str,
     scopes: Vec<String>,
     since: Option<u64>,
-    due: Option<Due>,
+    due: Option<DueDocument>,
     scheme: Scheme,
 }
 
@@ -174,20 +174,20 @@ impl fmt::Display for Reason {
     }
 }
 
-impl From<Reason> for Refused {
+impl From<Reason> for Refusal {
     fn from(reason: Reason) -> Self {
         let (scopes, scheme) = (Vec::new(), Scheme::Bearer);
         Self { reason, detail: "", scopes, since: None, due: None, scheme }
     }
 }
 
-impl From<ProofError> for Refused {
+impl From<ProofError> for Refusal {
     fn from(fault: ProofError) -> Self {
         Self::proof(fault.member)
     }
 }
 
-impl Refused {
+impl Refusal {
     /// Creates the refusal of a proof, given what is wrong with it.
     pub(crate) fn proof(detail: &'static str) -> Self {
         Self { detail, ..Reason::ProofInvalid.into() }
@@ -200,7 +200,7 @@ impl Refused {
     }
 
     /// Adds a document that could change the answer.
-    pub(crate) fn until(self, due: Option<Due>) -> Self {
+    pub(crate) fn until(self, due: Option<DueDocument>) -> Self {
         Self { due, ..self }
     }
 
@@ -212,7 +212,7 @@ impl Refused {
         Self { scheme, ..self }
     }
 
-    pub(crate) const fn due(&self) -> Option<Due> {
+    pub(crate) const fn due(&self) -> Option<DueDocument> {
         self.due
     }
 

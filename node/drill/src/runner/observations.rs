@@ -12,7 +12,7 @@ use exequatur_policy::{
 };
 
 use super::seconds;
-use crate::{Class, ClientFigures, Figures, Interrupted, RequestFigures};
+use crate::{Class, ClientFigures, Figures, InterruptedFeature, RequestFigures};
 
 /// The maximum number of periods and of clients in the figures, and of names for each interruption.
 /// They keep the record below the limit of the audit log.
@@ -83,7 +83,7 @@ impl SeenClient {
 
 /// What the node has seen of a drill so far.
 #[derive(Debug)]
-pub(super) struct Seen {
+pub(super) struct DrillObservations {
     before: Counts,
     clients: BTreeMap<String, SeenClient>,
     /// The largest age of the revocation view with which the stand-in served.
@@ -100,7 +100,7 @@ pub(super) struct Seen {
     issued: Vec<[u64; 4]>,
 }
 
-impl Seen {
+impl DrillObservations {
     pub(super) fn new(length: Ttl, before: Counts) -> Self {
         Self {
             before,
@@ -244,7 +244,7 @@ fn clients(
 pub(super) fn interrupted_features(
     policy: &RegionPolicy,
     counts: impl Iterator<Item = (Interruption, u64)>,
-) -> Vec<Interrupted> {
+) -> Vec<InterruptedFeature> {
     let interrupted = counts.filter_map(|(what, requests)| {
         let all = what.affected(policy);
         let mut affected: Vec<_> = all.iter().take(AFFECTED_MAX).map(|&it| it.to_owned()).collect();
@@ -253,7 +253,7 @@ pub(super) fn interrupted_features(
         }
         let requests = what.is_counted().then_some(requests);
         let what = what.as_str().to_owned();
-        (!affected.is_empty()).then_some(Interrupted { what, affected, requests })
+        (!affected.is_empty()).then_some(InterruptedFeature { what, affected, requests })
     });
     interrupted.collect()
 }
@@ -312,7 +312,7 @@ mod tests {
             tokens: 1_000_000,
             failed: 1_000_000,
         };
-        let interrupted = Interrupted {
+        let interrupted = InterruptedFeature {
             what: "w".repeat(64),
             affected: vec![id; AFFECTED_MAX + 1],
             requests: Some(1_000_000),
@@ -355,7 +355,7 @@ mod tests {
             tokens: 4,
             failed: 1,
         };
-        let mut seen = Seen::new(Ttl::from_seconds(60), Counts::default());
+        let mut seen = DrillObservations::new(Ttl::from_seconds(60), Counts::default());
         let clients = vec![client(Some(1_000), Some(2_000))];
         seen.note(&StandInAnswer { clients, ..StandInAnswer::default() }, at(10));
         seen.note_refused(&[client(None, Some(55_000))], at(60));
@@ -366,7 +366,7 @@ mod tests {
 
     #[test]
     fn failures_at_a_stand_in_that_serves_count_until_the_next_token() {
-        let mut seen = Seen::new(Ttl::from_seconds(60), Counts::default());
+        let mut seen = DrillObservations::new(Ttl::from_seconds(60), Counts::default());
         for (refusal, tokens, failed, expected) in [
             (Some("stand_in_not_asked"), 0, 7, 0),
             (None, 0, 9, 0),
@@ -390,7 +390,7 @@ mod tests {
             let requests = [Tally { served, failed }, Tally::default(), Tally::default()];
             Counts { requests, ..Counts::default() }
         };
-        let mut seen = Seen::new(Ttl::from_seconds(600), counts(100, 0));
+        let mut seen = DrillObservations::new(Ttl::from_seconds(600), counts(100, 0));
         for (now, second) in [((101, 0), 0), ((101, 2), 1), ((101, 5), 5)] {
             seen.count(counts(now.0, now.1), at(second));
         }

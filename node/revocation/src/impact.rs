@@ -2,7 +2,7 @@
 //! effect.
 
 use exequatur_core::{region::RegionNumber, time::UnixTime};
-use exequatur_exchange::revocation::{PendingRevocations, Revocable, RevocationView};
+use exequatur_exchange::revocation::{PendingRevocations, RevocableToken, RevocationView};
 use exequatur_ledger::{Revoke, trailer::Trailer};
 use exequatur_store::{IssuedToken, Store, StoreError};
 
@@ -20,7 +20,7 @@ pub struct RevocationTally<'a> {
 
 /// The effect of a revocation on the tokens that its region has issued.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Ended {
+pub struct RevocationImpact {
     /// The number of tokens and border grants that were valid until then.
     pub tokens: u64,
     /// True if the revocation matches any token at all, including a token that expired a few
@@ -30,11 +30,15 @@ pub struct Ended {
 
 impl RevocationTally<'_> {
     /// Counts the affected tokens among those that expire at `past` or later.
-    pub async fn count(&self, store: &dyn Store, past: UnixTime) -> Result<Ended, StoreError> {
+    pub async fn count(
+        &self,
+        store: &dyn Store,
+        past: UnixTime,
+    ) -> Result<RevocationImpact, StoreError> {
         let named: PendingRevocations = self.revocations.iter().copied().collect();
         let news = named.delta();
         let keys: Vec<u64> = news.keys.into_iter().collect();
-        let (mut ended, mut last) = (Ended::default(), None);
+        let (mut ended, mut last) = (RevocationImpact::default(), None);
         loop {
             let page = if news.everything {
                 store.issued(last, past).await?
@@ -51,9 +55,9 @@ impl RevocationTally<'_> {
         }
     }
 
-    fn add(&self, ended: &mut Ended, named: &PendingRevocations, token: &IssuedToken) {
+    fn add(&self, ended: &mut RevocationImpact, named: &PendingRevocations, token: &IssuedToken) {
         let Some(trailer) = Trailer::from_bytes(&token.trailer) else { return };
-        let revocable = Revocable::from_trailer(token.status(), &trailer);
+        let revocable = RevocableToken::from_trailer(token.status(), &trailer);
         if !named.cover(&revocable, Some(self.issuer)) {
             return;
         }
@@ -67,7 +71,7 @@ impl RevocationTally<'_> {
 #[cfg(test)]
 mod tests {
     use exequatur_audit::Frontier;
-    use exequatur_core::fixed::{Fixed, List};
+    use exequatur_core::fixed::{FixedBytes, List};
     use exequatur_issuance::audit::faulty::FaultyStore;
     use exequatur_ledger::{
         Mode, StatusTarget, Target,
@@ -78,14 +82,14 @@ mod tests {
     use super::{super::cascade::tests::issued, *};
 
     const NOW: u64 = 10_000;
-    const SESSION: Fixed<16> = Fixed([9; 16]);
+    const SESSION: FixedBytes<16> = FixedBytes([9; 16]);
 
     fn region() -> RegionNumber {
         RegionNumber::new(1).unwrap()
     }
 
-    fn person(byte: u8) -> Fixed<16> {
-        Fixed([byte; 16])
+    fn person(byte: u8) -> FixedBytes<16> {
+        FixedBytes([byte; 16])
     }
 
     fn cutoff(target: Target) -> Revoke {
@@ -128,7 +132,8 @@ mod tests {
             now: UnixTime::from_seconds(NOW),
         };
         let past = UnixTime::from_seconds(NOW - 600);
-        let Ended { tokens, known } = tally.count(&*database().await, past).await.unwrap();
+        let RevocationImpact { tokens, known } =
+            tally.count(&*database().await, past).await.unwrap();
         (tokens, known)
     }
 

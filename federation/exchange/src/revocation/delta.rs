@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use exequatur_core::{fixed::Fixed, region::RegionNumber};
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
 use exequatur_ledger::{
     ListRow, Logouts, Owner, RegionRow, SharedRevocations, login_key, trailer::reference_key,
 };
@@ -16,7 +16,7 @@ const KEYS_MAX: usize = 1_000_000;
 
 /// The tokens that may have been revoked since an earlier view.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct News {
+pub struct RevocationDelta {
     /// True if any token may be concerned: something that has no keys was revoked, such as a client
     /// or a region.
     pub everything: bool,
@@ -26,7 +26,7 @@ pub struct News {
     pub keys: BTreeSet<u64>,
 }
 
-impl News {
+impl RevocationDelta {
     /// Returns the news that concern every token.
     #[must_use]
     pub fn all_tokens() -> Self {
@@ -59,7 +59,7 @@ impl News {
     }
 
     /// Adds a session or person.
-    pub(super) fn add_login(&mut self, digest: &Fixed<16>) {
+    pub(super) fn add_login(&mut self, digest: &FixedBytes<16>) {
         self.add([login_key(digest)]);
     }
 
