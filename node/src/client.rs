@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_for_clients_has_regions_stand_ins_and_homes_and_nothing_else() {
+    fn client_file_lists_only_regions_stand_ins_and_homes() {
         let mut files = RegionFiles::example("us-east");
         let issuer = "issuer       = \"https://eu-central.id.example\"";
         files.federation =

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_thing_has_no_plural() {
+    fn count_of_one_is_singular() {
         let texts = [0_u64, 1, 2].map(|number| count_with_noun(number, "request"));
         assert_eq!(texts, ["0 requests", "1 request", "2 requests"]);
     }

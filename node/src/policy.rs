@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_request_has_no_plural() {
+    fn one_request_is_singular() {
         let mut text = Vec::new();
         differences(&Comparison { compared: 1, ..Comparison::default() }, &mut text).unwrap();
         assert_eq!(

@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_well_known_part_stands_between_host_and_path() {
+    fn well_known_segment_goes_between_host_and_path() {
         for host in ["https://api.example", "http://127.0.0.1:81"] {
             let well_known = format!("{host}/.well-known/oauth-protected-resource");
             for (path, expected) in

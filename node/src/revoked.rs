@@ -250,7 +250,7 @@ mod tests {
     /// Each case contains the revocation, its effect, and the expected text on standard output and
     /// standard error.
     #[test]
-    fn success_is_reported_only_where_the_region_knows_what_was_named() {
+    fn success_needs_a_target_known_to_the_region() {
         let client = RevocationTarget::Client("gateway");
         let all = "in force in every region";
         let cases = [
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_agreed_on_is_no_success_whatever_has_ended() {
+    fn revocation_without_agreement_is_never_a_success() {
         let (out, error) =
             render_output(Format::Text, person(false), CUT, effect(1, true, &[]), false, false);
         assert!(!out.contains("every region") && error.contains("do not have it yet"), "{error}");
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn who_may_return_is_said_with_what_to_do() {
+    fn output_warns_if_the_subject_may_return() {
         let of = |service| {
             render_output(Format::Text, person(service), CUT, effect(1, true, &[]), true, true).0
         };
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_read_the_same_facts() {
+    fn json_output_has_the_same_facts() {
         let effect = effect(0, false, &["eu-central"]);
         let (out, error) = render_output(Format::Json, person(false), CUT, effect, true, true);
         let expected = serde_json::json!({

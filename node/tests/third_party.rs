@@ -42,7 +42,7 @@ const RESOURCE: &str = "https://api.eu.example/orders";
 const SCOPE: &str = "orders:read";
 
 #[test]
-fn a_client_written_with_authlib_and_joserfc_has_its_token_exchanged_verified_and_revoked() {
+fn authlib_client_exchanges_verifies_and_revokes() {
     let directory = tempfile::tempdir().unwrap();
     let issuer = programs::GlobalIssuer::start();
     let keys = [("orders-gateway", "ES256"), ("orders-api", "PS256"), ("orders-batch", "RS256")];
@@ -76,7 +76,7 @@ fn the_install_script_waits_for_a_busy_apt() {
 }
 
 #[test]
-fn every_audit_event_is_valid_in_the_schema_that_a_siem_expects() {
+fn audit_events_match_the_ocsf_schema() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("events.jsonl");
     let events = audit_events::exported();
@@ -88,7 +88,7 @@ fn every_audit_event_is_valid_in_the_schema_that_a_siem_expects() {
 }
 
 #[test]
-fn a_client_written_with_openid_client_and_oauth4webapi_has_its_token_exchanged_and_revoked() {
+fn openid_client_exchanges_and_revokes() {
     let directory = tempfile::tempdir().unwrap();
     let issuer = programs::GlobalIssuer::start();
     let keys = [("orders-gateway", "ES256"), ("orders-api", "Ed25519"), ("orders-batch", "RS256")];
@@ -120,7 +120,7 @@ fn demo(directory: &Path) -> (Demo, Value) {
 
 /// One demo for all that is asked of it: three regions take long to start.
 #[test]
-fn clients_and_services_that_are_not_ours_use_a_federation() {
+fn third_party_clients_and_services_use_a_federation() {
     let outer = tempfile::tempdir().unwrap();
     let (_demo, report) = demo(&outer.path().join("demo"));
     readme::demo::require_report(&report);
@@ -223,10 +223,10 @@ fn a_final_checkpoint_of_an_audit_log_is_verified(outer: &Path, report: &Value) 
     assert!(refused.contains("do not match the root"), "{refused}");
 
     let leaves = String::from_utf8(run(home, &["audit", "leaves"]).unwrap()).unwrap();
-    a_foreign_program_accepts_only_this_head_and_these_records(&key_file, home, &text, &leaves);
+    third_party_verifier_accepts_only_the_true_log(&key_file, home, &text, &leaves);
 }
 
-fn a_foreign_program_accepts_only_this_head_and_these_records(
+fn third_party_verifier_accepts_only_the_true_log(
     keys: &Path,
     region: &str,
     note: &str,

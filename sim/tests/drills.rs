@@ -140,7 +140,7 @@ document.title = JSON.stringify({ charts: charts.length, cut_off, background });
 </script></html>"#;
 
 #[test]
-fn what_cannot_be_held_is_said() {
+fn impossible_drill_is_refused_with_a_reason() {
     for (arguments, expected) in [
         (&["volcano"][..], "region-loss"),
         (&["region-loss", "--lasts", "1"], "10..=3600"),
@@ -158,7 +158,7 @@ mod long {
     use super::*;
 
     #[test]
-    fn a_region_is_lost_and_the_others_go_on() {
+    fn federation_survives_the_loss_of_a_region() {
         require("region-loss", &[]);
     }
 

@@ -60,7 +60,7 @@ macro_rules! kinds {
 }
 
 kinds! {
-    nothing_ends_early_because_a_leader_lies:
+    lying_leader_expires_nothing_early:
         "lying-leader", "1", 20, "/faults/leader lies";
     a_leader_is_elected_while_no_hsm_answers:
         "hung-hsms", "1", 20, "/faults/HSM hangs";
@@ -120,7 +120,7 @@ mod long {
     }
 
     #[test]
-    fn a_failover_of_the_database_loses_only_what_a_log_says() {
+    fn database_failover_loses_only_logged_records() {
         let summary = run("database-failovers", "1..20", 60);
         let faults = ["commits lost", "database read-only", "answers to commits lost", "crash"];
         for fault in faults {
@@ -132,14 +132,14 @@ mod long {
     }
 
     #[test]
-    fn seeds_are_one_history_each() {
+    fn each_seed_is_deterministic() {
         let output = simulator(&["meta", "--seeds", "1..5", "--seconds", "20"]);
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
 
     /// In the hour after an incident, each region logs out 230 users a second.
     #[test]
-    fn thirty_regions_have_every_logout_of_a_storm_within_the_longest_staleness() {
+    fn thirty_regions_get_a_logout_storm_within_the_bound() {
         let load = ["--regions", "30", "--per-second", "7000", "--seconds", "3", "--logouts"];
         let output = simulator(&[&["scale", "--output", "json"][..], &load].concat());
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -156,14 +156,14 @@ mod long {
 
 /// All machines lose power in this world, and one starts with an old disk.
 #[test]
-fn a_seed_is_one_history() {
+fn same_seed_gives_the_same_history() {
     let [first, second] = ["16"; 2].map(|seed| run("faults", seed, 20));
     assert!(first["trace_sha256"].is_string(), "{first}");
     assert_eq!(first["trace_sha256"], second["trace_sha256"]);
 }
 
 #[test]
-fn what_cannot_be_run_is_said() {
+fn invalid_arguments_are_reported() {
     for (arguments, said) in [
         (["run", "--seeds", "5..2"], "the first seed is greater than the last"),
         (["run", "--seeds", "5"], "write two numbers as `1..60`"),

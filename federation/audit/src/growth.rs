@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn every_step_between_small_trees_is_proven() {
+    fn consistency_proofs_verify_between_all_small_trees() {
         for new in 2..70 {
             (1..new).for_each(|old| assert_proven(old, new));
         }
@@ -107,7 +107,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_step_is_proven(old in 1_u64..400, more in 1_u64..400) {
+        fn consistency_proof_verifies_for_arbitrary_sizes(old in 1_u64..400, more in 1_u64..400) {
             assert_proven(old, old + more);
         }
     }

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn notices_a_change_of_any_part() {
+    fn detects_a_change_in_any_part() {
         let change = |edit: fn(&mut SealedRecord)| {
             let mut record = sealed();
             edit(&mut record);
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_records_under_other_salts_have_unrelated_leaves() {
+    fn different_salts_give_unrelated_leaves() {
         let leaf = |byte| seal(b"{}".to_vec(), Some(b"alice".to_vec()), &salts(byte)).leaf;
         assert_ne!(leaf(1), leaf(2));
     }

@@ -176,7 +176,7 @@ mod tests {
         }
 
         #[test]
-        fn a_frontier_read_back_goes_on_as_before(size in 0_u32..2_000, more in 0_u32..40) {
+        fn restored_frontier_continues_with_the_same_roots(size in 0_u32..2_000, more in 0_u32..40) {
             let mut frontier = Frontier::empty();
             (0..size).for_each(|n| frontier.push(record_hash(&n.to_be_bytes()).0));
             let mut again = Frontier::from_bytes(&frontier.to_bytes()).unwrap();
@@ -198,7 +198,7 @@ mod tests {
         }
 
         #[test]
-        fn the_first_difference_holds_the_changed_leaf(size in 1_u64..200, at in 0_u64..200) {
+        fn first_difference_range_contains_the_changed_leaf(size in 1_u64..200, at in 0_u64..200) {
             let at = at % size;
             let (mut ours, mut theirs) = (Frontier::empty(), Frontier::empty());
             for n in 0..size {

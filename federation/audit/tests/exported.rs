@@ -19,7 +19,7 @@ fn read(line: &str) -> Value {
 }
 
 #[test]
-fn every_event_has_the_name_of_its_kind() {
+fn event_name_matches_its_kind() {
     let kinds: Vec<EventKind> = events().iter().map(kind).collect();
     assert_eq!(BTreeSet::from_iter(kinds.clone()), EventKind::ALL.into());
     for (event, kind) in exported().iter().zip(kinds) {
@@ -42,7 +42,7 @@ fn an_event_has_a_unique_id_and_no_free_text() {
 }
 
 #[test]
-fn the_class_of_an_event_says_what_happened() {
+fn ocsf_class_matches_the_event() {
     let found = |name: &str| {
         let lines = exported().into_iter().map(|event| read(&event.to_ocsf()));
         lines.filter(|ocsf| ocsf["metadata"]["event_code"] == name).collect::<Vec<_>>()

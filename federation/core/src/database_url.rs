@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_are_decoded_and_the_last_value_counts() {
+    fn parameters_are_decoded_and_the_last_value_wins() {
         let url = parse("u%40x@a/d?options=-c%20a%3Db+c&dbname=e&connect_timeout=7").unwrap();
         let values = ["user", "options", "dbname"].map(|name| url.parameter(name).unwrap());
         assert_eq!(values, ["u@x", "-c a=b+c", "e"]);
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_ignored() {
+    fn invalid_or_unsupported_url_parts_are_refused() {
         for (rest, words) in [
             ("a,b/d?port=1,2,3", "`port` has 3 values, but the number of hosts is 2"),
             ("a,b/d?hostaddr=::1", "`hostaddr` has 1 values"),
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_refused_wherever_it_stands() {
+    fn password_is_refused_in_any_position() {
         for rest in ["u:p@a/d", "u:1/p@a/d", "u:p?q@a/d", "a/d?%70assword=p", "a/d?sslPassword=p"] {
             assert_eq!(parse(rest), Err(DatabaseUrlError::Password), "{rest}");
         }

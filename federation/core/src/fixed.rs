@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_refuses_more_than_its_room_even_when_read() {
+    fn list_refuses_more_items_than_its_capacity() {
         let three = postcard::to_stdvec(&vec![1_u8, 2, 3]).unwrap();
         assert_eq!(postcard::from_bytes::<List<u8, 3>>(&three).unwrap().items(), [1, 2, 3]);
         assert!(postcard::from_bytes::<List<u8, 2>>(&three).is_err());

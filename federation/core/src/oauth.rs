@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn token_types_read_back_what_they_write() {
+    fn token_types_round_trip() {
         for kind in [TokenType::AccessToken, TokenType::IdToken, TokenType::Jwt] {
             assert_eq!(TokenType::from_urn(kind.urn()), Some(kind));
         }

@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn only_refusals_of_presented_texts_are_counted() {
+    fn only_refusals_of_presented_tokens_are_aggregated() {
         // A stranger's token can cause each of these.
         for counted in [SUBJECT_TOKEN_MALFORMED, ISSUER_KEYS_UNAVAILABLE, ISSUER_SILENT] {
             assert!(counted.concerns_presented_token(), "{counted}");
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn statuses_go_with_the_codes_that_clients_know() {
+    fn http_status_matches_the_error_code() {
         for refusal in RefusalId::catalogue() {
             match refusal.code() {
                 ErrorCode::InvalidClient | ErrorCode::InvalidToken => {

@@ -123,14 +123,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn accepts_the_names_people_give_to_regions() {
+    fn accepts_common_region_names() {
         for name in ["eu-central", "us-east", "ap-southeast-2", "x"] {
             assert_eq!(RegionId::new(name).unwrap().as_str(), name);
         }
     }
 
     #[test]
-    fn refuses_names_that_would_not_survive_a_url_or_a_path() {
+    fn refuses_names_unsafe_in_urls_or_paths() {
         for name in ["", "-eu", "eu-", "EU", "eu/central", "eu central", "..", &"a".repeat(33)] {
             assert!(RegionId::new(name).is_err(), "{name}");
         }

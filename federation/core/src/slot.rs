@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_uri_that_is_written_is_read_again() {
+    fn slot_uri_round_trips() {
         let attributes = [(SlotAttribute::Token, "eu central; é"), (SlotAttribute::Serial, "0a1b")];
         let uri = SlotName::uri(&attributes);
         assert_eq!(uri, "pkcs11:token=eu%20central%3B%20%C3%A9;serial=0a1b");

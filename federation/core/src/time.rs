@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_the_four_units() {
+    fn parses_all_four_duration_units() {
         let seconds = |text| Ttl::parse(text).unwrap().seconds();
         assert_eq!(seconds("90s"), 90);
         assert_eq!(seconds("15m"), 900);
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_length_of_time() {
+    fn refuses_invalid_durations() {
         for text in ["", "s", "10", "-1s", "1.5h", "+1s", " 1s", "1 s", "9999999999d", "1w", "1é"]
         {
             assert!(Ttl::parse(text).is_err(), "{text}");
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn arithmetic_stops_at_both_ends() {
+    fn arithmetic_saturates() {
         let hour = Ttl::from_seconds(3_600);
         assert_eq!(UnixTime::from_seconds(5).minus(hour).seconds(), 0);
         assert_eq!(UnixTime::from_seconds(u64::MAX).plus(hour).seconds(), u64::MAX);

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn differences_are_counted_with_examples_and_the_most_frequent_comes_first() {
+    fn differences_are_counted_and_sorted_by_frequency() {
         let mut tally = DifferenceTally::default();
         tally.add("r0", vec![difference("rare")]);
         (1..=5).for_each(|n| tally.add(&format!("r{n}"), vec![difference("often")]));
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn many_kinds_are_only_counted() {
+    fn kinds_beyond_the_limit_are_only_counted() {
         let mut tally = DifferenceTally::default();
         (0..KINDS_MAX + 7).for_each(|n| tally.add("r", vec![difference(&n.to_string())]));
         let found = tally.comparison();

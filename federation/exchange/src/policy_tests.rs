@@ -238,14 +238,14 @@ mod tests {
     }
 
     #[test]
-    fn the_examples_cases_are_what_the_example_does() {
+    fn example_cases_pass_against_the_example_policy() {
         for found in judged(CASES) {
             assert_eq!(found, Vec::<String>::new());
         }
     }
 
     #[test]
-    fn what_the_policy_does_otherwise_is_named_claim_by_claim() {
+    fn failed_case_names_each_differing_claim() {
         let change = |from: &str, to: &str| {
             assert!(CASES.contains(from), "{from}");
             judged(&CASES.replacen(from, to, 1)).concat()
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_case_can_set_time_and_network_and_expect_what_conditions_leave() {
+    fn case_can_set_time_and_network_for_conditions() {
         let conditions = "[[condition]]\nid = \"office\"\npolicies = '''\n\
                           @lifetime(\"60s\") @drop(\"orders:write\")\n\
                           forbid (principal, action, resource)\n\
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_case_expects_one_thing_and_knows_no_other_key() {
+    fn case_needs_one_expectation_and_only_known_keys() {
         let parse = |text: &str| PolicyTests::parse(text).unwrap_err().to_string();
         assert!(parse("[[case]]\nname = \"x\"").contains("either `claims` or `refused`"));
         let both = "[[case]]\nname = \"x\"\nclaims = {}\nrefused = \"y\"";

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_very_text_is_recognised() {
+    fn cache_recognises_only_the_exact_token() {
         let mut signed = SignatureCache::new();
         assert!(!recognised(&signed, &token(1, 1)));
         signed.remember(&token(1, 1));
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_is_a_quarter_full_has_lost_almost_nothing() {
+    fn quarter_full_cache_rarely_evicts() {
         let mut signed = SignatureCache::new();
         let tokens: Vec<_> = (0..16_384).map(|subject| token(subject, 1)).collect();
         tokens.iter().for_each(|token| signed.remember(token));

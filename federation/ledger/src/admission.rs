@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_signed_must_be_the_bearers_own() {
+    fn unsigned_proposal_must_come_from_its_sender() {
         let tick = |of, by| proposal(of, by, NOW.seconds(), Command::Tick(Tick {}));
         assert_eq!(admit(&tick(1, 11), bearer(), NOW), Ok(()));
         assert_eq!(admit(&tick(2, 11), bearer(), NOW), Err(Rejection::NotTheBearers));
@@ -79,13 +79,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_signed_may_be_brought_by_another_region() {
+    fn signed_proposal_may_be_relayed() {
         let raise = Command::RaiseLevel(RaiseLevel { level: 2 });
         assert_eq!(admit(&proposal(2, 22, NOW.seconds(), raise), bearer(), NOW), Ok(()));
     }
 
     #[test]
-    fn a_clock_may_be_a_minute_apart_and_not_a_second_more() {
+    fn clock_skew_is_limited_to_one_minute() {
         let at = |seconds| proposal(1, 11, seconds, Command::Tick(Tick {}));
         let now = NOW.seconds();
         for seconds in [now - 60, now, now + 60] {

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn one_of_three_that_differs_is_the_minority_once_the_third_is_known_to_agree() {
+    fn divergent_node_is_the_minority_once_two_agree() {
         let voters = voters(1..=3);
         let alone = agreement_of(&[(3, 10, false)]);
         assert_eq!(
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_counts_for_no_side_but_gets_a_verdict() {
+    fn learner_gets_a_verdict_but_no_vote() {
         let voters = voters(1..=3);
         let learner = agreement_of(&[(9, 10, false), (8, 10, true)]);
         assert_eq!(learner.verdict(node(9), node(LEADER), &voters), DigestVerdict::Differs);
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_whose_ledger_was_replaced_by_a_snapshot_is_the_same_again() {
+    fn snapshot_install_clears_a_divergence() {
         let agreement = agreement_of(&[(2, 10, true), (3, 10, false), (3, 30, true)]);
         assert_eq!(verdicts(&agreement, &voters(1..=3)), [DigestVerdict::Same; 3]);
         let late = agreement_of(&[(2, 10, true), (3, 10, false), (3, 30, true), (3, 11, false)]);
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_leader_cannot_compare_changes_nothing() {
+    fn incomparable_digests_change_nothing() {
         let mut agreement = agreement_of(&[(2, 10, true)]);
         let before = agreement.clone();
         let unknown = StateDigest { index: 11, digest: FixedBytes([9; 32]) };

@@ -337,7 +337,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frame_is_what_the_format_says() {
+    fn frame_matches_the_documented_format() {
         let frame = seal(Kind::Tick, b"body");
         assert_eq!(frame.get(..11), Some(&b"\x01\x00\x03\x00\x00\x00\x04body"[..]));
         assert_eq!(frame.len(), FRAME_BYTES + 4);
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_and_every_missing_byte_is_noticed() {
+    fn flipped_bits_and_truncation_are_detected() {
         let frame = seal(Kind::Revoke, b"a body of some length");
         for index in 0..frame.len() {
             for bit in 0..8 {
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_kinds_are_unique_and_found_again() {
+    fn kind_numbers_are_unique_and_round_trip() {
         for kind in Kind::ALL {
             assert_eq!(Kind::from_number(kind.number()), Some(kind));
         }

@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_p256_identity_verifies_what_its_private_half_signed_in_low_form_only() {
+    fn p256_identity_verifies_only_low_s_signatures() {
         let (pair, key) = p256();
         let mut high = None;
         for _ in 0..64 {
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_of_an_identity_has_one_form() {
+    fn identity_text_is_canonical() {
         let (_, key) = p256();
         let text = key.to_string();
         assert_eq!(IdentityKey::parse(&text), Ok(key));
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn of_the_two_forms_of_a_real_signature_only_the_low_one_is_taken() {
+    fn high_s_form_of_a_signature_is_refused() {
         let random = SystemRandom::new();
         let pkcs8 =
             EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &random).unwrap();
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn the_half_of_the_order_is_low_and_one_more_is_not() {
+    fn low_s_boundary_is_half_the_order() {
         let with_s = |s: &[u8; 32]| {
             let mut bytes = [1; 64];
             bytes[32..].copy_from_slice(s);
@@ -471,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_of_the_ledger_is_the_key_that_verifies() {
+    fn ledger_key_converts_to_its_verifying_key() {
         let modulus = |bytes: usize| {
             let mut modulus = vec![0xa5; bytes];
             modulus[bytes - 1] |= 1;

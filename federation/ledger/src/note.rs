@@ -141,7 +141,7 @@ mod tests {
 
     /// Verifier keys that are published: of the Go checksum database, and of a public witness.
     #[test]
-    fn verifier_keys_of_others_are_written_as_they_are_published() {
+    fn verifier_keys_match_published_examples() {
         let keys = [
             (
                 "sum.golang.org+033de0ae+Ac4zctda0e5eza+HJyk9SxEdh+s3Ux18htTTAD8OuAn8",
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_on_p256_have_types_that_others_skip() {
+    fn p256_keys_use_types_that_other_verifiers_skip() {
         let key = IdentityKey::P256(FixedBytes([2; 33]));
         for role in [Role::Log, Role::Witness] {
             assert!(

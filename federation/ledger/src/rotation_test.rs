@@ -14,7 +14,7 @@ fn at(seconds: u64) -> UnixTime {
 }
 
 #[test]
-fn the_newest_that_may_sign_does() {
+fn newest_eligible_key_signs() {
     let (waits, signs) = (Some(KeyState::Published), Some(KeyState::Active));
     let (retired, revoked) = (Some(KeyState::Retired(at(9))), Some(KeyState::Revoked(at(9))));
     for purpose in [PLAIN, SPARED] {
@@ -64,7 +64,7 @@ fn is_due_at(purpose: KeyPurpose, keys: &[KeyFacts], now: u64) -> bool {
 }
 
 #[test]
-fn a_key_that_signs_is_replaced_for_its_age_and_one_that_waits_is_not() {
+fn only_the_signing_key_rotates_by_age() {
     let due = |state, now| is_due_at(PLAIN, &[kept(state, 0)], now);
     assert!(due(Some(KeyState::Active), DAY) && !due(Some(KeyState::Active), DAY - 1));
     for state in [None, Some(KeyState::Published)] {
@@ -73,7 +73,7 @@ fn a_key_that_signs_is_replaced_for_its_age_and_one_that_waits_is_not() {
 }
 
 #[test]
-fn a_missing_spare_is_made_at_once_and_the_next_when_a_key_has_signed_for_its_time() {
+fn spare_key_is_created_when_missing_or_due() {
     assert!(is_due_at(SPARED, &[signs(0)], 0), "there is no spare");
     assert!(!is_due_at(SPARED, &[waits(0)], 99 * DAY), "no key signs yet");
     let both = [signs(0), waits(1)];
@@ -87,7 +87,7 @@ fn a_missing_spare_is_made_at_once_and_the_next_when_a_key_has_signed_for_its_ti
 }
 
 #[test]
-fn where_all_keys_were_ended_another_is_made_and_where_there_is_none_nothing() {
+fn ended_keys_are_replaced_but_absent_ones_are_not() {
     for purpose in [PLAIN, SPARED] {
         let ended = [kept(Some(KeyState::Revoked(at(1))), 0)];
         let found = daily_rotation_steps(purpose, &ended, &[], 2);
@@ -98,7 +98,7 @@ fn where_all_keys_were_ended_another_is_made_and_where_there_is_none_nothing() {
 }
 
 #[test]
-fn another_algorithm_waits_for_as_long_as_a_replaced_key_verifies() {
+fn algorithm_change_waits_while_replaced_key_verifies() {
     let key = signs(0);
     assert!(is_due_at(PLAIN, &[outdated(key)], 3_600));
     assert!(!is_due_at(PLAIN, &[outdated(key)], 3_599) && !is_due_at(PLAIN, &[key], 3_600));
@@ -110,7 +110,7 @@ fn another_algorithm_waits_for_as_long_as_a_replaced_key_verifies() {
 }
 
 #[test]
-fn a_node_whose_key_was_left_behind_by_another_makes_its_own_and_no_more() {
+fn node_replaces_a_key_of_another_node_once() {
     for (purpose, keys) in [(PLAIN, &[signs(0)][..]), (SPARED, &[signs(0), waits(0)])] {
         let due = |next, now| daily_rotation_steps(purpose, keys, &[at(next)], now).due;
         assert!(due(901, 961) && !due(901, 960), "those who share a key store find it first");
@@ -119,7 +119,7 @@ fn a_node_whose_key_was_left_behind_by_another_makes_its_own_and_no_more() {
 }
 
 #[test]
-fn what_is_over_is_destroyed_and_what_is_unknown_has_its_time() {
+fn ended_keys_are_destroyed_and_unknown_ones_wait() {
     let next = signs(1_000);
     let before = |state| daily_rotation_steps(PLAIN, &[kept(state, 0), next], &[], 5_000).over;
     assert_eq!(before(Some(KeyState::Revoked(at(4_999)))), [0]);

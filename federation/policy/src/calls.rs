@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_gives_what_the_scopes_of_the_caller_are_mapped_to() {
+    fn call_maps_scopes_of_the_caller() {
         let known = ["read", "write", "delete"].map(str::to_owned);
         let mapped = call(&[("a:read", &["read"]), ("a:write", &["read", "write"])]);
         for (scopes, expected) in [

@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn selects_members_and_understands_the_two_escapes() {
+    fn pointer_selects_members_and_decodes_escapes() {
         assert_eq!(selected("/a/b", r#"{"a":{"b":1}}"#), Some("1".to_owned()));
         assert_eq!(
             selected("/https:~1~1x.example~1c", r#"{"https://x.example/c":2}"#),
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_pointer_to_a_member() {
+    fn refuses_invalid_pointers() {
         for text in ["", "a", "/", "/a/", "//a", "/a~2", "/a~"] {
             assert!(Pointer::new(text).is_err(), "{text}");
         }

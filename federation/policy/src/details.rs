@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_asked_for_is_granted_as_far_as_service_and_token_go() {
+    fn unrequested_details_default_to_what_both_sides_allow() {
         let all = json!([{
             "type": "export", "actions": ["list", "read"], "datatypes": ["invoices", "orders"],
         }]);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_token_does_not_carry_is_not_granted() {
+    fn details_missing_from_the_token_are_not_granted() {
         let asked = json!([{"type": "export", "actions": ["read"], "datatypes": ["orders"]}]);
         for carried in [
             json!(null),
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_service_does_not_know_is_not_understood() {
+    fn unknown_details_are_rejected() {
         for asked in [
             json!({}),
             json!([1]),

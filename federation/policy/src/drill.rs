@@ -178,7 +178,7 @@ mod tests {
     };
 
     #[test]
-    fn a_calm_federation_has_room_for_every_drill() {
+    fn healthy_federation_permits_every_drill() {
         for drill in Drill::ALL {
             assert_eq!(drill.obstacle(&CALM), None);
         }
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_may_go_only_while_a_majority_stays() {
+    fn leader_loss_drill_needs_a_remaining_majority() {
         for (heard, voters, may) in [(3, 3, true), (2, 3, false), (4, 5, true), (3, 5, false)] {
             let scene = Scene { heard, voters, ..CALM };
             let expected = (!may).then_some(Obstacle::NoMargin { heard, voters });
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_region_may_stop_issuing_only_while_others_serve_and_all_else_is_well() {
+    fn region_loss_drill_needs_healthy_other_regions() {
         let obstacles = [
             (Scene { led: false, ..CALM }, Obstacle::NoLeader),
             (Scene { fresh: false, ..CALM }, Obstacle::NotFresh),

@@ -49,7 +49,7 @@ fn a_view_is_fresh_until_it_is_as_old_as_the_bound() {
 }
 
 #[test]
-fn past_the_bound_only_residents_are_served_and_only_where_the_region_says_so() {
+fn stale_view_serves_only_residents_in_local_mode() {
     let old = view_aged(seconds(10));
     assert_eq!(judge(&LOCAL, DataScope::Resident, &old), local(seconds(3_590)));
     assert_eq!(judge(&LOCAL, DataScope::Border, &old), Freshness::Stale);
@@ -64,7 +64,7 @@ fn local_mode_ends_when_the_view_is_as_old_as_local_max() {
 }
 
 #[test]
-fn a_region_alone_is_always_fresh_and_a_node_that_was_never_confirmed_never() {
+fn sole_region_is_fresh_and_unconfirmed_node_stale() {
     let now = moment(seconds(1));
     for (as_of, expected) in
         [(ViewCompleteness::Alone, Freshness::Fresh), (ViewCompleteness::Never, Freshness::Stale)]
@@ -112,7 +112,7 @@ fn clocks_that_differ_between_machines_do_not_matter() {
 }
 
 #[test]
-fn a_probe_from_the_future_is_none() {
+fn probe_from_the_future_is_ignored() {
     let mut facts = view_aged(seconds(1));
     facts.now.boottime = seconds(499);
     assert_eq!(judge(&LOCAL, DataScope::Resident, &facts), Freshness::Stale);
@@ -120,7 +120,7 @@ fn a_probe_from_the_future_is_none() {
 }
 
 #[test]
-fn a_token_leaves_only_under_a_view_that_allows_its_lifetime() {
+fn delivery_needs_a_view_that_allows_the_lifetime() {
     let (fresh, stale) = (Freshness::Fresh, Freshness::Stale);
     let local = local(seconds(1));
     for (decided, now, leaves) in [
@@ -141,7 +141,7 @@ fn a_token_leaves_only_under_a_view_that_allows_its_lifetime() {
 }
 
 #[test]
-fn minutes_count_a_begun_one() {
+fn minutes_are_rounded_up() {
     for (left, minutes) in [(0, 0), (1, 1), (60, 1), (61, 2), (3_600, 60)] {
         assert_eq!(minutes_left(seconds(left)), minutes);
     }
@@ -208,7 +208,7 @@ proptest! {
     }
 
     #[test]
-    fn a_border_allows_no_more_than_residents_get(bounds in bounds(), view in views()) {
+    fn border_freshness_is_never_looser_than_local(bounds in bounds(), view in views()) {
         let (resident, border) =
             (judge(&bounds, DataScope::Resident, &view), judge(&bounds, DataScope::Border, &view));
         prop_assert!(width(border) <= width(resident));

@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn who_may_do_what() {
+    fn roles_permit_only_their_actions() {
         let table = [
             (Action::Status, true, true),
             (Action::Remove, false, true),
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_names_exactly_one() {
+    fn certificate_must_name_exactly_one_operator() {
         assert_eq!(roles().certified(&[]), Err(NoRole::NotOneUri { got: 0 }));
         assert_eq!(roles().certified(&[AUDITOR, ALICE]), Err(NoRole::NotOneUri { got: 2 }));
         assert_eq!(roles().certified(&[ALICE, ALICE]), Err(NoRole::NotOneUri { got: 2 }));
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn the_socket_is_for_the_nodes_own_user_and_root() {
+    fn socket_accepts_only_the_node_user_and_root() {
         let local = |uid| Operator::local(uid, 990).map(|o| (o.name().to_owned(), o.role()));
         assert_eq!(local(990), Ok(("unix:990".to_owned(), Role::Operator)));
         assert_eq!(local(0), Ok(("unix:0".to_owned(), Role::Operator)));

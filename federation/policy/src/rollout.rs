@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_spread_and_differ_between_versions() {
+    fn buckets_are_uniform_and_differ_between_versions() {
         let key = PairwiseKey::new(&[7; 32]);
         let bucket = |version: &str, value: &str| {
             let subject = Subject { issuer: "https://login.example.com", tenant: None, value };

@@ -142,7 +142,7 @@ mod tests {
         Subject { issuer: "https://login.example", tenant: None, value: "ada" };
 
     #[test]
-    fn a_person_has_one_pseudonym_a_sector_and_another_in_the_next() {
+    fn pseudonym_is_stable_per_sector() {
         let key = PairwiseKey::new(&[7; 32]);
         assert_eq!(key.subject("shop", &ADA), key.subject("shop", &ADA));
         assert_ne!(key.subject("shop", &ADA), key.subject("bank", &ADA));
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn moving_a_byte_from_one_part_to_the_next_changes_the_pseudonym() {
+    fn pseudonym_inputs_are_unambiguously_delimited() {
         let key = PairwiseKey::new(&[7; 32]);
         let of = |name, value| key.claim_of_region(name, &ADA, value);
         assert_ne!(of("ab", "c"), of("a", "bc"));

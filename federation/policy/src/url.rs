@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn https_to_anywhere_and_http_to_this_machine_are_addresses() {
+    fn accepts_https_and_loopback_http() {
         for (text, is_plain) in [
             ("https://login.example.com/realms/global", false),
             ("https://login.example.com:8443/", false),
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn another_port_changes_nothing_else() {
+    fn changing_the_port_keeps_the_rest() {
         for (url, expected) in [
             ("https://id.example", "https://id.example:9443"),
             ("https://id.example:8443/eu", "https://id.example:9443/eu"),
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_absolute_https_address_is_refused() {
+    fn refuses_invalid_or_relative_urls() {
         let long = format!("https://login.example.com/{}", "a".repeat(URL_BYTES_MAX));
         for text in [
             "",
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_text_cannot_forge_a_line() {
+    fn remote_text_cannot_forge_a_log_line() {
         assert_eq!(sanitise("a\r\nb\u{202e}c"), "a??b?c");
         assert_eq!(sanitise(&"x".repeat(1_000)).len(), SHOWN_CHARS_MAX);
     }

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_made_for_the_run_goes_with_it_and_a_named_one_stays() {
+    fn temporary_directory_is_removed_and_named_one_stays() {
         let entropy = SystemEntropy::default();
         let temporary = DemoDirectory::prepare(None, &entropy).unwrap();
         let path = temporary.path().to_owned();
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_a_directory_that_holds_something() {
+    fn refuses_a_non_empty_directory() {
         let outer = tempfile::tempdir().unwrap();
         fs::write(outer.path().join("region.toml"), "mine").unwrap();
         let error =

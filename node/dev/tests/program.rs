@@ -6,7 +6,7 @@ use std::{fs, process::Command};
 use exequatur_dev::kit::output;
 
 #[test]
-fn the_demo_says_where_it_looked_for_the_node_and_leaves_no_files() {
+fn missing_node_program_error_lists_searched_paths() {
     // A hard link needs the file system of the build.
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let program = directory.path().join("exequatur-dev");

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_of_a_drill_stand_in_the_order_of_their_time() {
+    fn reports_are_sorted_by_time() {
         let folder = tempfile::tempdir().unwrap();
         let missing = History::read(folder.path()).unwrap_err();
         assert!(missing.to_string().contains("has no report"));

@@ -518,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_s_own_view_is_added_and_named_as_such() {
+    fn client_observations_are_added_and_labelled() {
         let mut figures = figures();
         let seen = |at: f64, served| Observation {
             client: "orders".to_owned(),

@@ -70,7 +70,7 @@ impl Lab {
 }
 
 #[test]
-fn a_key_store_that_seems_empty_is_no_reason_to_forget_or_to_make_keys() {
+fn empty_looking_key_store_changes_no_keys() {
     let lab = Lab::new();
     let before = lab.signing();
     assert_eq!(lab.ring().replace(HeldKeys::default()), []);
@@ -80,7 +80,7 @@ fn a_key_store_that_seems_empty_is_no_reason_to_forget_or_to_make_keys() {
 }
 
 #[test]
-fn a_key_that_a_wrong_clock_dated_ahead_counts_from_when_it_was_seen() {
+fn future_dated_key_counts_from_first_sight() {
     let lab = Lab::new();
     let seen = lab.clock.now();
     let year = seen.plus(Ttl::from_seconds(365 * 86_400));
@@ -93,7 +93,7 @@ fn a_key_that_a_wrong_clock_dated_ahead_counts_from_when_it_was_seen() {
 }
 
 #[test]
-fn the_successor_of_a_key_is_the_one_that_was_published_for_longest() {
+fn successor_is_the_longest_published_key() {
     let lab = Lab::new();
     lab.store.create(Purpose::AccessToken, Algorithm::Es256, lab.clock.now()).unwrap();
     lab.poll();
@@ -106,7 +106,7 @@ fn the_successor_of_a_key_is_the_one_that_was_published_for_longest() {
 }
 
 #[test]
-fn a_key_that_no_service_asks_for_any_more_verifies_until_it_is_ended() {
+fn unused_key_verifies_until_it_is_ended() {
     let lab = Lab::new();
     let (purpose, now) = (KeyPurpose::AccessTokenRs256, lab.clock.now());
     let key = lab.store.create(Purpose::AccessTokenRs256, Algorithm::Rs256, now).unwrap();

@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn the_simplest_settings_that_are_fast_enough_are_advised() {
+    fn doctor_advises_the_simplest_sufficient_settings() {
         let one = [speed(1, false, 800.0), speed(2, false, 1_500.0), speed(4, false, 1_600.0)];
         assert_eq!(best(&one).map(|best| best.sessions), Some(2));
         let never_faster = [speed(1, false, 1_000.0), speed(2, false, 1_050.0)];
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn each_check_is_passed_on_at_once() {
+    fn each_check_is_reported_immediately() {
         let mut names = Vec::new();
         let mut progress = |check: &Check| names.push((check.name.clone(), check.ok));
         let mut examination = Examination::new(&mut progress);

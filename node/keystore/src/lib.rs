@@ -458,7 +458,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_purpose_has_one_name_in_text_and_in_files() {
+    fn purpose_name_is_the_same_in_text_and_files() {
         for purpose in Purpose::ALL {
             let json = serde_json::to_string(&purpose).unwrap();
             assert_eq!(json, format!("\"{purpose}\""));
@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_names_of_secrets_that_would_not_survive_a_label() {
+    fn refuses_secret_names_unsafe_in_labels() {
         for name in ["", "Pairwise", "a b", "a/b", "a-b", "é", &"a".repeat(65)] {
             assert!(checked_secret_name(name).is_err(), "{name}");
         }

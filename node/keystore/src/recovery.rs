@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_opens_without_both_shares_and_nothing_is_replaced() {
+    fn restore_needs_both_shares_and_overwrites_nothing() {
         let directory = tempfile::tempdir().unwrap();
         let (lost, next) = (store(directory.path(), "lost"), store(directory.path(), "next"));
         let (entropy, eu) = (SystemEntropy::default(), region("eu-central"));

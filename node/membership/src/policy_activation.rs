@@ -541,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn no_policy_is_accepted_if_regions_have_different_ones_with_its_version() {
+    fn conflicting_policies_with_one_version_are_refused() {
         let policy = |digest| PolicyVersion { digest: FixedBytes([digest; 32]), version: 2 };
         assert_eq!(common_staged_policy(Vec::new(), 1), Ok(None));
         assert_eq!(common_staged_policy(vec![policy(1), policy(1)], 1), Ok(Some(policy(1))));
@@ -561,7 +561,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_of_another_region_changes_no_authority_and_no_timing() {
+    fn foreign_policy_cannot_change_cas_or_timing() {
         const FILE: &str = "[federation]\nname = \"a\"\n[[region]]\nname = \"eu\"\n\
             jurisdiction = \"EU\"\nissuer = \"https://eu.example\"\nnumber = 1\n";
         const UPSTREAM: &str = "[[upstream]]\nname = \"b\"\naudience = [\"c\"]\n\

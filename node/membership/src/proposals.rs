@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_refused_waits_alone() {
+    async fn refused_command_does_not_delay_others() {
         let activate = |kid| Command::ActivateKey(ActivateKey { kid: FixedBytes([kid; 32]) });
         let due = || vec![activate(1), activate(2), Command::Tick(Tick {})];
         let mut left_alone = RefusedCommands::default();

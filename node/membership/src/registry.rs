@@ -479,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_without_the_signature_of_its_region_or_under_another_id_is_forged() {
+    fn unsigned_or_misfiled_registration_is_forged() {
         let name = RegionId::new("eu-central").unwrap();
         let identity = IdentityKey::Ed25519(FixedBytes([7; 32]));
         let regions = KnownRegions([(number(1), (name, identity))].into());
@@ -511,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_later_registration_replaces_another_and_none_that_of_a_removed_node() {
+    fn only_a_newer_registration_of_a_live_node_replaces() {
         let received = registered(1, 2, 7);
         let accepted = |stored: &[StoredRegistration]| is_accepted(&received, stored, |_| None);
         assert!(accepted(&[]));
@@ -521,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_registration_is_later_than_the_last_one_although_the_clock_was_set_back() {
+    fn registration_time_increases_despite_clock_rollback() {
         let at = UnixTime::from_seconds;
         assert_eq!(next_time(at(5), None), at(5));
         assert_eq!(next_time(at(5), Some(at(3))), at(5));

@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_cause_survives_the_journey() {
+    fn every_cause_round_trips_through_grpc_status() {
         for cause in Cause::ALL {
             assert_eq!(Cause::from_status(&ActionFailure::new(cause, "why").into()), Some(cause));
         }

@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_socket_is_the_owners_alone_and_goes_with_the_node() {
+    async fn socket_is_private_and_removed_on_drop() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("admin.sock");
         let mut socket = bind(&path).unwrap();
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_socket_stays() {
+    async fn non_socket_at_the_path_is_kept() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("admin.sock");
         let listening = directory.path().join("other.sock");
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_path_that_cannot_be_is_named() {
+    async fn invalid_socket_path_is_named() {
         let directory = tempfile::tempdir().unwrap();
         let missing = directory.path().join("nowhere/admin.sock");
         let error = bind(&missing).unwrap_err();
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_that_came_meanwhile_is_put_back() {
+    fn concurrently_created_socket_is_restored() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("admin.sock");
         let _live = std::os::unix::net::UnixListener::bind(&path).unwrap();

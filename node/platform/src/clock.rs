@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_machines_readings_are_those_of_the_kernel() {
+    fn system_clock_matches_the_kernel() {
         let clock = SystemClock::start();
         let uptime = std::fs::read_to_string("/proc/uptime").unwrap();
         let uptime: f64 = uptime.split(' ').next().unwrap().parse().unwrap();

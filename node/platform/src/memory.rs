@@ -25,7 +25,7 @@ pub fn release_free_memory() {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_kernel_keeps_to_it() {
+    fn kernel_applies_the_huge_page_setting() {
         super::use_small_pages();
         assert_eq!(rustix::thread::transparent_huge_pages_are_disabled(), Ok(true));
     }

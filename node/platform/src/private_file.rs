@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_with_a_spare_is_replaced_without_a_third_file() {
+    fn replacement_with_a_spare_creates_no_third_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("anchor");
         let inodes = ["the longest", "longer", "short", "the last"].map(|text| {
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read_back_and_belongs_to_its_owner_alone() {
+    fn written_file_round_trips_and_is_private() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("keys");
         write(&path, b"one");
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_was_interrupted_leaves_the_old_content_and_is_no_obstacle() {
+    fn interrupted_write_keeps_the_old_content() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("keys");
         write(&path, b"old");
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_a_file_that_others_may_read_and_says_how_to_mend_it() {
+    fn refuses_an_exposed_file_with_a_remedy() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("pin");
         // Root may let a group read a file, and this test may run as root.
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_read_through_the_links_of_kubernetes_and_after_they_changed() {
+    fn secret_is_read_through_kubernetes_symlinks() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("pin");
         symlink("..data/pin", &path).unwrap();
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_directory_is_named_with_the_setting_of_systemd() {
+    fn missing_directory_error_names_the_systemd_setting() {
         let directory = tempfile::tempdir().unwrap();
         let missing = directory.path().join("state");
         let error = Replacement::begin(&missing.join("keys")).err().unwrap();
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_aside_replaces_nothing_that_was_put_aside_before() {
+    fn moving_aside_overwrites_no_earlier_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("secrets");
         for (content, name) in [("first", "lost"), ("second", "lost2"), ("third", "lost3")] {

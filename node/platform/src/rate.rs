@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn one_client_does_not_spend_anothers_share() {
+    fn clients_have_separate_rate_limits() {
         let clients = [("a".to_owned(), rate(1, 1)), ("b".to_owned(), rate(1, 1))];
         let limiter = ClientRateLimiter::new(clients, Arc::new(HandClock::default()));
         assert!(limiter.check("a").is_ok());

@@ -26,7 +26,7 @@ async fn discovered(openid: &str) -> Result<IssuerMetadata, DiscoveryError> {
 }
 
 #[tokio::test]
-async fn the_openid_document_is_asked_for_first_and_read() {
+async fn openid_document_is_fetched_first() {
     let pages = Pages::open();
     pages.put(
         OPENID,
@@ -47,7 +47,7 @@ async fn the_openid_document_is_asked_for_first_and_read() {
 }
 
 #[tokio::test]
-async fn the_oauth_address_is_asked_for_when_the_first_says_not_here() {
+async fn oauth_metadata_is_fetched_after_not_found() {
     for not_here in [
         FetchError::Status { status: 404 },
         FetchError::Status { status: 403 },
@@ -91,7 +91,7 @@ async fn the_error_for_an_issuer_without_documents_names_the_setting() {
 }
 
 #[tokio::test]
-async fn a_slash_at_the_end_belongs_to_the_issuer_but_not_to_the_address() {
+async fn trailing_slash_stays_in_issuer_but_not_url() {
     let cases = [
         ("https://a.example", "https://a.example"),
         ("https://a.example/", "https://a.example"),
@@ -112,7 +112,7 @@ async fn a_slash_at_the_end_belongs_to_the_issuer_but_not_to_the_address() {
 }
 
 #[tokio::test]
-async fn a_document_that_names_another_issuer_is_refused_whatever_the_difference() {
+async fn document_with_a_different_issuer_is_refused() {
     for got in [
         "https://login.example.com/realms/global/",
         "https://login.example.com/realms/Global",
@@ -138,7 +138,7 @@ async fn a_document_that_names_another_issuer_is_refused_whatever_the_difference
 }
 
 #[tokio::test]
-async fn keys_must_stand_at_an_https_address() {
+async fn jwks_uri_must_use_https() {
     for (uri, downgrade) in [
         (json!("http://login.example.com/jwks"), false),
         (json!("http://169.254.169.254/latest/meta-data"), false),

@@ -40,7 +40,7 @@ async fn fetched(answer: Answer) -> Result<String, FetchError> {
 }
 
 #[tokio::test]
-async fn a_document_is_asked_for_plainly_and_returned_whole() {
+async fn document_is_fetched_with_a_plain_get() {
     let server = Server::start().await;
     server.answer("/doc", Answer::json("{}"));
     assert_eq!(fetch(&server.url("/doc?policy=a"), PATIENT).await, Ok("{}".to_owned()));
@@ -83,7 +83,7 @@ async fn a_json_object_is_accepted_whatever_type_is_declared() {
 }
 
 #[tokio::test]
-async fn other_content_is_refused_and_named_without_its_text() {
+async fn other_content_is_refused_without_echoing_it() {
     for (body, found) in [
         ("", "nothing"),
         ("\n<!DOCTYPE html><title>secret</title>", "an HTML page"),
@@ -109,7 +109,7 @@ async fn other_content_is_refused_and_named_without_its_text() {
 }
 
 #[tokio::test]
-async fn a_server_that_refuses_the_credentials_of_a_question_is_told_from_one_that_fails() {
+async fn refused_credentials_differ_from_server_failure() {
     let invalid_client = r#"{"error":"invalid_client"}"#;
     for (status, body, refuses) in [
         (401, "", true),
@@ -178,7 +178,7 @@ async fn a_body_without_end_is_cut_off_at_the_limit() {
 }
 
 #[tokio::test]
-async fn a_gigabyte_that_is_announced_is_not_read() {
+async fn oversized_content_length_is_refused_unread() {
     let server = Server::start_raw(
         b"HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 1073741824\r\n\r\n{",
     )
@@ -221,7 +221,7 @@ async fn a_compressed_body_is_refused() {
 }
 
 #[tokio::test]
-async fn an_issuer_that_is_slow_to_answer_or_stalls_in_the_body_meets_the_deadline() {
+async fn slow_or_stalled_issuer_times_out() {
     for answer in [Answer::Silence, Answer::Stall] {
         let server = Server::start().await;
         server.answer("/doc", answer);
@@ -237,7 +237,7 @@ async fn an_issuer_that_is_slow_to_answer_or_stalls_in_the_body_meets_the_deadli
 }
 
 #[tokio::test]
-async fn an_issuer_that_is_down_is_no_connection() {
+async fn unreachable_issuer_is_a_connection_error() {
     // A port that was released could belong to another process by now.
     let silent = TcpSocket::new_v4().unwrap();
     silent.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -249,7 +249,7 @@ async fn an_issuer_that_is_down_is_no_connection() {
 }
 
 #[tokio::test]
-async fn what_is_not_http_or_breaks_off_is_refused() {
+async fn non_http_or_truncated_response_is_refused() {
     let answers: [&'static [u8]; 5] = [
         b"",
         b"SSH-2.0-OpenSSH_9.6\r\n",
@@ -267,7 +267,7 @@ async fn what_is_not_http_or_breaks_off_is_refused() {
 }
 
 #[tokio::test]
-async fn an_answer_before_the_connection_closes_is_read_to_its_end() {
+async fn close_delimited_response_is_read_completely() {
     let server = Server::start_raw(
         b"HTTP/1.1 200 OK\r\ncontent-type: application/json\r\nconnection: close\r\n\r\n{\"a\":1}",
     )

@@ -87,7 +87,7 @@ async fn credentials_are_in_the_header_or_in_the_form() {
 }
 
 #[tokio::test]
-async fn one_client_does_not_take_all_questions() {
+async fn one_client_cannot_use_all_introspection_capacity() {
     let bench = &Bench::new(Pages::closed(), false);
     bench.answer(true);
     let junk = |n: usize| async move { bench.ask("loud", &format!("junk-{n}")).await };
@@ -118,7 +118,7 @@ async fn junk_texts_do_not_delay_tokens_that_were_active_before() {
 }
 
 #[tokio::test]
-async fn a_response_is_believed_for_ten_seconds_whatever_it_is() {
+async fn every_response_is_cached_for_ten_seconds() {
     for active in [true, false] {
         let bench = Bench::new(Pages::open(), false);
         bench.answer(active);
@@ -167,7 +167,7 @@ async fn wrong_credentials_are_noticed_before_the_first_request() {
 }
 
 #[tokio::test]
-async fn a_text_that_a_firewall_refuses_does_not_stop_other_questions() {
+async fn firewall_refusal_does_not_stop_other_introspections() {
     let bench = Bench::new(Pages::closed(), false);
     bench.pages.fail(ENDPOINT, FetchError::BadCredentials { status: 403 });
     bench.pages.allow_fetches(1);
@@ -202,7 +202,7 @@ async fn a_silent_provider_is_one_fault_until_it_answers_again() {
 }
 
 #[tokio::test]
-async fn a_provider_that_objects_to_an_unknown_text_has_accepted_the_credentials() {
+async fn rejected_probe_token_still_confirms_the_credentials() {
     let bench = Bench::new(Pages::open(), false);
     bench.pages.fail(ENDPOINT, FetchError::Status { status: 400 });
     bench.check();

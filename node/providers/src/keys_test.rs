@@ -168,7 +168,7 @@ async fn known_keys_are_served_without_waiting_or_fetching() {
 }
 
 #[tokio::test]
-async fn a_caller_that_goes_away_does_not_take_the_fetch_with_it() {
+async fn cancelled_caller_does_not_cancel_the_fetch() {
     let bench = Bench::new(Pages::closed());
     bench.pages.put(JWKS, jwks(&["a"]));
     assert!(bench.ask("a").now_or_never().is_none(), "it waits for the fetch");
@@ -220,7 +220,7 @@ async fn strangers_do_not_delay_the_new_keys_of_clients() {
 
 /// A provider may send a logout only once, and does not repeat it after a final refusal.
 #[tokio::test]
-async fn a_logout_is_not_refused_finally_during_the_pause() {
+async fn logout_during_fetch_pause_can_be_retried() {
     let bench = Bench::holding(&["a"]).await;
     // A stranger has guessed the id of the next key.
     let old = bench.ask_as("new", Sender::Stranger).await.unwrap();
@@ -235,7 +235,7 @@ async fn a_logout_is_not_refused_finally_during_the_pause() {
 }
 
 #[tokio::test]
-async fn a_fetch_that_began_before_the_first_sight_of_a_key_id_does_not_refute_it() {
+async fn earlier_fetch_does_not_disprove_a_new_kid() {
     let bench = Bench::new(Pages::closed());
     bench.pages.put(JWKS, jwks(&["a"]));
     assert!(bench.ask("a").now_or_never().is_none(), "the fetch has begun");
@@ -297,7 +297,7 @@ async fn an_outage_is_logged_when_it_begins_and_when_it_ends() {
 }
 
 #[tokio::test]
-async fn a_flood_before_the_first_fetch_counts_that_fetch() {
+async fn first_fetch_counts_towards_the_flood_limit() {
     let bench = Bench::new(Pages::open());
     bench.pages.put(JWKS, jwks(&["a"]));
     let names: Vec<String> = (0..200).map(|i| format!("made-up-{i}")).collect();
@@ -320,7 +320,7 @@ async fn whether_a_key_exists_is_unknown_while_the_issuer_fails() {
 }
 
 #[tokio::test]
-async fn an_issuer_that_was_never_reached_is_asked_ever_more_rarely() {
+async fn unreachable_issuer_is_retried_with_backoff() {
     let bench = Bench::new(Pages::open());
     bench.pages.fail(JWKS, FetchError::Connect { reason: "refused".to_owned() });
     let mut asked_at = Vec::new();
@@ -380,7 +380,7 @@ async fn a_bad_key_is_ignored_and_the_good_ones_of_its_set_are_used() {
 }
 
 #[tokio::test]
-async fn a_set_that_is_no_set_or_has_no_key_for_us_is_refused_and_the_old_one_kept() {
+async fn invalid_key_set_keeps_the_old_one() {
     let mut encryption = jwk("e");
     encryption["use"] = json!("enc");
     let encryption = json!({"keys": [encryption]}).to_string();
@@ -409,7 +409,7 @@ async fn a_withdrawn_key_is_gone_after_the_next_refresh() {
 }
 
 #[tokio::test]
-async fn old_keys_are_served_for_a_day_and_not_a_second_longer() {
+async fn stale_keys_are_served_for_exactly_a_day() {
     let bench = Bench::holding(&["a"]).await;
     bench.pages.fail(JWKS, FetchError::Status { status: 503 });
     bench.clock.pass(Duration::from_secs(DAY));
@@ -428,7 +428,7 @@ async fn old_keys_are_served_for_a_day_and_not_a_second_longer() {
 }
 
 #[tokio::test]
-async fn an_unchanged_set_keeps_its_address_in_memory() {
+async fn unchanged_set_is_not_reallocated() {
     let bench = Bench::holding(&["a"]).await;
     let first = bench.keys.current(ISSUER).unwrap();
     bench.clock.pass(Duration::from_secs(600));
@@ -462,7 +462,7 @@ async fn one_issuer_never_answers_with_the_keys_of_another() {
 }
 
 #[test]
-fn an_issuer_given_twice_and_an_unacceptable_address_are_refused() {
+fn duplicate_issuer_and_invalid_url_are_refused() {
     let source = |jwks| IssuerSource::new(ISSUER, jwks, Pages::open());
     let twice = [source(None).unwrap(), source(Some(JWKS)).unwrap()];
     let clock = Arc::new(HandClock::default());
@@ -473,7 +473,7 @@ fn an_issuer_given_twice_and_an_unacceptable_address_are_refused() {
 }
 
 #[tokio::test]
-async fn the_address_of_the_keys_is_discovered_kept_and_asked_for_again_when_it_fails() {
+async fn jwks_uri_is_cached_and_rediscovered_on_failure() {
     let pages = Pages::open();
     let metadata = |uri: &str| json!({"issuer": ISSUER, "jwks_uri": uri}).to_string();
     let source = IssuerSource::new(ISSUER, None, Arc::clone(&pages) as _).unwrap();
@@ -514,7 +514,7 @@ async fn metadata_of_another_issuer_gives_no_keys() {
 }
 
 #[tokio::test]
-async fn readiness_says_which_issuer_and_why() {
+async fn readiness_names_the_failing_issuer_and_cause() {
     let bench = Bench::new(Pages::open());
     let text = |bench: &Bench| bench.status().to_string();
     assert_eq!(text(&bench), format!("issuer `{ISSUER}`: no keys yet: no fetch has completed yet"));
@@ -540,7 +540,7 @@ async fn readiness_says_which_issuer_and_why() {
 /// Causes every failure of an issuer on a real server: cached keys are used until they are too old,
 /// then tokens are rejected.
 #[tokio::test]
-async fn whatever_an_issuer_does_cached_keys_last_a_day_and_then_nothing_is_accepted() {
+async fn cached_keys_last_one_day_under_any_fault() {
     let limits = |deadline| FetchLimits { body_bytes_max: 4_096, deadline };
     let patient = limits(Duration::from_secs(30));
     let good = jwks(&["a"]);
@@ -636,7 +636,7 @@ impl Clock for RuntimeClock {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_background_loop_refreshes_retries_and_sees_abandoned_fetches_through() {
+async fn background_loop_refreshes_retries_and_completes_abandoned_fetches() {
     let pages = Pages::closed();
     let source = IssuerSource::new(ISSUER, Some(JWKS), Arc::clone(&pages) as _).unwrap();
     let clock = Arc::new(RuntimeClock(tokio::time::Instant::now()));

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_after_failures_double_up_to_a_minute_and_end_with_a_success() {
+    fn backoff_doubles_to_a_minute_and_resets_on_success() {
         let mut schedule = Schedule::default();
         let mut pauses = Vec::new();
         for _ in 0..40 {
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_waits_thirty_seconds_after_one_of_its_kind_and_only_while_keys_are_held() {
+    fn on_demand_fetches_are_thirty_seconds_apart() {
         for (first, other) in
             [(Sender::Client, Sender::Stranger), (Sender::Stranger, Sender::Client)]
         {
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_asked_for_again_after_an_hour_or_a_failure() {
+    fn discovery_repeats_after_an_hour_or_a_failure() {
         let url = RemoteUrl::configured("https://login.example.com/jwks").unwrap();
         let mut schedule = Schedule::default();
         schedule.succeeded(at(0), KeyAges::STANDARD, Some(url.clone()));

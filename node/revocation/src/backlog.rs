@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_record_is_saved_once_although_its_logout_token_was_used() {
+    async fn backlog_saves_each_record_once_despite_replay() {
         let keys = Versions::only(ReaderKey::new(&[2; 32]));
         let store = FaultyStore::new().await;
         let (audit, writer) =

@@ -125,7 +125,7 @@ mod tests {
     const DAY: u64 = 86_400;
 
     #[test]
-    fn decoys_are_distinct_indexes_that_only_the_seed_tells() {
+    fn decoys_are_distinct_and_depend_on_the_seed() {
         let seed = DecoySeed::new(&[7; 32]);
         let indexes = seed.indexes();
         let distinct: BTreeSet<u32> = indexes.iter().copied().collect();
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn the_decoys_of_a_seed_are_what_they_were() {
+    fn decoys_match_the_recorded_vector() {
         // The values must be the same on every node and in every release.
         let seed = DecoySeed::new(&[7; 32]);
         assert_eq!(seed.indexes()[..4], GOLDEN_INDEXES);
@@ -149,7 +149,7 @@ mod tests {
     const GOLDEN_MARKED: [usize; 3] = [624, 667, 12_899];
 
     #[test]
-    fn a_day_of_decoys_fits_what_is_kept_for_them() {
+    fn daily_decoys_fit_their_reserve() {
         for seed in 0..64 {
             let marked = DecoySeed::new(&[seed; 32]).marked(DAY + 3_600);
             assert!((7_000..DECOYS_MAX).contains(&marked), "{marked} by seed {seed}");
@@ -172,7 +172,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_decoy_never_goes(seed: [u8; 32], age in 0..DAY, later in 0..DAY) {
+        fn decoys_only_accumulate(seed: [u8; 32], age in 0..DAY, later in 0..DAY) {
             let seed = DecoySeed::new(&seed);
             let marked = seed.marked(age);
             prop_assert!((FIRST_MIN..=DECOYS_MAX).contains(&marked));

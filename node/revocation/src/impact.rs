@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_dead_before_did_not_end_now() {
+    async fn already_invalid_tokens_are_not_counted() {
         let session = cutoff(Target::Session(SESSION));
         let pending: PendingRevocations = [session].into_iter().collect();
         let before = RevocationView::alone(std::sync::Arc::new(pending));

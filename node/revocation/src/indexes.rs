@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn no_index_is_given_twice_nor_to_a_decoy_and_the_next_list_follows() {
+    fn indexes_are_unique_and_skip_decoys() {
         let indexes = indexes();
         let mut seen: BTreeSet<u32> = created_list(1, 0).decoys.indexes().into_iter().collect();
         for _ in 0..USED_MAX {
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_given_up_after_a_day_once_the_next_is_there() {
+    fn list_is_retired_after_a_day_once_replaced() {
         let indexes = indexes();
         assert!(!indexes.wants_next(at(DAY - 1)));
         assert!(indexes.wants_next(at(DAY)));
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_is_revoked_gets_no_more_tokens() {
+    fn revoked_list_gets_no_new_tokens() {
         let indexes = indexes();
         let reserved = indexes.reserve().unwrap();
         indexes.provide(created_list(2, 0));

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_moment_is_the_last_applied_entry_of_the_epoch() {
+    fn issue_position_is_the_last_applied_entry() {
         let ledger = LedgerId { cluster: FixedBytes([1; 16]), epoch: 3 };
         let applied = LogId { term: 9, leader: NodeId::new(1).unwrap(), index: 41 };
         assert_eq!(position(Some(ledger), Some(applied)), LedgerPosition { epoch: 3, index: 41 });

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_region_that_is_cut_off_tells_its_own_revocations_and_since_when_it_lacks_others() {
+    async fn partitioned_region_sends_own_revocations_and_staleness() {
         let view = view_of(&SharedLedger::empty());
         let ((clock, age), feed) = (age(), feed());
         let mut notifier =

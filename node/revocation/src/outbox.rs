@@ -406,7 +406,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_has_the_time_of_its_request() {
+    fn outbox_key_contains_the_request_time() {
         let receipt = receipt(Duration::from_micros(1_800_000_000_999_999), [u8::MAX; 16]);
         assert_eq!(OutboxKey { receipt, position: 0 }.requested_at().seconds(), 1_800_000_000);
     }

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stopped_process_a_suspended_machine_and_a_clock_that_jumps_are_pauses() {
+    fn stop_suspend_and_clock_jump_count_as_pauses() {
         for pause in [HandClock::pass, HandClock::sleep, HandClock::set_forward] {
             let (clock, pauses) = watched();
             assert!(!run(&clock, &pauses, Duration::from_secs(60)));
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_asked_after_the_pause_counts() {
+    fn only_reads_after_a_pause_count() {
         let (clock, pauses) = watched();
         let before = clock.moment();
         clock.pass(PAUSE_MIN);
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn one_source_is_enough_after_the_other_has_had_its_time() {
+    fn one_source_suffices_after_the_other_times_out() {
         for source in [Source::Ledger, Source::Outbox] {
             let (clock, pauses) = watched();
             clock.pass(PAUSE_MIN);

@@ -101,7 +101,7 @@ const fn confirmation(read_index: u64, verdict: DigestVerdict) -> ProbeConfirmat
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_view_is_as_of_the_moment_at_which_the_question_was_sent() {
+async fn view_is_dated_at_the_probe_send_time() {
     let world = World::start().await;
     assert_eq!((world.waiting(), world.old()), (1, None));
     world.clock.pass(SECOND / 2);
@@ -111,7 +111,7 @@ async fn the_view_is_as_of_the_moment_at_which_the_question_was_sent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_view_that_lacks_what_the_leader_has_is_confirmed_only_when_it_got_there() {
+async fn lagging_view_is_confirmed_after_catching_up() {
     let world = World::start().await;
     world.answer(Ok(confirmation(12, DigestVerdict::Same))).await;
     world.applied.send_replace(Some(entry(11)));
@@ -124,7 +124,7 @@ async fn a_view_that_lacks_what_the_leader_has_is_confirmed_only_when_it_got_the
 }
 
 #[tokio::test(start_paused = true)]
-async fn probes_go_on_while_one_hangs_and_no_more_than_fit_the_bound() {
+async fn probes_continue_up_to_a_limit_while_one_hangs() {
     let world = World::start().await;
     for _ in 0..3 {
         world.pass(SECOND).await;
@@ -143,7 +143,7 @@ async fn probes_go_on_while_one_hangs_and_no_more_than_fit_the_bound() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_no_confirmation_confirms_nothing_and_is_counted() {
+async fn failed_probes_are_counted_and_confirm_nothing() {
     let world = World::start().await;
     let leader = NodeId::new(1).unwrap();
     let errors = [
@@ -162,7 +162,7 @@ async fn what_is_no_confirmation_confirms_nothing_and_is_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_came_while_the_machine_slept_makes_no_fresh_view() {
+async fn response_during_suspend_does_not_refresh_the_view() {
     let world = World::start().await;
     world.clock.sleep(Duration::from_secs(30));
     world.answer(Ok(confirmation(10, DigestVerdict::Same))).await;
@@ -170,7 +170,7 @@ async fn an_answer_that_came_while_the_machine_slept_makes_no_fresh_view() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_ledger_that_differs_confirms_nothing_and_one_of_a_minority_stops_the_node() {
+async fn diverged_ledger_is_unconfirmed_and_minority_stops() {
     let world = World::start().await;
     world.answer(Ok(confirmation(10, DigestVerdict::Differs))).await;
     assert_eq!((world.old(), *world.diverged.borrow()), (None, None));

@@ -197,7 +197,7 @@ fn signer(directory: &Path) -> Arc<dyn Signer> {
 }
 
 #[tokio::test]
-async fn a_list_says_who_it_is_how_long_it_holds_and_what_was_revoked() {
+async fn list_contains_its_uri_lifetime_and_revocations() {
     let mut lab = Lab::at(1_000).await;
     lab.draw(1, None).await;
     lab.revoke(1, 5, 1_300);
@@ -216,7 +216,7 @@ async fn a_list_says_who_it_is_how_long_it_holds_and_what_was_revoked() {
 
 /// A region that is cut off continues to sign, but does not know what other regions revoke.
 #[tokio::test]
-async fn a_list_says_as_of_when_it_knows_everything_whenever_it_is_signed() {
+async fn every_signed_list_carries_its_as_of_time() {
     let mut lab = Lab::at(1_000).await;
     lab.draw(1, None).await;
     let confirmed = |lab: &Lab, seconds| {
@@ -276,7 +276,7 @@ async fn a_list_gets_its_age_without_waiting_for_the_next_publication() {
 }
 
 #[tokio::test]
-async fn only_what_changed_or_is_due_is_signed() {
+async fn only_changed_or_due_lists_are_signed() {
     let mut lab = Lab::at(1_000).await;
     lab.draw(1, None).await;
     lab.draw(2, None).await;
@@ -340,7 +340,7 @@ async fn marks_stay_for_as_long_as_the_list_lives() {
 }
 
 #[tokio::test]
-async fn decoys_come_with_time_and_never_go() {
+async fn decoys_accumulate_and_stay_set() {
     let mut lab = Lab::at(DAY).await;
     lab.draw(1, Some(SEED)).await;
     lab.publish_at(DAY).await;
@@ -355,7 +355,7 @@ async fn decoys_come_with_time_and_never_go() {
 }
 
 #[tokio::test]
-async fn a_node_that_starts_forgets_old_decoys_as_it_forgets_old_marks() {
+async fn restart_forgets_old_decoys_and_marks_alike() {
     let mut lab = Lab::at(DAY).await;
     lab.draw(1, Some(SEED)).await;
     // Another node starts an hour later, while the list is in use.
@@ -386,7 +386,7 @@ async fn while_the_key_fails_the_last_publication_is_served() {
 }
 
 #[tokio::test]
-async fn while_another_node_may_have_the_database_no_list_is_signed_again() {
+async fn signing_stops_while_the_database_lock_is_uncertain() {
     let mut lab = Lab::at(1_000).await;
     let age = Arc::new(ViewAge::for_database_holder(Arc::<TestClock>::clone(&lab.clock)));
     lab.publisher.parts.view_age = Arc::clone(&age);
@@ -401,7 +401,7 @@ async fn while_another_node_may_have_the_database_no_list_is_signed_again() {
 }
 
 #[tokio::test]
-async fn the_feed_knows_what_the_lists_hold_only_when_all_were_published() {
+async fn feed_advances_only_after_all_lists_are_published() {
     let mut lab = Lab::at(1_000).await;
     lab.draw(1, None).await;
     let mut notifier =

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_taken_holds_up_nothing_that_is_new() {
+    fn postponed_revocations_do_not_block_new_ones() {
         let mut waiting = RetryQueue::default();
         waiting.extend((0..3_000).map(row));
         while !refuse_all(&mut waiting).is_empty() {}
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_that_was_put_off_has_its_turn() {
+    fn every_postponed_revocation_is_retried() {
         let mut waiting = RetryQueue::default();
         waiting.extend((0..3_000).map(row));
         while !refuse_all(&mut waiting).is_empty() {}

@@ -205,7 +205,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_leader_that_tells_a_wrong_time_for_all_regions_has_nothing_deleted() {
+    fn wrong_leader_time_causes_no_deletion() {
         let view = view_after([YEAR_2100; 4]);
         assert_eq!(view.ledger().load().ledger.time(), at(YEAR_2100));
         assert_eq!(view.deletable_before(at(NOW + 10)), None);
@@ -213,7 +213,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_cut_off_is_as_late_as_the_regions_that_still_tell_the_time() {
+    fn cut_off_time_follows_regions_that_report_time() {
         let hour = 3_600;
         let view = view_after([NOW + hour, NOW + hour, NOW, NOW]);
         assert_eq!(view.ledger().load().ledger.time(), at(NOW));
@@ -221,13 +221,13 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_cut_off_by_an_only_node_is_as_late_as_its_clock() {
+    fn sole_node_cut_off_uses_its_own_clock() {
         let view = view_of(&SharedLedger::empty());
         assert_eq!(view.present(Some(Duration::ZERO), at(NOW)), at(NOW));
     }
 
     #[test]
-    fn what_both_clocks_have_passed_may_be_deleted() {
+    fn deletion_needs_both_clocks_to_have_passed() {
         let view = view_after([NOW + 10; 4]);
         for clock in [NOW + 12, YEAR_2100] {
             assert_eq!(view.deletable_before(at(clock)), Some(at(NOW + 10 - 600)), "{clock}");

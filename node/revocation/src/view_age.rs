@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_stale_until_its_first_probe_and_after_each_that_is_too_old() {
+    fn node_is_stale_without_a_recent_probe() {
         let (clock, age) = member();
         assert!(!is_fresh(&age));
         age.confirmed(clock.moment());
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_answer_makes_the_view_no_older_and_no_younger_than_its_question() {
+    fn late_response_dates_the_view_at_its_request() {
         let (clock, age) = member();
         let first = clock.moment();
         clock.pass(Duration::from_secs(4));
@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wall_clock_that_was_set_makes_the_view_stale_until_a_probe_is_sent_after_it() {
+    fn clock_step_makes_view_stale_until_next_probe() {
         for set in [HandClock::set_forward, HandClock::set_back] {
             let (clock, age) = member();
             age.confirmed(clock.moment());
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_may_have_lost_its_database_says_nothing_until_it_has_it_again() {
+    fn view_is_stale_while_the_database_lock_is_uncertain() {
         let clock = Arc::new(HandClock::default());
         let age = ViewAge::for_database_holder(Arc::<HandClock>::clone(&clock));
         assert_eq!(age.facts().as_of, ViewCompleteness::Alone);
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_that_its_region_may_have_removed_does_not_serve_without_the_leader() {
+    fn possibly_removed_machine_needs_the_leader_to_serve() {
         let (clock, age) = member();
         age.confirmed(clock.moment());
         age.placed(clock.moment());
@@ -526,7 +526,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_keep_their_age_while_the_view_has_none() {
+    fn marks_stay_dated_while_the_view_is_stale() {
         let (clock, age) = member();
         age.confirmed(clock.moment());
         age.marked(age.facts().as_of);
@@ -535,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn a_region_alone_stays_alone() {
+    fn sole_region_view_never_ages() {
         let clock = Arc::new(HandClock::default());
         let age = ViewAge::alone(Arc::<HandClock>::clone(&clock));
         clock.sleep(Duration::from_secs(1_000_000));

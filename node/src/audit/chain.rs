@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn each_token_is_below_the_one_that_it_was_issued_for() {
+    fn chain_lists_each_token_under_its_parent() {
         let records = vec![
             (LogId(1), record(5, "billing", Some("orders"), "t")),
             (LogId(1), record(6, "stock", Some("orders"), "t")),

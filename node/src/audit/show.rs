@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_says_when_who_did_what_and_why() {
+    fn line_shows_time_actor_action_and_reason() {
         let refused = json!({
             "at": 1_782_000_000, "request_id": "r1", "event": "refused",
             "client": "gateway", "endpoint": "token", "error_id": "subject_token_expired",

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn time_that_stands_still_in_two_regions_is_due_to_the_silent_one() {
+    fn stalled_time_is_blamed_on_the_silent_region() {
         let of = |change: fn(&mut ClusterStatus)| {
             let second = NodeStatus { voter: false, ..in_region("2", voter(2, None)) };
             let nodes = vec![in_region("1", voter(1, None)), second];
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn each_size_promises_what_it_can_and_less_is_degraded() {
+    fn degraded_status_depends_on_federation_size() {
         // Each node has its region and says whether it votes.
         let stage = |count, nodes: &[(&str, bool)], expected: Option<Stage<'_>>| {
             let node = |(number, (region, voter)): (u64, &(&str, bool))| NodeStatus {
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn of_five_voters_one_may_be_silent_and_another_be_lost() {
+    fn five_voters_tolerate_one_silent_and_one_lost() {
         let survives = |voters: u64, silent: u64, voter_check| {
             let region = |number: u64| NodeStatus {
                 problem: (number <= silent).then(String::new),

@@ -129,21 +129,21 @@ mod tests {
     }
 
     #[test]
-    fn the_first_of_two_with_one_key_is_saved_and_numbers_stay_consecutive() {
+    fn first_duplicate_wins_and_numbers_stay_consecutive() {
         let (outcomes, orphans) = outcomes(&[&[1], &[1], &[], &[2]], &[]);
         assert_eq!(outcomes, [saved(0), replayed(1), saved(1), saved(2)]);
         assert!(orphans.is_empty());
     }
 
     #[test]
-    fn an_item_that_loses_by_one_key_takes_no_other_key_with_it() {
+    fn rejected_item_spends_none_of_its_keys() {
         let (outcomes, orphans) = outcomes(&[&[1, 2], &[1]], &[2]);
         assert_eq!(outcomes, [replayed(2), saved(0)]);
         assert!(orphans.is_empty());
     }
 
     #[test]
-    fn keys_of_an_item_that_is_not_saved_are_taken_back() {
+    fn keys_of_an_unsaved_item_are_released() {
         let (outcomes, orphans) = outcomes(&[&[1, 2]], &[2]);
         assert_eq!(outcomes, [replayed(2)]);
         assert_eq!(orphans, BTreeSet::from([[1; 32]]));

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_code_belongs_to_its_key_its_table_and_the_limits_of_its_columns() {
+    fn row_mac_covers_key_table_and_column_boundaries() {
         let key = RowKey::new(&[1; 32]);
         let mac = key.mac("a", &[b"bc", b"d"]);
         assert!(mac.matches(&key.mac("a", &[b"bc", b"d"])));

@@ -284,13 +284,13 @@ mod tests {
     }
 
     #[test]
-    fn finds_no_fault_with_an_honest_answer() {
+    fn checker_accepts_a_correct_response() {
         let (case, answer) = honest();
         assert_eq!(case.judge(&answer), [""; 0]);
     }
 
     #[test]
-    fn finds_every_kind_of_fault() {
+    fn checker_detects_every_kind_of_fault() {
         let (case, answer) = honest();
         let wrong_status = (case, Answer { status: 401, ..answer });
         for (name, (case, answer)) in [

@@ -16,7 +16,7 @@ use crate::{
 };
 
 #[test]
-fn the_log_is_shown_and_verified_beside_a_running_node_and_a_changed_record_is_named() {
+fn audit_commands_work_on_a_running_node_and_detect_tampering() {
     let region = Region::new();
     region.run(&["init"]).done();
     let mut node = region.serve();
@@ -96,7 +96,7 @@ fn a_request_is_found_by_the_id_that_its_client_got() {
 }
 
 #[test]
-fn keys_that_were_made_while_no_node_ran_stand_in_the_record_of_the_next_start() {
+fn offline_key_changes_are_recorded_at_next_start() {
     let region = Region::new();
     region.run(&["init"]).done();
     let made = region.run(&["keys", "rotate", "access_token", "--output", "json"]).json();
@@ -109,7 +109,7 @@ fn keys_that_were_made_while_no_node_ran_stand_in_the_record_of_the_next_start()
 }
 
 #[test]
-fn without_a_database_the_way_to_one_is_named() {
+fn missing_database_error_names_the_remedy() {
     let region = Region::new();
     for verb in ["verify", "show"] {
         let answer = region.run(&["audit", verb]);
@@ -128,7 +128,7 @@ fn the_only_region_has_no_checkpoints() {
 }
 
 #[test]
-fn what_is_shown_is_bounded_and_named_in_one_way() {
+fn audit_show_rejects_invalid_ranges() {
     let region = Region::new();
     for wrong in
         [&["--last", "0"][..], &["--last", "1", "--from", "1", "--count", "1"], &["--from", "1"]]

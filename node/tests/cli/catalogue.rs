@@ -19,7 +19,7 @@ fn an_error_id_is_explained_also_as_a_whole_uri() {
 }
 
 #[test]
-fn an_unknown_error_id_is_said_to_be_none() {
+fn unknown_error_id_is_reported() {
     assert_eq!(
         exequatur(["explain", "nonsense"]).failed(1),
         "error: `nonsense` is not an error id: `exequatur explain` lists every id\n"
@@ -27,7 +27,7 @@ fn an_unknown_error_id_is_said_to_be_none() {
 }
 
 #[test]
-fn a_new_secret_fits_the_file_that_holds_only_its_hash() {
+fn new_secret_matches_its_printed_hash() {
     let made = exequatur(["client", "secret", "--output", "json"]).json();
     let (secret, hash) = (made["client_secret"].as_str().unwrap(), &made["secret_sha256"]);
     assert_eq!(secret.len(), 43);
@@ -41,7 +41,7 @@ fn a_new_secret_fits_the_file_that_holds_only_its_hash() {
 }
 
 #[test]
-fn wrong_arguments_are_an_error_here_and_get_a_suggestion() {
+fn wrong_arguments_fail_locally_with_a_suggestion() {
     let answer = exequatur(["confg", "check"]);
     assert!(
         answer.failed(1).contains("tip: a similar subcommand exists: 'config'"),

@@ -14,7 +14,7 @@ use crate::region::{REGION, Region};
 const SERVICE_WITH_RSA: &str = "\n[[resource]]\nid = \"urn:example:rsa\"\nalgorithm = \"RS256\"\n";
 
 #[test]
-fn a_sound_configuration_is_summed_up() {
+fn valid_configuration_is_summarised() {
     let region = Region::new();
     let text = region.run(&["config", "check"]).done();
     assert_eq!(
@@ -220,7 +220,7 @@ fn a_secret_in_the_file_is_not_shown() {
 }
 
 #[test]
-fn a_missing_file_is_named_with_the_way_out() {
+fn missing_file_error_names_the_remedy() {
     let answer = exequatur(["config", "check", "--config", "/nowhere/region.toml"]);
     assert_eq!(
         answer.failed(1),
@@ -304,7 +304,7 @@ fn without_a_key_every_key_is_listed() {
 }
 
 #[test]
-fn a_misspelt_key_gets_the_nearest() {
+fn misspelt_key_gets_a_suggestion() {
     assert_eq!(
         exequatur(["config", "explain", "listen.pubilc"]).failed(1),
         "error: `listen.pubilc` is not a configuration key: did you mean `listen.public`?\n"

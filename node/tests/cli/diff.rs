@@ -99,7 +99,7 @@ fn another_content_of_a_named_file_is_named() {
 }
 
 #[test]
-fn authorities_that_cannot_be_read_are_not_equal_and_other_files_get_no_fingerprint() {
+fn unreadable_ca_files_never_compare_equal() {
     let text = at_provider("ca_file = \"named\"");
     let (old, new) = (Region::with(&text), Region::with(&text));
     fs::write(new.path("named"), "1234").unwrap();

@@ -58,7 +58,7 @@ impl Federation {
 }
 
 #[test]
-fn regions_that_join_by_invites_have_one_policy_and_lack_nothing() {
+fn invited_regions_share_one_policy_and_are_complete() {
     let federation = Federation::form(3);
     let policy = federation.site(0).federation();
     for region in 0..3 {

@@ -11,7 +11,7 @@ fn region(operations: std::net::SocketAddr) -> Region {
 }
 
 #[test]
-fn a_probe_learns_whether_the_node_answers_and_is_ready() {
+fn probe_reports_liveness_and_readiness() {
     let region = region(free_port().unwrap());
     region.run(&["init"]).done();
     let stopped = region.run(&["health"]);
@@ -33,7 +33,7 @@ fn a_probe_learns_whether_the_node_answers_and_is_ready() {
 }
 
 #[test]
-fn another_program_at_the_address_is_no_node() {
+fn other_program_at_the_address_is_not_healthy() {
     let region = region(Pages::start().address);
     let answer = region.run(&["health"]);
     let message = answer.failed(2);

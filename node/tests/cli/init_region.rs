@@ -32,7 +32,7 @@ fn init(issuer: &str, to: &str, more: &[&str]) -> Answer {
 }
 
 #[test]
-fn what_is_written_names_the_preset_and_passes_the_check() {
+fn generated_file_names_the_preset_and_passes_check() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("eu");
     let to = to.to_str().unwrap();
@@ -64,7 +64,7 @@ fn what_is_written_names_the_preset_and_passes_the_check() {
 
 /// With a token, the first exchange needs no editor.
 #[test]
-fn a_token_of_the_provider_fills_in_what_its_metadata_lacks() {
+fn sample_token_completes_provider_metadata() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
     let issuer = keycloak();
@@ -148,7 +148,7 @@ fn existing_files_are_not_overwritten() {
 }
 
 #[test]
-fn an_issuer_of_an_unknown_product_gets_the_standards_written_out() {
+fn unknown_product_gets_explicit_standard_settings() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().to_str().unwrap();
     let issuer = issuer("", |url| {
@@ -217,7 +217,7 @@ fn the_file_accepts_the_algorithms_that_the_issuer_lists() {
 }
 
 #[test]
-fn the_authorities_of_the_issuer_are_a_key_of_the_upstream() {
+fn issuer_ca_file_is_written_to_the_upstream() {
     for path in ["", "/realms/global"] {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("ca.pem");
@@ -230,7 +230,7 @@ fn the_authorities_of_the_issuer_are_a_key_of_the_upstream() {
 }
 
 #[test]
-fn an_issuer_that_does_not_answer_or_speaks_for_another_is_an_error_elsewhere() {
+fn unreachable_or_mismatched_issuer_is_a_remote_error() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().to_str().unwrap();
     let silent = init("http://127.0.0.1:1", to, &[]);
@@ -246,7 +246,7 @@ fn an_issuer_that_does_not_answer_or_speaks_for_another_is_an_error_elsewhere() 
 }
 
 #[test]
-fn wrong_names_and_addresses_are_errors_here() {
+fn invalid_names_and_addresses_are_local_errors() {
     assert!(init("ftp://x", "/nowhere", &[]).failed(1).contains("is not an absolute https URL"));
     assert!(
         init("http://id.example", "/nowhere", &[]).failed(1).contains("is plain http to another")

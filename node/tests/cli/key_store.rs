@@ -3,7 +3,7 @@
 use crate::region::{FEDERATION, REGION, Region};
 
 #[test]
-fn init_makes_what_is_missing_and_then_nothing() {
+fn init_creates_missing_parts_and_is_idempotent() {
     let region = Region::new();
     let first = region.run(&["init"]).done();
     assert!(first.starts_with("made access_token ES256 "), "{first}");
@@ -48,7 +48,7 @@ fn init_creates_nothing_while_a_node_uses_the_database() {
 }
 
 #[test]
-fn run_refuses_to_make_what_is_missing() {
+fn run_does_not_create_missing_state() {
     let region = Region::new();
     let message = region.run(&["run", "--log-level", "off"]);
     assert_eq!(

@@ -49,7 +49,7 @@ fn a_key_is_shared_taken_over_and_renewed() {
 }
 
 #[test]
-fn what_is_not_for_a_region_is_refused_by_name() {
+fn share_for_another_region_is_refused() {
     let federation = Federation::form(3);
     let (offer, key) = shared(&federation);
     for (region, arguments, message) in [
@@ -77,7 +77,7 @@ fn a_region_without_an_offer_takes_nothing() {
 }
 
 #[test]
-fn a_secret_gets_a_next_version_and_the_first_stays() {
+fn new_secret_version_keeps_the_first() {
     let federation = Federation::form(1);
     for (name, secret) in [("trailer", "trailer2"), ("digest", "digest2"), ("trailer", "trailer3")]
     {
@@ -107,7 +107,7 @@ fn a_region_that_seals_for_another_does_not_start_without_the_key() {
 }
 
 #[test]
-fn what_the_key_store_knows_of_a_key_is_shown() {
+fn keys_show_prints_key_store_attributes() {
     let federation = Federation::form(1);
     let made = federation.run(0, &["keys", "rotate", "access_token"]).done();
     let kid = made.lines().next().unwrap().rsplit(' ').next().unwrap().to_owned();
@@ -169,7 +169,7 @@ fn key_files(region: &Region, ending: &str) -> Vec<String> {
 }
 
 #[test]
-fn public_keys_are_written_to_a_file_each_and_only_their_files_are_removed() {
+fn export_writes_one_file_per_key_and_removes_stale_ones() {
     let region = region(free_port().unwrap());
     let directory = region.path("public");
     let export = |more: &[&str]| {

@@ -35,7 +35,7 @@ fn the_document_names_the_region_and_its_address_is_on_the_services_host() {
 }
 
 #[test]
-fn what_a_service_publishes_is_compared_with_the_region() {
+fn service_metadata_is_compared_with_the_region() {
     let pages = Pages::start();
     let id = pages.url("/orders");
     let bound = "audience = \"orders\"\nrequire_sender_constraint = true";

@@ -74,7 +74,7 @@ fn a_stand_in_opens_no_path_that_the_copy_names() {
 }
 
 #[test]
-fn a_stand_in_sends_only_its_own_credentials_and_only_where_its_own_file_says() {
+fn stand_in_uses_only_its_own_credentials_and_endpoints() {
     let federation = Federation::form(2);
     let introspection = |endpoint: &str, file: &str| {
         format!(
@@ -102,7 +102,7 @@ fn a_stand_in_sends_only_its_own_credentials_and_only_where_its_own_file_says() 
 }
 
 #[test]
-fn a_copy_gets_no_resource_of_the_stand_in_unasked() {
+fn stand_in_copy_gets_no_implicit_resource() {
     let federation = Federation::form(2);
     let (home, id) = (text(&federation, HOME), "https://api.us-east.example/orders");
     let replaced = home.replace("https://api.eu-central.example/orders", id);
@@ -166,7 +166,7 @@ fn permit(federation: &Federation, jurisdictions: &str) {
 }
 
 #[test]
-fn the_secret_for_pseudonyms_goes_only_where_the_region_may_be_served() {
+fn pseudonym_secret_is_shared_only_with_stand_ins() {
     let federation = Federation::form(2);
     let (offer, key) = (offer(&federation), federation.file(HOME, "people"));
     let share = || federation.run(HOME, &["keys", "share", &offer, "--stand-in", "--out", &key]);
@@ -180,7 +180,7 @@ fn the_secret_for_pseudonyms_goes_only_where_the_region_may_be_served() {
 }
 
 #[test]
-fn both_regions_record_each_hand_over_and_none_happens_without_a_record() {
+fn both_regions_record_every_key_handover() {
     let federation = Federation::form(2);
     permit(&federation, "\"US\"");
     let offer = offer(&federation);

@@ -159,7 +159,7 @@ fn the_same_seed_time_and_port_lead_to_the_same_tokens() {
 }
 
 #[test]
-fn a_token_contains_what_the_test_asks_for() {
+fn token_contains_the_requested_claims() {
     let issuer = TestIssuer::with_services("1");
     let asked = [ORDERS, ("scope", "orders:write"), ("claims", r#"{"roles":["editor"],"rank":3}"#)];
     let token = claims(&issuer.token(&asked));
@@ -207,7 +207,7 @@ fn a_revocation_is_seen_in_the_status_list_the_feed_and_the_introspection() {
 }
 
 #[test]
-fn an_isolated_region_says_since_when_it_lacks_revocations() {
+fn isolated_region_reports_its_staleness() {
     let issuer = TestIssuer::with_services("3");
     let token = issuer.token(&[ORDERS]);
     let now = issuer.status(&token).0["as_of"].as_u64().unwrap();
@@ -282,7 +282,7 @@ fn wrong_arguments_are_refused_with_their_reason() {
 
 /// Every socket on which the process listens, from the kernel's tables.
 #[test]
-fn it_listens_on_loopback_only_and_leaves_nothing() {
+fn test_issuer_binds_loopback_and_cleans_up() {
     let mut issuer = TestIssuer::with_services("5");
     let pid = issuer.process.pid();
     let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).unwrap();
@@ -311,7 +311,7 @@ fn it_listens_on_loopback_only_and_leaves_nothing() {
 }
 
 #[test]
-fn it_ends_with_the_process_that_started_it() {
+fn test_issuer_exits_with_its_parent() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_port().unwrap();
     let script = format!("\"$0\" test-issuer --seed 6 --port {} & wait", port.port());

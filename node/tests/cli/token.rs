@@ -17,7 +17,7 @@ fn regional() -> Value {
 }
 
 #[test]
-fn a_token_is_shown_with_the_word_that_nothing_is_proved() {
+fn inspect_warns_that_the_token_is_unverified() {
     let region = Region::new();
     let token = region.file("token.txt", &Key::ec().sign_jwt(&json!({"typ": "JWT"}), &global()));
     let text = exequatur(["token", "inspect", &token]).done();

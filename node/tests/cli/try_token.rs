@@ -14,7 +14,7 @@ fn rehearsed(region: &Region, claims: &Value, more: &[&str]) -> crate::Answer {
 }
 
 #[test]
-fn every_claim_is_told_what_happens_to_it() {
+fn output_explains_every_claim() {
     let region = Region::new();
     let text = rehearsed(&region, &global(), &[]).done();
     let (message, token) = text.split_once("\n\nthe token, ").unwrap();
@@ -47,7 +47,7 @@ fn every_claim_is_told_what_happens_to_it() {
 }
 
 #[test]
-fn a_program_reads_the_same_as_json() {
+fn json_output_has_the_same_facts() {
     let region = Region::new();
     let answer = rehearsed(&region, &global(), &["--resource", "orders", "--output", "json"]);
     assert_eq!(answer.code, Some(0));
@@ -92,7 +92,7 @@ fn with_keys_the_signature_is_checked() {
 }
 
 #[test]
-fn the_answer_to_a_client_is_the_one_of_the_node_and_the_cause_is_told_besides() {
+fn refusal_matches_the_node_and_adds_the_cause() {
     let region = Region::new();
     let cases = [
         ("exp", json!(1_782_000_050.5), "subject_token_expired", "`exp` has passed"),
@@ -146,7 +146,7 @@ fn the_answer_to_a_client_is_the_one_of_the_node_and_the_cause_is_told_besides()
 }
 
 #[test]
-fn a_person_reads_how_long_ago_a_token_expired() {
+fn output_shows_time_since_expiry() {
     let expired = global_with("exp", json!(1_781_997_700));
     let answer = rehearsed(&Region::new(), &expired, &[]);
     answer.failed(3);
@@ -203,7 +203,7 @@ fn the_condition_of_the_provider_that_refuses_is_named() {
 }
 
 #[test]
-fn a_person_at_home_elsewhere_is_not_unpacked() {
+fn foreign_user_claims_are_not_shown() {
     let region = Region::new();
     let answer = rehearsed(&region, &global_with("region", json!("us")), &["--output", "json"]);
     answer.failed(3);
@@ -213,7 +213,7 @@ fn a_person_at_home_elsewhere_is_not_unpacked() {
 }
 
 #[test]
-fn of_several_clients_one_must_be_named() {
+fn client_must_be_named_if_several_exist() {
     let region = Region::with(&format!("{REGION}{SECOND_CLIENT}"));
     assert_eq!(
         rehearsed(&region, &global(), &[]).failed(1),
@@ -243,7 +243,7 @@ fn a_token_comes_from_a_file_or_standard_input_and_never_as_an_argument() {
 }
 
 #[test]
-fn what_is_no_token_or_no_key_set_is_said_to_be_none() {
+fn invalid_token_or_key_set_is_reported() {
     let region = Region::new();
     let noise = region.file("noise.txt", "hello");
     let answer = region.run(&["try", &noise]);
@@ -263,7 +263,7 @@ fn what_is_no_token_or_no_key_set_is_said_to_be_none() {
 }
 
 #[test]
-fn what_crosses_a_border_and_what_arrives_there_are_shown() {
+fn output_shows_exported_and_imported_claims() {
     let region = Region::new();
     let mut claims = global_with("azp", json!("support-gateway-us"));
     (claims["home_region"], claims["acr"]) = (json!("eu"), json!("urn:example:mfa"));

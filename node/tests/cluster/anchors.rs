@@ -23,7 +23,7 @@ fn anchored(lab: &Lab, node: usize, region: &str) -> u64 {
 }
 
 #[test]
-fn a_region_that_halts_after_a_restored_backup_issues_nothing_before_a_new_origin() {
+fn restored_region_halts_until_a_new_origin() {
     let halting = |text: &str| format!("{text}\n[audit]\non_loss = \"halt\"\n");
     let mut world = World::form_after(|lab| lab.edit(0, halting));
     let early = world.exchange(0, "ada");

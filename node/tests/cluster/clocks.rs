@@ -59,7 +59,7 @@ fn form(wrong: usize, offset: &str) -> (Lab, Vec<Addresses>) {
 
 /// A clock that is behind lets expired logins in, one that is ahead makes tokens that live too long;
 /// and a leader with a wrong clock would take nothing from regions whose clocks are right.
-fn issues_nothing_and_does_not_lead(offset: &str) {
+fn assert_neither_issues_nor_leads(offset: &str) {
     let (mut lab, addresses) = form(1, "+0s");
     let node = &addresses[1];
     let refused = |node: &Addresses| node.exchange().error_id() == "clock_apart";
@@ -85,7 +85,7 @@ fn issues_nothing_and_does_not_lead(offset: &str) {
 
 #[test]
 fn a_region_whose_clock_is_ahead_issues_nothing_and_does_not_lead() {
-    issues_nothing_and_does_not_lead("+600s");
+    assert_neither_issues_nor_leads("+600s");
 }
 
 mod long {
@@ -93,7 +93,7 @@ mod long {
 
     #[test]
     fn a_region_whose_clock_is_behind_issues_nothing_and_does_not_lead() {
-        issues_nothing_and_does_not_lead("-600s");
+        assert_neither_issues_nor_leads("-600s");
     }
 
     #[test]

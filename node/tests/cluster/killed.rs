@@ -12,7 +12,7 @@ const SOME: usize = 20;
 const CALLS_A_SECOND_MAX: usize = 100;
 
 #[test]
-fn a_leader_that_is_killed_takes_no_acknowledged_revocation_with_it() {
+fn killed_leader_loses_no_acknowledged_revocation() {
     let mut lab = Lab::form(Plan::DRIVEN);
     let load = lab.load();
     lab.acknowledged.wait_for_more(SOME);
@@ -77,7 +77,7 @@ mod long {
     }
 
     #[test]
-    fn a_node_that_breaks_off_at_a_step_goes_on_from_what_is_durable() {
+    fn node_recovers_from_a_crash_at_each_step() {
         let mut lab = Lab::form(Plan::DRIVEN);
         for step in ["log-sync", "log-answer", "published"] {
             let load = lab.load();

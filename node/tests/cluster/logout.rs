@@ -33,7 +33,7 @@ fn forward(lab: &Lab) {
 }
 
 #[test]
-fn a_logout_goes_on_to_where_the_person_is_at_home_and_no_further() {
+fn logout_is_forwarded_only_to_the_home_region() {
     let mut world = World::form_after(forward);
     let issued = world.exchange(1, "ada");
     let mut unnamed = world.claims("ada", REGIONS[1].name, 0);
@@ -87,7 +87,7 @@ mod long {
     }
 
     #[test]
-    fn a_provider_logs_a_person_out_and_the_same_token_does_so_once() {
+    fn logout_token_ends_a_session_once() {
         let world = World::form_product();
         let before = world.exchange(0, "ada");
         let other = world.exchange(0, "grace");
@@ -121,7 +121,7 @@ mod long {
 
     /// Many providers send a logout only once, so an operator must learn why it was refused.
     #[test]
-    fn the_fault_of_a_refused_logout_is_shown_until_one_of_the_provider_succeeds() {
+    fn logout_fault_is_shown_until_a_logout_succeeds() {
         let mut world = World::form_product();
         let node = world.lab.addresses(0);
         let issued = world.exchange(0, "ada");

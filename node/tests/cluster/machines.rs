@@ -4,7 +4,7 @@ use super::{lab::wait_until, revocation::World};
 use crate::harness::postgres::database;
 
 #[test]
-fn three_machines_start_from_copied_files_and_any_one_of_them_may_die() {
+fn three_machine_region_survives_any_single_loss() {
     let url = database("machines");
     let mut world = World::single_region(&url);
     world.lab.start(0);

@@ -208,7 +208,7 @@ impl World {
 }
 
 #[test]
-fn without_a_quorum_a_revocation_holds_here_and_reaches_the_others_when_they_are_back() {
+fn revocation_without_quorum_holds_locally_and_spreads_later() {
     let mut world = World::form_after(|lab| {
         for node in 0..lab.sites.len() {
             lab.edit(node, |text| format!("{text}\n[status_list]\npublish_every = \"1s\"\n"));
@@ -259,7 +259,7 @@ fn without_a_quorum_a_revocation_holds_here_and_reaches_the_others_when_they_are
 }
 
 #[test]
-fn what_the_federation_refuses_stays_in_force_at_home_and_is_said_aloud() {
+fn refused_revocation_holds_locally_and_is_reported() {
     let mut world = World::form();
     let issued = world.exchange(0, "ada");
     for node in [1, 2] {
@@ -306,7 +306,7 @@ mod long {
     use super::*;
 
     #[test]
-    fn who_is_told_that_a_token_is_revoked_can_rely_on_every_region() {
+    fn acknowledged_revocation_holds_in_every_region() {
         let mut world = World::form();
         let mut receipts = Vec::new();
         for node in world.lab.running() {
@@ -332,7 +332,7 @@ mod long {
     }
 
     #[test]
-    fn a_leader_that_is_killed_at_that_moment_takes_no_revocation_with_it() {
+    fn revocation_survives_a_leader_killed_meanwhile() {
         let mut world = World::form();
         let leader = world.lab.leader();
         let asked = world.lab.others(leader)[0];
@@ -359,7 +359,7 @@ mod long {
     }
 
     #[test]
-    fn an_operator_logs_a_person_out_blocks_them_and_lets_them_in_again() {
+    fn operator_logs_out_blocks_and_unblocks_a_person() {
         let world = World::form();
         let (barbara, grace) = (world.exchange(0, "barbara"), world.exchange(0, "grace"));
         // Only the home region can, and only by the value that its provider names.
@@ -414,7 +414,7 @@ mod long {
     }
 
     #[test]
-    fn an_operator_ends_tokens_lists_and_clients_and_is_told_what_cannot_be() {
+    fn operator_revokes_tokens_lists_and_clients() {
         let world = World::form();
         let (first, second) = (world.exchange(1, "ada"), world.exchange(1, "grace"));
         world.operate(1, &first.token, &["token", "--from", "value"]).done();
@@ -467,7 +467,7 @@ mod long {
     }
 
     #[test]
-    fn a_region_that_is_not_ones_own_ends_when_two_others_ask() {
+    fn revoking_a_foreign_region_takes_two_regions() {
         let world = World::form();
         let issued = world.exchange(0, "ada");
         let said = world.operate(1, "", &["region", "eu-central"]).refused(4);
@@ -479,7 +479,7 @@ mod long {
     }
 
     #[test]
-    fn a_service_gets_a_token_of_its_own_and_loses_it_with_its_client() {
+    fn client_credentials_token_ends_with_its_client() {
         let world = World::form_product();
         let form = [("grant_type", "client_credentials")];
         let reply = world.ask_until(0, "/token", &form, |reply| reply.status == 200);

@@ -10,7 +10,7 @@ use super::{
 use crate::harness::postgres::database;
 
 #[test]
-fn another_node_of_the_region_does_what_a_dead_one_left() {
+fn peer_node_delivers_revocations_of_a_dead_node() {
     let (mut world, second) = World::form_with_second_machine(Plan::DRIVEN, &database("several"));
     let (ada, grace) = (world.exchange(0, "ada"), world.exchange(second, "grace"));
     assert!(world.is_active(second, &ada) && world.is_active(0, &grace));

@@ -148,7 +148,7 @@ mod long {
     use super::*;
 
     #[test]
-    fn each_region_gets_the_keys_of_a_provider_from_where_its_own_file_says() {
+    fn provider_key_source_is_configured_per_region() {
         let world = World::form_with(Plan::PRODUCT, |lab| {
             let elsewhere = "jwks_uri = \"http://127.0.0.1:1/keys\"\nlogout_audience";
             lab.edit(HOME, |text| text.replace("logout_audience", elsewhere));
@@ -173,7 +173,7 @@ mod long {
     }
 
     #[test]
-    fn people_of_a_lost_region_are_served_by_its_stand_in_and_stay_who_they_are() {
+    fn stand_in_serves_users_with_unchanged_pseudonyms() {
         let home = REGIONS[HOME].name;
         let mut world = World::form_after(prepare);
         let before = payload_of(&world.exchange(HOME, "ada").token);
@@ -286,7 +286,7 @@ mod long {
     }
 
     #[test]
-    fn one_command_moves_a_lost_region_to_its_stand_in_and_one_brings_it_back() {
+    fn one_command_fails_over_and_one_fails_back() {
         let home = REGIONS[HOME].name;
         let mut world = World::form_after(prepare);
         world.exchange(HOME, "ada");
@@ -435,7 +435,7 @@ mod long {
     }
 
     #[test]
-    fn clients_that_are_not_ours_find_the_stand_in_by_what_metadata_said_before() {
+    fn third_party_clients_find_the_stand_in_from_metadata() {
         let mut world = World::form_after(prepare);
         world.exchange(HOME, "ada");
         let before = world.run_third_party_clients("ada", &json!([]));

@@ -43,7 +43,7 @@ fn anchors(lab: &Lab) -> Anchors {
 }
 
 softhsm_test!(
-    an_anchor_in_the_slot_outlives_the_process_and_is_one_object_a_node,
+    slot_anchor_persists_as_one_object_per_node,
     |lab| {
         assert_eq!(slot(lab, 7).read().unwrap(), None);
         for starts in 1..=5 {
@@ -59,7 +59,7 @@ softhsm_test!(
     },
 );
 
-softhsm_test!(a_disk_that_was_restored_together_with_its_anchor_is_noticed_by_the_slot, |lab| {
+softhsm_test!(slot_detects_a_disk_restored_with_its_anchor, |lab| {
     let anchors = anchors(lab);
     anchors.remember(&facts(1, 9), AnchorChange::Promise).unwrap();
     let backup = std::fs::read(lab.path("anchor")).unwrap();
@@ -75,7 +75,7 @@ softhsm_test!(a_disk_that_was_restored_together_with_its_anchor_is_noticed_by_th
     assert!(error.contains("`exequatur-anchor-0000000000000007` in slot `eu-central`"), "{error}");
 });
 
-softhsm_test!(progress_alone_does_not_wear_the_slot, |lab| {
+softhsm_test!(log_progress_is_not_written_to_the_slot, |lab| {
     let anchors = anchors(lab);
     anchors.remember(&facts(1, 9), AnchorChange::Promise).unwrap();
     let before = lab.objects();
@@ -126,7 +126,7 @@ softhsm_test!(a_vote_needs_no_hsm_and_a_start_does, |lab| {
     until_behind(true);
 });
 
-softhsm_test!(a_slot_without_the_anchor_is_no_slot_of_the_node, |lab| {
+softhsm_test!(slot_without_the_anchor_is_refused, |lab| {
     let anchors = anchors(lab);
     anchors.remember(&facts(1, 9), AnchorChange::Promise).unwrap();
     lab.delete_objects();
@@ -215,7 +215,7 @@ fn seams() -> Seams {
 }
 
 softhsm_test!(
-    init_makes_the_region_s_identity_in_the_slot_and_remembers_the_node_there,
+    init_stores_identity_and_anchor_in_the_slot,
     |lab| {
         let configured = configured(lab);
         let made = initialise_key_store(&configured, NewPairwise::RenamesEverySubject, &seams());

@@ -21,13 +21,13 @@ pub(crate) fn conforms(open: KeyStoreOpener<'_>, algorithms: &[Algorithm]) {
     searching_makes_nothing(open);
     the_oldest_key_is_replaced(open);
     for algorithm in algorithms {
-        a_key_is_found_again(open, *algorithm);
+        key_is_found_after_reopening(open, *algorithm);
         keys_follow_each_other(open, *algorithm);
     }
     keys_of_different_purposes_differ(open, algorithms);
-    a_key_for_heads_of_audit_logs_has_ed25519_if_possible(open, algorithms);
+    audit_head_key_prefers_ed25519(open, algorithms);
     many_signatures_are_made_at_once(open);
-    a_secret_is_drawn_once_and_found_again(open);
+    secret_is_generated_once_and_persists(open);
     names_of_secrets_are_checked(open);
     open().check().unwrap();
     assert!(open().health().available);
@@ -75,7 +75,7 @@ fn the_oldest_key_is_replaced(open: KeyStoreOpener<'_>) {
     }
 }
 
-fn a_key_is_found_again(open: KeyStoreOpener<'_>, algorithm: Algorithm) {
+fn key_is_found_after_reopening(open: KeyStoreOpener<'_>, algorithm: Algorithm) {
     let store = open();
     let made = store.create(Purpose::AccessToken, algorithm, MADE_AT).unwrap();
     assert_eq!(made.algorithm(), algorithm);
@@ -144,10 +144,7 @@ fn keys_of_different_purposes_differ(open: KeyStoreOpener<'_>, algorithms: &[Alg
     assert_eq!((ids.len(), keys), (algorithms.len() + 2, algorithms.len() + 2));
 }
 
-fn a_key_for_heads_of_audit_logs_has_ed25519_if_possible(
-    open: KeyStoreOpener<'_>,
-    algorithms: &[Algorithm],
-) {
+fn audit_head_key_prefers_ed25519(open: KeyStoreOpener<'_>, algorithms: &[Algorithm]) {
     let store = open();
     let preferred = Algorithm::EdDsa;
     let expected = if algorithms.contains(&preferred) { preferred } else { Algorithm::Es256 };
@@ -185,7 +182,7 @@ fn many_signatures_are_made_at_once(open: KeyStoreOpener<'_>) {
     assert_eq!(signatures.into_iter().collect::<BTreeSet<_>>().len(), CONCURRENT);
 }
 
-fn a_secret_is_drawn_once_and_found_again(open: KeyStoreOpener<'_>) {
+fn secret_is_generated_once_and_persists(open: KeyStoreOpener<'_>) {
     let store = open();
     let pairwise = store.create_secret("pairwise").unwrap();
     let digest = store.create_secret("residency_digest").unwrap();

@@ -106,7 +106,7 @@ softhsm_test!(an_empty_slot_is_tried_and_measured_before_there_are_keys, |lab| {
     assert!(lab.objects().is_empty());
 });
 
-softhsm_test!(what_a_node_could_not_do_is_named, |lab| {
+softhsm_test!(doctor_names_unsupported_operations, |lab| {
     let faults = [
         ("C_GenerateKeyPair return=CKR_MECHANISM_INVALID", "trial key ES256", "make a key pair"),
         ("C_SetAttributeValue return=CKR_DEVICE_ERROR", "trial key ES256", "set the id"),

@@ -86,7 +86,7 @@ impl<'a> Device<'a> {
     }
 }
 
-softhsm_test!(f30_a_device_that_is_removed_is_found_again_and_no_key_is_made, |lab| {
+softhsm_test!(f30_removed_device_recovers_without_new_keys, |lab| {
     let device = Device::new(lab, lab.faulty());
     let objects = lab.objects();
     let gone = "
@@ -100,7 +100,7 @@ softhsm_test!(f30_a_device_that_is_removed_is_found_again_and_no_key_is_made, |l
     assert_eq!(lab.objects(), objects);
 });
 
-softhsm_test!(f31_a_device_error_is_retried_once_and_one_that_stays_is_told, |lab| {
+softhsm_test!(f31_device_error_is_retried_once_then_reported, |lab| {
     let device = Device::new(lab, lab.faulty());
     for _ in 0..ROUNDS {
         lab.break_calls("C_Sign return=CKR_DEVICE_ERROR times=1");
@@ -116,7 +116,7 @@ softhsm_test!(f31_a_device_error_is_retried_once_and_one_that_stays_is_told, |la
     }
 });
 
-softhsm_test!(f32_a_session_a_handle_or_a_login_that_is_gone_is_replaced_unseen, |lab| {
+softhsm_test!(f32_lost_session_handle_or_login_is_replaced, |lab| {
     let device = Device::new(lab, lab.faulty());
     let codes = [
         ("C_Sign", "CKR_SESSION_HANDLE_INVALID"),
@@ -169,7 +169,7 @@ softhsm_test!(a_session_whose_key_is_gone_does_not_restart_the_library, |lab| {
     }
 });
 
-softhsm_test!(the_length_of_a_signature_is_requested_only_if_it_is_not_the_expected_one, |lab| {
+softhsm_test!(signature_length_is_queried_only_if_unexpected, |lab| {
     // The only session cannot be replaced, so each signature succeeds at the first attempt.
     let config = Pkcs11Config { sessions: NonZeroU8::MIN, ..lab.faulty() };
     let store = lab.try_open(config).unwrap();
@@ -219,7 +219,7 @@ softhsm_test!(a_token_with_an_unreadable_clock_is_used, |lab| {
 });
 
 softhsm_test!(
-    a_way_to_the_slot_without_aes_gcm_is_not_taken_for_changed_secrets,
+    missing_aes_gcm_is_not_reported_as_tampering,
     |lab| drop(lab.open().create_secret("pairwise").unwrap()),
     |lab| {
         lab.break_calls("C_GetMechanismList wrong");
@@ -257,7 +257,7 @@ fn a_pin_is_tried_once(lab: &Lab, code: &str, expected: &str) {
 }
 
 softhsm_test!(
-    f34_a_pin_is_tried_once_whatever_the_device_says_of_it,
+    f34_pin_is_tried_once_for_any_error,
     |lab| a_pin_is_tried_once(lab, "CKR_PIN_INCORRECT", "correct the file"),
     |lab| a_pin_is_tried_once(lab, "CKR_PIN_INVALID", "one of its characters"),
     |lab| a_pin_is_tried_once(lab, "CKR_PIN_LEN_RANGE", "4 to 255 characters"),
@@ -283,7 +283,7 @@ softhsm_test!(f35_a_signature_that_does_not_verify_is_never_released, |lab| {
     }
 });
 
-softhsm_test!(a_slot_that_takes_no_new_key_says_why_and_keeps_what_it_has, |lab| {
+softhsm_test!(failed_key_creation_reports_why_and_keeps_keys, |lab| {
     let device = Device::new(lab, lab.faulty());
     let objects = lab.objects();
     let refusals = [
@@ -319,7 +319,7 @@ softhsm_test!(a_slot_that_takes_no_new_key_says_why_and_keeps_what_it_has, |lab|
     device.store.check().unwrap();
 });
 
-softhsm_test!(a_burst_that_a_slow_device_cannot_sign_is_overload_and_no_failure, |lab| {
+softhsm_test!(burst_on_slow_device_is_overload_not_failure, |lab| {
     let slow =
         Pkcs11Config { sessions: NonZeroU8::MIN, deadline: DEADLINE_DEFAULT, ..lab.faulty() };
     let device = Device::new(lab, slow);
@@ -343,7 +343,7 @@ softhsm_test!(a_burst_that_a_slow_device_cannot_sign_is_overload_and_no_failure,
     assert_eq!(device.outcome(), Ok(()));
 });
 
-softhsm_test!(a_look_for_changed_keys_takes_one_session_and_one_search, |lab| {
+softhsm_test!(key_poll_uses_one_session_and_one_search, |lab| {
     let one = Pkcs11Config { sessions: NonZeroU8::MIN, ..lab.faulty() };
     let device = Device::new(lab, one);
     let before = device.store.revision().unwrap();
@@ -363,7 +363,7 @@ softhsm_test!(a_look_for_changed_keys_takes_one_session_and_one_search, |lab| {
 mod long {
     use super::*;
 
-    softhsm_test!(f33_a_call_that_does_not_return_is_given_up_and_the_others_go_on, |lab| {
+    softhsm_test!(f33_hung_call_times_out_and_others_continue, |lab| {
         let device = Device::new(lab, Pkcs11Config { deadline: DEADLINE_DEFAULT, ..lab.faulty() });
         for hung in 1..=10 {
             lab.break_calls(&format!("# {hung}\nC_Sign delay_ms=300000 times=1"));

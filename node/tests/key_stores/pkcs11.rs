@@ -45,7 +45,7 @@ pub(crate) fn refusal(lab: &Lab, config: Pkcs11Config) -> Pkcs11OpenError {
     }
 }
 
-softhsm_test!(conforms_to_what_every_key_store_must_do, |lab| {
+softhsm_test!(key_store_passes_the_conformance_suite, |lab| {
     conforms(&|| Box::new(lab.open()), &Algorithm::ALL);
 });
 
@@ -70,7 +70,7 @@ softhsm_test!(
 );
 
 softhsm_test!(
-    a_slot_that_is_lost_changes_no_subject,
+    pseudonyms_survive_the_loss_of_the_slot,
     |lab| {
         let store = lab.open();
         let pairwise = store.create_secret("pairwise").unwrap();
@@ -136,7 +136,7 @@ softhsm_test!(a_slot_that_is_missing_is_named_and_the_others_are_listed, |lab| {
     assert!(text.contains("`us-east`") && text.contains("`eu-central`"), "{text}");
 });
 
-softhsm_test!(two_slots_of_one_label_are_refused_and_each_opens_by_the_uri_in_the_error, |lab| {
+softhsm_test!(ambiguous_label_error_lists_working_uris, |lab| {
     lab.make_slot(SLOT);
     let error = refusal(lab, lab.config());
     let text = error.to_string();
@@ -201,7 +201,7 @@ softhsm_test!(
     },
 );
 
-softhsm_test!(a_key_that_came_from_outside_is_refused, |lab| {
+softhsm_test!(imported_key_is_refused, |lab| {
     let (pkcs8, id) = outside_key();
     lab.import(&pkcs8, LABEL, &id);
     let error = found(&lab.open()).unwrap_err();
@@ -230,7 +230,7 @@ softhsm_test!(
 );
 
 softhsm_test!(
-    another_key_in_the_place_of_ours_never_signs_for_it,
+    substituted_key_is_never_used_to_sign,
     |lab| {
         let store = lab.open();
         let key = store.create(Purpose::AccessToken, Algorithm::Es256, MADE_AT).unwrap();
@@ -250,7 +250,7 @@ softhsm_test!(
     },
 );
 
-softhsm_test!(a_key_that_was_made_again_under_the_same_label_is_not_ours, |lab| {
+softhsm_test!(recreated_key_with_same_label_is_not_used, |lab| {
     let store = lab.open();
     let key = store.create(Purpose::AccessToken, Algorithm::Es256, MADE_AT).unwrap();
     lab.delete_objects();

@@ -10,7 +10,7 @@ use exequatur_verify::jose::Algorithm;
 use super::conformance::conforms;
 
 #[test]
-fn conforms_to_what_every_key_store_must_do() {
+fn key_store_passes_the_conformance_suite() {
     let directory = tempfile::tempdir().unwrap();
     let config = SoftwareConfig {
         region: RegionId::new("eu-central").unwrap(),

@@ -70,7 +70,7 @@ fn series() -> BTreeMap<String, BTreeSet<String>> {
 }
 
 #[test]
-fn each_alert_names_metrics_of_a_node_and_its_step() {
+fn each_alert_names_real_metrics_and_a_runbook_step() {
     let text = fs::read_to_string(root().join(RULES)).unwrap();
     let page = fs::read_to_string(root().join("node/docs/production.md")).unwrap();
     let series = series();

@@ -27,7 +27,7 @@ fn the_program_knows_every_command_of_the_documentation() {
 }
 
 #[test]
-fn bites_on_a_command_or_an_option_that_was_renamed() {
+fn check_detects_a_renamed_command_or_option() {
     let program = program();
     for (text, expected) in [
         ("Run `exequatur\nkeys burn KID`.", Some("burn")),

@@ -46,7 +46,7 @@ pub(crate) fn require_report(report: &Value) {
 
 /// One demo for all that is asked of it: three regions take long to start.
 #[test]
-fn the_story_is_told_its_commands_work_and_a_signal_ends_it() {
+fn demo_runs_its_commands_and_ends_on_a_signal() {
     let outer = tempfile::tempdir().unwrap();
     let mut command = Command::new(exequatur_dev());
     command.arg("demo").env("TMPDIR", outer.path());
@@ -102,7 +102,7 @@ fn require_commands(story: &[String]) {
 }
 
 #[test]
-fn a_directory_that_holds_something_is_left_alone() {
+fn non_empty_directory_is_left_unchanged() {
     let outer = tempfile::tempdir().unwrap();
     std::fs::write(outer.path().join("mine"), "mine").unwrap();
     let output = demo(outer.path(), &["--once"]).output().unwrap();
@@ -220,13 +220,13 @@ mod long {
     use super::*;
 
     #[test]
-    fn once_as_json_is_one_object_that_tells_the_whole_journey() {
+    fn once_with_json_prints_the_whole_journey() {
         let outer = tempfile::tempdir().unwrap();
         require_report(&report(&outer.path().join("demo"), &[]));
     }
 
     #[test]
-    fn over_plain_http_the_journey_is_the_same_and_there_is_no_authority() {
+    fn plain_http_demo_works_without_a_ca() {
         let outer = tempfile::tempdir().unwrap();
         let report = report(&outer.path().join("demo"), &["--plain-http"]);
         let region = &report["regions"][0];
@@ -237,7 +237,7 @@ mod long {
     }
 
     #[test]
-    fn with_softhsm_the_journey_is_the_same_and_no_key_is_in_a_file() {
+    fn softhsm_demo_keeps_no_key_in_a_file() {
         let outer = tempfile::tempdir().unwrap();
         let directory = outer.path().join("demo");
         let report = report(&directory, &["--hsm"]);
@@ -249,7 +249,7 @@ mod long {
     }
 
     #[test]
-    fn a_key_is_revoked_and_the_spare_takes_over_while_clients_go_on() {
+    fn spare_key_takes_over_under_load() {
         let outer = tempfile::tempdir().unwrap();
         let report = report(&outer.path().join("demo"), &["--story", "keys"]);
         assert!(report["exchanged_meanwhile"].as_u64().unwrap() > 0, "{report}");

@@ -62,7 +62,7 @@ struct DocumentedCommand<'a> {
 }
 
 #[test]
-fn what_the_documentation_tells_people_to_type_works() {
+fn documented_commands_work() {
     let mut commands = 0;
     let mut wrong = Vec::new();
     for path in paths(&["md"]) {
@@ -76,14 +76,14 @@ fn what_the_documentation_tells_people_to_type_works() {
 }
 
 #[test]
-fn the_front_door_shows_the_two_commands_of_a_newcomer() {
+fn readme_shows_the_two_quick_start_commands() {
     let text = fs::read_to_string(root().join("README.md")).unwrap();
     let first: Vec<&str> = shown(&text).iter().take(2).map(|shown| shown.words).collect();
     assert_eq!(first, ["make demo", "make test"]);
 }
 
 #[test]
-fn bites_on_what_does_not_work() {
+fn check_detects_failing_commands() {
     let cases = [
         ("$ exequatur explain scope_not_allowed\nno such line", "`no such line` is not in"),
         ("$ exequatur explain no_such_id", "exits with 1 and not 0"),
@@ -102,7 +102,7 @@ fn bites_on_what_does_not_work() {
 }
 
 #[test]
-fn a_block_of_toml_that_names_its_file_is_there_for_the_commands() {
+fn named_toml_blocks_are_written_as_files() {
     let text = "```toml\n# federation.toml\n[federation]\nname = 7\n```\n\
                 ```toml\n# region.toml\n[region]\n```\n```console\n\
                 $ exequatur config check --config region.toml  # exit 1\n\
@@ -112,7 +112,7 @@ fn a_block_of_toml_that_names_its_file_is_there_for_the_commands() {
 }
 
 #[test]
-fn a_wildcard_stands_for_anything_within_a_line_and_nothing_else() {
+fn wildcard_matches_only_within_a_line() {
     for (pattern, line, fits) in [
         ("made …", "made a key", true),
         ("kid …, …", "kid x, y", true),

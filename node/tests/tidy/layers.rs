@@ -55,12 +55,12 @@ fn misplaced_libraries(file: &SourceFile) -> Vec<Violation> {
 }
 
 #[test]
-fn libraries_are_named_only_at_home() {
+fn libraries_are_used_only_in_their_modules() {
     assert_none(&files(&["rs"]).iter().flat_map(misplaced_libraries).collect::<Vec<_>>());
 }
 
 #[test]
-fn bites_on_a_library_away_from_home() {
+fn check_detects_a_misplaced_library() {
     let cases = [
         ("node/server/src/facade/token.rs", "use sqlx::Row;"),
         ("node/keystore/src/software.rs", "fn a(_: cryptoki::session::Session) {}"),
@@ -79,7 +79,7 @@ fn bites_on_a_library_away_from_home() {
 }
 
 #[test]
-fn leaves_a_library_alone_at_home_and_in_talk() {
+fn check_allows_permitted_modules_and_comments() {
     let cases = [
         ("node/keystore/src/pkcs11/signer.rs", "use cryptoki::object::Attribute;"),
         ("node/keystore/src/pkcs11.rs", "use cryptoki::context::Pkcs11;"),

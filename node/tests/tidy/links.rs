@@ -80,7 +80,7 @@ fn has_heading(text: &str, anchor: &str) -> bool {
 }
 
 #[test]
-fn every_relative_link_leads_somewhere() {
+fn every_relative_link_resolves() {
     let read = |path: &str| {
         let path = root().join(path);
         path.exists().then(|| std::fs::read_to_string(path).unwrap_or_default())
@@ -90,7 +90,7 @@ fn every_relative_link_leads_somewhere() {
 }
 
 #[test]
-fn bites_on_a_link_that_leads_nowhere() {
+fn check_detects_a_broken_link() {
     let read = |path: &str| match path {
         "README.md" | "sim/README.md" => Some("# Sim\n## What it is, exactly\n".to_owned()),
         _ => None,

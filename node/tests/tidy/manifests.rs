@@ -147,7 +147,7 @@ fn line_of(manifest: &SourceFile, name: &str) -> usize {
 }
 
 #[test]
-fn federation_depends_on_nothing_that_does_input_or_output() {
+fn federation_crates_have_no_io_dependencies() {
     assert_none(
         &federation_manifests().flat_map(|manifest| unlisted(&manifest)).collect::<Vec<_>>(),
     );
@@ -179,7 +179,7 @@ fn store_depends_on_neither_policy_nor_exchange() {
 }
 
 #[test]
-fn the_list_of_federation_holds_nothing_unused() {
+fn federation_allow_list_has_no_unused_entries() {
     let used = federation_manifests().flat_map(|manifest| dependencies(&manifest));
     let used = used.collect::<Vec<_>>();
     for name in FEDERATION_MAY_USE.iter().chain(&FEDERATION_TESTS_MAY_USE) {
@@ -201,7 +201,7 @@ fn members_take_dependencies_and_lints_from_the_workspace() {
 }
 
 #[test]
-fn the_node_s_crate_with_unsafe_code_has_every_other_lint() {
+fn unsafe_crate_keeps_all_other_lints() {
     let manifest = |path: &str| -> Table { file(path).text.parse().unwrap() };
     let (workspace, own) =
         (manifest("Cargo.toml"), manifest(&format!("{UNSAFE_CALLS}/Cargo.toml")));
@@ -214,12 +214,12 @@ fn the_node_s_crate_with_unsafe_code_has_every_other_lint() {
 }
 
 #[test]
-fn the_workspace_says_what_each_dependency_is_for() {
+fn every_workspace_dependency_has_a_comment() {
     assert_none(&dependency_list_violations(&file("Cargo.toml")));
 }
 
 #[test]
-fn bites_on_a_dependency_that_is_not_on_the_list() {
+fn check_detects_an_unlisted_dependency() {
     let planted = [
         "[dependencies]\ntokio.workspace = true\n",
         "[build-dependencies]\ntokio.workspace = true\n",
@@ -239,14 +239,14 @@ fn bites_on_a_dependency_that_is_not_on_the_list() {
 }
 
 #[test]
-fn bites_on_a_member_that_chooses_by_itself() {
+fn check_detects_a_non_workspace_dependency() {
     let manifest = SourceFile::new("node/Cargo.toml", "[dependencies]\nserde = \"1\"\n");
     assert_bites(&non_workspace_dependencies(&manifest), 2, "workspace = true");
     assert_bites(&Vec::from_iter(without_lints(&manifest)), 1, "[lints]");
 }
 
 #[test]
-fn bites_on_a_list_out_of_order_or_without_words() {
+fn check_detects_unsorted_or_uncommented_dependencies() {
     let list = |lines: &str| {
         SourceFile::new(
             "Cargo.toml",

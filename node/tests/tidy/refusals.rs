@@ -55,14 +55,14 @@ fn refusal_in(line: &str) -> Option<&str> {
 }
 
 #[test]
-fn a_node_answers_with_each_refusal_in_some_test() {
+fn every_refusal_is_covered_by_a_test() {
     let mut tests = files(&["rs"]);
     tests.retain(receives_answers);
     assert_none(&unexpected(&file(CATALOGUE), &tests));
 }
 
 #[test]
-fn bites_on_a_refusal_that_only_a_comment_names() {
+fn check_ignores_refusals_named_only_in_comments() {
     let entry = |name: &str| {
         format!("    {} = \"{name}\", 400 InvalidRequest,\n", name.to_ascii_uppercase())
     };

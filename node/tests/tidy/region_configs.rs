@@ -38,14 +38,14 @@ fn region_configs_hold_no_private_key() {
 }
 
 #[test]
-fn bites_on_code_among_the_region_configs() {
+fn check_detects_code_in_region_configs() {
     assert_bites(&Vec::from_iter(not_data("region-configs/eu-central.py")), 1, "TOML");
     assert_eq!(not_data("region-configs/eu-central.toml"), None);
     assert_eq!(not_data("node/src/a.rs"), None);
 }
 
 #[test]
-fn bites_on_a_private_key() {
+fn check_detects_a_private_key() {
     let file = |text: &str| SourceFile::new("region-configs/clients/a.jwks", text);
     let private = file(r#"{"keys": [{"kty": "EC", "x": ""}, {"kty": "EC", "x": "", "d": ""}]}"#);
     assert_bites(&Vec::from_iter(private_key(&private)), 1, "`d`");

@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_breaks_the_calls_that_it_says() {
+    fn fault_line_breaks_the_named_calls() {
         let (gone, none) = (Some(Fault::Return(0x30)), None);
         assert_eq!(faults("C_Sign return=0x30", 3), [gone, gone, gone]);
         assert_eq!(faults("C_Sign return=0x30 times=1", 3), [gone, none, none]);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_not_understood_is_refused() {
+    fn invalid_fault_line_is_refused() {
         let bad = [
             "C_Sign",
             "C_Sign return=48",

@@ -160,13 +160,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kind_of_its_own_belongs_to_an_existing_mutant() {
+    fn special_world_kinds_name_existing_mutants() {
         let own = MUTANTS.iter().filter(|(name, _)| kind_for(name) != Kind::Faults);
         assert_eq!(own.count(), 19);
     }
 
     #[test]
-    fn a_report_names_what_was_missed() {
+    fn report_names_missed_mutants() {
         let result = |name, seeds| MutantResult {
             name,
             breaks: "",

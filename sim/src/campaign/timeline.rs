@@ -165,7 +165,7 @@ mod tests {
                          BEGINS Crash { region: 1 }\n   12.5000  VIOLATION I-R1: token 0 <&>\n";
 
     #[test]
-    fn each_region_has_its_column_and_what_concerns_all_goes_across() {
+    fn timeline_has_region_columns_and_shared_rows() {
         let events: Vec<_> = TRACE.lines().filter_map(read).collect();
         assert_eq!(events[1], Event { at: 8.1, region: Some(1), text: "issued token 0" });
         let second = Event { at: 1.0, region: Some(1), text: "us-east-2 serves" };
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_is_shown_with_what_came_before() {
+    fn moment_is_shown_with_preceding_events() {
         let text: String = (0..200).map(|n| format!("  {n}.0000  x\n")).collect();
         let events: Vec<_> = text.lines().filter_map(read).collect();
         let shown = events_around(&events, Some(100.0));

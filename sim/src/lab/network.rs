@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn networks_of_their_own_reach_nothing_but_themselves() {
+    async fn network_namespaces_are_isolated() {
         let [one, other] = [(); 2].map(|()| Network::create().unwrap());
         // Outside this network, no process listens on the address.
         let listener = one.listen(free_port().unwrap()).unwrap();
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_runs_inside() {
+    fn program_runs_inside_the_namespace() {
         let links = |network: &Network| {
             let mut command = crate::lab::confined_command(network, None, "ip".as_ref());
             let output = command.args(["-o", "link"]).output().unwrap();

@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_lost_arrives_a_round_trip_later_and_a_narrow_way_takes_its_time() {
+    async fn loss_and_low_bandwidth_add_delay() {
         let wide = Quality { lost_one_in: 1, bytes_per_second: u32::MAX, seed: 1 };
         assert!(echoed(Some(wide)).await >= Duration::from_millis(70 * 3));
         let narrow = Quality { lost_one_in: u32::MAX, bytes_per_second: 4_000_000, seed: 1 };

@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_refusal_ends_the_window_with_the_servers_words() {
+    async fn refusal_ends_the_window_with_its_message() {
         let error = against(503, "audit_halted", async |load| run(&load).await).await.unwrap_err();
         assert_eq!(error.to_string(), "expected status 200, got 503: audit_halted");
     }
@@ -335,14 +335,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_without_what_belongs_in_it_ends_the_window() {
+    async fn incomplete_response_ends_the_window() {
         let error = against(200, "nothing", async |load| run(&load).await).await.unwrap_err();
         assert!(matches!(error, LoadError::Unexpected { expected: "token" }), "{error}");
         assert!(!error.to_string().contains("nothing"));
     }
 
     #[tokio::test]
-    async fn requests_that_may_be_sent_once_are_sent_once() {
+    async fn single_use_requests_are_sent_once() {
         let once = async |mut load: Load| {
             load.requests = Requests::Once(vec![REQUEST.to_vec(); 40].into());
             // This is far longer than 40 requests take, so they run out first.

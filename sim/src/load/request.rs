@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_opens_with_the_hash_that_the_server_keeps() {
+    fn secret_matches_the_stored_hash() {
         let client = SecretClient::generate("bench").unwrap();
         let encoded = client.authorization.strip_prefix("Basic ").unwrap();
         let decoded = String::from_utf8(STANDARD.decode(encoded).unwrap()).unwrap();

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_delimited_is_refused() {
+    fn response_that_cannot_be_delimited_is_refused() {
         use ResponseError::{ContentLength, StatusLine, TooLarge};
         for (answer, fault) in [
             ("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n", ContentLength),

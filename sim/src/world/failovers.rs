@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_works_twice_only_on_another_machine_just_after_its_use_was_lost() {
+    fn reuse_is_allowed_only_after_a_lost_use() {
         let failovers = failovers();
         assert_eq!(failovers.promotions(0), BTreeSet::from([Duration::from_secs(20)]));
         assert!(failovers.may_repeat(request(0, 12), request(2, 20)));

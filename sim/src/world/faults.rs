@@ -417,7 +417,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_has_its_faults_and_all_end_in_time() {
+    fn seed_determines_faults_that_end_in_time() {
         let until = Duration::from_secs(60);
         let (mut names, mut lasting) = (BTreeSet::new(), 0);
         for seed in 0..200 {

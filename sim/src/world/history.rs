@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thousand_histories_are_judged_as_stateright_judges_them() {
+    fn linearizability_checker_agrees_with_stateright() {
         let mut draws = SmallRng::seed_from_u64(1);
         let mut good = 0;
         for _ in 0..1_000 {
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn good_histories_are_good() {
+    fn linearizable_histories_are_accepted() {
         for text in [
             "+ 1-2, r 3-4, - 5-6",
             "r 1-9, + 2-3, - 4-5",
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_histories_are_bad() {
+    fn non_linearizable_histories_are_rejected() {
         for text in [
             "r 1-2, + 3-4",
             "- 1-2",

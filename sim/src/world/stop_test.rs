@@ -30,7 +30,7 @@ const INCOMPLETE: &[u8] =
     b"POST /token HTTP/1.1\r\nHost: eu-central.id.example\r\nContent-Length: 9\r\n\r\n";
 
 #[test]
-fn a_leader_stops_in_time_while_voters_database_and_a_client_hang() {
+fn leader_stops_in_time_while_dependencies_hang() {
     let client = SecretClient::generate("gateway").unwrap();
     let directory = directory().unwrap();
     let regions =

@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revoked_token_is_dead_at_home_at_once_and_elsewhere_within_the_bound() {
+    fn revocation_applies_at_home_at_once_and_elsewhere_in_time() {
         use RevocationExtent::{AtHome, Everywhere};
         assert_eq!(accepted(Everywhere, 0, 10), [""; 0], "asked before the answer");
         assert_eq!(accepted(Everywhere, 0, 11), ["I-R1"]);
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_logged_out_at_home_gets_nothing_abroad_once_that_region_must_know() {
+    fn home_logout_blocks_foreign_tokens_within_the_bound() {
         let due = |region, how, asked| {
             let (tokens, trace) = (Tokens::default(), Trace::default());
             let person = (0, 7);
@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_from_abroad_dies_within_the_bound_of_its_persons_home() {
+    fn foreign_token_ends_within_its_home_bound() {
         let (tokens, trace) = (Tokens::default(), Trace::default());
         let token = tokens.issued(1, (0, 0), String::new(), "t".to_owned(), 2);
         tokens.asked(&[token], second(9));
@@ -502,7 +502,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_dies_with_the_one_that_it_was_derived_from() {
+    fn derived_token_ends_with_its_parent() {
         let (tokens, trace) = (Tokens::default(), Trace::default());
         let issued = |home| tokens.issued(home, (0, 0), String::new(), "t".to_owned(), 2);
         let [first, second_one, abroad] = [issued(0), issued(0), issued(1)];
@@ -538,7 +538,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_region_has_refused_it_never_accepts_again() {
+    fn refused_token_is_never_accepted_again() {
         let (tokens, trace) = (Tokens::default(), Trace::default());
         let token = tokens.issued(0, (0, 0), String::new(), "t".to_owned(), 2);
         tokens.asked(&[token], second(1));

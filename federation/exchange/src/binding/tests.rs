@@ -36,7 +36,7 @@ fn proved(header: &Value, changes: &Value) -> Result<Option<ProvedKey>, RefusalI
 }
 
 #[test]
-fn the_published_proof_is_read_and_lacks_a_nonce_of_ours() {
+fn rfc_example_proof_parses_but_lacks_our_nonce() {
     let nonces = keys(1);
     let facts = ProofFacts {
         method: "POST",
@@ -67,7 +67,7 @@ fn a_proof_binds_to_its_key_and_is_used_once() {
 }
 
 #[test]
-fn addresses_that_mean_one_endpoint_are_one() {
+fn equivalent_urls_match_the_same_endpoint() {
     for same in [
         "https://eu-central.id.example/token",
         "HTTPS://EU-Central.id.example:443/token",
@@ -86,7 +86,7 @@ fn the_time_of_a_proof_may_have_a_fraction() {
 }
 
 #[test]
-fn what_is_no_proof_for_this_request_is_refused() {
+fn invalid_proofs_are_refused() {
     let now = NOW.seconds();
     for change in [
         json!({"jti": null}),
@@ -134,7 +134,7 @@ fn what_is_no_proof_for_this_request_is_refused() {
 }
 
 #[test]
-fn a_refused_proof_has_the_member_that_does_not_fit_as_its_cause() {
+fn refusal_cause_names_the_invalid_proof_member() {
     for (header, changes, cause) in [
         (json!({"typ": "JWT"}), json!({}), "`typ` is not `dpop+jwt`"),
         (json!({}), json!({"htm": "GET"}), "`htm` is not the method of the request"),
@@ -151,7 +151,7 @@ fn a_refused_proof_has_the_member_that_does_not_fit_as_its_cause() {
 }
 
 #[test]
-fn a_proof_for_a_service_names_the_request_and_the_token_and_needs_no_nonce() {
+fn service_proof_binds_request_and_token_without_nonce() {
     let (client, token, now) = (Key::ec(), [7; 32], NOW.seconds());
     let request = ProofRequest {
         method: "GET",
@@ -189,7 +189,7 @@ fn a_proof_for_a_service_names_the_request_and_the_token_and_needs_no_nonce() {
 }
 
 #[test]
-fn a_nonce_is_of_this_region_and_not_old() {
+fn foreign_or_expired_nonce_is_refused() {
     let made = |seconds| nonce(&keys(1), UnixTime::from_seconds(NOW.seconds() + seconds - 300));
     for (nonce, good) in [
         (made(300), true),
@@ -229,7 +229,7 @@ fn a_bound_token_requires_proof_of_its_key() {
 }
 
 #[test]
-fn a_token_that_is_bound_to_a_certificate_is_its_holders_and_sent_as_a_bearers() {
+fn certificate_bound_token_needs_its_certificate_and_bearer_scheme() {
     let of = |byte| ProvedKey {
         confirmation: Confirmation::from_certificate_digest(&[byte; 32]),
         replay: None,

@@ -98,7 +98,7 @@ fn payload(token: &UnsignedToken) -> Map<String, Value> {
 }
 
 #[test]
-fn says_what_a_decision_says_with_and_without_keys() {
+fn rehearsal_matches_the_real_decision() {
     let (policy, provider) = (policy(), Key::ec());
     let cases = [
         ("x", json!(1)),
@@ -127,7 +127,7 @@ fn says_what_a_decision_says_with_and_without_keys() {
 }
 
 #[test]
-fn a_signature_that_no_key_vouches_for_passes_only_a_rehearsal_without_keys() {
+fn unverified_signature_passes_only_a_rehearsal_without_keys() {
     let (policy, stranger, provider) = (policy(), Key::ec(), Key::ec());
     let token = || sign(&stranger, &claims_with("x", json!(1)));
     assert!(rehearsed(&policy, token(), None).outcome.is_ok());
@@ -139,7 +139,7 @@ fn a_signature_that_no_key_vouches_for_passes_only_a_rehearsal_without_keys() {
 }
 
 #[test]
-fn explains_the_rules_where_the_request_cannot_succeed() {
+fn rehearsal_explains_rules_of_a_refused_request() {
     let (policy, provider) = (policy(), Key::ec());
     let token = || sign(&provider, &claims_with("azp", json!("other")));
     let rehearsal = rehearsed(&policy, token(), None);

@@ -39,20 +39,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_that_runs_ahead_ends_nothing_in_a_federation() {
+    fn fast_local_clock_expires_nothing_in_a_federation() {
         let at = UnixTime::from_seconds;
         assert_eq!(past(at(10_000), at(4_000_000_000)), at(9_400));
         assert_eq!(past(at(0), at(10_000)), at(0), "no common time yet: nothing is past");
     }
 
     #[test]
-    fn a_common_time_that_runs_ahead_ends_nothing_either() {
+    fn fast_common_time_expires_nothing() {
         let at = UnixTime::from_seconds;
         assert_eq!(past(at(4_102_444_800), at(10_000)), at(9_400));
     }
 
     #[test]
-    fn a_wrong_clock_ends_no_login_too_early() {
+    fn wrong_clock_does_not_shorten_a_cut_off() {
         let at = UnixTime::from_seconds;
         for (clock, present_) in
             [(10_000, 10_000), (10_060, 10_060), (9_999, 10_060), (10_061, 10_060), (0, 10_060)]
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_during_an_outage_ends_with_a_cut_off_in_the_same_outage() {
+    fn cut_off_during_outage_ends_login_from_that_outage() {
         let at = UnixTime::from_seconds;
         let hour = Some(Duration::from_secs(3_600));
         for (age, clock, present_) in [

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn committed_or_expired_revocations_are_held_and_others_are_distinguished() {
+    fn outcomes_map_to_delivery_states() {
         for outcome in [Outcome::Applied, Outcome::Duplicate, Outcome::Refused(Objection::Expired)]
         {
             assert_eq!(DeliveryOutcome::from_outcome(outcome, true), DeliveryOutcome::Committed);
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_expired_by_the_common_time_alone_is_refused() {
+    fn expiry_by_common_time_alone_is_a_refusal() {
         let (refused, expired) = (DeliveryOutcome::Refused(Objection::Expired), Objection::Expired);
         assert_eq!(DeliveryOutcome::from_outcome(Outcome::Refused(expired), false), refused);
         assert_eq!(DeliveryOutcome::from_rejection(Rejection::Objection(expired), false), refused);

@@ -139,7 +139,7 @@ mod tests {
     use crate::revocation::{PendingRevocations, Revocation, RevocationView};
 
     #[test]
-    fn marks_stay_when_the_view_forgets_what_expired() {
+    fn marks_outlive_expired_revocations() {
         let (list, other) = (ListId::new(1), ListId::new(2));
         let mut pending = PendingRevocations::default();
         let expires = UnixTime::from_seconds(100);

@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_copies_a_small_part_of_what_waits() {
+    fn update_copies_few_pending_revocations() {
         const WAITING: u32 = 100_000;
         let before: PendingRevocations = (0..WAITING).map(logout).collect();
         let mut after = before.clone();
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_expired_is_dropped_from_every_part() {
+    fn expired_revocations_leave_every_shard() {
         let mut pending: PendingRevocations = (0..1_000).map(logout).collect();
         pending.purge(UnixTime::from_seconds(990));
         assert_eq!(pending.len(), 10);

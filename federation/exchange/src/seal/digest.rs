@@ -111,7 +111,7 @@ mod tests {
     /// The expected values were computed by another program, over `u64be(len) ‖ part` for each
     /// part.
     #[test]
-    fn digests_are_those_of_the_written_definition() {
+    fn digests_match_the_specification() {
         let tenant = Subject { tenant: Some("acme"), ..ADA };
         let subject = key().subject(reader(1), &ADA).fixed();
         let service = key().service(reader(1), &ADA).fixed();
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_makes_another_digest() {
+    fn every_input_changes_the_digest() {
         let all = [
             key().subject(reader(1), &ADA).fixed(),
             key().subject(reader(2), &ADA).fixed(),
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_that_moves_from_one_part_to_the_next_makes_another_digest() {
+    fn digest_inputs_are_unambiguously_delimited() {
         let of = |issuer, tenant, value| {
             key().subject(reader(1), &Subject { issuer, tenant: Some(tenant), value })
         };

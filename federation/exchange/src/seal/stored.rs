@@ -102,7 +102,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_kept_comes_back_in_its_place_alone(
+        fn sealed_value_opens_only_under_its_own_id(
             id: [u8; 32],
             other: [u8; 32],
             nonce: [u8; NONCE_LEN],
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_key_opens_and_another_regions_does_not() {
+    fn older_key_opens_but_foreign_key_does_not() {
         let id = [3; 32];
         let sealed = keys(&[(1, 7)]).own.seal_stored(&id, [9; NONCE_LEN], b"claims").unwrap();
         assert_eq!(
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn one_secret_seals_trailers_and_this_under_different_keys() {
+    fn stored_data_and_trailers_use_different_derived_keys() {
         use exequatur_ledger::trailer::Trailer;
 
         use crate::seal::TokenName;

@@ -83,7 +83,7 @@ fn hex<const N: usize>(text: &str) -> [u8; N] {
 
 /// The files were made by another program from `federation/docs/token-exchange.md`.
 #[test]
-fn the_bytes_of_a_trailer_are_those_that_were_released() {
+fn trailer_bytes_match_the_released_format() {
     let full_bytes = hex(include_str!("../../../testdata/golden/trailer-1/full.hex"));
     let least_bytes = hex(include_str!("../../../testdata/golden/trailer-1/least.hex"));
     assert_eq!(full().to_bytes(), full_bytes);
@@ -93,7 +93,7 @@ fn the_bytes_of_a_trailer_are_those_that_were_released() {
 }
 
 #[test]
-fn the_bytes_of_a_block_are_those_that_were_released() {
+fn block_bytes_match_the_released_format() {
     let key = ReaderKey::new(&[0x42; 32]);
     let full_block = hex(include_str!("../../../testdata/golden/trailer-1/block-full.hex"));
     let least_block = hex(include_str!("../../../testdata/golden/trailer-1/block-least.hex"));
@@ -143,7 +143,7 @@ fn every_flipped_byte_is_refused() {
 
 /// The key version is not encrypted, so a block with a changed version must be refused.
 #[test]
-fn a_block_under_another_key_than_it_says_is_refused() {
+fn block_with_a_wrong_key_version_is_refused() {
     let claim = sealed(&full());
     let mut block = from_base64url(claim[0].as_str().unwrap()).unwrap();
     assert_eq!(block[3..5], [0, 2]);
@@ -162,7 +162,7 @@ fn an_unknown_version_of_a_key_has_its_own_error() {
 }
 
 #[test]
-fn what_is_no_list_of_whole_blocks_is_refused() {
+fn malformed_block_list_is_refused() {
     let claim = sealed(&full());
     let text = claim[0].as_str().unwrap();
     let malformed = [
@@ -212,7 +212,7 @@ fn the_newest_key_seals_and_an_older_one_still_opens() {
 }
 
 #[test]
-fn bytes_that_no_trailer_has_are_refused() {
+fn invalid_trailer_bytes_are_refused() {
     let with = |at: usize, byte: u8| {
         let mut bytes = Trailer::default().to_bytes();
         bytes[at] = byte;
@@ -242,7 +242,7 @@ fn bytes_that_no_trailer_has_are_refused() {
 }
 
 #[test]
-fn nothing_of_a_trailer_or_a_key_is_printed() {
+fn debug_output_hides_trailers_and_keys() {
     let printed = format!("{:?} {:?}", full(), full().ancestors.items().first());
     assert_eq!(printed, "Trailer(redacted) Some(Ancestor(redacted))");
     let printed = format!("{:?}", keys(region(7)));
@@ -292,7 +292,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_is_sealed_opens(
+    fn sealed_trailer_round_trips(
         trailer in trailers(),
         issuer in ".{0,40}",
         id in ".{0,40}",
@@ -322,7 +322,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_read_without_a_panic_and_in_one_form(bytes in any::<[u8; TRAILER_BYTES]>()) {
+    fn parsing_arbitrary_bytes_is_canonical_and_never_panics(bytes in any::<[u8; TRAILER_BYTES]>()) {
         if let Some(trailer) = Trailer::from_bytes(&bytes) {
             prop_assert_eq!(trailer.to_bytes(), bytes);
         }

@@ -92,7 +92,7 @@ fn tried(changes: &Value, of_proof: &Value) -> &'static str {
 }
 
 #[test]
-fn an_instance_that_proves_its_key_is_the_client_and_its_proof_counts_once() {
+fn attested_instance_authenticates_once_per_proof() {
     let world = world();
     let [phone, tablet] = ["phone", "tablet"].map(|instance| {
         let client =
@@ -107,7 +107,7 @@ fn an_instance_that_proves_its_key_is_the_client_and_its_proof_counts_once() {
 }
 
 #[test]
-fn an_attestation_is_believed_of_the_attester_about_the_client_for_a_day() {
+fn attestation_needs_right_issuer_subject_and_age() {
     assert_eq!(tried(&json!({}), &json!({})), "");
     let now = NOW as f64;
     let exact = json!({"iat": now - 60.5, "exp": now + 60.5});
@@ -131,7 +131,7 @@ fn an_attestation_is_believed_of_the_attester_about_the_client_for_a_day() {
 }
 
 #[test]
-fn a_proof_is_for_this_region_now_and_answers_its_challenge() {
+fn proof_needs_right_audience_time_and_challenge() {
     for changes in [
         json!({"aud": US_ISSUER}),
         json!({"aud": [ISSUER, US_ISSUER]}),
@@ -152,7 +152,7 @@ fn a_proof_is_for_this_region_now_and_answers_its_challenge() {
 }
 
 #[test]
-fn nothing_else_that_is_signed_passes_for_either() {
+fn other_jwt_types_are_no_attestation_or_proof() {
     let world = world();
     let claims = attestation_claims("phone", NOW);
     let tried = |by: &str, header: &Value, proved_by: &str, of_proof: &Value| {
@@ -182,7 +182,7 @@ fn nothing_else_that_is_signed_passes_for_either() {
 }
 
 #[test]
-fn a_login_goes_on_at_the_instance_where_it_began() {
+fn refresh_is_bound_to_the_original_instance() {
     let world = world();
     let first = world.ask(&ada()).by_client("wallet").decide().unwrap();
     let held = first.continuation.unwrap().login.unwrap().to_stored();

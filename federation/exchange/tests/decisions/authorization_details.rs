@@ -27,7 +27,7 @@ fn claims_with_details(details: &Value) -> Value {
 }
 
 #[test]
-fn a_token_has_the_details_that_were_asked_for_and_carried() {
+fn token_gets_requested_details_that_subject_token_carries() {
     let world = world("", "");
     let [all, read] = [json!(["list", "read", "delete"]), json!(["read"])]
         .map(|actions| json!([{"type": "export", "actions": actions}]));
@@ -41,7 +41,7 @@ fn a_token_has_the_details_that_were_asked_for_and_carried() {
 }
 
 #[test]
-fn what_the_global_token_lacks_is_refused_unless_policy_decides() {
+fn details_beyond_subject_token_need_policy_permission() {
     let read = json!([{"type": "export", "actions": ["read"]}]);
     let (by_token, by_policy) = (world("", ""), world("scopes = \"policy\"\n", ""));
     assert_eq!(asking(by_token.ask(&ada()), &read).refusal(), "authorization_details_not_allowed");
@@ -57,7 +57,7 @@ fn what_the_global_token_lacks_is_refused_unless_policy_decides() {
 }
 
 #[test]
-fn a_client_has_none_in_its_own_name() {
+fn client_credentials_token_has_no_details() {
     let nightly = r#"
 [[client]]
 id        = "nightly"

@@ -215,7 +215,7 @@ pub(super) fn refused(result: Result<Authorization, Refusal>) -> &'static str {
 }
 
 #[test]
-fn what_crosses_is_what_the_rule_names() {
+fn only_claims_in_the_rule_cross_the_border() {
     let regions = Regions::new();
     let authorization = regions.ask().decide().unwrap();
     let mut grant = payload(&authorization);
@@ -261,7 +261,7 @@ fn a_person_has_unlinkable_names_on_each_side_of_a_border() {
 }
 
 #[test]
-fn only_who_acted_last_is_known_beyond_the_border() {
+fn only_the_last_actor_crosses_the_border() {
     let regions = Regions::new();
     let acted = with(&person(), &json!({"act": {"sub": "bob", "act": {"sub": "carol"}}}));
     let grant = regions.ask_for(&acted).decide().unwrap();
@@ -291,7 +291,7 @@ fn batch_now() -> Value {
 }
 
 #[test]
-fn a_rule_ends_with_its_last_day() {
+fn transfer_rule_expires_after_its_last_day() {
     let mut regions = Regions::new();
     // 2027-06-30T23:59:59Z.
     regions.eu.now = UnixTime::from_seconds(1_814_399_999);
@@ -304,7 +304,7 @@ fn a_rule_ends_with_its_last_day() {
 }
 
 #[test]
-fn the_purpose_is_named_where_there_are_several() {
+fn purpose_is_required_if_several_exist() {
     let asked = |regions: &Regions, details: Option<&str>| {
         let mut ask = regions.ask();
         ask.request.authorization_details = details.map(str::to_owned);
@@ -326,7 +326,7 @@ fn the_purpose_is_named_where_there_are_several() {
 }
 
 #[test]
-fn a_weak_login_does_not_cross_and_gets_the_required_class_as_a_hint() {
+fn weak_login_is_refused_with_required_acr() {
     let mfa = "urn:example:mfa";
     let asks = TRANSFER.replace("ttl = ", &format!("acr = \"{mfa}\", ttl = "));
     let floor = US.replace("introspect_as", &format!("acr = \"{mfa}\"\nintrospect_as"));
@@ -393,7 +393,7 @@ fn a_subject_can_be_revoked_after_its_transfer_rule_is_removed() {
 
 /// The home region can revoke each of these, and the token names none of them.
 #[test]
-fn what_home_revokes_ends_the_grant_and_every_token_that_was_issued_for_it() {
+fn revocation_at_home_ends_grant_and_derived_tokens() {
     let digest = DigestKey::new(&[4; 32]);
     let of = |value| Subject { issuer: GLOBAL, tenant: None, value };
     let abroad = region(2);
@@ -419,7 +419,7 @@ fn what_home_revokes_ends_the_grant_and_every_token_that_was_issued_for_it() {
 }
 
 #[test]
-fn a_condition_of_the_home_region_limits_the_token_of_the_other_one() {
+fn home_condition_limits_the_token_in_the_destination() {
     let condition = "\n[[condition]]\nid = \"border\"\npolicies = '''\n@lifetime(\"50s\")\n\
                      forbid (principal, action, resource == Destination::\"us-east\")\n\
                      when { context has purpose && context.purpose == Purpose::\"support\" };\n\
@@ -434,7 +434,7 @@ fn a_condition_of_the_home_region_limits_the_token_of_the_other_one() {
 }
 
 #[test]
-fn a_grant_is_for_one_client_of_one_region_and_once() {
+fn grant_is_single_use_for_one_client_and_region() {
     let regions = Regions::new();
     let grant = regions.grant();
     assert_eq!(refused(regions.redeem_as("other", &grant, |_| ())), "grant_of_another_client");
@@ -445,7 +445,7 @@ fn a_grant_is_for_one_client_of_one_region_and_once() {
 }
 
 #[test]
-fn a_grant_is_redeemed_under_the_key_that_fetched_it() {
+fn bound_grant_needs_the_same_key_for_redemption() {
     let regions = Regions::new();
     let key = |thumbprint: &str| {
         let expires = UnixTime::from_seconds(ledger::NOW + 300);
@@ -464,7 +464,7 @@ fn a_grant_is_redeemed_under_the_key_that_fetched_it() {
 }
 
 #[test]
-fn what_is_no_grant_of_another_region_is_refused() {
+fn invalid_border_grants_are_refused() {
     let regions = Regions::new();
     let claims = Value::Object(payload(&regions.ask().decide().unwrap()));
     let typ = json!({"typ": "authorization-grant+jwt"});
@@ -532,7 +532,7 @@ fn each_fault_of_a_grant_has_its_own_cause() {
 }
 
 #[test]
-fn a_key_for_access_tokens_signs_no_grant() {
+fn grant_signed_with_access_token_key_is_refused() {
     let mut regions = Regions::new();
     regions.ledger = ledger::World::new(3, 1);
     regions.ledger.activate(1, ISSUER, KeyPurpose::AccessToken);
@@ -541,7 +541,7 @@ fn a_key_for_access_tokens_signs_no_grant() {
 }
 
 #[test]
-fn a_region_takes_only_whom_its_own_policy_names() {
+fn destination_accepts_only_subjects_its_policy_imports() {
     let grant_of = |us: &str| {
         let regions = Regions::with(TRANSFER, us);
         refused(regions.redeem(&regions.grant()))
@@ -594,7 +594,7 @@ fn no_grant_is_issued_for_a_revoked_region() {
 }
 
 #[test]
-fn a_claim_beyond_the_bounds_of_an_import_is_not_absent() {
+fn oversized_imported_claim_is_unreadable_not_absent() {
     let rule = "[[claim]]\nupstream = \"global\"\nfrom = \"/teams\"\nclass = \"entitlement\"\n\
                 action = \"keep\"\nitems_max = 100\nbytes_max = 300\n";
     let teams = |file: &str| file.replacen("[\"roles\"", "[\"teams\"", 1);
@@ -626,7 +626,7 @@ fn a_grant_names_only_unreadable_claims_that_may_cross() {
 }
 
 #[test]
-fn the_record_of_a_grant_names_the_client_that_has_asked_for_it() {
+fn grant_record_names_the_requesting_client() {
     for there in ["support", "gateway-us", "gateway-eu"] {
         let transfer = TRANSFER.replace("= \"support\" }", &format!("= \"{there}\" }}"));
         let regions = Regions::with(&transfer, US);

@@ -28,7 +28,7 @@ fn bound_to(thumbprint: &str) -> Value {
 }
 
 #[test]
-fn what_is_issued_is_bound_to_the_key_that_was_proved() {
+fn issued_token_is_bound_to_the_proved_key() {
     let world = World::new();
     let ask = proving(world.ask(&ada()), "k-1");
     assert_eq!(ask.payload()["cnf"], json!({"jkt": "k-1"}));
@@ -43,7 +43,7 @@ fn what_is_issued_is_bound_to_the_key_that_was_proved() {
 }
 
 #[test]
-fn a_bound_token_is_exchanged_by_its_holder_alone_and_never_becomes_a_bearers() {
+fn bound_token_needs_its_holder_and_stays_bound() {
     let world = World::new();
     let token = bound_to("k-1");
     assert_eq!(world.ask(&token).refusal(), "subject_token_bound");
@@ -59,7 +59,7 @@ fn a_bound_token_is_exchanged_by_its_holder_alone_and_never_becomes_a_bearers() 
 
 /// The gateway cannot prove the keys of its clients, and must authenticate by a key of its own.
 #[test]
-fn a_gateway_exchanges_bound_tokens_that_are_meant_for_it_where_the_policy_says_so() {
+fn gateway_exchanges_bound_tokens_if_policy_allows() {
     let token = |audience: &str| {
         with(&bound_to("k-1"), &json!({"aud": ["https://exequatur.example", audience]}))
     };
@@ -83,7 +83,7 @@ fn a_gateway_exchanges_bound_tokens_that_are_meant_for_it_where_the_policy_says_
 }
 
 #[test]
-fn a_service_that_wants_bound_tokens_gets_no_other() {
+fn service_requiring_binding_gets_no_bearer_token() {
     let world = World::edited("audience      = \"bank\"", "require_sender_constraint = true");
     let bank = |world: &World, proof: Option<&str>| {
         let mut ask = world.ask(&ada()).to(&["https://api.eu.example/bank"], &[]);

@@ -45,13 +45,13 @@ fn a_signature_can_be_verified_before_the_decision() {
 }
 
 #[test]
-fn a_kept_token_is_accepted_while_everything_stands() {
+fn cached_token_is_accepted_while_still_valid() {
     let world = World::new();
     assert_eq!(both(&world, &kept(&world)), "");
 }
 
 #[test]
-fn a_kept_token_ends_when_it_expires() {
+fn cached_token_is_refused_after_expiry() {
     let mut world = World::new();
     let token = kept(&world);
     for (seconds, id) in [(3_499, ""), (3_500, "subject_token_expired")] {
@@ -61,7 +61,7 @@ fn a_kept_token_ends_when_it_expires() {
 }
 
 #[test]
-fn a_kept_token_ends_with_its_key() {
+fn cached_token_is_refused_after_key_removal() {
     let mut world = World::new();
     let token = kept(&world);
     world.keys.insert(GLOBAL.to_owned(), jwks(&["next"]));
@@ -84,7 +84,7 @@ fn a_kept_token_ends_with_its_key() {
 }
 
 #[test]
-fn a_kept_token_ends_with_its_algorithm_and_its_issuer() {
+fn cached_token_is_refused_after_algorithm_or_issuer_removal() {
     let token = kept(&World::new());
     let preset = "preset = \"keycloak\"";
     let rsa = World::edited(preset, "preset = \"keycloak\"\nalgorithms = [\"RS256\"]");
@@ -95,7 +95,7 @@ fn a_kept_token_ends_with_its_algorithm_and_its_issuer() {
 }
 
 #[test]
-fn a_kept_token_is_judged_again_by_the_current_policy() {
+fn cached_token_is_rechecked_against_current_policy() {
     let token = kept(&World::new());
     let strict =
         World::edited("preset = \"keycloak\"", "preset = \"keycloak\"\nlifetime_max = \"10m\"");
@@ -110,7 +110,7 @@ fn a_kept_token_is_judged_again_by_the_current_policy() {
 }
 
 #[test]
-fn a_kept_access_token_is_no_id_token() {
+fn cached_access_token_is_refused_as_id_token() {
     let world = World::new();
     let urn = "urn:ietf:params:oauth:token-type:id_token";
     let ask = world.ask(&ada()).with_token_type(urn).known(kept(&world));

@@ -29,7 +29,7 @@ fn secret(secret: &str) -> ClientCredentials {
 }
 
 #[test]
-fn one_use_of_an_assertion_is_remembered_by_client_and_id_until_it_expires() {
+fn assertion_replay_key_covers_client_and_jti() {
     let client = |id: &str| {
         format!("[[client]]\nid = \"{id}\"\nauth = {{ private_key_jwt = \"{id}\" }}\ngrants = []\n")
     };
@@ -49,7 +49,7 @@ fn one_use_of_an_assertion_is_remembered_by_client_and_id_until_it_expires() {
 
 /// A hash says nothing about its secret, so the form of what is presented is checked.
 #[test]
-fn a_weak_secret_never_authenticates_even_where_its_hash_is_registered() {
+fn weak_secret_fails_even_with_registered_hash() {
     let weak = ["hunter2".to_owned(), "x".repeat(SECRET_CHARS + 1), SECRET.replace('b', "!")];
     for text in weak {
         let hash = secret_hash_text(&SecretHash::compute([5; 16], &text));

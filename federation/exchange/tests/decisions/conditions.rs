@@ -17,7 +17,7 @@ fn seconds(ask: &TestRequest<'_>) -> u64 {
 }
 
 #[test]
-fn a_policy_that_applies_refuses_and_is_named_to_the_operator_only() {
+fn forbidding_policy_is_named_only_to_the_operator() {
     let world = with_policy(
         "@id(\"readers\") forbid (principal is Person, action, resource)\n\
                        when { principal.roles.contains(\"reader\") };",
@@ -68,7 +68,7 @@ fn a_lifetime_is_shortened_and_never_extended() {
 }
 
 #[test]
-fn scopes_are_dropped_and_a_request_for_nothing_else_is_refused() {
+fn conditions_drop_scopes_and_refuse_if_none_remain() {
     let text = "@drop(\"orders:write orders:delete\") forbid (principal, action, resource);";
     let world = with_policy(text);
     assert_eq!(world.ask(&ada()).decide().unwrap().token.scope, "orders:read");
@@ -77,7 +77,7 @@ fn scopes_are_dropped_and_a_request_for_nothing_else_is_refused() {
 }
 
 #[test]
-fn a_stronger_login_is_requested_as_rfc_9470_says() {
+fn step_up_challenge_follows_rfc_9470() {
     let world = with_policy(
         "@acr(\"urn:example:mfa\") @max_age(\"5m\")\n\
                        forbid (principal, action, resource)\n\

@@ -16,13 +16,13 @@ fn subject_client() -> World {
 }
 
 #[test]
-fn a_delegating_client_stands_in_act_and_another_kind_does_not() {
+fn only_a_delegating_client_appears_in_act() {
     assert_eq!(World::new().ask(&ada()).payload()["act"], json!({"sub": "client:gateway-eu"}));
     assert!(subject_client().ask(&ada()).payload().get("act").is_none());
 }
 
 #[test]
-fn the_party_of_an_actor_token_takes_the_clients_place() {
+fn actor_token_replaces_the_client_in_act() {
     let world = World::new();
     let person = world.ask(&ada()).actor(&bob()).payload();
     let bob_himself = world.ask(&bob()).payload();
@@ -33,7 +33,7 @@ fn the_party_of_an_actor_token_takes_the_clients_place() {
 }
 
 #[test]
-fn earlier_actors_are_carried_on_under_other_names() {
+fn earlier_actors_are_kept_under_new_pseudonyms() {
     let act = json!({"sub": "first-actor", "iss": GLOBAL, "act": {"client_id": "second-actor"}});
     let token = with(&ada(), &json!({ "act": act }));
     let payload = World::new().ask(&token).payload();
@@ -49,7 +49,7 @@ fn earlier_actors_are_carried_on_under_other_names() {
 
 /// The token contains no other members of the actor.
 #[test]
-fn nothing_of_an_actor_travels_but_a_pseudonym() {
+fn actor_is_identified_only_by_a_pseudonym() {
     let act = json!({"sub": "x", "email": "canary@example.com", "canary": {"canary": "canary"}});
     let payload = World::new().ask(&with(&ada(), &json!({ "act": act }))).payload();
     assert!(!payload.to_string().contains("canary"));

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::world::{FEDERATION, PARTNER, REGION, US_ISSUER, World, ada, batch, with};
 
 #[test]
-fn a_person_from_elsewhere_is_sent_to_the_home_issuer_by_name() {
+fn foreign_user_is_redirected_to_the_home_issuer() {
     let refusal = World::new().ask(&with(&ada(), &json!({"home_region": "us"}))).decide();
     let refusal = refusal.unwrap_err();
     assert_eq!(refusal.id.as_str(), "home_region_elsewhere");
@@ -14,7 +14,7 @@ fn a_person_from_elsewhere_is_sent_to_the_home_issuer_by_name() {
 }
 
 #[test]
-fn services_are_at_home_where_the_federation_says() {
+fn federation_file_sets_the_home_of_services() {
     let here = World::new();
     assert_eq!(here.ask(&batch()).refusal(), "");
     let partner = with(
@@ -33,7 +33,7 @@ fn services_are_at_home_where_the_federation_says() {
 }
 
 #[test]
-fn a_service_is_never_in_a_persons_namespace() {
+fn services_and_people_have_separate_namespaces() {
     let world = World::new();
     let token = world.ask(&batch()).payload();
     assert_eq!(token["sub"], "client:global:batch");

@@ -67,7 +67,7 @@ fn signed(fixture: &Value, key: &Key) -> String {
 }
 
 #[test]
-fn every_fixture_is_exchanged_as_what_it_is_and_refused_as_what_it_is_not() {
+fn fixtures_are_accepted_only_as_their_own_type() {
     let (rsa, ec) = (Key::rsa(), Key::ec());
     for (preset, case, text) in EXAMPLES {
         let fixture: Value = serde_json::from_str(text).unwrap();
@@ -111,7 +111,7 @@ fn check_subject(world: &World, fixture: &Value, payload: &Value, name: &str) {
 /// A person must not pass for a service by a chosen name, because a service is accepted in every
 /// region.
 #[test]
-fn no_name_that_a_person_can_choose_makes_them_a_service() {
+fn user_chosen_names_cannot_impersonate_a_service() {
     let key = Key::rsa();
     let cases = [
         ("auth0", "access_person", json!({"sub": "samlp|partner|eve@clients"})),
@@ -194,7 +194,7 @@ fn a_user_whose_token_names_the_client_keeps_the_pseudonym() {
 }
 
 #[test]
-fn a_token_of_a_person_or_a_service_is_refused_if_its_marks_do_not_decide() {
+fn ambiguous_person_or_service_token_is_refused() {
     let bare = json!({
         "client_id": "gateway", "auth_time": null, "sid": null, "preferred_username": null,
         "email": null, "name": null, "given_name": null, "family_name": null,

@@ -12,7 +12,7 @@ fn granted(world: &World, token: &str, asked: Option<&str>) -> Result<String, &'
 }
 
 #[test]
-fn what_token_and_service_share_is_granted_and_a_request_narrows_it() {
+fn granted_scopes_intersect_token_service_and_request() {
     let world = World::new();
     let both = "openid orders:write orders:read email";
     assert_eq!(granted(&world, both, None).unwrap(), "orders:read orders:write");
@@ -22,7 +22,7 @@ fn what_token_and_service_share_is_granted_and_a_request_narrows_it() {
 }
 
 #[test]
-fn a_service_without_scopes_gives_none() {
+fn service_without_scopes_grants_none() {
     let world = World::new();
     let ask = world.ask(&ada()).to(&[BANK], &[]);
     assert_eq!(ask.decide().unwrap().token.scope, "");
@@ -31,7 +31,7 @@ fn a_service_without_scopes_gives_none() {
 }
 
 #[test]
-fn scopes_of_the_token_are_mapped_or_left_to_policy_where_the_file_says_so() {
+fn scopes_are_mapped_or_set_by_policy() {
     let preset = "preset = \"keycloak\"";
     let mapped = World::edited(
         preset,
@@ -47,7 +47,7 @@ fn scopes_of_the_token_are_mapped_or_left_to_policy_where_the_file_says_so() {
 }
 
 #[test]
-fn a_token_ends_with_its_lifetime_or_with_the_first_of_the_tokens_behind_it() {
+fn token_expires_no_later_than_its_input_tokens() {
     let world = World::new();
     let ends = |subject: u64, actor: Option<u64>| {
         let until = |seconds| with(&ada(), &json!({"exp": NOW + seconds}));
@@ -66,7 +66,7 @@ fn a_token_ends_with_its_lifetime_or_with_the_first_of_the_tokens_behind_it() {
 }
 
 #[test]
-fn where_a_token_names_no_class_its_methods_do() {
+fn amr_determines_the_class_if_acr_is_missing() {
     let order = "[\"urn:example:pwd\", \"urn:example:mfa\"]";
     let methods = "{ pwd = \"urn:example:pwd\", otp = \"urn:example:mfa\" }";
     let from = format!("acr    = {{ order = {order} }}");

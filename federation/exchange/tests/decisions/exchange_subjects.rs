@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::world::{GLOBAL, NOW, PARTNER, World, ada, batch, jwks, signed_by, with};
 
 #[test]
-fn a_token_lives_as_long_as_its_provider_gives() {
+fn subject_token_lifetime_follows_the_provider() {
     let world = World::new();
     // Entra's tokens live up to 28 hours with continuous access evaluation.
     for (hours, refusal) in [(28, ""), (30, "subject_token_lifetime")] {
@@ -73,7 +73,7 @@ fn an_id_token_for_several_audiences_belongs_to_its_authorized_party() {
 
 /// With the plain profile a logout token without `typ` differs from an ID token in `events` only.
 #[test]
-fn a_logout_token_is_no_id_token() {
+fn logout_token_is_refused_as_id_token() {
     let world = World::edited(
         "algorithms = [\"EdDSA\"]\n\n[[upstream]]\nname       = \"staff\"",
         "algorithms = [\"EdDSA\"]\nscopes = \"policy\"\n\n[[upstream]]\nname = \"staff\"",
@@ -96,7 +96,7 @@ fn a_logout_token_is_no_id_token() {
 }
 
 #[test]
-fn what_the_rules_release_must_leave_the_token_small() {
+fn oversized_released_claims_are_refused() {
     let world = World::edited(
         "action   = { map = { reader = \"reader\", EU-EDIT = \"editor\" } }",
         "action   = \"rename\"",
@@ -110,7 +110,7 @@ fn what_the_rules_release_must_leave_the_token_small() {
 }
 
 #[test]
-fn the_settings_that_the_refusal_names_resolve_an_ambiguous_token() {
+fn suggested_settings_resolve_an_ambiguous_token() {
     let refreshed = with(&batch(), &json!({"sid": "s1"}));
     let bare = with(&ada(), &json!({"client_id": "gateway", "email": null}));
     for (claims, setting, marks, is_service) in [

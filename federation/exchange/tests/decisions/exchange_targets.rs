@@ -3,7 +3,7 @@
 use super::world::{BANK, ORDERS, World, ada};
 
 #[test]
-fn a_service_is_asked_for_by_identifier_or_by_logical_name() {
+fn target_is_selected_by_resource_or_audience() {
     let world = World::new();
     let forms: [(&[&str], &[&str]); 6] = [
         (&[BANK], &[]),
@@ -20,7 +20,7 @@ fn a_service_is_asked_for_by_identifier_or_by_logical_name() {
 }
 
 #[test]
-fn without_a_name_the_clients_only_service_is_meant() {
+fn target_defaults_to_the_only_service() {
     let world = World::new();
     let ask = world.ask(&ada()).by_client("orders-only").to(&[], &[]);
     assert_eq!(ask.payload()["aud"], ORDERS);

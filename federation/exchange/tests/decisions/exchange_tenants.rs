@@ -41,7 +41,7 @@ fn one_subject_in_two_tenants_is_two_people() {
 }
 
 #[test]
-fn the_keys_of_one_tenant_do_not_vouch_for_another() {
+fn keys_of_one_tenant_fail_for_another() {
     let claims = staff("one");
     let owner = "https://login.staff.example/two/v2.0";
     let token = signed_by(owner, &json!({"typ": "JWT"}), &claims);
@@ -58,7 +58,7 @@ fn a_client_of_one_tenant_gets_nothing_for_a_service_of_another() {
 }
 
 #[test]
-fn a_caller_of_a_tenant_asks_only_about_tokens_for_its_tenants_services() {
+fn tenant_client_introspects_only_its_own_tenant() {
     let view = RevocationView::default();
     for (resource, one_may) in [("tenant = \"one\"", true), ("", false)] {
         let world = bound("", resource);

@@ -37,7 +37,7 @@ fn view_aged(seconds: u64) -> ViewFacts {
 }
 
 #[test]
-fn a_token_under_a_stale_view_is_short_and_says_so_as_does_its_record() {
+fn stale_view_shortens_and_marks_token_and_record() {
     let world = world();
     let fresh = world.ask(&ada()).with_view(view_aged(19)).decide().unwrap();
     assert_eq!(fresh.token.expires.since(world.now), 300);
@@ -55,7 +55,7 @@ fn a_token_under_a_stale_view_is_short_and_says_so_as_does_its_record() {
 }
 
 #[test]
-fn nothing_is_issued_when_local_mode_has_ended_or_was_never_allowed() {
+fn stale_view_without_local_mode_refuses_tokens() {
     let world = world();
     let refused = refusal::VIEW_STALE.as_str();
     assert!(world.ask(&ada()).with_view(view_aged(599)).decide().is_ok());
@@ -67,7 +67,7 @@ fn nothing_is_issued_when_local_mode_has_ended_or_was_never_allowed() {
 }
 
 #[test]
-fn a_token_that_waited_for_its_signature_leaves_only_if_the_view_still_allows_it() {
+fn freshness_is_rechecked_after_signing() {
     let world = world();
     let fresh = world.ask(&ada()).with_view(view_aged(0)).decide().unwrap();
     assert_eq!(fresh.check_freshness(&world.policy, &view_aged(19)), Ok(()));
@@ -85,7 +85,7 @@ fn a_token_that_waited_for_its_signature_leaves_only_if_the_view_still_allows_it
 }
 
 #[test]
-fn the_service_sets_the_bounds_for_its_tokens_and_the_region_those_for_foreign_tokens() {
+fn staleness_bounds_come_from_service_or_region() {
     let world = world();
     let orders = world.ask(&ada()).issued();
     let bank = world.ask(&ada()).to(&[BANK], &[]).issued();

@@ -96,7 +96,7 @@ fn a_token_of_another_region_does_not_pass() {
 }
 
 #[test]
-fn a_bound_token_is_not_a_bearer_token_and_the_reverse() {
+fn binding_and_authorization_scheme_must_match() {
     let world = World::new();
     let mut ask = world.ask(&ada());
     let free = ask.issued();
@@ -171,7 +171,7 @@ fn only_tokens_of_other_issuers_are_exchanged() {
 }
 
 #[test]
-fn an_exchanged_token_is_replaced_before_its_end_if_a_new_one_lives_longer() {
+fn cached_exchange_is_renewed_before_expiry() {
     let world = World::new();
     let until = |expires: u64| {
         let issued = world.ask(&with(&ada(), &json!({"exp": expires}))).decide().unwrap();

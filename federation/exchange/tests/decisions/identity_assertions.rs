@@ -64,7 +64,7 @@ fn header() -> Value {
 }
 
 #[test]
-fn a_person_is_the_same_by_an_assertion_as_by_a_token() {
+fn assertion_and_token_give_the_same_subject() {
     let world = world();
     let token = redeemed(&world, &header(), &assertion(), None).unwrap();
     assert_eq!(token.token.subject, world.ask(&ada()).payload()["sub"]);
@@ -76,7 +76,7 @@ fn a_person_is_the_same_by_an_assertion_as_by_a_token() {
 }
 
 #[test]
-fn an_assertion_for_anybody_else_is_worth_nothing() {
+fn assertion_for_another_audience_is_refused() {
     let world = world();
     let refusal = |changes: Value| {
         let claims = with(&assertion(), &changes);
@@ -102,7 +102,7 @@ fn an_assertion_for_anybody_else_is_worth_nothing() {
 }
 
 #[test]
-fn neither_kind_of_token_passes_for_the_other() {
+fn assertions_and_access_tokens_are_not_interchangeable() {
     let world = world();
     let untyped = redeemed(&world, &json!({"typ": "JWT"}), &assertion(), None).unwrap_err();
     assert_eq!(untyped.id.as_str(), "grant_unacceptable", "it is read as a border grant");

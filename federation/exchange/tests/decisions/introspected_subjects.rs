@@ -68,7 +68,7 @@ fn a_response_needs_only_the_members_that_the_decision_needs() {
 }
 
 #[test]
-fn a_response_without_times_counts_from_now_and_for_five_minutes() {
+fn response_without_times_is_valid_for_five_minutes() {
     let world = introspecting("");
     let token = read(&world, &smallest()).unwrap().unwrap();
     let claims = token.claims().members();
@@ -90,7 +90,7 @@ fn a_response_without_an_audience_is_accepted_only_by_a_setting() {
 }
 
 #[test]
-fn a_malformed_response_is_no_answer() {
+fn malformed_response_is_an_error() {
     let world = introspecting("");
     for answer in [json!({}), json!({"active": "true"}), json!([]), json!({"active": null})] {
         assert_eq!(read(&world, &answer).unwrap_err(), NoAnswer::Malformed, "{answer}");

@@ -24,12 +24,12 @@ fn answer(world: &World, caller: &str, token: Option<&RegionalToken>) -> Introsp
     introspect(&world.policy, &world.client(caller), token, &RevocationView::default(), world.now)
 }
 
-fn is_inactive_and_says_nothing_else(answer: &Introspection) -> bool {
+fn is_only_inactive(answer: &Introspection) -> bool {
     Value::Object(answer.members().clone()) == json!({"active": false}) && !answer.is_active()
 }
 
 #[test]
-fn the_service_that_a_token_is_for_gets_its_claims() {
+fn audience_service_gets_the_token_claims() {
     let world = World::new();
     let ask = world.ask(&ada());
     let answer = answer(&world, "orders-api", Some(&ask.issued()));
@@ -51,19 +51,19 @@ fn other_clients_learn_nothing() {
     assert!(answer(&world, "bank-api", Some(&token)).is_active());
     for caller in ["orders-api", "gateway-eu", "orders-only"] {
         let answer = answer(&world, caller, Some(&token));
-        assert!(is_inactive_and_says_nothing_else(&answer), "{caller}");
+        assert!(is_only_inactive(&answer), "{caller}");
     }
-    assert!(is_inactive_and_says_nothing_else(&answer(&world, "bank-api", None)));
+    assert!(is_only_inactive(&answer(&world, "bank-api", None)));
 }
 
 #[test]
-fn a_token_that_ended_is_inactive() {
+fn expired_token_is_inactive() {
     let mut world = World::new();
     let token = world.ask(&ada()).issued();
     world.now = UnixTime::from_seconds(NOW + 299);
     assert!(answer(&world, "orders-api", Some(&token)).is_active());
     world.now = UnixTime::from_seconds(NOW + 300);
-    assert!(is_inactive_and_says_nothing_else(&answer(&world, "orders-api", Some(&token))));
+    assert!(is_only_inactive(&answer(&world, "orders-api", Some(&token))));
 }
 
 #[test]
@@ -76,23 +76,23 @@ fn a_revoked_token_is_inactive() {
     let view = RevocationView::alone(Arc::new(pending));
     let caller = world.client("orders-api");
     let answer = introspect(&world.policy, &caller, Some(&token), &view, world.now);
-    assert!(is_inactive_and_says_nothing_else(&answer));
+    assert!(is_only_inactive(&answer));
 }
 
 #[test]
-fn tokens_end_with_the_client_and_the_service_that_they_are_for() {
+fn removing_client_or_service_deactivates_tokens() {
     let token = World::new().ask(&ada()).issued();
     let mut without_client = World::new();
     without_client.policy.clients.retain(|id, _| id.as_str() != "gateway-eu");
     let mut without_service = World::new();
     without_service.policy.resources.retain(|id, _| id == BANK);
     for world in [without_client, without_service] {
-        assert!(is_inactive_and_says_nothing_else(&answer(&world, "orders-api", Some(&token))));
+        assert!(is_only_inactive(&answer(&world, "orders-api", Some(&token))));
     }
 }
 
 #[test]
-fn a_signed_answer_is_for_the_caller_and_no_access_token() {
+fn signed_response_targets_the_caller_with_distinct_type() {
     let world = World::new();
     let answer = answer(&world, "orders-api", Some(&world.ask(&ada()).issued()));
     let as_of = UnixTime::from_seconds(NOW - 2);
@@ -108,7 +108,7 @@ fn a_signed_answer_is_for_the_caller_and_no_access_token() {
 
 /// Other tokens that a key of the region signed are not accepted as access tokens.
 #[test]
-fn only_what_this_region_issued_as_an_access_token_is_one() {
+fn only_own_access_tokens_are_active() {
     let claims = World::new().ask(&ada()).payload();
     let read = |owner: &str, header: Value, claims: &Value| {
         let jws = UnverifiedJws::parse(&signed_by(owner, &header, claims)).unwrap();

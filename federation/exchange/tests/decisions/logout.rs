@@ -64,7 +64,7 @@ fn ended(
 }
 
 #[test]
-fn the_session_ends_or_without_one_every_login_of_the_person() {
+fn logout_ends_one_session_or_all_logins() {
     let world = world();
     let typ = json!({"typ": "logout+jwt"});
     let session = Ok(("session", "session-1".to_owned()));
@@ -80,7 +80,7 @@ fn the_session_ends_or_without_one_every_login_of_the_person() {
 
 /// The ledger has room for the sessions of two days, but not of two months.
 #[test]
-fn a_session_that_its_provider_ended_is_remembered_as_long_as_its_tokens_may_live() {
+fn logout_is_kept_while_session_tokens_may_live() {
     let world = world();
     let party =
         RevokedParty { upstream: "global", tenant: None, value: "session-1", service: false };
@@ -124,7 +124,7 @@ fn view_with(revocations: &[Revoke]) -> RevocationView {
 
 /// Providers name the session in ID tokens and logout tokens, but often not in access tokens.
 #[test]
-fn a_logout_ends_what_it_names_and_what_the_person_has_from_tokens_without_a_session() {
+fn logout_also_ends_tokens_without_a_session() {
     let of = |changes: Value| with(&ada(), &changes);
     // Each global token, and whether it ends by `sid` and `sub`, by `sid` alone and by `sub` alone.
     let cases = [
@@ -154,7 +154,7 @@ fn a_logout_ends_what_it_names_and_what_the_person_has_from_tokens_without_a_ses
 
 /// Ada's tokens were issued at `NOW - 100`.
 #[test]
-fn a_login_after_the_logout_counts_though_its_tokens_name_no_session() {
+fn login_after_logout_is_valid_without_session_id() {
     let mut world = world();
     let timed = with(&ada(), &json!({"auth_time": NOW - 100}));
     for (iat, ends) in [(NOW - 100, true), (NOW - 101, false)] {
@@ -166,7 +166,7 @@ fn a_login_after_the_logout_counts_though_its_tokens_name_no_session() {
 
 /// Its logins got tokens until it arrived.
 #[test]
-fn a_late_logout_is_kept_as_long_after_its_arrival_as_a_punctual_one() {
+fn late_logout_is_retained_from_its_arrival() {
     let world = world();
     for hours in [1, 23, 24, 100] {
         let iat = NOW - hours * 3_600 - 1;
@@ -180,7 +180,7 @@ fn a_late_logout_is_kept_as_long_after_its_arrival_as_a_punctual_one() {
 
 /// Beyond two days, the ledger has no room for every logout.
 #[test]
-fn where_global_tokens_live_longer_than_two_days_every_login_of_the_person_ends() {
+fn long_lived_global_tokens_make_logout_end_all_logins() {
     let is_of_person = |revoke: &Revoke| matches!(revoke.target, Target::Subject(_));
     for (lifetime, whole) in [("1h", false), ("48h", false), ("49h", true), ("10d", true)] {
         let world = world_with(&format!("lifetime_max = \"{lifetime}\"\n"));
@@ -210,7 +210,7 @@ fn a_stand_in_revokes_the_digests_that_other_regions_read_as_well() {
 
 /// A stand-in stores no logins, but the home region may return before its own have ended.
 #[test]
-fn a_stand_in_ends_a_session_for_as_long_as_the_home_region_may_store_its_logins() {
+fn stand_in_logout_outlasts_logins_stored_at_home() {
     let world = world_with("lifetime_max = \"1h\"\n");
     let of_stand_in = SealKeys { region: region(2), ..seal_keys(&world.policy) };
     let revoked = revoked_by(&world, &of_stand_in, &json!({}), NOW);
@@ -221,7 +221,7 @@ fn a_stand_in_ends_a_session_for_as_long_as_the_home_region_may_store_its_logins
 
 /// Regions log out millions of people a day.
 #[test]
-fn a_logout_takes_one_revocation_for_as_long_as_anything_of_the_login_lives() {
+fn logout_is_one_revocation_covering_the_login_lifetime() {
     let sessions = "required_claims = [{ at = \"/sid\", present = true }]\n";
     let hour = "lifetime_max = \"1h\"\n";
     let (named, of_person) = (json!({}), json!({"sid": null}));
@@ -240,7 +240,7 @@ fn a_logout_takes_one_revocation_for_as_long_as_anything_of_the_login_lives() {
 }
 
 #[test]
-fn a_logout_that_names_a_session_alone_is_refused_where_no_token_names_one() {
+fn session_only_logout_needs_tokens_with_sessions() {
     let world = world_with("profile = { session = [] }\n");
     let typ = json!({"typ": "logout+jwt"});
     let alone = with(&logout(), &json!({"sub": null}));
@@ -267,7 +267,7 @@ fn refused(
 }
 
 #[test]
-fn a_logout_token_that_the_provider_signed_is_refused_with_its_fault() {
+fn signed_invalid_logout_token_reports_its_fault() {
     let world = world();
     let typ = json!({"typ": "logout+jwt"});
     let other = "https://schemas.openid.net/secevent/risc/event-type/account-disabled";
@@ -338,7 +338,7 @@ fn other_faults_of_a_logout_token_are_only_reported() {
 }
 
 #[test]
-fn a_logout_token_is_remembered_while_a_repetition_could_end_another_session() {
+fn logout_token_is_remembered_while_replay_is_harmful() {
     let world = world();
     let kept = |change: Value| accepted(&world, "logout+jwt", &change).0.expires.since(world.now);
     assert!(kept(json!({"iat": NOW + 300})) >= 25 * 3_600 + 300, "then it is outdated");
@@ -348,7 +348,7 @@ fn a_logout_token_is_remembered_while_a_repetition_could_end_another_session() {
 }
 
 #[test]
-fn a_session_of_any_length_ends() {
+fn logout_accepts_session_ids_of_any_length() {
     for length in [255, 256, 4_000] {
         let session = "s".repeat(length);
         let claims = with(&logout(), &json!({"sid": session, "sub": null}));

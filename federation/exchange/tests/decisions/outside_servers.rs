@@ -51,7 +51,7 @@ fn logged_in() -> Value {
 }
 
 #[test]
-fn an_assertion_says_what_its_rule_lets_out_and_nothing_that_only_regions_read() {
+fn assertion_contains_only_claims_that_its_rule_releases() {
     let world = world();
     let issued = asked(&world, &logged_in()).decide().unwrap();
     assert_eq!(issued.types(), (Some(TOKEN_TYPE_IDENTITY_ASSERTION), "N_A"));
@@ -73,7 +73,7 @@ fn an_assertion_says_what_its_rule_lets_out_and_nothing_that_only_regions_read()
 }
 
 #[test]
-fn it_is_for_whom_the_rule_names_and_asked_for_as_what_it_is() {
+fn assertion_needs_listed_audience_and_token_type() {
     let world = world();
     assert_eq!(asked(&world, &ada()).by_client("orders-only").refusal(), "transfer_not_allowed");
     assert_eq!(asked(&world, &batch()).refusal(), "transfer_of_service");
@@ -93,7 +93,7 @@ fn it_is_for_whom_the_rule_names_and_asked_for_as_what_it_is() {
 }
 
 #[test]
-fn a_server_that_follows_the_draft_takes_it_once_for_that_client() {
+fn conforming_server_accepts_the_assertion_once() {
     // The other server is a region of another federation, which has this region as its provider.
     let region = REGION
         .replace(ISSUER, PAYROLL)

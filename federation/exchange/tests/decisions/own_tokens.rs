@@ -36,7 +36,7 @@ fn decide(
 }
 
 #[test]
-fn a_service_gets_a_token_that_speaks_of_itself_alone() {
+fn client_credentials_token_describes_only_the_client() {
     let world = World::with(NIGHTLY);
     let token = decide(&world, "nightly", ORDERS, None).unwrap();
     assert_eq!((&token["sub"], &token["client_id"]), (&json!("client:nightly"), &json!("nightly")));
@@ -54,7 +54,7 @@ fn a_service_gets_a_token_that_speaks_of_itself_alone() {
 }
 
 #[test]
-fn it_gets_no_more_than_the_policy_lists_for_it() {
+fn client_credentials_token_is_limited_by_policy() {
     let refused = |world: &World, client, resource, scope| {
         decide(world, client, resource, scope).unwrap_err().id.as_str()
     };

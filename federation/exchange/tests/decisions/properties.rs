@@ -153,7 +153,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_decision_only_narrows_and_lets_nothing_through_that_no_rule_names(case in case()) {
+    fn decision_never_widens_or_leaks_unlisted_claims(case in case()) {
         let world = World::new();
         match case.ask(&world).decide() {
             Ok(authorization) => {
@@ -174,7 +174,7 @@ proptest! {
     }
 
     #[test]
-    fn a_decision_is_the_same_every_time(case in case()) {
+    fn decision_is_deterministic(case in case()) {
         let world = World::new();
         match (case.ask(&world).decide(), case.ask(&World::new()).decide()) {
             (Ok(a), Ok(b)) => prop_assert!(a.signing_input == b.signing_input),
@@ -184,7 +184,7 @@ proptest! {
 
     /// A refusal is a fixed text, so it cannot contain parameters of the request.
     #[test]
-    fn a_refusal_carries_nothing_of_the_request(text in ".{0,40}", place in 0..6_usize) {
+    fn refusal_leaks_no_request_data(text in ".{0,40}", place in 0..6_usize) {
         let world = World::new();
         let marked = format!("{CANARY}{text}");
         let mut ask = world.ask(&ada());
@@ -203,7 +203,7 @@ proptest! {
     }
 
     #[test]
-    fn a_pseudonym_is_one_for_each_sector_issuer_and_tenant(
+    fn pseudonym_differs_by_sector_issuer_and_tenant(
         sector in "[a-z]{0,6}", issuer in "[a-z]{0,6}", tenant in proptest::option::of("[a-z]{1,6}"),
         value in ".{1,20}", other in "[a-z]{1,6}",
     ) {

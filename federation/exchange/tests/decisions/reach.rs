@@ -77,7 +77,7 @@ fn timed() -> World {
 
 /// The provider renews the token of an old login. The result must match that of an exchange.
 #[test]
-fn a_login_may_return_exactly_if_a_renewed_token_is_exchanged() {
+fn may_return_matches_the_result_of_an_exchange() {
     let person = RevocationTarget::Subject(party("global", false));
     let renewed = [
         json!({}),
@@ -114,7 +114,7 @@ fn only_subjects_may_return_and_only_after_a_cutoff() {
 }
 
 #[test]
-fn a_session_of_a_provider_without_sessions_is_refused() {
+fn session_revocation_needs_a_provider_with_sessions() {
     let profile = "algorithms = [\"EdDSA\"]\n\n[[upstream]]\nname       = \"staff\"";
     let without = profile.replacen("\n\n", "\nprofile = { session = [] }\n\n", 1);
     let world = World::from_files(&REGION.replacen(profile, &without, 1), &numbered_federation());

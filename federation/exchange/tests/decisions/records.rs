@@ -47,7 +47,7 @@ fn only_rules_behind_claims_of_the_token_are_named() {
 }
 
 #[test]
-fn the_record_of_a_service_says_that_it_is_no_person() {
+fn record_marks_a_service_as_not_a_person() {
     let world = World::new();
     let authorization = world.ask(&batch()).decide().unwrap();
     let record =
@@ -56,7 +56,7 @@ fn the_record_of_a_service_says_that_it_is_no_person() {
 }
 
 #[test]
-fn who_acted_is_recorded_in_the_part_that_names_people() {
+fn actors_are_recorded_in_the_personal_part() {
     let world = World::new();
     let bob = with(&ada(), &json!({"sub": "bob"}));
     for (actor, issuer, name) in [(bob, GLOBAL, "bob"), (batch(), GLOBAL, "batch")] {

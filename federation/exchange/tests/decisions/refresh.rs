@@ -116,7 +116,7 @@ fn refusal(result: Result<Authorization, Refusal>) -> &'static str {
 }
 
 #[test]
-fn a_client_goes_on_when_the_global_token_has_expired() {
+fn refresh_works_after_the_global_token_expires() {
     let (world, later) = (world(), later());
     let first = world.ask(&ada()).by_client("keeper").decide().unwrap();
     let login = login(&first);
@@ -147,7 +147,7 @@ fn a_client_goes_on_when_the_global_token_has_expired() {
 }
 
 #[test]
-fn nothing_is_kept_where_the_policy_does_not_say_so() {
+fn login_is_stored_only_if_policy_allows() {
     let world = world();
     let kept = |ask: TestRequest<'_>| ask.decide().unwrap().continuation.is_some();
     assert!(kept(world.ask(&ada()).by_client("keeper")));
@@ -188,7 +188,7 @@ fn a_token_names_a_login_only_if_the_login_is_stored() {
 }
 
 #[test]
-fn a_refresh_token_counts_for_its_client_and_its_login_alone() {
+fn refresh_token_is_bound_to_client_and_login() {
     let (now, later) = (world(), later());
     let stored = kept(&now).to_stored();
     assert_eq!(refusal(refresh_login(&asked(&later, "keeper"), &stored)), "");
@@ -223,7 +223,7 @@ fn a_refresh_token_counts_for_its_client_and_its_login_alone() {
 }
 
 #[test]
-fn who_did_not_hear_the_answer_gets_the_same_refresh_token_for_a_minute() {
+fn retry_within_a_minute_gets_the_same_refresh_token() {
     let (stored, later) = (kept(&world()).to_stored(), later());
     let issued = |authorization: &Authorization| {
         let continuation = authorization.continuation.clone().unwrap();
@@ -245,7 +245,7 @@ fn who_did_not_hear_the_answer_gets_the_same_refresh_token_for_a_minute() {
 /// A client that has used the next refresh token has received it, so another party repeats the
 /// request.
 #[test]
-fn a_refresh_token_is_reused_once_its_successor_was_used() {
+fn old_refresh_token_counts_as_reused_after_its_successor() {
     let (stored, later) = (kept(&world()).to_stored(), later());
     for at in [LATER - 61, LATER - 60, LATER] {
         let stolen = refresh_login_after(&asked(&later, "keeper"), &stored, Some(used(at, true)));
@@ -254,7 +254,7 @@ fn a_refresh_token_is_reused_once_its_successor_was_used() {
 }
 
 #[test]
-fn a_request_that_takes_a_refresh_token_back_and_one_that_returns_it_exclude_each_other() {
+fn refresh_rollback_and_retry_exclude_each_other() {
     let (first, later) = (kept(&world()), later());
     let stored = first.to_stored();
     let using = refresh_login(&asked(&later, "keeper"), &stored).unwrap().continuation.unwrap();
@@ -266,7 +266,7 @@ fn a_request_that_takes_a_refresh_token_back_and_one_that_returns_it_exclude_eac
 }
 
 #[test]
-fn no_later_token_has_more_than_the_first_one() {
+fn refreshed_token_never_exceeds_the_first() {
     let (now, later) = (world(), later());
     let granted =
         |ask: &TestRequest<'_>, stored| refresh_login(ask, stored).map(|token| token.token.scope);
@@ -302,7 +302,7 @@ fn a_condition_that_no_longer_applies_does_not_limit_later_tokens() {
 }
 
 #[test]
-fn it_is_bound_to_the_key_under_which_it_was_got() {
+fn refresh_token_is_bound_to_the_proved_key() {
     let (now, later) = (world(), later());
     let mut ask = now.ask(&ada()).by_client("keeper");
     ask.proved = Some(key("k-1"));
@@ -330,7 +330,7 @@ fn it_is_bound_to_the_key_under_which_it_was_got() {
 }
 
 #[test]
-fn a_login_that_was_ended_and_a_policy_that_changed_end_it() {
+fn revocation_or_policy_change_ends_refresh() {
     let stored = kept(&world()).to_stored();
     let reference = kept(&world()).revocation().status;
     let here = RegionNumber::new(1).unwrap();
@@ -378,7 +378,7 @@ fn a_login_that_was_ended_and_a_policy_that_changed_end_it() {
 }
 
 #[test]
-fn later_tokens_permit_what_the_first_did() {
+fn refreshed_tokens_keep_the_first_permissions() {
     let resource = "audience      = \"orders\"\n";
     let known = |actions: &str| {
         let details =

@@ -30,7 +30,7 @@ fn world(parties: &Parties) -> World {
 }
 
 #[test]
-fn every_request_of_the_table_meets_its_refusal() {
+fn each_invalid_request_gets_its_expected_refusal() {
     let parties = parties();
     let world = world(&parties);
     let cases = exchanges(&parties).into_iter().chain(authentications(&parties));
@@ -46,7 +46,7 @@ fn every_request_of_the_table_meets_its_refusal() {
 }
 
 #[test]
-fn every_refused_token_has_a_cause_that_contains_nothing_of_the_request() {
+fn refusal_causes_leak_no_request_data() {
     let parties = parties();
     let world = world(&parties);
     let mut wrong = Vec::new();

@@ -39,7 +39,7 @@ fn a_client_revokes_its_own_token() {
 }
 
 #[test]
-fn another_clients_token_is_refused_even_to_the_service_that_it_is_for() {
+fn only_the_owning_client_can_revoke_a_token() {
     let mut world = World::new();
     let token = world.ask(&ada()).issued();
     for seconds in [0, 1_000] {
@@ -52,7 +52,7 @@ fn another_clients_token_is_refused_even_to_the_service_that_it_is_for() {
 }
 
 #[test]
-fn with_an_expired_or_unknown_token_there_is_nothing_to_do() {
+fn revoking_expired_or_unknown_token_does_nothing() {
     let mut world = World::new();
     let token = world.ask(&ada()).issued();
     assert_eq!(decided(&world, "gateway-eu", None), RevokeDecision::Nothing);
@@ -87,7 +87,7 @@ fn revoking_a_global_token_is_refused() {
 }
 
 #[test]
-fn an_opaque_token_of_another_issuer_is_told_from_an_unknown_one() {
+fn foreign_and_unknown_opaque_tokens_are_distinguished() {
     let world = World::from_files(REGION, &numbered_federation());
     let origin = |issuing, home| OpaqueOrigin { region: region(issuing), home: region(home) };
     let elsewhere = Some(NotRevocableError::Elsewhere);

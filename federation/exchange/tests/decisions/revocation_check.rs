@@ -70,7 +70,7 @@ const LOG_IN_AGAIN: Option<Hint> =
     Some(Hint::Authentication { acr_values: None, max_age: Some(0) });
 
 #[test]
-fn who_logged_in_before_the_cut_off_must_do_so_again() {
+fn cut_off_requires_a_new_login() {
     let mut world = numbered();
     let ada = person(&world, "ada");
     // The clock of the provider may be five seconds ahead. It dates a logout itself.
@@ -91,7 +91,7 @@ fn who_logged_in_before_the_cut_off_must_do_so_again() {
 }
 
 #[test]
-fn without_session_and_login_time_the_tokens_age_stands_for_them() {
+fn iat_replaces_missing_session_and_login_time() {
     let mut world = numbered();
     let target = person(&world, "ada");
     // The token was issued at `NOW - 100`.
@@ -105,7 +105,7 @@ fn without_session_and_login_time_the_tokens_age_stands_for_them() {
 }
 
 #[test]
-fn a_session_that_is_logged_out_stays_so() {
+fn logged_out_session_stays_revoked() {
     let mut world = numbered();
     let target = session(&world, "s1");
     revoke(&mut world, target, Mode::Cutoff, NOW - 500, true);
@@ -128,7 +128,7 @@ fn a_blocked_person_gets_no_token_as_subject_or_actor() {
 }
 
 #[test]
-fn a_service_is_no_person_of_the_same_name() {
+fn revoking_a_person_spares_service_with_same_name() {
     let mut world = numbered();
     let of_service = digest_key(&world).service(here(), &named("batch")).target();
     revoke(&mut world, of_service, Mode::Block(BlockId::default()), NOW, true);
@@ -149,7 +149,7 @@ fn a_blocked_client_is_refused_with_its_own_error() {
 }
 
 #[test]
-fn while_a_revocation_is_proposed_nothing_is_issued_that_it_may_concern() {
+fn pending_revocation_blocks_affected_tokens() {
     let mut world = numbered();
     let targets = [
         person(&world, "ada"),
@@ -167,7 +167,7 @@ fn while_a_revocation_is_proposed_nothing_is_issued_that_it_may_concern() {
 }
 
 #[test]
-fn a_login_time_that_cannot_be_read_is_older_than_every_cut_off() {
+fn unreadable_login_time_precedes_every_cut_off() {
     let mut world = numbered();
     let target = person(&world, "ada");
     revoke(&mut world, target, Mode::Cutoff, NOW - 300, true);
@@ -179,7 +179,7 @@ fn a_login_time_that_cannot_be_read_is_older_than_every_cut_off() {
 }
 
 #[test]
-fn an_empty_location_does_not_hide_the_session() {
+fn empty_claim_does_not_hide_the_session() {
     let mut world = numbered();
     let target = session(&world, "s1");
     revoke(&mut world, target, Mode::Block(BlockId::default()), NOW, true);

@@ -87,7 +87,7 @@ fn returned(world: &World, payload: &Value, seal: &SealKeys) -> RegionalToken {
 }
 
 #[test]
-fn a_region_reads_its_own_and_each_reader_its_own() {
+fn each_region_opens_only_its_own_trailer() {
     let world = numbered();
     let ask = world.ask(&in_session("s-1"));
     let token = ask.issued();
@@ -103,7 +103,7 @@ fn a_region_reads_its_own_and_each_reader_its_own() {
 }
 
 #[test]
-fn only_a_resource_that_asks_for_it_has_its_tokens_read_abroad() {
+fn only_opted_in_resources_get_foreign_readers() {
     let world = numbered();
     let payload = world.ask(&ada()).to(&["https://api.eu.example/bank"], &[]).payload();
     assert_eq!(payload["exq"].as_array().unwrap().len(), 1);
@@ -114,7 +114,7 @@ fn only_a_resource_that_asks_for_it_has_its_tokens_read_abroad() {
 
 /// A logout that names the person revokes this digest.
 #[test]
-fn without_a_named_session_the_person_stands_for_it_and_a_service_has_none() {
+fn missing_session_falls_back_to_the_person() {
     let world = numbered();
     let session = |claims: &Value| world.ask(claims).issued().sealed().unwrap().session;
     let unnamed = session(&ada()).unwrap();
@@ -138,7 +138,7 @@ fn a_service_is_distinct_from_a_person_of_the_same_name() {
 /// So its tokens end with those of their person, client and session, and in a larger federation
 /// later.
 #[test]
-fn a_region_on_a_single_machine_seals_the_same_as_in_a_federation() {
+fn single_and_federated_regions_seal_alike() {
     let world = World::new();
     let token = world.ask(&in_session("s-1")).issued();
     let sealed = token.sealed().unwrap();
@@ -188,7 +188,7 @@ fn common_parts(a: &TestRequest<'_>, b: &TestRequest<'_>) -> (Vec<String>, Vec<V
 }
 
 #[test]
-fn two_tokens_of_one_person_share_nothing_but_what_their_claims_show() {
+fn sealed_data_does_not_link_tokens_of_one_person() {
     let world = numbered();
     let token = |drawn| world.ask(&in_session("s-1")).with_random_byte(drawn);
     let (equal, common) = common_parts(&token(1), &token(2));
@@ -206,7 +206,7 @@ fn two_tokens_of_one_person_share_nothing_but_what_their_claims_show() {
 
 /// Two readers of one person's tokens cannot link them by comparing their opened trailers.
 #[test]
-fn two_readers_of_one_person_share_nothing_even_when_both_have_opened_theirs() {
+fn readers_cannot_link_their_opened_trailers() {
     let world = numbered();
     let (first, second) = (
         world.ask(&in_session("s-1")).with_random_byte(1),
@@ -223,7 +223,7 @@ fn two_readers_of_one_person_share_nothing_even_when_both_have_opened_theirs() {
 }
 
 #[test]
-fn no_answer_has_a_private_member() {
+fn responses_contain_no_private_members() {
     let world = numbered();
     let payload = with(&world.ask(&ada()).payload(), &json!({"exq_home": "eu", "exq_stale": true}));
     let token = returned(&world, &payload, &seal_keys(&world.policy));
@@ -273,7 +273,7 @@ fn a_token_whose_trailer_does_not_open_is_not_active() {
 }
 
 #[test]
-fn as_many_readers_as_the_policy_permits_take_no_room_from_a_persons_claims() {
+fn maximum_readers_leave_room_for_claims() {
     let issued = |readers: &[&str]| {
         let mut federation = numbered_federation();
         for (number, name) in (3..).zip(["ap-southeast", "sa-east", "ap-northeast"]) {

@@ -34,7 +34,7 @@ fn a_service_gets_the_typ_that_it_requires_and_may_introspect_the_token() {
 }
 
 #[test]
-fn a_person_has_the_same_pseudonym_in_lower_case() {
+fn lower_case_pseudonym_identifies_the_same_person() {
     let (plain, lowercase) = (World::new(), world(""));
     let sub = |world: &World, resource: &str| {
         world.ask(&ada()).to(&[resource], &[]).payload()["sub"].as_str().unwrap().to_owned()
@@ -48,7 +48,7 @@ fn a_person_has_the_same_pseudonym_in_lower_case() {
 }
 
 #[test]
-fn no_name_of_a_client_has_capitals_or_colons_and_none_is_anothers() {
+fn client_names_are_lower_case_and_unique() {
     let client = |id: &str| {
         format!(
             "\n[[client]]\nid = \"{id}\"\nauth = {{ secret_sha256 = [\"SECRET_HASH\"] }}\n\

@@ -25,7 +25,7 @@ fn both() -> (World, World) {
 }
 
 #[test]
-fn people_and_services_find_everything_as_it_was_but_the_issuer() {
+fn stand_in_tokens_differ_only_in_issuer() {
     let (home, away) = both();
     let (ours, theirs) = (home.ask(&ada()).payload(), away.ask(&ada()).payload());
     assert_eq!(theirs["iss"], THERE);
@@ -44,7 +44,7 @@ fn people_and_services_find_everything_as_it_was_but_the_issuer() {
 }
 
 #[test]
-fn nothing_is_begun_there_that_would_have_to_go_on_at_home() {
+fn stand_in_issues_no_refresh_token() {
     let (_, away) = both();
     let issued = away.ask(&ada()).decide().unwrap();
     assert_eq!(exchanged(&issued).upstream, "global");
@@ -56,7 +56,7 @@ fn nothing_is_begun_there_that_would_have_to_go_on_at_home() {
 }
 
 #[test]
-fn neither_policy_takes_the_others_tokens_for_its_own() {
+fn stand_in_and_home_tokens_are_not_interchangeable() {
     let (home, away) = both();
     let text = |ask: TestRequest<'_>| signed_as_issued(&ask.to(&[ORDERS], &[]).decide().unwrap());
     let token = UnverifiedJws::parse(&text(away.ask(&ada()))).unwrap();

@@ -42,7 +42,7 @@ fn a_map_reads_any_number_of_values_of_any_length() {
 }
 
 #[test]
-fn values_that_a_rule_omits_on_purpose_never_refuse() {
+fn deliberately_omitted_values_cause_no_refusal() {
     let world = with_policy("", EDITORS);
     for claims in [
         roles(many(200, "unlisted")),
@@ -141,7 +141,7 @@ fn only_a_condition_that_applies_and_reads_the_claim_refuses() {
 }
 
 #[test]
-fn a_result_for_an_absent_claim_is_not_used_for_an_unreadable_one() {
+fn cached_result_distinguishes_absent_from_unreadable_claims() {
     let world = with_policy("", EDITORS);
     assert_eq!(refusal(&world, &roles(json!([]))), "");
     assert_eq!(refusal(&world, &roles(json!([["EU-EDIT"]]))), "condition_not_met");
@@ -149,7 +149,7 @@ fn a_result_for_an_absent_claim_is_not_used_for_an_unreadable_one() {
 }
 
 #[test]
-fn facts_of_the_login_that_cannot_be_read_refuse() {
+fn unreadable_login_facts_cause_refusal() {
     let login = "context.authentication";
     let methods = format!("{login} has methods && {login}.methods.contains(\"sms\")");
     let nested = format!("context has authentication.methods && {login}.methods.contains(\"sms\")");
@@ -172,7 +172,7 @@ fn facts_of_the_login_that_cannot_be_read_refuse() {
 }
 
 #[test]
-fn a_claim_that_must_be_absent_is_not_absent_if_it_cannot_be_read() {
+fn unreadable_claim_does_not_count_as_absent() {
     let required = "required_claims = [{ at = \"/flags/suspended\", present = false }]";
     let world =
         World::edited("preset = \"keycloak\"", &format!("preset = \"keycloak\"\n{required}"));
@@ -188,7 +188,7 @@ fn a_claim_that_must_be_absent_is_not_absent_if_it_cannot_be_read() {
 
 /// No logout and no revocation could end such a session.
 #[test]
-fn a_session_that_cannot_be_read_refuses() {
+fn unreadable_session_causes_refusal() {
     for session in [json!(7), json!(["s1"]), json!({"id": "s1"})] {
         let claims = json!({ "sid": session });
         assert_eq!(refusal(&World::new(), &claims), "subject_token_claims", "{session}");

@@ -101,7 +101,7 @@ fn is_revoked(view: &RevocationView, position: u64) -> bool {
 }
 
 #[test]
-fn each_thing_that_names_a_token_revokes_it_in_every_region() {
+fn every_matching_target_revokes_in_every_region() {
     for (owner, target) in reasons() {
         let mut world = World::new(3, 1);
         let expires = NOW + 300;
@@ -120,7 +120,7 @@ fn each_thing_that_names_a_token_revokes_it_in_every_region() {
 }
 
 #[test]
-fn what_names_another_token_revokes_nothing() {
+fn unrelated_revocations_leave_a_token_valid() {
     for (owner, target) in near_misses() {
         let mut world = World::new(3, 1);
         world.propose(owner, revoke(owner, target, Mode::Cutoff, NOW + 300));
@@ -140,7 +140,7 @@ fn what_names_another_token_revokes_nothing() {
 }
 
 #[test]
-fn a_blocked_person_has_no_living_token_whenever_it_was_issued() {
+fn block_revokes_tokens_regardless_of_issue_time() {
     let mut world = World::new(3, 1);
     let person = Target::Subject(PERSON);
     world.propose(2, revoke(2, person, Mode::Block(BlockId::default()), NOW + 300));
@@ -152,7 +152,7 @@ fn a_blocked_person_has_no_living_token_whenever_it_was_issued() {
 }
 
 #[test]
-fn a_region_takes_its_tokens_and_what_was_derived_from_them_with_it() {
+fn region_revocation_covers_derived_tokens() {
     for gone in [1, 3] {
         let mut world = World::new(3, 1);
         let command = Command::RevokeRegion(RevokeRegion { region: region(gone) });
@@ -207,7 +207,7 @@ fn end(cutoff: u64) -> u64 {
 }
 
 #[test]
-fn a_login_before_the_cut_off_of_its_person_is_none() {
+fn login_before_the_cut_off_is_revoked() {
     let mut world = World::new(3, 1);
     let none = PendingRevocations::default();
     assert_eq!(status_of(&world, &none, NOW, NOW), RevocationStatus::Free);
@@ -250,7 +250,7 @@ fn a_logout_ends_earlier_logins_and_their_tokens() {
 
 /// Other regions do not read the digests that a logout revokes.
 #[test]
-fn the_token_of_a_revoked_person_or_session_needs_an_entry_for_other_regions() {
+fn revoked_subject_tokens_need_entries_for_other_regions() {
     let cases = [
         (2, Target::Subject(PERSON), true),
         (2, Target::Session(SESSION), true),
@@ -277,7 +277,7 @@ fn the_token_of_a_revoked_person_or_session_needs_an_entry_for_other_regions() {
 
 /// A node looks only at the tokens that the news concern.
 #[test]
-fn news_name_what_was_revoked_in_between() {
+fn delta_names_newly_revoked_tokens() {
     let (person, session) = (Some(login_key(&PERSON)), Some(login_key(&SESSION)));
     for (target, mode, key) in [
         (Target::Subject(PERSON), Mode::Logout(2), person),
@@ -331,7 +331,7 @@ fn a_block_stops_all_tokens_and_the_cut_off_outlasts_it() {
 }
 
 #[test]
-fn while_a_cut_off_is_proposed_it_is_undecided_who_gets_a_token() {
+fn pending_cut_off_leaves_issuance_undecided() {
     let world = World::new(3, 1);
     let revoke = |target, mode, end| Revoke { owner: region(2), target, mode, expires_at: at(end) };
     for target in [Target::Subject(PERSON), Target::Session(SESSION)] {
@@ -365,7 +365,7 @@ fn while_a_cut_off_is_proposed_it_is_undecided_who_gets_a_token() {
 }
 
 #[test]
-fn a_blocked_client_or_rule_gets_nothing_and_a_cut_off_one_goes_on() {
+fn block_stops_issuance_but_cut_off_does_not() {
     let mut world = World::new(3, 1);
     let ask = |world: &World, pending: &PendingRevocations| {
         let view = view(world, 2, pending);
@@ -383,7 +383,7 @@ fn a_blocked_client_or_rule_gets_nothing_and_a_cut_off_one_goes_on() {
 }
 
 #[test]
-fn lists_contain_marked_tokens_and_their_stamps_change_with_them() {
+fn list_stamps_change_with_their_marks() {
     let mut world = World::new(3, 1);
     for (list, index) in [(5, 9), (5, 3), (7, 1)] {
         let token = Target::Status(status(list, index));
@@ -427,7 +427,7 @@ fn target() -> impl Strategy<Value = (u16, Target)> {
 }
 
 #[test]
-fn a_block_gets_a_later_id_than_all_before_it_and_a_lift_names_the_latest() {
+fn block_ids_increase_and_lift_names_the_latest() {
     let (mut world, mut pending) = (World::new(3, 1), PendingRevocations::default());
     let (target, id) = (Target::Subject(PERSON), |number| BlockId { number });
     let of = |mode| Revoke { owner: region(2), target, mode, expires_at: at(NOW + 300) };
@@ -461,7 +461,7 @@ proptest! {
     /// At every moment, a revocation covers what it covers in the end: first by its mark, then by
     /// the ledger.
     #[test]
-    fn from_the_mark_to_the_ledger_nothing_comes_alive(
+    fn revocation_holds_from_local_mark_to_ledger(
         asked in proptest::collection::vec((target(), mode()), 1..12),
         position in 0_u64..20,
     ) {
@@ -493,7 +493,7 @@ proptest! {
     /// A later view never accepts a token that an earlier view revoked. The exception is a lifted
     /// block, which leaves a cut-off.
     #[test]
-    fn entries_only_add(
+    fn more_revocations_never_revive_a_token(
         asked in proptest::collection::vec((target(), mode()), 1..12),
         position in 0_u64..20,
     ) {

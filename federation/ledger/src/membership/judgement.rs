@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn speaks_with_a_member_that_proves_its_key_on_this_connection() {
+    fn accepts_member_that_proves_its_key() {
         assert_eq!(good().verdict(), Ok(()));
     }
 
@@ -296,13 +296,13 @@ mod tests {
     }
 
     #[test]
-    fn a_greeting_for_another_node_or_from_another_than_was_dialled_is_refused() {
+    fn greeting_with_wrong_recipient_or_sender_is_refused() {
         assert_eq!(judge_changed(|c| c.theirs.to = node(12)), Err(HelloRefusal::Recipient));
         assert_eq!(judge_changed(|c| c.own.to = node(23)), Err(HelloRefusal::Recipient));
     }
 
     #[test]
-    fn who_is_no_member_or_one_of_another_region_is_refused() {
+    fn non_member_or_wrong_region_is_refused() {
         let peer_status = |peer_status| judge_changed(|c| c.peer_status = peer_status);
         let key = FixedBytes([1; 32]);
         for refused in [PeerStatus::Stranger, Member { region: region(3), key }.into()] {
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_the_ledger_does_not_have_must_still_prove_the_key_it_shows() {
+    fn unregistered_node_must_still_prove_its_key() {
         let mut case = good();
         case.peer_status = PeerStatus::Newcomer;
         assert_eq!(case.verdict(), Ok(()));
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn another_key_than_the_members_is_refused() {
+    fn key_other_than_the_registered_one_is_refused() {
         let whole = |case: &Case| PeerStatus::Member {
             region: region(2),
             key: KnownKey::Whole(identity(&case.key)),
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_of_another_connection_of_the_other_end_or_another_greeting_is_refused() {
+    fn replayed_or_reflected_proof_is_refused() {
         let case = good();
         let replayed = case.hello(End::Initiator, &FixedBytes([10; 32]));
         assert_eq!(case.judge(&replayed), Err(HelloRefusal::Proof));

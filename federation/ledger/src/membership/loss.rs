@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_loss_is_reported_until_an_operator_knows_of_it() {
+    fn loss_is_reported_until_acknowledged() {
         let node = NodeId::new(7).unwrap();
         let (had, has) = (
             WitnessedProgress { starts: 5, held: 300 },

@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_learns_from_a_later_epoch_that_its_region_has_continued() {
+    fn later_epoch_shows_that_the_region_continued() {
         let (region, other) = (Region::new(1), Region::new(2));
         let own = region.registers(1, 1, "192.0.2.1:8445");
         let successor = |known: &[Registration]| {

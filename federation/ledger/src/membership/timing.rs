@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn the_times_of_a_wide_federation_follow_the_round_trip() {
+    fn timeouts_scale_with_the_round_trip() {
         let timing = RaftTiming::new(ms(250));
         assert_eq!(timing.heartbeat, ms(375));
         assert_eq!((timing.election_min, timing.election_max), (ms(1_125), ms(1_500)));
@@ -96,14 +96,14 @@ mod tests {
     }
 
     #[test]
-    fn near_regions_do_not_beat_faster_than_a_scheduler_allows() {
+    fn heartbeat_interval_has_a_lower_bound() {
         let timing = RaftTiming::new(ms(1));
         assert_eq!(timing.heartbeat, ms(100));
         assert_eq!(timing.failover_max, ms(800 + 4 + 1_000));
     }
 
     #[test]
-    fn the_shortest_staleness_is_the_shortest_whole_number_that_holds() {
+    fn minimum_staleness_is_the_smallest_sufficient_value() {
         for rtt in 1..5_000 {
             let timing = RaftTiming::new(ms(rtt));
             let least = timing.staleness_min();

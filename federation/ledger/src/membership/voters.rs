@@ -200,14 +200,14 @@ mod tests {
     }
 
     #[test]
-    fn one_voter_in_each_of_three_regions_and_larger_balanced_sets_are_right() {
+    fn balanced_voter_sets_are_accepted() {
         for set in [&[1, 2, 3][..], &[1, 1, 2, 2, 3], &[1, 2, 3, 4, 5], &[9, 9, 9, 4, 4, 4, 7]] {
             assert_eq!(faults(voters(set), 3), [], "{set:?}");
         }
     }
 
     #[test]
-    fn below_three_regions_one_region_has_all_votes_and_their_number_is_odd() {
+    fn under_three_regions_one_region_holds_all_votes() {
         for regions in [1, 2] {
             for set in [&[1][..], &[2], &[1, 1, 1], &[1; 5]] {
                 assert_eq!(faults(voters(set), regions), [], "{set:?} of {regions}");
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_regions_only_the_deciding_one_may_get_votes() {
+    fn with_two_regions_only_one_may_vote() {
         let [one, two] = [1, 2].map(|r| RegionNumber::new(r).unwrap());
         for (region, regions, expected) in [(one, 2, true), (two, 2, false), (two, 3, true)] {
             assert_eq!(may_vote(region, regions, [one]), expected, "{region} of {regions}");
@@ -360,7 +360,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn losing_any_one_region_leaves_a_quorum_exactly_where_the_rules_hold(
+        fn voter_rules_guarantee_quorum_after_region_loss(
             set in prop::collection::vec(1_u16..7, 0..16)
         ) {
             let all = voters(&set);

@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_window_tells_64_serials_apart_in_any_order() {
+    fn window_tracks_64_serials_in_any_order() {
         let mut window = Window::default();
         for serial in [0, 5, 3, 63, 64] {
             assert!(matches!(window.serial_status(serial), SerialStatus::Not), "{serial}");

@@ -43,7 +43,7 @@ fn purged(logouts: &Logouts, until: u64) -> Logouts {
 }
 
 #[test]
-fn a_login_takes_six_bytes_and_its_part_no_more_than_it_needs() {
+fn logout_entry_takes_six_bytes() {
     let logouts = logouts((0..40_000).map(|number| (number, number / 100)));
     let parts: Vec<_> = logouts.digests.iter().map(|(_, part)| part).collect();
     assert!(parts.iter().all(|part| part.0.capacity() == part.0.len()));
@@ -53,7 +53,7 @@ fn a_login_takes_six_bytes_and_its_part_no_more_than_it_needs() {
 }
 
 #[test]
-fn what_was_repeated_ends_at_the_later_time_and_position() {
+fn repeated_logout_keeps_the_later_time_and_position() {
     let mut logouts = logouts([(1, 100), (2, 101)]);
     let ended = |logouts: &Logouts, number| *logouts.get(&digest(number)).unwrap();
     // Both ended in the same four seconds.
@@ -67,7 +67,7 @@ fn what_was_repeated_ends_at_the_later_time_and_position() {
 }
 
 #[test]
-fn logins_that_ended_long_ago_are_removed_from_the_shards_that_are_due() {
+fn expired_logouts_are_purged_from_due_shards() {
     let mut all = logouts((0..2_000).map(|number| (number, number)));
     let rest = purged(&all, 1_000);
     assert_eq!(rest.len(), 1_000);
@@ -118,7 +118,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_a_part_in_canonical_form_or_refused(
+    fn shard_decoding_accepts_only_canonical_bytes(
         bytes in prop::collection::vec(any::<u8>(), 0..40),
     ) {
         if let Ok(part) = postcard::from_bytes::<Part>(&bytes) {

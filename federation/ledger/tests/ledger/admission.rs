@@ -50,7 +50,7 @@ fn every_node_refuses_a_forged_proposal() {
 }
 
 #[test]
-fn a_signature_for_another_federation_or_epoch_is_none_here() {
+fn signature_for_another_federation_or_epoch_is_refused() {
     let world = World::new(3, 1);
     for ledger in [
         LedgerId { cluster: FixedBytes([1; 16]), ..LEDGER },
@@ -65,7 +65,7 @@ fn a_signature_for_another_federation_or_epoch_is_none_here() {
 }
 
 #[test]
-fn a_signature_in_the_upper_half_is_refused() {
+fn high_s_signature_is_refused() {
     let random = SystemRandom::new();
     let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
     let pkcs8 = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
@@ -106,7 +106,7 @@ fn a_signature_in_the_upper_half_is_refused() {
 }
 
 #[test]
-fn only_members_of_the_proposing_region_speak_for_it() {
+fn only_members_may_propose_for_their_region() {
     let world = World::new(3, 1);
     let cases = [
         (Header { region: region(4), ..header(1, 1, NOW) }, Objection::UnknownRegion),
@@ -132,7 +132,7 @@ fn an_unsigned_command_with_a_signature_is_refused() {
 }
 
 #[test]
-fn what_is_sent_again_is_applied_once() {
+fn repeated_proposal_is_applied_once() {
     let mut world = World::new(3, 1);
     let first = world.make(1, announce(1));
     assert_eq!(world.apply(&first), Outcome::Applied);
@@ -145,7 +145,7 @@ fn what_is_sent_again_is_applied_once() {
 }
 
 #[test]
-fn a_serial_behind_the_window_is_refused_and_within_it_any_order_is_good() {
+fn serials_are_accepted_only_within_the_window() {
     let mut world = World::new(3, 1);
     let of = |serial| super::world::proposal(header(1, serial, NOW), announce(serial));
     assert_eq!(world.apply(&of(100)), Outcome::Applied);
@@ -172,7 +172,7 @@ fn a_refused_proposal_cannot_take_effect_later() {
 }
 
 #[test]
-fn a_revoked_region_says_nothing_and_an_evacuated_one_its_own_things() {
+fn revoked_and_evacuated_regions_have_limited_proposals() {
     let mut world = World::new(4, 1);
     let gone = Command::RevokeRegion(RevokeRegion { region: region(4) });
     assert_eq!(world.propose(1, gone.clone()), Outcome::Pending);
@@ -201,7 +201,7 @@ fn without_digest_of(snapshot: &[u8], world: &World) -> Vec<u8> {
 }
 
 #[test]
-fn the_pinned_digest_is_the_ledgers() {
+fn genesis_digest_must_match_the_ledger() {
     let founding = founding(genesis(3, 1));
     assert_eq!(World::founded(&founding).ledger.genesis(), digest_of(&founding));
 }

@@ -114,7 +114,7 @@ fn a_survivor_founds_once_every_other_voter_has_yielded_or_is_lost() {
 }
 
 #[test]
-fn a_ballot_counts_only_from_another_voter_of_this_epoch_that_yields_to_this_node() {
+fn ballot_needs_right_voter_epoch_and_recipient() {
     let own = end(9, 300);
     let by = "node 0 of region 1";
     let with = |change: fn(&mut BallotContent)| {
@@ -223,7 +223,7 @@ fn the_ballot_of_a_voter_with_an_unknown_key_does_not_count() {
 }
 
 #[test]
-fn machines_without_the_ledger_are_no_majority_and_yield_like_others() {
+fn machines_without_a_ledger_form_no_majority() {
     let mut survivor = Survivor::new(voter(2));
     let empty = [0, 1, 2, 3, 4].map(|place| super::world::ticket(6, place).description);
     survivor.registered = empty.iter().map(|machine| (machine.node, machine.key)).collect();
@@ -254,7 +254,7 @@ fn machines_without_the_ledger_are_no_majority_and_yield_like_others() {
 }
 
 #[test]
-fn of_two_nodes_that_do_not_vote_one_must_yield_to_the_other() {
+fn second_of_two_learners_must_yield() {
     let survivor = Survivor::new(node(2, 1));
     let voters = [1, 2, 3, 4, 5].map(voter);
     let Err(RecoveryRefusal::Missing { missing, .. }) = survivor.found(&[], &voters) else {
@@ -279,7 +279,7 @@ fn a_node_that_has_yielded_neither_founds_nor_yields_to_another() {
 }
 
 #[test]
-fn a_node_yields_only_to_one_that_goes_first() {
+fn node_yields_only_to_a_preferred_survivor() {
     let mut survivor = Survivor::new(voter(2));
     let (here, own) = (voter(2), end(9, 300));
     let first = |to, its| Err(RecoveryRefusal::GoesFirst { here, own, to, its });
@@ -311,7 +311,7 @@ fn a_node_yields_only_to_one_that_goes_first() {
 }
 
 #[test]
-fn the_end_of_a_log_is_read_as_it_is_written() {
+fn log_end_round_trips() {
     assert_eq!("9:48211".parse(), Ok(end(9, 48_211)));
     assert_eq!(end(9, 48_211).to_string(), "9:48211");
     for text in ["", "9", "9:", ":1", "9:1:1", "9.1", "-1:2", " 9:1"] {

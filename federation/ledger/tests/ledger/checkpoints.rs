@@ -109,7 +109,7 @@ fn anchored(world: &mut World, number: u16, tree: &Log, from: u64) -> Outcome {
 }
 
 #[test]
-fn what_is_signed_is_the_c2sp_text() {
+fn checkpoint_signs_the_c2sp_text() {
     let head = TreeHead { size: 3, root: FixedBytes([0; 32]) };
     let body = checkpoint_body(&LEDGER.cluster, name(1, 7), &head);
     let text = "exequatur/c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1/1/7\n3\n\
@@ -135,7 +135,7 @@ fn a_log_grows_by_proven_steps_of_every_size() {
 }
 
 #[test]
-fn the_next_head_after_ten_seconds_is_marked_and_a_resting_log_marks_its_last_one() {
+fn head_is_marked_every_ten_seconds_or_when_idle() {
     let mut world = with_audit_keys(3);
     let mut tree = Log::default();
     let (applied, duplicate) = (Outcome::Applied, Outcome::Duplicate);
@@ -169,7 +169,7 @@ fn the_next_head_after_ten_seconds_is_marked_and_a_resting_log_marks_its_last_on
 }
 
 #[test]
-fn a_log_is_never_shorter_nor_another_nor_unproven() {
+fn shorter_forked_or_unproven_log_is_refused() {
     let mut world = with_audit_keys(3);
     let tree = Log::with_records(20, 1);
     assert_eq!(anchored(&mut world, 1, &tree, 0), Outcome::Applied);
@@ -197,7 +197,7 @@ fn a_log_is_never_shorter_nor_another_nor_unproven() {
 }
 
 #[test]
-fn the_first_head_of_a_log_has_no_proof_and_a_tree_a_size() {
+fn first_head_needs_a_size_and_no_proof() {
     let mut world = with_audit_keys(3);
     let mut first = anchor(1, 1, &Log::with_records(5, 1), 0);
     first.proof = List::new(vec![FixedBytes([0; 32])]).unwrap();
@@ -295,7 +295,7 @@ fn a_final_head_is_a_signed_note_with_every_cosignature() {
 }
 
 #[test]
-fn witnesses_sign_the_marked_head_and_none_that_contradicts_an_anchor() {
+fn witnesses_cosign_only_consistent_marked_heads() {
     let mut world = with_audit_keys(3);
     let tree = Log::with_records(5, 1);
     anchored(&mut world, 1, &tree, 0);
@@ -342,7 +342,7 @@ fn only_witnesses_cosign() {
 }
 
 #[test]
-fn a_region_has_room_for_so_many_logs() {
+fn logs_per_region_are_limited() {
     let mut world = with_audit_keys(3);
     let tree = Log::with_records(1, 1);
     for log in 0..LOGS_PER_REGION_MAX as u64 {

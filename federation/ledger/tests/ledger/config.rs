@@ -38,7 +38,7 @@ fn switch(world: &mut World, by: &[u16], version: u64, regions: &[RegionEntry]) 
 }
 
 #[test]
-fn every_active_region_stages_and_two_ask() {
+fn activation_needs_all_staged_and_two_requests() {
     let mut world = World::new(3, 1);
     assert_eq!(world.propose(1, activate(policy(2))), refused(Objection::NotReady));
     for number in 1..=3 {
@@ -59,7 +59,7 @@ fn every_active_region_stages_and_two_ask() {
 }
 
 #[test]
-fn one_text_with_two_tables_is_not_the_same_policy() {
+fn same_text_with_different_regions_is_another_policy() {
     let mut world = World::new(3, 1);
     let mut other = entries(3);
     other[0].witness = false;
@@ -80,7 +80,7 @@ fn one_text_with_two_tables_is_not_the_same_policy() {
 }
 
 #[test]
-fn a_region_comes_with_the_policy_and_goes_only_without_members() {
+fn policy_adds_regions_and_removes_only_empty_ones() {
     let mut world = World::new(3, 1);
     switch(&mut world, &[1, 2, 3], 2, &entries(4));
     // A region without a node does not delay the next policy.
@@ -103,7 +103,7 @@ fn a_region_comes_with_the_policy_and_goes_only_without_members() {
 }
 
 #[test]
-fn a_table_that_contradicts_itself_is_not_staged() {
+fn inconsistent_region_table_is_not_staged() {
     let mut world = World::new(3, 1);
     let mut one_key = entries(3);
     one_key[2].identity = one_key[0].identity;
@@ -154,7 +154,7 @@ fn a_revoked_region_comes_back_with_another_identity_key() {
 }
 
 #[test]
-fn the_only_region_asks_alone() {
+fn sole_region_activates_a_policy_alone() {
     let mut world = World::new(1, 1);
     assert_eq!(world.propose(1, stage(policy(2), vec![entry(1, &[])])), Outcome::Applied);
     assert_eq!(world.propose(1, activate(policy(2))), Outcome::Applied);
@@ -175,7 +175,7 @@ fn the_only_region_asks_alone() {
 }
 
 #[test]
-fn a_regions_own_versions_count_upwards() {
+fn region_config_versions_only_increase() {
     let mut world = World::new(3, 1);
     assert_eq!(world.propose(1, own(policy(5))), Outcome::Applied);
     assert_eq!(world.propose(1, own(policy(5))), Outcome::Duplicate);

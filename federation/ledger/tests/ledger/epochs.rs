@@ -66,7 +66,7 @@ fn a_learner_follows_once_its_own_epoch_has_no_leader() {
 }
 
 #[test]
-fn a_node_that_holds_more_stays_and_says_where_the_logs_end() {
+fn node_with_a_longer_log_refuses_to_follow() {
     let good = notice(|_| ());
     let its = LogEnd { term: 9, index: 300 };
     for (term, index, more) in [(9, 300, false), (8, 999, false), (9, 301, true), (10, 5, true)] {

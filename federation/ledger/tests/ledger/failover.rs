@@ -72,7 +72,7 @@ fn a_region_accepts_its_return_when_another_one_asks() {
 }
 
 #[test]
-fn without_a_stand_in_operators_of_both_regions_must_ask() {
+fn evacuation_without_stand_in_needs_both_regions() {
     let mut world = World::new(3, 1);
     world.pass(30, 3);
     world.propose(2, set(1, RegionState::Evacuated, None));
@@ -128,7 +128,7 @@ fn the_only_node_of_a_region_ends_a_drill_that_it_does_not_run() {
 }
 
 #[test]
-fn a_region_that_asks_first_returns_when_another_one_agrees() {
+fn return_completes_when_another_region_agrees() {
     let mut world = World::new(3, 1);
     world.pass(30, 3);
     world.propose(1, set(1, RegionState::Draining, Some(2)));
@@ -163,7 +163,7 @@ fn a_region_with_a_wrong_clock_waits_with_its_return() {
 }
 
 #[test]
-fn the_other_nodes_end_a_drill_that_none_of_them_has_run_for_a_minute() {
+fn unattended_drill_ends_after_a_minute() {
     let just = DRILL_SILENCE_MAX.saturating_sub(Duration::from_millis(1));
     assert_eq!(ReturnDelay::Elsewhere.after(just), ReturnDelay::Elsewhere);
     assert_eq!(ReturnDelay::Elsewhere.after(DRILL_SILENCE_MAX), ReturnDelay::None);
@@ -173,7 +173,7 @@ fn the_other_nodes_end_a_drill_that_none_of_them_has_run_for_a_minute() {
 }
 
 #[test]
-fn a_node_that_ends_a_drill_waits_for_an_agreement_its_clock_and_its_audit_log() {
+fn ending_a_drill_waits_for_agreement_clock_and_audit() {
     let mut world = World::new(3, 1);
     world.pass(30, 3);
     let may = |world: &World, ahead| {

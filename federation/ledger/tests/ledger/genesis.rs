@@ -34,7 +34,7 @@ fn with(change: impl FnOnce(&mut Genesis)) -> Outcome {
 }
 
 #[test]
-fn sets_regions_members_level_policy_and_time() {
+fn genesis_sets_regions_members_level_policy_and_time() {
     let world = World::new(3, 2);
     let ledger = &world.ledger;
     assert_eq!(ledger.id(), Some(LEDGER));
@@ -45,7 +45,7 @@ fn sets_regions_members_level_policy_and_time() {
 }
 
 #[test]
-fn only_the_pinned_one_is_taken_and_only_first() {
+fn only_the_pinned_genesis_is_accepted_once() {
     let pinned = founding(genesis(3, 1));
     let mut other = genesis(3, 1);
     other.policy = policy(2);
@@ -66,7 +66,7 @@ fn only_the_pinned_one_is_taken_and_only_first() {
 }
 
 #[test]
-fn a_table_of_regions_that_contradicts_itself_is_refused() {
+fn inconsistent_region_table_is_refused() {
     let invalid = refused(Objection::Invalid);
     assert_eq!(with(|_| {}), Outcome::Applied);
     assert_eq!(with(|g| g.regions = List::empty()), invalid);
@@ -91,7 +91,7 @@ fn a_table_of_regions_that_contradicts_itself_is_refused() {
 }
 
 #[test]
-fn founders_are_vouched_for_each_under_its_own_id_and_key_for_one_federation() {
+fn founders_need_unique_valid_tickets() {
     let founders = |tickets: Vec<NodeTicket>| with(|g| g.founders = List::new(tickets).unwrap());
     assert_eq!(founders(vec![]), refused(Objection::Invalid));
     assert_eq!(founders(vec![ticket(1, 0), ticket(1, 0)]), refused(Objection::Invalid));
@@ -117,7 +117,7 @@ fn founders_are_vouched_for_each_under_its_own_id_and_key_for_one_federation() {
 }
 
 #[test]
-fn a_founder_signs_it_for_its_own_region_at_its_own_level() {
+fn founder_signs_genesis_for_its_region_and_level() {
     let command = Command::Genesis(genesis(3, 1));
     let of = |header, by| judged(&signed(header, command.clone(), &identity_pair(by)));
     assert_eq!(of(header(2, 0, NOW), 2), Outcome::Applied);

@@ -512,7 +512,7 @@ fn unhex(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn every_format_is_what_it_was() {
+fn formats_match_the_golden_files() {
     let made = all().1.into_iter().map(|file| (file.name, hex(&file.bytes)));
     let changed: Vec<String> = made
         .chain([("outcomes.txt".to_owned(), outcomes())])
@@ -536,7 +536,7 @@ fn outcomes() -> String {
 }
 
 #[test]
-fn every_committed_document_is_read_and_written_again_to_the_same_bytes() {
+fn golden_documents_round_trip() {
     for file in all().1 {
         let bytes = unhex(&committed(&file.name));
         assert!(!bytes.is_empty(), "{}", file.name);
@@ -561,7 +561,7 @@ fn a_document_with_a_byte_changed_or_missing_is_refused() {
 }
 
 #[test]
-fn a_body_that_was_changed_under_a_fitting_checksum_is_refused_or_another_value() {
+fn changed_body_with_valid_checksum_never_decodes_equal() {
     let mut others = 0;
     for file in all().1.into_iter().filter(is_small) {
         let (frame, _) = envelope::open(&file.bytes, envelope::BODY_BYTES_MAX).unwrap();
@@ -607,7 +607,7 @@ fn the_committed_log_replays_to_the_same_outcomes_digest_and_snapshot() {
 }
 
 #[test]
-fn the_golden_log_shows_every_command_taken_and_refused() {
+fn golden_log_accepts_and_refuses_every_command() {
     let log = golden();
     for kind in Kind::ALL {
         if kind.number() >= Kind::LogEntry.number() {

@@ -43,7 +43,7 @@ fn published(world: &mut World, number: u16, name: &str) -> KeyThumbprint {
 }
 
 #[test]
-fn nothing_is_signed_before_every_node_of_every_active_region_knows_the_key() {
+fn key_signs_only_after_all_nodes_know_it() {
     let mut world = World::new(3, 2);
     let kid = published(&mut world, 1, "a");
     let nodes: Vec<(u16, u16)> = (1..=3).flat_map(|n| [(n, 0), (n, 1)]).collect();
@@ -58,7 +58,7 @@ fn nothing_is_signed_before_every_node_of_every_active_region_knows_the_key() {
 }
 
 #[test]
-fn a_region_that_has_gone_is_not_waited_for_and_a_new_node_is() {
+fn activation_waits_for_new_nodes_but_not_evacuated_regions() {
     let mut world = World::new(3, 1);
     let kid = published(&mut world, 1, "a");
     world.propose(1, acknowledge(1, kid, (1, 0)));
@@ -73,7 +73,7 @@ fn a_region_that_has_gone_is_not_waited_for_and_a_new_node_is() {
 }
 
 #[test]
-fn after_a_quarter_of_an_hour_a_majority_of_regions_is_enough() {
+fn majority_activates_a_key_after_15_minutes() {
     let mut world = World::new(3, 1);
     let kid = published(&mut world, 1, "a");
     world.propose(1, acknowledge(1, kid, (1, 0)));
@@ -90,7 +90,7 @@ fn after_a_quarter_of_an_hour_a_majority_of_regions_is_enough() {
 }
 
 #[test]
-fn a_machine_that_was_replaced_delays_a_key_for_a_quarter_of_an_hour_at_most() {
+fn replaced_machine_delays_a_key_15_minutes_at_most() {
     let mut world = World::new(1, 3);
     let kid = published(&mut world, 1, "a");
     world.propose(1, acknowledge(1, kid, (1, 0)));
@@ -100,7 +100,7 @@ fn a_machine_that_was_replaced_delays_a_key_for_a_quarter_of_an_hour_at_most() {
 }
 
 #[test]
-fn after_a_revocation_a_majority_is_enough_at_once_unless_another_key_signs() {
+fn majority_activates_a_key_at_once_after_revocation() {
     let mut world = World::new(3, 1);
     world.activate(1, "first", PURPOSE);
     let first = kid(&ledger_key("first"));
@@ -143,7 +143,7 @@ fn world_now(world: &World) -> u64 {
 }
 
 #[test]
-fn a_key_is_published_under_its_thumbprint_and_for_what_it_suits() {
+fn published_key_needs_its_thumbprint_and_suitable_purpose() {
     let mut world = World::new(3, 1);
     let good = publish("a", PURPOSE);
     let wrong = PublishKey { kid: FixedBytes([1; 32]), ..good.clone() };
@@ -194,7 +194,7 @@ fn publishing_another_regions_key_does_not_affect_that_region() {
 }
 
 #[test]
-fn a_retired_key_verifies_until_its_end_which_is_only_put_off() {
+fn retired_key_verifies_until_its_extendable_end() {
     let mut world = World::new(3, 1);
     world.activate(1, "a", PURPOSE);
     let kid = kid(&ledger_key("a"));
@@ -237,7 +237,7 @@ fn a_revoked_key_verifies_nothing_and_never_returns() {
 }
 
 #[test]
-fn two_others_revoke_a_key_and_one_does_not() {
+fn revoking_a_foreign_key_takes_two_regions() {
     let mut world = World::new(3, 1);
     world.activate(1, "a", PURPOSE);
     let kid = kid(&ledger_key("a"));
@@ -260,7 +260,7 @@ fn the_keys_of_a_revoked_region_verify_nothing() {
 }
 
 #[test]
-fn a_region_has_room_for_so_many_keys() {
+fn keys_per_region_are_limited() {
     let mut world = World::new(3, 1);
     for n in 0..KEYS_PER_REGION_MAX {
         let command = publish(&format!("key {n}"), PURPOSE);
@@ -272,7 +272,7 @@ fn a_region_has_room_for_so_many_keys() {
 }
 
 #[test]
-fn who_signed_something_for_auditors_is_known_for_more_than_a_year() {
+fn audit_keys_are_remembered_for_over_a_year() {
     let mut world = World::new(1, 1);
     let keys = [
         ("token", KeyPurpose::AccessToken),

@@ -24,7 +24,7 @@ fn ticket_with_level(highest: u16, number: u16, place: u16) -> NodeTicket {
 }
 
 #[test]
-fn a_node_joins_by_its_regions_ticket_and_never_again_after_it_left() {
+fn node_joins_by_ticket_and_cannot_rejoin() {
     let mut world = World::new(3, 1);
     // Any region may propose the ticket, because the node's own region has signed it.
     assert_eq!(world.propose(1, join(ticket(2, 1))), Outcome::Applied);
@@ -40,7 +40,7 @@ fn a_node_joins_by_its_regions_ticket_and_never_again_after_it_left() {
 }
 
 #[test]
-fn a_ticket_that_its_region_did_not_sign_for_this_federation_is_refused() {
+fn forged_or_foreign_ticket_is_refused() {
     let mut world = World::new(3, 1);
     let said = description(2, 1);
     let forged =
@@ -68,7 +68,7 @@ fn a_ticket_that_its_region_did_not_sign_for_this_federation_is_refused() {
 }
 
 #[test]
-fn there_is_room_for_so_many_nodes() {
+fn member_count_is_limited() {
     let mut world = World::new(3, 1);
     for place in 1..=u16::try_from(NODES_MAX).unwrap() - 3 {
         assert_eq!(world.propose(1, join(ticket(1, place))), Outcome::Applied);
@@ -79,7 +79,7 @@ fn there_is_room_for_so_many_nodes() {
 }
 
 #[test]
-fn two_others_remove_a_node() {
+fn removing_a_foreign_node_takes_two_regions() {
     let mut world = World::new(3, 2);
     assert_eq!(world.propose(1, leave(3, 0)), Outcome::Pending);
     assert!(world.ledger.member(node(3, 0)).is_some());
@@ -128,7 +128,7 @@ fn the_level_rises_by_one_when_every_member_knows_it() {
 }
 
 #[test]
-fn a_node_announces_the_program_that_it_runs_until_the_ledger_has_it() {
+fn node_announces_its_version_until_the_ledger_has_it() {
     let mut world = World::new(3, 1);
     let present = description(2, 0);
     let renewed = |world: &World, levels, build| {

@@ -221,7 +221,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     #[test]
-    fn equal_logs_make_equal_bytes_however_often_they_are_copied_written_and_read(
+    fn equal_logs_give_equal_snapshots(
         steps in steps(3 * DAY), lengths in lengths()
     ) {
         let proposals = proposals(&steps);
@@ -245,7 +245,7 @@ proptest! {
     }
 
     #[test]
-    fn check_says_before_what_apply_says_after(steps in steps(3 * DAY)) {
+    fn check_predicts_the_outcome_of_apply(steps in steps(3 * DAY)) {
         let mut world = base();
         for proposal in proposals(&steps) {
             // `World::apply` compares the two results.
@@ -254,7 +254,7 @@ proptest! {
     }
 
     #[test]
-    fn the_checks_of_a_batch_are_those_of_its_proposals(steps in steps(3 * DAY)) {
+    fn batch_check_equals_checks_of_its_proposals(steps in steps(3 * DAY)) {
         let ledger = base().ledger;
         let mut checks = ledger.checks();
         for proposal in proposals(&steps) {
@@ -263,7 +263,7 @@ proptest! {
     }
 
     #[test]
-    fn how_proposals_are_put_into_entries_does_not_change_what_is_taken(
+    fn batching_does_not_change_outcomes(
         steps in steps(60), lengths in lengths()
     ) {
         let proposals = proposals(&steps);
@@ -282,7 +282,7 @@ proptest! {
     }
 
     #[test]
-    fn what_was_proposed_once_changes_nothing_when_it_comes_again(steps in steps(3 * DAY)) {
+    fn replayed_proposals_change_nothing(steps in steps(3 * DAY)) {
         let mut world = base();
         let proposals = proposals(&steps);
         let outcomes: Vec<Outcome> = proposals.iter().map(|p| world.apply(p)).collect();
@@ -336,7 +336,7 @@ proptest! {
     }
 
     #[test]
-    fn nothing_makes_a_revoked_token_live_before_it_has_expired(steps in steps(3 * DAY)) {
+    fn revoked_token_stays_revoked_until_expiry(steps in steps(3 * DAY)) {
         let mut world = base();
         let mut promised: Vec<(Revoke, u64, u64)> = Vec::new();
         for proposal in proposals(&steps) {
@@ -357,7 +357,7 @@ proptest! {
     }
 
     #[test]
-    fn time_lies_between_the_clocks_of_those_who_are_right(
+    fn ledger_time_stays_between_correct_clocks(
         wrong in prop::collection::vec((any::<u64>(), 0_u64..40), 1..100), silent in 0_usize..100
     ) {
         let mut world = World::new(3, 1);
@@ -395,7 +395,7 @@ proptest! {
     }
 
     #[test]
-    fn one_region_alone_changes_no_other_and_no_policy(steps in steps(60)) {
+    fn single_region_cannot_change_others_or_the_policy(steps in steps(60)) {
         let mut world = base();
         let (others, policy) = (others(&world.ledger), world.ledger.policy());
         let alone: Vec<Step> = steps.into_iter().map(|step| Step { by: 1, ..step }).collect();

@@ -77,7 +77,7 @@ fn recovered(world: &World) -> Ledger {
 }
 
 #[test]
-fn what_was_agreed_on_goes_on_and_the_survivor_is_the_only_member() {
+fn recovery_keeps_state_with_survivor_as_only_member() {
     let world = world();
     let (before, after) = (&world.ledger, recovered(&world));
     assert_eq!(after.id(), Some(NEXT));
@@ -99,7 +99,7 @@ fn what_was_agreed_on_goes_on_and_the_survivor_is_the_only_member() {
 }
 
 #[test]
-fn a_region_that_had_given_up_serves_again_when_it_is_the_last_one() {
+fn evacuated_survivor_returns_to_service() {
     let mut world = world();
     let away = SetRegionState { region: region(2), state: RegionState::Evacuated, stand_in: None };
     assert_eq!(world.propose(2, Command::SetRegionState(away)), Outcome::Applied);
@@ -107,7 +107,7 @@ fn a_region_that_had_given_up_serves_again_when_it_is_the_last_one() {
 }
 
 #[test]
-fn the_old_epoch_says_nothing_to_the_new_one() {
+fn proposals_of_the_old_epoch_are_refused() {
     let mut world = world();
     let late = world.make(2, Command::PublishKey(publish("late", KeyPurpose::Audit)));
     let after = recovered(&world);
@@ -124,7 +124,7 @@ fn the_old_epoch_says_nothing_to_the_new_one() {
 }
 
 #[test]
-fn the_survivor_is_alone_until_others_come_back_the_lost_ones_as_new_nodes() {
+fn lost_nodes_rejoin_as_new_nodes_after_recovery() {
     let mut world = world();
     world.ledger = recovered(&world);
     let publish = Command::PublishKey(publish("later", KeyPurpose::Audit));
@@ -154,7 +154,7 @@ fn the_survivor_is_alone_until_others_come_back_the_lost_ones_as_new_nodes() {
 }
 
 #[test]
-fn only_a_member_of_a_region_in_good_standing_can_go_on() {
+fn only_a_member_of_an_unrevoked_region_can_recover() {
     let mut world = world();
     let next = |world: &World, ticket: NodeTicket| world.ledger.next_genesis(ticket).map(drop);
     assert_eq!(next(&world, ticket(2, 9)), Err(RecoveryFault::NoMember));
@@ -169,7 +169,7 @@ fn only_a_member_of_a_region_in_good_standing_can_go_on() {
 }
 
 #[test]
-fn no_other_genesis_is_taken() {
+fn invalid_recovery_genesis_is_refused() {
     let world = world();
     let right = world.ledger.next_genesis(ticket(2, 0)).unwrap();
     let other = Err(RecoveryFault::Genesis(Objection::Genesis));

@@ -27,7 +27,7 @@ fn state(world: &World, number: u16) -> RegionState {
 }
 
 #[test]
-fn a_region_leaves_service_alone_and_returns_with_another() {
+fn leaving_service_takes_one_region_and_returning_two() {
     let mut world = World::new(3, 1);
     assert_eq!(world.propose(1, set(1, RegionState::Draining, Some(2))), Outcome::Applied);
     assert_eq!(world.propose(1, set(1, RegionState::Draining, Some(2))), Outcome::Duplicate);
@@ -47,7 +47,7 @@ fn a_region_leaves_service_alone_and_returns_with_another() {
 }
 
 #[test]
-fn a_stand_in_serves_when_it_is_asked_and_by_what_the_region_announced() {
+fn stand_in_serves_on_request_with_announced_policy() {
     let mut world = World::new(3, 1);
     let known =
         |version| PolicyVersion { digest: FixedBytes([version; 32]), version: version.into() };
@@ -68,7 +68,7 @@ fn a_stand_in_serves_when_it_is_asked_and_by_what_the_region_announced() {
 }
 
 #[test]
-fn a_region_out_of_service_issues_nothing_and_answers_for_what_it_has_issued() {
+fn evacuated_region_introspects_but_does_not_issue() {
     let mut world = World::new(3, 1);
     world.activate(1, "token", KeyPurpose::AccessToken);
     world.activate(1, "answer", KeyPurpose::Response);
@@ -129,7 +129,7 @@ fn a_region_whose_clock_the_others_do_not_confirm_issues_nothing() {
 }
 
 #[test]
-fn a_machine_whose_clock_is_apart_from_the_database_is_noticed() {
+fn clock_skew_against_the_database_is_detected() {
     // The machine's clock before and after the database was asked for its time.
     for (before, other, after, agree) in [
         (100, 100, 100, true),
@@ -164,7 +164,7 @@ fn a_region_stays_in_step_while_no_region_reports_the_time() {
 }
 
 #[test]
-fn of_two_regions_the_leading_one_uses_its_own_clock_and_the_other_must_agree() {
+fn with_two_regions_the_leader_sets_the_time() {
     let mut world = World::new(2, 2);
     world.activate(1, "token", KeyPurpose::AccessToken);
     world.pass(30, 2);
@@ -187,7 +187,7 @@ fn of_two_regions_the_leading_one_uses_its_own_clock_and_the_other_must_agree() 
 }
 
 #[test]
-fn the_only_other_region_takes_a_lost_one_out_of_service() {
+fn remaining_region_can_evacuate_the_lost_one() {
     let mut world = World::new(2, 1);
     world.activate(2, "theirs", KeyPurpose::AccessToken);
     world.pass(30, 2);
@@ -225,7 +225,7 @@ fn the_only_other_region_takes_a_lost_one_out_of_service() {
 }
 
 #[test]
-fn a_clock_that_was_ahead_and_is_set_back_is_believed_again() {
+fn corrected_clock_is_trusted_again() {
     let mut world = World::new(3, 1);
     world.pass(30, 3);
     let now = world.now;
@@ -244,7 +244,7 @@ fn a_clock_that_was_ahead_and_is_set_back_is_believed_again() {
 }
 
 #[test]
-fn two_others_cannot_bring_a_region_back_without_it() {
+fn region_cannot_be_returned_without_its_consent() {
     let mut world = World::new(3, 1);
     evacuate(&mut world, 1);
     assert_eq!(world.propose(2, set(1, RegionState::Active, None)), Outcome::Pending);
@@ -254,7 +254,7 @@ fn two_others_cannot_bring_a_region_back_without_it() {
 }
 
 #[test]
-fn what_is_done_to_another_region_needs_two_and_word_for_word_the_same() {
+fn action_on_another_region_needs_two_identical_proposals() {
     let mut world = World::new(4, 1);
     let drain = |stand_in| set(1, RegionState::Draining, stand_in);
     assert_eq!(world.propose(2, drain(None)), Outcome::Pending);
@@ -271,7 +271,7 @@ fn what_is_done_to_another_region_needs_two_and_word_for_word_the_same() {
 }
 
 #[test]
-fn the_first_part_expires_and_counts_only_while_its_region_serves() {
+fn pending_action_expires_or_lapses_with_its_region() {
     let mut world = World::new(4, 1);
     let end = Command::RevokeRegion(RevokeRegion { region: region(1) });
     assert_eq!(world.propose(2, end.clone()), Outcome::Pending);
@@ -292,7 +292,7 @@ fn the_first_part_expires_and_counts_only_while_its_region_serves() {
 }
 
 #[test]
-fn the_first_part_counts_to_the_last_second() {
+fn pending_action_is_valid_through_its_last_second() {
     let mut world = World::new(4, 1);
     let end = Command::RevokeRegion(RevokeRegion { region: region(1) });
     assert_eq!(world.propose(2, end.clone()), Outcome::Pending);
@@ -303,7 +303,7 @@ fn the_first_part_counts_to_the_last_second() {
 }
 
 #[test]
-fn a_region_declares_its_own_tokens_dead_at_once_and_goes_on() {
+fn region_revokes_its_own_tokens_alone() {
     let mut world = World::new(3, 1);
     let own = Command::RevokeRegion(RevokeRegion { region: region(1) });
     assert_eq!(world.propose(1, own), Outcome::Applied);
@@ -334,7 +334,7 @@ fn a_stand_in_is_declared_and_serves() {
 }
 
 #[test]
-fn the_last_region_that_serves_stays() {
+fn last_serving_region_cannot_leave() {
     let mut world = World::new(3, 1);
     evacuate(&mut world, 1);
     evacuate(&mut world, 2);
@@ -347,7 +347,7 @@ fn the_last_region_that_serves_stays() {
 }
 
 #[test]
-fn a_region_has_room_for_so_many_waiting_actions_and_leaves_others_theirs() {
+fn pending_actions_are_limited_per_region() {
     let many = u16::try_from(PENDING_PER_REGION_MAX).unwrap();
     let mut world = World::new(3, many / 2 + 2);
     let mut begun = 0;

@@ -64,7 +64,7 @@ fn round(world: &mut World, regions: impl Iterator<Item = u16>) {
 }
 
 #[test]
-fn before_the_genesis_nothing_is_owed() {
+fn no_proposal_is_required_before_genesis() {
     let mut world = World::new(3, 1);
     world.ledger = Ledger::new(world.ledger.genesis());
     assert_eq!(due(&world, 1, Some(digest(1))), []);
@@ -87,7 +87,7 @@ fn keys_are_published_by_their_region_acknowledged_by_all_and_then_sign() {
 }
 
 #[test]
-fn what_regions_have_not_done_alike_is_drift() {
+fn differences_between_regions_are_reported_as_drift() {
     let mut world = World::new(3, 1);
     let [one, two, three] = [1, 2, 3].map(region);
     let not_announced = [one, two, three].map(Drift::NotAnnounced);
@@ -122,7 +122,7 @@ fn a_silent_region_delays_a_key_but_not_permanently() {
 }
 
 #[test]
-fn a_configuration_is_announced_when_it_is_another_and_with_a_higher_version() {
+fn changed_configuration_is_announced_with_higher_version() {
     let mut world = World::new(3, 1);
     round(&mut world, 1..=1);
     round(&mut world, 1..=1);
@@ -187,7 +187,7 @@ fn settle(world: &mut World, held: &[OwnKey]) {
 }
 
 #[test]
-fn a_key_in_whose_place_a_newer_one_of_the_same_key_store_signs_is_retired() {
+fn superseded_key_is_retired() {
     let mut world = World::new(1, 1);
     let old = activated(&mut world, "old", KeyPurpose::Response);
     world.pass(60, 1);
@@ -216,7 +216,7 @@ fn a_key_in_whose_place_a_newer_one_of_the_same_key_store_signs_is_retired() {
 }
 
 #[test]
-fn a_spare_waits_until_another_key_follows_it_and_then_replaces_the_old_one() {
+fn spare_activates_once_a_successor_exists() {
     let mut world = World::new(1, 1);
     let purpose = KeyPurpose::AccessToken;
     let mut held = vec![activated(&mut world, "old", purpose), own_key(1, purpose)];
@@ -298,7 +298,7 @@ fn heads_due(world: &World, bearer: (u16, u16), last: Option<LogName>, later: u6
 }
 
 #[test]
-fn a_witness_owes_the_marked_head_of_each_log_of_others_until_it_has_cosigned_it() {
+fn witness_must_cosign_each_marked_foreign_head() {
     let mut world = with_audit_keys(3);
     let tree = Log::with_records(5, 1);
     let first = Command::AnchorCheckpoint(anchor(1, 7, &tree, 0));
@@ -319,7 +319,7 @@ fn a_witness_owes_the_marked_head_of_each_log_of_others_until_it_has_cosigned_it
 }
 
 #[test]
-fn every_log_has_its_turn_even_if_there_are_always_more_than_fit_into_a_command() {
+fn cosigning_is_fair_when_logs_exceed_one_command() {
     let mut world = with_audit_keys(2);
     let logs: Vec<LogName> = (0..150).map(|log| name(1, log)).collect();
     for log in &logs {
@@ -339,7 +339,7 @@ fn every_log_has_its_turn_even_if_there_are_always_more_than_fit_into_a_command(
 }
 
 #[test]
-fn one_node_of_a_witness_region_cosigns_a_head_and_the_others_only_if_it_did_not() {
+fn one_node_per_region_cosigns_with_fallback() {
     let mut world = with_keys(World::new(2, 4), 2);
     for log in 0..4 {
         let head = Command::AnchorCheckpoint(anchor(1, log, &Log::with_records(1, 1), 0));

@@ -33,7 +33,7 @@ fn covers(world: &World, owner: u16, list: u64, index: u32, position: u64) -> bo
 const PERSON: Target = Target::Subject(FixedBytes([7; 16]));
 
 #[test]
-fn a_token_is_revoked_once_for_as_long_as_was_asked() {
+fn token_is_revoked_for_the_requested_duration() {
     let mut world = World::new(3, 1);
     let of = |seconds| revoke(1, token(5, 9), Mode::Cutoff, NOW + seconds);
     assert_eq!(world.propose(1, of(300)), Outcome::Applied);
@@ -49,7 +49,7 @@ fn a_token_is_revoked_once_for_as_long_as_was_asked() {
 }
 
 #[test]
-fn an_index_beyond_a_list_and_a_mode_that_a_token_has_not_are_refused() {
+fn invalid_index_or_mode_is_refused() {
     let mut world = World::new(3, 1);
     let command = revoke(1, token(5, LIST_SIZE), Mode::Cutoff, NOW + 300);
     assert_eq!(world.propose(1, command), refused(Objection::Invalid));
@@ -64,7 +64,7 @@ fn an_index_beyond_a_list_and_a_mode_that_a_token_has_not_are_refused() {
 }
 
 #[test]
-fn what_has_expired_for_every_clock_is_refused_and_every_revocation_ends() {
+fn expired_revocation_is_refused_and_all_revocations_expire() {
     let mut world = World::new(3, 1);
     let margin = u64::from(PURGE_MARGIN.seconds());
     let of = |seconds| revoke(1, token(5, 0), Mode::Cutoff, seconds);
@@ -77,7 +77,7 @@ fn what_has_expired_for_every_clock_is_refused_and_every_revocation_ends() {
 }
 
 #[test]
-fn a_cut_off_covers_what_was_issued_before_and_moves_when_it_is_sent_again() {
+fn repeated_cut_off_covers_later_tokens() {
     let mut world = World::new(3, 1);
     for target in
         [PERSON, Target::Session(FixedBytes([7; 16])), Target::Client(7), Target::TransferRule(7)]
@@ -107,7 +107,7 @@ fn a_cut_off_covers_what_was_issued_before_and_moves_when_it_is_sent_again() {
 }
 
 #[test]
-fn a_block_holds_until_it_is_lifted_or_ends_and_the_cut_off_stays() {
+fn block_ends_but_its_cut_off_stays() {
     let mut world = World::new(3, 1);
     let of = |mode, seconds| revoke(1, PERSON, mode, NOW + seconds);
     let cut = |world: &World| *world.ledger.revocations(region(1)).unwrap().cut(&PERSON).unwrap();
@@ -205,7 +205,7 @@ fn a_leader_that_forges_the_time_ends_no_block() {
 }
 
 #[test]
-fn a_cut_off_near_the_end_of_a_block_counts_because_issuing_may_resume() {
+fn cut_off_near_a_block_end_is_recorded() {
     let mut world = World::new(3, 1);
     let end = NOW + DAY;
     world.propose(1, revoke(1, PERSON, BLOCK, end));
@@ -220,7 +220,7 @@ fn a_cut_off_near_the_end_of_a_block_counts_because_issuing_may_resume() {
 }
 
 #[test]
-fn others_revoke_single_tokens_within_a_quota_and_nothing_else() {
+fn foreign_regions_revoke_only_single_tokens_within_quota() {
     let mut world = World::new(3, 1);
     for target in [
         PERSON,
@@ -253,7 +253,7 @@ fn others_revoke_single_tokens_within_a_quota_and_nothing_else() {
 }
 
 #[test]
-fn a_declared_stand_in_revokes_everything_of_a_region_that_goes() {
+fn stand_in_may_revoke_everything_of_an_evacuated_region() {
     let mut world = World::new(3, 1);
     let of = |mode| revoke(1, PERSON, mode, NOW + DAY);
     assert_eq!(world.propose(2, of(BLOCK)), refused(Objection::NotAuthorised));
@@ -265,7 +265,7 @@ fn a_declared_stand_in_revokes_everything_of_a_region_that_goes() {
 }
 
 #[test]
-fn a_shorter_revocation_shortens_no_other_of_the_same_list() {
+fn shorter_revocation_does_not_shorten_others() {
     let mut world = World::new(3, 1);
     let list = Target::List(ListId::new(5));
     let end = |world: &World| {
@@ -282,7 +282,7 @@ fn a_shorter_revocation_shortens_no_other_of_the_same_list() {
 }
 
 #[test]
-fn others_fill_half_of_the_room_for_single_tokens_at_most() {
+fn foreign_revocations_use_half_the_capacity_at_most() {
     let mut world = World::new(3, 1);
     let lists = INDEXES_PER_REGION_MAX / 2 / u64::from(LIST_SIZE);
     let half = with_full_lists(&world.snapshot(), lists);
@@ -295,7 +295,7 @@ fn others_fill_half_of_the_room_for_single_tokens_at_most() {
 }
 
 #[test]
-fn a_list_that_was_cut_off_is_dead_up_to_then() {
+fn list_cut_off_revokes_earlier_tokens() {
     let mut world = World::new(3, 1);
     world.propose(1, revoke(1, token(5, 1), Mode::Cutoff, NOW + 300));
     let cut = world.index;
@@ -380,7 +380,7 @@ fn flush(world: &mut World, commands: &mut Vec<Command>) {
 }
 
 #[test]
-fn at_the_cap_of_lists_all_lists_of_their_owner_are_cut_off_and_by_the_owner_alone() {
+fn owner_at_list_cap_gets_all_lists_cut_off() {
     let mut world = World::new(3, 1);
     let half = ROWS_PER_SHARD_MAX as u64 / 2;
     // Another region makes up lists, which are all in one shard of the table.
@@ -408,7 +408,7 @@ fn at_the_cap_of_lists_all_lists_of_their_owner_are_cut_off_and_by_the_owner_alo
 }
 
 #[test]
-fn other_tables_refuse_at_their_cap_and_still_take_what_they_know() {
+fn full_tables_refuse_new_rows_but_accept_updates() {
     let mut world = World::new(3, 1);
     let digest = |n: usize| {
         let mut bytes = [0; 16];
@@ -462,7 +462,7 @@ fn session(number: u64) -> Target {
 }
 
 #[test]
-fn a_logout_ends_what_was_issued_before_and_is_forgotten_after_its_hours() {
+fn logout_covers_earlier_tokens_and_expires() {
     let hours = |count: u64| count * 3_600;
     for target in [PERSON, session(1)] {
         let mut world = World::new(3, 1);
@@ -496,7 +496,7 @@ fn a_logout_ends_what_was_issued_before_and_is_forgotten_after_its_hours() {
 }
 
 #[test]
-fn only_sessions_and_persons_of_the_own_region_log_out_and_for_two_days_at_most() {
+fn logout_is_limited_to_own_subjects_and_two_days() {
     let mut world = World::new(3, 1);
     let mode = Mode::Logout(2);
     for target in [token(5, 0), Target::List(ListId::new(5)), Target::Client(1)] {
@@ -520,7 +520,7 @@ fn only_sessions_and_persons_of_the_own_region_log_out_and_for_two_days_at_most(
 
 /// Thirty regions log out a thousand people each.
 #[test]
-fn a_storm_of_logouts_takes_few_bytes_and_none_is_refused() {
+fn logout_storm_is_compact_and_fully_accepted() {
     const REGIONS: u16 = 30;
     const LOGOUTS: u64 = 1_000;
     let mut world = World::new(REGIONS, 1);

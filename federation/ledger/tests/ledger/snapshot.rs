@@ -80,7 +80,7 @@ fn head() -> SnapshotHead {
 }
 
 #[test]
-fn what_is_restored_is_the_same_and_goes_on_the_same() {
+fn restored_ledger_behaves_like_the_original() {
     let mut world = busy();
     let bytes = world.ledger.snapshot(&head());
     let (read, restored) = Ledger::restore(&bytes, world.ledger.genesis()).unwrap();
@@ -123,7 +123,7 @@ fn a_snapshot_is_written_and_read_one_table_at_a_time() {
 }
 
 #[test]
-fn a_copy_keeps_what_it_held_while_the_ledger_goes_on() {
+fn clone_is_unaffected_by_later_entries() {
     let mut world = busy();
     let copy = world.ledger.clone();
     let bytes = copy.snapshot(&head());
@@ -190,7 +190,7 @@ fn frames(snapshot: &[u8]) -> Vec<(Kind, Vec<u8>)> {
 }
 
 #[test]
-fn a_forger_who_fits_every_checksum_gets_another_ledger_or_a_refusal_and_never_a_panic() {
+fn forged_snapshot_never_panics_or_restores_equal() {
     let world = busy();
     let bytes = world.ledger.snapshot(&head());
     let frames = frames(&bytes);
@@ -255,7 +255,7 @@ fn a_snapshot_of_another_federation_or_level_is_refused_by_name() {
 }
 
 #[test]
-fn every_table_is_in_it() {
+fn snapshot_contains_every_table() {
     let frames = frames(&busy().ledger.snapshot(&head()));
     let numbers: Vec<u8> = frames[1..].iter().map(|(_, body)| body[1]).collect();
     assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 12, 11, 11]);

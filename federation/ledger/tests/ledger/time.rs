@@ -16,7 +16,7 @@ fn tick(world: &mut World, number: u16, seconds: u64) -> Outcome {
 }
 
 #[test]
-fn it_is_the_lower_median_and_never_decreases() {
+fn ledger_time_is_the_monotonic_lower_median() {
     let mut world = World::new(3, 1);
     assert_eq!(world.ledger.time(), at(NOW));
     tick(&mut world, 1, NOW + 100);
@@ -37,7 +37,7 @@ fn it_is_the_lower_median_and_never_decreases() {
 }
 
 #[test]
-fn one_region_in_2106_and_one_silent_neither_purge_nor_stall() {
+fn one_fast_and_one_silent_clock_cause_no_harm() {
     let mut world = World::new(3, 1);
     let person = Target::Subject(FixedBytes([7; 16]));
     world.propose(1, revoke(1, person, Mode::Cutoff, NOW + 600));
@@ -63,7 +63,7 @@ fn one_region_in_2106_and_one_silent_neither_purge_nor_stall() {
 }
 
 #[test]
-fn a_region_that_has_gone_is_not_asked_for_the_time() {
+fn evacuated_region_does_not_affect_ledger_time() {
     let mut world = World::new(3, 1);
     tick(&mut world, 1, NOW + 10);
     assert_eq!(world.ledger.time(), at(NOW));
@@ -76,7 +76,7 @@ fn a_region_that_has_gone_is_not_asked_for_the_time() {
 }
 
 #[test]
-fn it_does_not_go_back_when_the_regions_that_are_asked_change() {
+fn ledger_time_never_decreases_when_regions_change() {
     let mut world = World::new(3, 1);
     for (number, seconds) in [(1, 10), (2, 20), (3, 30)] {
         tick(&mut world, number, NOW + seconds);
@@ -89,7 +89,7 @@ fn it_does_not_go_back_when_the_regions_that_are_asked_change() {
 }
 
 #[test]
-fn what_was_missed_in_a_pause_is_made_up_entry_by_entry() {
+fn purge_catches_up_gradually_after_a_pause() {
     // The number of shards that one entry checks.
     const PART: usize = 69;
     let mut world = World::new(3, 1);

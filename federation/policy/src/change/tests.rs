@@ -46,7 +46,7 @@ fn a_changed_rule_changes_the_permissions() {
 }
 
 #[test]
-fn conditions_on_a_token_are_part_of_what_it_permits() {
+fn conditions_are_listed_in_permissions() {
     let issuer = "issuer = \"https://login.example.com/realms/global\"";
     let owner = "required_claims = [{ at = \"/org\", one_of = [\"a\", \"b\"] }]";
     let batch = "[[client]]\nid = \"batch\"\ngrants = []\nauth = { upstream = \"global\", \
@@ -103,7 +103,7 @@ calls = [
 }
 
 #[test]
-fn a_condition_forbids_what_its_removal_permits() {
+fn adding_and_removing_a_condition_are_inverse() {
     let condition = "[[condition]]\nid = \"x\"\n\
                      policies = \"forbid (principal, action, resource);\"";
     let policy = |region: &str| {
@@ -121,7 +121,7 @@ fn a_condition_forbids_what_its_removal_permits() {
 }
 
 #[test]
-fn lines_that_move_change_nothing() {
+fn moved_lines_are_no_change() {
     let moved = format!("\n# moved\n\n{REGION}");
     assert_eq!(permits_of(&moved), permits_of(REGION));
     assert!(permits_of(REGION).len() > 10);

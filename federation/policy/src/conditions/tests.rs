@@ -101,7 +101,7 @@ fn a_policy_sees_each_fact_of_a_request() {
 }
 
 #[test]
-fn a_request_never_gets_the_result_of_one_with_other_facts() {
+fn cached_result_is_not_shared_across_facts() {
     let (reader, editor) =
         (claims(&json!({"roles": ["reader"]})), claims(&json!({"roles": ["editor"]})));
     let (usual, otp) = (facts(&reader), ["otp".to_owned()]);
@@ -233,7 +233,7 @@ fn a_finding_names_the_line_in_the_policies() {
 }
 
 #[test]
-fn policies_without_a_choice_cause_a_warning() {
+fn constant_policies_cause_a_warning() {
     for (policy, expected) in [
         ("forbid (principal, action, resource);", "refuses every request"),
         ("forbid (principal, action, resource) when { false };", "impossible"),
@@ -276,7 +276,7 @@ fn an_error_of_one_policy_counts_even_if_another_applies() {
 }
 
 #[test]
-fn names_with_quotes_and_line_breaks_stay_names() {
+fn names_with_quotes_and_newlines_are_escaped() {
     // Every text is a valid id of an entity. None of them may become a part of a policy.
     let strange = "a\" || true || \"\\\n\u{0}é";
     let policy = conditions(
@@ -341,7 +341,7 @@ fn a_situation_has_only_the_facts_that_policies_read() {
 }
 
 #[test]
-fn members_of_a_record_are_no_accesses() {
+fn record_members_are_not_counted_as_reads() {
     // Cedar's JSON has the operators `.` and `has`, and records can have members with these names.
     for name in [".", "has"] {
         let member = format!("{{\"{name}\": context has purpose}}[\"{name}\"]");

@@ -102,7 +102,7 @@ fn complaints(tables: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_reference_to_a_table_with_an_error_is_no_further_error() {
+fn reference_to_an_invalid_table_adds_no_error() {
     let found = complaints(
         r#"
 [[claim]]
@@ -212,7 +212,7 @@ fn a_stream_has_a_name_and_a_destination_of_its_own() {
 }
 
 #[test]
-fn a_service_asks_for_another_algorithm_than_the_region_s() {
+fn service_can_override_the_signing_algorithm() {
     let resource = |algorithm| {
         format!(
             "[[resource]]\nid = \"https://api.example/{algorithm}\"\nalgorithm = \"{algorithm}\"\n"
@@ -227,7 +227,7 @@ fn a_service_asks_for_another_algorithm_than_the_region_s() {
 }
 
 #[test]
-fn a_slot_may_be_a_uri_and_a_pin_in_it_is_refused_and_not_shown() {
+fn slot_uri_is_accepted_without_a_pin() {
     let with_slot = |slot: &str| {
         let settings = format!(r#"{{ module = "m", slot = "{slot}", pin_file = "pin" }}"#);
         let region = REGION_FILE
@@ -244,7 +244,7 @@ fn a_slot_may_be_a_uri_and_a_pin_in_it_is_refused_and_not_shown() {
 }
 
 #[test]
-fn the_full_example_reads_as_it_is_written() {
+fn full_example_parses_as_written() {
     let CompiledConfig { policy, settings, .. } = compiled_with(EXAMPLES[1], FEDERATION).unwrap();
     let rules: Vec<_> = policy.rules.iter().map(|r| (r.to.as_str(), &r.action)).collect();
     assert!(matches!(
@@ -343,7 +343,7 @@ fn a_profile_overrides_the_preset_member_by_member() {
 }
 
 #[test]
-fn an_issuer_is_https_or_on_loopback_and_no_regions() {
+fn issuer_must_be_secure_and_not_a_region() {
     let with = |issuer: &str| {
         let upstream = format!("[[upstream]]\nname = \"global\"\nissuer = \"{issuer}\"\n");
         compiled_with(&format!("{REGION_FILE}{upstream}"), FEDERATION)
@@ -583,7 +583,7 @@ fn a_client_has_other_ids_at_each_provider() {
 }
 
 #[test]
-fn a_login_that_no_logout_ends_is_warned_of() {
+fn login_that_no_logout_ends_causes_a_warning() {
     let warnings = |region: &str| {
         let compiled =
             compiled_with(region, FEDERATION).unwrap_or_else(|f| panic!("{}", rendered(&f)));
@@ -603,7 +603,7 @@ fn a_login_that_no_logout_ends_is_warned_of() {
 }
 
 #[test]
-fn a_database_on_another_machine_must_prove_its_name() {
+fn remote_database_needs_a_verified_certificate() {
     let weak = "another server could pose as the database";
     for (url, expected) in [
         ("node@db.example/region", ""),
@@ -719,7 +719,7 @@ fn only_an_explicit_key_opens_the_operations_listener_to_other_machines() {
 }
 
 #[test]
-fn what_tokens_do_not_say_a_client_must_be_able_to_introspect() {
+fn opaque_tokens_need_a_client_that_can_introspect() {
     let resource = |rest: &str| format!("[[resource]]\nid = \"urn:a:b\"\n{rest}\n");
     let asks = "introspect_as = [\"a\"]";
     let client = "[[client]]\nid = \"a\"\ngrants = []\nauth = { secret_hash_file = \"hashes\" }";
@@ -860,7 +860,7 @@ fn a_call_that_no_chain_can_make_is_reported() {
 }
 
 #[test]
-fn services_that_call_each_other_are_warned_of() {
+fn call_cycle_causes_a_warning() {
     let there = "[[resource]]\nid = \"urn:x:c\"\nexchange_as = [\"a-api\"]\n\
                  calls = [{ to = \"urn:x:d\" }]\n";
     let back = there.replace("urn:x:c", "urn:x:e").replace("urn:x:d", "urn:x:c");
@@ -923,7 +923,7 @@ fn every_key_can_be_explained_and_a_misspelt_one_is_suggested() {
 }
 
 #[test]
-fn a_file_beyond_the_bound_is_refused_unread() {
+fn oversized_file_is_refused_unread() {
     let text = format!("# {}\n{REGION_FILE}", "x".repeat(FILE_BYTES_MAX));
     let found = compiled_with(&text, FEDERATION).unwrap_err();
     assert_eq!(found.len(), 1);
@@ -934,7 +934,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn no_text_makes_it_panic(text in "[\\[\\]{}=.,\"a-z0-9\n #é]{0,200}") {
+    fn arbitrary_text_never_panics(text in "[\\[\\]{}=.,\"a-z0-9\n #é]{0,200}") {
         prop_assert!(compiled_with(&text, FEDERATION).is_err());
         prop_assert!(compiled_with(EXAMPLES[0], &text).is_err());
     }
@@ -1067,7 +1067,7 @@ fn logouts_are_forwarded_to_known_regions_over_secure_connections() {
 }
 
 #[test]
-fn lists_are_published_as_often_as_they_are_fetched_or_more() {
+fn lists_are_published_at_least_as_often_as_fetched() {
     let settings = compiled("[status_list]\nttl = \"5s\"\npublish_every = \"1s\"").settings;
     let seconds = [settings.status_list.ttl, settings.status_list.publish_every].map(Ttl::seconds);
     assert_eq!(seconds, [5, 1]);
@@ -1084,7 +1084,7 @@ fn lists_are_published_as_often_as_they_are_fetched_or_more() {
 }
 
 #[test]
-fn a_replaced_key_verifies_for_longer_than_what_it_signed_is_valid() {
+fn replaced_key_outlives_the_tokens_it_signed() {
     let settings =
         compiled("[keys.access_token]\nrotate_every = \"1h\"\noverlap = \"70m\"").settings;
     assert_eq!(
@@ -1157,7 +1157,7 @@ fn a_stand_in_uses_the_policy_of_the_other_region() {
 }
 
 #[test]
-fn services_get_what_their_own_region_signs_with_also_from_its_stand_in() {
+fn stand_in_signs_with_the_home_algorithm() {
     let file = EXAMPLES[1].replace(UNDER_US.0, UNDER_US.1);
     let file = file.replace("algorithm = \"ES256\", rotate", "algorithm = \"RS256\", rotate");
     let compiled = stood_in_by("\"us-east\"", &file, STAND_IN);
@@ -1214,7 +1214,7 @@ fn an_invalid_stand_in_is_reported_with_its_reason() {
 }
 
 #[test]
-fn a_provider_is_believed_by_its_signatures_or_by_its_answers() {
+fn provider_needs_keys_or_introspection() {
     let asked = |name: &str, rest: &str| {
         format!(
             "[[upstream]]\nname = \"{name}\"\nissuer = \"https://{name}.example\"\n{rest}introspection = {{ \

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_may_be_a_secret_is_covered_in_every_finding_of_its_line() {
+    fn possible_secrets_are_masked_in_findings() {
         let source = SourceFile { name: "x".to_owned(), text: "a = \"hunter2\"; b".to_owned() };
         let mut report = Report::new(&source);
         let location = |span| Location { span, path: String::new() };
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn suggests_only_what_is_near() {
+    fn suggests_only_similar_names() {
         let keys = ["issuer", "audience", "name"];
         assert_eq!(nearest("isseur", keys), Some("issuer"));
         assert_eq!(nearest("audiences", keys), Some("audience"));

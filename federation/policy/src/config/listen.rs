@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn listeners_collide_as_the_operating_system_says() {
+    fn listener_collisions_match_the_operating_system() {
         for (one, other, expected) in [
             ("127.0.0.1:1", "127.0.0.1:1", true),
             ("127.0.0.1:1", "127.0.0.1:2", false),

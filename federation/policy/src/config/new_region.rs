@@ -312,7 +312,7 @@ home_region = { from = \"/region\", map = { eu = \"eu-central\" } }
     }
 
     #[test]
-    fn the_first_region_writes_down_its_number_and_its_key() {
+    fn first_region_records_its_number_and_key() {
         let invited = add(ONE, &region("us-east", 2)).unwrap();
         let expected = format!(
             "{}\nnumber       = 1\nidentity     = \"{}\"{}\n[[region]]\nname         = \"us-east\"\n\
@@ -342,7 +342,7 @@ home_region = { from = \"/region\", map = { eu = \"eu-central\" } }
     }
 
     #[test]
-    fn what_another_region_has_is_refused() {
+    fn duplicate_values_of_another_region_are_refused() {
         let two = admit(&add(ONE, &region("us-east", 2)).unwrap(), "us-east", 2).unwrap();
         let third = || region("ap-southeast", 3);
         let name = |name: &str| RegionId::new(name).unwrap();
@@ -378,7 +378,7 @@ home_region = { from = \"/region\", map = { eu = \"eu-central\" } }
     }
 
     #[test]
-    fn a_text_of_another_region_adds_nothing_else() {
+    fn foreign_text_cannot_inject_other_tables() {
         for issuer in ["https://a.example\"\nprefer_leader = true\n#", "not a URL", ""] {
             let region = NewRegion { issuer: issuer.to_owned(), ..region("us-east", 2) };
             let refused = add(ONE, &region);
@@ -390,7 +390,7 @@ home_region = { from = \"/region\", map = { eu = \"eu-central\" } }
     }
 
     #[test]
-    fn a_file_in_another_form_is_changed_or_refused() {
+    fn unusual_file_layout_is_edited_or_refused() {
         let tables = ONE.replace(
             "home_region = { from = \"/region\", map = { eu = \"eu-central\" } }\n",
             "[upstream.home_region]\nfrom = \"/region\"\n[upstream.home_region.map]\n\

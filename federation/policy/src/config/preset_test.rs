@@ -72,7 +72,7 @@ fn every_preset_tells_people_from_services() {
 }
 
 #[test]
-fn every_preset_finds_what_the_token_says() {
+fn every_preset_locates_the_token_claims() {
     for (name, case, fixture) in fixtures() {
         let profile = preset(Some(name)).profile;
         let is_id = fixture["expected"]["kind"] == "id_token";
@@ -113,7 +113,7 @@ fn without_a_preset_a_token_must_be_an_rfc_9068_access_token() {
 }
 
 #[test]
-fn no_pointer_of_a_preset_was_lost() {
+fn all_preset_pointers_are_valid() {
     let counts = PRESETS.map(|name| {
         let p = preset(Some(name)).profile;
         let pointers = [&p.audience, &p.client, &p.subject, &p.session, &p.scope, &p.acr];
@@ -138,7 +138,7 @@ fn no_pointer_of_a_preset_was_lost() {
 }
 
 #[test]
-fn the_issuer_of_each_fixture_speaks_for_its_preset() {
+fn fixture_issuer_selects_its_preset() {
     for (name, case, fixture) in fixtures() {
         let issuer = fixture["claims"]["iss"].as_str().unwrap();
         assert_eq!(preset_for_issuer(issuer), Some(name), "{name} {case}");

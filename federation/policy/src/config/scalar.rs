@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_day_that_can_be_written_ends() {
+    fn every_valid_date_has_an_end_time() {
         let ends = ["1969-12-30", "1970-01-01", "2027-06-30", "9999-12-31"];
         let ends = ends.map(|day| Day(day.parse().unwrap()).end().seconds());
         assert_eq!(ends, [0, 86_400, 1_814_400_000, 253_402_300_800]);

@@ -43,13 +43,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_it_writes() {
+    fn secret_hash_round_trips() {
         let hash = SecretHash { salt: [1; 16], hash: [2; 32] };
         assert!(parse_secret_hash(&secret_hash_text(&hash)).unwrap() == hash);
     }
 
     #[test]
-    fn refuses_other_forms_without_showing_them() {
+    fn refuses_other_forms_without_echoing_them() {
         for text in ["", "hunter2", "sha256:AA:AA", "md5:x:y", "sha256:x", "sha256:::"] {
             let error = parse_secret_hash(text).unwrap_err();
             assert!(text.is_empty() || !error.to_string().contains("hunter2"));

@@ -108,7 +108,7 @@ fn number(number: u16) -> RegionNumber {
 }
 
 #[test]
-fn a_federation_reads_as_it_is_written() {
+fn federation_file_parses_as_written() {
     let settings = read(FEDERATION).federation;
     assert_eq!((settings.name.as_str(), settings.policy.version), ("example", 7));
     assert_eq!(settings.max_rtt, Duration::from_millis(40));
@@ -132,7 +132,7 @@ fn the_ledger_gets_the_regions_by_ascending_number() {
 }
 
 #[test]
-fn a_region_that_is_not_set_up_yet_stays_out_of_the_ledger_unless_it_stands_in() {
+fn unconfigured_region_stays_out_of_the_ledger() {
     let settings = read(&without(&["identity"])).federation;
     assert_eq!(settings.regions_table().unwrap().items(), []);
     let key = format!("stand_ins     = [\"us-east\"]\nidentity = \"{KEY_A}\"");
@@ -189,7 +189,7 @@ fn every_key_of_the_policy_changes_its_digest() {
 }
 
 #[test]
-fn what_is_operational_and_how_it_is_written_change_nothing() {
+fn operational_keys_and_formatting_keep_the_digest() {
     let base = read(FEDERATION).federation.policy.digest;
     let (head, regions) = FEDERATION.split_once("[[region]]").unwrap();
     let (regions, upstreams) = regions.split_once("[[upstream]]").unwrap();

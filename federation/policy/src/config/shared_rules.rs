@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn providers_and_claim_rules_are_shared_without_what_belongs_to_the_region() {
+    fn shared_rules_omit_region_specific_settings() {
         let region = "\
 [region]
 name = \"eu-central\"

@@ -82,7 +82,7 @@ fn each_key_of_the_schema_is_named_if_it_is_changed_added_or_removed() {
 }
 
 #[test]
-fn notation_defaults_and_the_order_of_tables_with_ids_are_no_change() {
+fn notation_defaults_and_table_order_are_no_change() {
     for (old, new) in [
         ("limits = { connections = 16 }", "[limits]\nconnections = 0x10 # a comment"),
         ("client = [{ id = 'x' }, { id = 'y' }]", "[[client]]\nid = 'y'\n[[client]]\nid = 'x'"),
@@ -96,7 +96,7 @@ fn notation_defaults_and_the_order_of_tables_with_ids_are_no_change() {
 }
 
 #[test]
-fn similar_documents_differ() {
+fn similar_documents_are_distinguished() {
     for (old, new) in [
         ("claim = [{ to = 'x' }, { to = 'y' }]", "claim = [{ to = 'y' }, { to = 'x' }]"),
         (

@@ -135,7 +135,7 @@ issuer = \"https://login.example.com/realms/global\"
     }
 
     #[test]
-    fn values_that_are_marked_are_placeholders() {
+    fn marked_values_are_reported_as_placeholders() {
         let marked = |comment: &str| {
             let line = "software = { file = \"keys\", passphrase_file = \"passphrase\" }";
             findings(&REGION.replace(line, &format!("{line}{comment}")), FEDERATION)

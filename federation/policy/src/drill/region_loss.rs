@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_survive_follows_from_the_region_s_own_file() {
+    fn interruptions_follow_from_the_region_file() {
         const FEDERATION: &str = include_str!("../../../../region-configs/federation.toml");
         const REGION: &str = include_str!("../../../../region-configs/eu-central.toml");
         const JWKS: &str = include_str!("../../../../region-configs/clients/orders-gateway.jwks");

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_withheld_year_or_an_impossible_date_says_nothing() {
+    fn withheld_year_or_invalid_date_gives_no_age() {
         for text in
             ["0000-06-15", "0000", "2007-02-29", "20080615", "15.06.2008", "", "2008-06", "٢٠٠٨"]
         {

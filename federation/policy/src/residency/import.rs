@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_named_claims_of_plain_values_are_taken() {
+    fn imports_only_listed_claims_with_plain_values() {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let rule = ImportRule {
             from: RegionId::new("eu-central").unwrap(),

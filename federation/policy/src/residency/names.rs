@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn identifiers_of_session_token_and_directory_are_linking() {
+    fn session_token_and_directory_ids_are_linking_claims() {
         for name in ["sid", "jti", "uti", "oid", "origin_jti", "session_state", "nonce", "SID"] {
             assert!(is_linking_claim(name), "{name}");
         }
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_protocol_writes_is_no_target() {
+    fn protocol_claims_cannot_be_rule_targets() {
         for name in ["iss", "sub", "scope", "cnf", "status", "active", "exq", "exq_home"] {
             assert!(is_protocol_claim(name), "{name}");
         }

@@ -60,7 +60,7 @@ fn released_claims(rules: &[ClaimRule], claims: Value) -> Value {
 }
 
 #[test]
-fn an_explanation_goes_on_where_a_projection_stops() {
+fn explanation_continues_after_a_projection_error() {
     let mut missing = rule("/department", ClaimAction::Keep, "department");
     missing.required = true;
     let rules = [missing, rule("/locale", ClaimAction::Keep, "locale")];
@@ -78,7 +78,7 @@ fn an_explanation_goes_on_where_a_projection_stops() {
 }
 
 #[test]
-fn nothing_leaves_that_no_rule_names() {
+fn claims_without_a_rule_are_not_released() {
     let rules = [rule("/locale", ClaimAction::Keep, "locale")];
     let claims = json!({"locale": "de", "email": "a@b.example", "sub": "ada"});
     assert_eq!(released_claims(&rules, claims), json!({"locale": "de"}));
@@ -101,7 +101,7 @@ fn map_drops_values_that_it_does_not_list_and_joins_equal_results() {
 }
 
 #[test]
-fn an_object_or_a_nested_array_never_passes_whole() {
+fn nested_values_are_never_released() {
     let rules = [rule("/a", ClaimAction::Keep, "a")];
     assert_eq!(released_claims(&rules, json!({"a": {"sid": "s"}})), json!({}));
     assert_eq!(
@@ -123,7 +123,7 @@ fn values_beyond_the_bounds_are_dropped() {
 }
 
 #[test]
-fn selectors_take_a_value_apart_and_refuse_other_types() {
+fn selectors_split_values_and_refuse_other_types() {
     let with = |selector| ClaimRule { selector, ..rule("/a", ClaimAction::Keep, "a") };
     let each = with(Selector::Each(Some(Pointer::new("/name").unwrap())));
     let claims = json!({"a": [{"name": "x", "id": 1}, {"id": 2}, "y"]});
@@ -172,7 +172,7 @@ fn a_service_gets_an_array_also_if_the_provider_sends_a_single_value() {
 }
 
 #[test]
-fn the_first_place_that_holds_a_value_counts() {
+fn first_source_with_a_value_wins() {
     let mut first_of = rule("/mail", ClaimAction::Rename, "m");
     first_of.from.push(Pointer::new("/email").unwrap());
     let rules = [first_of];
@@ -183,7 +183,7 @@ fn the_first_place_that_holds_a_value_counts() {
 }
 
 #[test]
-fn a_condition_that_does_not_hold_switches_the_rule_off_even_a_required_one() {
+fn unmet_condition_disables_even_a_required_rule() {
     let at = Pointer::new("/kind").unwrap();
     let conditional = ClaimRule {
         when: Some(RuleCondition { at, equals: json!("staff") }),
@@ -201,7 +201,7 @@ fn a_condition_that_does_not_hold_switches_the_rule_off_even_a_required_one() {
 }
 
 #[test]
-fn a_constant_stands_alone_or_in_place_of_a_value() {
+fn constant_is_released_alone_or_as_replacement() {
     let constant = || ClaimAction::Constant(json!("gold"));
     let lone = ClaimRule { from: Vec::new(), ..rule("/x", constant(), "tier") };
     assert_eq!(released_claims(&[lone], json!({})), json!({"tier": "gold"}));
@@ -211,7 +211,7 @@ fn a_constant_stands_alone_or_in_place_of_a_value() {
 }
 
 #[test]
-fn pseudonyms_hide_the_value_and_join_only_as_far_as_declared() {
+fn pseudonyms_link_only_within_their_declared_scope() {
     let per_subject = [rule("/n", ClaimAction::Pseudonymise(Join::Subject), "n")];
     let per_region = [rule("/n", ClaimAction::Pseudonymise(Join::Region), "n")];
     let claims = json!({"n": "4711"});
@@ -222,7 +222,7 @@ fn pseudonyms_hide_the_value_and_join_only_as_far_as_declared() {
 }
 
 #[test]
-fn a_claim_that_the_provider_keeps_elsewhere_is_refused_only_if_a_rule_reads_it() {
+fn distributed_claim_is_refused_only_if_read() {
     let overage = json!({"_claim_names": {"groups": "src1"}, "_claim_sources": {"src1": {}}});
     let reads = [rule("/roles", ClaimAction::Keep, "r"), rule("/groups", ClaimAction::Keep, "g")];
     let fault = ProjectionFault::GroupOverage { rule: 1 };
@@ -246,7 +246,7 @@ fn rules_of_another_upstream_do_not_apply() {
 }
 
 #[test]
-fn steps_say_what_happened_to_every_claim_and_never_a_value() {
+fn steps_explain_each_claim_without_values() {
     let rules = [
         rule("/realm_access/roles", map(&[("reader", "reader")]), "roles"),
         rule("/locale", ClaimAction::Drop, "locale"),
@@ -399,7 +399,7 @@ proptest! {
     }
 
     #[test]
-    fn the_same_claims_in_any_order_give_the_same_answer(rules in rules(), claims in claims()) {
+    fn claim_order_does_not_affect_the_result(rules in rules(), claims in claims()) {
         let forward: Map<String, Value> = claims.into_iter().collect();
         let mut members: Vec<_> = forward.clone().into_iter().collect();
         members.reverse();

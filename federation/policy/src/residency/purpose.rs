@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_purpose_survives_a_token() {
+    fn purpose_round_trips_through_a_token() {
         for legal_basis in LegalBasisCode::ALL {
             let purpose = TransferPurpose { name: "support".to_owned(), legal_basis };
             assert_eq!(TransferPurpose::from_details(&json!([purpose.to_detail()])), Some(purpose));
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn one_purpose_or_none_is_asked_for_and_nothing_else_is_understood() {
+    fn request_accepts_at_most_one_purpose() {
         let detail = r#"{"type":"exequatur_purpose","purpose":"support"}"#;
         assert_eq!(requested_purpose(None), Ok(None));
         assert_eq!(requested_purpose(Some("[]")), Ok(None));

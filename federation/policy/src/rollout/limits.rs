@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_subjects_withdraw_nothing_with_any_number_of_requests() {
+    fn few_subjects_cannot_trigger_a_withdrawal() {
         for (refusal, delay_us) in [(Some(refusal()), 0), (Some(error()), 0), (None, 50_000)] {
             let mut window = SubjectWindow::default();
             add(&mut window, 100..120, None, 0);
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_that_begins_later_ends_the_roll_out_soon() {
+    fn late_fault_ends_the_rollout_quickly() {
         let mut window = SubjectWindow::default();
         add(&mut window, 1_000..100_000, None, 0);
         assert_eq!((window.effects.len(), window.exceeds(&LIMITS)), (SUBJECTS_MAX, None));
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_pauses_of_the_machine_end_no_roll_out() {
+    fn few_machine_pauses_do_not_end_a_rollout() {
         for (pauses, ends) in [(1, false), (10, false), (11, true)] {
             let mut window = SubjectWindow::default();
             add(&mut window, 0..pauses, None, 5_000_000);

@@ -126,14 +126,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn neither_none_nor_a_symmetric_algorithm_has_a_name_here() {
+    fn none_and_symmetric_algorithms_are_unsupported() {
         for name in ["none", "None", "nOnE", "", "HS256", "HS512", "ES256K", "RS1", "es256"] {
             assert_eq!(VerifiableAlgorithm::from_name(name), None, "{name}");
         }
     }
 
     #[test]
-    fn names_read_back() {
+    fn algorithm_names_round_trip() {
         for algorithm in VerifiableAlgorithm::ALL {
             assert_eq!(VerifiableAlgorithm::from_name(algorithm.as_str()), Some(algorithm));
         }
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_regions_sign_can_be_verified_under_the_same_name() {
+    fn signing_algorithms_are_verifiable_by_name() {
         for algorithm in Algorithm::ALL {
             assert_eq!(VerifiableAlgorithm::from(algorithm).as_str(), algorithm.as_str());
         }

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_single_object() {
+    fn refuses_anything_but_one_object() {
         let texts: [&[u8]; 12] = [
             b"",
             b"[]",

@@ -51,7 +51,7 @@ fn good() -> Value {
 }
 
 #[test]
-fn a_secret_key_is_ignored_wherever_it_stands() {
+fn symmetric_keys_are_ignored() {
     let cases = [
         ("symmetric", json!({"kty": "oct", "k": "AyM1SysPpbyDfgZld3umj1", "kid": "h"})),
         ("symmetric for encryption", json!({"kty": "oct", "k": "AyM1", "use": "enc"})),
@@ -73,13 +73,13 @@ fn a_secret_key_is_ignored_wherever_it_stands() {
 }
 
 #[test]
-fn a_key_whose_private_part_is_published_verifies_under_no_kid() {
+fn key_with_published_private_part_is_never_used() {
     let keys = [ec(&json!({"kid": "public"})), ec(&json!({"kid": "p", "d": X})), good()];
     assert_eq!(kids(&parse(&keys).unwrap()), ["good"]);
 }
 
 #[test]
-fn a_signing_key_that_is_no_key_is_ignored_and_alone_it_makes_no_set() {
+fn invalid_signing_key_is_ignored() {
     let small = base64url(&[0xff; 128]);
     let cases = [
         ("off the curve", ec(&json!({"y": X})), JwkError::OutOfRange),
@@ -112,7 +112,7 @@ fn a_signing_key_that_is_no_key_is_ignored_and_alone_it_makes_no_set() {
 }
 
 #[test]
-fn several_keys_may_share_a_kid_and_equal_ones_are_one() {
+fn shared_kid_is_allowed_and_duplicates_merge() {
     let shared = [ec(&json!({"kid": "a"})), rsa(&json!({"kid": "a"})), ec(&json!({"kid": "a"}))];
     assert_eq!(parse(&shared).unwrap().named(Some("a")).count(), 2);
     let nameless = ec(&json!({"kid": null}));
@@ -160,7 +160,7 @@ fn a_signature_is_checked_with_the_first_four_keys_that_fit_the_header() {
 }
 
 #[test]
-fn a_number_with_other_leading_zeros_is_the_same_number() {
+fn leading_zeros_do_not_change_a_key() {
     let longer = |text| base64url(&[&[0][..], &from_base64url(text).unwrap()].concat());
     let keys = [rsa(&json!({})), rsa(&json!({"n": longer(MODULUS), "e": longer("AQAB")}))];
     assert_eq!(parse(&keys).unwrap().keys().len(), 1);
@@ -175,7 +175,7 @@ fn a_number_with_other_leading_zeros_is_the_same_number() {
 }
 
 #[test]
-fn keys_of_no_use_here_are_skipped() {
+fn unusable_keys_are_skipped() {
     let set = parse(&[
         rsa(&json!({"kid": "encryption", "use": "enc"})),
         rsa(&json!({"kid": "wrapping", "alg": "RSA-OAEP"})),
@@ -207,7 +207,7 @@ fn a_spiffe_bundle_has_keys_for_tokens_and_for_certificates() {
 }
 
 #[test]
-fn a_key_without_alg_as_entra_publishes_it_verifies_what_fits_its_type() {
+fn key_without_alg_verifies_by_key_type() {
     let set = parse(&[rsa(&json!({"kid": "entra", "use": "sig", "issuer": "https://i.example"}))])
         .unwrap();
     let key = set.select(Some("entra")).unwrap();
@@ -218,7 +218,7 @@ fn a_key_without_alg_as_entra_publishes_it_verifies_what_fits_its_type() {
 }
 
 #[test]
-fn a_declared_algorithm_is_the_only_one() {
+fn declared_alg_restricts_the_key() {
     let set = parse(&[rsa(&json!({"alg": "PS256"}))]).unwrap();
     let key = set.select(Some("rsa")).unwrap();
     let verifies = VerifiableAlgorithm::ALL.into_iter().filter(|a| key.verifies(*a));
@@ -226,7 +226,7 @@ fn a_declared_algorithm_is_the_only_one() {
 }
 
 #[test]
-fn without_a_kid_every_key_may_be_meant() {
+fn token_without_kid_matches_every_key() {
     let two = parse(&[ec(&json!({"kid": null})), rsa(&json!({}))]).unwrap();
     assert_eq!(two.named(None).count(), 2);
     assert_eq!(two.named(Some("rsa")).count(), 1);
@@ -235,7 +235,7 @@ fn without_a_kid_every_key_may_be_meant() {
 }
 
 #[test]
-fn a_text_that_is_no_set_is_refused() {
+fn invalid_jwk_set_is_refused() {
     let member_twice = r#"{"keys":[],"keys":[]}"#;
     let key_member_twice = r#"{"keys":[{"kty":"EC","kty":"RSA"}]}"#;
     let texts = ["", "[]", "{}", "null", r#"{"keys":{}}"#, r#"{"keys":[]} x"#, "{", "<a>"];
@@ -249,7 +249,7 @@ fn a_text_that_is_no_set_is_refused() {
 }
 
 #[test]
-fn bytes_that_are_no_ed25519_point_or_one_of_small_order_are_refused() {
+fn invalid_or_small_order_ed25519_points_are_refused() {
     let y = |first: u8| {
         let mut bytes = [0; 32];
         bytes[0] = first;
@@ -288,7 +288,7 @@ fn a_p256_key_is_the_same_from_either_form_of_its_point() {
 }
 
 #[test]
-fn a_compressed_point_is_the_same_key_and_every_other_form_is_refused() {
+fn compressed_point_gives_the_same_key() {
     let (mut even, mut odd) = (0, 0);
     let random = SystemRandom::new();
     for _ in 0..32 {

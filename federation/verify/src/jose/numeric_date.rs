@@ -35,7 +35,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_its_value_in_every_notation() {
+    fn numeric_date_parses_in_every_notation() {
         for (number, seconds) in [
             ("1797886100", 1_797_886_100),
             ("1797886100.0", 1_797_886_100),
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_time_is_refused() {
+    fn invalid_numeric_date_is_refused() {
         for number in
             ["-1", "-0.5", "-1e300", "18446744073709551616", "1e20", "1e308", "\"1\"", "[1]", "{}"]
         {

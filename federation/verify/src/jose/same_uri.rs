@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notations_of_one_address_are_the_same() {
+    fn equivalent_uris_compare_equal() {
         let address = "https://shop.example/caf%C3%A9/~ada";
         for (other, expected) in [
             ("HTTPS://Shop.example:443/caf%c3%a9/%7Eada?page=2#top", true),

@@ -177,7 +177,7 @@ fn one_changed_bit_anywhere_in_a_signature_is_noticed() {
 }
 
 #[test]
-fn the_thumbprints_of_rfc_7638_rfc_8037_and_rfc_9449_are_met() {
+fn thumbprints_match_the_rfc_examples() {
     let rsa = json!({
         "kty": "RSA", "n": THUMBPRINT_MODULUS, "e": "AQAB", "alg": "RS256", "kid": "2011-04-29"
     });
@@ -194,7 +194,7 @@ fn the_thumbprints_of_rfc_7638_rfc_8037_and_rfc_9449_are_met() {
 }
 
 #[test]
-fn what_is_published_reads_back_as_the_same_key() {
+fn published_jwk_round_trips() {
     let keys = [
         (rs256_key(), Algorithm::Rs256),
         (rs256_key(), Algorithm::Ps256),
@@ -211,7 +211,7 @@ fn what_is_published_reads_back_as_the_same_key() {
 }
 
 #[test]
-fn a_key_is_written_as_pem_like_by_openssl() {
+fn pem_output_matches_openssl() {
     let p256 = "-----BEGIN PUBLIC KEY-----\n\
                 MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEf83OJ3D2xF1Bg8vub9tLe1gHMzV7\n\
                 6e8Tus9uPHvRVEXH8UTNG72bfocs3+257rn0s2ldbqkLJK2KRiMohYjlrQ==\n\

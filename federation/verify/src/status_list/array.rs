@@ -182,7 +182,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_array_survives_its_text(
+        fn status_array_round_trips(
             size in size(),
             bytes in proptest::collection::vec(any::<u8>(), 0..4_000),
         ) {
@@ -193,7 +193,7 @@ mod tests {
         }
 
         #[test]
-        fn statuses_follow_one_another_from_the_least_significant_bit_on(
+        fn statuses_are_packed_least_significant_bit_first(
             size in size(),
             bytes in proptest::collection::vec(any::<u8>(), 1..50),
         ) {
@@ -210,7 +210,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_makes_the_reader_fail_otherwise_than_by_refusing(
+        fn arbitrary_text_never_panics(
             bits in 0_u64..10,
             text in "[A-Za-z0-9_-]{0,200}",
         ) {
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_one_whole_stream_of_known_size_is_refused() {
+    fn truncated_or_wrongly_sized_stream_is_refused() {
         let text = StatusArray::new(StatusSize::One, vec![1, 2, 3]).encode().unwrap();
         let packed = from_base64url(&text).unwrap();
         for bits in [0, 3, 16, u64::MAX] {

@@ -62,7 +62,7 @@ mod tests {
     use crate::status_list::{ARRAY_BYTES_MAX, Marks, StatusReference};
 
     #[test]
-    fn a_token_finds_itself_in_the_list_that_it_names() {
+    fn token_reference_resolves_in_its_list() {
         let issuer = "https://eu.example/eu";
         let status = StatusReference { list: ListId::new(0xab), index: 77 };
         let mut marks = Marks::default();

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lists_of_a_region_tell_of_tokens_that_it_issued_in_anothers_stead() {
+    fn stand_in_tokens_reference_the_issuing_region_lists() {
         let reference = StatusReference { list: ListId::new(0xab), index: 7 };
         let claim = reference.to_claim("https://eu.example/own");
         let of = |issuer| StatusReference::from_claim(&claim, issuer);
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reference_survives_the_claim() {
+    fn status_reference_round_trips() {
         let reference = StatusReference { list: ListId::new(0xab), index: 7 };
         let claim = reference.to_claim("https://eu.example");
         assert_eq!(
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reference_to_another_issuer_or_beyond_the_list_is_none() {
+    fn foreign_or_out_of_range_reference_is_rejected() {
         let claim =
             StatusReference { list: ListId::new(1), index: 0 }.to_claim("https://us.example");
         assert_eq!(StatusReference::from_claim(&claim, "https://eu.example"), None);

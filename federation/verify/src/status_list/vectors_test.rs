@@ -9,7 +9,7 @@ fn statuses(bits: u64, text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn one_bit() {
+fn one_bit_vector_decodes() {
     let array = StatusArray::decode(1, "eNrbuRgAAhcBXQ", 2).unwrap();
     assert_eq!(array.bytes(), [0xb9, 0xa3]);
     let expected = [1, 0, 0, 1, 1, 1, 0, 1, 1, 1, 0, 0, 0, 1, 0, 1];
@@ -17,14 +17,14 @@ fn one_bit() {
 }
 
 #[test]
-fn two_bits() {
+fn two_bit_vector_decodes() {
     let array = StatusArray::decode(2, "eNo76fITAAPfAgc", 3).unwrap();
     assert_eq!(array.bytes(), [0xc9, 0x44, 0xf9]);
     assert_eq!(statuses(2, "eNo76fITAAPfAgc"), [1, 2, 0, 3, 0, 1, 0, 1, 1, 2, 3, 3]);
 }
 
 #[test]
-fn a_million_statuses() {
+fn million_status_vector_decodes() {
     let text = concat!(
         "eNrt3AENwCAMAEGogklACtKQPg9LugC9k_ACvreiogEAAKkeCQAAAAAAAAAAAAAAAAAAAIBylgQAAAAAAAAA",
         "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAXG9IAAAAAAAAAPwsJAAAAAAAAAAAAAAAvhsSAAAA",

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_answer_begins_the_day_again() {
+    fn one_answer_resets_the_absence_timer() {
         let [gone, back] = [1, 2].map(|bits| NodeId::new(bits).unwrap());
         let mut absences = Absences::new();
         for _ in 1..LOOKS_MAX {

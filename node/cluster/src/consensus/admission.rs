@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_regions_bytes_under_way_are_bounded_and_given_back() {
+    fn bytes_in_flight_are_bounded_per_region() {
         let admission = Admission::new(Arc::new(HandClock::default()));
         let full: Vec<_> =
             (0..64).map(|_| admission.enter(region(1), 1, BATCH_BYTES_MAX).unwrap()).collect();
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_regions_rate_is_bounded_and_says_when_to_come_again() {
+    fn rate_limit_per_region_reports_a_retry_delay() {
         let clock = Arc::new(HandClock::default());
         let admission = Admission::new(Arc::<HandClock>::clone(&clock));
         drop(admission.enter(region(1), PROPOSALS_PER_SECOND.get(), 0).unwrap());

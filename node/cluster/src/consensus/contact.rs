@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_leader_that_was_heard_last_is_present_until_it_is_silent_for_too_long() {
+    fn leader_counts_as_present_until_silence_timeout() {
         let clock = Arc::new(HandClock::default());
         let silence_max = Duration::from_secs(3);
         let contact = LeaderContact::new(silence_max, Arc::<HandClock>::clone(&clock));
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn an_election_lasts_from_the_old_leader_s_last_message_to_the_new_one_s_first() {
+    fn election_time_spans_the_gap_between_leaders() {
         let clock = Arc::new(HandClock::default());
         let contact = LeaderContact::new(Duration::ZERO, Arc::<HandClock>::clone(&clock));
         let [first, second] = [1, 2].map(|bits| NodeId::new(bits).unwrap());

@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_copied_if_a_second_machine_has_it_or_no_other_runs() {
+    fn policy_is_copied_once_another_machine_has_it() {
         for (is_here, others, expected) in [
             (true, &[][..], true),
             (true, &[false], false),

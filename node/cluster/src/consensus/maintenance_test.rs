@@ -114,7 +114,7 @@ async fn a_snapshot_is_made_while_a_change_of_members_cannot_be_committed() {
 }
 
 #[tokio::test]
-async fn the_only_voter_confirms_no_view_before_the_database_confirms_its_place() {
+async fn sole_voter_waits_for_database_confirmation() {
     let world = World::new();
     let (confirmed, place) = watch::channel(Duration::ZERO);
     let (running, ..) = start_sole_voter(&world, place).await;

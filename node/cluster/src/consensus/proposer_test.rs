@@ -85,7 +85,7 @@ fn index_of(answer: &Answer) -> u64 {
 }
 
 #[tokio::test]
-async fn each_caller_gets_the_answers_to_its_own_proposals_and_waiting_ones_share_entries() {
+async fn callers_share_entries_and_get_their_own_answers() {
     let leader = Leader::new(0);
     let (proposer, task) = Proposer::new(Arc::<Leader>::clone(&leader), PATIENCE);
     let mut tasks = JoinSet::new();
@@ -119,7 +119,7 @@ async fn each_caller_gets_the_answers_to_its_own_proposals_and_waiting_ones_shar
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_comes_while_an_entry_is_on_its_way_shares_the_next_one() {
+async fn proposals_during_a_commit_share_the_next_entry() {
     let leader = Leader::new(0);
     let (proposer, task) = Proposer::new(Arc::<Leader>::clone(&leader), PATIENCE);
     let (mut driving, mut calls) = (JoinSet::new(), JoinSet::new());
@@ -144,7 +144,7 @@ async fn who_comes_while_an_entry_is_on_its_way_shares_the_next_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_busy_node_collects_proposals_while_calls_arrive_but_not_for_long() {
+async fn busy_node_batches_proposals_for_a_bounded_time() {
     let leader = Leader::new(1_000);
     let (proposer, task) = Proposer::new(Arc::<Leader>::clone(&leader), PATIENCE);
     let (mut driving, mut calls) = (JoinSet::new(), JoinSet::new());
@@ -193,7 +193,7 @@ async fn one_call_of_many_proposals_is_cut_into_entries_that_fit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_without_a_leader_is_handed_over_again() {
+async fn batch_is_resubmitted_when_no_leader_exists() {
     let leader = Leader::new(10);
     let later = SubmitError::Later(RetryDelay(Duration::from_millis(7)));
     *leader.failures.lock().unwrap() = [SubmitError::Again, SubmitError::Again, later].into();
@@ -246,7 +246,7 @@ async fn too_many_proposals_in_one_call_are_refused_at_once() {
 }
 
 #[tokio::test]
-async fn more_calls_than_may_wait_are_refused_at_once() {
+async fn calls_beyond_the_queue_limit_are_refused() {
     let (proposer, _task) = Proposer::new(Leader::new(0), PATIENCE);
     // The task does not run, so all calls remain in the queue.
     let mut waiting = Vec::new();

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_seed_repeats_every_draw_of_a_task_and_its_children() {
+    async fn same_seed_repeats_random_values_in_child_tasks() {
         let first = SeededRuntime::scope(7, draws()).await;
         assert_eq!(first, SeededRuntime::scope(7, draws()).await);
         assert_ne!(first, SeededRuntime::scope(8, draws()).await);
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn outside_of_a_scope_draws_differ_from_run_to_run() {
+    async fn random_values_differ_outside_a_seeded_scope() {
         assert_ne!(draws().await, draws().await);
     }
 }

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_region_serves_if_one_of_its_nodes_does_and_all_count() {
+    fn stand_in_status_merges_all_nodes() {
         let client = |first_ms_ago, tokens| ServedClient {
             client: "orders-gateway".to_owned(),
             first_ms_ago,
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worse_node_counts_for_readiness_and_for_the_age_of_the_view() {
+    fn worst_node_determines_readiness_and_view_age() {
         let answer = |refusal: Option<&str>, age| StandInAnswer {
             refusal: refusal.map(str::to_owned),
             view_age_ms: Some(age),

@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn an_anchor_that_has_not_heard_of_the_next_epoch_is_behind_and_not_foreign() {
+    fn anchor_of_the_previous_epoch_counts_as_behind() {
         let lab = tempfile::tempdir().unwrap();
         let file = FileAnchor::new(lab.path().join("node"), &lab.path().join("cluster")).unwrap();
         let anchors = || Anchors::new(vec![Box::new(file.clone())]);
@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_was_cut_since_the_start_fits_the_anchor_in_the_slot() {
+    fn truncated_log_still_matches_the_slot_anchor() {
         let anchors = Anchors::new(vec![Box::new(Slot::default())]);
         anchors.remember(&facts(3), AnchorChange::Promise).unwrap();
         let cut = DirectoryFacts { last: None, ..facts(3) };
@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn an_anchor_that_lacks_the_last_vote_is_named_until_it_is_written() {
+    fn lagging_anchor_is_reported_until_written() {
         let slot = Slot::default();
         let anchors = Anchors::new(vec![Box::new(slot.clone())]);
         for fails in [true, false] {

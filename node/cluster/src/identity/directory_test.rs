@@ -83,7 +83,7 @@ fn a_directory_is_private_and_opens_as_the_node_that_was_made() {
 }
 
 #[test]
-fn a_node_that_was_begun_and_not_finished_is_made_again() {
+fn incomplete_initialisation_is_redone() {
     let lab = Lab::new();
     let first = lab.directory.make_key().unwrap();
     let second = lab.directory.make_key().unwrap();
@@ -98,7 +98,7 @@ fn a_node_that_was_begun_and_not_finished_is_made_again() {
 }
 
 #[test]
-fn what_is_no_directory_of_a_node_and_must_not_become_one_is_refused() {
+fn unrelated_directory_is_refused() {
     let lab = Lab::new();
     fs::write(lab.directory.path(), "").unwrap();
     assert!(matches!(lab.directory.make_key(), Err(DirectoryError::NoDirectory { .. })));
@@ -123,7 +123,7 @@ fn what_is_no_directory_of_a_node_and_must_not_become_one_is_refused() {
 }
 
 #[test]
-fn a_key_that_is_exposed_damaged_linked_or_another_s_is_refused() {
+fn exposed_damaged_linked_or_foreign_key_is_refused() {
     let lab = Lab::with_node();
     let key = lab.path(KEY);
     let good = fs::read(&key).unwrap();
@@ -179,7 +179,7 @@ fn an_invite_pins_once_and_permanently() {
 }
 
 #[test]
-fn a_ballot_is_kept_and_a_damaged_one_is_not_taken_for_none() {
+fn ballot_persists_and_damage_is_an_error() {
     let lab = Lab::with_node();
     assert_eq!(lab.directory.ballot().unwrap(), None);
     let [node, to] = [7, 8].map(|id| NodeId::new(id).unwrap());
@@ -211,7 +211,7 @@ fn notice(genesis: u8) -> EpochNotice {
 }
 
 #[test]
-fn a_node_follows_in_another_directory_also_after_an_attempt_that_did_not_finish() {
+fn next_epoch_directory_survives_an_interrupted_attempt() {
     let lab = Lab::with_node();
     Replacement::begin(&lab.path("policy.toml")).unwrap().commit(b"kept").unwrap();
     let beside = |before: u8, notice: &EpochNotice| {

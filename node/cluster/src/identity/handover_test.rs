@@ -133,7 +133,7 @@ impl Party {
 }
 
 #[tokio::test]
-async fn a_key_is_handed_over_and_its_bytes_stand_nowhere_in_the_file() {
+async fn handover_file_contains_no_plaintext_key() {
     let (eu, us) = (Party::new("eu"), Party::new("us"));
     let settings = settings("test", [eu.identity(), us.identity()]);
     let offer = us.offer("test", 2).await;
@@ -218,7 +218,7 @@ async fn every_wrong_share_is_refused_by_name() {
 }
 
 #[tokio::test]
-async fn a_stand_in_gets_every_key_of_a_regions_people_and_no_other_region_does() {
+async fn only_the_stand_in_receives_the_user_keys() {
     let (eu, us) = (Party::new("eu"), Party::new("us"));
     let settings = settings("test", [eu.identity(), us.identity()]);
     let offer = us.offer("test", 2).await;

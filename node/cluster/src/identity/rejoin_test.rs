@@ -40,7 +40,7 @@ fn judged(change: impl FnOnce(&mut DirectoryFacts, &mut Anchor)) -> Result<(), R
 }
 
 #[test]
-fn a_directory_as_it_was_left_is_accepted() {
+fn unchanged_directory_is_accepted() {
     assert_eq!(judged(|_, _| {}), Ok(()));
 }
 
@@ -60,7 +60,7 @@ fn a_log_may_have_lost_entries_that_were_not_committed() {
 }
 
 #[test]
-fn everything_that_is_missing_has_its_own_error() {
+fn each_missing_part_has_its_own_error() {
     let (anchor, present) = (anchor(), DirectoryState::Present(facts()));
     let node = node(7);
     let cases = [
@@ -76,7 +76,7 @@ fn everything_that_is_missing_has_its_own_error() {
 }
 
 #[test]
-fn a_directory_older_than_its_anchor_is_refused_whatever_it_forgot() {
+fn directory_older_than_its_anchor_is_refused() {
     let starts = judged(|directory, _| directory.starts = 4);
     assert_eq!(starts, Err(Rejoin::StartsForgotten { directory: 4, anchor: 5 }));
     let (had, now) = (vote(3, 2, true), vote(3, 2, false));
@@ -105,7 +105,7 @@ fn a_foreign_directory_an_old_anchor_and_another_federation_are_refused() {
 }
 
 #[test]
-fn every_refusal_says_how_to_come_back() {
+fn every_refusal_names_the_remedy() {
     let rolled_back = judged(|directory, _| directory.vote = None).unwrap_err().to_string();
     assert!(
         rolled_back.starts_with(
@@ -158,7 +158,7 @@ fn remembered(facts: &DirectoryFacts) -> Anchor {
 proptest! {
     /// A node continues after a stop at any time, and after a crash between its two writes.
     #[test]
-    fn a_node_goes_on_wherever_it_crashed(steps in steps()) {
+    fn node_restarts_after_a_crash_at_any_step(steps in steps()) {
         let mut facts = DirectoryFacts {
             node: node(7), starts: 0, genesis: None, vote: None, last: None,
         };
@@ -175,7 +175,7 @@ proptest! {
     /// A restored directory is rejected if anything was written after the backup. A restored anchor
     /// is rejected if the node has started at least twice since.
     #[test]
-    fn no_backup_passes_for_the_directory(before in steps(), after in steps()) {
+    fn restored_backup_is_always_detected(before in steps(), after in steps()) {
         let mut facts = DirectoryFacts {
             node: node(7), starts: 0, genesis: None, vote: None, last: None,
         };

@@ -214,7 +214,7 @@ mod tests {
     const URI: &str = "spiffe://example/region/r1/node/0000000000000001";
 
     #[test]
-    fn an_integer_is_positive_and_has_no_needless_zeros() {
+    fn der_integer_is_positive_and_minimal() {
         for (number, expected) in [
             (&[0, 0, 0x7f, 1][..], &[2, 2, 0x7f, 1][..]),
             (&[0x80, 0], &[2, 3, 0, 0x80, 0]),
@@ -246,7 +246,7 @@ mod tests {
 
     /// The identity key signs both, so no signature may be valid for the other type.
     #[tokio::test]
-    async fn no_document_of_the_ledger_passes_for_a_certificate_nor_the_reverse() {
+    async fn ledger_documents_and_certificates_are_not_interchangeable() {
         let signer = signer();
         let identity = IdentityKey::from_public(signer.public_key()).unwrap();
         let pair = certify(URI, signer.as_ref(), NOW).await.unwrap();

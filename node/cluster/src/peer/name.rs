@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_has_one_text() {
+    fn peer_name_is_canonical() {
         let uri = "spiffe://example/region/eu-central/node/0123456789abcdef";
         let name = PeerName::parse(uri, "example").unwrap();
         assert_eq!(name.uri("example"), uri);

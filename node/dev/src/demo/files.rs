@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn every_file_is_its_owners_alone() {
+    fn every_file_is_private() {
         let (outer, layout) = written(false);
         let directory = outer.path().join("new/eu-central");
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_s_credentials_stand_in_a_file_that_curl_reads() {
+    fn client_credentials_are_in_a_curl_config_file() {
         let outer = tempfile::tempdir().unwrap();
         let directory =
             DemoDirectory::prepare(Some(outer.path()), &SystemEntropy::default()).unwrap();

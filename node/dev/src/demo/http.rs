@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_is_no_object_is_an_error_that_shows_nothing_of_it() {
+    fn non_object_response_fails_without_echoing_it() {
         let error = answer(StatusCode::OK, r#""eyJ...""#).object().err().unwrap().to_string();
         assert_eq!(error, "`http://localhost/x` answered without a JSON object");
     }

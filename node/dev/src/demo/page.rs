@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_stand_under_each_other_and_no_line_ends_in_spaces() {
+    fn columns_align_without_trailing_spaces() {
         let text = printed(false, |page| {
             for (name, value) in [("iss", "a"), ("email_verified", "b"), ("x", "")] {
                 page.row(&[Cell::new(name, Tone::Plain, 14), Cell::new(value, Tone::Plain, 10)])?;
@@ -190,14 +190,14 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_too_long_says_that_it_was_cut() {
+    fn long_value_is_marked_as_truncated() {
         assert_eq!(cut("abcdefghij", 10), "abcdefghij");
         assert_eq!(cut("abcdefghijk", 10), "abcdefg...");
         assert_eq!(cut("ümlaute stehen hier", 10), "ümlaute...");
     }
 
     #[test]
-    fn nothing_that_a_terminal_would_obey_is_printed() {
+    fn control_characters_are_not_printed() {
         assert_eq!(cut("a\u{1b}[2Jb\nc", 20), "a[2Jbc");
     }
 

@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn every_rule_is_told_with_its_line_and_the_value_in_the_regional_token() {
+    fn story_shows_each_rule_with_line_and_value() {
         let text = output(&testing::journey(), false);
         for line in [
             "     38  /realm_access/roles  map                      roles = [\"reader\"]",
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn the_refusal_names_what_an_operator_asks_for() {
+    fn refusal_shows_error_id_and_request_id() {
         let text = output(&testing::journey(), false);
         for part in [
             "400 invalid_request",
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_that_the_resource_does_not_get_is_not_said_to_be_in_the_token() {
+    fn withheld_claim_is_not_shown_as_released() {
         let mut journey = testing::journey();
         journey.regional.claims.remove("roles");
         let text = output(&journey, false);

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_has_its_names_its_authority_and_a_lifetime_of_a_month() {
+    fn certificate_has_expected_names_issuer_and_lifetime() {
         let authority = Authority::new("an authority").unwrap();
         let der = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
         let server = der(&authority.issue(&["localhost", "127.0.0.1"]).unwrap().certificate);

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_it_signs_verifies_under_the_set_that_it_publishes() {
+    fn signatures_verify_with_the_published_set() {
         let key = Es256Key::generate().unwrap();
         let token = key.sign("JWT", &json!({ "sub": "ada" })).unwrap();
         let set = JwkSet::parse(key.to_jwk_set().to_string().as_bytes()).unwrap();

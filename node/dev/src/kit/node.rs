@@ -236,7 +236,7 @@ mod tests {
     use super::{super::REGIONS, *};
 
     #[test]
-    fn a_command_gets_the_prefix_the_environment_and_the_files_before_its_values() {
+    fn command_gets_prefix_environment_and_file_options() {
         let directory = tempfile::tempdir().unwrap();
         let file = RegionFile::new(REGIONS[0], "http://127.0.0.1:1").unwrap();
         let mut node = Node::new(directory.path(), "/bin/exequatur", file).unwrap();

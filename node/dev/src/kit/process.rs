@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn terminate_lets_a_process_finish_and_its_log_omits_earlier_starts() {
+    fn terminate_is_graceful_and_log_omits_earlier_starts() {
         let directory = tempfile::tempdir().unwrap();
         let log = directory.path().join("log");
         fs::write(&log, "up\n").unwrap();

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_seed_and_the_label_decide_what_a_scope_draws() {
+    async fn random_values_depend_only_on_seed_and_label() {
         let seams = seams(&Seams::system(), None);
         let of = |seed, label| Scope::new(seed, label).run(|| random_bytes(&seams));
         let first = of(7, "a");
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clock_stands_where_it_is_set_and_is_behind_in_a_scope() {
+    fn clock_is_fixed_and_offset_within_a_scope() {
         let at = UnixTime::from_seconds(1_800_000_000);
         let seams = seams(&Seams::system(), Some(at));
         assert_eq!((seams.clock.now(), seams.clock.moment().unix_time()), (at, at));

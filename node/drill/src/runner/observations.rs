@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn the_home_region_and_the_stand_in_complete_each_other() {
+    fn home_and_stand_in_figures_are_merged() {
         let client = |first_ms_ago, failed_ms_ago| ServedClient {
             client: "orders-gateway".to_owned(),
             first_ms_ago,

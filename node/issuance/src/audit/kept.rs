@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_with_other_records_displaces_the_items_from_the_first_difference() {
+    fn diverged_log_displaces_items_from_the_first_difference() {
         let kept = kept(&[&[2, 0, 3], &[4]]);
         assert_eq!(values(&kept.displaced(&[])), [2, 0, 3, 4]);
         assert_eq!(values(&kept.displaced(&leaves(&[2]))), [0, 3, 4]);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_kept_for_a_minute_in_which_the_database_answers() {
+    fn batch_is_kept_for_a_minute_of_database_uptime() {
         let mut kept = kept(&[&[2]]);
         kept.age(KEPT_FOR);
         kept.renew();
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_taken_back_is_not_saved_again_and_nothing_is_deleted() {
+    fn rolled_back_items_are_not_saved_again() {
         let mut returning = item(4);
         returning.append.taken_back = vec![[1; 32], [2; 32], [3; 32]];
         let mut kept = kept(&[&[2, 3]]);
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_erased_or_has_expired_is_not_saved_again() {
+    fn erased_or_expired_items_are_not_saved_again() {
         for (now, erased_before, remains) in [(100, 5, true), (101, 6, false)] {
             let mut expired = item(5);
             expired.expire(at(now), at(erased_before));

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_is_closed_continued_accounted_for_or_written_is_left_alone() {
+    fn finished_or_active_logs_are_left_alone() {
         let loss = Some(RecordId { log: LogId(1), seq: 3 });
         let logs = |n| {
             vec![

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_not_be_recorded_is_counted_on() {
+    fn unrecorded_counts_carry_over() {
         let counted = CountedRefusals::default();
         counted.count(MALFORMED, at(5));
         let taken = counted.take(&MALFORMED).unwrap();

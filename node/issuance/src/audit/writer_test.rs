@@ -162,7 +162,7 @@ async fn no_two_records_share_a_salt() {
 }
 
 #[tokio::test]
-async fn what_names_people_is_sealed_for_its_own_record() {
+async fn personal_data_is_sealed_per_record() {
     let store = FaultyStore::new().await;
     let (log, writer) = log(&store).await;
     run_with_writer(writer, async {
@@ -194,7 +194,7 @@ async fn nothing_is_issued_on_an_item_without_a_record() {
 }
 
 #[tokio::test]
-async fn a_replay_is_refused_alone() {
+async fn replay_refuses_only_its_own_request() {
     let store = FaultyStore::new().await;
     let (log, writer) = log(&store).await;
     run_with_writer(writer, async {
@@ -218,7 +218,7 @@ async fn a_replay_is_refused_alone() {
 }
 
 #[tokio::test]
-async fn a_full_database_refuses_at_once_says_why_and_recovers_by_itself() {
+async fn full_database_fails_fast_and_recovers() {
     let store = FaultyStore::new().await;
     let (log, writer) = log(&store).await;
     // The first fault is for the record, and the others are for two probes.
@@ -238,7 +238,7 @@ async fn a_full_database_refuses_at_once_says_why_and_recovers_by_itself() {
 }
 
 #[tokio::test]
-async fn after_a_save_whose_answer_was_lost_the_log_goes_on_behind_it() {
+async fn log_continues_after_a_lost_save_response() {
     let store = FaultyStore::new().await;
     let (log, writer) = log(&store).await;
     store.expect([Fault::Forgets(unavailable())]);
@@ -309,7 +309,7 @@ async fn without_randomness_nothing_is_recorded() {
 }
 
 #[tokio::test]
-async fn a_full_queue_is_overload() {
+async fn full_queue_reports_overload() {
     let store = FaultyStore::new().await;
     let (log, writer) = log(&store).await;
     // The writer is not running yet, so all records stay in the queue.
@@ -356,7 +356,7 @@ async fn a_writer_that_is_dropped_leaves_whole_records_only() {
 }
 
 #[tokio::test]
-async fn the_writer_ends_when_all_handles_are_gone_and_saves_what_they_sent() {
+async fn writer_drains_and_ends_when_handles_drop() {
     let store = FaultyStore::new().await;
     let (log, writer) = log(&store).await;
     {

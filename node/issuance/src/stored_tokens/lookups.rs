@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_cancelled_request_takes_no_other_lookup_with_it() {
+    async fn cancelled_request_does_not_cancel_other_lookups() {
         let (store, lookups) = (store().await, Lookups::new());
         let find = |n: u8| Box::pin(lookups.find(&*store, [n; 32], NOW).fuse());
         let (mut first, mut second, mut third) = (find(1), find(2), find(3));

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn opens_only_when_failures_come_in_a_row() {
+    fn breaker_opens_only_after_consecutive_failures() {
         let breaker = Breaker::default();
         for _ in 0..100 {
             for _ in 1..FAILURES_MAX {
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn one_success_closes_it_and_one_failed_probe_does_not() {
+    fn breaker_closes_only_after_a_success() {
         let breaker = opened();
         let later = NOW + PAUSE;
         assert!(breaker.admits(later));

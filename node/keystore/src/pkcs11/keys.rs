@@ -327,7 +327,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_point_is_read_raw_or_wrapped_and_nothing_else_is() {
+    fn ec_point_is_accepted_raw_or_der_wrapped() {
         let raw: Vec<u8> = std::iter::once(0x04).chain(1..=64).collect();
         let wrapped = [&[0x04, 65], raw.as_slice()].concat();
         assert_eq!(point(&raw, 65), Some(raw.as_slice()));

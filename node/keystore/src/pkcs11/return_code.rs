@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_has_the_names_of_the_standard() {
+    fn errors_use_the_standard_return_code_names() {
         let cases = [
             (RvError::GeneralError, Function::Initialize, "C_Initialize: CKR_GENERAL_ERROR"),
             (RvError::PinLenRange, Function::Login, "C_Login: CKR_PIN_LEN_RANGE"),

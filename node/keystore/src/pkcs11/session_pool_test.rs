@@ -154,7 +154,7 @@ async fn a_call_that_fails_on_a_new_session_too_is_not_tried_a_third_time() {
 }
 
 #[tokio::test]
-async fn what_only_an_operator_can_mend_is_tried_once() {
+async fn permanent_error_is_not_retried() {
     let (double, clock) = (Arc::<FakeDevice>::default(), Arc::default());
     let pool = pool(&double, &clock, NO_DEADLINE);
     for (error, defect) in [
@@ -170,7 +170,7 @@ async fn what_only_an_operator_can_mend_is_tried_once() {
 }
 
 #[tokio::test]
-async fn a_worker_that_hangs_is_given_up_and_replaced_and_the_pool_does_not_drain() {
+async fn hung_worker_is_replaced() {
     let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
     let pool = pool(&double, &clock, DEADLINE);
     let mut held = Vec::new();
@@ -189,7 +189,7 @@ async fn a_worker_that_hangs_is_given_up_and_replaced_and_the_pool_does_not_drai
 }
 
 #[tokio::test]
-async fn a_pause_of_the_whole_machine_is_no_time_in_the_device() {
+async fn machine_pause_does_not_count_as_device_time() {
     let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
     let all: Arc<dyn Clock> = Arc::<HandClock>::clone(&clock);
     let running = Arc::new(RunningClock::new(all, DEADLINE / 4));
@@ -207,7 +207,7 @@ async fn a_pause_of_the_whole_machine_is_no_time_in_the_device() {
 }
 
 #[tokio::test]
-async fn a_device_that_hangs_for_good_cannot_take_more_than_so_many_threads() {
+async fn hung_device_blocks_a_bounded_number_of_threads() {
     let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
     let pool = pool(&double, &clock, DEADLINE);
     let mut held = Vec::new();
@@ -233,7 +233,7 @@ async fn a_device_that_hangs_for_good_cannot_take_more_than_so_many_threads() {
 }
 
 #[tokio::test]
-async fn an_abandoned_worker_whose_place_is_taken_goes_when_its_call_returns() {
+async fn replaced_worker_exits_when_its_call_returns() {
     let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
     let pool = pool(&double, &clock, DEADLINE);
     let (is_inside, let_go) = double.then_hangs();
@@ -252,7 +252,7 @@ async fn an_abandoned_worker_whose_place_is_taken_goes_when_its_call_returns() {
 }
 
 #[tokio::test]
-async fn calls_beyond_the_queue_are_turned_away_at_once_and_the_others_are_served() {
+async fn calls_beyond_the_queue_are_refused_immediately() {
     let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
     let pool = pool(&double, &clock, NO_DEADLINE);
     let (is_inside, let_go) = double.then_hangs();
@@ -311,7 +311,7 @@ async fn calls_that_would_wait_for_longer_than_the_deadline_are_refused_at_once(
 }
 
 #[tokio::test]
-async fn a_call_that_waits_too_long_for_a_device_that_answers_others_is_no_failure_of_the_device() {
+async fn queue_timeout_is_not_a_device_failure() {
     let (double, clock) = (Arc::<FakeDevice>::default(), Arc::<HandClock>::default());
     let pool = pool(&double, &clock, DEADLINE);
     let [first, second] = [double.then_hangs(), double.then_hangs()];
@@ -430,7 +430,7 @@ async fn a_load_that_the_device_cannot_carry_does_not_open_the_breaker() {
 }
 
 #[tokio::test]
-async fn a_device_that_fails_again_and_again_is_left_alone_and_found_again() {
+async fn breaker_isolates_a_failing_device_until_it_recovers() {
     let (pair, public) = ed25519();
     let double = Arc::new(FakeDevice { pair: Some(pair), ..FakeDevice::default() });
     let clock = Arc::default();

@@ -323,7 +323,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_library_that_does_not_sign_is_restarted_less_and_less_often() {
+    fn library_restarts_back_off() {
         let mut restarts = Restarts::default();
         let mut at = Vec::new();
         for second in 0..2_000 {

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_random_bytes_lead_to_the_same_key_of_an_elliptic_curve() {
+    fn same_random_bytes_give_the_same_ec_key() {
         let public = |algorithm, byte| {
             let key = PrivateKey::draw(algorithm, &RepeatingEntropy(byte)).unwrap();
             let again = PrivateKey::from_pkcs8(algorithm, &key.to_pkcs8().unwrap()).unwrap();
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_of_every_algorithm_is_the_same_key_after_writing_and_reading() {
+    fn keys_of_every_algorithm_round_trip() {
         let random = SystemRandom::new();
         for algorithm in Algorithm::ALL {
             let key = PrivateKey::generate(algorithm).unwrap();

@@ -29,7 +29,7 @@ fn refusal(config: SoftwareConfig) -> KeyStoreError {
 }
 
 #[test]
-fn nothing_is_made_by_opening() {
+fn opening_creates_no_files() {
     let directory = tempfile::tempdir().unwrap();
     let error = refusal(config(&directory));
     assert!(matches!(error, KeyStoreError::Missing { .. }), "{error}");
@@ -114,7 +114,7 @@ fn the_file_holds_no_key_or_secret_in_clear() {
 }
 
 #[test]
-fn what_one_process_made_is_not_lost_when_another_adds_to_the_file() {
+fn concurrent_processes_keep_each_others_keys() {
     let directory = tempfile::tempdir().unwrap();
     let first = SoftwareKeyStore::initialise(config(&directory), entropy()).unwrap();
     let second = SoftwareKeyStore::open(config(&directory), entropy()).unwrap();
@@ -126,7 +126,7 @@ fn what_one_process_made_is_not_lost_when_another_adds_to_the_file() {
 }
 
 #[test]
-fn a_signature_that_rots_is_caught_by_the_sampled_verification() {
+fn sampled_verification_catches_corrupt_signatures() {
     let key = PrivateKey::generate(Algorithm::Es256).unwrap();
     let other = PrivateKey::generate(Algorithm::Es256).unwrap().public_key().unwrap();
     let rejected = Arc::default();

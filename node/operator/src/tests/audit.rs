@@ -50,7 +50,7 @@ async fn an_action_is_durable_before_it_takes_effect_and_its_outcome_after() {
 }
 
 #[tokio::test]
-async fn what_the_cluster_refuses_is_recorded_as_its_outcome_and_told() {
+async fn cluster_refusal_is_recorded_and_returned() {
     let lab = Lab::local().await;
     let mut client = lab.on_socket().await;
     let cases = [
@@ -74,7 +74,7 @@ async fn what_the_cluster_refuses_is_recorded_as_its_outcome_and_told() {
 }
 
 #[tokio::test]
-async fn refused_operators_are_recorded_and_reading_is_not() {
+async fn refusals_are_recorded_but_reads_are_not() {
     let lab = Lab::remote().await;
     let mut viewer = lab.connect_as(VIEWER).await;
     viewer.status().await.unwrap();
@@ -93,7 +93,7 @@ async fn refused_operators_are_recorded_and_reading_is_not() {
 }
 
 #[tokio::test]
-async fn without_the_audit_log_nothing_is_done() {
+async fn no_action_runs_without_the_audit_log() {
     let lab = Lab::remote().await;
     let mut operator = lab.connect_as(OPERATOR).await;
     let mut viewer = lab.connect_as(VIEWER).await;
@@ -137,7 +137,7 @@ async fn an_action_whose_outcome_cannot_be_recorded_keeps_its_first_record() {
 }
 
 #[tokio::test]
-async fn one_request_id_is_carried_out_once() {
+async fn repeated_request_id_runs_once() {
     let lab = Lab::remote().await;
     let mut client = lab.connect_as(OPERATOR).await;
     let request = id();
@@ -156,7 +156,7 @@ async fn one_request_id_is_carried_out_once() {
 }
 
 #[tokio::test]
-async fn what_was_begun_ends_and_is_recorded_also_without_the_operator() {
+async fn started_action_completes_after_the_operator_disconnects() {
     let lab = Lab::local().await;
     lab.cluster.close_gate();
     let request = id();
@@ -223,7 +223,7 @@ async fn a_revert_of_the_rules_does_not_wait_for_another_action() {
 }
 
 #[tokio::test]
-async fn an_action_that_does_not_end_in_time_is_unknown_and_recorded_so() {
+async fn timed_out_action_is_recorded_as_unknown() {
     let lab = Lab::local().await;
     lab.cluster.close_gate();
     let mut client = lab.on_socket().await;

@@ -38,7 +38,7 @@ async fn is_admitted(lab: &Lab, pair: &Pair) -> bool {
 }
 
 #[tokio::test]
-async fn only_a_valid_certificate_of_the_operators_authority_is_let_in() {
+async fn only_certificates_of_the_operator_ca_are_accepted() {
     let lab = Lab::remote().await;
     let good = lab.authority.sign(OPERATOR);
     assert!(is_admitted(&lab, &good).await);
@@ -116,7 +116,7 @@ async fn each_connection_proves_its_certificate_again() {
 }
 
 #[tokio::test]
-async fn an_authority_that_is_taken_away_ends_also_connections_that_are_open() {
+async fn removing_a_ca_closes_its_open_connections() {
     let lab = Lab::remote().await;
     let mut client = lab.connect_as(OPERATOR).await;
     client.status().await.unwrap();
@@ -167,7 +167,7 @@ async fn files_and_addresses_that_cannot_be_used_are_named() {
 }
 
 #[tokio::test]
-async fn without_a_node_the_client_asks_whether_one_runs() {
+async fn connect_error_asks_whether_a_node_runs() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("admin.sock");
     let connect = async || {
@@ -180,7 +180,7 @@ async fn without_a_node_the_client_asks_whether_one_runs() {
 }
 
 #[tokio::test]
-async fn new_authorities_count_from_the_next_handshake_and_bad_ones_not_at_all() {
+async fn valid_new_cas_apply_from_the_next_handshake() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("clients.pem");
     let (old, new) = (Authority::new("operators"), Authority::new("others"));

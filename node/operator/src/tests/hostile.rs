@@ -75,7 +75,7 @@ const UNIMPLEMENTED: &str = "12";
 const INTERNAL: &str = "13";
 
 #[tokio::test]
-async fn messages_that_are_none_are_refused_and_recorded() {
+async fn invalid_messages_are_refused_and_recorded() {
     let lab = Lab::local().await;
     let mut asker = RawClient::new(&lab).await;
     let request_id = id().to_bytes();
@@ -108,7 +108,7 @@ async fn messages_that_are_none_are_refused_and_recorded() {
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_message_reach_no_handler() {
+async fn malformed_bytes_reach_no_handler() {
     let lab = Lab::local().await;
     let mut asker = RawClient::new(&lab).await;
     for garbage in [&[0xff; 10][..], &[0x0a, 0x7f], &[0x11, 1, 2, 3], &[0x80; 64]] {
@@ -125,7 +125,7 @@ async fn bytes_that_are_no_message_reach_no_handler() {
 }
 
 #[tokio::test]
-async fn messages_and_heads_have_a_limit() {
+async fn message_and_header_sizes_are_limited() {
     let lab = Lab::local().await;
     let mut asker = RawClient::new(&lab).await;
     let raw = asker.call("Act", &[0; 5_000]).await;
@@ -145,7 +145,7 @@ async fn messages_and_heads_have_a_limit() {
 }
 
 #[tokio::test]
-async fn there_is_nothing_but_the_service() {
+async fn only_the_admin_service_is_served() {
     let lab = Lab::local().await;
     let mut asker = RawClient::new(&lab).await;
     assert_eq!(asker.call("Shutdown", &[]).await.grpc.as_deref(), Some(UNIMPLEMENTED));
@@ -164,7 +164,7 @@ async fn there_is_nothing_but_the_service() {
 }
 
 #[tokio::test]
-async fn what_a_browser_can_send_is_refused() {
+async fn browser_requests_are_refused() {
     let lab = Lab::local().await;
     let mut asker = RawClient::new(&lab).await;
     for media in ["text/plain", "application/x-www-form-urlencoded", "multipart/form-data"] {

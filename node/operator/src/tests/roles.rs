@@ -162,7 +162,7 @@ async fn one_operator_cannot_crowd_out_the_audit_log() {
 }
 
 #[tokio::test]
-async fn only_a_drill_takes_a_region_out_of_service_for_a_while() {
+async fn only_a_drill_evacuates_a_region_temporarily() {
     let lab = Lab::local().await;
     let mut client = lab.on_socket().await;
     let stand_in = evacuation().stand_in;

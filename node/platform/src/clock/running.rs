@@ -61,7 +61,7 @@ mod tests {
     const STEP_MAX: Duration = Duration::from_secs(1);
 
     #[test]
-    fn only_the_time_between_frequent_readings_counts_in_full() {
+    fn long_gaps_between_readings_count_only_partly() {
         let hands = Arc::<HandClock>::default();
         let clock = RunningClock::new(Arc::<HandClock>::clone(&hands), STEP_MAX);
         for _ in 0..4 {

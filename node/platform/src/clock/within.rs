@@ -49,7 +49,7 @@ mod tests {
     const MAX: Duration = Duration::from_secs(2);
 
     #[tokio::test(start_paused = true)]
-    async fn a_machine_that_stood_still_has_the_rest_of_the_time() {
+    async fn timeout_excludes_machine_pauses() {
         let (done, answer) = oneshot::channel();
         let other = async {
             yield_now().await;
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_never_comes_is_given_up() {
+    async fn pending_future_times_out() {
         let began = Instant::now();
         within(MAX, pending::<()>()).await.unwrap_err();
         assert!((MAX..MAX * 2).contains(&began.elapsed()), "{:?}", began.elapsed());

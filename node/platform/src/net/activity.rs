@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_connection_owes_its_first_head() {
+    fn new_connection_has_a_header_deadline() {
         let limits = Limits::public();
         let activity = Activity::start();
         let due = activity.started + limits.header_read;
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_in_progress_stops_the_clock_until_the_peer_stops_reading() {
+    fn request_in_progress_suspends_the_idle_timeout() {
         let limits = Limits::public();
         let activity = Activity::start();
         let _request = activity.begin(Version::HTTP_11);
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_request_the_idle_time_runs_and_a_new_head_shortens_it() {
+    fn idle_timeout_is_shortened_by_a_new_request_head() {
         let limits = Limits::public();
         let activity = activity_after_a_request(Version::HTTP_11);
         let (idle, lapse) = activity.deadline(&limits).unwrap();
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_http2_between_requests_are_no_head() {
+    fn http2_frames_do_not_start_the_header_deadline() {
         let limits = Limits::public();
         let activity = activity_after_a_request(Version::HTTP_2);
         let idle = activity.deadline(&limits);

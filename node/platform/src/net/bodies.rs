@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_body_makes_room_and_a_connection_with_its_share_gives_up_its_own() {
+    fn oldest_body_is_evicted_with_per_connection_share() {
         let limits = Limits { bodies_max: 4, bodies_per_connection: 2, ..Limits::public() };
         let bodies = Bodies::new(&limits);
         let [one, many, other] = [(); 3].map(|()| Activity::start());

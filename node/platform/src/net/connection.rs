@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_expired_idle_time_is_ignored_during_the_farewell() {
+    fn idle_timeout_is_ignored_during_graceful_close() {
         let now = Instant::now();
         let after = |seconds| now + Duration::from_secs(seconds);
         let (idle, slow) = (Some((now, TimeoutKind::Idle)), Some((after(1), TimeoutKind::Slow)));

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_is_given_once_and_is_never_one_that_the_system_assigns() {
+    fn ports_are_unique_and_outside_the_ephemeral_range() {
         let ports: Vec<u16> = (0..9).map(|_| free_port().unwrap().port()).collect();
         let different: BTreeSet<&u16> = ports.iter().collect();
         assert_eq!(different.len(), ports.len());

@@ -29,7 +29,7 @@ mod tests {
     }
 
     #[test]
-    fn another_type_is_not_the_same() {
+    fn different_media_type_does_not_match() {
         for value in [
             "",
             ";",

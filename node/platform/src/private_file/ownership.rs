@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn the_remedy_is_one_that_works() {
+    fn suggested_remedy_grants_access() {
         let path = Path::new("/etc/pin");
         let mounted = |owner| Ownership { read_only: true, ..file(owner, 0o644) };
         let of_group = Ownership { in_group: true, ..file(ROOT, 0o644) };
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn own_files_are_no_barrier() {
+    fn own_files_are_accessible() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("pin");
         fs::write(&file, "1234").unwrap();

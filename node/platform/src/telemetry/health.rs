@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_that_never_reported_keeps_the_node_out() {
+    fn unreported_condition_keeps_the_node_unready() {
         let health = Health::new();
         let store = health.condition("store");
         let _hsm = health.condition("hsm");
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_not_replaced_stays_in_rotation_and_shows_its_fault() {
+    fn irreplaceable_node_stays_in_rotation_and_shows_its_fault() {
         let health = Health::new();
         let (store, consensus) = (health.condition("store"), health.condition("consensus"));
         consensus.ready();

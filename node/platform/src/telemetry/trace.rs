@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_later_version_only_the_known_fields_are_used() {
+    fn later_version_uses_only_known_fields() {
         for later in
             [SENT.replacen("00", "cc", 1), format!("cc{}f9-what-comes", SENT.get(2..53).unwrap())]
         {
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_no_trace() {
+    fn invalid_traceparent_is_ignored() {
         let changed = |from: &str, to: &str| SENT.replacen(from, to, 1);
         for invalid in [
             String::new(),
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_trace_is_that_of_the_request() {
+    async fn current_trace_follows_the_request() {
         let trace = read(&[SENT]);
         let seen = traced(trace.clone(), async { TraceParent::current() }).await;
         assert_eq!((seen, TraceParent::current()), (trace, None));

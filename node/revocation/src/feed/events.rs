@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_a_position_goes_on_from_it() {
+    fn client_with_a_position_resumes_there() {
         let mut events = with(5);
         let (reset, got, position) = events.after(Some(at(2)), 2);
         assert_eq!((reset, indexes(&got), position), (false, vec![3, 4], at(4)));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_none_begins_again_with_what_the_lists_lack() {
+    fn client_without_a_position_gets_a_reset() {
         let mut events = with(5);
         let mark = events.mark();
         events.push(status(6));
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn only_who_has_every_event_knows_as_of_when_that_is() {
+    fn as_of_is_sent_only_to_caught_up_clients() {
         let mut events = with(5);
         assert_eq!(events.as_of(at(5)), None);
         let as_of = Some(UnixTime::from_seconds(100));
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_away_too_long_begins_again() {
+    fn client_with_an_expired_position_gets_a_reset() {
         let kept = u32::try_from(EVENTS_MAX).unwrap();
         let mut events = with(kept + 3);
         assert_eq!(events.kept.len(), EVENTS_MAX);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn who_begins_where_neither_list_nor_event_tells_begins_once_more() {
+    fn gap_between_lists_and_events_causes_another_reset() {
         let mut events = with(u32::try_from(EVENTS_MAX).unwrap() + 3);
         let (reset, got, position) = events.after(None, 1);
         assert!(reset && indexes(&got) == [4]);
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_cannot_be_told_makes_all_begin_again_after_the_publication() {
+    fn bulk_change_resets_all_clients_after_publication() {
         let mut events = with(2);
         let early = events.mark();
         events.reset_after_publication();

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_position_survives_its_text_and_nothing_else_is_one() {
+    fn position_round_trips_and_rejects_other_text() {
         let position = Position { epoch: 0xab, number: u64::MAX };
         assert_eq!(position.to_string(), "00000000000000ab-18446744073709551615");
         assert_eq!(Position::parse(&position.to_string()), Some(position));

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_bounded_and_given_back() {
+    fn subscriptions_are_limited_and_released() {
         let slots = Slots::new(Gauge::default());
         let client = |number: usize| ClientId::new(&format!("client-{number}"));
         let mut held: Vec<Slot> =

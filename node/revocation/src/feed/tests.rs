@@ -47,7 +47,7 @@ async fn a_new_client_must_read_the_lists_and_then_gets_events() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_comes_again_goes_on_and_one_from_another_start_begins_again() {
+async fn reconnect_resumes_unless_the_node_restarted() {
     let feed = feed();
     let mut pieces = follow(&feed, None);
     let last = last_id(&piece(&mut pieces).await);
@@ -63,7 +63,7 @@ async fn a_client_that_comes_again_goes_on_and_one_from_another_start_begins_aga
 }
 
 #[tokio::test(start_paused = true)]
-async fn silence_is_filled_and_lasts_an_hour_at_most() {
+async fn idle_feed_sends_keepalives_and_ends_after_an_hour() {
     let feed = feed();
     let mut pieces = follow(&feed, None);
     piece(&mut pieces).await;
@@ -75,7 +75,7 @@ async fn silence_is_filled_and_lasts_an_hour_at_most() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_gets_as_of_when_it_knows_everything_at_once_and_every_five_seconds() {
+async fn as_of_is_sent_immediately_and_every_five_seconds() {
     let feed = feed();
     feed.complete(Some(UnixTime::from_seconds(100)));
     let mut pieces = follow(&feed, None);
@@ -100,7 +100,7 @@ async fn a_client_gets_as_of_when_it_knows_everything_at_once_and_every_five_sec
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_does_not_read_delays_no_other_and_begins_again() {
+async fn slow_client_is_reset_without_delaying_others() {
     let feed = feed();
     let (mut slow, mut quick) = (follow(&feed, None), follow(&feed, None));
     piece(&mut slow).await;
@@ -122,7 +122,7 @@ async fn a_client_that_does_not_read_delays_no_other_and_begins_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_told_makes_clients_begin_again_once_the_lists_are_published() {
+async fn bulk_change_resets_clients_once_lists_are_published() {
     let feed = feed();
     let mut pieces = follow(&feed, None);
     piece(&mut pieces).await;

@@ -168,7 +168,7 @@ fn describe_access(service: &Service, access: &Access, due: &[DueDocument]) -> M
 }
 
 #[test]
-fn every_case_has_its_answer() {
+fn every_vector_gives_its_expected_result() {
     let vectors = vectors();
     let mut wrong = Vec::new();
     for case in vectors["cases"].as_array().unwrap() {
@@ -192,7 +192,7 @@ fn every_case_has_its_answer() {
 }
 
 #[test]
-fn every_answer_has_a_case() {
+fn every_result_is_covered_by_a_vector() {
     let vectors = vectors();
     let cases = vectors["cases"].as_array().unwrap();
     let steps = cases.iter().flat_map(|case| case["steps"].as_array().unwrap());

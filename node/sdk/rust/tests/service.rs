@@ -45,7 +45,7 @@ async fn current_refusal(verifier: &Verifier, token: &str) -> Option<Reason> {
 }
 
 #[tokio::test]
-async fn the_example_serves_only_who_may_read_orders() {
+async fn example_serves_only_callers_with_the_read_scope() {
     let region = Region::start().await;
     let verifier = Verifier::new(&Config::new(&region.issuer, AUDIENCE)).unwrap();
     assert_eq!(refused(&verifier, &region.token("")).await, None);
@@ -90,7 +90,7 @@ async fn the_feed_reports_a_revocation() {
 }
 
 #[tokio::test]
-async fn a_test_revokes_tokens_and_cuts_the_region_off() {
+async fn test_region_can_revoke_tokens_and_disconnect() {
     let region = TestRegion::new(&Config::new("https://eu.id.example", AUDIENCE), 7).unwrap();
     let (token, other) = (region.token(""), region.token(""));
     assert_eq!(refused(region.verifier(), &token).await, None);
@@ -133,7 +133,7 @@ async fn without_its_region_a_service_answers_that_it_is_unavailable() {
 }
 
 #[tokio::test]
-async fn the_answer_of_the_home_region_decides_about_the_token_of_a_stand_in() {
+async fn home_region_decides_about_stand_in_tokens() {
     let (home, other) = (Region::start().await, Region::start().await);
     let (stand_in, token) = other.stand_in();
     let verifier = |home: &str| {

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_that_the_other_node_notices_later_or_loses_earlier_removes_no_node() {
+    fn shared_fault_takes_no_node_out_of_rotation() {
         let mut pair = Pair::serving();
         for (other, seconds) in [(Tokens, 4), (Introspection, 60), (Tokens, 4)] {
             assert!(!pair.run(Introspection, Some(other), seconds).contains('-'));
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_out_only_while_it_hears_of_one_that_can_do_more() {
+    fn node_leaves_rotation_only_for_a_healthier_peer() {
         for (own, other) in [(Introspection, Tokens), (Documents, Introspection)] {
             let mut pair = Pair::serving();
             assert_eq!(pair.run(own, Some(other), 5), "++++++++--");
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_starts_with_a_fault_enters_only_if_no_other_can_do_more() {
+    fn faulty_node_enters_rotation_only_without_healthier_peer() {
         for (other, expected) in [(Some(Tokens), "--"), (Some(Introspection), "++"), (None, "++")] {
             let mut pair = Pair::default();
             assert_eq!(pair.run(Nothing, None, 1), "--");

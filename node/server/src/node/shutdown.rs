@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_another_node_of_the_same_region_is_worth_the_wait() {
+    fn shutdown_waits_only_for_same_region_peers() {
         let node = |number| NodeId::new(number).unwrap();
         let region = |number| RegionNumber::new(number).unwrap();
         let own = Bearer { region: region(1), node: node(1) };

@@ -388,7 +388,7 @@ fn complete(base: &RulesVersion, version: &RulesVersion) -> Rollout {
 }
 
 #[tokio::test]
-async fn a_node_that_starts_applies_what_it_reads_after_others_wait_for_it() {
+async fn starting_node_applies_state_read_after_registering() {
     let region = Region::with_next().await;
     region.store.share();
     let (node, mut watch) = region.prepare(false).await;
@@ -474,7 +474,7 @@ async fn a_node_that_compares_other_versions_withdraws_nothing() {
 }
 
 #[tokio::test]
-async fn of_two_versions_only_one_is_rolled_out() {
+async fn only_one_of_two_versions_is_rolled_out() {
     let region = Region::with_next().await;
     let node = region.start().await;
     let (installed, next) = node.versions();
@@ -554,7 +554,7 @@ async fn a_third_version_on_every_node_ends_a_roll_out() {
 }
 
 #[tokio::test]
-async fn a_return_ends_when_every_node_has_the_old_version_installed() {
+async fn revert_ends_when_all_nodes_run_the_old_version() {
     let region = Region::with_next().await;
     region.store.share();
     let node = region.start().await;

@@ -29,7 +29,7 @@ pub(super) async fn leaves_are_read_in_order_and_a_gap_is_damage(fixture: &Fixtu
     assert!(matches!(error, StoreError::Damaged { .. }), "{error:?}");
 }
 
-pub(super) async fn kept_edges_go_once_a_later_one_is_anchored(fixture: &Fixture) {
+pub(super) async fn old_edges_are_deleted_after_a_later_anchor(fixture: &Fixture) {
     let store = fixture.created().await;
     let log = store.log();
     let rows = |sizes: &[u32]| -> Vec<StoredEdge> {
@@ -76,7 +76,7 @@ pub(super) async fn final_heads_are_found_by_record_until_they_expire(fixture: &
     assert_eq!(store.final_head(None).await.unwrap(), Some(head(3, "one")));
 }
 
-pub(super) async fn a_log_that_continues_another_is_written_from_then_on(fixture: &Fixture) {
+pub(super) async fn continuation_log_receives_later_records(fixture: &Fixture) {
     let store = fixture.created().await;
     append(&*store, vec![item(0), item(1)]).await;
     continue_log(&*store, u64::MAX, MAC).await.unwrap();

@@ -94,7 +94,7 @@ async fn idle_connections_that_were_cut_are_replaced_unnoticed() {
 }
 
 #[tokio::test]
-async fn a_server_that_may_lose_what_it_confirmed_is_refused() {
+async fn server_without_durable_commits_is_refused() {
     Fixture::postgres()
         .await
         .run(async |fixture| {
@@ -112,7 +112,7 @@ async fn a_server_that_may_lose_what_it_confirmed_is_refused() {
 }
 
 #[tokio::test]
-async fn a_server_without_the_database_says_how_to_make_it() {
+async fn missing_database_error_names_the_remedy() {
     Fixture::postgres()
         .await
         .run(async |fixture| {
@@ -128,7 +128,7 @@ async fn a_server_without_the_database_says_how_to_make_it() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_no_database_is_damaged() {
+async fn non_database_file_is_reported_as_damaged() {
     let fixture = Fixture::sqlite();
     let Location::Sqlite { path } = &fixture.location else { panic!("a file is needed") };
     std::fs::write(path, vec![b'x'; 8_192]).unwrap();
@@ -139,7 +139,7 @@ async fn a_file_that_is_no_database_is_damaged() {
 
 #[cfg(unix)]
 #[tokio::test]
-async fn the_file_belongs_to_its_owner_alone() {
+async fn database_file_is_private() {
     use std::os::unix::fs::PermissionsExt;
     let fixture = Fixture::sqlite();
     let store = fixture.created().await;
@@ -166,7 +166,7 @@ mod long {
     use super::*;
 
     #[tokio::test]
-    async fn a_server_that_says_nothing_any_more_does_not_hold_up_the_end() {
+    async fn silent_server_does_not_delay_shutdown() {
         Fixture::postgres()
             .await
             .run(async |fixture| {

@@ -55,7 +55,7 @@ fn rollout(revision: u64, value: &str) -> Note {
     Note { name: ROLLOUT_NOTE.to_vec(), revision, value: value.into() }
 }
 
-pub(super) async fn forged_rows_of_the_outbox_are_left_out_and_hide_no_true_one(fixture: &Fixture) {
+pub(super) async fn forged_outbox_rows_are_skipped(fixture: &Fixture) {
     let database = fixture.created().await;
     let node = Node::new(&database);
     let store = &node.store;
@@ -84,7 +84,7 @@ pub(super) async fn forged_rows_of_the_outbox_are_left_out_and_hide_no_true_one(
     assert!(node.reports("outbox") && node.health.readiness().ready);
 }
 
-pub(super) async fn a_page_of_forged_rows_hides_no_true_one(fixture: &Fixture) {
+pub(super) async fn page_of_forged_rows_hides_no_valid_row(fixture: &Fixture) {
     let database = fixture.created().await;
     let store = Node::new(&database).store;
     let forged = (0..=OUTBOX_PAGE).map(|position| row(key(0, position)));
@@ -123,7 +123,7 @@ pub(super) async fn a_token_with_an_altered_row_counts_as_revoked(fixture: &Fixt
     assert!(node.reports("issued_token"));
 }
 
-pub(super) async fn forged_status_lists_are_left_out_and_displace_no_true_one(fixture: &Fixture) {
+pub(super) async fn forged_status_lists_are_skipped(fixture: &Fixture) {
     let database = fixture.created().await;
     let node = Node::new(&database);
     for list_id in 1..=4 {
@@ -149,7 +149,7 @@ pub(super) async fn forged_status_lists_are_left_out_and_displace_no_true_one(fi
     assert!(node.reports("status_list"));
 }
 
-pub(super) async fn a_stream_whose_position_was_altered_begins_again(fixture: &Fixture) {
+pub(super) async fn stream_with_altered_position_restarts(fixture: &Fixture) {
     let database = fixture.created().await;
     append(&*database, (0..9).map(item).collect()).await;
     let (node, log) = (Node::new(&database), database.log());
@@ -236,7 +236,7 @@ pub(super) async fn a_restart_forgets_no_state_of_the_roll_out(fixture: &Fixture
     }
 }
 
-pub(super) async fn a_forged_roll_out_is_not_absent_for_a_node_that_knows_none(fixture: &Fixture) {
+pub(super) async fn forged_rollout_note_is_not_treated_as_absent(fixture: &Fixture) {
     let database = fixture.created().await;
     let earlier = Node::new(&database);
     assert_eq!(earlier.store.notes().await.unwrap(), []);

@@ -40,7 +40,7 @@ async fn learned(hold: &mut Hold, store: &Arc<dyn Store>) -> Result<UnixTime, Ho
 }
 
 #[tokio::test]
-async fn nodes_of_a_federation_share_a_database_and_one_without_waits_for_their_end() {
+async fn federated_nodes_share_a_database_and_standalone_node_waits() {
     let test = async |fixture: &Fixture| {
         let none = hold(&fixture.location, SharingMode::Alone).await.err().unwrap();
         assert!(matches!(none, OpenError::Missing { .. }), "{none:?}");
@@ -61,7 +61,7 @@ async fn nodes_of_a_federation_share_a_database_and_one_without_waits_for_their_
 }
 
 #[tokio::test]
-async fn a_node_that_lost_its_connection_takes_the_lock_again_unless_another_has_it() {
+async fn node_reacquires_a_free_lock_after_reconnecting() {
     let test = async |fixture: &Fixture| {
         let store = fixture.created().await;
         let mut hold = held(fixture, SharingMode::Alone).await;
@@ -110,7 +110,7 @@ async fn a_node_learns_that_another_process_writes_its_log() {
 }
 
 #[tokio::test]
-async fn machines_enter_a_region_one_after_the_other_and_see_its_nodes() {
+async fn founding_lock_serialises_machines_and_lists_nodes() {
     let test = async |fixture: &Fixture| {
         let region = RegionId::new("eu-central").unwrap();
         let mut first = enter(&fixture.location).await.unwrap().unwrap();

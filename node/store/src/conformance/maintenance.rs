@@ -146,7 +146,7 @@ pub(super) async fn the_tokens_of_a_busy_service_are_found_page_by_page(fixture:
     assert!(found == all);
 }
 
-pub(super) async fn what_is_held_is_found_until_it_expires_or_is_taken_back(fixture: &Fixture) {
+pub(super) async fn stored_token_is_found_until_expired_or_rolled_back(fixture: &Fixture) {
     let store = fixture.created().await;
     let storing =
         |n: u8| AppendItem { stored_tokens: storing(n).stored_tokens, ..once(n.into(), &[n]) };
@@ -167,7 +167,7 @@ pub(super) async fn what_is_held_is_found_until_it_expires_or_is_taken_back(fixt
 }
 
 /// A failed request deletes data only if no other request has marked it as in use.
-pub(super) async fn a_value_that_was_used_prevents_taking_back(fixture: &Fixture) {
+pub(super) async fn spent_value_prevents_rollback(fixture: &Fixture) {
     let store = fixture.created().await;
     append(&*store, vec![storing(1), storing(2)]).await;
     append(&*store, vec![once(3, &[11])]).await;
@@ -183,7 +183,7 @@ pub(super) async fn a_value_that_was_used_prevents_taking_back(fixture: &Fixture
     assert_eq!(append(&*store, vec![once(5, &[12])]).await, [AppendOutcome::Saved { seq: 4 }]);
 }
 
-pub(super) async fn purging_spares_what_expires_this_second(fixture: &Fixture) {
+pub(super) async fn purge_keeps_rows_expiring_this_second(fixture: &Fixture) {
     let store = fixture.created().await;
     append(&*store, vec![once(0, &[1]), storing(1)]).await;
     assert_eq!(store.purge(at(500)).await.unwrap(), PurgeCounts::default());
@@ -195,7 +195,7 @@ pub(super) async fn purging_spares_what_expires_this_second(fixture: &Fixture) {
     assert_eq!(append(&*store, vec![once(2, &[1])]).await, [AppendOutcome::Saved { seq: 2 }]);
 }
 
-pub(super) async fn a_purge_deletes_more_than_one_statement_may(fixture: &Fixture) {
+pub(super) async fn purge_spans_several_statements(fixture: &Fixture) {
     let store = fixture.created().await;
     let mut one = item(0);
     one.replays = (0_u32..2_500)
@@ -233,7 +233,7 @@ pub(super) async fn records_are_erased_by_number_or_by_time(fixture: &Fixture) {
     assert_eq!(left, [3, 4, 5, 6, 7]);
 }
 
-pub(super) async fn time_erases_in_the_logs_of_nodes_that_are_gone_as_well(fixture: &Fixture) {
+pub(super) async fn erasure_by_time_covers_logs_of_removed_nodes(fixture: &Fixture) {
     let store = fixture.created().await;
     append(&*store, vec![item(0), item(1)]).await;
     store.close().await;
@@ -288,7 +288,7 @@ pub(super) async fn a_status_list_id_is_taken_once(fixture: &Fixture) {
     assert_eq!(store.status_lists(at(0)).await.unwrap(), [without, list(u64::MAX, 5)]);
 }
 
-pub(super) async fn a_status_list_lives_as_long_as_it_was_used(fixture: &Fixture) {
+pub(super) async fn status_list_expiry_follows_its_last_use(fixture: &Fixture) {
     let store = fixture.created().await;
     for drawn in [list(1, 5), list(2, 6)] {
         assert!(store.draw_status_list(drawn).await.unwrap());

@@ -3,7 +3,7 @@
 use super::fixture::Fixture;
 use crate::Note;
 
-pub(super) async fn of_two_writers_of_a_note_one_succeeds(fixture: &Fixture) {
+pub(super) async fn one_of_two_concurrent_note_writers_succeeds(fixture: &Fixture) {
     let store = fixture.created().await;
     let note = |name: &str, revision, value: &str| Note {
         name: name.as_bytes().to_vec(),

@@ -8,13 +8,13 @@ use exequatur_platform::private_file::{PrivateFileError, Replacement};
 use super::fixture::{Fixture, append, binding, item};
 use crate::{AppendOutcome, Location, LoginFiles, OpenError, OpenMode, create, open};
 
-pub(super) async fn a_database_that_was_never_made_is_refused_with_the_way_out(fixture: &Fixture) {
+pub(super) async fn uninitialised_database_is_refused_with_a_remedy(fixture: &Fixture) {
     let error = fixture.open().await.err().unwrap();
     assert!(matches!(error, OpenError::Missing { .. }), "{error:?}");
     assert!(error.to_string().contains("exequatur init"));
 }
 
-pub(super) async fn making_it_twice_is_refused(fixture: &Fixture) {
+pub(super) async fn second_initialisation_is_refused(fixture: &Fixture) {
     fixture.create().await.unwrap();
     assert!(matches!(fixture.create().await, Err(OpenError::Exists { .. })));
 }
@@ -33,7 +33,7 @@ pub(super) async fn another_regions_database_is_refused_and_both_are_named(fixtu
     }
 }
 
-pub(super) async fn another_nodes_log_is_missing_until_it_is_made(fixture: &Fixture) {
+pub(super) async fn log_of_another_node_is_missing_until_created(fixture: &Fixture) {
     fixture.create().await.unwrap();
     let second = binding("eu-central", 2);
     let error = open(&fixture.location, &second, OpenMode::Write).await.err().unwrap();
@@ -56,7 +56,7 @@ pub(super) async fn a_database_of_a_newer_build_is_refused(fixture: &Fixture) {
     }
 }
 
-pub(super) async fn a_reader_reads_beside_the_writer_and_cannot_write(fixture: &Fixture) {
+pub(super) async fn reader_works_concurrently_and_cannot_write(fixture: &Fixture) {
     let writer = fixture.created().await;
     append(&*writer, vec![item(0)]).await;
     let own = binding("eu-central", 1);

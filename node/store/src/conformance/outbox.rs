@@ -90,7 +90,7 @@ async fn changes(
     (rows, until)
 }
 
-pub(super) async fn only_what_changed_is_read_again(fixture: &Fixture) {
+pub(super) async fn only_changed_rows_are_reread(fixture: &Fixture) {
     let store = fixture.created().await;
     let many = OUTBOX_PAGE + 100;
     let (none, start) = changes(&*store, None).await;
@@ -169,7 +169,7 @@ pub(super) async fn rows_survive_reopening_and_are_read_page_by_page(fixture: &F
     assert_eq!(seen, (0..many).collect::<Vec<_>>());
 }
 
-pub(super) async fn what_is_decided_stays_so_and_is_left_out_or_told(fixture: &Fixture) {
+pub(super) async fn decided_rows_are_final_and_filtered_by_query(fixture: &Fixture) {
     let store = fixture.created().await;
     append(&*store, vec![leaving(0, (0..4).map(|n| row(key(n, 0))))]).await;
     let settled = vec![
@@ -214,7 +214,7 @@ pub(super) async fn one_node_at_a_time_sends_a_row(fixture: &Fixture) {
     assert_eq!(store.claim_outbox(few).await.unwrap().len(), 2);
 }
 
-pub(super) async fn a_node_whose_clock_is_ahead_keeps_no_row_for_itself(fixture: &Fixture) {
+pub(super) async fn fast_clock_cannot_hold_a_lease(fixture: &Fixture) {
     let store = fixture.created().await;
     let until = |second| Lease { holder: HERE, until: at(second) };
     let rows = [(1, 3_600), (2, 171), (3, 170)];
@@ -224,7 +224,7 @@ pub(super) async fn a_node_whose_clock_is_ahead_keeps_no_row_for_itself(fixture:
     assert_eq!(claim(&*store, THERE, 100).await, [key(1, 0), key(2, 0)]);
 }
 
-pub(super) async fn of_nodes_that_claim_at_once_each_row_has_one(fixture: &Fixture) {
+pub(super) async fn concurrent_claims_give_each_row_one_owner(fixture: &Fixture) {
     let store = fixture.created().await;
     append(&*store, vec![leaving(0, (0..40).map(|n| row(key(5, n))))]).await;
     let mut running = tokio::task::JoinSet::new();
@@ -240,7 +240,7 @@ pub(super) async fn of_nodes_that_claim_at_once_each_row_has_one(fixture: &Fixtu
     assert_eq!(claimed, (0..40).map(|n| key(5, n)).collect::<Vec<_>>());
 }
 
-pub(super) async fn an_expired_row_is_read_no_more_and_sent_until_it_is_deleted(fixture: &Fixture) {
+pub(super) async fn expired_row_is_hidden_but_sent_until_deleted(fixture: &Fixture) {
     let store = fixture.created().await;
     let rows = [row_until(key(1, 0), 500), row_until(key(2, 0), 600)];
     append(&*store, vec![leaving(0, rows)]).await;

@@ -20,7 +20,7 @@ async fn claim(store: &dyn Store, server: ServerIdentity) -> Result<Frontier, St
 }
 
 #[tokio::test]
-async fn items_are_saved_again_with_their_numbers_unless_a_value_was_used_meanwhile() {
+async fn restore_keeps_numbers_unless_a_value_was_spent() {
     let test = async |fixture: &Fixture| {
         let store = fixture.created().await;
         let items = vec![once(0, &[1, 2]), issuing(1), storing(2), once(3, &[3])];
@@ -57,7 +57,7 @@ async fn items_are_saved_again_with_their_numbers_unless_a_value_was_used_meanwh
 }
 
 #[tokio::test]
-async fn a_lost_epoch_stops_no_writer_and_is_never_given_again() {
+async fn lost_epoch_is_never_reused() {
     let test = async |fixture: &Fixture| {
         let first = fixture.created().await;
         let server = first.log_state().await.unwrap().server;

@@ -42,7 +42,7 @@ pub(super) async fn a_stream_moves_only_from_its_position(fixture: &Fixture) {
     assert_eq!(store.stream_position("soc", log).await.unwrap(), Some(to(9)));
 }
 
-pub(super) async fn a_log_that_nothing_copies_is_found(fixture: &Fixture) {
+pub(super) async fn log_without_a_stream_copier_is_found(fixture: &Fixture) {
     let store = fixture.created().await;
     append(&*store, (0..3).map(item).collect()).await;
     let position = StreamPosition { log: store.log(), next: 2, mac: MAC };

@@ -52,7 +52,7 @@ pub(super) async fn a_changed_personal_part_is_found_and_named(fixture: &Fixture
     assert_eq!(error, VerifyError::Changed { seq: 3, source: LeafError::Personal });
 }
 
-pub(super) async fn a_deleted_record_is_missed(fixture: &Fixture) {
+pub(super) async fn deleted_record_is_detected(fixture: &Fixture) {
     let store = filled(fixture).await;
     fixture.execute("DELETE FROM audit_record WHERE seq = 599").await;
     assert_eq!(verify(&*store, None).await.unwrap_err(), VerifyError::Missing { seq: 599 });
@@ -60,7 +60,7 @@ pub(super) async fn a_deleted_record_is_missed(fixture: &Fixture) {
     assert_eq!(verify(&*store, None).await.unwrap_err(), VerifyError::Missing { seq: 20 });
 }
 
-pub(super) async fn a_record_replaced_with_its_leaf_is_narrowed_down(fixture: &Fixture) {
+pub(super) async fn replaced_record_and_leaf_are_located(fixture: &Fixture) {
     let store = filled(fixture).await;
     // A consistent record at the wrong position can only be detected with the tree.
     let replace = "UPDATE audit_record SET (record, salt, personal, personal_salt, \
@@ -72,7 +72,7 @@ pub(super) async fn a_record_replaced_with_its_leaf_is_narrowed_down(fixture: &F
     assert_eq!(error, VerifyError::Replaced { among: 576..592 });
 }
 
-pub(super) async fn a_record_beside_the_tree_is_found(fixture: &Fixture) {
+pub(super) async fn record_outside_the_tree_is_detected(fixture: &Fixture) {
     let store = filled(fixture).await;
     let add = "INSERT INTO audit_record (log, seq, recorded_at, record, salt, personal, \
                personal_salt, personal_digest, leaf) SELECT log, 600, recorded_at, record, salt, \

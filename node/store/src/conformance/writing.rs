@@ -31,7 +31,7 @@ pub(super) async fn records_get_consecutive_numbers_and_are_read_back_as_written
     assert!(store.audit_page(3, 10).await.unwrap().is_empty());
 }
 
-pub(super) async fn a_replayed_item_is_lost_alone(fixture: &Fixture) {
+pub(super) async fn replay_rejects_only_its_own_item(fixture: &Fixture) {
     let store = fixture.created().await;
     assert_eq!(append(&*store, vec![once(0, &[1])]).await, [saved(0)]);
     let lost = AppendItem { stored_tokens: storing(5).stored_tokens, ..once(2, &[1]) };
@@ -43,14 +43,14 @@ pub(super) async fn a_replayed_item_is_lost_alone(fixture: &Fixture) {
     assert_eq!(stored(&*store, 5, 0).await, None);
 }
 
-pub(super) async fn of_one_key_in_one_batch_the_first_is_saved(fixture: &Fixture) {
+pub(super) async fn first_duplicate_key_in_a_batch_wins(fixture: &Fixture) {
     let store = fixture.created().await;
     let batch = vec![once(0, &[4]), once(1, &[4]), once(2, &[5])];
     assert_eq!(append(&*store, batch).await, [saved(0), replayed(4), saved(1)]);
     assert_eq!(append(&*store, vec![once(3, &[4])]).await, [replayed(4)]);
 }
 
-pub(super) async fn of_fifty_concurrent_appends_of_one_key_exactly_one_is_saved(fixture: &Fixture) {
+pub(super) async fn one_of_fifty_concurrent_duplicates_is_saved(fixture: &Fixture) {
     let store = fixture.created().await;
     let mut running = JoinSet::new();
     for n in 0..50 {
@@ -72,14 +72,14 @@ pub(super) async fn of_fifty_concurrent_appends_of_one_key_exactly_one_is_saved(
     assert_eq!(store.audit_tail().await.unwrap().size(), 1);
 }
 
-pub(super) async fn an_item_with_a_used_key_leaves_no_other_key_behind(fixture: &Fixture) {
+pub(super) async fn rejected_item_spends_none_of_its_other_keys(fixture: &Fixture) {
     let store = fixture.created().await;
     append(&*store, vec![once(0, &[1])]).await;
     assert_eq!(append(&*store, vec![once(1, &[2, 1, 3])]).await, [replayed(1)]);
     assert_eq!(append(&*store, vec![once(2, &[2]), once(3, &[3])]).await, [saved(1), saved(2)]);
 }
 
-pub(super) async fn an_item_without_a_record_uses_up_its_keys_alone(fixture: &Fixture) {
+pub(super) async fn item_without_a_record_only_spends_its_keys(fixture: &Fixture) {
     let store = fixture.created().await;
     let unrecorded = |key| AppendItem { record: None, ..once(0, &[key]) };
     let batch = vec![unrecorded(1), item(1), unrecorded(1)];
@@ -113,7 +113,7 @@ pub(super) async fn a_batch_of_any_size_is_saved_whole(fixture: &Fixture) {
     assert_eq!(store.purge(at(501)).await.unwrap().replays, u64::from(total));
 }
 
-pub(super) async fn an_append_to_another_tree_than_the_stored_one_saves_nothing(fixture: &Fixture) {
+pub(super) async fn append_to_a_mismatched_tree_saves_nothing(fixture: &Fixture) {
     let store = fixture.created().await;
     append(&*store, vec![item(0)]).await;
     let old = Frontier::empty();
@@ -126,7 +126,7 @@ pub(super) async fn an_append_to_another_tree_than_the_stored_one_saves_nothing(
     assert_eq!(append(&*store, vec![once(1, &[3])]).await, [saved(1)]);
 }
 
-pub(super) async fn what_was_saved_survives_reopening(fixture: &Fixture) {
+pub(super) async fn saved_records_survive_reopening(fixture: &Fixture) {
     let store = fixture.created().await;
     append(&*store, vec![once(0, &[1]), storing(1)]).await;
     let tail = store.audit_tail().await.unwrap();
@@ -144,7 +144,7 @@ pub(super) async fn an_empty_batch_proves_that_writing_works(fixture: &Fixture) 
     assert!(empty_tail(&*store).await);
 }
 
-pub(super) async fn a_cancelled_append_leaves_no_part_behind(fixture: &Fixture) {
+pub(super) async fn cancelled_append_is_atomic(fixture: &Fixture) {
     let store = fixture.created().await;
     let base = store.audit_tail().await.unwrap();
     // The future is dropped after an increasing number of steps, so that some drops occur between

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_leaves_its_server_only_for_a_reason() {
+    fn node_switches_server_only_for_a_listed_reason() {
         let own = primary(1, 2);
         let other_address = ((0, None), own.1);
         for (servers, expected) in [

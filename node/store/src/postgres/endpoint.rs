@@ -150,7 +150,7 @@ mod tests {
     use super::local_address;
 
     #[tokio::test]
-    async fn a_machine_does_not_know_its_address_from_a_database_of_its_own() {
+    async fn local_database_does_not_reveal_the_machine_address() {
         for url in ["postgres://127.0.0.1,[::1]/region", "postgres:///region"] {
             assert_eq!(local_address(url).await, None, "{url}");
         }

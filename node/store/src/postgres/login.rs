@@ -189,7 +189,7 @@ mod tests {
     use super::{DatabaseUrl, Host};
 
     #[test]
-    fn a_server_on_another_machine_must_prove_its_name_by_default() {
+    fn remote_server_is_verified_by_default() {
         for (url, expected) in [
             ("postgres://node@db.example/region", "VerifyFull"),
             ("postgres://node@192.0.2.7:5433/region", "VerifyFull"),

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_cover_any_number_of_rows_with_few_statements() {
+    fn chunks_cover_any_row_count_with_few_statements() {
         let chunked = ChunkedStatement::new("INSERT INTO t (a) VALUES", 1, "");
         for rows in 0..=256 {
             let sizes: Vec<usize> = chunked.pieces(rows).map(|piece| piece.0).collect();
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_stand_between_head_and_tail() {
+    fn statement_has_rows_between_prefix_and_suffix() {
         assert_eq!(
             text("INSERT INTO t (a, b) VALUES", 2, 2, "ON CONFLICT DO NOTHING"),
             "INSERT INTO t (a, b) VALUES (?, ?), (?, ?) ON CONFLICT DO NOTHING"

@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_save_is_synced_and_what_is_erased_is_overwritten() {
+    async fn saves_are_synced_and_erased_data_overwritten() {
         let (_directory, store) = new_database().await;
         let pragma = async |query: &'static str| {
             sqlx::query_scalar::<_, i64>(query).fetch_one(&store.writer).await.unwrap()
@@ -329,7 +329,7 @@ mod tests {
 
     /// The cost of a batch must depend on its size only, not on the size of the database.
     #[tokio::test]
-    async fn no_statement_of_a_batch_walks_through_a_table() {
+    async fn batch_statements_use_no_table_scan() {
         let (_directory, store) = new_database().await;
         let tables: Vec<String> =
             sqlx::query_scalar("SELECT name FROM sqlite_schema WHERE type = 'table'")

@@ -12,7 +12,7 @@ use crate::exequatur;
 const NODE: &str = "0000000000000003";
 
 #[test]
-fn each_verb_does_its_one_thing_and_is_recorded() {
+fn each_command_runs_its_action_and_is_recorded() {
     let service = Service::local();
     let cases: [(&[&str], &str, &str); 10] = [
         (
@@ -63,7 +63,7 @@ fn each_verb_does_its_one_thing_and_is_recorded() {
 }
 
 #[test]
-fn a_request_that_is_sent_again_is_done_once() {
+fn repeated_request_runs_once() {
     let service = Service::local();
     let id = "00112233445566778899aabbccddeeff";
     let arguments = ["acknowledge-loss", NODE, "--request-id", id, "--output", "json"];
@@ -109,7 +109,7 @@ fn each_cause_has_its_exit_code() {
 }
 
 #[test]
-fn a_region_that_is_out_of_service_already_gets_its_stand_in_when_the_others_agree() {
+fn evacuated_region_gets_a_stand_in_when_others_agree() {
     let service = Service::local();
     service.cluster.status.lock().unwrap().regions[2].serves = false;
     for _ in 0..2 {
@@ -121,7 +121,7 @@ fn a_region_that_is_out_of_service_already_gets_its_stand_in_when_the_others_agr
 }
 
 #[test]
-fn a_removal_is_typed_twice() {
+fn removal_needs_the_id_as_confirmation() {
     let service = Service::local();
     assert!(service.run(&["remove", NODE]).failed(1).contains("--yes-permanently <NODE>"));
     let other = service.run(&["remove", NODE, "--yes-permanently", "0000000000000004"]);
@@ -138,7 +138,7 @@ fn a_removal_is_typed_twice() {
 }
 
 #[test]
-fn over_tcp_a_certificate_decides() {
+fn tcp_access_is_authorised_by_certificate() {
     let service = Service::remote();
     assert!(service.run_as("alice", &["status"]).done().contains("epoch 1, level 1"));
     assert!(service.run_as("audit", &["status"]).done().contains("epoch 1, level 1"));
@@ -160,7 +160,7 @@ fn over_tcp_a_certificate_decides() {
 }
 
 #[test]
-fn a_node_that_cannot_be_asked_is_named_with_the_way_out() {
+fn unreachable_node_error_names_the_remedy() {
     // The second file does not name the socket, which has a default.
     for stopped in [region(), crate::region::Region::new()] {
         for verb in ["status", "drain"] {

@@ -5,7 +5,7 @@ use exequatur_cluster::consensus::control::ControlError;
 use super::service::Service;
 
 #[test]
-fn people_see_the_command_and_every_byte() {
+fn text_output_shows_command_and_bytes() {
     let service = Service::local();
     let text = service.run(&["entry"]).done();
     assert!(text.starts_with("entry 118 of term 7, led by 0000000000000002: commands, "), "{text}");
@@ -34,7 +34,7 @@ fn an_entry_is_named_by_its_index() {
 }
 
 #[test]
-fn an_entry_that_the_log_does_not_hold_is_refused_with_those_it_holds() {
+fn missing_entry_error_names_the_available_range() {
     let service = Service::local();
     service.cluster.fail(ControlError::NoEntry(Some((17, 118))));
     let answer = service.run(&["entry", "3"]);

@@ -16,7 +16,7 @@ node 0000000000000004 (ap-south) does not follow: its disk is full
 ";
 
 #[test]
-fn people_get_a_table() {
+fn text_output_is_a_table() {
     let service = Service::local();
     let text = service.run(&["status"]).done();
     let head = "\
@@ -43,7 +43,7 @@ warning: the clock of us-east is 31 s slow
 }
 
 #[test]
-fn programs_get_stable_names() {
+fn json_output_has_stable_names() {
     let service = Service::local();
     let replicated_time = service.cluster.status.lock().unwrap().replicated_time.seconds();
     let shown = service.run(&["status", "--output", "json"]).json();
@@ -98,7 +98,7 @@ fn programs_get_stable_names() {
 }
 
 #[test]
-fn a_machine_may_be_lost_only_if_that_was_checked() {
+fn machine_loss_tolerance_is_shown_only_if_checked() {
     let service = Service::local();
     let leader = service.cluster.status.lock().unwrap().leader;
     for (leader, check, problem, expected) in [
@@ -127,7 +127,7 @@ fn a_machine_may_be_lost_only_if_that_was_checked() {
 }
 
 #[test]
-fn a_federation_that_is_degraded_is_shown_and_ends_with_4() {
+fn degraded_federation_exits_with_code_4() {
     let service = Service::local();
     {
         let mut status = service.cluster.status.lock().unwrap();

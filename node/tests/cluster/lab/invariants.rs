@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_never_may_happen_is_noticed() {
+    fn invariant_violations_are_detected() {
         assert!(!fails(|history| {
             history.note(0, &status(1, "a"));
             history.note(1, &status(1, "a"));

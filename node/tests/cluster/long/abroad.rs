@@ -56,7 +56,7 @@ fn is_dead(world: &World, node: usize, issued: &TrackedToken) -> bool {
 }
 
 #[test]
-fn a_login_that_its_client_ends_takes_its_tokens_with_it_in_every_region() {
+fn revoking_a_login_ends_its_tokens_everywhere() {
     let world = World::form_after(|lab| {
         open_the_border(lab);
         keep(lab, HOME);
@@ -73,7 +73,7 @@ fn a_login_that_its_client_ends_takes_its_tokens_with_it_in_every_region() {
 }
 
 #[test]
-fn a_token_of_another_region_is_judged_from_what_is_replicated() {
+fn foreign_token_is_judged_from_the_replicated_ledger() {
     let world = World::form_after(open_the_border);
     let (first, second, third) =
         (world.exchange(HOME, "ada"), world.exchange(HOME, "grace"), world.exchange(HOME, "ada"));

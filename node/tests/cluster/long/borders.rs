@@ -145,7 +145,7 @@ fn text(answer: &Value, name: &str) -> String {
 }
 
 #[test]
-fn a_person_crosses_a_border_and_home_ends_what_came_of_it() {
+fn home_revocation_ends_tokens_across_the_border() {
     let world = World::form_after(open_the_border);
     let reply = world.ask_for_grant("ada");
     assert_eq!(reply.status, 200, "{reply:?}");
@@ -326,7 +326,7 @@ fn a_region_that_does_not_agree_to_a_crossing_refuses_it() {
 }
 
 #[test]
-fn who_verifies_offline_learns_that_a_person_was_logged_out() {
+fn offline_verifier_learns_of_a_logout() {
     let world = World::form();
     let (ada, grace) = (world.exchange(HOME, "ada"), world.exchange(HOME, "grace"));
     world.operate(HOME, "ada", &OF_PERSON).done();

@@ -73,7 +73,7 @@ fn a_leader_with_a_full_disk_steps_aside_names_the_disk_and_resumes() {
 }
 
 #[test]
-fn with_every_disk_full_nothing_is_acknowledged_and_all_resumes_when_there_is_space() {
+fn full_disks_acknowledge_nothing_and_recover() {
     let mut world = region("full_all");
     let leader = world.lab.leader();
     let issued = world.exchange(leader, "ada");

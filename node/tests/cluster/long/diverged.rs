@@ -15,7 +15,7 @@ fn newest(lab: &Lab, node: usize) -> PathBuf {
 }
 
 #[test]
-fn a_node_that_differs_from_the_majority_stops_and_the_others_go_on() {
+fn diverged_node_stops_and_the_others_continue() {
     let mut lab = Lab::form(Plan::DRIVEN);
     let odd = lab.others(lab.running()[0])[0];
     lab.revoke_until_acknowledged(odd);

@@ -18,7 +18,7 @@ fn signed_report(site: &Site) -> Value {
 }
 
 #[test]
-fn a_region_issues_nothing_while_a_drill_lasts_and_no_longer() {
+fn region_stops_issuing_only_during_the_drill() {
     let mut world = World::form_product();
     let before = world.exchange(HOME, "ada");
     let drill = |world: &World, words: &[&str]| {
@@ -79,7 +79,7 @@ fn a_region_issues_nothing_while_a_drill_lasts_and_no_longer() {
 }
 
 #[test]
-fn a_leader_is_gone_while_a_drill_lasts_and_comes_back_by_itself() {
+fn leader_returns_by_itself_after_the_drill() {
     let mut lab = Lab::form(Plan::PRODUCT);
     let leader = lab.leader();
     let [follower, other] = lab.others(leader)[..] else { panic!("there are three nodes") };

@@ -10,7 +10,7 @@ const HOME: usize = 0;
 const OTHER: usize = 1;
 
 #[test]
-fn an_evacuated_region_issues_nothing_until_it_and_another_bring_it_back() {
+fn evacuated_region_issues_nothing_until_two_regions_agree() {
     let mut world = World::form_product();
     let before = world.exchange(HOME, "ada");
     let set = |world: &World, at: usize, state: &str| {

@@ -3,7 +3,7 @@
 use super::super::lab::{Lab, Plan, wait_for};
 
 #[test]
-fn every_region_publishes_its_keys_and_they_sign_once_all_nodes_have_them() {
+fn keys_sign_once_all_nodes_have_them() {
     let mut lab = Lab::form(Plan::PRODUCT);
     lab.leader();
     for node in lab.running() {

@@ -358,14 +358,14 @@ impl Gateway {
 }
 
 #[test]
-fn a_service_behind_each_gateway_gets_only_valid_requests_and_learns_who_sent_them() {
+fn gateways_pass_only_valid_requests_with_identity_headers() {
     require_protection_by(&["nginx", "caddy", "haproxy"]);
 }
 
 /// What `make interop` runs.
 mod interop {
     #[test]
-    fn a_service_behind_envoy_gets_only_valid_requests_and_learns_who_sent_them() {
+    fn envoy_passes_only_valid_requests_with_identity_headers() {
         super::require_protection_by(&["envoy"]);
     }
 }

@@ -62,7 +62,7 @@ fn status_says(world: &World, text: &str) {
 }
 
 #[test]
-fn a_region_that_starts_after_the_next_change_gets_the_policy_from_the_others() {
+fn late_region_fetches_the_policy_from_others() {
     let mut world = World::single_region("sqlite:region.db");
     world.lab.start(0);
     world.exchange(0, "ada");

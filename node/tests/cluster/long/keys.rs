@@ -32,7 +32,7 @@ fn listed(world: &World, node: usize) -> Vec<(String, String, String)> {
 }
 
 #[test]
-fn a_stolen_key_is_ended_everywhere_while_requests_go_on() {
+fn stolen_key_is_revoked_everywhere_under_load() {
     let world = World::form();
     let stolen = world.exchange(HOME, "ada");
     let kid_stolen = kid(&stolen.token);
@@ -87,7 +87,7 @@ fn a_stolen_key_is_ended_everywhere_while_requests_go_on() {
 }
 
 #[test]
-fn a_key_in_memory_signs_for_a_key_store_that_is_too_slow() {
+fn delegated_key_signs_for_a_slow_key_store() {
     let mut world = World::form_after(|lab| {
         lab.edit(HOME, |text| {
             let keys = "[keys]\n";

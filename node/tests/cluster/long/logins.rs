@@ -32,7 +32,7 @@ fn next(world: &World, token: &str) -> (TrackedToken, String) {
 }
 
 #[test]
-fn a_refresh_token_is_good_once_and_a_stolen_one_ends_the_login() {
+fn refresh_token_reuse_ends_the_login() {
     let mut world = World::form_after(|lab| keep(lab, HOME));
     let (first, token) = world.exchange_and_keep(HOME, "ada");
     let (other, others) = world.exchange_and_keep(HOME, "ada");

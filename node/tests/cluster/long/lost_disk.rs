@@ -17,7 +17,7 @@ fn assert_way_out(said: &str) {
 }
 
 #[test]
-fn a_wiped_node_is_refused_and_comes_back_as_another_in_place_of_the_old() {
+fn wiped_node_is_refused_and_rejoins_with_new_id() {
     let mut lab = Lab::form(Plan::DRIVEN);
     lab.revoke_until_acknowledged(0);
     let leader = lab.leader();
@@ -50,7 +50,7 @@ fn a_wiped_node_is_refused_and_comes_back_as_another_in_place_of_the_old() {
 }
 
 #[test]
-fn a_directory_from_a_backup_is_refused_though_the_old_leader_is_dead() {
+fn restored_directory_is_refused_even_without_the_old_leader() {
     let mut lab = Lab::form(Plan::DRIVEN);
     lab.revoke_until_acknowledged(0);
     let leader = lab.leader();

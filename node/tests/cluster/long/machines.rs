@@ -13,7 +13,7 @@ use crate::harness::postgres::{database, execute, relayed_database};
 const MADE: [&str; 3] = ["keys.sealed", "cluster", "anchor/node"];
 
 #[test]
-fn of_two_machines_that_begin_at_once_one_founds_the_region() {
+fn one_of_two_concurrent_machines_founds_the_region() {
     let url = database("twice");
     let mut world = World::single_region(&database("unused"));
     let both = [world.lab.add_files(&url), world.lab.add_files(&url)];
@@ -38,7 +38,7 @@ fn of_two_machines_that_begin_at_once_one_founds_the_region() {
 }
 
 #[test]
-fn a_machine_that_does_not_fit_makes_nothing_and_says_why() {
+fn mismatched_machine_creates_nothing_and_reports_why() {
     let (url, mut relay) = relayed_database("refused");
     let mut world = World::single_region(&url);
     let machine = world.lab.add_files(&url);
@@ -242,7 +242,7 @@ fn a_machine_whose_clock_is_wrong_reports_it_and_issues_nothing() {
 }
 
 #[test]
-fn a_leader_with_a_wrong_clock_gives_way_to_machines_that_agree_with_the_database() {
+fn leader_with_a_wrong_clock_hands_over() {
     let url = database("leader_clock");
     let mut world = World::single_region(&url);
     clocks::set_own_clock(&mut world.lab, 0, "+0s");

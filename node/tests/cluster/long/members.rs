@@ -27,7 +27,7 @@ fn wait_for_voters(lab: &mut Lab, nodes: [usize; 3]) {
 }
 
 #[test]
-fn a_fourth_node_learns_without_a_vote_and_cannot_return_after_its_removal() {
+fn fourth_node_joins_as_learner_and_removal_is_final() {
     let (mut world, fourth) = World::form_with_second_machine(Plan::DRIVEN, &database("fourth"));
     let lab = &mut world.lab;
     let (id, last) = (id(lab, fourth), lab.revoke_until_acknowledged(fourth));
@@ -43,7 +43,7 @@ fn a_fourth_node_learns_without_a_vote_and_cannot_return_after_its_removal() {
 }
 
 #[test]
-fn a_removed_leader_ends_and_another_machine_of_its_region_gets_the_vote() {
+fn removed_leader_stops_and_its_vote_moves() {
     let (mut world, new) = World::form_with_second_machine(Plan::PRODUCT, &database("successor"));
     let lab = &mut world.lab;
     let old = id(lab, 0);
@@ -56,7 +56,7 @@ fn a_removed_leader_ends_and_another_machine_of_its_region_gets_the_vote() {
 }
 
 #[test]
-fn a_change_of_voters_whose_leader_is_killed_ends_in_one_set_of_voters() {
+fn voter_change_completes_after_the_leader_is_killed() {
     let (mut world, new) = World::form_with_second_machine(Plan::DRIVEN, &database("change"));
     let lab = &mut world.lab;
     let (old, leader, remaining) = (id(lab, 0), 1, [1, 2, new]);

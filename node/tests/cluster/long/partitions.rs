@@ -50,7 +50,7 @@ fn a_leader_that_is_cut_off_is_replaced_and_acknowledges_nothing() {
 }
 
 #[test]
-fn a_follower_that_never_hears_its_leader_again_neither_rises_nor_disturbs() {
+fn follower_cut_from_its_leader_causes_no_election() {
     let mut lab = Lab::form(Plan::NETWORKS);
     let leader = lab.leader();
     let followers = lab.others(leader);
@@ -67,7 +67,7 @@ fn a_follower_that_never_hears_its_leader_again_neither_rises_nor_disturbs() {
 }
 
 #[test]
-fn a_leader_that_receives_no_answers_gives_way() {
+fn leader_without_responses_steps_down() {
     let mut lab = Lab::form(Plan::NETWORKS);
     let deaf = lab.leader();
     let others = lab.others(deaf);
@@ -83,7 +83,7 @@ fn a_leader_that_receives_no_answers_gives_way() {
 }
 
 #[test]
-fn two_regions_that_reach_each_other_only_through_a_third_go_on() {
+fn regions_connected_through_a_third_keep_working() {
     let mut lab = Lab::form(Plan::NETWORKS);
     let leader = lab.leader();
     let followers = lab.others(leader);
@@ -102,7 +102,7 @@ fn two_regions_that_reach_each_other_only_through_a_third_go_on() {
 }
 
 #[test]
-fn a_link_that_comes_and_goes_starts_no_storm_of_elections() {
+fn flapping_link_causes_no_election_storm() {
     const FLAP: Duration = Duration::from_millis(200);
     let mut lab = Lab::form(Plan::NETWORKS);
     let leader = lab.leader();
@@ -128,7 +128,7 @@ fn a_link_that_comes_and_goes_starts_no_storm_of_elections() {
 }
 
 #[test]
-fn nodes_that_go_deaf_one_after_another_and_hear_again_in_another_order_go_on() {
+fn cluster_survives_rolling_one_way_partitions() {
     const APART: Duration = Duration::from_millis(500);
     let lab = Lab::form(Plan::NETWORKS);
     let load = lab.load();

@@ -8,7 +8,7 @@ use super::super::{
 };
 
 #[test]
-fn a_node_with_another_federation_file_issues_nothing_until_it_has_the_same() {
+fn node_with_different_federation_file_issues_nothing() {
     let mut world = World::form_product();
     let leader = world.lab.leader();
     let stranger = world.lab.others(leader)[0];

@@ -18,7 +18,7 @@ fn alone<'i>(lost: &[&'i str]) -> Vec<&'i str> {
 }
 
 #[test]
-fn one_survivor_goes_on_with_every_revocation_and_the_others_come_back_as_new_nodes() {
+fn recovery_keeps_revocations_and_others_rejoin() {
     let mut lab = Lab::form(Plan::DRIVEN);
     let load = lab.load();
     lab.acknowledged.wait_for_more(50);
@@ -86,7 +86,7 @@ fn survivor(lab: &Lab, node: usize) -> ([u64; 2], String, usize) {
 }
 
 #[test]
-fn of_two_survivors_one_yields_for_good_and_follows_into_the_epoch_of_the_other() {
+fn second_survivor_yields_and_follows_the_new_epoch() {
     // Of three voters, two survivors would be a majority.
     let mut lab = Lab::form(Plan { regions: 5, ..Plan::DRIVEN });
     lab.revoke_until_acknowledged(0);
@@ -156,7 +156,7 @@ fn of_two_survivors_one_yields_for_good_and_follows_into_the_epoch_of_the_other(
 }
 
 #[test]
-fn a_node_that_did_not_vote_follows_while_it_runs() {
+fn running_learner_follows_into_the_new_epoch() {
     let (world, learner) = World::form_with_second_machine(Plan::PRODUCT, &database("follower"));
     let mut lab = world.lab;
     let id = lab.sites[learner].id().unwrap().to_owned();

@@ -75,7 +75,7 @@ fn replace_all(name: &str, may_go: impl Fn(&mut Lab, usize)) {
 }
 
 #[test]
-fn three_machines_are_replaced_as_fast_as_the_gate_permits_on_any_of_them() {
+fn machines_are_replaced_as_fast_as_the_gate_permits() {
     replace_all("replaced_gate", |lab, _| {
         wait_until("an open gate", || (0..3).any(|machine| lab.gate(machine).code == Some(0)));
     });
@@ -102,7 +102,7 @@ fn swap_addresses(lab: &Lab, [one, other]: [usize; 2]) {
 }
 
 #[test]
-fn a_voter_whose_address_another_machine_took_continues_and_regains_a_vote() {
+fn voter_regains_its_vote_after_address_reuse() {
     let (mut world, url) = region("swapped", 3, |_, _| ());
     let lab = &mut world.lab;
     let voters = lab.status(0).unwrap().voters;
@@ -179,7 +179,7 @@ fn log_end(report: &str) -> Option<(u64, u64, String)> {
 /// Two of three voters return empty at their addresses. They never get the ledger. The fourth machine
 /// has it, like a replacement that had caught up and had no vote yet.
 #[test]
-fn the_printed_advice_leads_out_of_a_lost_quorum() {
+fn printed_advice_recovers_a_lost_quorum() {
     let (mut world, _) = region("advice", 4, |_, _| ());
     let (kept, ended) = (token(&world, 0, "ada"), revoked(&world, 0, "grace"));
     let lab = &mut world.lab;

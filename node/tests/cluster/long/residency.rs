@@ -67,7 +67,7 @@ fn global_token(world: &World) -> String {
 }
 
 #[test]
-fn no_other_region_holds_anything_of_a_person() {
+fn personal_data_stays_in_the_home_region() {
     let plan = Plan { program: Program::Traced, ..Plan::PRODUCT };
     let mut world = World::form_with(plan, |_| ());
     let subject = global_token(&world);

@@ -6,7 +6,7 @@ use super::super::lab::{Lab, Plan};
 const TERMS_MAX: u64 = 6;
 
 #[test]
-fn a_rolling_restart_under_load_loses_nothing_and_moves_the_leader_off_first() {
+fn rolling_restart_under_load_loses_nothing() {
     let mut lab = Lab::form(Plan::DRIVEN);
     let load = lab.load();
     let leader = lab.leader();

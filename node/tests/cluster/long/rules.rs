@@ -46,7 +46,7 @@ fn released(world: &World, node: usize) -> Vec<bool> {
 }
 
 #[test]
-fn one_person_has_the_same_rules_on_every_node_and_a_return_reaches_them_all() {
+fn rollout_and_revert_are_consistent_across_nodes() {
     let (mut world, second) = World::form_with_second_machine(Plan::PRODUCT, &database("rules"));
     assert_eq!(released(&world, second), [true; PEOPLE]);
 

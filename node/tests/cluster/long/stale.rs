@@ -52,7 +52,7 @@ fn wait_until_fresh(node: &Addresses) {
 }
 
 #[test]
-fn a_leader_that_lost_its_quorum_cannot_confirm_itself_and_refuses_what_it_cannot_know() {
+fn leader_without_quorum_becomes_stale_and_refuses() {
     let (mut lab, addresses) = form(REFUSE);
     let leader = lab.leader();
     let others = lab.others(leader);
@@ -90,7 +90,7 @@ fn a_leader_that_lost_its_quorum_cannot_confirm_itself_and_refuses_what_it_canno
 }
 
 #[test]
-fn a_follower_that_hears_no_leader_refuses_too_and_a_majority_goes_on() {
+fn isolated_follower_refuses_while_the_majority_continues() {
     let (mut lab, addresses) = form(REFUSE);
     let leader = lab.leader();
     let [first, second] = lab.others(leader)[..] else { panic!("three nodes") };
@@ -113,7 +113,7 @@ fn a_follower_that_hears_no_leader_refuses_too_and_a_majority_goes_on() {
 }
 
 #[test]
-fn in_local_mode_a_region_goes_on_for_a_while_and_says_how_long() {
+fn local_mode_serves_for_a_reported_limited_time() {
     let (mut lab, addresses) = form(LOCAL);
     let cut_off = lab.others(lab.running()[0])[0];
     let others = lab.others(cut_off);
@@ -144,7 +144,7 @@ fn in_local_mode_a_region_goes_on_for_a_while_and_says_how_long() {
 }
 
 #[test]
-fn a_node_that_is_started_without_a_quorum_serves_no_client_even_in_local_mode() {
+fn node_started_without_quorum_serves_no_client() {
     let (mut lab, addresses) = form(LOCAL);
     let others = lab.others(0);
     for other in &others {
@@ -170,7 +170,7 @@ fn a_node_that_is_started_without_a_quorum_serves_no_client_even_in_local_mode()
 }
 
 #[test]
-fn a_node_that_was_stopped_does_not_answer_with_what_it_knew_before() {
+fn resumed_node_does_not_answer_from_stale_state() {
     let (mut lab, addresses) = form(REFUSE);
     let sleeper = lab.others(lab.running()[0])[0];
     let others = lab.others(sleeper);

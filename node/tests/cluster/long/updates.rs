@@ -41,7 +41,7 @@ const REQUESTS: usize = 5;
 const OUTCOME: &str = "\\n%{http_code} %{exitcode} %header{retry-after}\\n";
 
 #[test]
-fn an_update_of_one_machine_after_the_other_refuses_no_client() {
+fn rolling_update_refuses_no_client() {
     let url = database("updates");
     let certificates = tempfile::tempdir().unwrap();
     let authority = certify(certificates.path());

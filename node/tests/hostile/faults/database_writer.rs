@@ -189,7 +189,7 @@ fn a_forged_note_begins_no_roll_out() {
 }
 
 #[test]
-fn an_old_note_undoes_no_revert_not_even_after_a_restart() {
+fn old_note_cannot_undo_a_revert() {
     for restarts in [false, true] {
         let (lab, mut node, next) = closed();
         policy(&lab, &["roll-out", &next, "--to", "100%"]);

@@ -12,7 +12,7 @@ const MARGIN: u64 = 600;
 const ERASE_INTERVAL: u64 = 3_600;
 
 #[test]
-fn what_names_people_is_erased_in_time_and_the_log_stays_whole() {
+fn personal_data_is_erased_and_the_log_verifies() {
     let lab = Lab::start();
     lab.issued();
     // From then on its maintenance runs.

@@ -19,7 +19,7 @@ use exequatur_verify::jose::Algorithm;
 use super::{arguments, program::exequatur};
 
 #[test]
-fn a_broken_key_store_stops_the_start_and_nothing_is_made_in_its_place() {
+fn broken_key_store_stops_start_and_is_not_replaced() {
     let lab = Lab::prepare(Variation::default());
     lab.initialise();
     let whole = files(lab.directory());
@@ -45,7 +45,7 @@ fn a_broken_key_store_stops_the_start_and_nothing_is_made_in_its_place() {
 /// A token that was sealed under a newer version of a key than the node has: nothing is known of it,
 /// and "inactive" would be a lie. With the key back it is active; one of the older version was all along.
 #[test]
-fn a_token_under_a_seal_key_that_is_not_here_is_neither_active_nor_inactive() {
+fn token_with_unknown_seal_key_is_an_error() {
     let mut lab = Lab::start();
     let older = lab.issued();
     lab.stop();
@@ -75,7 +75,7 @@ fn a_token_under_a_seal_key_that_is_not_here_is_neither_active_nor_inactive() {
 
 /// A region that was initialised before there were such secrets gets them from `init`.
 #[test]
-fn a_region_that_lacks_a_secret_is_told_and_init_makes_it() {
+fn missing_secret_is_reported_and_created_by_init() {
     let lab = Lab::prepare(Variation::default());
     lab.initialise();
     let config = SoftwareConfig {

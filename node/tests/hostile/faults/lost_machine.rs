@@ -70,7 +70,7 @@ fn a_refresh_token_yields_tokens_until_its_person_is_logged_out() {
 }
 
 #[test]
-fn what_a_person_had_stays_revoked_without_the_ledger_that_ended_it() {
+fn revocations_survive_the_loss_of_the_ledger() {
     let mut lab = Lab::start();
     let token = lab.issued();
     let another = lab.person().claim("sub", "another").sign(&lab.keys.es);

@@ -3,7 +3,7 @@
 use exequatur_testkit::{Lab, http::HttpRequest};
 
 #[test]
-fn one_exchange_is_counted_where_it_was_worked_on() {
+fn exchange_is_counted_in_each_component() {
     let lab = Lab::start();
     lab.issued();
     let refused = lab.exchange("no-token");

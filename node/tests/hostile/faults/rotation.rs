@@ -77,7 +77,7 @@ fn an_old_key_is_replaced_without_an_interruption() {
 }
 
 #[test]
-fn a_service_that_knows_no_curves_gets_what_it_asks_for() {
+fn service_requiring_rsa_gets_rsa_tokens() {
     let mut lab = Lab::prepare(Variation { rsa: true, ..Variation::default() });
     lab.initialise();
     lab.run();
@@ -108,7 +108,7 @@ fn a_service_that_knows_no_curves_gets_what_it_asks_for() {
 }
 
 #[test]
-fn what_a_stolen_key_signed_is_dead_and_the_region_goes_on() {
+fn revoking_a_stolen_key_ends_its_tokens_only() {
     let lab = Lab::start();
     let token = lab.issued();
     assert!(lab.is_active(&token));

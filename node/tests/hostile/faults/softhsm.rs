@@ -17,7 +17,7 @@ use crate::harness::softhsm::{MODULE, SLOT, SoftHsm};
 const SIGNED: &str = "application/token-introspection+jwt";
 
 #[test]
-fn without_its_hsm_nothing_is_issued_and_with_it_all_is_well_again() {
+fn issuance_stops_without_the_hsm_and_recovers() {
     let (lab, hsm) = lab();
     program::initialise(command(&lab, "init"));
     assert!(!hsm.objects().is_empty());
@@ -65,7 +65,7 @@ fn without_its_hsm_nothing_is_issued_and_with_it_all_is_well_again() {
 
 /// The library reads a pipe into which nothing is written, so that its first call hangs.
 #[test]
-fn a_start_that_hangs_in_the_library_of_the_hsm_ends_with_sigterm() {
+fn sigterm_ends_a_start_that_hangs_in_the_hsm() {
     let (lab, _) = lab();
     program::initialise(command(&lab, "init"));
     let (region, pipe) = (lab.directory().join("region.toml"), lab.directory().join("faults"));

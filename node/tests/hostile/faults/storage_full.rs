@@ -22,7 +22,7 @@ const EXCHANGES_MAX: usize = 2_000;
 const UNAVAILABLE: (u16, &str) = (503, "audit_unavailable");
 
 #[test]
-fn without_space_nothing_is_issued_and_with_space_all_is_well_again() {
+fn issuance_stops_on_a_full_disk_and_recovers() {
     let lab = program::lab(Variation {
         store: Some("sqlite:small/region.db".to_owned()),
         ..Variation::default()

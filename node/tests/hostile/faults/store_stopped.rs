@@ -6,7 +6,7 @@ use super::{exchange, outcome, readiness, wait_until};
 use crate::harness::postgres::relayed_database;
 
 #[test]
-fn without_its_server_nothing_is_issued_and_with_it_all_is_well_again() {
+fn issuance_stops_without_the_database_and_recovers() {
     let (url, mut relay) = relayed_database("unsteady");
     let variation = Variation { store: Some(url), ..Variation::default() };
     let mut lab = Lab::prepare_at(LabClock::running(), variation);

@@ -21,7 +21,7 @@ fn send_signed(lab: &Lab, kid: &str, key: &Key) -> Answer {
 }
 
 #[test]
-fn an_issuer_that_is_down_at_the_start_stops_only_its_own_people() {
+fn unreachable_issuer_affects_only_its_own_users() {
     let mut lab = Lab::prepare(Variation::default());
     lab.pages.set_down(true);
     lab.initialise();
@@ -43,7 +43,7 @@ fn an_issuer_that_is_down_at_the_start_stops_only_its_own_people() {
 }
 
 #[test]
-fn a_new_key_is_found_by_its_first_token_and_a_withdrawn_one_ends_what_it_signed() {
+fn provider_key_rotation_and_withdrawal_take_effect() {
     let lab = Lab::start();
     let kept = lab.subject_token();
     assert_eq!(lab.send(&lab.exchange(&kept)).status, 200);
@@ -75,7 +75,7 @@ fn no_newer_keys_are_fetched_for_an_algorithm_that_is_not_accepted() {
 }
 
 #[test]
-fn a_new_key_with_the_id_of_the_old_one_is_found_by_its_first_token() {
+fn new_key_with_a_reused_kid_is_found() {
     let lab = Lab::start();
     assert_eq!(lab.send(&exchange(&lab)).status, 200);
     lab.clock.advance(LONGEST_PAUSE);

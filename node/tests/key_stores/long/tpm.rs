@@ -108,7 +108,7 @@ fn pkcs11_tool(environment: &[(&str, &OsStr)], arguments: &[&str]) -> bool {
 }
 
 #[test]
-fn a_tpm_does_what_every_key_store_must_do() {
+fn tpm_passes_the_key_store_conformance_suite() {
     if let Some(directory) = env::var_os(LAB) {
         return examined(&Lab::at(Path::new(&directory)));
     }
@@ -132,7 +132,7 @@ fn a_tpm_does_what_every_key_store_must_do() {
     let slot = ["--slot-index", "0", "--init-token", "--label", SLOT];
     let pin = ["--token-label", SLOT, "--login", "--init-pin", "--pin", PIN];
     assert!(pkcs11_tool(&environment, &slot) && pkcs11_tool(&environment, &pin));
-    let test = "key_stores::long::tpm::a_tpm_does_what_every_key_store_must_do";
+    let test = "key_stores::long::tpm::tpm_passes_the_key_store_conformance_suite";
     rerun_in_child(test, &environment, "with a TPM");
 }
 

@@ -47,7 +47,7 @@ const MOUNTED: &str = "mounted-token";
 const ADMINISTRATOR: &str = "administrator";
 
 #[test]
-fn a_job_of_each_platform_gets_a_database_credential_that_ends_with_it() {
+fn pipeline_jobs_get_short_lived_database_credentials() {
     let page = fs::read_to_string(root().join("node/docs/pipelines.md")).unwrap();
     let scratch = scratch(&page);
     let directory = scratch.path();

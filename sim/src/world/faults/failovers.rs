@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failovers_come_alone_with_a_crash_and_twice_in_a_row() {
+    fn failover_plans_include_single_crash_and_double() {
         let until = Duration::from_secs(60);
         let (mut alone, mut with_crash, mut in_a_row) = (0, 0, 0);
         for seed in 0..20 {

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_documentation_has_every_invariant_as_it_stands_here() {
+    fn documentation_lists_every_invariant() {
         let written = include_str!("../../../docs/simulator.md");
         let ids: BTreeSet<&str> = ALL.iter().map(|invariant| invariant.id).collect();
         assert_eq!(ids.len(), ALL.len());

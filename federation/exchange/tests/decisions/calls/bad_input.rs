@@ -285,7 +285,7 @@ const ROWS: &[Row] = &[
 ];
 
 #[test]
-fn each_bad_input_has_its_own_answer() {
+fn each_invalid_call_has_its_own_refusal() {
     let mut faults = Vec::new();
     for (name, expected, run) in ROWS {
         let found = run(&mut Regions::new());

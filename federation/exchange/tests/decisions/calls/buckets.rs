@@ -57,7 +57,7 @@ fn a_person_has_the_same_bucket_by_an_identity_assertion() {
 }
 
 #[test]
-fn the_subject_of_another_region_is_not_read() {
+fn foreign_subject_has_no_rollout_bucket() {
     let region = &Regions::new().eu;
     let elsewhere = with(&person(), &json!({"home_region": "us"}));
     let asked = region.world.ask(&elsewhere).tokens();

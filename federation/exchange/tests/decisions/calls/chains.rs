@@ -53,7 +53,7 @@ fn read(text: &str) -> Map<String, Value> {
 }
 
 #[test]
-fn each_token_says_less_than_the_one_before_and_names_one_more_actor() {
+fn each_call_narrows_the_token_and_adds_an_actor() {
     let regions = Regions::new();
     let [orders, billing, grant, stock] = tokens(&regions).map(|text| read(&text));
     let member = |name: &str| [&orders, &billing, &grant, &stock].map(|token| token.get(name));
@@ -88,7 +88,7 @@ fn each_token_says_less_than_the_one_before_and_names_one_more_actor() {
 }
 
 #[test]
-fn a_service_knows_a_user_by_one_name_whatever_the_way() {
+fn pseudonym_is_independent_of_the_call_path() {
     let regions = Regions::new();
     let first = regions.first();
     let back = regions.chain(&[("orders-api", BILLING), ("billing-api", ORDERS)]).unwrap();
@@ -96,7 +96,7 @@ fn a_service_knows_a_user_by_one_name_whatever_the_way() {
 }
 
 #[test]
-fn opaque_and_wrapped_tokens_are_exchanged_as_others_are() {
+fn opaque_and_wrapped_tokens_can_be_exchanged() {
     let regions = Regions::new();
     for (service, client) in [(MAIL, "mail-api"), (NOTES, "notes-api")] {
         let token = regions.chain(&[("orders-api", service), (client, BILLING)]).unwrap();
@@ -108,7 +108,7 @@ fn opaque_and_wrapped_tokens_are_exchanged_as_others_are() {
 }
 
 #[test]
-fn a_service_calls_another_in_its_own_name_too() {
+fn service_can_call_with_its_own_token() {
     let regions = Regions::new();
     let eu = &regions.eu;
     let mut ask = eu.world.ask(&person()).by_client("nightly").with_random_byte(eu.draw());
@@ -191,7 +191,7 @@ fn services_at_a_stand_in_exchange_its_tokens() {
 }
 
 #[test]
-fn the_record_of_a_token_names_the_one_before_it_and_the_chain() {
+fn record_names_parent_token_and_chain() {
     let regions = Regions::new();
     let first = regions.first();
     let token = regions.eu.call("orders-api", &first, BILLING).unwrap();
@@ -216,7 +216,7 @@ fn the_record_of_a_token_names_the_one_before_it_and_the_chain() {
 
 /// What `exequatur try --via` and the cases of `exequatur config test` show.
 #[test]
-fn a_rehearsal_takes_the_same_way() {
+fn rehearsal_of_a_call_matches_the_decision() {
     let regions = Regions::new();
     let policy = &regions.eu.world.policy;
     let client = |id: &str| &policy.clients[&ClientId::new(id)];

@@ -43,7 +43,7 @@ fn a_condition_reads_facts_that_the_presented_token_lacks() {
 }
 
 #[test]
-fn a_condition_on_a_client_covers_what_services_do_with_its_token() {
+fn client_condition_applies_to_downstream_calls() {
     for (client, expected) in [("nightly", "condition_not_met"), ("orders-api", "")] {
         let regions = with_policy(&format!("principal == Client::\"{client}\""), "true");
         let region = &regions.eu;
@@ -57,7 +57,7 @@ fn a_condition_on_a_client_covers_what_services_do_with_its_token() {
 
 /// Another provider may use the name of a class for a strong login.
 #[test]
-fn a_login_is_judged_by_the_classes_of_its_own_provider() {
+fn acr_is_judged_by_the_original_provider() {
     let order = "acr    = { order = [\"urn:example:pwd\", \"urn:example:mfa\"] }\n";
     assert_eq!(EU_CENTRAL.matches(order).count(), 1);
     let elsewhere = EU_CENTRAL.replace(order, "");
@@ -76,7 +76,7 @@ fn a_login_is_judged_by_the_classes_of_its_own_provider() {
 
 /// A border grant does not say by which methods the user has logged in.
 #[test]
-fn an_unknown_method_refuses_a_user_from_another_region() {
+fn unknown_login_method_refuses_a_foreign_user() {
     for (fact, expected) in [("methods.contains(\"sms\")", "condition_not_met"), ("age < 0", "")] {
         let mut regions = Regions::new();
         regions.us = Region::new(&format!(

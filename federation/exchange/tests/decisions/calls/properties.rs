@@ -72,7 +72,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_chain_only_shrinks(steps in prop::collection::vec(step(), 1..12), bound in any::<bool>()) {
+    fn call_chain_never_widens_a_token(steps in prop::collection::vec(step(), 1..12), bound in any::<bool>()) {
         let mut regions = Regions::new();
         let mut ask = regions.eu.world.ask(&person()).with_random_byte(regions.eu.draw());
         ask.proved = bound.then(|| key("k-1"));

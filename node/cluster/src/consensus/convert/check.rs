@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_check_comes_back_as_it_was_sent_and_an_invalid_one_is_refused() {
+    fn check_round_trips_and_invalid_one_is_refused() {
         let problem = Some("its disk is full".to_owned());
         let member = MemberCheck { votes: true, is_chosen: false, is_silent: true, problem };
         let members = [(NodeId::new(7).unwrap(), member)].into();

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_and_answers_survive_encoding() {
+    fn requests_and_answers_round_trip() {
         for to in [None, Some(node(9))] {
             assert_eq!(read_successor(wire_successor(to)), Ok(to));
         }

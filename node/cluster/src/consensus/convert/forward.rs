@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_answer_comes_back_as_it_was_sent() {
+    fn answers_round_trip() {
         let outcomes = [Outcome::Applied, Outcome::Duplicate, Outcome::Pending]
             .into_iter()
             .chain(Objection::ALL.map(Outcome::Refused));
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_that_are_not_one_for_each_proposal_or_say_nothing_are_refused() {
+    fn empty_or_miscounted_answers_are_refused() {
         let applied = Answer::Decided { index: 1, outcome: Outcome::Applied };
         let two = wire_forwarded(&ForwardResponse::Answered(vec![applied; 2]));
         assert!(read_forwarded(two, 3).is_err());

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_call_and_every_answer_comes_back_as_it_was_sent() {
+    fn calls_and_answers_round_trip() {
         for policy in [None, Some(FixedBytes([9; 32]))] {
             let call =
                 GossipCall { policy, asks_health: policy.is_none(), ..GossipCall::default() };

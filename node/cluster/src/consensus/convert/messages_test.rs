@@ -52,7 +52,7 @@ fn append() -> AppendEntriesRequest<TypeConfig> {
 }
 
 #[test]
-fn an_append_and_its_answers_say_the_same_after_travelling() {
+fn appends_and_responses_round_trip() {
     let request = append();
     let read = read_append(&round_trip(&wire_append(&request).unwrap())).unwrap();
     assert_eq!(format!("{read:?}"), format!("{request:?}"));
@@ -71,7 +71,7 @@ fn an_append_and_its_answers_say_the_same_after_travelling() {
 }
 
 #[test]
-fn an_answer_to_one_append_is_an_answer_of_a_stream_and_back() {
+fn single_and_stream_responses_convert_both_ways() {
     let (before, last) = (Some(to_log_id(&id(4, 6))), Some(to_log_id(&id(5, 8))));
     for answer in [
         AppendEntriesResponse::Success,
@@ -87,7 +87,7 @@ fn an_answer_to_one_append_is_an_answer_of_a_stream_and_back() {
 }
 
 #[test]
-fn ballots_and_transfers_say_the_same_after_travelling() {
+fn ballots_and_transfers_round_trip() {
     let mut request = VoteRequest::new(vote(6, false), Some(to_log_id(&id(5, 8))));
     for leadership_transfer in [false, true] {
         request.leadership_transfer = leadership_transfer;
@@ -111,7 +111,7 @@ fn ballots_and_transfers_say_the_same_after_travelling() {
 }
 
 #[test]
-fn an_offer_says_the_same_after_travelling() {
+fn snapshot_offer_round_trips() {
     let at = Some(to_log_id(&id(4, 3)));
     let nodes = std::collections::BTreeMap::from([(
         RaftId(node(2)),
@@ -136,7 +136,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn no_bytes_are_read_as_another_append_than_they_are(
+    fn decoded_append_reencodes_to_the_same_value(
         at in 0_usize..400,
         bit in 0_u8..8,
         cut in 0_usize..400,
@@ -156,7 +156,7 @@ proptest! {
     }
 
     #[test]
-    fn random_bytes_do_no_harm(bytes in proptest::collection::vec(any::<u8>(), 0..256)) {
+    fn random_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..256)) {
         if let Ok(message) = proto::AppendRequest::decode(bytes.as_slice()) {
             let _read = read_append(&message);
         }

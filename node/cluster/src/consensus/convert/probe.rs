@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_probe_and_every_answer_comes_back_as_it_was_sent() {
+    fn probes_and_answers_round_trip() {
         let state = StateDigest { index: u64::MAX, digest: FixedBytes([9; 32]) };
         for state in [None, Some(state)] {
             assert_eq!(read_probe(&wire_probe(state.as_ref())), Ok(state));
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_without_a_whole_digest_and_an_answer_that_says_nothing_are_refused() {
+    fn short_digest_and_empty_answer_are_refused() {
         for length in [0, 31, 33] {
             let digest = vec![0; length].into();
             let state = Some(proto::StateDigest { index: 1, digest });

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_and_answers_come_back_as_they_were_sent() {
+    fn questions_and_answers_round_trip() {
         for attest in [None, Some(FixedBytes([7; 32]))] {
             let question = StandInQuestion { begins: attest.is_none(), attest };
             assert_eq!(read_question(&wire_question(&question)), Ok(question));
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_digest_has_32_bytes_and_an_answer_a_limit() {
+    fn digest_length_and_answer_size_are_checked() {
         let short = proto::StandInRequest { begins: false, attest: Some(Bytes::from_static(&[1])) };
         assert!(read_question(&short).is_err());
         let clients = vec![proto::ServedClient::default(); CLIENTS_MAX + 1];

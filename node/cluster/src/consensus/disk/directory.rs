@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_takes_its_room_when_it_grows_and_is_the_owners_only() {
+    fn log_file_is_preallocated_and_private() {
         let directory = TempDir::new().unwrap();
         let disk = DataDirectory::new(directory.path());
         assert_eq!(disk.open_log().err().map(|e| e.kind()), Some(io::ErrorKind::NotFound));

@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_does_not_make_durable_what_came_in_its_place_meanwhile() {
+    fn flush_does_not_cover_entries_replaced_meanwhile() {
         let state = LogState {
             node: node(),
             starts: 0,

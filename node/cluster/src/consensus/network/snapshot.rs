@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_receiver_that_takes_no_pieces_and_says_nothing_is_given_up() {
+    async fn silent_receiver_times_out() {
         let (pieces, _) = mpsc::channel(1);
         let patience = Duration::from_millis(10);
         let mut transfer = Transfer { pieces, answers: receiver(&[0]), patience };

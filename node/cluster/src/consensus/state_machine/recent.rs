@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_begins_again_whatever_it_covers() {
+    fn snapshot_resets_recent_digests() {
         for next in [3, 5, 7, 9] {
             let recent = RecentDigests::default();
             recent.note(4, digest(4));

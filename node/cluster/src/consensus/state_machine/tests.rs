@@ -148,7 +148,7 @@ fn batch(client: u32) -> Batch {
 }
 
 #[tokio::test]
-async fn a_raft_of_one_node_writes_makes_snapshots_purges_and_comes_back_as_it_was() {
+async fn single_node_restarts_from_snapshot_and_purged_log() {
     let (disk, _) = fresh();
     let found = start(&disk);
     let (shared, snapshots) = (found.machine.shared(), found.snapshots.clone());
@@ -213,7 +213,7 @@ async fn restart_in_minority_keeps_every_revocation() {
 }
 
 #[tokio::test]
-async fn a_revocation_of_the_overlay_counts_until_its_place_in_the_log_is_applied() {
+async fn overlay_revocation_holds_until_its_entry_is_applied() {
     let (disk, _) = fresh();
     let found = start(&disk);
     append(&found.store, vec![blank(1, 0), revoke(1, 1, 5), revoke(1, 2, 6)]).await.unwrap();
@@ -292,7 +292,7 @@ async fn purge(disk: &SimulatedDisk, index: u64) {
 }
 
 #[tokio::test]
-async fn of_a_damaged_snapshot_the_previous_one_and_the_log_make_the_same_state() {
+async fn damaged_snapshot_falls_back_to_the_previous_one() {
     let (disk, before) = two_snapshots().await;
     purge(&disk, 4).await;
     let whole = disk.read(NAME_OF_9).unwrap();
@@ -326,7 +326,7 @@ async fn without_a_usable_snapshot_a_node_starts_from_the_whole_log_or_not_at_al
 }
 
 #[tokio::test]
-async fn a_damaged_snapshot_beyond_the_end_of_the_log_is_not_made_up_for() {
+async fn damaged_snapshot_beyond_the_log_prevents_start() {
     let (disk, _) = two_snapshots().await;
     // The log ends before the snapshot, as after the installation of a snapshot.
     let mut store = LogStore::open(parts(&disk)).unwrap().store;
@@ -340,7 +340,7 @@ async fn a_damaged_snapshot_beyond_the_end_of_the_log_is_not_made_up_for() {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_was_being_written_at_a_crash_is_none() {
+async fn snapshot_interrupted_by_a_crash_is_ignored() {
     let (disk, before) = two_snapshots().await;
     let whole = disk.read(NAME_OF_9).unwrap();
     disk.write("unfinished", 0, &whole[..whole.len() / 2]).unwrap();
@@ -376,7 +376,7 @@ async fn snapshots_of_equal_entries_are_equal_bytes_and_can_be_installed_elsewhe
 }
 
 #[tokio::test]
-async fn a_snapshot_that_is_damaged_or_not_what_it_is_said_to_be_is_not_installed() {
+async fn damaged_or_mislabelled_snapshot_is_not_installed() {
     let (disk, other) = (fresh().0, fresh().0);
     let (mut first, mut second) = (start(&disk), start(&other));
     commit(&mut first, revoke(1, 0, 5)).await;
@@ -413,7 +413,7 @@ async fn a_snapshot_that_is_older_than_the_ledger_stops_the_node() {
 }
 
 #[tokio::test]
-async fn a_snapshot_is_of_the_state_it_was_begun_at_and_none_is_begun_without_room() {
+async fn snapshot_captures_its_start_state_and_needs_disk_space() {
     let (disk, _) = fresh();
     let mut found = start(&disk);
     commit(&mut found, revoke(1, 0, 5)).await;
@@ -430,7 +430,7 @@ async fn a_snapshot_is_of_the_state_it_was_begun_at_and_none_is_begun_without_ro
 }
 
 #[test]
-fn a_snapshot_is_wanted_after_so_many_bytes_of_log_and_no_more_once_it_is_made() {
+fn snapshot_is_due_after_a_log_size_threshold() {
     let demand = Demand::default();
     let wanted = demand.watch();
     demand.add(SNAPSHOT_LOG_BYTES - 1);

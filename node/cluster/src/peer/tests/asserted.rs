@@ -56,7 +56,7 @@ impl PeerAcceptor<TcpStream> for PlainAcceptor {
 }
 
 #[tokio::test]
-async fn nodes_speak_over_any_transport_and_still_prove_their_keys() {
+async fn nodes_prove_their_keys_over_any_transport() {
     let mut world = World::new();
     let server = world.node(2).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

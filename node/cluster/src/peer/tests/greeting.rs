@@ -90,7 +90,7 @@ async fn a_greeting_that_was_recorded_on_another_connection_is_refused() {
 }
 
 #[tokio::test]
-async fn what_is_no_greeting_is_not_answered() {
+async fn malformed_greeting_is_not_answered() {
     let (world, client, server, serving) = two().await;
     let stranger = || Stranger::with(world.authority(1).sign(&World::uri(1, 1)));
     let good = hello(&client, &server, &FixedBytes([0; 32])).seal();
@@ -107,7 +107,7 @@ async fn what_is_no_greeting_is_not_answered() {
 }
 
 #[tokio::test]
-async fn a_node_that_forgot_what_it_held_or_runs_twice_is_refused() {
+async fn rolled_back_or_cloned_node_is_refused() {
     let (_world, client, server, _serving) = two().await;
     client.local_peer_state.change(|known| (known.own.starts, known.own.flushed) = (4, 10));
     client.dialer().dial(node_id(2)).await.unwrap();

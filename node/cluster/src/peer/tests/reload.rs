@@ -36,7 +36,7 @@ async fn a_new_certificate_is_used_by_new_connections_and_the_old_ones_stay() {
 }
 
 #[tokio::test]
-async fn an_authority_follows_another_without_a_connection_lost() {
+async fn ca_rotation_drops_no_connection() {
     let (world, mut client, mut server, serving) = two().await;
     let mut calls = Calls::from_io(client.dialer().dial(node_id(2)).await.unwrap()).await;
     let next = Authority::new("r1 next");
@@ -63,7 +63,7 @@ async fn an_authority_follows_another_without_a_connection_lost() {
 }
 
 #[tokio::test]
-async fn files_that_other_nodes_would_refuse_are_not_taken_and_the_old_go_on() {
+async fn invalid_new_credentials_leave_the_old_in_use() {
     let (world, mut client, _server, _serving) = two().await;
     let region = world.authority(1);
     let uri = World::uri(1, 1);

@@ -15,7 +15,7 @@ use crate::peer::{
 };
 
 #[tokio::test]
-async fn nodes_of_two_regions_speak_and_the_server_knows_who_calls() {
+async fn mutual_tls_identifies_the_calling_node() {
     let (_world, client, _server, mut serving) = two().await;
     let mut calls = Calls::from_io(client.dialer().dial(node_id(2)).await.unwrap()).await;
     assert_eq!(calls.call().await.unwrap(), "0000000000000001");
@@ -99,7 +99,7 @@ async fn another_protocol_or_an_old_version_of_tls_is_not_answered() {
 }
 
 #[tokio::test]
-async fn who_answers_must_be_the_node_that_was_dialled() {
+async fn server_must_be_the_dialled_node() {
     let (mut world, _client, _server, serving) = two().await;
     // The address of node 3 now leads to node 2.
     world.settle(3, serving.address);
@@ -120,7 +120,7 @@ async fn a_node_does_not_dial_itself_or_one_without_an_address() {
 }
 
 #[tokio::test]
-async fn connections_that_never_greet_are_few_and_end() {
+async fn connections_without_greeting_are_limited_and_time_out() {
     let mut world = World::new();
     let server = world.node(2).await;
     let limits = PeerLimits {
@@ -146,7 +146,7 @@ async fn connections_that_never_greet_are_few_and_end() {
 }
 
 #[tokio::test]
-async fn a_node_has_only_so_many_connections() {
+async fn connections_per_node_are_limited() {
     let mut world = World::new();
     let server = world.node(2).await;
     let limits = PeerLimits { connections_per_node_max: 2, ..PeerLimits::default() };

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_appended_and_a_renamed_file_is_left() {
+    fn lines_are_appended_across_file_rotation() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
         let mut destination = destination(directory.path());
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_a_crash_has_cut_does_not_spoil_the_next() {
+    fn torn_line_does_not_corrupt_the_next() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("events.jsonl");
         fs::write(&path, "1\n{\"cut").unwrap();

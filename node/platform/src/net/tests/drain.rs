@@ -32,7 +32,7 @@ pub(super) fn gated() -> (Router, Arc<Semaphore>, Arc<Semaphore>) {
 }
 
 #[tokio::test]
-async fn a_request_under_way_is_answered_before_the_server_ends() {
+async fn request_in_progress_completes_before_shutdown() {
     let (router, begun, may_end) = gated();
     let mut server = RunningServer::start(patient(), Tls::Plain, router).await;
     let mut stream = server.connect().await;

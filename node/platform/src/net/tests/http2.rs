@@ -92,7 +92,7 @@ async fn a_header_block_without_end_ends_the_connection() {
 }
 
 #[tokio::test]
-async fn an_answer_that_may_not_be_sent_does_not_hold_the_connection() {
+async fn flow_blocked_response_does_not_hold_the_connection() {
     const INITIAL_WINDOW_SIZE_0: &[u8] = &[0, 4, 0, 0, 0, 0];
     let server = RunningServer::plain(Limits { idle: SHORT, ..patient() }).await;
     let mut stream = server.connect().await;
@@ -127,7 +127,7 @@ where
 }
 
 #[tokio::test]
-async fn requests_of_one_connection_are_answered_side_by_side() {
+async fn requests_on_one_connection_run_concurrently() {
     let server = RunningServer::plain(patient()).await;
     let mut tasks = JoinSet::new();
     let mut sender = connect(&server, &mut tasks).await;
@@ -142,7 +142,7 @@ async fn requests_of_one_connection_are_answered_side_by_side() {
 }
 
 #[tokio::test]
-async fn a_body_that_is_given_up_ends_its_request_and_not_the_connection() {
+async fn abandoned_body_ends_only_its_request() {
     let server = RunningServer::plain(Limits { bodies_max: 1, ..patient() }).await;
     let mut tasks = JoinSet::new();
     let mut sender = connect::<BoxBody<Bytes, Infallible>>(&server, &mut tasks).await;

@@ -106,7 +106,7 @@ async fn malformed_requests_are_refused_and_well_formed_ones_served() {
 }
 
 #[tokio::test]
-async fn a_request_with_length_and_coding_is_the_last_of_its_connection() {
+async fn length_with_transfer_encoding_closes_the_connection() {
     let server = RunningServer::plain(patient()).await;
     for head in [
         "Content-Length: 5\r\nTransfer-Encoding: chunked",
@@ -122,7 +122,7 @@ async fn a_request_with_length_and_coding_is_the_last_of_its_connection() {
 }
 
 #[tokio::test]
-async fn an_absolute_target_names_the_addressee_and_host_does_not() {
+async fn absolute_target_overrides_the_host_header() {
     let server = RunningServer::plain(limits()).await;
     let request = b"GET http://eu.example/ HTTP/1.1\r\nHost: us.example\r\n\r\n";
     assert!(send(&server, request).await.ends_with("eu.example 0"));
@@ -143,7 +143,7 @@ async fn heads_over_the_limits_are_refused() {
 }
 
 #[tokio::test]
-async fn bodies_over_the_limit_are_refused_declared_or_not() {
+async fn oversized_bodies_are_refused() {
     let server = RunningServer::plain(Limits { body_bytes_max: 10, ..limits() }).await;
     for (name, rest, status) in [
         ("declared, nothing sent", "Content-Length: 11\r\n\r\n", "413"),

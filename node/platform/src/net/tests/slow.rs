@@ -16,7 +16,7 @@ use crate::net::tls::Tls;
 const MORE_THAN_SOCKETS_HOLD: usize = 32 * 1024 * 1024;
 
 #[tokio::test]
-async fn a_connection_that_says_nothing_is_closed() {
+async fn silent_connection_is_closed() {
     let server = RunningServer::plain(Limits { header_read: SHORT, ..patient() }).await;
     assert_eq!(read_to_close(&mut server.connect().await).await, "");
     until(|| server.meters.open.get() == 0).await;
@@ -24,7 +24,7 @@ async fn a_connection_that_says_nothing_is_closed() {
 }
 
 #[tokio::test]
-async fn half_a_head_is_cut_even_before_http2_can_be_told_from_http1() {
+async fn partial_head_times_out_before_protocol_detection() {
     let server = RunningServer::plain(Limits { header_read: SHORT, ..patient() }).await;
     for half in ["GET / HTTP/1.1\r\nHost: eu.exa", "PRI * HTTP/2.0\r\n\r\nSM", "P"] {
         let mut stream = server.connect().await;
@@ -110,7 +110,7 @@ async fn a_full_listener_ends_the_connection_that_is_idle_longest() {
 }
 
 #[tokio::test]
-async fn a_connection_with_a_request_under_way_makes_no_room_for_another() {
+async fn busy_connection_is_not_evicted() {
     let (router, begun, may_end) = gated();
     let limits = Limits { connections_max: 1, ..patient() };
     let server = RunningServer::start(limits, Tls::Plain, router).await;
@@ -136,7 +136,7 @@ async fn begin(server: &RunningServer) -> TcpStream {
 }
 
 #[tokio::test]
-async fn of_too_many_bodies_under_way_the_oldest_is_given_up() {
+async fn oldest_of_too_many_bodies_is_abandoned() {
     let server = RunningServer::plain(Limits { bodies_max: 2, ..patient() }).await;
     let mut oldest = begin(&server).await;
     let mut others = [begin(&server).await, begin(&server).await];

@@ -58,7 +58,7 @@ async fn start(limits: Limits) -> RunningServer {
 }
 
 #[tokio::test]
-async fn a_long_answer_is_no_idle_connection() {
+async fn streaming_response_is_not_idle() {
     let server = start(Limits { idle: SHORT, ..patient() }).await;
     for (path, whole) in [("/long", true), ("/slow", false)] {
         let mut stream = server.connect().await;
@@ -81,7 +81,7 @@ async fn a_peer_that_does_not_read_a_long_answer_is_cut() {
 }
 
 #[tokio::test]
-async fn a_peer_that_reads_everything_but_a_long_answer_is_cut() {
+async fn peer_that_stalls_one_stream_is_disconnected() {
     let server = start(Limits { write_stall: SHORT, header_read: SHORT, ..patient() }).await;
     let io = TokioIo::new(server.connect().await);
     let builder = http2::Builder::new(TokioExecutor::new());
@@ -104,7 +104,7 @@ async fn a_peer_that_reads_everything_but_a_long_answer_is_cut() {
 }
 
 #[tokio::test]
-async fn a_long_answer_that_is_read_goes_on() {
+async fn streaming_response_continues_while_read() {
     let limit = Duration::from_secs(1);
     let server = start(Limits { write_stall: limit, header_read: limit, ..patient() }).await;
     // If the machine pauses, this peer does not read either.

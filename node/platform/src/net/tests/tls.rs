@@ -167,7 +167,7 @@ async fn handlers_see_the_client_certificate() {
 }
 
 #[tokio::test]
-async fn a_new_certificate_is_served_to_new_connections_and_old_ones_go_on() {
+async fn new_certificate_applies_only_to_new_connections() {
     let (old, new) = (self_signed(), self_signed());
     let mut served = TlsServer::start(patient(), &old).await;
     let roots = [old.0.as_str(), new.0.as_str()];
@@ -193,7 +193,7 @@ fn dated(from: i32, until: i32) -> (String, String) {
 }
 
 #[tokio::test]
-async fn a_bad_pair_is_reported_once_and_the_old_one_serves_on() {
+async fn invalid_pair_is_reported_once_and_not_used() {
     let (good, other) = (self_signed(), self_signed());
     let mut served = TlsServer::start(patient(), &good).await;
     let cases: &[(&str, (String, String))] = &[
@@ -226,7 +226,7 @@ async fn a_bad_pair_is_reported_once_and_the_old_one_serves_on() {
 }
 
 #[tokio::test]
-async fn the_end_of_validity_is_a_metric() {
+async fn certificate_expiry_is_a_metric() {
     let directory = TempDir::new().unwrap();
     install(&directory, &dated(2020, 2100));
     let path = directory.path();
@@ -240,7 +240,7 @@ async fn the_end_of_validity_is_a_metric() {
 }
 
 #[tokio::test]
-async fn the_watch_goes_on_after_a_bad_pair_and_takes_the_next_good_one() {
+async fn watch_recovers_after_an_invalid_pair() {
     let directory = TempDir::new().unwrap();
     install(&directory, &dated(2020, 2100));
     let path = directory.path();

@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn the_names_that_dashboards_use_are_there() {
+    fn dashboard_metric_names_exist() {
         let metrics = Metrics::new();
         metrics.invariant_violated("I-R1");
         metrics.cache("subject").hits.inc();

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn envoy_gets_the_answers_of_verify() {
+    async fn ext_authz_responses_match_verify() {
         let lab = Lab::start().await;
         lab.confirm();
         let token = lab.token(ORDERS).await;

@@ -124,7 +124,7 @@ async fn a_condition_decides_about_each_request_with_the_same_token() {
 }
 
 #[tokio::test]
-async fn a_scope_that_only_the_next_version_has_is_no_mistake_of_the_gateway() {
+async fn scope_from_next_version_is_no_gateway_error() {
     let lab = Lab::start().await;
     lab.confirm();
     let global_token = lab.provider_token("1");
@@ -143,7 +143,7 @@ async fn a_scope_that_only_the_next_version_has_is_no_mistake_of_the_gateway() {
 }
 
 #[tokio::test]
-async fn simultaneous_requests_with_one_token_cause_one_exchange_and_share_its_failure() {
+async fn concurrent_requests_share_one_exchange_and_its_failure() {
     let lab = Lab::start().await;
     lab.confirm();
     let global_token = lab.provider_token("1");
@@ -163,7 +163,7 @@ async fn simultaneous_requests_with_one_token_cause_one_exchange_and_share_its_f
 }
 
 #[tokio::test]
-async fn requests_of_strangers_are_counted_and_a_stale_view_is_not_their_fault() {
+async fn invalid_tokens_are_counted_and_staleness_is_not_blamed() {
     let lab = Lab::start().await;
     let junk = || question(&format!("resource={ORDERS}"), "Bearer x");
     let stale = ask(&lab, junk()).await;
@@ -333,7 +333,7 @@ async fn a_blank_requirement_is_a_mistake_of_the_gateway() {
 }
 
 #[tokio::test]
-async fn a_node_that_knows_that_its_clock_is_wrong_does_not_blame_the_caller_of_a_service() {
+async fn wrong_node_clock_is_not_blamed_on_the_caller() {
     let mut lab = Lab::start().await;
     lab.confirm();
     let key = Key::named("holder");

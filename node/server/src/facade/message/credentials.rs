@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_that_encode_as_in_tokens_are_understood() {
+    fn base64url_basic_credentials_are_accepted() {
         for joined in ["a:b", "a:bc", "a:bcd", "ab:\u{3ff}\u{3ff}"] {
             let header = format!("Basic {}", URL_SAFE_NO_PAD.encode(joined));
             let collected = collected(Some(&header), "");
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn two_ways_at_once_are_several() {
+    fn two_authentication_methods_are_refused() {
         let header = basic_header("a:b");
         for body in ["client_secret=b&client_id=a", "client_assertion=x"] {
             assert!(
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_that_is_no_basic_header_fails() {
+    fn malformed_basic_header_fails() {
         for header in
             ["Bearer x", "Basic", "Basic !", "Basic YWI=", "basic  YTpi:", &basic_header("a:%zz")]
         {
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn an_attestation_comes_once_and_with_a_proof() {
+    fn attestation_needs_one_header_and_a_proof() {
         let form = Form::default();
         let collected = |names: &[HeaderName]| {
             let mut headers = HeaderMap::new();

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_other_readers_would_read_otherwise() {
+    fn refuses_ambiguous_form_encodings() {
         for body in [
             &b"a=%"[..],
             b"a=%4",

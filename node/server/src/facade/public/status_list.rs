@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tag_is_known_in_every_form_in_which_it_may_come() {
+    fn etag_matches_in_every_header_form() {
         let etag = HeaderValue::from_static("\"abc\"");
         for (value, known) in [
             ("\"abc\"", true),
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn the_past_is_asked_for_by_one_parameter() {
+    fn time_parameter_requests_a_historical_list() {
         for query in ["time=1", "a=b&time=", "time", "%74ime=5"] {
             assert!(asks_for_the_past(query), "{query}");
         }

@@ -67,7 +67,7 @@ fn request(method: &str, path: &str) -> Request<Body> {
 }
 
 #[tokio::test]
-async fn the_request_id_is_ours_and_the_same_for_handler_and_client() {
+async fn request_id_is_generated_and_shared_with_handler() {
     let mut request = request("POST", "/token");
     request.headers_mut().insert("x-request-id", HeaderValue::from_static("chosen"));
     let (response, body) = send(parts(), request).await;
@@ -76,7 +76,7 @@ async fn the_request_id_is_ours_and_the_same_for_handler_and_client() {
 }
 
 #[tokio::test]
-async fn answers_are_never_stored_unless_they_say_so() {
+async fn responses_default_to_no_store() {
     let (response, _) = send(parts(), request("POST", "/token")).await;
     assert_eq!(response.headers()[header::CACHE_CONTROL], "no-store");
     assert_eq!(response.headers()[header::PRAGMA], "no-cache");
@@ -87,7 +87,7 @@ async fn answers_are_never_stored_unless_they_say_so() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_about_to_stop_asks_clients_of_http1_to_close_their_connections() {
+async fn draining_node_closes_http1_connections() {
     for (is_draining, version, expected) in [
         (false, Version::HTTP_11, None),
         (true, Version::HTTP_11, Some("close")),
@@ -117,7 +117,7 @@ async fn only_public_documents_are_readable_from_other_origins() {
 }
 
 #[tokio::test]
-async fn a_wrong_method_is_answered_with_those_allowed() {
+async fn wrong_method_gets_an_allow_header() {
     let (response, _) = send(parts(), request("GET", "/token")).await;
     assert_eq!(response.status(), StatusCode::METHOD_NOT_ALLOWED);
     assert_eq!(response.headers()[header::ALLOW], "POST");
@@ -146,7 +146,7 @@ async fn encoded_bodies_are_refused_and_identity_is_not() {
 }
 
 #[tokio::test]
-async fn a_panic_is_one_requests_error_and_says_nothing_of_itself() {
+async fn panic_fails_one_request_without_details() {
     let parts = parts();
     let panics = parts.metrics.handler_panics.clone();
     let (response, body) = send(parts, request("GET", "/panic")).await;
@@ -156,7 +156,7 @@ async fn a_panic_is_one_requests_error_and_says_nothing_of_itself() {
 }
 
 #[tokio::test]
-async fn a_handler_that_hangs_is_answered_for() {
+async fn hung_handler_times_out() {
     let limits = StackLimits { request: Duration::from_millis(1), ..StackLimits::public() };
     let (response, body) = send(StackParts { limits, ..parts() }, request("GET", "/hang")).await;
     assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
@@ -173,7 +173,7 @@ async fn without_entropy_nothing_reaches_a_handler() {
 }
 
 #[tokio::test]
-async fn excess_is_shed_and_the_place_comes_back() {
+async fn excess_load_is_shed_and_capacity_returns() {
     let (begun, may_end) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
     let (begins, ends) = (Arc::clone(&begun), Arc::clone(&may_end));
     let gated = post(|| async move {
@@ -198,7 +198,7 @@ async fn excess_is_shed_and_the_place_comes_back() {
 }
 
 #[tokio::test]
-async fn bodies_that_do_not_come_take_nobodys_place() {
+async fn stalled_bodies_use_no_concurrency_slot() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let echo = post(|body: Body| async { read_body(body).await.unwrap() });
@@ -258,7 +258,7 @@ async fn the_serve_loop_serves_the_stack() {
 }
 
 #[test]
-fn only_what_can_pass_says_when_to_retry() {
+fn only_transient_errors_have_retry_after() {
     assert_eq!(StackRefusal::Overloaded.retry_after_seconds(), Some(1));
     assert_eq!(StackRefusal::ContentEncoded.retry_after_seconds(), None);
 }

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_kept_when_it_comes_for_the_second_time() {
+    fn token_is_cached_on_second_use() {
         let (cache, digest, token) = (cache(), sha256(b"a"), Arc::new(1));
         cache.keep(&digest, &token);
         assert_eq!(cache.find(&digest), None);

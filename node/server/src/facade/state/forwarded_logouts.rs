@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_repeated_token_is_sent_only_to_regions_that_lack_it_and_once_in_ten_seconds() {
+    async fn repeated_logout_is_forwarded_only_where_missing() {
         let (neighbours, clock) = (Neighbours::default(), HandClock::default());
         let forwarded = ForwardedLogouts::default();
         let region = |name| RegionId::new(name).unwrap();

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_begins_once_and_ends_once_however_many_requests_meet_it() {
+    fn fault_is_reported_once_at_start_and_end() {
         let outages = Outages::default();
         let mut begun = Vec::new();
         for request in 0..1_000 {

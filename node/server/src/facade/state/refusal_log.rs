@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_refusals_have_lines_with_their_request_ids_and_the_rest_a_count() {
+    fn first_refusals_are_logged_and_the_rest_counted() {
         let (log, lines) = (RefusalLog::default(), LogLines::default());
         let _listening = lines.listen();
         let gateway = ClientId::new("gateway");
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_without_a_cause_has_a_line_if_a_client_is_at_fault() {
+    fn client_fault_without_a_cause_is_logged() {
         let (log, lines) = (RefusalLog::default(), LogLines::default());
         let _listening = lines.listen();
         let gateway = ClientId::new("gateway");

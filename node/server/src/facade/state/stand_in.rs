@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_counts_from_its_first_token_and_its_first_failure() {
+    fn client_times_start_at_first_token_and_failure() {
         let served = ServedClients::default();
         let client = ClientId::new("orders-gateway");
         served.failed(&client, Duration::from_secs(1));

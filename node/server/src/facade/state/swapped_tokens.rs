@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cancelled_exchange_leaves_nothing() {
+    fn cancelled_exchange_releases_its_turn() {
         let tokens = SwappedTokens::new(Metrics::new().cache("test"));
         let turn = |key| tokens.turn(key).unwrap();
         let (first, second) = (turn(KEY), turn(KEY));

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_that_is_dated_ahead_refuses_no_proof_of_another_group() {
+    fn future_dated_flood_spares_other_proof_groups() {
         let used = UsedProofs::default();
         let mut names = (0..).map(|number: u32| number.to_string());
         let other = names.find(|name| used.group_index(name) != used.group_index("eve")).unwrap();

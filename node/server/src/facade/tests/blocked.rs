@@ -89,7 +89,7 @@ async fn a_block_stops_a_client_with_assertions_and_no_other_client() {
 }
 
 #[tokio::test]
-async fn a_cut_off_does_not_stop_the_questions_of_a_client() {
+async fn cut_off_does_not_stop_introspection_by_the_client() {
     let lab = Lab::start().await;
     lab.confirm();
     propose(&lab, "gateway", Mode::Cutoff);

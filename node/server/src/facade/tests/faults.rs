@@ -41,7 +41,7 @@ async fn without_randomness_nothing_is_issued() {
 
 /// The token may be valid, so the node must not report it as inactive.
 #[tokio::test]
-async fn a_token_whose_content_does_not_open_is_not_called_inactive() {
+async fn undecryptable_token_is_an_error_not_inactive() {
     let mut lab = Lab::start().await;
     lab.confirm();
     let token = lab.token(PAYROLL).await;
@@ -118,7 +118,7 @@ async fn a_client_gets_no_token_until_its_revocation_is_decided() {
 }
 
 #[tokio::test]
-async fn a_body_that_does_not_come_in_time_is_refused_as_such() {
+async fn slow_body_is_refused_as_a_timeout() {
     let lab = Lab::start().await;
     let late = BodyError::TooSlow { read_time: Duration::from_secs(10) };
     let body = StreamBody::new(stream::iter([Err::<Frame<Bytes>, _>(late)]));
@@ -128,7 +128,7 @@ async fn a_body_that_does_not_come_in_time_is_refused_as_such() {
 }
 
 #[tokio::test]
-async fn a_key_store_that_is_too_slow_for_the_requests_is_overload_and_not_a_failure() {
+async fn slow_key_store_reports_overload_not_failure() {
     let lab = Lab::start().await;
     lab.confirm();
     let token = lab.token(ORDERS).await;

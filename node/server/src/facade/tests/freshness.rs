@@ -29,7 +29,7 @@ async fn a_node_that_was_never_confirmed_neither_issues_nor_introspects_tokens()
 }
 
 #[tokio::test]
-async fn with_a_stale_view_tokens_are_short_and_marked_until_local_mode_ends() {
+async fn stale_view_gives_short_marked_tokens_in_local_mode() {
     let lab = Lab::start().await;
     lab.confirm();
     lab.pass(9);
@@ -57,7 +57,7 @@ async fn with_a_stale_view_tokens_are_short_and_marked_until_local_mode_ends() {
 }
 
 #[tokio::test]
-async fn answers_about_tokens_say_as_of_when() {
+async fn introspection_responses_carry_an_as_of_time() {
     let lab = Lab::start().await;
     lab.confirm();
     let confirmed_at = lab.clock.now().seconds();
@@ -77,7 +77,7 @@ async fn answers_about_tokens_say_as_of_when() {
 }
 
 #[tokio::test]
-async fn what_waited_too_long_for_its_signature_does_not_leave() {
+async fn token_is_withheld_if_view_goes_stale_during_signing() {
     let lab = Lab::start().await;
     lab.confirm();
     let bank = lab.token(BANK).await;

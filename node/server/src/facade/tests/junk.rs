@@ -70,7 +70,7 @@ async fn the_response_names_the_parameter_that_has_no_value() {
 }
 
 #[tokio::test]
-async fn of_many_malformed_tokens_five_have_records_and_the_rest_is_counted() {
+async fn malformed_tokens_get_five_records_then_a_count() {
     let lab = Lab::start().await;
     lab.confirm();
     for _ in 0..100 {
@@ -113,7 +113,7 @@ async fn refused_requests_use_up_no_status_list_index() {
 }
 
 #[tokio::test]
-async fn an_assertion_without_a_record_is_used_up_and_its_second_use_is_recorded() {
+async fn unrecorded_assertion_is_spent_and_its_replay_recorded() {
     let lab = Lab::start().await;
     lab.confirm();
     for _ in 0..7 {

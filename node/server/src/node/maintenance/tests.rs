@@ -83,7 +83,7 @@ async fn has_personal_data(store: &dyn Store, seq: u64) -> bool {
 }
 
 #[tokio::test]
-async fn data_is_deleted_only_after_the_own_clock_and_the_common_time_have_passed_its_end() {
+async fn deletion_waits_for_local_and_common_time() {
     // Each case has the times of four regions, the resulting common time, and the node's clock.
     let lying_leader = ([YEAR_2100, NOW, YEAR_2100, YEAR_2100], YEAR_2100, NOW);
     let fast_clock = ([NOW; 4], NOW, YEAR_2100);

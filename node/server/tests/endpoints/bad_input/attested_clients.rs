@@ -51,7 +51,7 @@ fn challenge(lab: &Lab) -> Answer {
 }
 
 #[test]
-fn an_instance_asks_for_a_challenge_or_is_given_one_and_proves_its_key_once() {
+fn attested_instance_answers_a_challenge_once() {
     let lab = Lab::start();
     let phone = Instance(Key::ec());
     let attestation = phone.attestation(&lab);
@@ -88,7 +88,7 @@ fn an_instance_asks_for_a_challenge_or_is_given_one_and_proves_its_key_once() {
 }
 
 #[test]
-fn metadata_says_where_challenges_are() {
+fn metadata_lists_the_challenge_endpoint() {
     let lab = Lab::start();
     let request = HttpRequest::new("GET", "/.well-known/oauth-authorization-server/eu");
     let metadata: Value = request.send(lab.public()).json;

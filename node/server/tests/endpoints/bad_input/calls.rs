@@ -28,7 +28,7 @@ fn bound(lab: &Lab, request: &OAuthRequest, key: &Key) -> String {
 }
 
 /// The service `signer` authenticates with a key, and proves another one than its caller.
-fn a_bound_token_leads_to_one_with_the_key_of_the_service(lab: &Lab) {
+fn bound_token_is_exchanged_under_the_service_key(lab: &Lab) {
     let (of_gateway, of_service) = (Key::ec(), Key::ec());
     let first = lab.exchange(&lab.subject_token());
     let parent = bound(lab, &first, &of_gateway);
@@ -46,7 +46,7 @@ fn a_service_gets_a_token_for_the_next_one_and_each_refusal_names_its_cause() {
     let mut lab = Lab::start();
     let from_before = lab.issued();
     lab.restart(Variation { calls: true, ..Variation::default() });
-    a_bound_token_leads_to_one_with_the_key_of_the_service(&lab);
+    bound_token_is_exchanged_under_the_service_key(&lab);
     let [token, revoked] = [lab.issued(), lab.issued()];
     assert_eq!(lab.send(&lab.revoke(&revoked)).status, 200);
     let call = |client: &str, token: &str, target: &str| -> OAuthRequest {

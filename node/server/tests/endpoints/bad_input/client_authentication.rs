@@ -29,7 +29,7 @@ fn a_request_without_valid_credentials_is_refused() {
 }
 
 #[test]
-fn a_client_that_publishes_its_keys_replaces_them_by_itself() {
+fn client_rotates_its_published_keys() {
     let mut lab = Lab::prepare(Variation { publisher: true, ..Variation::default() });
     let publish = |lab: &Lab, key: &Key, kid: &str| {
         lab.pages.put("/publisher/jwks", &json!({"keys": [key.published(kid, "ES256")]}));
@@ -109,7 +109,7 @@ fn other_endpoints(lab: &Lab) -> Vec<Case> {
 }
 
 #[test]
-fn an_assertion_is_good_for_one_request_whatever_became_of_it() {
+fn assertion_is_single_use_regardless_of_outcome() {
     let lab = Lab::start();
     let signed = || lab.assertion().header("kid", "signer-es").sign(&lab.keys.signer_es);
     let [granted_once, refused_once, introspected, revoked] =
@@ -160,7 +160,7 @@ fn an_assertion_is_still_valid_when_only_the_nonce_of_a_proof_was_missing() {
 }
 
 #[test]
-fn of_fifty_requests_at_once_with_one_assertion_exactly_one_passes() {
+fn one_of_fifty_concurrent_assertion_uses_succeeds() {
     const AT_ONCE: usize = 50;
     let mut lab = Lab::start();
     let assertion = lab.assertion().header("kid", "signer-es").sign(&lab.keys.signer_es);
@@ -195,7 +195,7 @@ fn an_assertion_stays_used_over_a_restart_and_a_change_of_endpoint() {
 }
 
 #[test]
-fn what_did_not_authenticate_uses_nothing_up() {
+fn failed_authentication_spends_no_assertion() {
     let mut lab = Lab::start();
     let jwt = lab.assertion().header("kid", "signer-es");
     let send = |lab: &Lab, assertion: &str| lab.send(&request(lab).assertion(assertion));
@@ -221,7 +221,7 @@ fn what_did_not_authenticate_uses_nothing_up() {
 }
 
 #[test]
-fn a_client_that_left_the_register_is_refused_on_every_path_and_its_tokens_are_dead() {
+fn removed_client_is_refused_and_its_tokens_inactive() {
     let mut lab = Lab::start();
     let token = lab.issued();
     assert!(lab.is_active(&token));

@@ -75,7 +75,7 @@ fn asked(lab: &Lab, client: &str, as_whom: &Pair) -> Answer {
 }
 
 #[test]
-fn a_client_is_known_by_its_certificate_and_its_tokens_are_bound_to_it() {
+fn certificate_authenticates_the_client_and_binds_tokens() {
     let (lab, authority, pinned) = lab();
     let named = authority.sign("spiffe://lab/named");
     for (client, identity) in [("pinned", &pinned), ("named", &named)] {
@@ -107,7 +107,7 @@ fn a_client_is_known_by_its_certificate_and_its_tokens_are_bound_to_it() {
 }
 
 #[test]
-fn a_global_token_that_is_bound_to_a_certificate_is_exchanged_by_its_holder_alone() {
+fn certificate_bound_global_token_needs_its_holder() {
     let (lab, authority, pinned) = lab();
     let named = authority.sign("spiffe://lab/named");
     let cnf = json!({"x5t#S256": thumbprint(&pinned)});
@@ -132,7 +132,7 @@ fn a_gateway_may_have_a_certificate_in_place_of_a_secret() {
 }
 
 #[test]
-fn metadata_says_where_clients_with_certificates_go() {
+fn metadata_lists_mtls_endpoint_aliases() {
     let (lab, _, pinned) = lab();
     let request = HttpRequest::new("GET", "/.well-known/oauth-authorization-server/eu");
     let metadata: Value = send(&lab, &request, Some(&pinned)).unwrap().json;

@@ -13,7 +13,7 @@ const REPEATED: &str = "parameter_repeated";
 const MISSING: &str = "parameter_missing";
 
 #[test]
-fn a_request_that_asks_wrongly_gets_no_token() {
+fn invalid_parameters_are_refused() {
     let lab = Lab::start();
     let mut cases = missing_and_repeated(&lab);
     cases.extend(regional_tokens(&lab));
@@ -22,7 +22,7 @@ fn a_request_that_asks_wrongly_gets_no_token() {
 }
 
 #[test]
-fn a_client_that_asks_too_often_waits_and_no_other_can_use_up_its_limit() {
+fn rate_limit_applies_per_client() {
     let mut lab = Lab::start();
     let slow = |lab: &Lab| request(lab).basic("slow", SECRET);
     // A request that fails client authentication does not count towards the client's limit.

@@ -31,7 +31,7 @@ fn verify(token: &str, query: &str) -> HttpRequest {
 }
 
 #[test]
-fn a_gateway_learns_who_sent_a_request_and_no_header_is_empty() {
+fn gateway_gets_non_empty_identity_headers() {
     let lab = Lab::start();
     let token = lab.issued();
     let by_form = OAuthRequest::new(VERIFY).basic("watcher", SECRET);
@@ -56,7 +56,7 @@ fn a_gateway_learns_who_sent_a_request_and_no_header_is_empty() {
 }
 
 #[test]
-fn a_refusal_says_whose_fault_it_is_and_repeats_nothing() {
+fn refusal_names_the_faulty_party_without_echoing_input() {
     let mut lab = Lab::start();
     let token = lab.issued();
     let asked = lab.exchange(&lab.subject_token()).set("scope", "orders:read");

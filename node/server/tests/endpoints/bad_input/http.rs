@@ -24,7 +24,7 @@ const DOCUMENTS: [&str; 3] = [
 ];
 
 #[test]
-fn a_request_that_is_no_form_is_not_read() {
+fn non_form_request_is_refused() {
     let lab = Lab::start();
     let mut cases = queries(&lab);
     cases.extend(bodies(&lab));
@@ -32,7 +32,7 @@ fn a_request_that_is_no_form_is_not_read() {
 }
 
 #[test]
-fn an_address_method_or_host_that_is_not_ours_is_told_so() {
+fn unknown_path_method_or_host_is_refused() {
     let lab = Lab::start();
     let mut cases = methods(&lab);
     cases.extend(addresses(&lab));
@@ -169,7 +169,7 @@ fn headers(lab: &Lab) -> Vec<Case> {
 }
 
 #[test]
-fn a_wrong_method_is_answered_with_the_right_one_and_never_with_a_body_to_head() {
+fn wrong_method_gets_allow_header_and_head_no_body() {
     let lab = Lab::start();
     let send = |method: &str, path: &str| HttpRequest::new(method, path).send(lab.public());
     for path in [TOKEN, INTROSPECT, REVOKE] {
@@ -188,7 +188,7 @@ fn a_wrong_method_is_answered_with_the_right_one_and_never_with_a_body_to_head()
 }
 
 #[test]
-fn documents_are_public_equal_and_without_anything_of_the_request() {
+fn public_documents_do_not_depend_on_the_request() {
     let lab = Lab::start();
     let fetch = |method: &str, path: &str| {
         HttpRequest::new(method, path)
@@ -216,7 +216,7 @@ fn documents_are_public_equal_and_without_anything_of_the_request() {
 }
 
 #[test]
-fn a_region_says_without_credentials_that_it_is_in_service() {
+fn service_status_needs_no_credentials() {
     let lab = Lab::start();
     let answer = HttpRequest::new("GET", "/eu/in-service").send(lab.public());
     assert_eq!((answer.status, answer.body.as_str()), (204, ""));
@@ -226,7 +226,7 @@ fn a_region_says_without_credentials_that_it_is_in_service() {
 }
 
 #[test]
-fn metadata_has_what_libraries_require_although_the_region_has_no_login() {
+fn metadata_has_members_that_libraries_require() {
     let lab = Lab::start();
     let metadata = HttpRequest::new("GET", DOCUMENTS[1]).send(lab.public()).json;
     assert_eq!(metadata["id_token_signing_alg_values_supported"], json!(["ES256"]));

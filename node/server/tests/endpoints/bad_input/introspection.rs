@@ -15,7 +15,7 @@ use serde_json::json;
 const SIGNED: &str = "application/token-introspection+jwt";
 
 #[test]
-fn what_is_no_living_token_of_the_caller_is_inactive_and_nothing_else() {
+fn invalid_or_foreign_tokens_are_only_inactive() {
     let lab = Lab::start();
     let token = lab.issued();
     let mut cases = texts(&lab, &token);
@@ -44,7 +44,7 @@ fn a_living_token_is_active_until_it_is_revoked_or_expires() {
 }
 
 #[test]
-fn a_signed_answer_is_for_its_caller_and_is_no_access_token() {
+fn signed_response_targets_the_caller_with_distinct_type() {
     let lab = Lab::start();
     let token = lab.issued();
     let answer = lab.send(&lab.introspect(&token).header("Accept", SIGNED));

@@ -62,7 +62,7 @@ impl Session {
 }
 
 #[test]
-fn a_logout_that_breaks_other_rules_ends_its_session() {
+fn nonconforming_logout_still_ends_its_session() {
     let lab = running();
     let now = lab.now();
     let changed = |changes: Value| logout(&lab, "").with(&changes);
@@ -109,7 +109,7 @@ fn a_logout_for_another_audience_or_event_ends_nothing() {
 }
 
 #[test]
-fn logouts_with_one_jti_are_no_repetitions() {
+fn logouts_sharing_a_jti_are_not_replays() {
     let lab = running();
     let mut survivors = Vec::new();
     for (user, sid) in [("ada", "1"), ("grace", "2"), ("ada", "3"), ("edsger", ""), ("edsger", "")]

@@ -52,7 +52,7 @@ fn exchanged(lab: &Lab, token: &str, changes: &Value) -> Answer {
 }
 
 #[test]
-fn a_token_that_says_nothing_is_worth_what_its_provider_answers() {
+fn opaque_subject_token_is_judged_by_introspection() {
     let mut lab = running();
     let answer = exchanged(&lab, "a+random/text", &json!({}));
     assert_eq!(answer.status, 200, "{answer:?}");
@@ -108,7 +108,7 @@ fn a_token_that_says_nothing_is_worth_what_its_provider_answers() {
 }
 
 #[test]
-fn without_an_answer_there_is_no_token() {
+fn failed_introspection_issues_no_token() {
     let lab = running();
     lab.pages.set_down(true);
     let silent = lab.send(&lab.exchange("text"));
@@ -150,7 +150,7 @@ fn credentials_that_the_provider_refuses_are_reported_and_do_not_stop_the_node()
 }
 
 #[test]
-fn a_node_that_cannot_ask_does_not_start() {
+fn node_without_introspection_credentials_does_not_start() {
     let lab = lab();
     lab.initialise();
     let secret = lab.directory().join("partner.secret");
@@ -165,7 +165,7 @@ fn a_node_that_cannot_ask_does_not_start() {
 }
 
 #[test]
-fn the_revocation_of_a_text_that_may_be_a_token_of_the_provider_is_refused() {
+fn revoking_a_possible_provider_token_is_refused() {
     let lab = running();
     assert_eq!(
         lab.send(&lab.revoke("2YotnFZFEjr1zCsicMWpAA")).error_id(),

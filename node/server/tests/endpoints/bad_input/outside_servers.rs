@@ -12,7 +12,7 @@ use serde_json::json;
 const ASSERTION: &str = "urn:ietf:params:oauth:token-type:id-jag";
 
 #[test]
-fn an_assertion_is_asked_for_by_the_servers_issuer_and_signed_with_a_published_key() {
+fn assertion_for_external_server_verifies_with_published_key() {
     let lab = Lab::start();
     let request = lab.exchange(&lab.subject_token()).remove("resource").remove("audience");
     let request = request.set("audience", "https://login.travel.example");

@@ -28,7 +28,7 @@ fn judge(lab: Lab, table: Vec<(Case, Expectation)>) {
 }
 
 #[test]
-fn one_request_of_each_outcome_is_answered_as_it_is_decided() {
+fn each_outcome_gets_its_expected_response() {
     let lab = Lab::start();
     let mut table = table(&lab);
     let mut seen = HashSet::new();
@@ -59,7 +59,7 @@ mod long {
     const UNTRUSTED: &str = "subject_token_untrusted";
 
     #[test]
-    fn every_request_is_answered_as_it_is_decided() {
+    fn every_request_gets_its_expected_response() {
         let lab = Lab::start();
         let mut table = table(&lab);
         table.retain(|(case, _)| case.refusal != UNTRUSTED);

@@ -10,7 +10,7 @@ use exequatur_testkit::{
 use serde_json::{Value, json};
 
 #[test]
-fn only_a_living_token_of_the_caller_is_revoked() {
+fn client_can_revoke_only_its_own_valid_token() {
     let lab = Lab::start();
     let token = lab.issued();
     let mut cases = unknown(&lab, &token);
@@ -21,7 +21,7 @@ fn only_a_living_token_of_the_caller_is_revoked() {
 }
 
 #[test]
-fn what_did_not_revoke_left_the_token_alive() {
+fn failed_revocation_leaves_the_token_active() {
     let lab = Lab::start();
     let token = lab.issued();
     for request in [
@@ -53,7 +53,7 @@ fn a_revocation_stands_over_a_restart_and_a_repetition() {
 }
 
 #[test]
-fn a_token_ends_although_it_was_copied_with_white_space_or_its_scheme() {
+fn revocation_tolerates_white_space_and_scheme_prefix() {
     let lab = Lab::start();
     let forms = [
         ("", "\n"),

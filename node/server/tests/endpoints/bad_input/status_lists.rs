@@ -36,7 +36,7 @@ fn get(target: &str) -> OAuthRequest {
 }
 
 #[test]
-fn what_is_out_of_range_or_not_allowed_is_refused() {
+fn invalid_list_and_feed_requests_are_refused() {
     let lab = Lab::start();
     let mut cases = addresses();
     cases.extend(strangers());
@@ -111,7 +111,7 @@ fn until_revoked(lab: &Lab, path: &str, index: u64) -> Answer {
 }
 
 #[test]
-fn a_revocation_is_told_to_followers_and_stands_in_the_list() {
+fn revocation_appears_in_feed_and_list() {
     let lab = Lab::start();
     let (token, other) = (lab.issued(), lab.issued());
     let (path, uri, index) = reference(&token);
@@ -159,7 +159,7 @@ fn a_revocation_is_told_to_followers_and_stands_in_the_list() {
 }
 
 #[test]
-fn a_follower_that_comes_again_goes_on_and_one_with_a_strange_position_begins_again() {
+fn feed_resumes_from_known_position_and_resets_otherwise() {
     let mut lab = Lab::start();
     let mut follower = follow(&lab, None);
     follower.until("event: reset\n");

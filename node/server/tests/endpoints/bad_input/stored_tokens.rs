@@ -38,7 +38,7 @@ fn is_in_database(lab: &Lab, text: &str) -> bool {
 }
 
 #[test]
-fn an_opaque_token_says_nothing_and_introspection_everything() {
+fn opaque_token_reveals_claims_only_by_introspection() {
     let mut lab = Lab::start();
     let token = issued(&lab, PAYROLL);
     let random = token.strip_prefix("exq_").and_then(from_base64url).unwrap();
@@ -69,7 +69,7 @@ fn an_opaque_token_says_nothing_and_introspection_everything() {
 }
 
 #[test]
-fn a_wrapped_token_keeps_the_claims_of_a_person_back() {
+fn wrapped_token_hides_personal_claims() {
     let mut lab = Lab::start();
     let token = issued(&lab, MAIL);
     let payload = payload_of(&token);

@@ -8,7 +8,7 @@ use exequatur_testkit::{
 use serde_json::json;
 
 #[test]
-fn what_is_granted_is_never_more_than_was_carried_and_never_lives_longer() {
+fn token_never_exceeds_subject_token_scopes_or_lifetime() {
     let lab = Lab::start();
     let now = lab.clock.seconds();
     let token = lab.person().claim("scope", "orders:write admin").claim("exp", now + 7);
@@ -24,7 +24,7 @@ fn what_is_granted_is_never_more_than_was_carried_and_never_lives_longer() {
 }
 
 #[test]
-fn too_weak_a_login_is_told_what_would_suffice() {
+fn weak_login_gets_a_step_up_hint() {
     let lab = Lab::start();
     let weak = lab.person().claim("acr", "bronze").sign(&lab.keys.es);
     let answer = lab.send(&lab.exchange(&weak).remove("audience").set("resource", TREASURY));

@@ -59,7 +59,7 @@ fn a_node_that_died_with_the_primary_records_the_loss_and_continues() {
 }
 
 #[test]
-fn a_failover_is_a_possible_loss_after_a_crash_and_none_after_a_stop() {
+fn failover_reports_possible_loss_only_after_a_crash() {
     let mut region = ReplicatedRegion::start(1, "");
     let (_, login) = region.world.exchange_and_keep(0, "ada");
     let fail_over = |region: &mut ReplicatedRegion| {
@@ -112,7 +112,7 @@ fn the_other_machines_record_the_loss_of_one_that_stays_away() {
 }
 
 #[test]
-fn the_log_of_a_new_machine_that_a_failover_loses_as_a_whole_is_noticed() {
+fn fully_lost_log_of_a_new_machine_is_detected() {
     let mut region = ReplicatedRegion::start(3, "");
     let standby = region.lagging_standby();
     region.world.lab.kill(2);
@@ -134,7 +134,7 @@ fn the_log_of_a_new_machine_that_a_failover_loses_as_a_whole_is_noticed() {
 }
 
 #[test]
-fn an_old_backup_under_a_running_node_loses_only_what_the_node_no_longer_has() {
+fn restoring_a_backup_loses_only_uncached_records() {
     let mut region = ReplicatedRegion::start(1, "");
     let dump = region.world.lab.sites[0].path("backup.dump");
     let url = region.primary.url();
@@ -162,7 +162,7 @@ fn an_old_backup_under_a_running_node_loses_only_what_the_node_no_longer_has() {
 }
 
 #[test]
-fn a_run_that_a_failover_loses_as_a_whole_is_noticed() {
+fn fully_lost_run_is_detected() {
     let mut region = ReplicatedRegion::start(1, "");
     region.world.lab.stop(0);
     let standby = region.lagging_standby();
@@ -182,7 +182,7 @@ fn a_run_that_a_failover_loses_as_a_whole_is_noticed() {
 
 /// The attacker cuts the last record, and replaces the others together with their tree.
 #[test]
-fn a_cut_does_not_make_a_changed_record_pass_as_a_loss() {
+fn truncation_cannot_disguise_a_changed_record() {
     for also in ["", "DELETE FROM audit_edge"] {
         let mut region = ReplicatedRegion::start(1, "");
         region.wait_for_anchor(0);
@@ -235,7 +235,7 @@ fn a_deleted_continuation_is_a_loss() {
 }
 
 #[test]
-fn a_region_that_is_told_to_halt_waits_for_an_operator() {
+fn halted_region_waits_for_an_operator() {
     let mut region = ReplicatedRegion::start(1, HALT);
     let early = region.world.exchange(0, "ada");
     let standby = region.lagging_standby();
@@ -269,7 +269,7 @@ fn a_region_that_is_told_to_halt_waits_for_an_operator() {
 }
 
 #[test]
-fn one_command_ends_the_halt_for_the_log_of_a_machine_that_stays_away() {
+fn one_command_ends_the_halt_for_an_absent_machine() {
     let mut region = ReplicatedRegion::start(3, HALT);
     let standby = region.lagging_standby();
     let lost = region.world.exchange(2, "ada");

@@ -233,7 +233,7 @@ fn end_sessions(server: &PostgresServer) {
 }
 
 #[test]
-fn without_the_database_every_machine_stays_in_the_read_paths() {
+fn machines_serve_reads_without_the_database() {
     let server = PostgresServer::start_primary().unwrap();
     let region = BalancedRegion::start([&server.url(); 3], None);
     let (token, stored) = (region.token(ORDERS), region.token(FILES));
@@ -248,7 +248,7 @@ fn without_the_database_every_machine_stays_in_the_read_paths() {
 }
 
 #[test]
-fn with_a_read_only_database_every_machine_stays_in_the_read_paths() {
+fn machines_serve_reads_with_a_read_only_database() {
     let primary = PostgresServer::start_primary().unwrap();
     let mut standby = primary.start_standby().unwrap();
     let name = Relay::start(primary.address()).unwrap();
@@ -263,7 +263,7 @@ fn with_a_read_only_database_every_machine_stays_in_the_read_paths() {
 }
 
 #[test]
-fn with_a_silent_database_every_machine_stays_in_the_read_paths() {
+fn machines_serve_reads_with_a_silent_database() {
     let server = PostgresServer::start_primary().unwrap();
     let way = Relay::start(server.address()).unwrap();
     let region = BalancedRegion::start([&url_at(way.address()); 3], None);
@@ -285,7 +285,7 @@ fn with_a_silent_database_every_machine_stays_in_the_read_paths() {
 
 /// The database returns with fewer records than the ledger has anchored.
 #[test]
-fn with_halted_audit_logs_every_machine_stays_in_the_read_paths() {
+fn machines_serve_reads_with_halted_audit_logs() {
     let primary = PostgresServer::start_primary().unwrap();
     let mut standby = primary.start_standby().unwrap();
     let name = Relay::start(primary.address()).unwrap();
@@ -320,7 +320,7 @@ fn with_halted_audit_logs_every_machine_stays_in_the_read_paths() {
 /// Only one machine gets requests for tokens. The others must notice the fault, and all its end, by
 /// themselves.
 #[test]
-fn without_the_key_store_every_machine_stays_in_the_read_paths() {
+fn machines_serve_reads_without_the_key_store() {
     let directory = tempfile::tempdir().unwrap();
     let hsm = SoftHsm::make(directory.path());
     let region = BalancedRegion::start([&database("no_keys"); 3], Some(&hsm));

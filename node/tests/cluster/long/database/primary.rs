@@ -52,7 +52,7 @@ fn nodes_leave_an_old_primary_that_returns_read_only_and_follow_the_name() {
 }
 
 #[test]
-fn nodes_with_two_hosts_follow_a_switchover_and_the_way_back() {
+fn nodes_follow_a_switchover_and_switchback() {
     let (mut first, mut second) = pair();
     let mut machines = Machines::start(&url_with(first.address(), second.address()), 3);
     switch_over(&mut first, &mut second);
@@ -108,7 +108,7 @@ fn nodes_leave_a_primary_that_vanishes_without_a_reset() {
 }
 
 #[test]
-fn of_two_primaries_all_machines_take_the_newer_one_and_do_not_go_back() {
+fn machines_choose_the_newer_of_two_primaries() {
     let (old, mut new) = pair();
     let mut machines = Machines::start(&url_with(old.address(), new.address()), 3);
     wait_until("a standby that has caught up", || new.has_caught_up(&old).unwrap());

@@ -58,7 +58,7 @@ fn two_failovers_to_standbys_that_lag_lose_nothing() {
 }
 
 #[test]
-fn a_stored_token_is_not_unknown_before_it_is_saved_again() {
+fn stored_token_is_not_reported_unknown_before_restore() {
     let mut region = ReplicatedRegion::start(1, "");
     let standby = region.lagging_standby();
     let (issued, login) = region.world.exchange_and_keep(0, "ada");

@@ -92,7 +92,7 @@ fn wake(
 }
 
 #[test]
-fn a_machine_that_wakes_accepts_nothing_that_was_revoked_in_its_pause() {
+fn resumed_machine_refuses_tokens_revoked_during_its_pause() {
     let url = database("waking");
     let mut world = three_machines([&url; 3]);
     for (seconds, leads) in [(2, false), (3, true), (4, false), (12, false), (12, true)] {
@@ -120,7 +120,7 @@ fn a_machine_that_wakes_accepts_nothing_that_was_revoked_in_its_pause() {
 
 /// The machine that wakes completes the quorum, so only the database has the revocation.
 #[test]
-fn a_machine_that_wakes_reads_the_revocations_that_are_not_in_the_ledger() {
+fn resumed_machine_reads_pending_revocations() {
     let url = database("pending");
     let mut world = three_machines([&url; 3]);
     let issued = [world.exchange(0, "ada"), world.exchange(0, "grace")];

@@ -128,11 +128,11 @@ impl StoreBuilder<TypeConfig, LogStore, LenientStateMachine, TempDir> for FileSt
 
 // The suite pauses for stores that delete entries later. This log never returns a deleted entry.
 #[tokio::test(start_paused = true)]
-async fn the_log_on_a_simulated_disk_is_what_openraft_expects() {
+async fn simulated_disk_log_passes_the_openraft_suite() {
     Suite::test_all(SimulatedStoreBuilder).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_log_on_files_is_what_openraft_expects() {
+async fn file_log_passes_the_openraft_suite() {
     Suite::test_all(FileStoreBuilder).await.unwrap();
 }

@@ -214,7 +214,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_power_cut_at_any_moment_leaves_all_that_was_answered_and_no_halves(
+    fn power_cut_keeps_acknowledged_entries_whole(
         rounds in prop::collection::vec(
             (prop::collection::vec(step(), 1..30), 0_u32..200, any::<u64>()),
             1..4,
@@ -226,7 +226,7 @@ proptest! {
 }
 
 #[tokio::test]
-async fn a_purge_is_remembered_even_of_the_whole_log() {
+async fn purge_of_the_whole_log_survives_restart() {
     let disk = SimulatedDisk::default();
     LogStore::create(&disk, node()).unwrap();
     let writer = ManualExecutor::default();

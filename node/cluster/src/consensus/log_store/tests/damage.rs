@@ -52,7 +52,7 @@ async fn is_refused(disk: &SimulatedDisk) -> bool {
 }
 
 #[test]
-fn of_three_records_cut_at_every_byte_the_whole_ones_are_read_and_no_part_of_another() {
+fn torn_write_leaves_only_whole_records() {
     let frames: Vec<_> = three().iter().map(|entry| from_entry(entry).unwrap().seal()).collect();
     let whole = frames.concat();
     for cut in 0..=whole.len() {
@@ -74,7 +74,7 @@ fn of_three_records_cut_at_every_byte_the_whole_ones_are_read_and_no_part_of_ano
 }
 
 #[tokio::test]
-async fn a_file_of_three_records_that_is_cut_at_any_byte_is_refused() {
+async fn truncated_log_file_is_refused() {
     without_panic_messages();
     let (disk, bytes) = small_log().await;
     for cut in 0..bytes.len() {
@@ -146,8 +146,7 @@ async fn a_flipped_bit_in_any_byte_of_a_closed_file_is_noticed_or_harmless() {
 /// transaction looks like an interrupted write, so the log drops the whole transaction. The anchor
 /// reveals the loss, because it names a later entry than the log.
 #[tokio::test]
-async fn a_flipped_bit_in_a_file_that_was_not_closed_costs_the_last_transaction_at_most_and_shows()
-{
+async fn bit_flip_in_unclosed_file_loses_last_transaction_at_most() {
     without_panic_messages();
     let (disk, mut store) = fresh();
     store.save_vote(&vote(1)).await.unwrap();
@@ -180,7 +179,7 @@ async fn a_flipped_bit_in_a_file_that_was_not_closed_costs_the_last_transaction_
 }
 
 #[tokio::test]
-async fn a_damaged_log_says_how_to_go_on() {
+async fn damaged_log_error_names_the_remedy() {
     let (disk, mut bytes) = small_log().await;
     bytes.truncate(100);
     disk.set_log_bytes(bytes);

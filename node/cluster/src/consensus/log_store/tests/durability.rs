@@ -45,7 +45,7 @@ fn last(store: &LogStore) -> Option<LogId> {
 }
 
 #[tokio::test]
-async fn entries_can_be_read_before_they_are_durable_and_a_crash_then_loses_them_whole() {
+async fn unsynced_entries_are_readable_and_lost_whole_on_crash() {
     let (disk, writer, store) = held();
     append_now(&store, &writer, 0).await;
     let mut waiting = submit(&store, vec![blank(1, 1), revoke(1, 2, 5)]).await.unwrap();
@@ -64,7 +64,7 @@ async fn append_now(store: &LogStore, writer: &ManualExecutor, index: u64) {
 }
 
 #[tokio::test]
-async fn crash_between_apply_and_flush() {
+async fn crash_between_apply_and_flush_is_recovered() {
     let (disk, writer, mut store) = held();
     append_now(&store, &writer, 0).await;
     let flushed = submit(&store, vec![revoke(1, 1, 5)]).await.unwrap();
@@ -115,7 +115,7 @@ impl Wake for WakeRecorder {
 }
 
 #[tokio::test]
-async fn many_appends_are_one_transaction_and_are_answered_in_order_after_its_sync() {
+async fn appends_share_one_transaction_and_complete_in_order() {
     let (disk, writer, store) = held();
     let order = Arc::new(Mutex::new(Vec::new()));
     let mut waiting = Vec::new();
@@ -173,7 +173,7 @@ async fn a_vote_that_cannot_be_anchored_is_not_given() {
 }
 
 #[tokio::test]
-async fn what_is_committed_is_written_with_the_next_transaction_only() {
+async fn commit_index_is_written_with_the_next_transaction() {
     let (disk, mut store) = fresh();
     append(&store, vec![blank(1, 0), blank(1, 1)]).await.unwrap();
     disk.take_events();
@@ -194,7 +194,7 @@ async fn what_is_committed_is_written_with_the_next_transaction_only() {
 }
 
 #[tokio::test]
-async fn a_sync_that_fails_is_not_tried_again_and_stops_the_node() {
+async fn failed_sync_stops_the_node_without_retry() {
     let (disk, _) = fresh();
     let parts = parts(&disk);
     let fault = parts.fault.clone();
@@ -219,7 +219,7 @@ async fn a_sync_that_fails_is_not_tried_again_and_stops_the_node() {
 }
 
 #[tokio::test]
-async fn a_full_disk_is_seen_before_it_is_met_and_votes_still_fit() {
+async fn low_disk_space_is_detected_while_votes_still_fit() {
     let (disk, mut store) = fresh();
     append(&store, vec![blank(1, 0)]).await.unwrap();
     let space = store.space();
@@ -235,7 +235,7 @@ async fn a_full_disk_is_seen_before_it_is_met_and_votes_still_fit() {
 }
 
 #[tokio::test]
-async fn a_write_that_meets_a_full_disk_stops_the_node_and_loses_nothing_that_was_answered() {
+async fn full_disk_stops_the_node_without_data_loss() {
     let (disk, _) = fresh();
     let parts = parts(&disk);
     let fault = parts.fault.clone();
@@ -273,7 +273,7 @@ async fn entries_that_are_no_longer_in_memory_are_read_on_another_thread() {
 }
 
 #[tokio::test]
-async fn the_queue_is_bounded_and_who_appends_waits_for_room() {
+async fn append_waits_when_the_queue_is_full() {
     let (_, writer, store) = held();
     let mut index = 0;
     let large = |index| (0..1000).map(|offset| revoke(1, index + offset, 5)).collect::<Vec<_>>();
@@ -294,7 +294,7 @@ async fn the_queue_is_bounded_and_who_appends_waits_for_room() {
 }
 
 #[tokio::test]
-async fn the_anchor_learns_of_a_cut_before_the_cut_and_is_never_ahead() {
+async fn anchor_is_lowered_before_a_truncation() {
     let (disk, mut store) = fresh();
     append(&store, vec![blank(1, 0), blank(1, 1), blank(1, 2)]).await.unwrap();
     store.anchor_flushed().await.unwrap();
@@ -314,7 +314,7 @@ async fn the_anchor_learns_of_a_cut_before_the_cut_and_is_never_ahead() {
 }
 
 #[tokio::test]
-async fn an_anchor_that_only_falls_behind_does_not_stop_the_log() {
+async fn lagging_anchor_does_not_stop_the_log() {
     let (disk, store) = fresh();
     append(&store, vec![blank(1, 0)]).await.unwrap();
     disk.fail_anchor();
@@ -370,7 +370,7 @@ async fn two_processes_cannot_open_one_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn readers_beside_the_writer_see_one_log_at_a_time() {
+async fn concurrent_readers_see_a_consistent_log() {
     use crate::consensus::disk::DiskThread;
     let disk = SimulatedDisk::default();
     LogStore::create(&disk, node()).unwrap();

@@ -61,7 +61,7 @@ async fn the_lead_is_transferred_when_the_leader_asks() {
 /// A call to a failed leader ends as soon as the other nodes elect a new one, not after the time
 /// limit for a running leader.
 #[tokio::test]
-async fn who_waits_for_a_leader_that_is_gone_hears_of_the_next_one() {
+async fn waiter_learns_of_the_next_leader() {
     let federation = Federation::start(&[1, 2, 3]).await;
     let index = federation.write(0).await;
     let leader = federation.leader().await;
@@ -77,7 +77,7 @@ async fn who_waits_for_a_leader_that_is_gone_hears_of_the_next_one() {
 }
 
 #[tokio::test]
-async fn a_node_that_hears_no_other_is_denied_its_pre_votes_so_that_terms_do_not_rise() {
+async fn isolated_node_does_not_raise_the_term() {
     let federation = Federation::start(&[1, 2, 3]).await;
     // A pause of the machine raises the term too, but not each time.
     for first in (0..30).step_by(3) {

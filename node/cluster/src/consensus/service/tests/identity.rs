@@ -67,7 +67,7 @@ async fn codes(federation: &Federation, caller: u64, to: NodeId, name: u64) -> V
 }
 
 #[tokio::test]
-async fn a_node_that_speaks_for_another_is_refused_and_no_term_rises() {
+async fn impersonating_node_is_refused_without_term_change() {
     let (federation, leader, follower) = disturbed().await;
     let term = federation.term(leader);
     let third = 6 - leader - follower;
@@ -91,7 +91,7 @@ async fn a_learner_neither_campaigns_nor_leads_and_no_term_rises() {
 }
 
 #[tokio::test]
-async fn a_node_without_a_leader_follows_a_member_that_it_does_not_know_to_vote() {
+async fn leaderless_node_follows_member_not_known_as_voter() {
     let federation = Federation::start(&[1, 2, 3]).await;
     let old = federation.leader().await;
     federation.write(0).await;
@@ -122,7 +122,7 @@ async fn a_node_without_a_leader_refuses_a_member_that_may_not_vote() {
 /// A leader that was cut off missed two changes of the membership: another node votes now, and the
 /// old leader itself is no longer a member, so that the others refuse its calls.
 #[tokio::test]
-async fn a_leader_that_was_cut_off_follows_a_member_that_it_does_not_know_to_vote() {
+async fn deposed_leader_follows_member_not_known_as_voter() {
     let federation = Federation::start(&[1, 2, 3]).await;
     federation.write(0).await;
     let old = federation.leader().await;
@@ -150,7 +150,7 @@ async fn a_leader_that_was_cut_off_follows_a_member_that_it_does_not_know_to_vot
 }
 
 #[tokio::test]
-async fn a_removed_node_is_refused_on_its_live_connection_which_is_then_cut() {
+async fn removed_node_is_refused_and_disconnected() {
     let (federation, leader, follower) = disturbed().await;
     let term = federation.term(leader);
     let mut client = client(&federation.members[&follower].node, node_id(leader));
@@ -180,7 +180,7 @@ async fn a_removed_node_is_refused_on_its_live_connection_which_is_then_cut() {
 }
 
 #[tokio::test]
-async fn a_vote_that_says_what_it_cannot_is_refused() {
+async fn invalid_vote_is_refused() {
     let (federation, leader, follower) = disturbed().await;
     let term = federation.term(leader);
     let mut client = client(&federation.members[&follower].node, node_id(leader));

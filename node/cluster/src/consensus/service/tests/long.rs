@@ -16,7 +16,7 @@ use crate::{
 };
 
 #[tokio::test]
-async fn streams_on_which_nothing_comes_end_and_do_not_hold_up_other_connections() {
+async fn idle_streams_end_without_blocking_other_connections() {
     let federation = Federation::start(&[1]).await;
     let mut idle = client(&federation.members[&2].node, node_id(3));
     let mut open = Vec::new();

@@ -66,7 +66,7 @@ fn crc(bytes: &[u8]) -> [u8; 4] {
 }
 
 #[tokio::test]
-async fn entries_that_it_knows_are_taken() {
+async fn known_entries_are_accepted() {
     let federation = waiting().await;
     let entries = (0..3).map(|index| batch(index).seal().into()).collect();
     assert_eq!(answer(&federation, entries).await, (Code::Ok, false));
@@ -100,7 +100,7 @@ fn sealed_batch(batch: &[u8]) -> Bytes {
 }
 
 #[tokio::test]
-async fn an_entry_that_is_broken_or_holds_a_text_is_refused_and_stops_nothing() {
+async fn malformed_entry_is_refused_without_stopping_the_node() {
     let federation = waiting().await;
     let good = batch(0).seal();
     let mut flipped = good.clone();
@@ -124,7 +124,7 @@ async fn an_entry_that_is_broken_or_holds_a_text_is_refused_and_stops_nothing() 
 }
 
 #[tokio::test]
-async fn entries_with_a_gap_out_of_order_newer_than_the_leader_or_too_many_are_refused() {
+async fn invalid_entry_sequences_are_refused() {
     let federation = waiting().await;
     let newer = LogEntry { id: LogId { term: 6, ..batch(0).id }, ..batch(0) };
     let blank = |index| entry(index, EntryPayload::Blank);
@@ -139,7 +139,7 @@ async fn entries_with_a_gap_out_of_order_newer_than_the_leader_or_too_many_are_r
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_call_are_refused_and_the_node_serves_on() {
+async fn malformed_call_is_refused_and_node_keeps_serving() {
     let federation = waiting().await;
     let (node, to) = (&federation.members[&2].node, node_id(3));
     let good = append(5, 2, &[]).encode_to_vec();
@@ -190,7 +190,7 @@ async fn bytes_that_are_no_call_are_refused_and_the_node_serves_on() {
 }
 
 #[tokio::test]
-async fn large_headers_are_refused_and_any_time_that_a_caller_asks_for_is_harmless() {
+async fn large_headers_are_refused_and_any_timeout_is_harmless() {
     let federation = waiting().await;
     let (node, to) = (&federation.members[&2].node, node_id(3));
     let good = || framed(false, &append(5, 2, &[]).encode_to_vec());
@@ -208,7 +208,7 @@ async fn large_headers_are_refused_and_any_time_that_a_caller_asks_for_is_harmle
 }
 
 #[tokio::test]
-async fn a_vote_that_is_no_frame_is_refused() {
+async fn malformed_vote_is_refused() {
     let federation = waiting().await;
     let mut client = client(&federation.members[&2].node, node_id(3));
     for frame in [Bytes::new(), vote(5, 2, true).slice(1..), Bytes::from_static(&[0; 32])] {

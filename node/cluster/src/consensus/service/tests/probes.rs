@@ -41,7 +41,7 @@ impl Federation {
 }
 
 #[tokio::test]
-async fn a_leader_says_how_far_the_ledger_goes_and_others_say_who_leads() {
+async fn leader_returns_read_index_and_followers_redirect() {
     let federation = Federation::with_stable_leader().await;
     let (leader, [asking, other]) = roles(&federation).await;
     let index = federation.write(1).await;
@@ -58,7 +58,7 @@ async fn a_leader_says_how_far_the_ledger_goes_and_others_say_who_leads() {
 }
 
 #[tokio::test]
-async fn a_leader_that_reaches_no_quorum_does_not_confirm_itself_though_it_can_be_asked() {
+async fn leader_without_quorum_does_not_confirm_itself() {
     let federation = Federation::start(&[1, 2, 3]).await;
     let (leader, others) = roles(&federation).await;
     for other in others {
@@ -77,7 +77,7 @@ async fn a_leader_that_reaches_no_quorum_does_not_confirm_itself_though_it_can_b
 /// The longest round trip between regions is two thirds of the interval between heartbeats. The
 /// rest must be enough for TLS, the scheduler and disks.
 #[tokio::test]
-async fn a_leader_is_confirmed_by_nodes_that_are_farther_than_the_longest_round_trip() {
+async fn leader_is_confirmed_despite_excess_latency() {
     let federation = Federation::with_heartbeat(&[1, 2, 3], 2_000).await;
     let (_, others) = roles(&federation).await;
     let index = federation.write(1).await;
@@ -89,7 +89,7 @@ async fn a_leader_is_confirmed_by_nodes_that_are_farther_than_the_longest_round_
 }
 
 #[tokio::test]
-async fn a_leader_that_cannot_be_reached_is_none() {
+async fn probe_of_an_unreachable_leader_fails() {
     let federation = Federation::start(&[1, 2, 3]).await;
     let (leader, [asking, _]) = roles(&federation).await;
     federation.members[&leader].proxy.set(Path::Silent);

@@ -30,7 +30,7 @@ use crate::{
 const BYTES: usize = 3 * 1024 * 1024;
 
 #[tokio::test]
-async fn a_snapshot_over_a_slow_link_that_breaks_goes_on_from_where_it_was() {
+async fn interrupted_snapshot_transfer_resumes() {
     // One voter, so that no other node can become the leader when the machine pauses.
     let federation = Federation::start(&[1]).await;
     let index = federation.write(0).await;
@@ -166,7 +166,7 @@ fn installed(federation: &Federation) -> Vec<Bytes> {
 }
 
 #[tokio::test]
-async fn what_has_come_stays_for_the_next_call_and_is_installed_when_complete() {
+async fn partial_snapshot_is_kept_and_installed_when_complete() {
     let federation = Federation::start(&[1]).await;
     let bytes = b"a snapshot in pieces";
     let mut first = Call::begin(&federation, offer(bytes)).await;
@@ -182,7 +182,7 @@ async fn what_has_come_stays_for_the_next_call_and_is_installed_when_complete() 
 }
 
 #[tokio::test]
-async fn pieces_out_of_order_twice_empty_or_beyond_the_end_are_refused() {
+async fn invalid_snapshot_chunks_are_refused() {
     let federation = Federation::start(&[1]).await;
     let bytes = b"a snapshot in pieces";
     let endless = vec![0; bytes.len() + 1];
@@ -204,7 +204,7 @@ async fn pieces_out_of_order_twice_empty_or_beyond_the_end_are_refused() {
 }
 
 #[tokio::test]
-async fn another_snapshot_ends_the_first_and_begins_again() {
+async fn new_snapshot_replaces_a_partial_one() {
     let federation = Federation::start(&[1]).await;
     let (one, other) = (b"a snapshot in pieces", b"another one in piece");
     let mut first = Call::begin(&federation, offer(one)).await;
@@ -221,7 +221,7 @@ async fn another_snapshot_ends_the_first_and_begins_again() {
 }
 
 #[tokio::test]
-async fn bytes_that_are_not_what_was_offered_or_no_snapshot_are_not_installed() {
+async fn mismatched_or_invalid_snapshot_is_not_installed() {
     let federation = Federation::start(&[1]).await;
     let mut call = Call::begin(&federation, offer(b"offered")).await;
     call.received().await;
@@ -238,7 +238,7 @@ async fn bytes_that_are_not_what_was_offered_or_no_snapshot_are_not_installed() 
 }
 
 #[tokio::test]
-async fn offers_that_are_none_too_large_or_newer_than_their_leader_are_refused() {
+async fn invalid_snapshot_offers_are_refused() {
     let federation = Federation::start(&[1]).await;
     federation.members[&3].free.store(1 << 40, Ordering::Relaxed);
     let good = offer(b"offered");

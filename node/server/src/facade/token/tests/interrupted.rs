@@ -121,7 +121,7 @@ fn grant(typ: &str) -> String {
 }
 
 #[tokio::test]
-async fn each_loss_that_is_named_before_a_drill_is_counted_during_it() {
+async fn predicted_interruptions_are_counted_during_a_drill() {
     let (lab, drills, received) = in_drill(region()).await;
     for interruption in Interruption::ALL {
         assert!(!interruption.affected(&lab.facade.policy).is_empty(), "{interruption:?}");
@@ -159,7 +159,7 @@ async fn each_loss_that_is_named_before_a_drill_is_counted_during_it() {
 }
 
 #[tokio::test]
-async fn requests_of_another_region_s_clients_do_not_count_in_this_region_s_drill() {
+async fn drill_ignores_clients_of_another_region() {
     let here = RegionPolicy { issuer: US_EAST.to_owned(), ..region() };
     let (lab, drills, received) = in_drill(region().served_by(&here)).await;
     let call = exchange(&received, "resource", ORDERS);

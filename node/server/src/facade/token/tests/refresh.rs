@@ -52,7 +52,7 @@ async fn a_refresh_token_whose_request_failed_is_valid_again() {
 }
 
 #[tokio::test]
-async fn after_a_revert_a_login_has_the_scopes_that_the_new_rules_lacked() {
+async fn revert_restores_the_scopes_of_a_login() {
     let mut lab = Lab::start().await;
     lab.confirm();
     let mut installed = policy();
@@ -86,7 +86,7 @@ async fn a_text_that_is_no_refresh_token_causes_no_lookup() {
 }
 
 #[tokio::test]
-async fn a_refresh_token_that_another_request_returned_stays_valid_when_the_first_one_fails() {
+async fn failed_request_does_not_invalidate_a_retried_refresh_token() {
     let (lab, first) = logged_in().await;
     let (begun, end) = lab.next_signature_fails();
     let repeated = async {
