@@ -11,7 +11,7 @@
     reason = "a failed setup step should fail the test, with what the nodes said"
 )]
 
-#[expect(dead_code, unused_imports, reason = "each test program needs a part of it")]
+#[expect(dead_code, reason = "each test program needs a part of it")]
 mod harness;
 
 mod cluster {

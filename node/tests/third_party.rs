@@ -16,7 +16,7 @@
 mod audit_events;
 #[path = "third-party/cedar_policies.rs"]
 mod cedar_policies;
-#[expect(dead_code, unused_imports, reason = "each test program needs a part of it")]
+#[expect(dead_code, reason = "each test program needs a part of it")]
 mod harness;
 mod readme;
 #[path = "third-party/sdk.rs"]
@@ -29,12 +29,8 @@ use std::{
 };
 
 use exequatur_audit::EventKind;
-use harness::{
-    process::Demo,
-    programs,
-    region::Region,
-    wait::{retry, wait_until},
-};
+use exequatur_testkit::wait::{retry, wait_until};
+use harness::{process::Demo, programs, region::Region};
 use serde_json::{Value, json};
 
 /// The resource that the regional tokens are for, and the scope that is asked for it.

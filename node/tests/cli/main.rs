@@ -17,7 +17,7 @@ mod diff;
 mod drill;
 mod founding;
 #[path = "../harness/mod.rs"]
-#[expect(dead_code, unused_imports, reason = "each test program needs a part of it")]
+#[expect(dead_code, reason = "each test program needs a part of it")]
 mod harness;
 mod health;
 mod init_region;

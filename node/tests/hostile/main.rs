@@ -9,7 +9,7 @@
 
 mod faults;
 #[path = "../harness/mod.rs"]
-#[expect(dead_code, unused_imports, reason = "each test program needs a part of it")]
+#[expect(dead_code, reason = "each test program needs a part of it")]
 mod harness;
 #[path = "../key_stores/mod.rs"]
 mod key_stores;

@@ -9,15 +9,13 @@ use std::{
 };
 
 use exequatur_platform::net::loopback::free_port;
+use exequatur_testkit::{http::HttpRequest, pages::Pages, wait::wait_until};
 use serde_json::json;
 
 use super::{
     harness::{
-        http::HttpRequest,
-        pages::Pages,
         process::{Process, run_to_end},
         repository::root,
-        wait::wait_until,
     },
     scratch,
     test_issuer::command,

@@ -22,13 +22,13 @@ mod test_issuer;
 use std::{fs, net::SocketAddr, os::unix::fs::PermissionsExt as _, path::Path, process::Command};
 
 use exequatur_platform::net::loopback::free_port;
+use exequatur_testkit::jwt::Jwt;
 use serde_json::json;
 use tempfile::TempDir;
 
 use super::harness::{
     self, process, region,
     repository::{paths, root},
-    requests::jwt::Jwt,
     site::copy_directory,
     tokens::global_with,
 };

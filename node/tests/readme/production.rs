@@ -5,6 +5,7 @@ use std::{fs, net::SocketAddr, path::Path, process::Command};
 
 use exequatur_dev::kit::{REGIONS, RegionFile};
 use exequatur_platform::net::loopback::free_port;
+use exequatur_testkit::wait::wait_for;
 use serde_json::Value;
 
 use super::harness::{
@@ -14,7 +15,6 @@ use super::harness::{
     region::serve,
     repository::root,
     site::{self, Site},
-    wait::wait_for,
 };
 
 #[test]

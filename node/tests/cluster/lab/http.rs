@@ -7,6 +7,7 @@ use std::{
 };
 
 use exequatur_core::oauth::{GRANT_TOKEN_EXCHANGE, TokenType};
+pub(crate) use exequatur_testkit::http::Answer;
 use exequatur_testkit::{
     feed::Follower,
     http::{FORM, HttpRequest, basic},
@@ -14,10 +15,7 @@ use exequatur_testkit::{
 
 use super::{Lab, wait_for};
 
-pub(crate) use crate::harness::{
-    files::{CLIENT, SECRET},
-    http::Answer,
-};
+pub(crate) use crate::harness::files::{CLIENT, SECRET};
 
 /// The wall clock in whole seconds.
 #[expect(clippy::disallowed_methods, reason = "the other side of a header that is compared")]

@@ -17,6 +17,7 @@ use std::{collections::BTreeMap, ffi::OsString, fs, path::PathBuf, process::Comm
 
 use exequatur_dev::kit::{self, Node};
 use exequatur_testkit::certificate::Authority;
+pub(crate) use exequatur_testkit::wait::{pause, wait_for, wait_until};
 use files::{NO_ISSUER, REGIONS};
 use http::Addresses;
 use invariants::History;
@@ -28,10 +29,7 @@ use status::Status;
 
 use crate::harness::process::{Process, require};
 
-pub(crate) use crate::harness::{
-    files, site,
-    wait::{pause, wait_for, wait_until},
-};
+pub(crate) use crate::harness::{files, site};
 pub(crate) use node::Program;
 
 /// The regions of the plainest federation. Each has one node.

@@ -7,21 +7,21 @@ use exequatur_platform::{
     clock::{Clock as _, SystemClock},
     net::loopback::free_port,
 };
+use exequatur_testkit::{
+    Parties,
+    pages::Pages,
+    requests::workloads::{PLATFORMS, issued},
+    wait::wait_until,
+};
 use serde_json::{Value, json};
 
 use crate::readme::{
     Region, blocks,
     harness::{
-        pages::Pages,
         postgres,
         process::{Process, run_to_end},
         programs,
         repository::root,
-        requests::{
-            Parties,
-            workloads::{PLATFORMS, issued},
-        },
-        wait::wait_until,
     },
     scratch,
 };
