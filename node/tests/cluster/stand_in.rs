@@ -172,6 +172,16 @@ mod long {
         issuer
     }
 
+    /// On a quiet day a client learns that it would be served, and what would be in the way.
+    fn check_quiet_day(world: &World) {
+        let early = world.ask_stand_in("ada", REGIONS[HOME].name);
+        assert_eq!((early.status, early.error_id()), (503, "stand_in_not_asked"), "{early:?}");
+        assert_eq!(world.in_service(OTHER, PATH), (503, "stand_in_not_asked".to_owned()));
+        assert_eq!(world.in_service(HOME, ""), (204, String::new()));
+        assert_eq!(world.ask_stand_in("ada", "us-east").error_id(), "home_region_elsewhere");
+        world.is_checked_as("ready");
+    }
+
     #[test]
     fn stand_in_serves_users_with_unchanged_pseudonyms() {
         let home = REGIONS[HOME].name;
@@ -179,13 +189,7 @@ mod long {
         let before = payload_of(&world.exchange(HOME, "ada").token);
         let issuer = announced_issuer(&world);
 
-        // On a quiet day a client learns that it would be served, and what would be in the way.
-        let early = world.ask_stand_in("ada", home);
-        assert_eq!((early.status, early.error_id()), (503, "stand_in_not_asked"), "{early:?}");
-        assert_eq!(world.in_service(OTHER, PATH), (503, "stand_in_not_asked".to_owned()));
-        assert_eq!(world.in_service(HOME, ""), (204, String::new()));
-        assert_eq!(world.ask_stand_in("ada", "us-east").error_id(), "home_region_elsewhere");
-        world.is_checked_as("ready");
+        check_quiet_day(&world);
         world.exchange(HOME, "grace");
         let block = [&OF_PERSON[..], &["--mode", "block", "--for", "30d"]].concat();
         world.operate(HOME, "grace", &block).done();
