@@ -30,8 +30,6 @@ replicable! {
         pub epoch: u32,
         /// SHA-256 of the pinned genesis frame.
         pub genesis: Digest,
-        /// Digest of the `federation.toml` that the node applies.
-        pub policy: Digest,
         /// The node's region.
         pub region: RegionNumber,
         /// The node's id.
@@ -72,9 +70,6 @@ replicable! {
         Cluster,
         /// The other node has pinned another genesis.
         Genesis,
-        /// The other node applies a different `federation.toml`. No node refuses for this reason:
-        /// one that has missed a change gets the policy from the others.
-        Policy,
         /// The other node is not a member, or no longer one.
         Member,
         /// The key differs from the one in the ledger, or the proof does not verify.

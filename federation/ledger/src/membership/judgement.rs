@@ -200,7 +200,6 @@ mod tests {
             cluster: FixedBytes([1; 16]),
             epoch: 3,
             genesis: FixedBytes([2; 32]),
-            policy: FixedBytes([3; 32]),
             region: region(1),
             node: node(11),
             to: node(22),
@@ -288,11 +287,6 @@ mod tests {
             judge_changed(|c| c.theirs.genesis = FixedBytes([8; 32])),
             Err(HelloRefusal::Genesis)
         );
-    }
-
-    #[test]
-    fn a_node_with_another_policy_is_accepted() {
-        assert_eq!(judge_changed(|c| c.theirs.policy = FixedBytes([8; 32])), Ok(()));
     }
 
     #[test]

@@ -102,7 +102,6 @@ fn hello() -> Hello {
         cluster: LEDGER.cluster,
         epoch: LEDGER.epoch,
         genesis: FixedBytes([0x6e; 32]),
-        policy: policy(1).digest,
         region: region(1),
         node: node(1, 0),
         to: node(2, 0),
@@ -116,12 +115,11 @@ fn hello() -> Hello {
     Hello { greeting, key: description(1, 0).key, signature }
 }
 
-const fn refusals() -> [HelloRefusal; 9] {
+const fn refusals() -> [HelloRefusal; 8] {
     [
         HelloRefusal::Certificate,
         HelloRefusal::Cluster,
         HelloRefusal::Genesis,
-        HelloRefusal::Policy,
         HelloRefusal::Member,
         HelloRefusal::Proof,
         HelloRefusal::Level,

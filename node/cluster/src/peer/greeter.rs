@@ -58,7 +58,6 @@ const fn reason(refused: HelloRefusal) -> &'static str {
             "it has pinned another genesis: two nodes have founded the same epoch, and only one of \
              them may continue"
         }
-        HelloRefusal::Policy => "its `federation.toml` differs",
         HelloRefusal::Member => "it is not a member, or no longer one",
         HelloRefusal::Proof => "it does not hold the identity key of that member",
         HelloRefusal::Level => "it does not support the feature level in force; upgrade it",

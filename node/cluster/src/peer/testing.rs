@@ -262,7 +262,6 @@ impl World {
             cluster: FixedBytes([1; 16]),
             epoch: 0,
             genesis: FixedBytes([2; 32]),
-            policy: FixedBytes([3; 32]),
             region: self.members[&id].region,
             node: id,
             to: id,

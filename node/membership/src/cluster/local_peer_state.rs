@@ -22,8 +22,6 @@ pub(super) struct NodePeerState {
     pub(super) own: Bearer,
     pub(super) ledger: LedgerId,
     pub(super) genesis: Digest,
-    /// The digest of the `federation.toml` that this node applies.
-    pub(super) policy: Digest,
     pub(super) starts: u64,
     /// The founder, or the members that an invite names.
     pub(super) pinned: BTreeMap<NodeId, Member>,
@@ -59,7 +57,6 @@ impl LocalPeerState for NodePeerState {
             cluster: self.ledger.cluster,
             epoch: self.ledger.epoch,
             genesis: self.genesis,
-            policy: self.policy,
             region: self.own.region,
             node: self.own.node,
             to,

@@ -305,7 +305,6 @@ fn outside(membership: &Membership<'_>, pin: &Pin, found: &DirectoryFacts) -> Gr
         cluster: pin.ledger.cluster,
         epoch: pin.ledger.epoch,
         genesis: pin.genesis,
-        policy: membership.federation().policy.digest,
         region: membership.number,
         node: found.node,
         to: found.node,

@@ -302,7 +302,6 @@ impl Place {
             own: self.own,
             ledger: self.pin.ledger,
             genesis: self.pin.genesis,
-            policy: federation.policy.digest,
             starts: 0,
             pinned: self.pinned.clone(),
             regions: numbers(federation),

@@ -151,10 +151,10 @@ async fn a_node_of_an_earlier_epoch_gets_the_notice_of_the_next_one() {
         matches!(error, DialError::Greet { source: GreetError::LaterEpoch { epoch: 1, .. }, .. });
     assert!(later, "{error:?}");
     assert_eq!(client.greeter.observations.notices(), [notice]);
-    // Nodes of another federation or of a later epoch learn nothing.
+    // A node that is refused for another reason than its epoch learns nothing.
     server.local_peer_state.change(|known| known.own.epoch = 0);
-    client.local_peer_state.change(|known| known.own.cluster = FixedBytes([9; 16]));
-    assert_eq!(refused(&client).await, HelloRefusal::Cluster);
+    client.local_peer_state.change(|known| known.own.genesis = FixedBytes([9; 32]));
+    assert_eq!(refused(&client).await, HelloRefusal::Genesis);
 }
 
 #[tokio::test]
