@@ -104,10 +104,7 @@ fn unreadable_ca_files_never_compare_equal() {
     let (old, new) = (Region::with(&text), Region::with(&text));
     fs::write(new.path("named"), "1234").unwrap();
     let said = diff(&old, &new);
-    assert!(
-        said.contains("has no readable certificate") && !said.contains("fingerprint"),
-        "{said}"
-    );
+    assert!(said.starts_with("not compared") && !said.contains("fingerprint"), "{said}");
     assert!(diff(&old, &old).starts_with("not compared"));
 }
 

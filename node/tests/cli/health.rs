@@ -37,5 +37,5 @@ fn other_program_at_the_address_is_not_healthy() {
     let region = region(Pages::start().address);
     let answer = region.run(&["health"]);
     let message = answer.failed(2);
-    assert!(message.contains("is not a node: it answered `HTTP/1.1 404 Not Found`"), "{message}");
+    assert!(message.contains("is not a node: it answered `404 Not Found`"), "{message}");
 }

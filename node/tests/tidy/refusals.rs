@@ -18,10 +18,6 @@ const SENDING: [&str; 4] = [
 const LISTING: [&str; 2] = ["node/tests/cli/catalogue.rs", THIS];
 const THIS: &str = "node/tests/tidy/refusals.rs";
 
-/// Refusals without such a test. `policy_changing`: a node that learns of another policy restarts
-/// by itself, so a request rarely meets this refusal. The tests of the ledger check the rule.
-const UNTESTED: [&str; 1] = ["policy_changing"];
-
 fn receives_answers(file: &SourceFile) -> bool {
     file.is_test()
         && SENDING.iter().any(|folder| file.path.starts_with(folder))
@@ -36,13 +32,10 @@ fn unexpected(catalogue: &SourceFile, tests: &[SourceFile]) -> Vec<Violation> {
     let words: BTreeSet<&str> = code.flat_map(|line| line.split(between_words)).collect();
     let mut found = Vec::new();
     for (at, line) in catalogue.text.lines().enumerate() {
-        let Some(id) = refusal_in(line) else { continue };
-        let message = match (words.contains(id), UNTESTED.contains(&id)) {
-            (false, false) => format!("no test sends a request that is refused with `{id}`"),
-            (true, true) => format!("a test expects `{id}`: remove it from `UNTESTED` in {THIS}"),
-            (true, false) | (false, true) => continue,
-        };
-        found.push(catalogue.violation(at + 1, message));
+        if let Some(id) = refusal_in(line).filter(|id| !words.contains(id)) {
+            let message = format!("no test sends a request that is refused with `{id}`");
+            found.push(catalogue.violation(at + 1, message));
+        }
     }
     found
 }

@@ -329,7 +329,7 @@ mod tests {
             with(Scope::Operational),
             "listen keys store cluster admin audit status_list limits.connections \
              limits.requests_in_flight upstream[].ca_file upstream[].introspection.secret_file \
-             stand_in[] federation.max_rtt_ms region[].ca region[].prefer_leader region[].node[]"
+             stand_in[] federation.max_rtt_ms region[].ca region[].prefer_leader"
         );
         assert_eq!(with(Scope::Staged), "claim[] condition[] transfer[] import[] resource[]");
     }

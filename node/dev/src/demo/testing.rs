@@ -42,11 +42,12 @@ pub(crate) fn written(outer: &Path, plain_http: bool) -> Vec<Layout> {
     let around = Surroundings { program, upstream, authority, hsm: false };
     let tables = |site| Tables { site, shared: above.path(), secret_hashes };
     let nodes = SITES.map(|site| files::write(tables(site), around).unwrap());
-    let mut federation = FederationFile::default().to_toml(&nodes[0].file);
-    for node in &nodes[1..] {
+    let mut federation = FederationFile::default().to_toml(&nodes[0].file) + "number = 1\n";
+    for (node, number) in nodes[1..].iter().zip(2..) {
         let (Region { name, jurisdiction }, issuer) = (node.file.region, &node.file.issuer);
         federation += &format!(
-            "[[region]]\nname = {name:?}\njurisdiction = {jurisdiction:?}\nissuer = {issuer:?}\n"
+            "[[region]]\nnumber = {number}\nname = {name:?}\njurisdiction = {jurisdiction:?}\n\
+             issuer = {issuer:?}\n"
         );
         let map = "[upstream.home_region.map]\n";
         federation = federation.replace(map, &format!("{map}{name} = {name:?}\n"));

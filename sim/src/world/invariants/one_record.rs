@@ -7,7 +7,7 @@ pub(crate) static IS: Invariant = Invariant {
     id: "I-A2",
     holds: "each token has exactly one audit record, written before the token is returned, or lies in a recorded \
             loss",
-    source: "README, one request step by step",
+    source: "`CONTRIBUTING.md`, one request step by step",
 };
 
 /// `is_in_loss` is true if the token was issued in the interval of a loss that its region has
