@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_is_high_from_seventy_percent_on() {
+    fn table_usage_is_high_at_seventy_percent_of_the_limit() {
         let region = RegionNumber::new(1).unwrap();
         for (rows, limit, percent, high) in
             [(0, 10, 0, false), (699, 1_000, 69, false), (7, 10, 70, true), (11, 10, 110, true)]

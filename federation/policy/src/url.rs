@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_that_came_over_https_cannot_name_loopback() {
+    fn document_fetched_over_https_cannot_point_to_loopback() {
         let remote = RemoteUrl::configured("https://login.example.com/").unwrap();
         let local = RemoteUrl::configured("http://127.0.0.1:1/").unwrap();
         let keys = "http://127.0.0.1:9090/jwks";

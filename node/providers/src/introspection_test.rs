@@ -101,7 +101,7 @@ async fn one_client_cannot_use_all_introspection_capacity() {
 }
 
 #[tokio::test]
-async fn junk_texts_do_not_delay_tokens_that_were_active_before() {
+async fn unknown_tokens_do_not_delay_introspection_of_known_ones() {
     let bench = &Bench::new(Pages::closed(), false);
     bench.answer(true);
     bench.pages.allow_fetches(1);
@@ -132,7 +132,7 @@ async fn every_response_is_cached_for_ten_seconds() {
 }
 
 #[tokio::test]
-async fn junk_texts_do_not_displace_tokens() {
+async fn unknown_tokens_do_not_evict_cached_ones() {
     let bench = Bench::new(Pages::open(), false);
     bench.answer(true);
     assert!(bench.ask("web", "good").await.unwrap().is_some());

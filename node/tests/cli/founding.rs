@@ -145,7 +145,7 @@ fn the_only_node_applies_both_new_files_at_once() {
 }
 
 #[test]
-fn a_key_store_that_is_not_the_one_of_federation_toml_is_refused() {
+fn key_store_without_the_identity_in_federation_toml_is_refused() {
     let federation = Federation::form(2);
     let strange = Federation::form(1);
     copy_keys(&strange.site(0).node, &federation.site(0).node).unwrap();

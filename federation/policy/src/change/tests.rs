@@ -67,7 +67,7 @@ fn conditions_are_listed_in_permissions() {
 /// Each scope that a chain of calls can reach has a sentence, also if other services are in
 /// between.
 #[test]
-fn a_new_call_permits_everything_that_it_leads_to() {
+fn new_call_permits_the_services_reachable_through_it() {
     let services = r#"
 [[resource]]
 id     = "https://api.eu.example/billing"

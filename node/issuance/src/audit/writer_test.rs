@@ -182,7 +182,7 @@ async fn personal_data_is_sealed_per_record() {
 }
 
 #[tokio::test]
-async fn nothing_is_issued_on_an_item_without_a_record() {
+async fn authorization_without_a_record_is_refused() {
     let store = FaultyStore::new().await;
     let (log, writer) = log(&store).await;
     run_with_writer(writer, async {

@@ -163,7 +163,7 @@ async fn concurrent_requests_share_one_exchange_and_its_failure() {
 }
 
 #[tokio::test]
-async fn invalid_tokens_are_counted_and_staleness_is_not_blamed() {
+async fn stale_view_answers_503_and_invalid_tokens_are_counted() {
     let lab = Lab::start().await;
     let junk = || question(&format!("resource={ORDERS}"), "Bearer x");
     let stale = ask(&lab, junk()).await;

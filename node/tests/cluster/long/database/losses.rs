@@ -269,7 +269,7 @@ fn halted_region_waits_for_an_operator() {
 }
 
 #[test]
-fn one_command_ends_the_halt_for_an_absent_machine() {
+fn new_origin_also_ends_the_halt_of_an_absent_machine() {
     let mut region = ReplicatedRegion::start(3, HALT);
     let standby = region.lagging_standby();
     let lost = region.world.exchange(2, "ada");

@@ -66,7 +66,7 @@ fn crc(bytes: &[u8]) -> [u8; 4] {
 }
 
 #[tokio::test]
-async fn known_entries_are_accepted() {
+async fn log_entries_of_known_kinds_are_accepted() {
     let federation = waiting().await;
     let entries = (0..3).map(|index| batch(index).seal().into()).collect();
     assert_eq!(answer(&federation, entries).await, (Code::Ok, false));
