@@ -116,14 +116,21 @@ impl Sources {
         let directory = &wanted.compiled.settings.cluster.directory;
         let kept = StoredPolicies::new(resolve(&wanted.directory, directory));
         let Some(in_force) = kept.in_force()? else { return Ok(wanted) };
-        let next = &wanted.compiled.federation;
-        let has_peers = wanted.compiled.settings.listen.peer.is_some();
-        if !has_peers && let Ok(before) = compile_federation(&in_force) {
-            // The region file may need the new rules, and no other node has to agree to them.
-            if before.policy.digest != next.policy.digest {
-                kept.check(&sources.federation.name, next.policy, before.policy)?;
+        let policy = wanted.compiled.federation.policy;
+        if let Ok(before) = compile_federation(&in_force) {
+            let is_same = before.policy.digest == policy.digest;
+            if wanted.compiled.settings.listen.peer.is_none() {
+                // The region file may need the new rules, and no other node has to agree to them.
+                if !is_same {
+                    kept.check(&sources.federation.name, policy, before.policy)?;
+                }
+                return Ok(wanted);
             }
-            return Ok(wanted);
+            if is_same {
+                // Certificate authorities are not part of the rules. The region file may need those
+                // of the new file.
+                return Ok(LoadedConfig { next: kept.accepted(policy.version)?, ..wanted });
+            }
         }
         let file = std::mem::replace(&mut sources.federation, in_force).name;
         // The region file is valid with the new federation file, but may need something of it.
@@ -135,15 +142,8 @@ impl Sources {
             );
             CliError::new(Exit::Local, text)
         })?;
-        let policy = |configured: &LoadedConfig| configured.compiled.federation.policy;
-        let (in_force, policy) = (policy(&configured), policy(&wanted));
-        let latest = in_force.version.max(policy.version);
-        let accepted = kept.accepted(latest)?;
-        if in_force.digest == policy.digest {
-            // Addresses and certificate authorities are not part of the rules: take them from the
-            // new file.
-            return Ok(LoadedConfig { next: accepted, ..wanted });
-        }
+        let in_force = configured.compiled.federation.policy;
+        let accepted = kept.accepted(in_force.version.max(policy.version))?;
         if policy.version < in_force.version {
             let copy = kept.in_force_path();
             tracing::warn!(
