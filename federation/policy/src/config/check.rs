@@ -133,8 +133,8 @@ fn report_type(value: &DeValue<'_>, kind: &Kind, at: &Location, report: &mut Rep
         let header: String = at.path.split(['[', ']']).step_by(2).collect();
         format!("write `[[{header}]]` with two brackets, because there can be several")
     });
-    if kind.format() == Some(Format::SecretHash) {
-        // The value may be the secret itself.
+    // The value may be the secret itself, also in place of a table such as `auth`.
+    if kind.format() == Some(Format::SecretHash) || kind.table().is_some() && value.is_str() {
         report.cover(at.span.clone());
     }
     report.error(at, format!("expected {}, found {found}", kind.describe()), hint);
@@ -147,6 +147,15 @@ fn read_text(text: &str, kind: &Kind, at: &Location, report: &mut Report<'_>) ->
         let near = nearest(text, names.iter().map(String::as_str));
         let hint = near.map(|near| format!("did you mean `{near}`?"));
         report.error(at, format!("`{text}` is not {}", kind.describe()), hint);
+        return None;
+    }
+    if matches!(kind, Kind::Text(Format::File(_) | Format::PolicyFile))
+        && (text.trim_start().starts_with('{') || text.contains("-----BEGIN "))
+    {
+        // It may be a private key.
+        report.cover(at.span.clone());
+        let hint = "save the content in a file, and write its path here".to_owned();
+        report.error(at, "expected the path of a file, found the content of one", Some(hint));
         return None;
     }
     if let Kind::Text(format) = kind

@@ -124,10 +124,37 @@ auth = { secret_sha256 = ["a secret"] }
 }
 
 #[test]
-fn a_secret_in_place_of_a_list_of_hashes_is_not_shown() {
-    let client = "[[client]]\nid = \"a\"\ngrants = []\nauth = { secret_sha256 = \"hunter2\" }\n";
-    let found = compiled_with(&format!("{REGION_FILE}{UPSTREAM}{client}"), FEDERATION).unwrap_err();
-    assert!(found.len() == 1 && !rendered(&found).contains("hunter2"), "{}", rendered(&found));
+fn misplaced_secrets_are_not_shown() {
+    let client = |auth: &str| format!("[[client]]\nid = \"a\"\ngrants = []\nauth = {auth}\n");
+    let mut files: Vec<String> = [
+        client("{ secret_sha256 = \"hunter2\" }"),
+        client("\"hunter2\""),
+        client(r#"{ private_key_jwt = '{"keys":[{"kty":"EC","d":"hunter2"}]}' }"#),
+        client(r#"{ certificate = "-----BEGIN PRIVATE KEY-----\nhunter2" }"#),
+        "jwks_uri = \"https://u:hunter2@login.example.com/k\"\n".to_owned(),
+        "jwks_uri = \"http://u:hunter2@login.example.com/k\"\n".to_owned(),
+        "password = hunter2\n".to_owned(),
+        "client_secret = \"hunter2\n".to_owned(),
+        "pin = \"hunter2\"\npin = \"hunter2\"\n".to_owned(),
+    ]
+    .map(|tail| format!("{REGION_FILE}{UPSTREAM}{tail}"))
+    .into();
+    for url in ["[\"postgres://e:hunter2@d/e\"]", "[\"postgres://d/e?password=hunter2\"]"] {
+        files.push(REGION_FILE.replace("\"sqlite:region.db\"", url) + UPSTREAM);
+    }
+    for file in files {
+        let found = rendered(&compiled_with(&file, FEDERATION).unwrap_err());
+        assert!(found.contains("**") && !found.contains("hunter2"), "{found}");
+    }
+}
+
+#[test]
+fn invalid_region_bounds_cause_no_error_in_a_resource() {
+    let tables = "[revocation]\non_stale = \"never\"\n\
+                  [[resource]]\nid = \"urn:a\"\nmax_staleness = \"8s\"\n";
+    let found = compiled_with(&format!("{REGION_FILE}{UPSTREAM}{tables}"), FEDERATION).unwrap_err();
+    let errors = found.iter().filter(|finding| finding.severity == Severity::Error);
+    assert_eq!(errors.map(|error| &error.path).collect::<Vec<_>>(), ["revocation.on_stale"]);
 }
 
 /// A file with this key must not start a node that sends nothing.

@@ -11,6 +11,8 @@ use super::SourceFile;
 /// The maximum number of findings for a file. Tables are checked from top to bottom, so the first
 /// findings are kept.
 const FINDINGS_MAX: usize = 500;
+/// The last words of keys whose values are secrets.
+const SECRET_WORDS: [&str; 4] = ["passphrase", "password", "pin", "secret"];
 
 /// An error or warning about a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,7 +126,7 @@ impl<'s> Report<'s> {
             covered_text(&self.source.text, &self.covered).lines().map(str::to_owned).collect();
         for diagnostic in &mut self.diagnostics {
             let line = lines.get(diagnostic.line.saturating_sub(1));
-            diagnostic.excerpt = line.cloned().unwrap_or_default();
+            diagnostic.excerpt = line.map(|line| without_secrets(line)).unwrap_or_default();
         }
         self.diagnostics.sort_by_key(|d| (d.line, d.column));
         self.diagnostics
@@ -171,6 +173,24 @@ fn covered_text(text: &str, covered: &[Range<usize>]) -> String {
         if hidden { '*' } else { c }
     };
     text.char_indices().map(shown).collect()
+}
+
+/// Covers what looks like a secret in a line, which need not be valid TOML: the user and password of
+/// a URL, and all that follows a key such as `password`. Keys of the schema name files instead.
+fn without_secrets(line: &str) -> String {
+    let logins = line.match_indices("://").filter_map(|(at, mark)| {
+        let start = at + mark.len();
+        let url = line.get(start..)?.split(['"', '\'', ' ']).next()?;
+        Some(start..start + url.split(['/', '?']).next()?.rfind('@')?)
+    });
+    let values = line.match_indices('=').filter_map(|(at, _)| {
+        let key = line.get(..at)?.trim_end_matches([' ', '\t', '"', '\'']).to_ascii_lowercase();
+        let last_word = key.rsplit(|c: char| !c.is_ascii_alphabetic()).next()?;
+        let start = line.len() - line.get(at + 1..)?.trim_start().len();
+        let end = line.trim_end_matches([' ', '}']).len();
+        SECRET_WORDS.contains(&last_word).then_some(start..end)
+    });
+    covered_text(line, &logins.chain(values).collect::<Vec<_>>())
 }
 
 impl fmt::Display for Diagnostic {

@@ -86,7 +86,8 @@ pub(super) struct SharedUpstreamTable {
     pub(super) name: Required<Name>,
     /// `aud` values of tokens for this federation. A token must contain one of them.
     pub(super) audience: Required<List<String>>,
-    /// How the home region of the provider's users is determined.
+    /// How the home region of the provider's users is determined: `{ from = "/claim", map = { value
+    /// = "region" } }`, or `{ fixed = "region" }`.
     pub(super) home_region: Required<HomeTable>,
 }
 

@@ -16,10 +16,7 @@ use super::{
     resource::{ResourceTable, token_ttl},
     scalar::Period,
 };
-use crate::{
-    freshness::{Bounds, OnStale},
-    region_policy::Resource,
-};
+use crate::freshness::{Bounds, OnStale};
 
 const LOCAL_SECONDS_MAX: u32 = 86_400;
 
@@ -156,20 +153,18 @@ fn check_begins(local_max: &At<Ttl>, max_staleness: Ttl, report: &mut Report<'_>
 /// Refuses a `max_staleness` that every Raft failover would exceed.
 pub(super) fn check_failover(
     root: &At<RegionFile>,
-    resources: &[(&At<ResourceTable>, Resource)],
     federation: &Federation,
     report: &mut Report<'_>,
 ) {
     let Some(settings) = &federation.settings else { return };
     let timing = settings.timing();
-    if let Some(table) = root.revocation.at()
-        && let Some(max_staleness) = table.max_staleness.duration()
+    let of_resources = root.resource.items().iter().map(|table| &table.max_staleness);
+    for key in
+        root.revocation.get().map(|table| &table.max_staleness).into_iter().chain(of_resources)
     {
-        check_outlasts(max_staleness.value, &table.max_staleness.location, &timing, report);
-    }
-    for (table, resource) in resources.iter().filter(|(table, _)| table.max_staleness.is_set) {
-        let location = &table.max_staleness.location;
-        check_outlasts(resource.freshness.max_staleness, location, &timing, report);
+        if let Some(max_staleness) = key.duration() {
+            check_outlasts(max_staleness.value, &key.location, &timing, report);
+        }
     }
 }
 
