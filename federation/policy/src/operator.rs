@@ -217,6 +217,11 @@ impl Operator {
 }
 
 impl Roles {
+    /// Returns each URI with its role.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&String, &Role)> {
+        self.0.iter()
+    }
+
     /// Creates the list of roles. Operators that are not listed have no role.
     pub fn new(roles: impl IntoIterator<Item = (String, Role)>) -> Self {
         Self(roles.into_iter().collect())

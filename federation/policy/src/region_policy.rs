@@ -20,6 +20,7 @@ use serde::Deserialize;
 
 use crate::{
     calls::Call,
+    change::Permit,
     client::{Client, ClientAuth, ClientId, ClientKeys, Grant},
     conditions::Conditions,
     config::ConfigValues,
@@ -88,6 +89,8 @@ pub struct RegionPolicy {
     pub digest: [u8; 32],
     /// The values from which the policy and the node's settings were compiled.
     pub values: Arc<ConfigValues>,
+    /// What the node's settings and the copies of other regions' files permit, for comparisons.
+    pub node_permits: Arc<BTreeSet<Permit>>,
 }
 
 /// The maximum number of other regions that may introspect a token. Each of them makes the token

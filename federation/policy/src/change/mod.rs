@@ -15,7 +15,7 @@ use crate::{
 };
 use sentences::restrictions;
 
-pub(crate) use sentences::permits;
+pub(crate) use sentences::{node_permits, permits};
 
 /// A permission, described in a sentence.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -34,6 +34,8 @@ pub enum Topic {
     Border,
     /// Users and data that the region accepts from another region.
     Import,
+    /// Who may operate the node.
+    Operator,
     /// Claims that a service gets.
     Claim,
     /// Requests that a client may make.
@@ -83,7 +85,8 @@ impl Summary {
     #[must_use]
     pub fn new(policy: &RegionPolicy) -> Self {
         let values = ConfigValues::clone(&policy.values);
-        Self { permits: permits(policy), restrictions: restrictions(policy), values }
+        let permits = &permits(policy) | &policy.node_permits;
+        Self { permits, restrictions: restrictions(policy), values }
     }
 
     /// Returns the effect of replacing this configuration by another. A condition that is removed

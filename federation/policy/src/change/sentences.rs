@@ -8,8 +8,13 @@ use exequatur_verify::jose::{base64url, sha256};
 use super::{Permit, Topic};
 use crate::{
     calls::{CALLS_MAX, Callee},
-    client::{ActorMode, BoundSubject, Client, ClientAuth, ClientKeys, Grant, UpstreamIds},
+    client::{
+        ActorMode, BoundSubject, CertificateName, Client, ClientAuth, ClientKeys, Grant,
+        KnownCertificate, UpstreamIds,
+    },
+    config::{Admin, CompiledConfig, FederationRegion, UpstreamFetch, UpstreamIntrospection},
     freshness::{Bounds, OnStale},
+    operator::Role,
     region_policy::{RegionPolicy, Resource, TokenForm},
     residency::{ClaimAction, ClaimRule, Coarsening, TransferRule},
     trust::{Marker, ScopeRule, Upstream, UserHome},
@@ -19,8 +24,7 @@ use crate::{
 /// text, so that every change of the text is a difference.
 pub(super) fn restrictions(policy: &RegionPolicy) -> BTreeSet<Permit> {
     let conditions = policy.conditions.policies().iter().map(|condition| {
-        let digest = base64url(&sha256(condition.text.as_bytes()));
-        let digest: String = digest.chars().take(8).collect();
+        let digest = short_digest(condition.text.as_bytes());
         let (name, effect) = (&condition.name, condition.effect.describe());
         let text = format!(
             "requests to which `{name}` applies ({digest}) pass without its effect (it {effect})"
@@ -30,8 +34,52 @@ pub(super) fn restrictions(policy: &RegionPolicy) -> BTreeSet<Permit> {
     conditions.collect()
 }
 
-/// Returns what a policy permits. This does not include request rates, clients' keys and the format
-/// of providers' tokens.
+/// Returns eight characters that tell texts, keys or certificates apart. A sentence is never the only
+/// sign of a change, so they need not resist collisions.
+fn short_digest(bytes: &[u8]) -> String {
+    base64url(&sha256(bytes)).chars().take(8).collect()
+}
+
+/// Returns what a configuration permits outside the region's own policy: whose keys the node
+/// trusts, who operates it, and what it does as a stand-in.
+pub(crate) fn node_permits(compiled: &CompiledConfig) -> BTreeSet<Permit> {
+    let mut sentences = Vec::new();
+    for UpstreamFetch { name, jwks_uri, ca_file, introspection, .. } in
+        compiled.settings.upstreams.values()
+    {
+        let mut say = |text: String| sentences.push((Topic::Provider, text));
+        jwks_uri.iter().for_each(|url| say(format!("the keys at {url} sign tokens of {name}")));
+        ca_file.iter().for_each(|ca| say(format!("the CAs in {ca:?} certify servers of {name}")));
+        if let Some(UpstreamIntrospection { endpoint, .. }) = introspection {
+            say(format!(
+                "{endpoint} receives tokens of {name}, and decides whether they are valid"
+            ));
+        }
+    }
+    for (name, FederationRegion { identity, ca, .. }) in &compiled.federation.regions {
+        let mut say = |text: String| sentences.push((Topic::Border, text));
+        identity.iter().for_each(|key| say(format!("the holder of the key {key} acts as {name}")));
+        ca.iter().for_each(|ca| say(format!("the CAs in {ca:?} certify nodes of {name}")));
+    }
+    if let Some(Admin { client_ca, roles, .. }) = &compiled.settings.admin {
+        for (uri, role) in roles.iter() {
+            let may = match role {
+                Role::Viewer => "read the node's state",
+                Role::Operator => "read the node's state and make changes",
+            };
+            let text = format!("`{uri}` may {may}, with a certificate of the CAs in {client_ca:?}");
+            sentences.push((Topic::Operator, text));
+        }
+    }
+    for copy in &compiled.stand_ins {
+        for Permit { about, text } in permits(copy) {
+            sentences.push((about, format!("as stand-in for {}: {text}", copy.region)));
+        }
+    }
+    sentences.into_iter().map(|(about, text)| Permit { about, text }).collect()
+}
+
+/// Returns what a policy permits. This does not include request rates.
 pub(crate) fn permits(policy: &RegionPolicy) -> BTreeSet<Permit> {
     let mut sentences = Vec::new();
     for (region, jurisdiction) in &policy.region_jurisdictions {
@@ -67,6 +115,7 @@ pub(crate) fn permits(policy: &RegionPolicy) -> BTreeSet<Permit> {
     clients(policy, &mut sentences);
     for upstream in policy.upstreams.values() {
         provider(upstream, &mut sentences);
+        describe_reading(upstream, &mut sentences);
     }
     sentences.into_iter().map(|(about, text)| Permit { about, text }).collect()
 }
@@ -107,6 +156,35 @@ fn provider(upstream: &Upstream, sentences: &mut Vec<(Topic, String)>) {
                 say(format!("{region} serves the users of {issuer} whose `{from}` is {value:?}"));
             }
         }
+    }
+}
+
+/// Adds how the tokens of a provider are read: who their subject is, and how strong their login.
+fn describe_reading(upstream: &Upstream, sentences: &mut Vec<(Topic, String)>) {
+    let Upstream { issuer, profile, acr_order, acr_of_methods, .. } = upstream;
+    let mut say = |text: String| sentences.push((Topic::Provider, text));
+    for (what, places) in [
+        ("subject", &profile.subject),
+        ("client", &profile.client),
+        ("audience", &profile.audience),
+        ("scope", &profile.scope),
+        ("class of the login", &profile.acr),
+    ] {
+        for place in places {
+            say(format!("`{}` in tokens of {issuer} can name the {what}", place.as_str()));
+        }
+    }
+    for (kind, markers) in [("an access", &profile.access_markers), ("an ID", &profile.id_markers)]
+    {
+        say(format!("a token of {issuer} can be {kind} token{}", conditions(markers)));
+    }
+    for (rank, stronger) in acr_order.iter().enumerate() {
+        for weaker in acr_order.iter().take(rank) {
+            say(format!("a login of class {stronger} at {issuer} also counts as {weaker}"));
+        }
+    }
+    for (method, class) in acr_of_methods {
+        say(format!("a login at {issuer} with the method `{method}` counts as {class}"));
     }
 }
 
@@ -278,32 +356,43 @@ fn clients(policy: &RegionPolicy, sentences: &mut Vec<(Topic, String)>) {
         if let Some(period) = client.refresh_for {
             say(format!("`{id}` refreshes tokens for {} s", period.seconds()));
         }
-        say(authentication(client));
+        authentication(client).into_iter().for_each(&mut say);
         subjects(client, say);
     }
 }
 
-/// Describes who can authenticate as a client.
-fn authentication(Client { id, auth, .. }: &Client) -> String {
+/// Describes who can authenticate as a client, in one sentence for each credential.
+fn authentication(Client { id, auth, .. }: &Client) -> Vec<String> {
     let keys = |keys: &ClientKeys| match keys {
-        ClientKeys::Listed(_) => "the keys in its file".to_owned(),
-        ClientKeys::Published(url) => format!("the keys at {url}"),
+        ClientKeys::Listed(set) => {
+            set.keys().iter().map(|jwk| format!("the key {}", jwk.key.thumbprint())).collect()
+        }
+        ClientKeys::Published(url) => vec![format!("the keys at {url}")],
     };
-    match auth {
+    let credentials = match auth {
         ClientAuth::Attested { attester, .. } => {
-            format!("instances that {} attest authenticate as `{id}`", keys(attester))
+            keys(attester).iter().map(|key| format!("an attestation by {key}")).collect()
         }
-        ClientAuth::Certificate(_) => format!("`{id}` authenticates with a certificate"),
-        ClientAuth::PrivateKeyJwt { keys: own, .. } => {
-            format!("`{id}` authenticates with {}", keys(own))
+        ClientAuth::Certificate(KnownCertificate::Itself(all)) => {
+            all.iter().map(|digest| format!("the certificate {}", base64url(digest))).collect()
         }
-        ClientAuth::Secret { .. } => format!("`{id}` authenticates with a secret"),
+        ClientAuth::Certificate(KnownCertificate::SignedFor { authorities, name }) => {
+            let (CertificateName::Dns(name) | CertificateName::Uri(name)) = name;
+            let signed = |ca| format!("a certificate for {name} of the CA {}", short_digest(ca));
+            authorities.iter().map(Vec::as_slice).map(signed).collect()
+        }
+        ClientAuth::PrivateKeyJwt { keys: own, .. } => keys(own),
+        ClientAuth::Secret { hashes, .. } => {
+            let digests = hashes.iter().map(|hash| short_digest(&hash.hash));
+            digests.map(|digest| format!("a secret ({digest})")).collect()
+        }
         ClientAuth::Workload(workload) => {
             let (subject, upstream) = (&workload.subject, &workload.upstream);
             let text = format!("`{subject}` of {upstream} authenticates as `{id}`");
-            text + &conditions(&workload.required_claims)
+            return vec![text + &conditions(&workload.required_claims)];
         }
-    }
+    };
+    credentials.iter().map(|credential| format!("`{id}` authenticates with {credential}")).collect()
 }
 
 /// Returns the end of a sentence about tokens that must meet conditions.

@@ -145,6 +145,14 @@ fn keys_that_widen_access_have_a_sentence() {
         (provider, "", "scopes = 'policy'", "give every scope"),
         (provider, "", "identity_assertions = true", "identity assertions of"),
         (provider, "", "algorithms = ['ES512']", "may be signed with ES512"),
+        (
+            provider,
+            "",
+            "jwks_uri = 'https://k.example'",
+            "the keys at https://k.example sign tokens",
+        ),
+        (provider, "", "profile.subject = ['/email']", "`/email` in tokens of"),
+        (provider, "", "profile.access_markers = []", "can be an access token"),
         ("jurisdiction = \"EU\"", "", "served_under = ['US']", "under the jurisdiction US"),
     ] {
         assert!(REGION.contains(table), "{table}");
@@ -153,5 +161,35 @@ fn keys_that_widen_access_have_a_sentence() {
         let Difference { permits, changed, .. } = old.difference(&new);
         assert!(permits.iter().any(|it| it.text.contains(sentence)), "{sentence}: {permits:#?}");
         assert_eq!(changed.len(), 1, "{changed:?}");
+    }
+}
+
+#[test]
+fn new_credentials_and_stronger_logins_have_a_sentence() {
+    let summary = |region: &str, federation: &str| {
+        let source = |text: &str| SourceFile { name: "x.toml".to_owned(), text: text.to_owned() };
+        let read = |_: &str| Ok(JWKS.as_bytes().to_vec());
+        Summary::new(&compile(&source(region), &source(federation), &read).unwrap().policy)
+    };
+    let hash = |letter: &str| format!("'sha256:{}:{}A'", "A".repeat(22), letter.repeat(42));
+    let region = format!(
+        "{REGION}\n[[client]]\nid = 'batch'\ngrants = []\nauth.secret_sha256 = [{}]\n\
+         [admin]\ntls = {{ certificate = 'c', private_key = 'k' }}\nclient_ca = 'ca'\n\
+         roles = {{ 'spiffe://a' = 'viewer' }}\n",
+        hash("A")
+    );
+    let old = summary(&region, FEDERATION);
+    let order = "[\"urn:example:pwd\", \"urn:example:mfa\"]";
+    let issuer = "issuer       = \"https://us-east.id.example\"";
+    for (from, to, sentence) in [
+        (order, "['urn:example:mfa', 'urn:example:pwd']", "also counts as urn:example:mfa"),
+        (order, &format!("{order}, from_amr.pwd = 'urn:example:mfa'"), "`pwd` counts as"),
+        ("'viewer'", "'operator'", "`spiffe://a` may read the node's state and make changes"),
+        (&hash("A"), &format!("{}, {}", hash("A"), hash("B")), "`batch` authenticates with a"),
+        (issuer, &format!("{issuer}\nca = 'us.pem'"), "certify nodes of us-east"),
+    ] {
+        let new = summary(&region.replace(from, to), &FEDERATION.replace(from, to));
+        let permits = old.difference(&new).permits;
+        assert!(permits.iter().any(|it| it.text.contains(sentence)), "{sentence}: {permits:#?}");
     }
 }

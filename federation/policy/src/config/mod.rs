@@ -63,7 +63,7 @@ use self::{
     scalar::PolicyFile,
     schema::{FEDERATION, REGION},
 };
-use crate::region_policy::RegionPolicy;
+use crate::{change::node_permits, region_policy::RegionPolicy};
 
 pub(crate) use self::{diagnostic::meant, scalar::is_name};
 pub use diagnostic::{Diagnostic, Severity};
@@ -184,14 +184,16 @@ fn compile_with(
     // The authorities of regions are for connections with other nodes.
     files.extend(others.into_iter().filter(|_| settings.listen.peer.is_some()));
     policy.values = Arc::new(values);
-    Ok(CompiledConfig {
+    let mut compiled = CompiledConfig {
         policy,
         settings,
         federation: shared,
         stand_ins,
         files,
         warnings: findings,
-    })
+    };
+    compiled.policy.node_permits = Arc::new(node_permits(&compiled));
+    Ok(compiled)
 }
 
 /// Compiles `federation.toml`, as far as its errors allow.

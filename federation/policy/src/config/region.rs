@@ -195,7 +195,7 @@ pub(super) fn compile(
         cluster::check_federation(root, here, federation, report);
     }
     if cluster::has_peers(root) {
-        freshness::check_failover(root, &tables.resources, federation, report);
+        freshness::check_failover(root, federation, report);
     }
     let conditions = condition::compile(root, &tables, files, report);
     // These warnings are reliable only if every table was read.
@@ -422,6 +422,7 @@ fn policy(
         fixed_digest: [0; 32],
         digest: [0; 32],
         values: Arc::default(),
+        node_permits: Arc::default(),
     }
 }
 
