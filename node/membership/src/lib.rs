@@ -19,8 +19,8 @@ mod registry;
 mod stored_policies;
 
 pub use cluster::{
-    CONSENSUS_MAX, ClusterPart, HAND_OVER_MAX, NextEpoch, RecoverError, Survivor, follow_epoch,
-    hand_over,
+    CONSENSUS_MAX, ClusterPart, HAND_OVER_MAX, NextEpoch, RecoverError, Survivor,
+    check_peer_certificate, follow_epoch, hand_over,
 };
 pub use cluster_error::{ClusterError, ClusterFault, Restart};
 pub use configured::{

@@ -46,6 +46,7 @@ use crate::{
 pub use self::{
     next_epoch::follow_epoch,
     recover::{NextEpoch, RecoverError, Survivor},
+    start::check_peer_certificate,
 };
 
 /// The interval at which the state of Raft is checked.

@@ -12,8 +12,9 @@ use exequatur_cluster::{
         AnchorChange, Anchors, ClusterDirectory, DirectoryFacts, NodeIdentity, Pin, make_ticket,
     },
     peer::{
-        CertificateSource, CredentialFiles, Dialer, Directory, Greeter, LocalPeerState,
-        NodeAuthority, Observations, PeerName, RegisteredNodes, limits::PeerLimits,
+        CertificateSource, CredentialError, CredentialFiles, CredentialWatch, Dialer, Directory,
+        Greeter, LocalPeerState, NodeAuthority, Observations, PeerName, RegisteredNodes,
+        limits::PeerLimits,
     },
 };
 use exequatur_core::{
@@ -27,7 +28,7 @@ use exequatur_ledger::{
         EpochNotice, Losses, NodeDescription, NodeId, NodeTicket, YieldedError, thumbprint,
     },
 };
-use exequatur_platform::{net::certificate::PairFiles, telemetry::metrics::Metrics};
+use exequatur_platform::{clock::Clock, net::certificate::PairFiles, telemetry::metrics::Metrics};
 use exequatur_policy::config::FederationSettings;
 
 use super::{
@@ -341,15 +342,44 @@ pub(super) fn credential_files(
     node: NodeId,
     signer: &Arc<dyn Signer>,
 ) -> Option<CredentialFiles> {
-    let (settings, policy) = (&configured.compiled.settings, &configured.compiled.policy);
-    settings.listen.peer?;
-    let certificate = match &settings.cluster.tls {
-        Some(tls) => CertificateSource::Files(PairFiles {
-            certificates: resolve(&configured.directory, &tls.certificate),
-            key: resolve(&configured.directory, &tls.private_key),
-        }),
-        None => CertificateSource::Identity(Arc::clone(signer)),
+    configured.compiled.settings.listen.peer?;
+    let certificate = installed_certificate(configured)
+        .unwrap_or_else(|| CertificateSource::Identity(Arc::clone(signer)));
+    Some(credential_files_with(configured, federation, node, certificate))
+}
+
+/// Checks the certificate in `cluster.tls` as the start of this node does, if there is one.
+///
+/// # Errors
+/// The files cannot be used, or other nodes would refuse the certificate.
+pub async fn check_peer_certificate(
+    configured: &LoadedConfig,
+    node: NodeId,
+    clock: Arc<dyn Clock>,
+) -> Result<(), CredentialError> {
+    let has_peers = configured.compiled.settings.listen.peer.is_some();
+    let Some(certificate) = installed_certificate(configured).filter(|_| has_peers) else {
+        return Ok(());
     };
+    let files =
+        credential_files_with(configured, &configured.compiled.federation, node, certificate);
+    CredentialWatch::open(files, clock, Arc::new(Metrics::new())).await.map(drop)
+}
+
+fn installed_certificate(configured: &LoadedConfig) -> Option<CertificateSource> {
+    let tls = configured.compiled.settings.cluster.tls.as_ref()?;
+    Some(CertificateSource::Files(PairFiles {
+        certificates: resolve(&configured.directory, &tls.certificate),
+        key: resolve(&configured.directory, &tls.private_key),
+    }))
+}
+
+fn credential_files_with(
+    configured: &LoadedConfig,
+    federation: &FederationSettings,
+    node: NodeId,
+    certificate: CertificateSource,
+) -> CredentialFiles {
     let mut authorities = BTreeMap::new();
     for (name, region) in &federation.regions {
         let authority = match (&region.ca, region.identity) {
@@ -359,12 +389,12 @@ pub(super) fn credential_files(
         };
         authorities.extend(region.number.map(|number| (name.clone(), (number, authority))));
     }
-    Some(CredentialFiles {
+    CredentialFiles {
         federation: federation.name.clone(),
-        own: PeerName { region: policy.region.clone(), node },
+        own: PeerName { region: configured.compiled.policy.region.clone(), node },
         certificate,
         authorities,
-    })
+    }
 }
 
 pub(super) fn peer_directory(

@@ -21,6 +21,21 @@ fn now() -> UnixTime {
 }
 
 #[test]
+fn own_authorities_are_checked_and_used_as_documented() {
+    let mut lab = Lab::prepare(Plan::PRODUCT, NO_ISSUER, None);
+    lab.use_own_authorities();
+    let (site, check) = (&lab.sites[0], ["config", "check", "--on-node"]);
+    lab.authorities[0].sign(&lab.sites[1].uri()).write(site.directory(), "peer");
+    let refused = site.exequatur(&check);
+    assert_eq!(refused.code, Some(1));
+    assert!(refused.out.contains("other nodes would refuse the certificate"), "{}", refused.out);
+    site.certify(&lab.authorities[0]);
+    site.exequatur(&check).done();
+    lab.start_all();
+    lab.finish();
+}
+
+#[test]
 fn an_expired_certificate_is_refused_and_a_new_one_is_accepted_without_a_restart() {
     let mut lab = Lab::prepare(Plan::DRIVEN, NO_ISSUER, None);
     lab.use_own_authorities();

@@ -1,10 +1,11 @@
 //! Finds faults of the machine that would prevent the node from starting: in its key store and
-//! secrets, in its database, and at the place of its socket for operators.
+//! secrets, in its certificate for other nodes, in its database, and at the place of its socket for operators.
 
 use std::sync::Arc;
 
 use exequatur_membership::{
-    LoadedConfig, MemberMachine as _, location, log_binding, node_id, resolve,
+    LoadedConfig, MemberMachine as _, check_peer_certificate, location, log_binding, node_id,
+    resolve,
 };
 use exequatur_operator::check_socket_path;
 use exequatur_platform::{error_chain::with_causes, seams::Seams, telemetry::metrics::Metrics};
@@ -31,6 +32,12 @@ pub async fn check_machine(
         message,
     };
     let mut faults = Vec::new();
+    if files.is_empty()
+        && let (Some(tls), Ok(node)) = (&settings.cluster.tls, node_id(configured))
+        && let Err(error) = check_peer_certificate(configured, node, Arc::clone(&seams.clock)).await
+    {
+        faults.push(fault("certificate", tls.certificate.clone(), with_causes(&error)));
+    }
     if files.is_empty()
         && let Err(error) = load_keys(configured, seams)
     {
