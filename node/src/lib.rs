@@ -76,7 +76,7 @@ enum Command {
     /// Create credentials for clients, and the file that client libraries need.
     #[command(subcommand)]
     Client(client::Client),
-    /// Found or join a federation, and manage its members.
+    /// Show the federation, and manage its members.
     #[command(subcommand)]
     Cluster(cluster::Cluster),
     /// Write shell completions to standard output.

@@ -40,7 +40,7 @@ pub(super) struct Diff {
     /// The new region file.
     #[arg(value_name = "NEW", required_unless_present = "running", conflicts_with = "running")]
     new: Option<PathBuf>,
-    /// Compare the file with the rules that the node applies. Exit code 4 if they differ.
+    /// Compare the files with the configuration that the node applies. Exit code 4 if they differ.
     #[arg(long)]
     running: bool,
     #[command(flatten)]
@@ -122,6 +122,11 @@ impl Diff {
         let running = report(&Connection::with(files, self.remote.clone()), true)?;
         let drift = drift(&running, &policy);
         let difference = running.permissions.unwrap_or_default().difference(&Summary::new(&policy));
+        let drift = drift.or_else(|| {
+            let text = "the node applies another configuration than these files: install them and \
+                        restart the node, or correct them";
+            (!difference.is_empty()).then(|| text.to_owned())
+        });
         // The installed rules may equal the file while a roll-out applies others.
         let is_shown = drift.is_none() || !difference.is_empty();
         output.result(

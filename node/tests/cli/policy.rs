@@ -65,7 +65,9 @@ fn a_next_version_is_compared_rolled_out_and_reverted() {
     let same = compared(&region.config()).done();
     assert_eq!(same, "the change neither permits nor forbids anything\n");
     let brief = region.file("brief.toml", &format!("{installed}\n[audit]\nkeep = \"1d\"\n"));
-    assert_eq!(compared(&brief).done(), "changed keys:\n  audit.keep: \"400d\" -> \"1d\"\n");
+    let brief = compared(&brief);
+    assert!(brief.failed(4).contains("another configuration"), "{}", brief.err);
+    assert_eq!(brief.out, "changed keys:\n  audit.keep: \"400d\" -> \"1d\"\n");
     let other = compared(&next);
     assert!(other.failed(4).contains(&format!("the file has {version}")), "{}", other.err);
     assert!(other.out.contains("requests to which `office/1` applies"), "{}", other.out);
