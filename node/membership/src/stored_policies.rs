@@ -16,7 +16,7 @@ use crate::configured::{LoadedConfig, NextPolicy, read_named_file};
 const IN_FORCE: &str = "policy.toml";
 /// The file with a policy that this region has accepted, and that may not be in force yet.
 const ACCEPTED: &str = "policy.next";
-/// The file with the status lists of the last runs of the node.
+/// The file with the last status lists of the node.
 pub const LISTS_FILE: &str = "status-lists";
 /// The files that a new directory takes over from the previous one.
 pub(crate) const KEPT: [&str; 4] = [IN_FORCE, ACCEPTED, ROLLOUT_FILE, LISTS_FILE];

@@ -37,6 +37,8 @@ pub(super) struct TaskParts {
     pub(super) audit: Audit,
     /// The directory at which relative paths begin.
     pub(super) directory: PathBuf,
+    /// The node's own directory, `cluster.directory`.
+    pub(super) node_directory: PathBuf,
     /// The region file, if the node reads it again.
     pub(super) rules: Option<RulesFile>,
     /// The text of the federation file.
@@ -70,6 +72,7 @@ pub(super) fn region_tasks(serving: &TaskParts) -> Tasks {
         store: Arc::clone(store),
         seams: seams.clone(),
         keep: audit.keep,
+        directory: serving.node_directory.clone(),
     };
     parts.spawn(maintenance.run());
     if store.is_shared() {

@@ -18,7 +18,6 @@ use exequatur_keystore::KeyStore;
 use exequatur_ledger::KeyPurpose;
 use exequatur_membership::{LoadedConfig, resolve};
 use exequatur_platform::{
-    entropy::draw,
     rate::{ClientRate, ClientRateLimiter},
     seams::Seams,
     telemetry::metrics::Metrics,
@@ -32,10 +31,9 @@ use exequatur_policy::{
 use exequatur_providers::{DocumentFetcher, Introspector, IssuerSource, KeyAges, KeySets};
 use exequatur_revocation::{
     CreatedList, Feed, IssuedAt, Outbox, Publisher, PublisherParts, SharedView, StatusIndexes,
-    ViewAge, decoys::DecoySeed,
+    ViewAge,
 };
-use exequatur_store::{RowKey, RowMac, StatusList, Store};
-use exequatur_verify::status_list::ListId;
+use exequatur_store::{RowKey, Store};
 
 use super::{Machine, StartError};
 use crate::facade::{ClientAuthorities, Documents, Facade, ServedRegion, SharedState};
@@ -290,25 +288,4 @@ fn neighbours<'l>(
     let forwards =
         |policy: &RegionPolicy| policy.upstreams.values().any(|u| !u.forward_logouts.is_empty());
     Ok(policies.any(forwards).then(|| machine.fetcher(None)).transpose()?)
-}
-
-/// Creates a new status list and saves it permanently.
-pub(super) async fn draw_list(store: &dyn Store, seams: &Seams) -> Result<CreatedList, StartError> {
-    loop {
-        let list_id = u64::from_be_bytes(draw(seams.entropy.as_ref())?);
-        let seed = draw(seams.entropy.as_ref())?;
-        let drawn_at = seams.clock.now();
-        let list = StatusList {
-            list_id,
-            log: store.log(),
-            drawn_at,
-            used_at: drawn_at,
-            decoy_seed: Some(seed),
-            mac: RowMac::default(),
-        };
-        if store.draw_status_list(list).await? {
-            let (id, decoys) = (ListId::new(list_id), DecoySeed::new(&seed));
-            return Ok(CreatedList { id, drawn_at, decoys });
-        }
-    }
 }

@@ -1,7 +1,7 @@
 //! Periodic work of a node: writes counts to records, deletes expired data, creates the next status
 //! list, and reports the health of each part.
 
-use std::{sync::Arc, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use exequatur_core::time::{Ttl, UnixTime};
 use exequatur_exchange::revocation::RevocationStatus;
@@ -24,7 +24,7 @@ use futures_util::{StreamExt as _, stream};
 use prometheus_client::metrics::counter::Counter;
 use tokio::task::{JoinError, JoinSet};
 
-use super::facade::draw_list;
+use super::status_lists::draw_list;
 
 /// The interval at which conditions are checked.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -70,6 +70,8 @@ pub(super) struct Maintenance {
     pub(super) conditions: Conditions,
     /// The time for which personal data stays in the audit log.
     pub(super) keep: Ttl,
+    /// The node's own directory.
+    pub(super) directory: PathBuf,
 }
 
 impl Maintenance {
@@ -144,7 +146,7 @@ impl Maintenance {
             return;
         }
         failpoint!("list-draw");
-        match draw_list(self.store.as_ref(), &self.seams).await {
+        match draw_list(self.store.as_ref(), self.directory.clone(), &self.seams).await {
             Ok(list) => self.indexes.provide(list),
             Err(error) => {
                 tracing::warn!(

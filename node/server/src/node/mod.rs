@@ -24,6 +24,7 @@ mod shutdown;
 mod start_error;
 mod start_record;
 mod startup_state;
+mod status_lists;
 mod tasks;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -38,7 +39,7 @@ use exequatur_issuance::{
 use exequatur_ledger::KeyPurpose;
 use exequatur_membership::{
     ClusterFault, ClusterPart, LoadedConfig, PolicyActivation, Restart, follow_epoch, location,
-    with_own_identity,
+    resolve, with_own_identity,
 };
 use exequatur_operator::Revoker;
 use exequatur_platform::{clock::within, seams::Seams, telemetry::metrics::Metrics};
@@ -165,13 +166,12 @@ impl<M: Machine> Node<M> {
     /// # Errors
     /// See [`StartError`]. Nothing is left open.
     pub async fn start_on(configured: LoadedConfig, machine: Arc<M>) -> Result<Self, StartError> {
-        let seams = machine.seams().clone();
+        let (seams, metrics) = (machine.seams().clone(), Arc::new(Metrics::new()));
         let keys = machine.open_keys(&configured)?;
         let configured = with_own_identity(configured, keys.as_ref())?;
         let LoadedConfig { compiled, directory, .. } = &configured;
         let CompiledConfig { settings, .. } = compiled;
         let wanted = wanted_policy(&configured)?;
-        let metrics = Arc::new(Metrics::new());
         let prepared = EarlyParts::new(&configured, keys.as_ref(), &metrics, machine.as_ref())?;
         let (location, sharing) = (location(settings, directory), sharing_mode(settings));
         let hold = machine.hold_database(&location, sharing).await?;
@@ -228,6 +228,7 @@ impl<M: Machine> Node<M> {
             seams,
             audit: settings.audit.clone(),
             directory: directory.clone(),
+            node_directory: resolve(directory, &settings.cluster.directory),
             rules: configured.rules.clone(),
             federation: configured.federation_text.clone(),
             rules_changed: Arc::default(),

@@ -20,8 +20,9 @@ use exequatur_store::{AuthenticatedStore, RolloutFile, Store};
 use super::{
     Machine, StartError,
     anchoring::AnchorTask,
-    facade::{EarlyParts, draw_list},
-    losses::{EarlierLists, loss_parts},
+    facade::EarlyParts,
+    losses::loss_parts,
+    status_lists::{EarlierLists, draw_list},
 };
 
 /// Opens the region's database, registers the node in it, and reads what the node needs of it.
@@ -131,8 +132,7 @@ impl DatabaseParts {
         let lacks_start = earlier.restore(store.as_ref(), seams.clock.now()).await?;
         let parts = loss_parts(compiled, consensus, &outbox, health, seams);
         writer.begin(parts, continuity, lacks_start).await?;
-        let list = draw_list(store.as_ref(), seams).await?;
-        earlier.add(list.id, &files);
+        let list = draw_list(store.as_ref(), files, seams).await?;
         Ok(Self { audit, writer, revocations, outbox, sender, anchoring, list })
     }
 }

@@ -1,4 +1,4 @@
-//! Tests which data the periodic work deletes from a real database while one time is wrong.
+//! Tests the periodic work with a real database.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -10,8 +10,10 @@ use exequatur_issuance::audit::{faulty::FaultyStore, open_log};
 use exequatur_platform::clock::Clock;
 use exequatur_providers::KeyAges;
 use exequatur_store::{AppendItem, AppendOutcome, ReplayEntry};
+use tempfile::TempDir;
 
 use super::*;
+use crate::node::status_lists::EarlierLists;
 
 const NOW: UnixTime = UnixTime::from_seconds(1_800_000_000);
 const YEAR_2100: UnixTime = UnixTime::from_seconds(4_102_444_800);
@@ -33,15 +35,16 @@ impl Clock for HurriedClock {
     }
 }
 
-async fn maintenance_of(ledger: SharedLedger, wall: UnixTime) -> Maintenance {
+async fn maintenance_of(ledger: SharedLedger, wall: UnixTime) -> (Maintenance, TempDir) {
     let seams = Seams::with_clock(Arc::new(HurriedClock { wall, readings: AtomicU32::new(0) }));
     let store: Arc<dyn Store> = FaultyStore::new().await;
     let personal = Versions::only(ReaderKey::new(&[2; 32]));
     let (audit, _writer) =
         open_log(Arc::clone(&store), Arc::clone(&seams.entropy), personal).await.unwrap();
     let issuer_keys = KeySets::new([], KeyAges::STANDARD, Arc::clone(&seams.clock)).unwrap();
-    let list = draw_list(store.as_ref(), &seams).await.unwrap();
-    Maintenance {
+    let directory = tempfile::tempdir().unwrap();
+    let list = draw_list(store.as_ref(), directory.path().to_owned(), &seams).await.unwrap();
+    let maintenance = Maintenance {
         audit,
         counted: Arc::new(CountedRefusals::default()),
         issuer_keys: Arc::new(issuer_keys),
@@ -53,7 +56,9 @@ async fn maintenance_of(ledger: SharedLedger, wall: UnixTime) -> Maintenance {
         seams,
         conditions: Conditions::register(&Health::new(), &[]),
         keep: KEEP,
-    }
+        directory: directory.path().to_owned(),
+    };
+    (maintenance, directory)
 }
 
 /// Returns a record with personal data, and a replay entry that expires when it is recorded.
@@ -91,7 +96,7 @@ async fn deletion_waits_for_local_and_common_time() {
         let ledger = SharedLedger::with_times(times);
         assert_eq!(ledger.load().ledger.time(), common);
         assert!(ledger.is_in_step(RegionNumber::FIRST, wall), "nothing would be deleted");
-        let maintenance = maintenance_of(ledger, wall).await;
+        let (maintenance, _directory) = maintenance_of(ledger, wall).await;
         let database = Arc::clone(&maintenance.store);
         let store = database.as_ref();
         append(store, vec![item(0, NOW.minus(KEEP).minus(KEEP)), item(1, NOW)]).await;
@@ -107,4 +112,18 @@ async fn deletion_waits_for_local_and_common_time() {
         };
         assert_eq!(kept, (true, true), "common time {common}, own clock {wall}");
     }
+}
+
+#[tokio::test]
+async fn a_later_list_is_restored_after_its_loss() {
+    let (maintenance, directory) = maintenance_of(SharedLedger::with_times([NOW; 4]), NOW).await;
+    maintenance.indexes.retire(|_| true);
+    maintenance.provide_list().await;
+    let used = maintenance.indexes.reserve().unwrap().reference().list;
+
+    let (noted, empty) = (EarlierLists::read(directory.path()).unwrap(), FaultyStore::new().await);
+    assert!(!noted.restore(maintenance.store.as_ref(), NOW).await.unwrap());
+    assert!(noted.restore(empty.as_ref(), NOW).await.unwrap());
+    let restored = empty.status_lists(NOW).await.unwrap();
+    assert!(restored.len() == 2 && restored.iter().any(|list| list.list_id == used.bits()));
 }

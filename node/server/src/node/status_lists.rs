@@ -1,0 +1,95 @@
+//! Creates the status lists of a node, and finds out whether the database has lost one of them.
+//!
+//! The node notes its last lists in a file, eight bytes each, before a token gets an index in them.
+//! If the database lacks one of them, it also lacks the records of that list's tokens.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use exequatur_core::time::UnixTime;
+use exequatur_membership::LISTS_FILE;
+use exequatur_platform::{
+    blocking,
+    entropy::draw,
+    error_chain::with_causes,
+    private_file::{self, PrivateFileError, Replacement},
+    seams::Seams,
+};
+use exequatur_revocation::{CreatedList, decoys::DecoySeed};
+use exequatur_store::{RowMac, StatusList, Store, StoreError};
+use exequatur_verify::status_list::ListId;
+
+use super::StartError;
+
+/// The number of lists that are noted.
+const NOTED_MAX: usize = 16;
+
+/// The last status lists of this node, oldest first.
+pub(super) struct EarlierLists(Vec<[u8; 8]>);
+
+impl EarlierLists {
+    /// Reads the file in the node's directory.
+    pub(super) fn read(directory: &Path) -> Result<Self, PrivateFileError> {
+        match private_file::read(&directory.join(LISTS_FILE), 0, NOTED_MAX * size_of::<u64>()) {
+            Ok(bytes) => Ok(Self(bytes.as_chunks().0.to_vec())),
+            Err(PrivateFileError::Missing { .. }) => Ok(Self(Vec::new())),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Saves the lists that the database lacks, so that their tokens can be marked as revoked.
+    /// Returns true if there were any.
+    pub(super) async fn restore(
+        &self,
+        store: &dyn Store,
+        now: UnixTime,
+    ) -> Result<bool, StoreError> {
+        let mut was_missing = false;
+        for id in &self.0 {
+            let list = row(store, u64::from_be_bytes(*id), now);
+            was_missing |= store.draw_status_list(list).await?;
+        }
+        Ok(was_missing)
+    }
+
+    fn add(directory: &Path, list: ListId) -> Result<(), PrivateFileError> {
+        let Self(mut lists) = Self::read(directory)?;
+        lists.push(list.bits().to_be_bytes());
+        lists.drain(..lists.len().saturating_sub(NOTED_MAX));
+        Replacement::begin(&directory.join(LISTS_FILE))?.commit(lists.as_flattened())
+    }
+}
+
+/// Creates a new status list, saves it in the database, and notes it in the node's directory.
+pub(super) async fn draw_list(
+    store: &dyn Store,
+    directory: PathBuf,
+    seams: &Seams,
+) -> Result<CreatedList, StartError> {
+    loop {
+        let list_id = u64::from_be_bytes(draw(seams.entropy.as_ref())?);
+        let (seed, drawn_at) = (draw(seams.entropy.as_ref())?, seams.clock.now());
+        let list = StatusList { decoy_seed: Some(seed), ..row(store, list_id, drawn_at) };
+        if store.draw_status_list(list).await? {
+            let id = ListId::new(list_id);
+            note(id, directory, seams).await;
+            return Ok(CreatedList { id, drawn_at, decoys: DecoySeed::new(&seed) });
+        }
+    }
+}
+
+/// Notes a list. A failure is only logged, because a full disk must not stop the node.
+async fn note(list: ListId, directory: PathBuf, seams: &Seams) {
+    let add = move || EarlierLists::add(&directory, list).map_err(|error| with_causes(&error));
+    let noted = blocking::run(Arc::clone(&seams.blocking), add).await;
+    if let Err(error) = noted.unwrap_or_else(|error| Err(error.to_string())) {
+        tracing::warn!(error, "cannot note a new status list on this machine");
+    }
+}
+
+fn row(store: &dyn Store, list_id: u64, now: UnixTime) -> StatusList {
+    let (log, mac) = (store.log(), RowMac::default());
+    StatusList { list_id, log, drawn_at: now, used_at: now, decoy_seed: None, mac }
+}
