@@ -97,7 +97,7 @@ pub struct Variation {
     /// Whether the client `gateway` is not registered.
     pub without_gateway: bool,
     /// Whether the node speaks TLS, and clients may bring certificates: `tls.pem`, `tls.key`, and what
-    /// [`CERTIFIED_CLIENTS`] names must be in the directory.
+    /// `CERTIFIED_CLIENTS` names must be in the directory.
     pub certificates: bool,
     /// Whether the partner is asked about its tokens, at `/partner/introspect`: `partner.secret` must be in the
     /// directory.
