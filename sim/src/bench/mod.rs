@@ -1,5 +1,5 @@
-//! Benchmarks of real regions. Each measures the `exequatur` of this build, and with `--base`
-//! another one beside it.
+//! Benchmarks of real regions. Each measures the `exequatur` of this build. With `--base`, it
+//! also measures another build.
 //!
 //! A benchmark is a function that takes a [`Run`]. It [starts](Run::start) a lab for each program,
 //! measures them in [alternating windows](Pace::windows), and [adds](Report::add) rows to the
