@@ -2,7 +2,7 @@
 # Longer logic is in .ci/*.sh.
 
 .DEFAULT_GOAL := help
-BENCHMARKS := bench-exchange bench-federation bench-keys
+BENCHMARKS := bench-apply bench-exchange bench-federation bench-keys
 .PHONY: help demo test test-long check fix fuzz $(BENCHMARKS) cluster-campaign release test-release keep-release sim-campaign sim-mutants sim-scale drill drills interop
 
 help: ## this list
@@ -85,5 +85,6 @@ $(BENCHMARKS): bench-%:
 	.ci/bench.sh $* "$(BASE)" $(ARGS)
 
 bench-exchange: ## one node: exchanges, introspections, start, memory; BASE=COMMIT, here and below, compares with that commit
+bench-apply: ## three machines on PostgreSQL under load: failed requests during 100 applies, and how long a change takes
 bench-federation: ## three regions: revocations a second, when others refuse, and the loss of the leader
 bench-keys: ## keys in SoftHSM2 and other modules: what the pool of sessions costs, and a key that ends under load

@@ -129,7 +129,7 @@ secret=$(sed -n '/has this secret/ { n; s/ //gp }' said)
 sed -i "s/SECRET/$secret/" 2
 exchange
 echo "$((SECONDS - began))" >seconds
-sudo -u exequatur exequatur health
+sudo -u exequatur exequatur status
 [[ $(stat --format=%U "/proc/$(process)") == exequatur ]]
 [[ -s /usr/share/doc/exequatur/node/docs/alerts.yml ]]
 systemd-analyze --man=no verify exequatur.service

@@ -10,6 +10,14 @@ groups:
           summary: "{{ $labels.instance }} does not answer"
           runbook: operations.md#a-node-does-not-answer
 
+      - alert: ExequaturRegionSilent
+        expr: exequatur_region_silent_seconds > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not hear from {{ $labels.other_region }}"
+          runbook: operations.md#a-region-is-silent
+
       - alert: ExequaturNotReady
         expr: exequatur_condition_ready == 0
         for: 2m

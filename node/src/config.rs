@@ -1,54 +1,44 @@
-//! `exequatur config`: writes, checks, tests, compares and explains configuration files without a
-//! running node.
+//! `exequatur config`: writes, checks, tests and explains configuration files, edits their clients, and
+//! shows and restores revisions.
 
 mod check;
+mod clients;
+mod export;
 mod new;
+mod revisions;
 
 use clap::{Args, Subcommand, ValueEnum};
 use exequatur_policy::config::{
     ConfigFile, KeyDoc, explain, federation_schema, keys, region_schema,
 };
 use serde::Serialize;
+use serde_json::json;
 
-pub(super) use self::new::open_invite;
-use self::{check::Check, new::New};
-use super::{
-    CliError, Exit, Output,
-    review::{Diff, Test},
-    try_token::Crossing,
+pub use self::clients::new_secret;
+use self::{
+    check::Check,
+    clients::{AddClient, RotateSecret},
+    export::Export,
+    new::New,
+    revisions::{History, Rollback, Show},
 };
+pub(super) use self::{check::check_on_node, new::open_invite};
+use super::{CliError, Exit, Files, Output, review::Test, try_token::Crossing};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Config {
+    /// Add a client to the region file, and apply it.
+    AddClient(AddClient),
     /// Check both files, and show all errors and warnings.
     #[command(after_help = "\
-The files that the configuration names, such as keys and certificates, are checked if they exist on
-this machine. On the node's machine, --on-node also finds those that are missing, and checks whether
-the node can use its database. If the files have no faults, it then loads keys and secrets as `run`
-does. This changes nothing, and is possible while the node runs. It logs in to the HSM, so a wrong
-PIN uses up one try.
+This needs no node. The files that the configuration names, such as keys and certificates, are
+checked if they exist on this machine. On a node's machine, `exequatur plan` checks the rest.
 
 Examples:
   exequatur config check --config eu-central.toml
   exequatur config check --config eu-central.toml --other-region us-east.toml
-  exequatur config check --on-node
   exequatur config check --config eu-central.toml --output json | jq .errors")]
     Check(Check),
-    /// Show what a change to a region file newly permits and forbids.
-    #[command(after_help = "\
-Sentences describe the main effects. Then each changed key of the region file and of
-federation.toml follows, with both values. Hashes of secrets, and the named files with public keys,
-policies and authorities, appear as SHA-256 fingerprints. Files with secrets are not compared.
-Comments, layout and the order of tables with `id` or `name` are no change.
-
-Paths are relative to each region file: to see a change of a named file, compare two directories.
-With --running, the command compares a file with what a node has read at its start.
-
-Examples:
-  exequatur config diff region.toml region.next.toml
-  exequatur config diff region.toml --running
-  git show HEAD:region.toml > old.toml && exequatur config diff old.toml region.toml")]
-    Diff(Diff),
     /// Explain a key: meaning, type and default. Without KEY, list all keys.
     #[command(after_help = "\
 Examples:
@@ -59,10 +49,20 @@ Examples:
 The last one is `exequatur try`, with the files of both regions: `eu-central.toml`,
 `us-east.toml`. Exit code 3 if the exchange would be refused.")]
     Explain(Explain),
+    /// Write the file with which client libraries find a person's home region.
+    Export(Export),
+    /// List the revisions, with their operators.
+    History(History),
     /// Write commented files for an identity provider, and try them with its token.
     New(Box<New>),
-    /// Print the JSON Schema of a file, for editors.
+    /// Put an earlier revision in force again, or withdraw a candidate.
+    Rollback(Rollback),
+    /// Give a client a second secret, and later remove the first.
+    RotateSecret(RotateSecret),
+    /// Print the schema of a file, for editors.
     Schema(Schema),
+    /// Print a revision, or write it to this machine's files.
+    Show(Show),
     /// Test the region's rules with example tokens.
     #[command(after_help = "\
 Each test case contains the claims of a global token, the client and its request, and the expected
@@ -87,11 +87,15 @@ pub(super) struct Schema {
     /// The configuration file.
     #[arg(value_enum, default_value_t = File::Region)]
     file: File,
+    #[command(flatten)]
+    files: Files,
 }
 
 /// A kind of configuration file.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum File {
+    /// A file with conditions. Its Cedar schema depends on the region file.
+    Conditions,
     /// The file that all regions share.
     Federation,
     /// The file of one region.
@@ -113,7 +117,12 @@ impl Config {
         match self {
             Self::Check(check) => check.run(output),
             Self::Explain(explain) => explain.run(output),
-            Self::Diff(diff) => diff.run(output),
+            Self::AddClient(command) => command.run(output),
+            Self::Export(command) => command.run(output),
+            Self::History(command) => command.run(output),
+            Self::Rollback(command) => command.run(output),
+            Self::RotateSecret(command) => command.run(output),
+            Self::Show(command) => command.run(output),
             Self::New(new) => new.run(output),
             Self::Schema(schema) => schema.run(output),
             Self::Test(test) => test.run(output),
@@ -152,8 +161,17 @@ impl Explain {
 }
 
 impl Schema {
+    fn conditions(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        let policy = self.files.load()?.compiled.policy;
+        let schema = policy.conditions.schema().map_err(|error| {
+            CliError::new(Exit::Local, format_args!("the schema cannot be written: {error}"))
+        })?;
+        output.result(&json!({ "schema": schema }), |out| writeln!(out, "{}", schema.trim_end()))
+    }
+
     fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let schema = match self.file {
+            File::Conditions => return self.conditions(output),
             File::Federation => federation_schema(),
             File::Region => region_schema(),
         };

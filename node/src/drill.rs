@@ -6,14 +6,12 @@ mod report;
 use std::io::{self, Write};
 
 use clap::{Args, Subcommand, ValueEnum};
-use exequatur_cluster::consensus::control::DrillStatus;
 use exequatur_core::{region::RegionId, time::Ttl};
 use exequatur_policy::{
     drill::{Drill as Kind, DrillPlan, Interruption},
     region_policy::RegionPolicy,
 };
 use serde::Serialize;
-use serde_json::json;
 
 use super::{
     CliError, Exit, Format, Output,
@@ -21,7 +19,6 @@ use super::{
         connection::{Change, Connection},
         outcome,
     },
-    output::count_with_noun,
     stand_in::region,
 };
 
@@ -54,8 +51,6 @@ pub(super) enum Drill {
     Plan(Plan),
     /// Start a drill.
     Start(Start),
-    /// Show the current drill.
-    Status(Status),
     /// Stop the current drill.
     Stop(Stop),
     /// Write the report of the last drill, signed by another region.
@@ -106,12 +101,6 @@ pub(super) struct Start {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Status {
-    #[command(flatten)]
-    connection: Connection,
-}
-
-#[derive(Debug, Args)]
 pub(super) struct Stop {
     #[command(flatten)]
     change: Change,
@@ -155,7 +144,6 @@ impl Drill {
         match self {
             Self::Plan(plan) => plan.run(output),
             Self::Start(start) => start.run(output),
-            Self::Status(status) => status.run(output),
             Self::Stop(Stop { change }) => {
                 let done = change.ask(async |node, id| node.end_drill(id).await)?;
                 outcome::done(output, "end_drill", None, done, "the drill is over")
@@ -189,7 +177,7 @@ impl Plan {
     fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let plan = self.arguments.checked()?;
         let kind = plan.drill;
-        let policy = self.connection.files().load()?.compiled.policy;
+        let policy = self.connection.files().load_or_copy()?.compiled.policy;
         let status = self.connection.ask(async |node| node.status().await)?;
         let obstacle = self.connection.ask(async |node| node.plan_drill(&plan).await)?;
         let planned = PlanOutput {
@@ -249,7 +237,7 @@ impl Start {
         let plan = self.arguments.checked()?;
         if plan.stand_in.is_some() && output.format() == Format::Text {
             // This belongs before the drill, and programs get it from `drill plan`.
-            let policy = self.change.files().load()?.compiled.policy;
+            let policy = self.change.files().load_or_copy()?.compiled.policy;
             output.text(|out| {
                 write_lost(out, &lost(&policy)).and_then(|()| write_records(out, &plan))
             })?;
@@ -294,20 +282,4 @@ fn write_records(out: &mut dyn Write, plan: &DrillPlan) -> io::Result<()> {
         out,
         "remains    in {other}: audit records that identify the users, for its `audit.keep`"
     )
-}
-
-impl Status {
-    fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let status = self.connection.ask(async |node| node.status().await)?;
-        let in_progress = status.drill.map(|DrillStatus { drill, left, failed }| {
-            json!({ "drill": drill.as_str(), "seconds_left": left, "failed": failed })
-        });
-        output.result(&in_progress, |out| match status.drill {
-            None => writeln!(out, "no drill is running on this node"),
-            Some(DrillStatus { drill, left, failed }) => {
-                let failed = count_with_noun(failed, "request");
-                writeln!(out, "{drill}: {left} s left; {failed} failed for other reasons")
-            }
-        })
-    }
 }

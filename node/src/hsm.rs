@@ -50,7 +50,7 @@ impl Hsm {
             Self::Doctor(doctor) => doctor.run(output),
             Self::Probe(files) => {
                 let mut written = Ok(());
-                probe_key_store(&files.load()?, &system_seams(), &mut |step| {
+                probe_key_store(&files.load_or_copy()?, &system_seams(), &mut |step| {
                     // The library may have written half a line.
                     written = output.text(|out| writeln!(out, "\n{step}").and(out.flush()));
                 });
@@ -78,7 +78,7 @@ impl Doctor {
                 written = output.text(|out| write_line(out, check));
             }
         };
-        let report = examine_key_store(&self.files.load()?, &system_seams(), &mut progress);
+        let report = examine_key_store(&self.files.load_or_copy()?, &system_seams(), &mut progress);
         written?;
         let examined = DoctorOutput {
             healthy: report.is_healthy(),

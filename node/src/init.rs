@@ -26,6 +26,7 @@ use super::{
     config::open_invite,
     files::{NOT_INSTALLED, install, parent, unreadable},
     keys::key_store,
+    operator::person,
     run::{runtime, system_seams},
 };
 
@@ -104,10 +105,13 @@ impl Init {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         // Another process may be replacing federation.toml.
         let _lock = lock(&self.files.config)?;
-        let configured = self.files.load()?;
+        let configured = self.files.load_or_copy()?;
         let seams = system_seams();
         let (host, runtime) = (Host::new(seams.clone()), runtime()?);
         check_file_access(&configured)?;
+        if self.files.has_running_node() && !self.others_lost && !self.renames_every_subject {
+            return self.add_keys(&configured, &seams, output);
+        }
         let others_lost = self.others_lost || self.renames_every_subject;
         let mut beginning =
             runtime.block_on(FoundingGuard::new(&configured, &host, others_lost))?;
@@ -145,6 +149,27 @@ impl Init {
         output.result(&made, |out| made.write_text(out))
     }
 
+    /// Creates the keys that changed files need. A node that runs has everything else.
+    fn add_keys(
+        &self,
+        configured: &LoadedConfig,
+        seams: &Seams,
+        output: &mut Output<'_>,
+    ) -> Result<(), CliError> {
+        let new_pairwise = NewPairwise::WithNewDatabase { database_exists: true };
+        let keys = initialise_key_store(configured, new_pairwise, seams)?;
+        let ceremony = self.ceremony(configured, &keys, seams)?;
+        output.result(&serde_json::json!({ "keys": keys, "ceremony": ceremony }), |out| {
+            write_keys(&keys, out)?;
+            ceremony.iter().try_for_each(|ceremony| ceremony.write_text(out))?;
+            if keys.is_empty() {
+                writeln!(out, "nothing was missing")
+            } else {
+                writeln!(out, "the node runs: `exequatur apply` puts the files in force")
+            }
+        })
+    }
+
     /// Writes the request of an invited region next to the node's directory, and installs the
     /// policy that it has once it is admitted.
     fn ask(
@@ -179,7 +204,14 @@ impl Init {
             return Ok(None);
         }
         let (store, now) = (key_store(configured)?, seams.clock.now());
-        let read = CeremonyRecord::read(region, store.as_ref(), made, now, &self.witnesses)?;
+        let read = CeremonyRecord::read(
+            region,
+            store.as_ref(),
+            made,
+            now,
+            person().as_ref(),
+            &self.witnesses,
+        )?;
         let (record, sha256) = read.keep(directory).map_err(|error| {
             let text = format_args!(
                 "the keys were created, but not their record: {error}; run the command again"
@@ -204,10 +236,7 @@ fn invite(configured: &LoadedConfig) -> Result<Option<RegionInvite>, CliError> {
 impl InitOutput {
     fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
         write_keys(&self.keys, out)?;
-        if let Some(Ceremony { record, sha256 }) = &self.ceremony {
-            writeln!(out, "recorded the ceremony in {}", record.display())?;
-            writeln!(out, "its SHA-256, to store elsewhere: {sha256}")?;
-        }
+        self.ceremony.iter().try_for_each(|ceremony| ceremony.write_text(out))?;
         if self.node.made {
             writeln!(out, "made node {}", self.node.id)?;
         }
@@ -237,6 +266,13 @@ impl InitOutput {
     }
 }
 
+impl Ceremony {
+    fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
+        writeln!(out, "recorded the ceremony in {}", self.record.display())?;
+        writeln!(out, "its SHA-256, to store elsewhere: {}", self.sha256)
+    }
+}
+
 impl Request {
     fn write_text(&self, region: &str, out: &mut dyn Write) -> io::Result<()> {
         let (path, fingerprint) = (self.path.display(), &self.fingerprint);
@@ -258,8 +294,7 @@ pub(super) fn lock(region_file: &Path) -> Result<File, CliError> {
     if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
         let path = region_file.display();
         let text = format!(
-            "another process runs `exequatur init` or `exequatur region admit` with `{path}`: try \
-             again when it has finished"
+            "another command of `exequatur` works with `{path}`: try again when it has finished"
         );
         return Err(CliError::new(Exit::Local, text));
     }

@@ -3,22 +3,23 @@
 //! Exit codes: 0 done, 1 local error, 2 remote error, 3 refused by the rules, 4 degraded. Secrets
 //! come from files, never from arguments.
 
+mod action_log;
+mod apply;
 mod audit;
-mod client;
 mod cluster;
 mod config;
 mod drill;
 mod explain;
 mod fetcher;
 pub mod files;
-mod health;
 mod hsm;
 mod init;
 mod keys;
 mod manual;
 mod operations;
+mod operator;
 mod output;
-mod policy;
+mod plan;
 mod region;
 mod resource;
 mod review;
@@ -26,6 +27,7 @@ mod revoke;
 mod revoked;
 mod run;
 mod stand_in;
+mod status;
 mod store;
 mod token;
 mod transfer;
@@ -36,7 +38,7 @@ use std::{fmt, io::Write, path::Path, process::ExitCode};
 use clap::{Parser, Subcommand};
 use exequatur_platform::error_chain::with_causes;
 
-pub use client::new_secret;
+pub use config::new_secret;
 pub use files::Files;
 pub use output::{Format, Output};
 
@@ -57,30 +59,38 @@ First steps:
   exequatur config check
   exequatur try TOKEN_FILE
   exequatur init
-  exequatur run"
+  exequatur run
+
+Every day:
+  exequatur status
+  exequatur plan
+  exequatur apply"
 )]
 pub struct Cli {
     /// Format of the results on standard output.
     #[arg(long, global = true, value_enum, default_value_t = Format::Text)]
     output: Format,
+    /// Your name for the audit log, where the system knows of no login, as in a container. The
+    /// default is $EXEQUATUR_OPERATOR, or else $SUDO_USER.
+    #[arg(long, global = true, value_name = "NAME", value_parser = operator::name)]
+    operator: Option<String>,
     #[command(subcommand)]
     command: Command,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Put the files in force on all machines of the region.
+    Apply(apply::Apply),
     /// Read and verify the audit log.
     #[command(subcommand)]
     Audit(audit::Audit),
-    /// Create credentials for clients, and the file that client libraries need.
-    #[command(subcommand)]
-    Client(client::Client),
-    /// Show the federation, and manage its members.
+    /// Manage the members of the federation.
     #[command(subcommand)]
     Cluster(cluster::Cluster),
     /// Write shell completions to standard output.
     Completions(manual::Completions),
-    /// Write, check, test, compare and explain the configuration files.
+    /// Write, check and explain the configuration, add clients, and go back to a revision.
     #[command(subcommand)]
     Config(config::Config),
     /// Test how a running federation copes with a failure.
@@ -88,14 +98,6 @@ enum Command {
     Drill(drill::Drill),
     /// Explain an error id.
     Explain(explain::Explain),
-    /// Show whether the running node is ready, for probes.
-    #[command(after_help = "\
-Exit code 4 if the node is not ready, or with --live needs a restart; 2 if no node answers.
-
-Examples:
-  exequatur health --ready                  (for a readiness probe)
-  exequatur health --live                   (for a liveness probe)")]
-    Health(health::Health),
     /// Check the key store.
     #[command(subcommand)]
     Hsm(hsm::Hsm),
@@ -106,9 +108,8 @@ Examples:
     Keys(keys::Keys),
     /// Write the man pages to a directory.
     Man(manual::Man),
-    /// Compare, roll out and revert the next version of a region's rules.
-    #[command(subcommand)]
-    Policy(policy::Policy),
+    /// Show what `apply` would change, and check the files as a start would.
+    Plan(plan::Plan),
     /// Let another region join the federation.
     #[command(subcommand)]
     Region(region::Region),
@@ -123,6 +124,8 @@ Examples:
     /// Let a region serve the users of a lost one.
     #[command(subcommand)]
     StandIn(stand_in::StandIn),
+    /// Show what works in the federation, what does not, and the next command.
+    Status(status::Status),
     /// Move the region's database.
     #[command(subcommand)]
     Store(store::Store),
@@ -166,7 +169,7 @@ impl CliError {
         Self { exit, message: message.to_string(), is_pending: false }
     }
 
-    /// Creates the outcome of a request that waits for other regions.
+    /// Creates the outcome of a request that waits for other regions or machines.
     fn pending(message: impl fmt::Display) -> Self {
         Self { is_pending: true, ..Self::new(Exit::Degraded, message) }
     }
@@ -221,26 +224,27 @@ pub fn main(out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
         Ok(cli) => cli,
         Err(report) => return usage(&report, out, err),
     };
+    operator::set_given_name(cli.operator);
     let mut output = Output::new(cli.output, out);
     let result = match cli.command {
         Command::Audit(command) => command.run(&mut output),
-        Command::Client(command) => command.run(&mut output),
         Command::Cluster(command) => command.run(&mut output),
         Command::Completions(command) => command.run(&mut output),
         Command::Config(command) => command.run(&mut output),
         Command::Drill(command) => command.run(&mut output),
         Command::Explain(command) => command.run(&mut output),
-        Command::Health(command) => command.run(&mut output),
+        Command::Apply(command) => command.run(&mut output),
         Command::Hsm(command) => command.run(&mut output),
         Command::Init(command) => command.run(&mut output),
         Command::Keys(command) => command.run(&mut output),
         Command::Man(command) => command.run(),
-        Command::Policy(command) => command.run(&mut output),
+        Command::Plan(command) => command.run(&mut output),
         Command::Region(command) => command.run(&mut output),
         Command::Resource(command) => command.run(&mut output),
         Command::Revoke(command) => command.run(&mut output),
         Command::Run(command) => command.run(),
         Command::StandIn(command) => command.run(&mut output),
+        Command::Status(command) => command.run(&mut output),
         Command::Store(command) => command.run(&mut output),
         Command::Token(command) => command.run(&mut output),
         Command::Transfer(command) => command.run(&mut output),

@@ -100,6 +100,13 @@ pub(crate) fn escape_controls(text: &str) -> String {
     escaped
 }
 
+/// Returns a time in the largest unit that has at least two whole ones: `90 s`, `3 days`.
+pub(crate) fn format_duration(seconds: u64) -> String {
+    let mut units = [(86_400, "days"), (3_600, "h"), (60, "min")].into_iter();
+    let (size, unit) = units.find(|(size, _)| seconds >= 2 * size).unwrap_or((1, "s"));
+    format!("{} {unit}", seconds / size)
+}
+
 /// Returns a number with its noun: `1 client`, `2 clients`.
 pub(crate) fn count_with_noun<N: Copy + Display + PartialEq + From<u8>>(
     number: N,

@@ -1,25 +1,19 @@
-//! `exequatur config test` and `config diff`: tests a region's rules with example tokens, and shows
-//! the effect of a change.
+//! `exequatur config test`, which tests a region's rules with example tokens, and the words for the
+//! effect of a change.
 
 use std::{io, path::PathBuf};
 
 use clap::Args;
-use exequatur_core::fixed::FixedBytes;
 use exequatur_exchange::policy_tests::PolicyTests;
 use exequatur_policy::{
     change::{Difference, Summary},
     config::{ChangedValue, SourceFile},
-    region_policy::RegionPolicy,
-    rollout::{Rollout, RulesVersion},
 };
-use exequatur_server::rules::RulesReport;
 use serde::Serialize;
 
 use super::{
     CliError, Exit, Files, Output,
-    cluster::connection::{Connection, RemoteArguments},
-    files::Sources,
-    policy::report,
+    files::{Sources, compile},
     run::system_seams,
 };
 
@@ -30,24 +24,6 @@ pub(super) struct Test {
     cases: Vec<PathBuf>,
     #[command(flatten)]
     files: Files,
-}
-
-#[derive(Debug, Args)]
-pub(super) struct Diff {
-    /// The old region file. With `--running`, the file that the node should have.
-    #[arg(value_name = "OLD")]
-    old: PathBuf,
-    /// The new region file.
-    #[arg(value_name = "NEW", required_unless_present = "running", conflicts_with = "running")]
-    new: Option<PathBuf>,
-    /// Compare the files with the configuration that the node applies. Exit code 4 if they differ.
-    #[arg(long)]
-    running: bool,
-    #[command(flatten)]
-    remote: RemoteArguments,
-    /// The federation file. The default is `federation.toml` in the directory of each region file.
-    #[arg(long, value_name = "FILE")]
-    federation: Option<PathBuf>,
 }
 
 #[derive(Serialize)]
@@ -99,70 +75,6 @@ impl Test {
     }
 }
 
-impl Diff {
-    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let files = |config: &PathBuf| Files {
-            config: config.clone(),
-            federation: self.federation.clone(),
-        };
-        let Some(new) = &self.new else { return self.compare_running(files(&self.old), output) };
-        if self.remote.is_given() {
-            let text = "two files are compared without a node: add --running, or omit --address";
-            return Err(CliError::new(Exit::Local, text));
-        }
-        let read = |config: &PathBuf| {
-            Ok::<_, CliError>(Summary::new(&files(config).load()?.compiled.policy))
-        };
-        show(&read(&self.old)?.difference(&read(new)?), output)
-    }
-
-    /// Compares the rules that a node applies with a file.
-    fn compare_running(&self, files: Files, output: &mut Output<'_>) -> Result<(), CliError> {
-        let policy = files.load()?.compiled.policy;
-        let running = report(&Connection::with(files, self.remote.clone()), true)?;
-        let drift = drift(&running, &policy);
-        let difference = running.permissions.unwrap_or_default().difference(&Summary::new(&policy));
-        let drift = drift.or_else(|| {
-            let text = "the node applies another configuration than these files: install them and \
-                        restart the node, or correct them";
-            (!difference.is_empty()).then(|| text.to_owned())
-        });
-        // The installed rules may equal the file while a roll-out applies others.
-        let is_shown = drift.is_none() || !difference.is_empty();
-        output.result(
-            &difference,
-            |out| if is_shown { write_text(&difference, out) } else { Ok(()) },
-        )?;
-        drift.map_or(Ok(()), |text| Err(CliError::new(Exit::Degraded, text)))
-    }
-}
-
-/// Returns why a node applies other rules than those of a file.
-fn drift(running: &RulesReport, policy: &RegionPolicy) -> Option<String> {
-    let version = RulesVersion::from_policy(policy);
-    let rollout = running.rollout.iter().filter(|rollout| !rollout.is_over);
-    if let Some(other) = rollout.flat_map(Rollout::applied).find(|other| **other != version) {
-        return Some(format!(
-            "a roll-out applies the rules {other}, and the file has {version}: complete the \
-             roll-out, or run `exequatur policy revert`"
-        ));
-    }
-    if running.installed_sha256 == FixedBytes(policy.own_digest).to_string() {
-        return None;
-    }
-    Some(if running.installed == version {
-        "the node has other keys of clients than the files that this one names: install them and \
-         restart the node, or correct them"
-            .to_owned()
-    } else {
-        format!(
-            "the node has the rules {} installed, and the file has {version}: install the file and \
-             restart the node, or correct the file",
-            running.installed
-        )
-    })
-}
-
 /// Returns the effect that another `federation.toml` has in this region. This also checks that the
 /// region file fits both.
 pub(super) fn difference(
@@ -172,7 +84,7 @@ pub(super) fn difference(
 ) -> Result<Difference, CliError> {
     let permissions = |federation: &SourceFile| {
         let sources = Sources { federation: federation.clone(), ..sources.clone() };
-        Ok::<_, CliError>(Summary::new(&sources.compile()?.compiled.policy))
+        Ok::<_, CliError>(Summary::new(&compile(sources)?.compiled.policy))
     };
     Ok(permissions(before)?.difference(&permissions(after)?))
 }
@@ -185,7 +97,7 @@ pub(super) fn show(difference: &Difference, output: &mut Output<'_>) -> Result<(
 /// Writes the effect of a change as text.
 pub(super) fn write_text(difference: &Difference, out: &mut dyn io::Write) -> io::Result<()> {
     if difference.is_empty() {
-        return writeln!(out, "the change neither permits nor forbids anything");
+        return writeln!(out, "no change");
     }
     let Difference { permits, forbids, changed, unreadable } = difference;
     for (title, sentences) in
@@ -199,15 +111,25 @@ pub(super) fn write_text(difference: &Difference, out: &mut dyn io::Write) -> io
             writeln!(out, "  {}", permit.text.replace('\n', "\\n"))?;
         }
     }
+    write_keys("changed keys:", changed, out)?;
+    if !unreadable.is_empty() {
+        writeln!(out, "not compared, because these files have no readable certificate:")?;
+    }
+    unreadable.iter().try_for_each(|file| writeln!(out, "  {file}"))
+}
+
+/// Writes keys with both values below a title, unless there are none.
+pub(super) fn write_keys(
+    title: &str,
+    changed: &[ChangedValue],
+    out: &mut dyn io::Write,
+) -> io::Result<()> {
     if !changed.is_empty() {
-        writeln!(out, "changed keys:")?;
+        writeln!(out, "{title}")?;
     }
     for ChangedValue { key, old, new } in changed {
         let [old, new] = [old, new].map(|value| value.as_deref().unwrap_or("not set"));
         writeln!(out, "  {key}: {old} -> {new}")?;
     }
-    if !unreadable.is_empty() {
-        writeln!(out, "not compared, because these files have no readable certificate:")?;
-    }
-    unreadable.iter().try_for_each(|file| writeln!(out, "  {file}"))
+    Ok(())
 }

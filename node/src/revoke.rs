@@ -2,6 +2,8 @@
 //! from a file or standard input, never from an argument, because other users of the machine can
 //! read arguments.
 
+mod show;
+
 use std::{
     io::Read as _,
     path::{Path, PathBuf},
@@ -21,8 +23,8 @@ const VALUE_BYTES_MAX: u64 = 3 * 1_024;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-This command sends the request to a running node: over its Unix socket (`listen.admin` of the
-region file), or with --address and an operator's certificate. Each revocation is recorded in the
+This command sends the request to a running node: over its socket in its state
+directory, or with --address and an operator's certificate. Each revocation is recorded in the
 region's audit log, without the user's id. Other regions receive only a digest of the id.
 
 --mode cutoff revokes the tokens and logins up to now. --mode block also prevents new tokens,
@@ -38,7 +40,7 @@ the region knows none, the user may belong to another region, or the id is wrong
 4, and the output shows the next command. The request is not forwarded, because the id must not
 cross a border.
 
-Exit codes: 0 in force in every region, 1 error here, 2 the node cannot be reached or cannot do it
+Exit codes: 0 stored by the federation, 1 error here, 2 the node cannot be reached or cannot do it
 now, 3 refused, 4 in force in this region only, so far (the node keeps sending it), or no known
 token matched.
 
@@ -53,12 +55,14 @@ pub(super) enum Revoke {
     Client(Client),
     /// Lift the block of a user, service or client.
     Lift(Lift),
-    /// Revoke every token of a status list.
-    List(List),
     /// Revoke everything that a region has issued.
     Region(Region),
     /// Revoke the tokens of a login session at an identity provider.
     Session(Session),
+    /// List the blocks and suspensions that are in force.
+    Show(show::Show),
+    /// Revoke every token of a status list.
+    StatusList(List),
     /// Revoke the logins and tokens of a user, or block the user.
     Subject(Subject),
     /// Revoke one token of the region.
@@ -224,7 +228,8 @@ impl Revoke {
                     &lift.change,
                 )
             }
-            Self::List(list) => (cutoff(RevocationTarget::List(list.list)), &list.change),
+            Self::Show(show) => return show.run(output),
+            Self::StatusList(list) => (cutoff(RevocationTarget::List(list.list)), &list.change),
             Self::Region(region) => {
                 let target = RevocationTarget::Region(&region.region);
                 let reason = region.why.reason.as_deref();

@@ -76,7 +76,7 @@ fn write(
                 if ended.is_some() { "no known token has ended" } else { "the effect is unknown" };
             writeln!(out, "{result}: the revocation applies to {whose} in `{region}` only")?;
         }
-        _ if *agreed => writeln!(out, "it is in force in every region")?,
+        _ if *agreed => writeln!(out, "it is in force in every region that is not cut off")?,
         _ => {}
     }
     if let RevocationTarget::Client(client) = revocation.target {
@@ -259,7 +259,7 @@ mod tests {
             (
                 (person(false), BLOCK),
                 effect(0, true, &[]),
-                "still valid\nit is in force in every region",
+                "still valid\nit is in force in every region that is not cut off",
                 "",
             ),
             (

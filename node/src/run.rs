@@ -1,9 +1,9 @@
 //! `exequatur run`: runs the region's node.
 
-use std::{os::unix::process::CommandExt as _, pin::Pin, time::Duration};
+use std::{os::unix::process::CommandExt as _, pin::Pin, sync::Arc, time::Duration};
 
 use clap::{Args, ValueEnum};
-use exequatur_membership::LoadedConfig;
+use exequatur_membership::{LoadedConfig, RegionSource};
 use exequatur_platform::{
     seams::Seams,
     telemetry::logs::{LogFormat, install},
@@ -13,12 +13,12 @@ use exequatur_store::OpenError;
 use tokio::{
     runtime::Handle,
     signal::unix::{SignalKind, signal},
-    sync::oneshot,
+    sync::{Notify, oneshot},
     task::spawn_blocking,
 };
 use tracing_subscriber::filter::LevelFilter;
 
-use super::{CliError, Exit, Files, hsm::probe_command};
+use super::{CliError, Exit, Files, files::follow, hsm::probe_command};
 
 /// Argument that delays the start of a restarted node.
 const WAIT: &str = "--after=";
@@ -29,7 +29,11 @@ const STUCK_MAX: Duration = Duration::from_millis(250);
 #[command(after_help = "\
 Run `exequatur init` first. If another node uses the region's PostgreSQL database, this node waits
 until that one has stopped, unless both have `listen.peer`. On SIGTERM or Ctrl-C the node completes
-open requests and exits. Health and metrics are at `listen.operations`.")]
+open requests and exits. Health and metrics are at `listen.operations`.
+
+The first start of a region makes the files revision 1. A later start applies nothing: the node
+serves the revision in force, with the machine settings of its file, or with the last ones that
+worked if the file is broken. SIGHUP applies changed files once, as --watch does.")]
 pub(super) struct Run {
     #[command(flatten)]
     files: Files,
@@ -40,9 +44,9 @@ pub(super) struct Run {
     /// argument.
     #[arg(long, value_name = "SECONDS", hide = true)]
     after: Option<u64>,
-    /// Report in `/readyz` if the region file no longer has the rules that the node applies.
+    /// Apply the files when they change, once all machines of the region have the same.
     #[arg(long)]
-    report_drift: bool,
+    watch: bool,
     /// Log level: error, warn, info, debug or trace.
     #[arg(long, value_name = "LEVEL", default_value = "info")]
     log_level: LevelFilter,
@@ -63,10 +67,18 @@ impl Run {
             Log::Text => LogFormat::Text,
         };
         install(format, self.log_level)?;
-        let mut configured = self.files.read()?.follow()?;
-        if let Some(rules) = &mut configured.rules {
-            rules.reports_drift = self.report_drift;
+        let runtime = runtime()?;
+        let reload = Arc::new(Notify::new());
+        // Reading a large configuration takes time, and SIGHUP must not end the process meanwhile.
+        let mut stop =
+            runtime.block_on(async { stop_signal(Arc::clone(&reload)).map(Box::pin) })?;
+        let (mut configured, fault) = self.files.or_copy(follow)?;
+        let has_federation_copy = fault.is_some() && self.files.is_federation_copy(&configured);
+        if let Some(fault) = fault {
+            tracing::warn!("the node starts with its last working configuration, because {fault}");
         }
+        let (path, is_watched) = (self.files.config.clone(), self.watch);
+        configured.source = Some(RegionSource { path, is_watched, reload, has_federation_copy });
         if let Some(next) = &configured.next {
             let version = next.settings.policy.version;
             tracing::info!(version, "the next policy waits until the regions activate it");
@@ -75,9 +87,7 @@ impl Run {
             tracing::warn!("{warning}");
         }
         let seams = system_seams();
-        let runtime = runtime()?;
         let outcome = runtime.block_on(async {
-            let mut stop = Box::pin(stop_signal()?);
             let after = Duration::from_secs(self.after.unwrap_or_default());
             // The sender is dropped if the process receives a signal to stop.
             let (_wanted, unwanted) = oneshot::channel();
@@ -226,9 +236,8 @@ pub(super) fn runtime() -> Result<Runtime, CliError> {
     })
 }
 
-/// Resolves at the first SIGTERM or SIGINT. SIGHUP only causes a warning: it makes other servers read
-/// their files again, and would end this one without a shutdown.
-pub(super) fn stop_signal() -> Result<impl Future<Output = ()> + Send, CliError> {
+/// Resolves at the first SIGTERM or SIGINT. Each SIGHUP before it signals `reload`.
+fn stop_signal(reload: Arc<Notify>) -> Result<impl Future<Output = ()> + Send, CliError> {
     let listen = |kind| {
         signal(kind).map_err(|e| {
             CliError::new(Exit::Local, format_args!("signal handlers cannot be installed: {e}"))
@@ -242,9 +251,7 @@ pub(super) fn stop_signal() -> Result<impl Future<Output = ()> + Send, CliError>
             tokio::select! {
                 _ = terminate.recv() => return,
                 _ = interrupt.recv() => return,
-                Some(()) = hangup.recv() => tracing::warn!(
-                    "SIGHUP has no effect: restart the node to apply a changed region file"
-                ),
+                Some(()) = hangup.recv() => reload.notify_one(),
             }
         }
     })

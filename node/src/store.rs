@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use exequatur_membership::{location, log_binding, node_id};
-use exequatur_policy::config::{AdminAddress, NodeSettings};
+use exequatur_policy::config::NodeSettings;
 use exequatur_store::{Location, LoginFiles, copy};
 use serde_json::json;
 
@@ -84,9 +84,6 @@ impl Copy {
             "\n[cluster]\ndirectory = \"{}\"\nanchor    = \"{}\"\n",
             cluster.directory, cluster.anchor
         ));
-        if let AdminAddress::Unix(socket) = &settings.listen.admin {
-            lines.push_str(&format!("\n[listen]\nadmin = \"unix:{socket}\"\n"));
-        }
         lines
     }
 }

@@ -25,7 +25,7 @@ or JSON with `--output json`.
 `suspend` revokes everything that was issued under the rule, in every region, and prevents new
 transfers until you resume the rule.
 
-Exit codes: 0 in force in every region, 1 error here, 2 the node cannot be reached or cannot do it
+Exit codes: 0 stored by the federation, 1 error here, 2 the node cannot be reached or cannot do it
 now, 3 refused, 4 in force in this region only, so far: the node keeps sending it.
 
 Examples:

@@ -14,10 +14,13 @@ use exequatur_cli::Cli;
 use exequatur_policy::config::{ConfigFile, KeyDoc, keys};
 
 /// Guides to commands: the command, and the address of the guide from `node/docs`.
-const GUIDES: [(&str, &str); 17] = [
+const GUIDES: [(&str, &str); 20] = [
+    ("exequatur apply", "changes.md#change-the-configuration"),
+    ("exequatur plan", "changes.md#change-the-configuration"),
+    ("exequatur config", "changes.md#change-the-configuration"),
     ("exequatur audit", "operations.md#an-audit-log-that-others-know"),
     ("exequatur audit incident", "key-custody.md#a-key-may-have-been-stolen"),
-    ("exequatur client federation", "clients.md#a-library-that-finds-the-home-region"),
+    ("exequatur config export", "clients.md#a-library-that-finds-the-home-region"),
     ("exequatur cluster", "operations.md#changes-of-members"),
     ("exequatur cluster recover", "operations.md#a-majority-that-is-permanently-lost"),
     ("exequatur config explain", "../../region-configs/reference.md#configuration-reference"),

@@ -37,6 +37,8 @@ pub enum EventKind {
     RecordsLost,
     /// A drill has ended.
     DrillEnded,
+    /// A revision of the configuration was put in force.
+    RevisionApplied,
     /// A new version of the rules was withdrawn.
     RulesWithdrawn,
     /// A node began to serve.
@@ -49,7 +51,7 @@ pub enum EventKind {
 
 impl EventKind {
     /// All kinds.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::TokenAuthorized,
         Self::SigningFailed,
         Self::TokenWithheld,
@@ -67,6 +69,7 @@ impl EventKind {
         Self::LogContinued,
         Self::RecordsLost,
         Self::DrillEnded,
+        Self::RevisionApplied,
         Self::RulesWithdrawn,
         Self::NodeStarted,
         Self::KeyMade,
@@ -94,6 +97,7 @@ impl EventKind {
             Self::LogContinued => "log_continued",
             Self::RecordsLost => "records_lost",
             Self::DrillEnded => "drill_ended",
+            Self::RevisionApplied => "revision_applied",
             Self::RulesWithdrawn => "rules_withdrawn",
             Self::NodeStarted => "node_started",
             Self::KeyMade => "key_made",

@@ -172,7 +172,7 @@ fn classify_event(event: &ExportedEvent) -> (Class, u32, u32, u32) {
         EventKind::KeyMade => (EntityManagement, CREATE, MEDIUM, SUCCESS),
         EventKind::KeyDestroyed => (EntityManagement, DELETE, MEDIUM, SUCCESS),
         EventKind::NodeStarted => (ApplicationLifecycle, START, INFORMATIONAL, SUCCESS),
-        EventKind::DrillEnded | EventKind::RulesWithdrawn => {
+        EventKind::DrillEnded | EventKind::RevisionApplied | EventKind::RulesWithdrawn => {
             (ApplicationLifecycle, OTHER, INFORMATIONAL, SUCCESS)
         }
         EventKind::LogContinued | EventKind::RecordsLost => {

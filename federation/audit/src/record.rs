@@ -136,7 +136,7 @@ pub enum Event {
     /// An operator revokes something. The record is saved together with the resulting revocations.
     /// These identify a person only by digests, which are not recorded.
     OperatorRevoked {
-        /// The SAN URI of a certificate, or `unix:<uid>`.
+        /// The SAN URI of a certificate, `login:NAME`, or `unverified:NAME`.
         operator: String,
         /// The kind of the revocation target, such as `client`.
         kind: &'static str,
@@ -214,6 +214,22 @@ pub enum Event {
         /// The figures for the report of the drill.
         figures: serde_json::Value,
     },
+    /// A running node has put a revision of the configuration in force.
+    RevisionApplied {
+        /// The number of the revision.
+        revision: u64,
+        /// SHA-256 of its signed header, in hexadecimal digits.
+        revision_sha256: String,
+        /// SHA-256 of the policy, in base64url, as in the records of tokens.
+        policy_sha256: String,
+        /// The operator who applied it, or `watch`.
+        operator: String,
+        /// The reason that the operator gave.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        reason: Option<String>,
+        /// The first tables and keys that it changes.
+        changes: Vec<String>,
+    },
     /// A new version of the region's rules was withdrawn, because it exceeded a limit of its
     /// roll-out. Operators' actions have their own records.
     RulesWithdrawn {
@@ -228,6 +244,9 @@ pub enum Event {
         version: &'static str,
         /// SHA-256 of the policy, in base64url.
         policy_sha256: String,
+        /// The revision of the configuration, if the node has loaded the one in force.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        revision: Option<u64>,
         /// The key that signs access tokens, if there is one.
         #[serde(skip_serializing_if = "Option::is_none")]
         kid: Option<KeyId>,

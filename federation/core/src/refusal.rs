@@ -325,7 +325,7 @@ catalogue! {
         "The node sends it until they have it. To learn when they do, repeat the request after `Retry-After`.";
     REVOCATION_REFUSED = "revocation_refused", 503 TemporarilyUnavailable,
         "The federation refuses revocations of this region. This one is in force in this region only.",
-        "An operator must find the cause: the log has the reason, and `exequatur cluster status` shows the region's state.";
+        "An operator must find the cause: the log has the reason, and `exequatur status` shows the region's state.";
     LOGIN_REVOKED = "login_revoked", 400 InsufficientUserAuthentication,
         "The login session behind this token has been revoked.",
         "The person must log in again (`max_age` 0). A blocked person gets no token until an operator ends the block.";
@@ -389,12 +389,9 @@ catalogue! {
     POLICY_CHANGING = "policy_changing", 503 TemporarilyUnavailable,
         "The federation's policy has changed, and this node does not apply it yet.",
         "Repeat the request after `Retry-After`. An operator must install the newest `federation.toml`.";
-    RULES_CHANGING = "rules_changing", 503 TemporarilyUnavailable,
-        "The region's rules are changing, and the nodes do not agree yet which ones apply to this request.",
-        "Repeat the request after `Retry-After`. A change takes less than a second, or some seconds if a node has just stopped.";
-    RULES_MISSING = "rules_missing", 503 TemporarilyUnavailable,
-        "This node lacks the version of the region's rules that applies to this request.",
-        "Ask another node of the region. The operator installs the same region files on every node, or ends the roll-out with `exequatur policy revert`; `/readyz` names the versions.";
+    REVISION_MISSING = "revision_missing", 503 TemporarilyUnavailable,
+        "This node cannot load the revision of the configuration that is in force in its region.",
+        "Ask another node of the region. `exequatur status` tells the operator the cause and the next step.";
     REGION_KEY_UNKNOWN = "region_key_unknown", 503 TemporarilyUnavailable,
         "The token names a key of its region that this node does not know yet.",
         "Repeat the request after `Retry-After`. A region publishes a key before it signs with it.";

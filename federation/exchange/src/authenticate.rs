@@ -191,6 +191,43 @@ pub struct AuthenticatedClient<'policy> {
     instance: Option<KeyId>,
 }
 
+/// An authenticated client, apart from the policy that has its permissions. With it, another policy
+/// can decide the same request.
+#[derive(Clone, Debug)]
+pub struct DetachedClient {
+    id: ClientId,
+    replay: Option<Replay>,
+    bound_to: Option<Confirmation>,
+    instance: Option<KeyId>,
+}
+
+impl DetachedClient {
+    /// Keeps what a client has proved.
+    #[must_use]
+    pub fn new(client: &AuthenticatedClient<'_>) -> Self {
+        let AuthenticatedClient { client, replay, bound_to, instance } = client.clone();
+        Self { id: client.id.clone(), replay, bound_to, instance }
+    }
+
+    /// Returns the client's id.
+    #[must_use]
+    pub const fn id(&self) -> &ClientId {
+        &self.id
+    }
+
+    /// Returns the client with the permissions that a policy gives it. Its credentials are not
+    /// checked again, so nothing may be issued to it.
+    ///
+    /// # Errors
+    /// The policy has no such client.
+    pub fn attach<'p>(&self, policy: &'p RegionPolicy) -> Result<AuthenticatedClient<'p>, Refusal> {
+        let Self { id, replay, bound_to, instance } = self.clone();
+        let client =
+            policy.clients.get(&id).ok_or_else(|| authentication_failure(UNKNOWN_CLIENT))?;
+        Ok(AuthenticatedClient { client, replay, bound_to, instance })
+    }
+}
+
 impl<'policy> AuthenticatedClient<'policy> {
     /// Treats a client as authenticated, for a rehearsal.
     pub(crate) const fn rehearsed(client: &'policy Client) -> Self {

@@ -73,7 +73,6 @@ impl<'policy> GatewayConditions<'policy> {
     /// [`refusal::SCOPE_UNKNOWN`] if the service has no such scope.
     pub fn new(
         policy: &'policy RegionPolicy,
-        other: Option<&'policy RegionPolicy>,
         gateway: &AuthenticatedClient<'_>,
         resource: &str,
         scopes: Vec<String>,
@@ -84,22 +83,14 @@ impl<'policy> GatewayConditions<'policy> {
             let text = "a `role` is blank, or a `scope` has a space without a name on each side";
             return Err(refusal::PARAMETER_NOT_ACCEPTED.because(text));
         }
-        let find = |policy: &'policy RegionPolicy| -> Result<&'policy Resource, Refusal> {
-            let resource = policy.resource(resource);
-            let resource = resource.filter(|resource| may_ask(gateway.client(), resource));
-            let resource = resource.ok_or(refusal::GATEWAY_NOT_ALLOWED)?;
-            if scopes.iter().any(|scope| !resource.scopes.contains(scope)) {
-                let known = cause::format_names(&resource.scopes);
-                let text = format!("the scopes of the resource are {known}");
-                return Err(refusal::SCOPE_UNKNOWN.because(text));
-            }
-            Ok(resource)
-        };
-        let found = find(policy);
-        let resource = match other.filter(|_| found.is_err()) {
-            Some(other) => find(other).or(found)?,
-            None => found?,
-        };
+        let resource = policy.resource(resource);
+        let resource = resource.filter(|resource| may_ask(gateway.client(), resource));
+        let resource = resource.ok_or(refusal::GATEWAY_NOT_ALLOWED)?;
+        if scopes.iter().any(|scope| !resource.scopes.contains(scope)) {
+            let known = cause::format_names(&resource.scopes);
+            let text = format!("the scopes of the resource are {known}");
+            return Err(refusal::SCOPE_UNKNOWN.because(text));
+        }
         Ok(Self { issuer: &policy.issuer, resource, scopes, roles })
     }
 

@@ -13,7 +13,7 @@ use std::{
 };
 
 use exequatur_core::{
-    fixed::{Digest, FixedBytes},
+    fixed::FixedBytes,
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
@@ -80,14 +80,13 @@ pub struct OwnState<'a> {
     pub rotate_every: Ttl,
     /// The time for which a replaced key still verifies.
     pub overlap: Ttl,
-    /// The digest of the region's configuration; `None` once the node has announced it since it
-    /// started. Otherwise, two nodes of a region with different files would overwrite each other's
-    /// announcements again and again.
-    pub configuration: Option<Digest>,
+    /// The number of the revision that the node has in force, and the digest that stand-ins compare
+    /// with their copy; `None` if there is nothing to announce.
+    pub configuration: Option<PolicyVersion>,
     /// The policy in the node's `federation.toml`, with its regions; `None` once the node has
     /// announced it since it started.
     pub policy: Option<&'a StagedPolicy>,
-    /// The time of the node's clock. It becomes the version of an announced configuration.
+    /// The time of the node's clock.
     pub now: UnixTime,
 }
 
@@ -266,17 +265,14 @@ impl Ledger {
         owed.take(COSIGNATURES_MAX).map(head).collect()
     }
 
-    /// Announces the region's configuration if it has changed. A region that is out of service
+    /// Announces a later revision of the region's configuration. A region that is out of service
     /// announces nothing, because its stand-in uses its last announcement.
     fn announcement(&self, own: &OwnState<'_>) -> Option<Command> {
-        let digest = own.configuration.filter(|_| self.serves(own.bearer.region))?;
+        let policy = own.configuration.filter(|_| self.serves(own.bearer.region))?;
         let before = self.config(own.bearer.region).and_then(|row| row.own);
-        if before.is_some_and(|before| before.digest == digest) {
-            return None;
-        }
-        let least = before.map_or(1, |before| before.version.saturating_add(1));
-        let policy = PolicyVersion { digest, version: own.now.seconds().max(least) };
-        Some(Command::AnnounceConfig(AnnounceConfig { policy, scope: ConfigScope::Region }))
+        let announcement = AnnounceConfig { policy, scope: ConfigScope::Region };
+        let is_later = before.is_none_or(|before| before.version < policy.version);
+        is_later.then_some(Command::AnnounceConfig(announcement))
     }
 }
 

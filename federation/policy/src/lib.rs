@@ -15,6 +15,7 @@ pub mod freshness;
 pub mod operator;
 pub mod region_policy;
 pub mod residency;
+pub mod revision;
 pub mod rollout;
 pub mod subject;
 pub mod trust;

@@ -13,6 +13,10 @@ use serde::Serialize;
 
 /// The user id of root, which has full access to the node anyway.
 const ROOT: u32 = 0;
+/// The maximum length of a name that an operator gives.
+const NAME_BYTES_MAX: usize = 64;
+/// The beginning of the name of an account of the machine. Its user id follows.
+const LOCAL: &str = "unix:";
 
 /// The role of an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, JsonSchema)]
@@ -58,12 +62,12 @@ pub enum Action {
     EndDrill,
     /// End the reports that a node has lost data.
     AcknowledgeLoss,
-    /// Show the versions of the region's rules and their differences.
-    Rules,
-    /// Apply the next version of the region's rules to a share of its subjects.
-    RollOut,
-    /// Withdraw the next version of the region's rules.
-    RevertRules,
+    /// Show the region's configuration, its history, and what files would change.
+    ReadConfig,
+    /// Put a revision in force, try a candidate, or withdraw one.
+    Apply,
+    /// Record that personal data of the audit log is about to be read.
+    ReadPersonalData,
     /// Record that secrets are about to leave the region's key store.
     ShareKey,
     /// Record that secrets of another region are about to enter it.
@@ -73,8 +77,49 @@ pub enum Action {
 /// An authenticated operator with a role.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operator {
-    name: String,
+    account: String,
+    /// The person behind an account of the machine.
+    person: Option<String>,
     role: Role,
+}
+
+/// The person behind a process, which may run under a shared account.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Person {
+    /// The user who logged in, by name or else by number. The kernel keeps it across `sudo`.
+    Login(String),
+    /// A name that the process has given.
+    Unverified(String),
+}
+
+/// The error for a change whose operator is not known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the audit log must name the operator, but this process belongs to no login: add `--operator \
+     NAME`, or set EXEQUATUR_OPERATOR"
+)]
+pub struct UnnamedOperator;
+
+impl Person {
+    /// Returns the login if there is one, or else the name that was given, if it is valid: up to 64
+    /// visible ASCII characters.
+    #[must_use]
+    pub fn select(login: Option<String>, given: Option<&str>) -> Option<Self> {
+        let is_name = |name: &&str| {
+            (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(|b| b.is_ascii_graphic())
+        };
+        let given = given.filter(is_name).map(|name| Self::Unverified(name.to_owned()));
+        login.map(Self::Login).or(given)
+    }
+}
+
+impl fmt::Display for Person {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Login(name) => write!(f, "login:{name}"),
+            Self::Unverified(name) => write!(f, "unverified:{name}"),
+        }
+    }
 }
 
 /// The roles by SAN URI.
@@ -111,7 +156,7 @@ impl Role {
     #[must_use]
     pub const fn may(self, action: Action) -> bool {
         match (self, action) {
-            (Self::Operator, _) | (Self::Viewer, Action::Status | Action::Rules) => true,
+            (Self::Operator, _) | (Self::Viewer, Action::Status | Action::ReadConfig) => true,
             (
                 Self::Viewer,
                 Action::Remove
@@ -128,8 +173,8 @@ impl Role {
                 | Action::BeginDrill
                 | Action::EndDrill
                 | Action::AcknowledgeLoss
-                | Action::RollOut
-                | Action::RevertRules
+                | Action::Apply
+                | Action::ReadPersonalData
                 | Action::ShareKey
                 | Action::TakeKey,
             ) => false,
@@ -155,9 +200,9 @@ impl Action {
         Self::BeginDrill,
         Self::EndDrill,
         Self::AcknowledgeLoss,
-        Self::Rules,
-        Self::RollOut,
-        Self::RevertRules,
+        Self::ReadConfig,
+        Self::Apply,
+        Self::ReadPersonalData,
         Self::ShareKey,
         Self::TakeKey,
     ];
@@ -181,9 +226,9 @@ impl Action {
             Self::BeginDrill => "begin_drill",
             Self::EndDrill => "end_drill",
             Self::AcknowledgeLoss => "acknowledge_loss",
-            Self::Rules => "rules",
-            Self::RollOut => "roll_out",
-            Self::RevertRules => "revert_rules",
+            Self::ReadConfig => "read_config",
+            Self::Apply => "apply",
+            Self::ReadPersonalData => "read_personal_data",
             Self::ShareKey => "share_key",
             Self::TakeKey => "take_key",
         }
@@ -200,13 +245,36 @@ impl Operator {
         if uid != own && uid != ROOT {
             return Err(NoRole::OtherUser { uid });
         }
-        Ok(Self { name: format!("unix:{uid}"), role: Role::Operator })
+        Ok(Self { account: format!("{LOCAL}{uid}"), person: None, role: Role::Operator })
     }
 
-    /// Returns the SAN URI, or `unix:<uid>`.
+    /// Adds the person behind an account of the machine.
+    #[must_use]
+    pub fn with_person(self, person: Option<&Person>) -> Self {
+        Self { person: person.map(ToString::to_string), ..self }
+    }
+
+    /// Checks that the operator may take an action. One that changes something, or shows data about
+    /// users, needs a name: a certificate or a person.
+    ///
+    /// # Errors
+    /// Only an account of the machine is known.
+    pub fn check_named(&self, action: Action) -> Result<(), UnnamedOperator> {
+        let is_named = self.person.is_some() || !self.account.starts_with(LOCAL);
+        if is_named || Role::Viewer.may(action) { Ok(()) } else { Err(UnnamedOperator) }
+    }
+
+    /// Returns the SAN URI, or `unix:<uid>`. Rate limits apply to it.
+    #[must_use]
+    pub fn account(&self) -> &str {
+        &self.account
+    }
+
+    /// Returns the name for audit records: the SAN URI, `login:NAME`, `unverified:NAME`, or else the
+    /// account.
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.name
+        self.person.as_ref().unwrap_or(&self.account)
     }
 
     /// Returns the operator's role.
@@ -240,7 +308,7 @@ impl Roles {
     pub fn certified(&self, uris: &[&str]) -> Result<Operator, NoRole> {
         let [uri] = uris else { return Err(NoRole::NotOneUri { got: uris.len() }) };
         let role = *self.0.get(*uri).ok_or(NoRole::NotListed)?;
-        Ok(Operator { name: (*uri).to_owned(), role })
+        Ok(Operator { account: (*uri).to_owned(), person: None, role })
     }
 }
 
@@ -282,6 +350,21 @@ mod tests {
     }
 
     #[test]
+    fn a_change_needs_a_certificate_a_login_or_a_given_name() {
+        let local = |login: Option<&str>, given| {
+            let person = Person::select(login.map(str::to_owned), given);
+            Operator::local(0, 0).unwrap().with_person(person.as_ref())
+        };
+        assert_eq!(local(Some("ops-1"), Some("another")).name(), "login:ops-1");
+        assert_eq!(local(None, Some("login:ops-1")).name(), "unverified:login:ops-1");
+        assert_eq!(local(None, Some("ops-1")).check_named(Action::Apply), Ok(()));
+        for unnamed in [local(None, None), local(None, Some("two\nlines"))] {
+            assert_eq!(unnamed.check_named(Action::Revoke), Err(UnnamedOperator));
+            assert_eq!(unnamed.check_named(Action::Status), Ok(()));
+        }
+    }
+
+    #[test]
     fn roles_permit_only_their_actions() {
         let table = [
             (Action::Status, true, true),
@@ -299,9 +382,9 @@ mod tests {
             (Action::BeginDrill, false, true),
             (Action::EndDrill, false, true),
             (Action::AcknowledgeLoss, false, true),
-            (Action::Rules, true, true),
-            (Action::RollOut, false, true),
-            (Action::RevertRules, false, true),
+            (Action::ReadConfig, true, true),
+            (Action::Apply, false, true),
+            (Action::ReadPersonalData, false, true),
             (Action::ShareKey, false, true),
             (Action::TakeKey, false, true),
         ];

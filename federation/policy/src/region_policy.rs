@@ -79,14 +79,11 @@ pub struct RegionPolicy {
     /// The SHA-256 digest of the configuration of users, clients and services in the region's own
     /// files. A stand-in compares its copy with the digest that the region has announced.
     pub own_digest: [u8; 32],
-    /// The SHA-256 digest of the region's own file and its conditions. It identifies a version of
-    /// the rules, which new keys of a client do not change.
+    /// The SHA-256 digest of the claim rules, the conditions and the claims of resources. It
+    /// identifies a version of what can be [rolled out](crate::rollout) to a share of the subjects.
     pub rules_digest: [u8; 32],
-    /// The SHA-256 digest of the tables in the region's own file that apply to all subjects, and so
-    /// cannot be [rolled out](crate::rollout) to a part of them.
-    pub fixed_digest: [u8; 32],
-    /// The SHA-256 digest of the region's file, `federation.toml` and the client files that they
-    /// name. It identifies the policy in audit records.
+    /// The SHA-256 digest of the region's configuration without machine settings, and of
+    /// `federation.toml`. It identifies the policy in audit records.
     pub digest: [u8; 32],
     /// The values from which the policy and the node's settings were compiled.
     pub values: Arc<ConfigValues>,

@@ -82,8 +82,9 @@ fn the_digest_of_the_policy_covers_both_files_and_the_keys_of_clients() {
     let other = include_str!("../../../region-configs/clients/catalogue-api.jwks");
     let base = digest(text, FEDERATION, one);
     assert_eq!(base, digest(text, FEDERATION, one));
-    assert_ne!(base, digest(&format!("{text}\n"), FEDERATION, one));
-    assert_ne!(base, digest(text, &format!("{FEDERATION}\n"), one));
+    assert_eq!(base, digest(&format!("{text}\n# a comment\n"), FEDERATION, one));
+    assert_ne!(base, digest(&format!("{text}\n[status_list]\nttl = \"77s\"\n"), FEDERATION, one));
+    assert_ne!(base, digest(text, &FEDERATION.replacen("https://", "https://other.", 1), one));
     assert_ne!(base, digest(text, FEDERATION, other));
 }
 

@@ -318,6 +318,9 @@ pub struct GossipRequest {
     /// True if the sender asks only for the receiver's health.
     #[prost(bool, tag = "3")]
     pub asks_health: bool,
+    /// True if the sender asks only for the receiver's summary.
+    #[prost(bool, tag = "4")]
+    pub asks_summary: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GossipResponse {
@@ -333,6 +336,9 @@ pub struct GossipResponse {
     /// Absent if it was not asked for, or the receiver does not serve yet.
     #[prost(message, optional, tag = "4")]
     pub health: ::core::option::Option<Health>,
+    /// What works on the receiver, as JSON, for `exequatur status`. Absent like `health`.
+    #[prost(bytes = "bytes", optional, tag = "5")]
+    pub summary: ::core::option::Option<::prost::bytes::Bytes>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Health {

@@ -26,7 +26,7 @@ use exequatur_platform::{
 use exequatur_policy::config::{Keys, NodeSettings};
 use exequatur_verify::jose::{Algorithm, KeyId};
 use tokio::{
-    sync::{Mutex, mpsc, oneshot},
+    sync::{Mutex, mpsc, oneshot, watch},
     time::timeout,
 };
 
@@ -64,12 +64,7 @@ pub struct KeyRotator {
     audit: AuditLog,
     /// The key store that has them.
     pub store: Arc<dyn KeyStore>,
-    /// The purposes for which keys must exist, with the algorithm for each.
-    plan: Vec<(Purpose, Algorithm)>,
-    /// The age at which a key is replaced.
-    pub rotate_every: Ttl,
-    /// The time for which a replaced key still verifies tokens.
-    pub overlap: Ttl,
+    settings: watch::Receiver<Arc<NodeSettings>>,
     /// The queue of requests for a successor. Only [`Self::run`] reads it and accesses the key
     /// store, so that an older state never replaces a newer one.
     replacements: (mpsc::Sender<Replacement>, Mutex<mpsc::Receiver<Replacement>>),
@@ -103,18 +98,15 @@ impl KeyRotator {
         keys: Arc<KeyRing>,
         audit: AuditLog,
         store: Arc<dyn KeyStore>,
-        settings: &NodeSettings,
+        settings: watch::Receiver<Arc<NodeSettings>>,
         seams: &Seams,
     ) -> Self {
-        let Keys { rotate_every, overlap, .. } = settings.keys;
         let (sender, receiver) = mpsc::channel(REPLACEMENTS_MAX);
         Self {
             keys,
             audit,
             store,
-            plan: running_plan(settings),
-            rotate_every,
-            overlap,
+            settings,
             replacements: (sender, Mutex::new(receiver)),
             known: Mutex::default(),
             unanswered: Arc::default(),
@@ -122,15 +114,29 @@ impl KeyRotator {
         }
     }
 
+    /// Returns the age at which a key is replaced, and the time for which it then still verifies.
+    #[must_use]
+    pub fn periods(&self) -> (Ttl, Ttl) {
+        let Keys { rotate_every, overlap, .. } = self.settings.borrow().keys;
+        (rotate_every, overlap)
+    }
+
+    /// Returns the purposes for which keys must exist, with the algorithm for each.
+    fn plan(&self) -> Vec<(Purpose, Algorithm)> {
+        running_plan(&self.settings.borrow())
+    }
+
     /// Rotates keys periodically. Never returns.
     pub async fn run(&self) -> Infallible {
         let mut ticks = every(GLANCE_INTERVAL);
         let (mut logged, mut glances) = (false, GLANCES);
-        let mut looked_for = BTreeMap::new();
+        let (mut looked_for, mut settings) = (BTreeMap::new(), self.settings.clone());
         let mut replacements = self.replacements.1.lock().await;
         loop {
             tokio::select! {
                 _ = ticks.tick() => {}
+                // A resource may need a key for another purpose.
+                Ok(()) = settings.changed() => (*self.known.lock().await, glances) = (None, GLANCES),
                 Some(Replacement { purpose, ended, granted }) = replacements.recv() => {
                     let successor = self.successor(purpose, ended).await;
                     // The caller no longer waits, but the key exists.
@@ -234,7 +240,8 @@ impl KeyRotator {
     async fn poll(&self) -> Result<(), KeyRotationError> {
         self.read().await?;
         let keys = &self.keys;
-        let RotationPlan { due, over } = keys.rotation_plan(&self.plan, self.rotate_every);
+        let (rotate_every, overlap) = self.periods();
+        let RotationPlan { due, over } = keys.rotation_plan(&self.plan(), rotate_every, overlap);
         if due.is_empty() && over.is_empty() {
             return Ok(());
         }
@@ -264,7 +271,7 @@ impl KeyRotator {
     async fn read(&self) -> Result<(), KeyRotationError> {
         let mut known = self.known.lock().await;
         let (store, before) = (Arc::clone(&self.store), known.clone());
-        let purposes: Vec<_> = self.plan.iter().map(|(purpose, _)| *purpose).collect();
+        let purposes: Vec<_> = self.plan().into_iter().map(|(purpose, _)| purpose).collect();
         let read = self.blocking(ANSWER_MAX, move || {
             // A change after this line has another revision, so the next look finds it.
             let revision = store.revision()?;
@@ -293,8 +300,8 @@ impl KeyRotator {
 
     async fn make(&self, purpose: KeyPurpose) -> Result<(), KeyRotationError> {
         let (store, now) = (Arc::clone(&self.store), self.seams.clock.now());
-        let wanted = self.plan.iter().find(|(of, _)| of.in_ledger() == Some(purpose));
-        let (purpose, algorithm) = *wanted.ok_or_else(|| key_absent_error(purpose))?;
+        let wanted = self.plan().into_iter().find(|(of, _)| of.in_ledger() == Some(purpose));
+        let (purpose, algorithm) = wanted.ok_or_else(|| key_absent_error(purpose))?;
         failpoint!("key-make");
         let make = move || store.create_preferring(purpose, algorithm, now).map(drop);
         self.blocking(MAKE_MAX, make).await

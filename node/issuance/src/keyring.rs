@@ -38,7 +38,6 @@ pub struct KeyRing {
     ledger: SharedLedger,
     region: RegionNumber,
     /// The time for which a replaced key still verifies signatures.
-    overlap: Ttl,
     clock: Arc<dyn Clock>,
 }
 
@@ -122,10 +121,9 @@ impl Signers {
         held: HeldKeys,
         ledger: SharedLedger,
         region: RegionNumber,
-        overlap: Ttl,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let ring = KeyRing { held: ArcSwap::default(), ledger, region, overlap, clock };
+        let ring = KeyRing { held: ArcSwap::default(), ledger, region, clock };
         ring.replace(held);
         Self(Arc::new(ring))
     }
@@ -324,15 +322,19 @@ impl KeyRing {
 
     /// Returns the rotation steps that are due if keys are replaced at the age of `rotate_every`.
     #[must_use]
-    pub fn rotation_plan(&self, plan: &[(Purpose, Algorithm)], rotate_every: Ttl) -> RotationPlan {
+    pub fn rotation_plan(
+        &self,
+        plan: &[(Purpose, Algorithm)],
+        rotate_every: Ttl,
+        overlap: Ttl,
+    ) -> RotationPlan {
         let (held, missing, now) = (self.held.load(), self.missing(), self.clock.now());
         let common = self.ledger.load().ledger.time();
         let revoked_at = self.ledger.load().ledger.key_revoked_at(self.region);
         let mut rotation_plan = RotationPlan::default();
         for (wanted, algorithm) in plan {
             let Some(purpose) = wanted.in_ledger() else { continue };
-            let schedule =
-                Schedule { rotate_every, overlap: self.overlap, now, common, revoked_at };
+            let schedule = Schedule { rotate_every, overlap, now, common, revoked_at };
             let elsewhere = missing.values().filter(|(of, _)| *of == purpose);
             let elsewhere: Vec<_> = elsewhere.map(|(_, since)| *since).collect();
             let kept = self.kept(&held, purpose).map(|(kept, key)| {

@@ -8,14 +8,15 @@ use tempfile::TempDir;
 use super::*;
 
 const EVERY: Ttl = Ttl::from_seconds(30 * 86_400);
+const OVERLAP: Ttl = Ttl::from_seconds(7_200);
 const PLAN: [(Purpose, Algorithm); 1] = [(Purpose::AccessToken, Algorithm::Es256)];
 const PURPOSE: KeyPurpose = KeyPurpose::AccessToken;
 
 /// Returns an empty key ring.
 fn signers(clock: &Arc<HandClock>) -> Signers {
     let (ledger, region) = (SharedLedger::empty(), RegionNumber::FIRST);
-    let (overlap, clock) = (Ttl::from_seconds(7_200), Arc::<HandClock>::clone(clock));
-    Signers::new(HeldKeys::default(), ledger, region, overlap, clock)
+    let clock = Arc::<HandClock>::clone(clock);
+    Signers::new(HeldKeys::default(), ledger, region, clock)
 }
 
 struct Lab {
@@ -75,8 +76,11 @@ fn empty_looking_key_store_changes_no_keys() {
     let before = lab.signing();
     assert_eq!(lab.ring().replace(HeldKeys::default()), []);
     assert_eq!(lab.signing(), before);
-    assert_eq!(lab.ring().rotation_plan(&PLAN, EVERY), RotationPlan::default());
-    assert_eq!(signers(&lab.clock).ring().rotation_plan(&PLAN, EVERY), RotationPlan::default());
+    assert_eq!(lab.ring().rotation_plan(&PLAN, EVERY, OVERLAP), RotationPlan::default());
+    assert_eq!(
+        signers(&lab.clock).ring().rotation_plan(&PLAN, EVERY, OVERLAP),
+        RotationPlan::default()
+    );
 }
 
 #[test]
@@ -113,7 +117,7 @@ fn unused_key_verifies_until_it_is_ended() {
     let kid = key.key_id().clone();
     assert_eq!(lab.poll(), [KeyChange::Made(purpose, kid.clone())]);
     lab.pass(EVERY.seconds());
-    assert_eq!(lab.ring().rotation_plan(&PLAN, EVERY), RotationPlan::default());
+    assert_eq!(lab.ring().rotation_plan(&PLAN, EVERY, OVERLAP), RotationPlan::default());
     assert!(lab.ring().verifying_token(kid.as_str()).is_some());
     assert!(lab.ring().verifying(KeyPurpose::Response, kid.as_str()).is_none());
     assert!(lab.signers.for_key_id(&kid).is_some(), "a request that was decided before is signed");

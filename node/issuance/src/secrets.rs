@@ -101,6 +101,15 @@ pub fn row_key(store: &dyn KeyStore) -> Result<RowKey, RegionKeysError> {
     Ok(RowKey::new(secret.ok_or(RegionKeysError::SecretMissing { name: FIRST_TRAILER })?.expose()))
 }
 
+/// Returns the key that encrypts revisions of the configuration: the first version of its secret,
+/// which every node has.
+pub fn revision_key(store: &dyn KeyStore) -> Result<Versions<ReaderKey>, RegionKeysError> {
+    let first = KeyVersion::new(1).zip(store.secret(FIRST_TRAILER)?);
+    let first = first.map(|(version, secret)| (version, ReaderKey::new(secret.expose())));
+    Versions::new(first.into_iter().collect())
+        .ok_or(RegionKeysError::SecretMissing { name: FIRST_TRAILER })
+}
+
 /// Returns the newest version of a secret, with its value.
 pub fn newest_version(
     store: &dyn KeyStore,

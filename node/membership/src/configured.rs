@@ -1,17 +1,27 @@
 //! A node's compiled configuration, and the locations of the files and the database that it names.
 
 use std::{
+    cell::RefCell,
+    collections::BTreeMap,
     io,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use exequatur_core::region::RegionId;
 use exequatur_ledger::membership::NodeId;
-use exequatur_policy::config::{CompiledConfig, FederationSettings, NodeSettings, StoreEngine};
+use exequatur_policy::{
+    config::{
+        CompiledConfig, ConfigFile, Diagnostic, FILE_BYTES_MAX, FederationSettings, FileContent,
+        NamedFile, NodeSettings, Severity, SourceFile, StoreEngine, compile, with_machine_settings,
+    },
+    revision::RevisionContent,
+};
 use exequatur_store::{Binding, Location, LogId, LoginFiles};
+use tokio::sync::Notify;
 
-/// The maximum size of a region file, and of a file that it names.
-const FILE_BYTES_MAX: u64 = 1024 * 1024;
+/// The name of the socket for operators, in the state directory.
+const ADMIN_SOCKET: &str = "admin.sock";
 
 /// A configuration with the directories of its files, which its relative paths refer to.
 #[derive(Clone, Debug)]
@@ -22,15 +32,17 @@ pub struct LoadedConfig {
     pub directory: PathBuf,
     /// The directory of the federation file.
     pub federation_directory: PathBuf,
-    /// The text of the region file.
-    pub region_text: String,
+    /// The state directory, which has the socket for operators and a copy of the revision in force.
+    pub state: PathBuf,
+    /// The text of the region file, and the public files that it names.
+    pub content: RevisionContent,
     /// The text of the federation file.
     pub federation_text: String,
     /// A policy that waits until the regions agree on it.
     pub next: Option<NextPolicy>,
-    /// The region file, which the node reads again while it runs. Without it, the node has only the
-    /// installed version of the rules.
-    pub rules: Option<RulesFile>,
+    /// The region file of a node that follows its region's revisions. A node that is part of another
+    /// program has none, and serves this configuration for as long as it runs.
+    pub source: Option<RegionSource>,
 }
 
 /// A policy that waits until the regions agree on it.
@@ -46,19 +58,141 @@ pub struct NextPolicy {
 }
 
 /// The region file that a node was started with.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RulesFile {
+#[derive(Clone, Debug, Default)]
+pub struct RegionSource {
     /// The path of the file.
     pub path: PathBuf,
-    /// True if `/readyz` reports that the file differs from the rules that the node applies.
-    pub reports_drift: bool,
+    /// True if the node applies the file when it changes.
+    pub is_watched: bool,
+    /// Makes the node apply the file once, as if it were watched.
+    pub reload: Arc<Notify>,
+    /// True if the node has started with its copy of `federation.toml`, because the file could not be
+    /// used.
+    pub has_federation_copy: bool,
 }
 
-impl RulesFile {
-    /// Returns the path of the next version: `region.next.toml` for `region.toml`.
+/// The contents of a region file and a federation file.
+#[derive(Clone, Debug)]
+pub struct Sources {
+    /// The region file.
+    pub region: SourceFile,
+    /// The federation file.
+    pub federation: SourceFile,
+    /// The directory of the region file, which its relative paths refer to.
+    pub directory: PathBuf,
+    /// The directory of the federation file, which its relative paths refer to.
+    pub federation_directory: PathBuf,
+    /// The state directory.
+    pub state: PathBuf,
+    /// The public files that the region file names, or `None` to read them from `directory`.
+    pub files: Option<BTreeMap<String, String>>,
+}
+
+impl Sources {
+    /// Compiles both files. The result contains any warnings.
+    ///
+    /// # Errors
+    /// Returns every finding if at least one of them is an error.
+    pub fn compile(self) -> Result<LoadedConfig, Vec<Diagnostic>> {
+        let named = RefCell::new(BTreeMap::new());
+        let read = |path: &str| {
+            let text = self.named_file(path)?;
+            named.borrow_mut().insert(path.to_owned(), text.clone());
+            Ok(text.into_bytes())
+        };
+        let mut compiled = compile(&self.region, &self.federation, &read)?;
+        compiled.fingerprint_authorities(|file| {
+            let is_carried = file.key == "ca_file" && file.content == FileContent::Authorities;
+            // A revision has no secrets. Such a file stays on its machine.
+            let is_public =
+                |text: &String| text.contains("BEGIN CERTIFICATE") && !text.contains("PRIVATE KEY");
+            if is_carried {
+                self.named_file(&file.path).ok().filter(is_public)?;
+                return read(&file.path).ok();
+            }
+            read_file(&named_path(file, &self.directory, &self.federation_directory)).ok()
+        });
+        let path = PathBuf::from(self.region.name);
+        Ok(LoadedConfig {
+            compiled,
+            directory: self.directory,
+            federation_directory: self.federation_directory,
+            state: self.state,
+            content: RevisionContent { region: self.region.text, files: named.into_inner() },
+            federation_text: self.federation.text,
+            next: None,
+            source: Some(RegionSource { path, ..RegionSource::default() }),
+        })
+    }
+
+    fn named_file(&self, path: &str) -> Result<String, String> {
+        match &self.files {
+            Some(files) => files.get(path).cloned().ok_or_else(|| "the revision lacks it".into()),
+            None => read_text(&resolve(&self.directory, path)).map_err(|error| error.to_string()),
+        }
+    }
+}
+
+impl LoadedConfig {
+    /// Returns what was compiled, to compile it again with a change.
     #[must_use]
-    pub fn next(&self) -> PathBuf {
-        self.path.with_extension("next.toml")
+    pub fn sources(&self) -> Sources {
+        let file = |name: &str, text: &str| SourceFile { name: name.into(), text: text.into() };
+        Sources {
+            region: file("region.toml", &self.content.region),
+            federation: file("federation.toml", &self.federation_text),
+            directory: self.directory.clone(),
+            federation_directory: self.federation_directory.clone(),
+            state: self.state.clone(),
+            files: Some(self.content.files.clone()),
+        }
+    }
+
+    /// Returns the configuration of a revision on this machine: its content with the machine
+    /// settings and the federation of this configuration.
+    ///
+    /// # Errors
+    /// Returns the first error, as one line.
+    pub fn with_revision(&self, content: &RevisionContent) -> Result<Self, String> {
+        let mut sources = Sources { files: Some(content.files.clone()), ..self.sources() };
+        sources.region.text = with_machine_settings(&content.region, &self.content.region)
+            .map_err(|error| error.to_string())?;
+        let mut merged = sources.compile().map_err(|findings| first_error(&findings))?;
+        let (ours, theirs) = (&self.compiled.policy.region, &merged.compiled.policy.region);
+        if ours != theirs {
+            return Err(format!("the files are for the region `{theirs}`, but this is `{ours}`"));
+        }
+        merged.compiled.federation = self.compiled.federation.clone();
+        Ok(Self { next: self.next.clone(), source: self.source.clone(), ..merged })
+    }
+
+    /// Returns the path on this machine of a file that the configuration names.
+    #[must_use]
+    pub fn path(&self, file: &NamedFile) -> PathBuf {
+        named_path(file, &self.directory, &self.federation_directory)
+    }
+}
+
+/// Returns the first error of a compilation as one line, without a quotation from the file.
+#[must_use]
+pub fn first_error(findings: &[Diagnostic]) -> String {
+    let first = findings.iter().find(|finding| finding.severity == Severity::Error);
+    first.map_or_else(String::new, |Diagnostic { file, line, message, hint, .. }| {
+        let hint = hint.as_ref().map(|hint| format!(" ({hint})")).unwrap_or_default();
+        format!("{file}, line {line}: {message}{hint}")
+    })
+}
+
+/// Returns the path of the socket for operators in a state directory.
+#[must_use]
+pub fn admin_socket(state: &Path) -> PathBuf {
+    state.join(ADMIN_SOCKET)
+}
+
+fn named_path(file: &NamedFile, region: &Path, federation: &Path) -> PathBuf {
+    match file.named_in {
+        ConfigFile::Federation => resolve(federation, &file.path),
+        ConfigFile::Region => resolve(region, &file.path),
     }
 }
 
@@ -96,14 +230,13 @@ pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     if !found.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
-    if found.len() > FILE_BYTES_MAX {
+    if found.len() > FILE_BYTES_MAX as u64 {
         return Err(io::Error::other(format!("larger than {FILE_BYTES_MAX} bytes")));
     }
     std::fs::read(path)
 }
 
-/// Reads a file that a region file names, for the compilation of the region file. `directory` is
-/// that of the region file.
-pub fn read_named_file(directory: &Path, path: &str) -> Result<Vec<u8>, String> {
-    read_file(&resolve(directory, path)).map_err(|e| e.to_string())
+/// Does the same as [`read_file`] for a file that must be UTF-8 text.
+pub fn read_text(path: &Path) -> io::Result<String> {
+    String::from_utf8(read_file(path)?).map_err(|_| io::Error::other("it is not UTF-8 text"))
 }

@@ -306,7 +306,7 @@ impl FoundingGuard {
             return Ok(if is_registered { Step::Nothing } else { Step::Register });
         }
         nodes.extend(invitation.into_iter().flat_map(|invitation| invitation.nodes.clone()));
-        let CompiledConfig { policy, federation, .. } = &membership.configured().compiled;
+        let CompiledConfig { federation, .. } = &membership.configured().compiled;
         let arrival = Arrival {
             region: membership.number,
             identities: &federation.identities(),
@@ -315,7 +315,6 @@ impl FoundingGuard {
             has_peers: membership.has_peers(),
             others_lost: self.others_lost,
             policy: federation.policy.digest,
-            configuration: FixedBytes(policy.own_digest),
         };
         Ok(match arrival.place()? {
             Place::Founds => Step::Found,

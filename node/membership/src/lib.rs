@@ -24,7 +24,8 @@ pub use cluster::{
 };
 pub use cluster_error::{ClusterError, ClusterFault, Restart};
 pub use configured::{
-    LoadedConfig, NextPolicy, RulesFile, location, log_binding, read_file, read_named_file, resolve,
+    LoadedConfig, NextPolicy, RegionSource, Sources, admin_socket, first_error, location,
+    log_binding, read_file, read_text, resolve,
 };
 pub use founding::{
     FoundingGuard, InitialiseError, InitialisedNode, has_database, initialise_node,
@@ -37,6 +38,6 @@ pub use key_store::{KeyStoreConfig, open_key_store};
 pub use machine::{MemberMachine, PeerLinks};
 pub use new_region::{Admission, InvitedRegion, NewRegionFault, examine_request, invite_region};
 pub use policy_activation::PolicyActivation;
-pub use proposals::RequiredProposals;
+pub use proposals::{OwnConfiguration, RequiredProposals};
 pub use registry::{RegisterError, Registry, addresses, own_address, registrations};
 pub use stored_policies::{LISTS_FILE, NextPolicyError, StoredPolicies};

@@ -191,7 +191,7 @@ pub async fn invite_region(
         region,
         identity: *identities.get(&own.number).ok_or(NewRegionFault::NotPinned)?,
         federation,
-        rules: shared_rules(&own.configured.region_text),
+        rules: shared_rules(&own.configured.content.region),
         nodes,
         expires_at,
     };

@@ -100,6 +100,7 @@ impl Policies {
     ) -> PolicyActivation {
         let Self { texts, configured, gossip } = self;
         let (consensus, blocking) = (Arc::clone(consensus), Arc::clone(blocking));
+        let configured = Mutex::new(configured);
         PolicyActivation { consensus, texts, configured, gossip, restarts, blocking }
     }
 }
@@ -170,8 +171,8 @@ impl Texts {
 pub struct PolicyActivation {
     consensus: Arc<Consensus>,
     texts: Arc<Texts>,
-    /// The configuration with the policy that the node applies.
-    configured: Arc<LoadedConfig>,
+    /// The revision in force, with the policy that the node applies.
+    configured: Mutex<Arc<LoadedConfig>>,
     gossip: Gossip,
     /// A signal that the node must be restarted.
     restarts: watch::Sender<Option<Restart>>,
@@ -180,6 +181,15 @@ pub struct PolicyActivation {
 }
 
 impl PolicyActivation {
+    /// Sets the revision that the next policy must fit.
+    pub fn set_revision(&self, configured: Arc<LoadedConfig>) {
+        *lock(&self.configured) = configured;
+    }
+
+    fn configured(&self) -> Arc<LoadedConfig> {
+        Arc::clone(&lock(&self.configured))
+    }
+
     /// Watches the ledger until the next policy is in force.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut published = self.consensus.published();
@@ -221,7 +231,8 @@ impl PolicyActivation {
     /// Returns the digest of a policy whose text this node lacks: the one in force, or the one that
     /// another machine of its region has accepted.
     fn missing(&self, ledger: &Ledger) -> Option<Digest> {
-        let (own, texts) = (&self.configured.compiled.federation, &self.texts);
+        let (configured, texts) = (self.configured(), &self.texts);
+        let own = &configured.compiled.federation;
         let staged = ledger.config(self.consensus.own().region).and_then(|row| row.staged.as_ref());
         let mut needed = std::iter::once(ledger.policy()).chain(staged.map(|staged| staged.policy));
         let missing =
@@ -276,7 +287,7 @@ impl PolicyActivation {
         timeout(COPIED_MAX, ready).await.map_err(|_| {
             ControlError::Local(format!(
                 "only one machine of the region has the text of policy {version}: look at \
-                 `exequatur cluster status` on the others, and try again"
+                 `exequatur status` on the others, and try again"
             ))
         })
     }
@@ -298,7 +309,7 @@ impl PolicyActivation {
 
     async fn obtain(&self, policy: Digest) -> Result<NextPolicy, ControlError> {
         let texts = self.consensus.ask_for_policy(policy).await;
-        let configured = Arc::clone(&self.configured);
+        let configured = self.configured();
         self.run_blocking(move || {
             let is_it = |text: &String| {
                 let found = compile_federation(&federation_file(text));
@@ -359,7 +370,8 @@ impl PolicyActivation {
 
     /// Keeps the policy in force, although the region has accepted another one.
     async fn withdraw(&self) -> Result<(), ControlError> {
-        let (own, ledger) = (&self.configured.compiled.federation, self.consensus.ledger());
+        let (configured, ledger) = (self.configured(), self.consensus.ledger());
+        let own = &configured.compiled.federation;
         let is_staged =
             ledger.config(self.consensus.own().region).is_some_and(|row| row.staged.is_some());
         if own.policy != ledger.policy() {
@@ -402,7 +414,7 @@ impl PolicyActivation {
             }
             (_, Some(_)) => Ok(None),
             (Some(next), None) => {
-                let configured = Arc::clone(&self.configured);
+                let configured = self.configured();
                 self.run_blocking(move || validate_policy(&configured, next.text).map(Some)).await
             }
             (None, None) => match common_staged_policy(elsewhere, in_force)? {

@@ -9,11 +9,11 @@ use exequatur_cluster::{
     consensus::{Answer, Consensus, StandInQuestion},
     identity::build,
 };
-use exequatur_core::{fixed::Digest, time::Ttl};
-use exequatur_issuance::{audit::AuditLog, drills::Drills, keyring::KeyRing};
+use exequatur_core::fixed::Digest;
+use exequatur_issuance::{audit::AuditLog, drills::Drills, key_rotation::KeyRotator};
 use exequatur_ledger::{
     AcknowledgeKey, ActivateKey, Command, DrillWitness, Join, KeyThumbprint, Kind, Ledger, Outcome,
-    OwnState, PublishKey, RetireKey, ReturnDelay, StagedPolicy,
+    OwnState, PolicyVersion, PublishKey, RetireKey, ReturnDelay, StagedPolicy,
     membership::{LEVELS, NodeTicket},
 };
 use exequatur_platform::{
@@ -21,7 +21,10 @@ use exequatur_platform::{
     failpoint,
 };
 use futures_util::{StreamExt as _, stream::iter};
-use tokio::time::{Instant, sleep_until};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
 
 /// The interval at which the ledger is checked. A new key waits up to this time before other nodes
 /// have it.
@@ -80,20 +83,32 @@ fn command_subject(command: &Command) -> CommandSubject {
     (command.kind(), kid)
 }
 
+/// What the ledger learns about the region's configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OwnConfiguration {
+    /// The digest that stand-ins compare with their copy.
+    pub digest: Digest,
+    /// The number of the revision. Without it, another digest counts as the next revision.
+    pub revision: Option<u64>,
+}
+
+impl OwnConfiguration {
+    fn version(self, announced: Option<PolicyVersion>) -> PolicyVersion {
+        let next = announced.map_or(1, |it| it.version + u64::from(it.digest != self.digest));
+        PolicyVersion { digest: self.digest, version: self.revision.unwrap_or(next) }
+    }
+}
+
 /// The commands that the node must propose.
 pub struct RequiredProposals {
     /// Takes the proposals.
     pub consensus: Arc<Consensus>,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
-    /// The region's keys.
-    pub keys: Arc<KeyRing>,
-    /// The age at which a key is replaced.
-    pub rotate_every: Ttl,
-    /// The time for which a replaced key still verifies tokens.
-    pub overlap: Ttl,
-    /// The digest of the region's configuration.
-    pub configuration: Digest,
+    /// The region's keys, and the periods of their rotation.
+    pub rotator: Arc<KeyRotator>,
+    /// The configuration to announce; `None` while the node has none in force.
+    pub configuration: watch::Receiver<Option<OwnConfiguration>>,
     /// The policy in `federation.toml`.
     pub policy: StagedPolicy,
     /// The drill that runs on this node.
@@ -106,26 +121,31 @@ impl RequiredProposals {
     /// Proposes required commands until the node stops.
     pub async fn run(self) {
         let mut announced = false;
-        let mut renewed = None;
+        let (mut renewed, mut changes) = (None, self.configuration.clone());
         let mut left_alone = RefusedCommands::default();
         let mut witness = DrillWitness::default();
         let mut confirmed_at = self.clock.monotonic();
         loop {
             let next = next_tick(LOOK_INTERVAL);
-            let keys = self.keys.own_keys();
+            let (keys, (rotate_every, overlap)) =
+                (self.rotator.keys.own_keys(), self.rotator.periods());
+            let (region, configuration) =
+                (self.consensus.own().region, *changes.borrow_and_update());
+            // Two machines without revisions would overwrite each other again and again.
+            let configuration = configuration.filter(|it| it.revision.is_some() || !announced);
             let ledger = self.consensus.ledger();
             // Only one machine may have a new file, so the policy in force withdraws no other one.
             let is_news = self.policy.policy != ledger.policy();
             let own = OwnState {
                 bearer: self.consensus.own(),
                 keys: &keys,
-                rotate_every: self.rotate_every,
-                overlap: self.overlap,
-                configuration: (!announced).then_some(self.configuration),
+                rotate_every,
+                overlap,
+                configuration: configuration
+                    .map(|it| it.version(ledger.config(region).and_then(|row| row.own))),
                 policy: (is_news && !announced).then_some(&self.policy),
                 now: self.clock.now(),
             };
-            let region = self.consensus.own().region;
             let hold = witness.poll(ledger.drill(region).is_some(), self.drills.is_region_lost());
             let hold = self.hold(hold, &mut confirmed_at).await;
             let mut due = ledger.due(&own);
@@ -149,7 +169,11 @@ impl RequiredProposals {
             let refused = ends.into_iter().filter(|(_, end)| *end == End::Refused);
             refused.for_each(|(matter, _)| left_alone.note(matter));
             drop(ledger);
-            sleep_until(if is_hurried { Instant::now() + NEXT_STEP } else { next }).await;
+            tokio::select! {
+                biased;
+                () = sleep_until(if is_hurried { Instant::now() + NEXT_STEP } else { next }) => {}
+                Ok(()) = changes.changed() => {}
+            }
         }
     }
 

@@ -15,7 +15,6 @@ use exequatur_cluster::{
     peer::{NodeEntry, RegisteredNodes},
 };
 use exequatur_core::{
-    fixed::FixedBytes,
     region::RegionNumber,
     time::{Ttl, UnixTime},
 };
@@ -48,8 +47,6 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 const UNKNOWN_NODES_MAX: usize = 16;
 /// The maximum length of an address: a DNS name, a colon and a port.
 const ADDRESS_BYTES_MAX: usize = 259;
-/// The parts of the node that report problems.
-const FILES: &str = "region files";
 const ADDRESS: &str = "address";
 
 /// The reason why a node cannot register itself.
@@ -95,7 +92,7 @@ impl Registry {
         pin: &Pin,
         clock: &Arc<dyn Clock>,
     ) -> Self {
-        let CompiledConfig { policy, settings, federation, .. } = &configured.compiled;
+        let CompiledConfig { settings, federation, .. } = &configured.compiled;
         let own = RegisteredNode {
             ticket: open.node.ticket,
             cluster: pin.ledger.cluster,
@@ -103,7 +100,6 @@ impl Registry {
             genesis: pin.genesis,
             address: String::new(),
             policy: federation.policy.digest,
-            configuration: FixedBytes(policy.own_digest),
             registered_at: clock.now(),
         };
         Self {
@@ -287,7 +283,7 @@ impl Registry {
         }
         if *seen != stored {
             let documents = stored.iter().map(|stored| stored.document.as_slice());
-            self.update(consensus, self.regions.verified(documents));
+            self.update(self.regions.verified(documents));
             *seen = stored;
         }
         Ok(true)
@@ -305,28 +301,17 @@ impl Registry {
             && self.regions.verify(received)
     }
 
-    /// Uses the present addresses, and reports machines of this region with other files.
-    fn update(&self, consensus: &Consensus, registrations: Vec<Registration>) {
+    /// Uses the present addresses.
+    fn update(&self, registrations: Vec<Registration>) {
         let nodes = registrations.iter().map(|known| &known.node);
         let others = nodes.filter(|node| node.cluster == self.own.cluster);
         let others = others.filter(|node| node.id() != self.own.id());
-        let reachable = others.clone().filter(|node| !node.address.is_empty());
+        let reachable = others.filter(|node| !node.address.is_empty());
         let entry = |node: &RegisteredNode| {
             let region = self.regions.name(node.region())?.clone();
             Some((node.id(), NodeEntry { region, address: node.address.clone() }))
         };
         self.nodes.replace(reachable.filter_map(entry).collect());
-        let is_ours = |node: &&RegisteredNode| node.region() == self.own.region();
-        let mut differing =
-            others.filter(is_ours).filter(|node| node.configuration != self.own.configuration);
-        let problem = differing.next().map(|node| {
-            format!(
-                "the region file of node {} has other users, clients or services than that of this \
-                 node: install the same file on every machine, and restart it",
-                node.id()
-            )
-        });
-        consensus.report(FILES, problem);
         self.gossip.know(registrations);
     }
 }
@@ -431,6 +416,7 @@ pub fn addresses(
 #[cfg(test)]
 mod tests {
     use exequatur_cluster::identity::build;
+    use exequatur_core::fixed::FixedBytes;
     use exequatur_core::region::RegionId;
     use exequatur_ledger::{
         IdentityKey,
@@ -457,7 +443,6 @@ mod tests {
             genesis: FixedBytes([0; 32]),
             address: address.to_owned(),
             policy: FixedBytes([0; 32]),
-            configuration: FixedBytes([0; 32]),
             registered_at: UnixTime::from_seconds(7),
         }
     }

@@ -5,12 +5,10 @@ use std::{fs, io, path::PathBuf};
 
 use exequatur_ledger::PolicyVersion;
 use exequatur_platform::private_file::{self, PrivateFileError, Replacement};
-use exequatur_policy::config::{
-    CompiledConfig, Diagnostic, Severity, SourceFile, compile, compile_federation,
-};
-use exequatur_store::ROLLOUT_FILE;
+use exequatur_policy::config::{CompiledConfig, SourceFile, compile_federation};
+use exequatur_store::HEAD_FILE;
 
-use crate::configured::{LoadedConfig, NextPolicy, read_named_file};
+use crate::configured::{LoadedConfig, NextPolicy, Sources, first_error};
 
 /// The file with the text of the policy in force, in the directory of the node.
 const IN_FORCE: &str = "policy.toml";
@@ -19,7 +17,7 @@ const ACCEPTED: &str = "policy.next";
 /// The file with the last status lists of the node.
 pub const LISTS_FILE: &str = "status-lists";
 /// The files that a new directory takes over from the previous one.
-pub(crate) const KEPT: [&str; 4] = [IN_FORCE, ACCEPTED, ROLLOUT_FILE, LISTS_FILE];
+pub(crate) const KEPT: [&str; 4] = [IN_FORCE, ACCEPTED, HEAD_FILE, LISTS_FILE];
 /// The maximum size of a configuration file.
 const TEXT_BYTES_MAX: usize = 1_024 * 1_024;
 
@@ -143,13 +141,8 @@ pub(crate) fn compiled_with(
     configured: &LoadedConfig,
     federation: &str,
 ) -> Result<CompiledConfig, String> {
-    let region =
-        SourceFile { name: "region.toml".to_owned(), text: configured.region_text.clone() };
-    let read = |path: &str| read_named_file(&configured.directory, path);
-    compile(&region, &federation_file(federation), &read).map_err(|found| {
-        let is_error = |finding: &&Diagnostic| finding.severity == Severity::Error;
-        found.iter().find(is_error).map(ToString::to_string).unwrap_or_default()
-    })
+    let sources = Sources { federation: federation_file(federation), ..configured.sources() };
+    sources.compile().map(|next| next.compiled).map_err(|findings| first_error(&findings))
 }
 
 #[cfg(test)]

@@ -12,7 +12,6 @@ use exequatur_ledger::{RegionState, membership::NodeId};
 use exequatur_policy::{
     drill::{Drill, DrillPlan},
     operator::Action,
-    rollout::{BUCKETS, StopLimits},
 };
 
 use super::{
@@ -40,14 +39,9 @@ pub(super) enum Order {
     BeginDrill(DrillPlan),
     EndDrill,
     AcknowledgeLoss(NodeId),
-    RollOut {
-        version: String,
-        share: u16,
-        limits: StopLimits,
-    },
-    RevertRules(Option<String>),
-    /// Records the hand-over of keys that the text describes. The command line carries it out.
-    HandOver(Action, String),
+    /// Records what the text describes: a hand-over of keys, or a reading of personal data. The
+    /// command line carries it out.
+    Record(Action, String),
 }
 
 /// What an action returns to its operator.
@@ -72,9 +66,7 @@ impl Order {
             Self::BeginDrill(_) => Action::BeginDrill,
             Self::EndDrill => Action::EndDrill,
             Self::AcknowledgeLoss(_) => Action::AcknowledgeLoss,
-            Self::RollOut { .. } => Action::RollOut,
-            Self::RevertRules(_) => Action::RevertRules,
-            Self::HandOver(action, _) => *action,
+            Self::Record(action, _) => *action,
         }
     }
 
@@ -100,11 +92,7 @@ impl Order {
                     Some(other) => format!("{drill} {seconds} s, stand-in {other}"),
                 })
             }
-            Self::RollOut { version, share, .. } => {
-                Some(format!("{version} to {}.{:02} %", share / 100, share % 100))
-            }
-            Self::RevertRules(reason) => reason.clone(),
-            Self::HandOver(_, keys) => Some(keys.clone()),
+            Self::Record(_, keys) => Some(keys.clone()),
             Self::Drain | Self::Snapshot | Self::NewOrigin | Self::EndDrill => None,
         }
     }
@@ -131,12 +119,8 @@ impl Order {
             Self::EndDrill => cluster.end_drill().await,
             Self::AcknowledgeLoss(node) => cluster.acknowledge_loss(node).await,
             Self::SetRegion(change) => cluster.set_region(change).await,
-            Self::RollOut { version, share, limits } => {
-                cluster.roll_out(version, share, limits).await
-            }
-            Self::RevertRules(reason) => cluster.revert_rules(reason).await,
             // The audit record is the whole effect of this action.
-            Self::HandOver(..) => Ok(()),
+            Self::Record(..) => Ok(()),
         }?;
         Ok(ActionOutput::default())
     }
@@ -166,21 +150,16 @@ pub(super) fn read(message: Message) -> (Action, Result<Order, ActionFailure>) {
         Message::AcknowledgeLoss(node) => {
             (Action::AcknowledgeLoss, self::node(node).map(Order::AcknowledgeLoss))
         }
-        Message::RollOut(message) => (Action::RollOut, roll_out(message)),
-        Message::RevertRules(wire::Revert { reason }) => {
-            let is_line = !reason.iter().any(|text| text.contains(char::is_control));
-            let order = is_line.then_some(Order::RevertRules(reason));
-            (Action::RevertRules, order.ok_or_else(|| malformed("a reason is one line of text")))
-        }
-        Message::ShareKey(keys) => hand_over(Action::ShareKey, keys),
-        Message::TakeKey(keys) => hand_over(Action::TakeKey, keys),
+        Message::ReadPersonalData(records) => record(Action::ReadPersonalData, records),
+        Message::ShareKey(keys) => record(Action::ShareKey, keys),
+        Message::TakeKey(keys) => record(Action::TakeKey, keys),
     }
 }
 
-fn hand_over(action: Action, keys: String) -> (Action, Result<Order, ActionFailure>) {
+fn record(action: Action, keys: String) -> (Action, Result<Order, ActionFailure>) {
     let is_line = !keys.is_empty() && !keys.contains(char::is_control);
-    let order = is_line.then_some(Order::HandOver(action, keys));
-    (action, order.ok_or_else(|| malformed("one line of text must name the keys")))
+    let order = is_line.then_some(Order::Record(action, keys));
+    (action, order.ok_or_else(|| malformed("one line of text must name the keys or the records")))
 }
 
 fn malformed(message: impl fmt::Display) -> ActionFailure {
@@ -193,23 +172,6 @@ fn region(name: &str) -> Result<RegionId, ActionFailure> {
 
 fn node(bits: u64) -> Result<NodeId, ActionFailure> {
     NodeId::new(bits).ok_or_else(|| malformed("the request names no node"))
-}
-
-fn roll_out(message: wire::RollOut) -> Result<Order, ActionFailure> {
-    let wire::RollOut { version, share, refusals_max, delay_us_max, errors_max } = message;
-    let hundredths = |number: u32| {
-        let number = u16::try_from(number).ok().filter(|number| *number <= BUCKETS);
-        number.ok_or_else(|| malformed("a share is at most 100 %"))
-    };
-    if version.len() != 16 || !version.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return Err(malformed("a version of the rules has 16 hexadecimal digits"));
-    }
-    let limits = StopLimits {
-        refusals: hundredths(refusals_max)?,
-        errors: hundredths(errors_max)?,
-        delay_us: delay_us_max,
-    };
-    Ok(Order::RollOut { version, share: hundredths(share)?, limits })
 }
 
 fn set_region(message: &wire::RegionChange) -> Result<Order, ActionFailure> {

@@ -2,19 +2,26 @@
 //! socket, or by the only SAN URI of the client certificate. `exequatur_policy::operator` maps the
 //! caller to a role.
 
-use exequatur_platform::net::listener::{RemoteOrigin, RemotePeer};
-use exequatur_policy::operator::{NoRole, Operator, Roles};
+use exequatur_platform::{
+    login::user_name,
+    net::listener::{RemoteOrigin, RemotePeer},
+};
+use exequatur_policy::operator::{NoRole, Operator, Person, Roles};
 use rustls_pki_types::CertificateDer;
 use x509_parser::{extensions::GeneralName, prelude::X509Certificate};
 
-/// Returns the operator at the other end of a connection.
+/// Returns the operator at the other end of a connection. `given` is the name that it has sent.
 pub(super) fn operator(
     remote: &RemotePeer,
+    given: Option<&str>,
     roles: &Roles,
     own_uid: u32,
 ) -> Result<Operator, NoRole> {
     match remote.origin {
-        RemoteOrigin::Local { uid } => Operator::local(uid, own_uid),
+        RemoteOrigin::Local { uid, login } => {
+            let person = Person::select(login.map(user_name), given);
+            Ok(Operator::local(uid, own_uid)?.with_person(person.as_ref()))
+        }
         RemoteOrigin::Network(_) => {
             let chain = remote.certificates.as_deref();
             let leaf = chain.and_then(<[_]>::first).ok_or(NoRole::NoCertificate)?;

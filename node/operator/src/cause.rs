@@ -142,7 +142,7 @@ impl From<ControlError> for ActionFailure {
             | ControlError::Obstacle(_)
             | ControlError::DrillInProgress
             | ControlError::NoDrill
-            | ControlError::Rules(_) => Cause::Refused,
+            | ControlError::Configuration(_) => Cause::Refused,
             ControlError::Pending => Cause::Pending,
             ControlError::Overloaded => Cause::Overloaded,
             ControlError::Local(_) => Cause::Local,

@@ -4,13 +4,15 @@
 use exequatur_cluster::consensus::control::{ClusterStatus, RegionChange};
 use exequatur_core::{fixed::Digest, region::RegionId};
 use exequatur_ledger::{EnvelopeError, LogEntry, membership::NodeId};
-use exequatur_policy::{drill::DrillPlan, rollout::StopLimits};
-use tonic::{Response, Status, transport::Channel};
+use exequatur_platform::error_chain::with_causes;
+use exequatur_policy::drill::DrillPlan;
+use serde::de::DeserializeOwned;
+use tonic::{Response, Status};
 
 use super::{
-    Cause, ConnectError, OperatorEndpoint, OperatorRequestId, RequestedRevocation,
+    Cause, ConnectError, ManageRequest, OperatorEndpoint, OperatorRequestId, RequestedRevocation,
     RevocationReceipt, connect, convert,
-    wire::{self, act_request::Action, admin_client::AdminClient as Stub},
+    wire::{self, act_request::Action},
 };
 
 /// An error of a call to the operator service.
@@ -49,12 +51,16 @@ pub struct ActionReceipt {
 
 /// A connection to an operator service.
 #[derive(Clone, Debug)]
-pub struct AdminClient(Stub<Channel>);
+pub struct AdminClient(connect::AdminStub);
 
 impl AdminClient {
-    /// Connects to an operator service.
-    pub async fn connect(target: &OperatorEndpoint) -> Result<Self, ConnectError> {
-        connect::stub(target).await.map(Self)
+    /// Connects to an operator service. `name` names an operator who has neither a certificate nor a
+    /// login.
+    pub async fn connect(
+        target: &OperatorEndpoint,
+        name: Option<&str>,
+    ) -> Result<Self, ConnectError> {
+        connect::stub(target, name).await.map(Self)
     }
 
     /// Returns the status of the federation from the node's point of view.
@@ -191,37 +197,27 @@ impl AdminClient {
         self.done(id, Action::AcknowledgeLoss(node.bits())).await
     }
 
-    /// Returns the versions of the region's rules on the node and their differences, as JSON.
-    pub async fn rules(&mut self, with_permissions: bool) -> Result<Vec<u8>, CallError> {
-        let reply = answer(self.0.rules(wire::RulesRequest { with_permissions }).await)?;
-        Ok(reply.report.to_vec())
-    }
-
-    /// Applies the next version of the region's rules to a share of its subjects.
-    pub async fn roll_out(
+    /// Sends a request about the region's configuration or state. Each request names its answer `T`.
+    pub async fn manage<T: DeserializeOwned>(
         &mut self,
-        id: OperatorRequestId,
-        version: &str,
-        share: u16,
-        limits: StopLimits,
-    ) -> Result<ActionReceipt, CallError> {
-        let message = wire::RollOut {
-            version: version.to_owned(),
-            share: share.into(),
-            refusals_max: limits.refusals.into(),
-            delay_us_max: limits.delay_us,
-            errors_max: limits.errors.into(),
+        request: &ManageRequest,
+    ) -> Result<T, CallError> {
+        let not_understood = |error: serde_json::Error| CallError::NotUnderstood {
+            message: format!("{error}: check whether the node runs another version"),
         };
-        self.done(id, Action::RollOut(message)).await
+        let request = serde_json::to_vec(request).map_err(not_understood)?.into();
+        let reply = answer(self.0.manage(wire::ManageRequest { request }).await)?;
+        serde_json::from_slice(&reply.reply).map_err(not_understood)
     }
 
-    /// Withdraws the next version of the region's rules.
-    pub async fn revert_rules(
+    /// Records that personal data of the audit log is about to be read. `records` names it, in one
+    /// line.
+    pub async fn read_personal_data(
         &mut self,
         id: OperatorRequestId,
-        reason: Option<String>,
+        records: &str,
     ) -> Result<ActionReceipt, CallError> {
-        self.done(id, Action::RevertRules(wire::Revert { reason })).await
+        self.done(id, Action::ReadPersonalData(records.to_owned())).await
     }
 
     /// Records that secrets are about to leave the key store. `keys` names them and their
@@ -286,7 +282,9 @@ fn answer<T>(outcome: Result<Response<T>, Status>) -> Result<T, CallError> {
             CallError::NotUnderstood { message }
         }
         None => {
-            CallError::Broken { message: exequatur_platform::error_chain::with_causes(&status) }
+            // The text of the status itself is a dump of its fields.
+            let cause = std::error::Error::source(&status).map(with_causes);
+            CallError::Broken { message: cause.unwrap_or_else(|| status.message().to_owned()) }
         }
     })
 }

@@ -26,10 +26,15 @@ use tokio::{
     time::timeout,
 };
 use tokio_rustls::TlsConnector;
-use tonic::transport::{Channel, Endpoint};
+use tonic::{
+    Request, Status,
+    metadata::{Ascii, MetadataValue},
+    service::{Interceptor, interceptor::InterceptedService},
+    transport::{Channel, Endpoint},
+};
 
 use super::{
-    service::{REPLY_BYTES_MAX, REQUEST_BYTES_MAX},
+    service::{OPERATOR_NAME, REPLY_BYTES_MAX, REQUEST_BYTES_MAX},
     wire::admin_client::AdminClient as Stub,
 };
 
@@ -70,7 +75,7 @@ pub struct OperatorCredentials {
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum ConnectError {
-    #[error("nothing listens on `{}`: is the node running?", path.display())]
+    #[error("nothing listens on `{}`: start the node, or name its state directory with `--state`", path.display())]
     NotRunning { path: PathBuf },
     #[error(
         "`{}` is for the node's own user and root only: run this as one of them",
@@ -95,8 +100,26 @@ pub enum ConnectError {
     Protocol(#[source] tonic::transport::Error),
 }
 
+pub(super) type AdminStub = Stub<InterceptedService<Channel, GivenName>>;
+
+/// Adds the name that an operator has given to each request.
+#[derive(Clone, Debug)]
+pub(super) struct GivenName(Option<MetadataValue<Ascii>>);
+
+impl Interceptor for GivenName {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(name) = &self.0 {
+            request.metadata_mut().insert(OPERATOR_NAME, name.clone());
+        }
+        Ok(request)
+    }
+}
+
 /// Connects within [`CONNECT_MAX`].
-pub(super) async fn stub(target: &OperatorEndpoint) -> Result<Stub<Channel>, ConnectError> {
+pub(super) async fn stub(
+    target: &OperatorEndpoint,
+    name: Option<&str>,
+) -> Result<AdminStub, ConnectError> {
     let place = match target {
         OperatorEndpoint::Unix(path) => path.display().to_string(),
         OperatorEndpoint::Tcp { address, .. } => address.clone(),
@@ -109,7 +132,10 @@ pub(super) async fn stub(target: &OperatorEndpoint) -> Result<Stub<Channel>, Con
             }
         }
     });
-    connected.await.unwrap_or(Err(ConnectError::Slow { place }))
+    let channel = connected.await.unwrap_or(Err(ConnectError::Slow { place }))?;
+    Ok(Stub::with_interceptor(channel, GivenName(name.and_then(|name| name.parse().ok())))
+        .max_decoding_message_size(REPLY_BYTES_MAX)
+        .max_encoding_message_size(REQUEST_BYTES_MAX))
 }
 
 async fn unix(path: &Path) -> Result<UnixStream, ConnectError> {
@@ -168,7 +194,7 @@ fn client_config(files: &OperatorCredentials) -> Result<ClientConfig, ConnectErr
 }
 
 /// Returns a channel over this connection. It never opens another one.
-async fn channel_over<Io>(io: Io) -> Result<Stub<Channel>, ConnectError>
+async fn channel_over<Io>(io: Io) -> Result<Channel, ConnectError>
 where
     Io: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
@@ -178,14 +204,11 @@ where
         std::future::ready(io.ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)))
     });
     // The name is never resolved, because the connection already exists.
-    let channel = Endpoint::from_static("http://node.admin")
+    Endpoint::from_static("http://node.admin")
         .timeout(CALL_MAX)
         .http2_keep_alive_interval(Duration::from_secs(10))
         .keep_alive_timeout(Duration::from_secs(10))
         .connect_with_connector(connector)
         .await
-        .map_err(ConnectError::Protocol)?;
-    Ok(Stub::new(channel)
-        .max_decoding_message_size(REPLY_BYTES_MAX)
-        .max_encoding_message_size(REQUEST_BYTES_MAX))
+        .map_err(ConnectError::Protocol)
 }

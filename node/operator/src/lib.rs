@@ -4,7 +4,7 @@
 //! [`exequatur_policy::operator`] defines the permissions of each role.
 //! [`Cluster`](exequatur_cluster::consensus::control::Cluster) runs the actions. This module
 //! authenticates callers, records every action before it takes effect, and runs one action at a
-//! time. Revocations and reverts of the rules do not wait for other actions. The service offers no
+//! time. Revocations and changes of the configuration do not wait for other actions. The service offers no
 //! reflection and no compression. The port for other nodes does not serve these methods.
 
 mod action;
@@ -15,6 +15,7 @@ mod clients;
 mod connect;
 mod convert;
 mod listen;
+pub mod manage;
 mod request;
 mod revoke;
 mod service;
@@ -32,13 +33,14 @@ pub use client::{ActionReceipt, AdminClient, CallError};
 pub use clients::ClientsError;
 pub use connect::{ConnectError, OperatorCredentials, OperatorEndpoint};
 pub use listen::{AdminEndpoint, AdminListenError, AdminListener};
+pub use manage::{ManageRequest, Manager};
 pub use request::OperatorRequestId;
 pub use revoke::{
     RequestedRevocation, RevocationEffect, RevocationReceipt, RevokeError, RevokeFuture, Revoker,
 };
 pub use service::{AdminParts, AdminService};
 pub use socket::{SocketError, check_socket_path};
-pub use worker::AdminWorkers;
+pub use worker::AdminWorker;
 
 /// The messages and stubs that are generated from `proto/admin.proto`.
 #[expect(

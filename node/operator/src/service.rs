@@ -22,10 +22,10 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::timeout,
 };
-use tonic::{Extensions, Request, Response, Status, service::Routes};
+use tonic::{Request, Response, Status, service::Routes};
 
 use super::{
-    AdminWorkers, OperatorRequestId, Revoker,
+    ManageRequest, Manager, OperatorRequestId, Revoker,
     action::{self, Order, drill_plan},
     caller,
     cause::{ActionFailure, Cause},
@@ -35,12 +35,16 @@ use super::{
     worker::{self, AdminWorker, CompletedAction, Job},
 };
 
-/// The maximum size of a request in bytes.
-pub(super) const REQUEST_BYTES_MAX: usize = 4 * 1024;
+/// The maximum size of a request in bytes: the files of a region with 10,000 clients fit.
+pub(super) const REQUEST_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// The maximum size of an action or a revocation, which becomes part of an audit record.
+pub(super) const ACTION_BYTES_MAX: usize = 4 * 1024;
+/// The metadata with the name of an operator who has no login.
+pub(super) const OPERATOR_NAME: &str = "exequatur-operator";
 
-/// The maximum size of a response in bytes. The status of a thousand nodes fits, and so do the
-/// permissions and values of a region with some thousand clients.
-pub(super) const REPLY_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// The maximum size of a response in bytes. The status of a thousand nodes fits, and so does a
+/// plan that adds 10,000 clients.
+pub(super) const REPLY_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The maximum time of a request, including those queued before it. After that, the caller receives
 /// an error that asks for a check of the status.
@@ -58,6 +62,8 @@ pub struct AdminParts {
     pub cluster: Arc<dyn Cluster>,
     /// The implementation of revocations.
     pub revoker: Arc<dyn Revoker>,
+    /// The region's configuration, and the overview of the federation.
+    pub manager: Arc<dyn Manager>,
     /// The audit log, in which every action is recorded first.
     pub audit: AuditLog,
     /// The counter for refusals of unauthenticated callers.
@@ -75,6 +81,7 @@ pub struct AdminService(Arc<ServiceState>);
 struct ServiceState {
     cluster: Arc<dyn Cluster>,
     revoker: Arc<dyn Revoker>,
+    manager: Arc<dyn Manager>,
     audit: AuditLog,
     counted: Arc<CountedRefusals>,
     clock: Arc<dyn Clock>,
@@ -82,18 +89,16 @@ struct ServiceState {
     own_uid: u32,
     rates: ClientRateLimiter,
     queue: mpsc::Sender<Job>,
-    /// The queue of reverts of the rules.
-    reverts: mpsc::Sender<Job>,
 }
 
 impl AdminService {
-    /// Creates the service, and the workers that the supervisor runs. Both have a handle on the
+    /// Creates the service, and the worker that the supervisor runs. Both have a handle on the
     /// audit log, so the log's writer ends only after both are dropped.
     #[must_use]
-    pub fn new(parts: AdminParts) -> (Self, AdminWorkers) {
-        let AdminParts { cluster, revoker, audit, counted, clock, roles } = parts;
-        let worker = || AdminWorker::new(Arc::clone(&cluster), audit.clone(), Arc::clone(&clock));
-        let ((queue, others), (reverts, reverting)) = (worker(), worker());
+    pub fn new(parts: AdminParts) -> (Self, AdminWorker) {
+        let AdminParts { cluster, revoker, manager, audit, counted, clock, roles } = parts;
+        let (queue, worker) =
+            AdminWorker::new(Arc::clone(&cluster), audit.clone(), Arc::clone(&clock));
         let own_uid = rustix::process::geteuid().as_raw();
         let local = [own_uid, 0].map(|uid| format!("unix:{uid}"));
         let names = roles.names().map(str::to_owned).chain(local);
@@ -108,9 +113,9 @@ impl AdminService {
             own_uid,
             rates,
             queue,
-            reverts,
+            manager,
         };
-        (Self(Arc::new(shared)), AdminWorkers { reverts: reverting, others })
+        (Self(Arc::new(shared)), worker)
     }
 
     /// Returns the router for a listener's requests. Over TLS, `clients` checks the certificate
@@ -129,24 +134,33 @@ impl AdminService {
         router.layer(from_fn(only_grpc))
     }
 
-    /// Authenticates the caller. Unknown callers are only counted, so that they cannot cause disk
-    /// writes.
-    fn operator(&self, extensions: &Extensions) -> Result<Operator, ActionFailure> {
+    /// Authenticates the caller, and applies its rate limit.
+    fn operator<T>(&self, request: &Request<T>) -> Result<Operator, ActionFailure> {
+        let operator = self.authenticate(request)?;
+        self.check_rate(&operator)?;
+        Ok(operator)
+    }
+
+    /// Unknown callers are only counted, so that they cannot cause disk writes.
+    fn authenticate<T>(&self, request: &Request<T>) -> Result<Operator, ActionFailure> {
         let shared = &self.0;
-        let count = |reason| shared.counted.count(CounterKey::Stranger(reason), shared.clock.now());
-        let Some(remote) = extensions.get::<RemotePeer>() else {
+        let Some(remote) = request.extensions().get::<RemotePeer>() else {
             return Err(ActionFailure::new(Cause::NoRole, "the caller cannot be identified"));
         };
-        let operator = caller::operator(remote, &shared.roles, shared.own_uid);
-        let operator = operator.map_err(|no_role| {
-            count(no_role.as_str());
+        let given = request.metadata().get(OPERATOR_NAME).and_then(|name| name.to_str().ok());
+        let operator = caller::operator(remote, given, &shared.roles, shared.own_uid);
+        operator.map_err(|no_role| {
+            shared.counted.count(CounterKey::Stranger(no_role.as_str()), shared.clock.now());
             ActionFailure::new(Cause::NoRole, no_role)
-        })?;
-        shared.rates.check(operator.name()).map_err(|early| {
-            count("admin_rate_limited");
+        })
+    }
+
+    fn check_rate(&self, operator: &Operator) -> Result<(), ActionFailure> {
+        let shared = &self.0;
+        shared.rates.check(operator.account()).map_err(|early| {
+            shared.counted.count(CounterKey::Stranger("admin_rate_limited"), shared.clock.now());
             ActionFailure::new(Cause::RateLimited, early)
-        })?;
-        Ok(operator)
+        })
     }
 
     /// Passes an action to its worker, and waits for the outcome.
@@ -157,9 +171,7 @@ impl AdminService {
         order: Order,
     ) -> Result<CompletedAction, ActionFailure> {
         let (answer, answered) = oneshot::channel();
-        let is_revert = matches!(order, Order::RevertRules(_));
-        let queue = if is_revert { &self.0.reverts } else { &self.0.queue };
-        if queue.try_send(Job { operator, id, order, answer }).is_err() {
+        if self.0.queue.try_send(Job { operator, id, order, answer }).is_err() {
             let text = "too many actions are waiting on this node: try again later";
             return Err(ActionFailure::new(Cause::Overloaded, text));
         }
@@ -206,7 +218,7 @@ impl wire::admin_server::Admin for AdminService {
         &self,
         request: Request<wire::StatusRequest>,
     ) -> Result<Response<wire::StatusReply>, Status> {
-        let operator = self.operator(request.extensions())?;
+        let operator = self.operator(&request)?;
         if !operator.role().may(Action::Status) {
             return Err(ActionFailure::new(
                 Cause::NotPermitted,
@@ -223,7 +235,8 @@ impl wire::admin_server::Admin for AdminService {
         &self,
         request: Request<wire::ActRequest>,
     ) -> Result<Response<wire::Done>, Status> {
-        let operator = self.operator(request.extensions())?;
+        let operator = self.operator(&request)?;
+        check_size(request.get_ref())?;
         let wire::ActRequest { request_id, action } = request.into_inner();
         let unknown = || Status::unimplemented("this node does not support the action");
         let (action, order) = action::read(action.ok_or_else(unknown)?);
@@ -243,7 +256,7 @@ impl wire::admin_server::Admin for AdminService {
         &self,
         request: Request<wire::EntryRequest>,
     ) -> Result<Response<wire::EntryReply>, Status> {
-        let operator = self.operator(request.extensions())?;
+        let operator = self.operator(&request)?;
         if !operator.role().may(Action::Entry) {
             let text =
                 format!("the role `{}` may not see the log: ask an operator", operator.role());
@@ -259,7 +272,8 @@ impl wire::admin_server::Admin for AdminService {
         &self,
         request: Request<wire::RevokeRequest>,
     ) -> Result<Response<wire::RevokeReply>, Status> {
-        let operator = self.operator(request.extensions())?;
+        let operator = self.operator(&request)?;
+        check_size(request.get_ref())?;
         let message = request.into_inner();
         let asked =
             check_permitted(&operator, Action::Revoke).and_then(|()| revoke::read(&message));
@@ -286,7 +300,7 @@ impl wire::admin_server::Admin for AdminService {
         &self,
         request: Request<wire::DrillPlan>,
     ) -> Result<Response<wire::PlanDrillReply>, Status> {
-        let operator = self.operator(request.extensions())?;
+        let operator = self.operator(&request)?;
         check_permitted(&operator, Action::Status)?;
         let plan = drill_plan(request.get_ref())?;
         let obstacle = self.0.cluster.plan_drill(plan).await.map_err(ActionFailure::from)?;
@@ -294,15 +308,34 @@ impl wire::admin_server::Admin for AdminService {
         Ok(Response::new(wire::PlanDrillReply { obstacle }))
     }
 
-    async fn rules(
+    async fn manage(
         &self,
-        request: Request<wire::RulesRequest>,
-    ) -> Result<Response<wire::RulesReply>, Status> {
-        let operator = self.operator(request.extensions())?;
-        check_permitted(&operator, Action::Rules)?;
-        let report = self.0.cluster.rules(request.into_inner().with_permissions);
-        let report = report.map_err(ActionFailure::from)?.into();
-        Ok(Response::new(wire::RulesReply { report }))
+        request: Request<wire::ManageRequest>,
+    ) -> Result<Response<wire::ManageReply>, Status> {
+        let operator = self.authenticate(&request)?;
+        let unknown = |_| Status::unimplemented("this node does not support the request");
+        let request: ManageRequest =
+            serde_json::from_slice(&request.get_ref().request).map_err(unknown)?;
+        // A busy script of the same user must not fail a liveness probe.
+        if request != ManageRequest::Probe {
+            self.check_rate(&operator)?;
+        }
+        let action = request.action();
+        let answered = async {
+            check_permitted(&operator, action)?;
+            let answer = timeout(ANSWER_MAX, self.0.manager.answer(&operator, request)).await;
+            let late = "no answer in time: `exequatur status` shows the revision in force";
+            Ok(answer.map_err(|_| ActionFailure::new(Cause::Deadline, late))??)
+        };
+        match answered.await {
+            Ok(reply) => Ok(Response::new(wire::ManageReply { reply: reply.to_string().into() })),
+            Err(unmet @ ActionFailure { cause: Cause::NotPermitted | Cause::Refused, .. })
+                if action == Action::Apply =>
+            {
+                Err(self.refuse(&operator, action, None, unmet).await.into())
+            }
+            Err(unmet) => Err(unmet.into()),
+        }
     }
 }
 
@@ -342,10 +375,21 @@ async fn still_certified(
 fn check_permitted(operator: &Operator, action: Action) -> Result<(), ActionFailure> {
     let role = operator.role();
     if role.may(action) {
-        return Ok(());
+        let named = operator.check_named(action);
+        return named.map_err(|unnamed| ActionFailure::new(Cause::NotPermitted, unnamed));
     }
     let text = format!("the role `{role}` may not {}: ask an operator", words(action));
     Err(ActionFailure::new(Cause::NotPermitted, text))
+}
+
+fn check_size(message: &impl prost::Message) -> Result<(), Status> {
+    let got = message.encoded_len();
+    if got <= ACTION_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Status::out_of_range(format!(
+        "the request has {got} bytes, but at most {ACTION_BYTES_MAX} fit"
+    )))
 }
 
 fn words(action: Action) -> String {

@@ -12,6 +12,7 @@ use std::{
 
 use exequatur_platform::{
     entropy::{Entropy, EntropyError, draw},
+    login::login_uid,
     net::listener::{Listener, RemoteOrigin},
 };
 use tokio::net::{UnixListener, UnixStream};
@@ -38,7 +39,7 @@ pub(super) struct OperatorSocket {
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum SocketError {
-    #[error("cannot create a socket at `{}`", path.display())]
+    #[error("cannot create a socket at `{}` (`--state` names its directory)", path.display())]
     Make { path: PathBuf, source: io::Error },
     #[error(
         "all users may write to `{}` and could replace the node's socket: run `chmod o-w` on it, \
@@ -51,8 +52,8 @@ pub enum SocketError {
     #[error("another process listens on `{}`: is the node running already?", path.display())]
     InUse { path: PathBuf },
     #[error(
-        "the path `{}` has {} bytes, but at most {PATH_BYTES_MAX} fit: write a shorter one in \
-         `listen.admin`",
+        "the path `{}` has {} bytes, but at most {PATH_BYTES_MAX} fit: name a shorter state \
+         directory with `--state`",
         path.display(), path.as_os_str().len()
     )]
     TooLong { path: PathBuf },
@@ -75,8 +76,14 @@ pub fn check_socket_path(path: &Path) -> Result<(), SocketError> {
         return Err(SocketError::TooLong { path: path.to_owned() });
     }
     let directory = parent_directory(path);
-    let found = fs::metadata(directory)
-        .map_err(|source| SocketError::Make { path: path.to_owned(), source })?;
+    let found = match fs::metadata(directory) {
+        // The node creates the directory, but not those above it.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            fs::metadata(parent_directory(directory))
+        }
+        found => found,
+    };
+    let found = found.map_err(|source| SocketError::Make { path: path.to_owned(), source })?;
     if found.mode() & WORLD_WRITABLE != 0 && found.mode() & STICKY == 0 {
         return Err(SocketError::OpenDirectory { directory: directory.to_owned() });
     }
@@ -89,8 +96,10 @@ impl OperatorSocket {
     /// The socket is created in a directory that only this user can enter. It gets its final path
     /// after its permissions are set, so that no other user can connect at any moment.
     pub(super) fn bind(path: &Path, entropy: &dyn Entropy) -> Result<Self, SocketError> {
-        check_socket_path(path)?;
         let error = |source| SocketError::Make { path: path.to_owned(), source };
+        check_socket_path(path)?;
+        let mut directory = fs::DirBuilder::new();
+        directory.recursive(true).mode(0o700).create(parent_directory(path)).map_err(error)?;
         let stale = stale(path)?;
         let preparation = Preparation::new(parent_directory(path), entropy, &error)?;
         let prepared = preparation.0.join("s");
@@ -186,8 +195,9 @@ impl Listener for OperatorSocket {
 
     async fn accept(&mut self) -> io::Result<(UnixStream, RemoteOrigin)> {
         let (stream, _) = self.listener.accept().await?;
-        let uid = stream.peer_cred()?.uid();
-        Ok((stream, RemoteOrigin::Local { uid }))
+        let peer = stream.peer_cred()?;
+        let login = peer.pid().and_then(|pid| login_uid(Some(pid)));
+        Ok((stream, RemoteOrigin::Local { uid: peer.uid(), login }))
     }
 }
 
@@ -234,7 +244,10 @@ mod tests {
         assert_eq!(entries(directory.path()), 1, "what it was prepared in is gone");
         let _client = UnixStream::connect(&path).await.unwrap();
         let (_, origin) = socket.accept().await.unwrap();
-        assert_eq!(origin, RemoteOrigin::Local { uid: rustix::process::getuid().as_raw() });
+        assert_eq!(
+            origin,
+            RemoteOrigin::Local { uid: rustix::process::getuid().as_raw(), login: login_uid(None) }
+        );
         drop(socket);
         assert_eq!(entries(directory.path()), 0);
     }
@@ -289,7 +302,8 @@ mod tests {
     #[tokio::test]
     async fn invalid_socket_path_is_named() {
         let directory = tempfile::tempdir().unwrap();
-        let missing = directory.path().join("nowhere/admin.sock");
+        fs::write(directory.path().join("file"), "").unwrap();
+        let missing = directory.path().join("file/admin.sock");
         let error = bind(&missing).unwrap_err();
         assert!(matches!(error, SocketError::Make { .. }), "{error}");
         let long = directory.path().join("x".repeat(PATH_BYTES_MAX));

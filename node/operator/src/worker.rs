@@ -1,5 +1,4 @@
-//! Runs operator actions one at a time, except that a revert of the rules does not wait for other
-//! actions. It records each action, runs it, and records the outcome.
+//! Runs operator actions one at a time. It records each action, runs it, and records the outcome.
 //! An action continues if the operator disconnects.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
@@ -8,7 +7,7 @@ use exequatur_audit::{AuditRecord, Event};
 use exequatur_cluster::consensus::control::Cluster;
 use exequatur_issuance::audit::AuditLog;
 use exequatur_platform::clock::Clock;
-use exequatur_policy::operator::Operator;
+use exequatur_policy::operator::{Action, Operator};
 use tokio::{
     sync::{mpsc, oneshot},
     time::timeout,
@@ -46,23 +45,8 @@ pub(super) struct CompletedAction {
     pub(super) repeated: bool,
 }
 
-/// Runs operator actions. The supervisor runs the workers. Dropping them stops the current actions.
-pub struct AdminWorkers {
-    /// Runs reverts of the rules, which must not wait for another action.
-    pub(super) reverts: AdminWorker,
-    /// Runs all other actions.
-    pub(super) others: AdminWorker,
-}
-
-impl AdminWorkers {
-    /// Runs actions until every [`AdminService`](super::AdminService) is dropped.
-    pub async fn run(self) {
-        tokio::join!(self.reverts.run(), self.others.run());
-    }
-}
-
-/// Runs the actions of one queue.
-pub(super) struct AdminWorker {
+/// Runs operator actions. The supervisor runs the worker. Dropping it stops the current action.
+pub struct AdminWorker {
     cluster: Arc<dyn Cluster>,
     audit: AuditLog,
     clock: Arc<dyn Clock>,
@@ -88,8 +72,8 @@ impl AdminWorker {
         (sender, Self { cluster, audit, clock, queue, remembered: VecDeque::new() })
     }
 
-    /// Runs actions until the queue is closed.
-    pub(super) async fn run(mut self) {
+    /// Runs actions until every [`AdminService`](super::AdminService) is dropped.
+    pub async fn run(mut self) {
         while let Some(Job { operator, id, order, answer }) = self.queue.recv().await {
             // The caller has gone before the action began. The action must not take effect later
             // without the operator's knowledge.
@@ -117,9 +101,8 @@ impl AdminWorker {
             }
             return Ok(CompletedAction { returned: known.returned.clone(), repeated: true });
         }
-        let is_hand_over = matches!(order, Order::HandOver(..));
-        if (is_hand_over || matches!(order, Order::Attest { .. })) && self.audit.halted().is_some()
-        {
+        let attests = matches!(order.action(), Action::Attest | Action::ShareKey | Action::TakeKey);
+        if attests && self.audit.halted().is_some() {
             let text = "the audit log does not match the one anchored in the ledger, so it cannot \
                         attest anything";
             return Err(ActionFailure::new(Cause::AuditUnavailable, text));
@@ -130,8 +113,8 @@ impl AdminWorker {
             Ok(outcome) => outcome.map_err(ActionFailure::from),
             Err(_late) => Err(ActionFailure::new(Cause::Deadline, late())),
         };
-        // The node does not learn the outcome of a hand-over.
-        if !is_hand_over {
+        // The node does not learn the outcome of what the command line does.
+        if !matches!(order, Order::Record(..)) {
             self.record_acted(operator, id, &order, &outcome).await;
         }
         let returned = outcome?;

@@ -6,9 +6,10 @@ resources:
   - services.yaml
   - disruption-budget.yaml
   - network-policy.yaml
-# A changed file gets another name, so that the pods restart with it.
+# The name stays the same, so that the pods apply a changed file without a restart.
 configMapGenerator:
   - name: exequatur
+    options: { disableNameSuffixHash: true }
     files:
       - region.toml
       - federation.toml

@@ -45,7 +45,7 @@ spec:
       containers:
         - name: exequatur
           image: exequatur
-          args: [run, --log, json]
+          args: [run, --watch, --log, json]
           ports:
             - { name: https, containerPort: 8443 }
             - { name: operations, containerPort: 9090 }

@@ -76,6 +76,7 @@ pub const DATABASE_SESSION: &str = "database-session";
 #[rustfmt::skip]
 pub const STEPS: &[&str] = &[
     "anchor-flush", "anchor-vote", "anchor-voted", "append-take", "applied", "apply",
+    "apply-committed", "apply-recorded",
     "audit-anchor", "audit-anchored", "audit-append", "audit-appended", "audit-edge",
     "certificates-swap", "cosign", "duty", "forward-answer", "forward-take", "key-activate", "key-destroy", "key-make", "leader-write",
     "leader-written", "list-draw", "list-publish", "list-sign", "log-answer", "log-cut",

@@ -36,7 +36,7 @@ pub struct RetryAfter {
 
 /// Limits each registered client to its rate.
 pub struct ClientRateLimiter {
-    clients: HashMap<String, Bucket>,
+    clients: HashMap<String, (ClientRate, Arc<Bucket>)>,
     clock: MonotonicClock,
 }
 
@@ -51,8 +51,21 @@ impl ClientRateLimiter {
             let quota = Quota::per_second(rate.per_second).allow_burst(rate.burst);
             RateLimiter::direct_with_clock(quota, clock.clone())
         };
-        let clients = clients.into_iter().map(|(id, rate)| (id, bucket(rate))).collect();
+        let clients =
+            clients.into_iter().map(|(id, rate)| (id, (rate, Arc::new(bucket(rate))))).collect();
         Self { clients, clock }
+    }
+
+    /// Shares the buckets of an earlier limiter, for the clients whose rate is the same. So a change
+    /// of the configuration refills none of them.
+    #[must_use]
+    pub fn continuing(mut self, earlier: &Self) -> Self {
+        for (id, (rate, bucket)) in &mut self.clients {
+            if let Some((_, used)) = earlier.clients.get(id).filter(|(known, _)| known == rate) {
+                *bucket = Arc::clone(used);
+            }
+        }
+        self
     }
 
     /// Takes a token from the bucket of the authenticated client `client_id`.
@@ -61,7 +74,7 @@ impl ClientRateLimiter {
     /// The bucket is empty, or the client is not registered. Authenticated clients are always
     /// registered.
     pub fn check(&self, client_id: &str) -> Result<(), RetryAfter> {
-        let bucket = self.clients.get(client_id).ok_or(RetryAfter::from(Duration::ZERO))?;
+        let (_, bucket) = self.clients.get(client_id).ok_or(RetryAfter::from(Duration::ZERO))?;
         bucket.check().map_err(|early| early.wait_time_from(self.clock.now()).into())
     }
 }

@@ -25,6 +25,8 @@ pub struct Egress<'a> {
     pub proxy: Option<&'a ProxySettings>,
     /// The PEM file of authorities that are trusted in addition to the system's.
     pub ca_file: Option<&'a Path>,
+    /// The content of that file, or `None` to read it.
+    pub ca_pem: Option<&'a str>,
     /// The file with a bearer token, and a URL of the only server that gets it.
     pub bearer_token: Option<(&'a Path, &'a str)>,
 }
@@ -63,7 +65,11 @@ impl<'a> Egress<'a> {
     /// # Errors
     /// The proxy or the file of authorities cannot be used.
     pub fn fetcher(&self, system: &TrustRoots) -> Result<HttpFetcher, EgressError> {
-        let own = self.ca_file.map(|file| system.with_ca_file(&self.directory.join(file)));
+        let own =
+            self.ca_file.map(|file| self.directory.join(file)).map(|path| match self.ca_pem {
+                Some(pem) => system.with_ca_pem(&path, pem.as_bytes()),
+                None => system.with_ca_file(&path),
+            });
         let own = own.transpose()?;
         let proxy = Proxy::select(self.proxy, self.directory)?;
         let fetcher =

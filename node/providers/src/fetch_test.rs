@@ -191,7 +191,7 @@ async fn a_bearer_token_is_read_for_each_fetch_and_sent_only_to_its_server() {
     let (server, other) = (Server::start().await, Server::start().await);
     let (url, directory) = (server.url("/keys"), directory.path());
     let bearer_token = Some((Path::new("token"), url.as_str()));
-    let egress = Egress { directory, proxy: None, ca_file: None, bearer_token };
+    let egress = Egress { ca_pem: None, directory, proxy: None, ca_file: None, bearer_token };
     let fetcher = egress.fetcher(&TrustRoots::none()).unwrap();
     server.answer("/keys", Answer::json("{}"));
     for (content, fault) in [("", "is empty"), (" \n", "is empty"), ("secret\nb", "one token")] {

@@ -116,7 +116,33 @@ impl KeySets {
         freshness: KeyAges,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, DuplicateIssuer> {
-        let begun = Arc::new(Notify::new());
+        Self::with_signal(sources, freshness, clock, Arc::default())
+    }
+
+    /// Creates the cache for another set of issuers. Those for which `is_unchanged` is true share
+    /// their keys and their pauses with this cache.
+    pub fn successor(
+        &self,
+        sources: impl IntoIterator<Item = IssuerSource>,
+        freshness: KeyAges,
+        is_unchanged: impl Fn(&str) -> bool,
+    ) -> Result<Self, DuplicateIssuer> {
+        let (clock, begun) = (Arc::clone(&self.clock), Arc::clone(&self.begun));
+        let mut next = Self::with_signal(sources, freshness, clock, begun)?;
+        for (name, issuer) in next.issuers.iter_mut().filter(|(name, _)| is_unchanged(name)) {
+            if let Some(known) = self.issuers.get(name) {
+                *issuer = Arc::clone(known);
+            }
+        }
+        Ok(next)
+    }
+
+    fn with_signal(
+        sources: impl IntoIterator<Item = IssuerSource>,
+        freshness: KeyAges,
+        clock: Arc<dyn Clock>,
+        begun: Arc<Notify>,
+    ) -> Result<Self, DuplicateIssuer> {
         let mut issuers = BTreeMap::new();
         for source in sources {
             let name = source.issuer().to_owned();
@@ -164,7 +190,7 @@ impl KeySets {
 
     /// Starts all fetches that are due, concurrently, and completes fetches that requests have
     /// started.
-    pub(crate) async fn refresh_due(&self) {
+    pub async fn refresh_due(&self) {
         join_all(self.issuers.values().map(Issuer::refresh_if_due)).await;
     }
 

@@ -83,14 +83,22 @@ impl TrustRoots {
 
     /// Returns these CA certificates and those in the PEM file at `path`.
     pub fn with_ca_file(&self, path: &Path) -> Result<Self, RootsError> {
+        let unreadable = |error: std::io::Error| RootsError::Unreadable {
+            path: path.to_owned(),
+            reason: error.to_string(),
+        };
+        self.with_ca_pem(path, &std::fs::read(path).map_err(unreadable)?)
+    }
+
+    /// Does the same as [`Self::with_ca_file`] with the content of the file.
+    pub fn with_ca_pem(&self, path: &Path, pem: &[u8]) -> Result<Self, RootsError> {
         let unreadable = |e: rustls_pki_types::pem::Error| RootsError::Unreadable {
             path: path.to_owned(),
             reason: e.to_string(),
         };
         let Self { mut store, mut listed } = self.clone();
         let before = store.len();
-        let certificates = CertificateDer::pem_file_iter(path).map_err(unreadable)?;
-        for (index, certificate) in certificates.enumerate() {
+        for (index, certificate) in CertificateDer::pem_slice_iter(pem).enumerate() {
             let certificate = certificate.map_err(unreadable)?;
             listed.push(certificate.clone());
             store.add(certificate).map_err(|e| RootsError::Unusable {

@@ -29,7 +29,10 @@ use exequatur_ledger::{KeyThumbprint, Mode, Revoke, Target, trailer::Trailer};
 use exequatur_platform::clock::{Clock, next_tick};
 use exequatur_store::{IssuedToken, Store, StoreError};
 use exequatur_verify::status_list::StatusReference;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout_at},
+};
 
 use super::{Outbox, SharedView, ViewAge};
 
@@ -71,17 +74,21 @@ pub struct Cascade {
     all_at: Instant,
     /// Revoked tokens that other regions accept until the ledger contains their entries.
     abroad: BTreeMap<StatusReference, Revocation>,
-    /// The clients in the region's file; `None` if they are not known.
-    registered: Option<RegisteredClients>,
-    /// The numbers of clients that are not registered, but have valid tokens.
-    removed: BTreeSet<u32>,
+    /// The clients of the revision in force; `None` while they are not known.
+    registered: watch::Receiver<Option<RegisteredClients>>,
+    /// The numbers of clients that seem not to be registered but have valid tokens, each with the
+    /// time at which such a token was found.
+    removed: BTreeMap<u32, Instant>,
 }
 
-/// The clients in the region's file.
-struct RegisteredClients {
-    numbers: BTreeSet<u32>,
-    /// Returns whether every node of the region has the same file.
-    is_agreed: Box<dyn Fn() -> bool + Send + Sync>,
+/// The clients of the revision in force.
+#[derive(Clone, Debug)]
+pub struct RegisteredClients {
+    /// Their numbers.
+    pub numbers: Arc<BTreeSet<u32>>,
+    /// A time at which the revision was in force; `None` if it never changes. A token that was
+    /// found later may belong to a client that another machine has just added.
+    pub as_of: Option<Instant>,
 }
 
 /// The revocations that a check knows.
@@ -89,11 +96,17 @@ struct KnownRevocations {
     view: RevocationView,
     keys: BTreeSet<KeyThumbprint>,
     history: Option<LogHistory>,
+    clients: Option<Arc<BTreeSet<u32>>>,
 }
 
 impl KnownRevocations {
     fn delta_since(&self, before: &Self) -> RevocationDelta {
-        if self.keys == before.keys && self.history == before.history {
+        let keeps_clients = match (&before.clients, &self.clients) {
+            (Some(before), Some(now)) => Arc::ptr_eq(before, now) || before.is_subset(now),
+            (None, Some(_)) => false,
+            (_, None) => true,
+        };
+        if self.keys == before.keys && self.history == before.history && keeps_clients {
             self.view.delta_since(&before.view)
         } else {
             RevocationDelta::all_tokens()
@@ -122,24 +135,32 @@ impl Cascade {
             again: VecDeque::new(),
             all_at: Instant::now(),
             abroad: BTreeMap::new(),
-            registered: None,
-            removed: BTreeSet::new(),
+            registered: watch::channel(None).1,
+            removed: BTreeMap::new(),
         }
     }
 
-    /// Adds the numbers of the clients in the region's file. All others that have valid tokens are
-    /// revoked as soon as `is_agreed` returns true, which means that every node of the region has
-    /// the same file. During an update, a node may start with the old one, which lacks new clients.
+    /// Adds the clients of the revision in force. All others that have valid tokens are revoked.
     #[must_use]
-    pub fn with_clients(
-        self,
-        numbers: BTreeSet<u32>,
-        is_agreed: impl Fn() -> bool + Send + Sync + 'static,
-    ) -> Self {
-        Self {
-            registered: Some(RegisteredClients { numbers, is_agreed: Box::new(is_agreed) }),
-            ..self
+    pub fn with_clients(self, registered: watch::Receiver<Option<RegisteredClients>>) -> Self {
+        Self { registered, ..self }
+    }
+
+    fn client_numbers(&self) -> Option<Arc<BTreeSet<u32>>> {
+        self.registered.borrow().as_ref().map(|clients| Arc::clone(&clients.numbers))
+    }
+
+    /// Waits until there are other clients than at the last check, or clients to revoke.
+    async fn clients_changed(&self) {
+        let mut registered = self.registered.clone();
+        registered.mark_unchanged();
+        let known = self.known.as_ref().and_then(|known| known.clients.as_ref());
+        while registered.changed().await.is_ok() {
+            if !self.removed.is_empty() || self.client_numbers().as_ref() != known {
+                return;
+            }
         }
+        std::future::pending::<()>().await;
     }
 
     /// Makes the cascade check all tokens whenever the writer of this log has repaired it.
@@ -182,6 +203,7 @@ impl Cascade {
                         changed = changes.changed() => changed.is_err(),
                         agreed = agreements.changed() => agreed.is_err(),
                         () = self.age.view_dated() => false,
+                        () = self.clients_changed() => false,
                         () = self.repaired(), if looked.is_ok() => false,
                     }
                 };
@@ -212,8 +234,8 @@ impl Cascade {
         let as_of = self.age.facts().as_of;
         let started = Instant::now();
         let history = self.log.as_ref().map(AuditLog::history);
-        let known =
-            KnownRevocations { view: self.view.current(), keys: self.view.revoked_keys(), history };
+        let (view, keys) = (self.view.current(), self.view.revoked_keys());
+        let known = KnownRevocations { view, keys, history, clients: self.client_numbers() };
         let fresh = self
             .known
             .as_ref()
@@ -236,14 +258,6 @@ impl Cascade {
         self.again.drain(..due);
         if !fresh.is_empty() {
             self.again.push_back((started + LATE, fresh));
-        }
-        if self.known.is_none() && !self.removed.is_empty() {
-            let clients = self.removed.len();
-            tracing::info!(
-                clients,
-                "the region's file lacks clients that have valid tokens: the node revokes them as \
-                 soon as every node of the region has this file"
-            );
         }
         self.known = Some(known);
         self.age.marked(as_of);
@@ -281,7 +295,7 @@ impl Cascade {
 
     async fn check(&mut self, page: &[IssuedToken], ended: &BTreeSet<KeyThumbprint>) {
         let (view, now) = (self.view.current(), self.clock.now());
-        let mut dead = Vec::new();
+        let (mut dead, clients) = (Vec::new(), self.client_numbers());
         for token in page {
             let (status, trailer) = (token.status(), Trailer::from_bytes(&token.trailer));
             let revocable =
@@ -290,9 +304,10 @@ impl Cascade {
             let is_over = revocable.is_none_or(|token| view.is_revoked(&token, now))
                 || token.kid.is_some_and(|kid| ended.contains(&FixedBytes(kid)));
             if !is_over {
-                if let Some(trailer) = trailer.as_ref().filter(|_| self.known.is_none()) {
-                    let removed = self.unregistered(trailer);
-                    self.removed.extend(removed);
+                if let Some((trailer, clients)) = trailer.as_ref().zip(clients.as_ref()) {
+                    for number in self.unregistered(trailer, clients) {
+                        self.removed.entry(number).or_insert_with(Instant::now);
+                    }
                 }
                 continue;
             }
@@ -312,36 +327,40 @@ impl Cascade {
     }
 
     /// Returns the clients that got a token, or one from which it was derived, and that the
-    /// region's file does not contain. Clients of other regions are not known here.
-    fn unregistered(&self, trailer: &Trailer) -> Vec<u32> {
-        let Some(registered) = &self.registered else { return Vec::new() };
+    /// revision in force does not contain. Clients of other regions are not known here.
+    fn unregistered(&self, trailer: &Trailer, registered: &BTreeSet<u32>) -> Vec<u32> {
         let ancestors = trailer.ancestors.items().iter().map(|ancestor| ancestor.client);
         let clients = std::iter::once(trailer.client).chain(ancestors);
         let own = clients.filter(|client| client.region == Some(self.view.own()));
         let numbers = own.map(|client| client.number);
-        numbers.filter(|number| !registered.numbers.contains(number)).collect()
+        numbers.filter(|number| !registered.contains(number)).collect()
     }
 
-    /// Returns whether there are clients to revoke, and no other file of the region may have them.
-    fn must_revoke_clients(&self) -> bool {
-        let is_agreed = |registered: &RegisteredClients| (registered.is_agreed)();
-        !self.removed.is_empty() && self.registered.as_ref().is_some_and(is_agreed)
+    /// Returns the clients that a revision lacks which was in force after their tokens were found.
+    fn clients_to_revoke(&mut self) -> Vec<u32> {
+        let Some(RegisteredClients { numbers, as_of }) = self.registered.borrow().clone() else {
+            return Vec::new();
+        };
+        self.removed.retain(|number, _| !numbers.contains(number));
+        let certain = self.removed.iter().filter(|(_, found)| as_of.is_none_or(|at| at > **found));
+        certain.map(|(number, _)| *number).take(ENTRIES_AT_ONCE).collect()
     }
 
-    /// Proposes to end the tokens of clients that were removed from the region's file, as an
-    /// operator does with `exequatur revoke client`.
+    /// Proposes to end the tokens of clients that were removed, as an operator does with `exequatur
+    /// revoke client`.
     async fn revoke_removed_clients(&mut self) {
-        let must_revoke = self.must_revoke_clients();
-        let Some(outbox) = self.outbox.as_ref().filter(|_| must_revoke) else { return };
+        let removed = self.clients_to_revoke();
+        let Some(outbox) = self.outbox.as_ref().filter(|_| !removed.is_empty()) else { return };
         let now = self.view.present(self.age.facts().age(), self.clock.now());
-        let revocations = self.removed.iter().map(|number| Revoke {
+        let revocations = removed.iter().map(|number| Revoke {
             owner: self.view.own(),
             target: Target::Client(*number),
             mode: Mode::Cutoff,
             expires_at: now.plus(TOKENS_CUTOFF_LIFETIME),
         });
         if outbox.propose_unsaved(&revocations.collect::<Vec<_>>()).await {
-            self.removed.clear();
+            tracing::info!(clients = removed.len(), "revoked the tokens of removed clients");
+            self.removed.retain(|number, _| !removed.contains(number));
         }
     }
 
@@ -361,7 +380,6 @@ impl Cascade {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering};
 
     use exequatur_audit::{Frontier, Salts, seal};
     use exequatur_cluster::consensus::SharedLedger;
@@ -478,9 +496,9 @@ pub(super) mod tests {
         }
     }
 
-    /// A node that was not restarted yet may lack a client that others have.
+    /// Another machine may have added a client a moment ago.
     #[tokio::test]
-    async fn only_the_first_check_finds_clients_that_the_region_s_file_lacks() {
+    async fn a_client_is_revoked_once_a_later_reading_of_the_revision_lacks_it() {
         let [own, other] = [1, 2].map(RegionNumber::new);
         let of = |region, number| Trailer {
             client: ClientReference { region, number },
@@ -494,21 +512,28 @@ pub(super) mod tests {
         let age = Arc::new(ViewAge::for_member(Arc::<HandClock>::clone(&clock)));
         let tokens = Arc::<FaultyStore>::clone(&store);
         let cascade = Cascade::new(tokens, view, age, clock, None);
-        let agreed = Arc::new(AtomicBool::new(false));
-        let of_others = Arc::clone(&agreed);
-        let is_agreed = move || of_others.load(Ordering::Relaxed);
-        let mut cascade = cascade.with_clients(BTreeSet::from([5]), is_agreed);
-        assert!(!cascade.must_revoke_clients());
+        let revision = |numbers: &[u32]| {
+            let numbers = Arc::new(numbers.iter().copied().collect());
+            Some(RegisteredClients { numbers, as_of: Some(Instant::now()) })
+        };
+        let (registered, clients) = watch::channel(revision(&[5]));
+        let mut cascade = cascade.with_clients(clients);
         cascade.poll().await.unwrap();
-        assert_eq!(cascade.removed, BTreeSet::from([6]));
-        assert!(!cascade.must_revoke_clients(), "another node may have a newer file");
-        agreed.store(true, Ordering::Relaxed);
-        assert!(cascade.must_revoke_clients());
-        let tail = store.audit_tail().await.unwrap();
-        store.append(&tail, vec![issued(4, &of(own, 8))]).await.unwrap();
-        cascade.all_at = Instant::now();
+        assert_eq!(cascade.clients_to_revoke(), [0; 0]);
+        registered.send_replace(revision(&[5]));
+        assert_eq!(cascade.clients_to_revoke(), [6]);
+        registered.send_replace(revision(&[5, 6]));
+        assert_eq!(cascade.clients_to_revoke(), [0; 0]);
+
         cascade.poll().await.unwrap();
-        assert_eq!(cascade.removed, BTreeSet::from([6]));
+        registered.send_replace(revision(&[6]));
+        cascade.poll().await.unwrap();
+        registered.send_replace(revision(&[6]));
+        assert_eq!(
+            cascade.clients_to_revoke(),
+            [5],
+            "a removal makes the cascade check all tokens"
+        );
     }
 
     /// A token may be authorized before a revocation and saved after the check that followed it.

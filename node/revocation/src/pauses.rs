@@ -21,11 +21,13 @@ const RENEW_AFTER: Duration = Duration::from_millis(50);
 /// The time after a pause after which one source is enough.
 const BOTH_WITHIN: Duration = Duration::from_secs(2);
 
-/// A source of the region's revocations.
+/// What a node reads after a pause.
 #[derive(Clone, Copy)]
 pub(super) enum Source {
     Ledger,
     Outbox,
+    /// The revision in force, which may have removed a client or a secret.
+    Revision,
 }
 
 /// The last pause of a node.
@@ -45,6 +47,7 @@ pub(super) struct WakeUp {
     pub(super) at: Moment,
     pub(super) has_ledger: bool,
     has_outbox: bool,
+    pub(super) has_revision: bool,
 }
 
 impl Pauses {
@@ -73,6 +76,7 @@ impl Pauses {
                 match source {
                     Source::Ledger => waking.has_ledger = true,
                     Source::Outbox => waking.has_outbox = true,
+                    Source::Revision => waking.has_revision = true,
                 }
             }
             state
@@ -87,7 +91,8 @@ impl State {
         let passed = now.boottime.checked_sub(seen.boottime)?;
         // The uptime of some virtual machines stands still in a pause. Only their wall clock jumps.
         if passed >= PAUSE_MIN || !seen.is_in_step_with(&now) {
-            let waking = WakeUp { at: now, has_ledger: false, has_outbox: false };
+            let waking =
+                WakeUp { at: now, has_ledger: false, has_outbox: false, has_revision: false };
             return Some(Self { seen: Some(now), waking: Some(waking) });
         }
         (passed >= RENEW_AFTER).then_some(Self { seen: Some(now), ..self })

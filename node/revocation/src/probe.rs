@@ -37,7 +37,7 @@ pub struct Prober {
     /// The age of the view, which the probe updates.
     pub age: Arc<ViewAge>,
     /// The shortest `max_staleness` of the region and its resources.
-    pub max_staleness: Duration,
+    pub max_staleness: watch::Receiver<Duration>,
     /// The metrics of the probe.
     pub metrics: Arc<Metrics>,
     /// A signal that this node must stop.
@@ -62,10 +62,14 @@ pub struct Divergence {
 impl Prober {
     /// Probes until the node stops.
     pub async fn run(self) {
-        let interval = INTERVAL_MAX.min(self.max_staleness / PROBES);
-        let room = self.max_staleness.as_millis().checked_div(interval.as_millis());
-        let room = room.and_then(|room| usize::try_from(room).ok()).unwrap_or(usize::MAX);
-        let (mut due, mut awaited) = (every(interval), every(INTERVAL_AWAITED));
+        let mut limits = self.max_staleness.clone();
+        let schedule = |limit: Duration| {
+            let interval = INTERVAL_MAX.min(limit / PROBES);
+            let room = limit.as_millis().checked_div(interval.as_millis());
+            (every(interval), room.and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX))
+        };
+        let (mut due, mut room) = schedule(*limits.borrow_and_update());
+        let mut awaited = every(INTERVAL_AWAITED);
         let mut in_progress = JoinSet::new();
         loop {
             tokio::select! {
@@ -79,6 +83,7 @@ impl Prober {
                     in_progress.spawn(self.clone().send());
                 }
                 () = self.age.woken() => {}
+                Ok(()) = limits.changed() => (due, room) = schedule(*limits.borrow()),
             }
         }
     }
@@ -87,7 +92,7 @@ impl Prober {
     async fn send(mut self) {
         let sent = self.age.now();
         let meters = self.metrics.probes.clone();
-        let limit = self.max_staleness;
+        let limit = *self.max_staleness.borrow();
         let said = timeout(limit, self.leader.read_index(limit)).await;
         let confirmation = match said {
             Ok(Ok(confirmation)) => confirmation,

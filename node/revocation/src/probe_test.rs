@@ -50,7 +50,7 @@ impl World {
             leader: Arc::<Leader>::clone(&leader),
             published,
             age: Arc::clone(&age),
-            max_staleness: MAX_STALENESS,
+            max_staleness: watch::channel(MAX_STALENESS).1,
             metrics: Arc::clone(&metrics),
             diverged: diverged_sender,
         };

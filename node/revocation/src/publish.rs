@@ -32,6 +32,8 @@ use super::{
     Feed, SharedView, ViewAge,
     published::{PublishedList, PublishedLists},
 };
+use tokio::sync::watch;
+
 use crate::decoys::DecoySeed;
 
 /// The time for which a list is published after its last use: the maximum lifetime of a token, and
@@ -56,7 +58,7 @@ pub struct PublisherParts {
     /// The region's issuer.
     pub issuer: String,
     /// The settings for the publication and the expiry of lists.
-    pub settings: StatusLists,
+    pub settings: watch::Receiver<StatusLists>,
     /// The database, which lists the status lists.
     pub store: Arc<dyn Store>,
     /// The revocation view.
@@ -142,14 +144,20 @@ impl Publisher {
 
     /// Publishes lists periodically. Never returns.
     pub async fn run(mut self) -> Infallible {
-        let period = Duration::from_secs(self.parts.settings.publish_every.seconds().into());
-        let (mut ticks, mut look) = (every(period), every(LOOK_EVERY));
+        let mut settings = self.parts.settings.clone();
+        let timer =
+            |of: &StatusLists| every(Duration::from_secs(of.publish_every.seconds().into()));
+        let (mut ticks, mut look) = (timer(&settings.borrow_and_update()), every(LOOK_EVERY));
         ticks.tick().await;
         let is_shared = self.parts.store.is_shared();
         loop {
             let request = tokio::select! {
                 biased;
                 _ = ticks.tick() => None,
+                Ok(()) = settings.changed() => {
+                    ticks = timer(&settings.borrow());
+                    continue;
+                }
                 () = self.parts.view_age.marks_dated() => None,
                 request = self.requests.1.recv() => request,
                 _ = look.tick(), if is_shared => {
@@ -200,7 +208,8 @@ impl Publisher {
         let signer = self.parts.signers.for_purpose(KeyPurpose::StatusList);
         for (list, live) in &mut self.lists {
             live.update(*list, &self.parts.view, self.started, now);
-            if !live.is_due(signer.as_deref(), now, self.parts.settings.ttl, as_of) {
+            let ttl = self.parts.settings.borrow().ttl;
+            if !live.is_due(signer.as_deref(), now, ttl, as_of) {
                 continue;
             }
             let marks = live.marks.clone();
@@ -272,7 +281,7 @@ impl PublisherParts {
         as_of: Option<UnixTime>,
     ) -> Result<(KeyId, PublishedList), PublishError> {
         let signer = signer.ok_or(PublishError::NoKey)?;
-        let ttl = self.settings.ttl;
+        let ttl = self.settings.borrow().ttl;
         let lifetime = Ttl::from_seconds(ttl.seconds().saturating_mul(EXPIRY_TTLS));
         let issuer = self.issuer.clone();
         let (algorithm, key) = (signer.algorithm(), signer.key_id().clone());

@@ -98,9 +98,9 @@ impl Lab {
         let held =
             HeldKey { signer: Arc::<FaultySigner>::clone(&signer), made_at: UnixTime::default() };
         let held = [(KeyPurpose::StatusList, held)].into_iter().collect();
-        let (overlap, time) = (Ttl::from_seconds(3_600), Arc::<TestClock>::clone(&clock));
+        let time = Arc::<TestClock>::clone(&clock);
         let ledger = SharedLedger::empty();
-        let signers = Signers::new(held, ledger.clone(), RegionNumber::FIRST, overlap, time);
+        let signers = Signers::new(held, ledger.clone(), RegionNumber::FIRST, time);
         let meters = Metrics::new().status_lists.clone();
         let entropy = Arc::new(SystemEntropy::default());
         let feed = Arc::new(Feed::new(ISSUER, entropy, meters.clone()).unwrap());
@@ -109,10 +109,11 @@ impl Lab {
         let published = Arc::new(PublishedLists::default());
         let publisher = Publisher::new(PublisherParts {
             issuer: ISSUER.to_owned(),
-            settings: StatusLists {
+            settings: watch::channel(StatusLists {
                 ttl: Ttl::from_seconds(60),
                 publish_every: Ttl::from_seconds(10),
-            },
+            })
+            .1,
             store: Arc::clone(&store),
             view: Arc::clone(&view),
             view_age: Arc::clone(&age),
@@ -257,7 +258,9 @@ async fn a_list_gets_its_age_without_waiting_for_the_next_publication() {
     lab.publish_at(1_000).await;
     let list = ListId::new(1);
     assert!(matches!(lab.published.find_dated(list).await, ListLookup::Undated));
-    lab.publisher.parts.settings.publish_every = Ttl::from_seconds(86_400);
+    let settings = *lab.publisher.parts.settings.borrow();
+    let settings = StatusLists { publish_every: Ttl::from_seconds(86_400), ..settings };
+    lab.publisher.parts.settings = watch::channel(settings).1;
     let dated = async {
         let at = Duration::from_secs(999);
         lab.age.marked(ViewCompleteness::Probe(Moment { boottime: at, wall: at }));

@@ -1,4 +1,4 @@
-//! Reports the age of the revocation view in `/readyz`, in metrics, and in `cluster status`.
+//! Reports the age of the revocation view in `/readyz`, in metrics, and in `status`.
 
 use std::{sync::Arc, time::Duration};
 

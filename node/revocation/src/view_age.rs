@@ -1,7 +1,14 @@
 //! The time up to which this node's revocation view is known to be complete. The probe updates it,
 //! and every request reads it. `exequatur_policy::freshness` decides what follows from it.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use exequatur_core::time::{Moment, UnixTime};
@@ -47,6 +54,8 @@ pub struct ViewAge {
     /// The time at which another node last showed that the ledger ran while this one was absent.
     witnessed: ArcSwapOption<Moment>,
     pauses: Pauses,
+    /// True if the node follows revisions of its configuration.
+    has_revisions: AtomicBool,
     /// Wakes the prober after a pause.
     woken: Notify,
     /// The same as `as_of` for the marked indexes, which are all that services see that verify
@@ -92,6 +101,7 @@ impl ViewAge {
             confirmed_since: ArcSwapOption::empty(),
             witnessed: ArcSwapOption::empty(),
             pauses: Pauses::default(),
+            has_revisions: AtomicBool::new(false),
             woken: Notify::new(),
             marked,
             view_dated: Notify::new(),
@@ -175,8 +185,8 @@ impl ViewAge {
         }
     }
 
-    /// After a pause, waits until the node has read the region's revocations, for three seconds at
-    /// most. The view is unknown until then. Otherwise returns at once.
+    /// After a pause, waits until the node has read the region's revocations and its revision, for
+    /// three seconds at most. The view is unknown without the revocations. Otherwise returns at once.
     pub async fn catch_up(&self) {
         while self.recent_wake_time().is_some() && self.is_behind() {
             sleep(CATCH_UP_LOOK).await;
@@ -184,8 +194,17 @@ impl ViewAge {
     }
 
     fn is_behind(&self) -> bool {
-        let now = self.now();
-        self.pauses.observe(now).is_some_and(|waking| waking.is_behind(now))
+        let (now, has_revisions) = (self.now(), self.has_revisions.load(Ordering::Relaxed));
+        let waking = self.pauses.observe(now);
+        waking.is_some_and(|it| it.is_behind(now) || has_revisions && !it.has_revision)
+    }
+
+    /// Returns a function to call once the node has loaded the revision that is in force now.
+    pub fn begin_revision_read(self: &Arc<Self>) -> impl FnOnce() + use<> {
+        self.has_revisions.store(true, Ordering::Relaxed);
+        let (age, asked) = (Arc::clone(self), self.now());
+        self.pauses.observe(asked);
+        move || age.pauses.note_read(Source::Revision, asked)
     }
 
     /// Returns the end of a pause, if it was in the last three seconds.

@@ -2,4 +2,3 @@
 
 pub mod facade;
 pub mod node;
-pub mod rules;

@@ -32,7 +32,7 @@ pub(crate) struct Checkpoint {
 
 impl Checkpoint {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let CompiledConfig { policy, federation, .. } = self.log.files().load()?.compiled;
+        let CompiledConfig { policy, federation, .. } = self.log.files().load_or_copy()?.compiled;
         let mut others = federation.regions.iter().filter(|(name, _)| **name != policy.region);
         if !others.any(|(_, region)| region.witness && region.identity.is_some()) {
             let text = "the region has no checkpoints, because no other region is its witness";
@@ -47,7 +47,7 @@ impl Checkpoint {
                 None => "the log has no final checkpoint yet".to_owned(),
             };
             let text = format_args!(
-                "{missing}: `exequatur cluster status` shows how many records are anchored and \
+                "{missing}: `exequatur status` shows how many records are anchored and \
                  witnessed"
             );
             return Err(CliError::new(Exit::Local, text));

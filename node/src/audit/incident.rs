@@ -52,7 +52,7 @@ struct Report {
 
 impl Incident {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let configured = self.log.files().load()?;
+        let configured = self.log.files().load_or_copy()?;
         if let Some(path) = &self.write {
             refuse_existing(path)?;
         }

@@ -24,7 +24,10 @@ use exequatur_store::{
     Binding, LogId, OpenError, OpenMode, PAGE_RECORDS_MAX, Store, StoredRecord, open,
 };
 
-use super::{CliError, Exit, Files, Output, keys::key_store, run::runtime};
+use super::{
+    CliError, Exit, Files, Output, action_log::ActionLog, cluster::connection::Connection,
+    keys::key_store, run::runtime,
+};
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
@@ -99,9 +102,13 @@ impl Log {
         &self.files
     }
 
-    /// Returns the keys that encrypt the personal data in records.
-    fn personal_keys(&self) -> Result<PersonalKeys, CliError> {
-        let store = key_store(&self.files.load()?)?;
+    /// Records that the personal data of these records is read, and returns the keys for it.
+    fn personal_keys(&self, records: &str) -> Result<PersonalKeys, CliError> {
+        let (configured, connection) = (self.files.load_or_copy()?, Connection::local(&self.files));
+        let store = key_store(&configured)?;
+        let log =
+            ActionLog { connection: &connection, configured: &configured, store: store.as_ref() };
+        log.record_reading(records)?;
         own_keys(store.as_ref()).map_err(|e| CliError::local(&e))
     }
 
@@ -110,7 +117,7 @@ impl Log {
         &self,
         then: impl AsyncFnOnce(&dyn Store) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
-        let configured = self.files.load()?;
+        let configured = self.files.load_or_copy()?;
         let place = location(&configured.compiled.settings, &configured.directory);
         let region = &configured.compiled.policy.region;
         let binding = match self.log {
@@ -122,7 +129,7 @@ impl Log {
                 (Err(OpenError::NoLog { location }), Some(log)) => {
                     let text = format_args!(
                         "`{location}` has no audit log {log}: `exequatur audit logs` lists the logs. \
-                         If `exequatur cluster status` lists this one, it was lost or deleted"
+                         If `exequatur status` lists this one, it was lost or deleted"
                     );
                     return Err(CliError::new(Exit::Local, text));
                 }

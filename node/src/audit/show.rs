@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{
-    super::{CliError, Exit, Output},
+    super::{CliError, Exit, Output, output::count_with_noun},
     Log, chain,
 };
 
@@ -23,7 +23,7 @@ const REQUEST_MAX: Ttl = Ttl::from_seconds(120);
 /// first one, and an access token is valid for an hour at most.
 const CHAIN_MAX: Ttl = Ttl::from_seconds(3_720);
 /// The members of a record that the text form shows, in this order.
-const MEMBERS: [&str; 25] = [
+const MEMBERS: [&str; 26] = [
     "client",
     "operator",
     "upstream",
@@ -48,6 +48,7 @@ const MEMBERS: [&str; 25] = [
     "txn",
     "predecessor",
     "version",
+    "revision",
     "request_id",
 ];
 
@@ -75,7 +76,7 @@ pub(crate) struct Show {
           allow_hyphen_values = true)]
     txn: Option<String>,
     /// Also show the personal data of each record, unless it was erased. It is encrypted: this
-    /// needs the region's key store.
+    /// needs the region's key store. The audit log records who has read it.
     #[arg(long)]
     personal: bool,
 }
@@ -107,6 +108,20 @@ struct RecordOutput {
 }
 
 impl Show {
+    /// Names the records that are shown, for the audit log.
+    fn describe<T>(&self, records: &[(T, StoredRecord)]) -> String {
+        let count = count_with_noun(records.len(), "record");
+        let log = self.log.log.map(|log| format!(" of log {log}")).unwrap_or_default();
+        match (self.txn.as_ref().or(self.request_id.as_ref()), records.first().zip(records.last()))
+        {
+            (Some(id), Some(_)) => format!("{count} with the id {}{log}", id.escape_debug()),
+            (None, Some(((_, first), (_, last)))) => {
+                format!("{count}, {} to {}{log}", first.seq, last.seq)
+            }
+            (_, None) => count,
+        }
+    }
+
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let records: Vec<(Option<(usize, LogId)>, StoredRecord)> = match &self.txn {
             Some(txn) => {
@@ -118,7 +133,8 @@ impl Show {
                 records.into_iter().map(|record| (None, record)).collect()
             }
         };
-        let keys = self.personal.then(|| self.log.personal_keys()).transpose()?;
+        let keys =
+            self.personal.then(|| self.log.personal_keys(&self.describe(&records))).transpose()?;
         let shown =
             records.iter().map(|(place, record)| read_for_output(record, *place, keys.as_ref()));
         let records = shown.collect::<Result<Vec<_>, _>>()?;

@@ -43,10 +43,10 @@ struct Row {
 
 impl VerifierKeys {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let configured = self.files.load()?;
+        let configured = self.files.load_or_copy()?;
         let status = Connection::local(&self.files).ask(async |node| node.status().await)?;
         let cluster = ClusterId::from_hex(&status.cluster).ok_or_else(|| {
-            let text = "this node has not received the ledger yet: see `exequatur cluster status`";
+            let text = "this node has not received the ledger yet: see `exequatur status`";
             CliError::new(Exit::Remote, text)
         })?;
         let federation = &configured.compiled.federation;

@@ -12,7 +12,7 @@ use super::{
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A node that shows less data than it had confirmed was restored from a backup, or another process
-uses its id. The other nodes refuse it, also after a restart, and `cluster status` and `/readyz`
+uses its id. The other nodes refuse it, also after a restart, and `status` and `/readyz`
 report it. This command ends the report at the node that answers. That node still refuses the
 other one: let it join as a new node, and remove the old id with `exequatur cluster remove`, which
 ends the report at every node.

@@ -14,7 +14,7 @@ use super::{
 #[derive(Debug, Args)]
 #[command(after_help = "\
 1. Install the new file, with a higher `version`, on one machine, and restart its node. It keeps
-   applying the old policy. `exequatur cluster status` shows that the new version is staged. The
+   applying the old policy. `exequatur status` shows that the new version is staged. The
    other nodes get the text from it.
 2. Run this command in each other region, which accepts the version, and last in this one. It exits
    with code 4 until all regions have done so.
@@ -65,8 +65,8 @@ struct PreviousPolicy {
 
 impl PreviousPolicy {
     fn read(files: &Files) -> Result<Self, CliError> {
-        let sources = files.read()?;
-        let configured = sources.clone().compile()?;
+        let configured = files.load_or_copy()?;
+        let sources = configured.sources();
         let directory = &configured.compiled.settings.cluster.directory;
         let kept = StoredPolicies::new(resolve(&configured.directory, directory));
         let in_force = kept.in_force()?;

@@ -1,18 +1,20 @@
 //! The connection to a node, and the arguments for it that every verb has.
 
-use std::path::PathBuf;
+use std::{io::ErrorKind, os::unix::net::UnixStream, path::PathBuf, time::Duration};
 
 use clap::Args;
 use exequatur_ledger::membership::NodeId;
-use exequatur_membership::resolve;
+use exequatur_membership::admin_socket;
 use exequatur_operator::{
-    AdminClient, CallError, OperatorCredentials, OperatorEndpoint, OperatorRequestId,
+    AdminClient, CallError, Cause, ManageRequest, OperatorCredentials, OperatorEndpoint,
+    OperatorRequestId,
 };
 use exequatur_platform::entropy::SystemEntropy;
-use exequatur_policy::config::AdminAddress;
+use serde::de::DeserializeOwned;
+use tokio::time::sleep;
 
 use super::{
-    super::{CliError, Exit, Files, run::runtime},
+    super::{CliError, Files, operator::given_name, run::runtime},
     outcome,
 };
 
@@ -27,12 +29,12 @@ pub(crate) struct Connection {
 
 /// Arguments for a node on another machine.
 #[derive(Clone, Debug, Default, Args)]
-pub(crate) struct RemoteArguments {
-    /// Address of the node. The default is the node of the region file.
+struct RemoteArguments {
+    /// Address of the node (`listen.admin`). The default is the socket in the state directory.
     #[arg(long, value_name = "HOST:PORT", requires = "tls_certificate")]
     address: Option<String>,
     /// PEM file of the operator's certificate, for a connection over TCP.
-    #[arg(long, value_name = "FILE", requires_all = ["tls_key", "ca"])]
+    #[arg(long, value_name = "FILE", requires_all = ["address", "tls_key", "ca"])]
     tls_certificate: Option<PathBuf>,
     /// PEM file of its private key.
     #[arg(long, value_name = "FILE", requires = "tls_certificate")]
@@ -56,12 +58,28 @@ pub(crate) struct Change {
 impl Connection {
     /// Selects the node of these files, over its Unix socket.
     pub(crate) fn local(files: &Files) -> Self {
-        Self::with(files.clone(), RemoteArguments::default())
+        Self { files: files.clone(), remote: RemoteArguments::default() }
     }
 
-    /// Selects the node of these files, or one on another machine.
-    pub(crate) const fn with(files: Files, remote: RemoteArguments) -> Self {
-        Self { files, remote }
+    /// Returns whether the node is on this machine.
+    pub(crate) const fn is_local(&self) -> bool {
+        self.remote.address.is_none()
+    }
+
+    /// Returns whether the node is on this machine, and does not listen.
+    pub(crate) fn is_stopped(&self) -> bool {
+        // No node listens on a path that is too long for a socket.
+        let stopped = [ErrorKind::NotFound, ErrorKind::ConnectionRefused, ErrorKind::InvalidInput];
+        let connect = || UnixStream::connect(admin_socket(&self.files.state_directory()));
+        self.is_local() && connect().is_err_and(|error| stopped.contains(&error.kind()))
+    }
+
+    /// Sends a request about the region's configuration or state.
+    pub(crate) fn manage<T: DeserializeOwned>(
+        &self,
+        request: &ManageRequest,
+    ) -> Result<T, CliError> {
+        self.ask(async |node| within_rate(async || node.manage(request).await).await)
     }
 
     /// Returns the region's files.
@@ -82,53 +100,41 @@ impl Connection {
         id: Option<OperatorRequestId>,
         call: impl AsyncFnOnce(&mut AdminClient) -> Result<T, CallError>,
     ) -> Result<T, CliError> {
-        let target = self.target()?;
+        let target = self.target();
         runtime()?.block_on(async {
-            let connected = AdminClient::connect(&target).await;
+            let name = given_name();
+            let connected = AdminClient::connect(&target, name.as_deref()).await;
             let mut client = connected.map_err(|error| outcome::connect_error(&error))?;
             call(&mut client).await.map_err(|error| outcome::call_error(&error, id))
         })
     }
 
-    fn target(&self) -> Result<OperatorEndpoint, CliError> {
-        if let Some(address) = &self.remote.address {
-            return self.remote.tcp(address.clone());
-        }
-        let configured = self.files.load()?;
-        match &configured.compiled.settings.listen.admin {
-            AdminAddress::Unix(path) => {
-                Ok(OperatorEndpoint::Unix(resolve(&configured.directory, path)))
+    fn target(&self) -> OperatorEndpoint {
+        let RemoteArguments { address, tls_certificate, tls_key, ca } = self.remote.clone();
+        // The parser of the arguments accepts all of them or none.
+        match address.zip(tls_certificate).zip(tls_key.zip(ca)) {
+            Some(((address, certificate), (private_key, ca))) => {
+                let credentials = OperatorCredentials { certificate, private_key, ca };
+                OperatorEndpoint::Tcp { address, credentials }
             }
-            AdminAddress::Tcp(address) => self.remote.tcp(address.to_string()),
+            None => OperatorEndpoint::Unix(admin_socket(&self.files.state_directory())),
         }
     }
 }
 
-impl RemoteArguments {
-    /// Returns whether any argument names another machine.
-    pub(crate) const fn is_given(&self) -> bool {
-        self.address.is_some() || self.tls_certificate.is_some()
-    }
-
-    fn tcp(&self, address: String) -> Result<OperatorEndpoint, CliError> {
-        match (&self.tls_certificate, &self.tls_key, &self.ca) {
-            (Some(certificate), Some(private_key), Some(ca)) => {
-                let credentials = OperatorCredentials {
-                    certificate: certificate.clone(),
-                    private_key: private_key.clone(),
-                    ca: ca.clone(),
-                };
-                Ok(OperatorEndpoint::Tcp { address, credentials })
-            }
-            _ => {
-                let text = format_args!(
-                    "the node listens on `{address}`, where operators need a certificate: add \
-                     --tls-certificate, --tls-key and --ca"
-                );
-                Err(CliError::new(Exit::Local, text))
-            }
+/// Repeats a call for a few seconds while the node refuses it because of the operator's rate limit.
+/// A command makes several calls, and a script several commands.
+pub(crate) async fn within_rate<T>(
+    mut call: impl AsyncFnMut() -> Result<T, CallError>,
+) -> Result<T, CallError> {
+    const PAUSE: Duration = Duration::from_millis(250);
+    for _ in 0..20 {
+        match call().await {
+            Err(CallError::Unmet { cause: Cause::RateLimited, .. }) => sleep(PAUSE).await,
+            answer => return answer,
         }
     }
+    call().await
 }
 
 impl Change {
@@ -144,7 +150,7 @@ impl Change {
 
     /// Returns the region's files if the node is on this machine.
     pub(super) fn local_files(&self) -> Option<&Files> {
-        (!self.connection.remote.is_given()).then_some(&self.connection.files)
+        self.connection.is_local().then_some(&self.connection.files)
     }
 
     /// Sends a request that changes nothing to the same node.

@@ -5,7 +5,6 @@
 
 mod acknowledge_loss;
 mod activate_policy;
-mod condition;
 pub(super) mod connection;
 mod drain;
 mod entry;
@@ -16,24 +15,20 @@ mod recover;
 mod remove;
 mod set_region;
 mod snapshot;
-mod status;
-mod table;
 mod transfer_leader;
 
 use clap::Subcommand;
 
 use super::{CliError, Output};
 
-pub(super) use table::stand_in_name;
-
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 `recover` works on this node's files. The other commands send a request to a running node: over its
-Unix socket (`listen.admin` of the region file), or with --address and an operator's certificate.
+socket in its state directory, or with --address and an operator's certificate.
 Every change is recorded in that region's audit log.
 
 Exit codes: 0 done, 1 error here, 2 the node cannot be reached or cannot do it now, 3 refused by
-the rules, 4 degraded (`status`), or another region must run the same command first.")]
+the rules, 4 another region must run the same command first.")]
 pub(super) enum Cluster {
     /// End the warnings that a node has lost data.
     AcknowledgeLoss(acknowledge_loss::AcknowledgeLoss),
@@ -53,8 +48,6 @@ pub(super) enum Cluster {
     SetRegion(set_region::SetRegion),
     /// Make a node write a snapshot.
     Snapshot(snapshot::Snapshot),
-    /// Show the state of the federation, as one node sees it.
-    Status(status::Status),
     /// Transfer leadership to another voter.
     TransferLeader(transfer_leader::TransferLeader),
 }
@@ -71,7 +64,6 @@ impl Cluster {
             Self::Remove(remove) => remove.run(output),
             Self::SetRegion(set) => set.run(output),
             Self::Snapshot(snapshot) => snapshot.run(output),
-            Self::Status(status) => status.run(output),
             Self::TransferLeader(transfer) => transfer.run(output),
         }
     }

@@ -11,7 +11,7 @@ use super::{
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A release with a new feature level keeps to the old one until you raise it. Update every node of
-every region first: `exequatur cluster status` shows the levels that each node supports. Run this
+every region first: `exequatur status` shows the levels that each node supports. Run this
 command once, in any region. A level never falls, and a program that does not support it can no
 longer start.
 

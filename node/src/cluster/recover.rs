@@ -122,7 +122,7 @@ struct YieldOutput {
 
 impl Recover {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let (configured, seams, runtime) = (self.files.load()?, system_seams(), runtime()?);
+        let (configured, seams, runtime) = (self.files.load_or_copy()?, system_seams(), runtime()?);
         let keys = open_key_store(&configured, &seams)?;
         let host = Host::new(seams);
         let configured = with_own_identity(configured, keys.as_ref())?;

@@ -34,7 +34,7 @@ pub(crate) struct SetRegion {
     region: RegionId,
     /// The new state.
     #[arg(value_name = "STATE", value_enum)]
-    state: State,
+    new_state: State,
     /// The region that serves its users in the meantime.
     #[arg(long, value_name = "REGION", value_parser = region)]
     stand_in: Option<RegionId>,
@@ -54,7 +54,7 @@ enum State {
 
 impl SetRegion {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let state = match self.state {
+        let state = match self.new_state {
             State::Active => RegionState::Active,
             State::Draining => RegionState::Draining,
             State::Evacuated => RegionState::Evacuated,
@@ -66,7 +66,7 @@ impl SetRegion {
         let state = state.as_str();
         let text = match stand_in {
             // This also ends the service of an earlier stand-in.
-            None if self.state == State::Evacuated => {
+            None if self.new_state == State::Evacuated => {
                 format!("region {region} is {state}, and no region stands in for it")
             }
             None => format!("region {region} is {state}"),

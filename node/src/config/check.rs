@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use exequatur_membership::LoadedConfig;
 use exequatur_policy::config::{
-    CompiledConfig, ConfigFile, Diagnostic, RegionsTableError, Severity, ValueFinding, compile,
-    locate,
+    CompiledConfig, ConfigFile, Diagnostic, RegionsTableError, Severity, ValueFinding, locate,
 };
 use exequatur_server::node::{
     FileFault, FileFaultKind, check_file_access, check_files, check_machine,
@@ -16,7 +15,7 @@ use serde::Serialize;
 
 use super::super::{
     CliError, Exit, Files, Output,
-    files::Sources,
+    files::{Sources, compile, follow, format_findings},
     output::count_with_noun,
     run::{runtime, system_seams},
 };
@@ -25,11 +24,6 @@ use super::super::{
 pub(in super::super) struct Check {
     #[command(flatten)]
     files: Files,
-    /// Also find missing files, and check the key store, the database and the place of the
-    /// operators' socket. Use this on the machine of the node, as the node's user. A wrong PIN uses
-    /// up one of the tries that the HSM allows.
-    #[arg(long)]
-    on_node: bool,
     /// The file of another region with the same federation file. No client id may be in both files.
     /// Can be repeated.
     #[arg(long, value_name = "FILE")]
@@ -62,13 +56,10 @@ struct Finding<'a> {
 impl Check {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let sources = self.files.read()?;
-        let compiled =
-            compile(&sources.region, &sources.federation, &|path| sources.named_file(path));
-        let (findings, missing_files, usable) = match compiled {
-            Ok(compiled) => {
-                let configured = sources.clone().configured(compiled);
+        let (findings, missing_files, usable) = match sources.clone().compile() {
+            Ok(configured) => {
                 let mut findings = configured.compiled.warnings.clone();
-                let missing = self.check_files(&sources, &configured, &mut findings)?;
+                let missing = check_named_files(&sources, &configured, false, &mut findings)?;
                 self.check_other_regions(&sources, &configured.compiled, &mut findings)?;
                 (findings, missing, Some(configured.compiled))
             }
@@ -93,7 +84,7 @@ impl Check {
             if !checked.missing_files.is_empty() {
                 let files = checked.missing_files.join("`, `");
                 writeln!(out, "these files cannot be read here and were not checked: `{files}`")?;
-                writeln!(out, "on the machine of the node, use --on-node\n")?;
+                writeln!(out, "on the machine of the node, use `exequatur plan`\n")?;
             }
             match &usable {
                 Some(compiled) => writeln!(out, "{}", summary(compiled)),
@@ -112,38 +103,6 @@ impl Check {
         }
     }
 
-    /// Checks the files that the configuration names. Returns those that this user cannot read, if
-    /// this need not be the machine of the node.
-    fn check_files(
-        &self,
-        sources: &Sources,
-        configured: &LoadedConfig,
-        findings: &mut Vec<Diagnostic>,
-    ) -> Result<Vec<String>, CliError> {
-        if self.on_node {
-            check_file_access(configured)?;
-            findings.extend(regions_fault(sources, &configured.compiled));
-        }
-        let seams = system_seams();
-        let runtime = runtime()?;
-        let mut faults = runtime.block_on(check_files(configured, seams.clock.now()));
-        if self.on_node {
-            let found = runtime.block_on(check_machine(configured, &faults, seams));
-            faults.extend(found);
-        }
-        let is_error = |fault: &FileFault| self.on_node || fault.kind == FileFaultKind::Unusable;
-        let (errors, missing): (Vec<_>, Vec<_>) = faults.into_iter().partition(is_error);
-        for (file, source) in
-            [(ConfigFile::Federation, &sources.federation), (ConfigFile::Region, &sources.region)]
-        {
-            let of_file = errors.iter().filter(|fault| fault.named_in == file);
-            let found = of_file.map(|fault| error(fault.key, &fault.value, fault.message.clone()));
-            findings.extend(locate(source, found.collect()));
-        }
-        let absent = missing.into_iter().filter(|fault| fault.kind == FileFaultKind::Absent);
-        Ok(absent.map(|fault| fault.value).collect())
-    }
-
     /// Finds client ids that other regions also use.
     fn check_other_regions(
         &self,
@@ -152,8 +111,11 @@ impl Check {
         findings: &mut Vec<Diagnostic>,
     ) -> Result<(), CliError> {
         for file in &self.other_region {
-            let files =
-                Files { config: file.clone(), federation: Some(self.files.federation_file()) };
+            let files = Files {
+                config: file.clone(),
+                federation: Some(self.files.federation_file()),
+                state: None,
+            };
             let other = files.load()?.compiled.policy;
             let file = file.display();
             if other.region == compiled.policy.region {
@@ -171,6 +133,51 @@ impl Check {
         }
         Ok(())
     }
+}
+
+/// Checks on the machine of a node what its start would: files, keys, secrets, and the database. This
+/// changes nothing, but logs in to the HSM. Returns the warnings.
+pub(crate) fn check_on_node(sources: &Sources) -> Result<Vec<Diagnostic>, CliError> {
+    follow(sources.clone())?;
+    let configured = compile(sources.clone())?;
+    let mut findings = configured.compiled.warnings.clone();
+    check_named_files(sources, &configured, true, &mut findings)?;
+    if findings.iter().any(|finding| finding.severity == Severity::Error) {
+        return Err(CliError::new(Exit::Local, format_findings(&findings)));
+    }
+    Ok(findings)
+}
+
+/// Checks the files that the configuration names. Returns those that this user cannot read, if
+/// this need not be the machine of the node. `on_node` also checks the key store and the database.
+fn check_named_files(
+    sources: &Sources,
+    configured: &LoadedConfig,
+    on_node: bool,
+    findings: &mut Vec<Diagnostic>,
+) -> Result<Vec<String>, CliError> {
+    if on_node {
+        check_file_access(configured)?;
+        findings.extend(regions_fault(sources, &configured.compiled));
+    }
+    let seams = system_seams();
+    let runtime = runtime()?;
+    let mut faults = runtime.block_on(check_files(configured, seams.clock.now()));
+    if on_node {
+        let found = runtime.block_on(check_machine(configured, &faults, seams));
+        faults.extend(found);
+    }
+    let is_error = |fault: &FileFault| on_node || fault.kind == FileFaultKind::Unusable;
+    let (errors, missing): (Vec<_>, Vec<_>) = faults.into_iter().partition(is_error);
+    for (file, source) in
+        [(ConfigFile::Federation, &sources.federation), (ConfigFile::Region, &sources.region)]
+    {
+        let of_file = errors.iter().filter(|fault| fault.named_in == file);
+        let found = of_file.map(|fault| error(fault.key, &fault.value, fault.message.clone()));
+        findings.extend(locate(source, found.collect()));
+    }
+    let absent = missing.into_iter().filter(|fault| fault.kind == FileFaultKind::Absent);
+    Ok(absent.map(|fault| fault.value).collect())
 }
 
 /// Finds a region that cannot be part of the ledger, if this region has connections with others.

@@ -105,7 +105,7 @@ impl Search {
             let text = match commanded {
                 Some(at) => format!(
                     "the drill that began at {} has no figures: wait until it has ended \
-                     (`exequatur drill status`) and the region has returned. If the node was \
+                     (`exequatur status`) and the region has returned. If the node was \
                      stopped or killed meanwhile, repeat the drill",
                     rfc3339(at)
                 ),

@@ -8,8 +8,8 @@ use exequatur_platform::private_file;
 use serde_json::json;
 
 use super::{
+    super::action_log::ActionLog,
     super::{CliError, Output, cluster::connection::Connection, run::system_seams},
-    hand_over::HandOverLog,
     key_store, refuse_existing,
 };
 
@@ -34,13 +34,13 @@ pub(in super::super) struct BackUp {
 
 impl BackUp {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let configured = self.connection.files().load()?;
+        let configured = self.connection.files().load_or_copy()?;
         let paths = || std::iter::once(&self.copy).chain(&self.shares);
         paths().try_for_each(|path| refuse_existing(path))?;
         let store = key_store(&configured)?;
         let region = &configured.compiled.policy.region;
         let made = recovery::back_up(store.as_ref(), region, system_seams().entropy.as_ref())?;
-        let log = HandOverLog {
+        let log = ActionLog {
             connection: &self.connection,
             configured: &configured,
             store: store.as_ref(),

@@ -116,7 +116,7 @@ impl Export {
         if let Some(path) = &self.jwks {
             return read_jwks(path);
         }
-        let node = self.files.load()?.compiled.settings.listen.operations;
+        let node = self.files.load_or_copy()?.compiled.settings.listen.operations;
         fetch_published_keys(node)?.ok_or_else(|| {
             let text = format_args!(
                 "no node runs at `{node}`: start it, because only a running node knows the keys of \

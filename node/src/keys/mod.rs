@@ -4,7 +4,6 @@
 mod back_up;
 mod effect;
 mod export;
-mod hand_over;
 mod list;
 mod new;
 mod offer;

@@ -40,7 +40,7 @@ enum Secret {
 
 impl NewKeyArguments {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let configured = self.files.load()?;
+        let configured = self.files.load_or_copy()?;
         let store = key_store(&configured)?;
         let name = match self.secret {
             Secret::Digest => DIGEST,

@@ -32,7 +32,7 @@ pub(in super::super) struct Offer {
 impl Offer {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         refuse_existing(&self.out)?;
-        let configured = self.files.load()?;
+        let configured = self.files.load_or_copy()?;
         let membership = Membership::from_config(&configured)?;
         let store = key_store(&configured)?;
         let signer = identity(store.as_ref())?;

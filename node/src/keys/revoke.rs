@@ -61,7 +61,7 @@ impl Revoke {
             ask(output, &RequestedRevocation { reason, ..cutoff(target) }, &self.change)
         };
         // The key of another region can be revoked from a machine without a region file.
-        let configured = self.change.files().load();
+        let configured = self.change.files().load_or_copy();
         let own = configured.as_ref().ok().map(|own| own.compiled.policy.region.as_str());
         if let Some(region) = self.region.as_deref().filter(|region| Some(*region) != own) {
             return revoke(region);

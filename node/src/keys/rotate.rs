@@ -50,7 +50,7 @@ struct RotateOutput<'a> {
 
 impl Rotate {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let configured = self.files.load()?;
+        let configured = self.files.load_or_copy()?;
         let plan = key_plan(&configured.compiled.settings);
         let Some((_, algorithm)) = plan.into_iter().find(|(of, _)| *of == self.purpose) else {
             let why = if Purpose::OF_SERVICES.contains(&self.purpose) {

@@ -20,10 +20,10 @@ use exequatur_policy::config::CompiledConfig;
 use serde_json::json;
 
 use super::{
+    super::action_log::ActionLog,
+    super::files::{compile, follow},
     super::{CliError, Exit, Output, cluster::connection::Connection, run::runtime},
-    file_refused_error,
-    hand_over::HandOverLog,
-    identity, key_store, refuse_existing, write,
+    file_refused_error, identity, key_store, refuse_existing, write,
 };
 
 #[derive(Debug, Args)]
@@ -64,7 +64,7 @@ impl Share {
         refuse_existing(&self.out)?;
         let sources = self.connection.files().read()?;
         // A stand-in must be one by the policy in force, not only by this machine's file.
-        let configured = if self.stand_in { sources.follow()? } else { sources.compile()? };
+        let configured = if self.stand_in { follow(sources)? } else { compile(sources)? };
         let membership = Membership::from_config(&configured)?;
         let (settings, here) = (membership.federation(), membership.number);
         let frame = read_document(&self.offer)?;
@@ -73,7 +73,7 @@ impl Share {
         let store = key_store(&configured)?;
         let signer = identity(store.as_ref())?;
         let federation = federation_digest(&settings.name);
-        let log = HandOverLog {
+        let log = ActionLog {
             connection: &self.connection,
             configured: &configured,
             store: store.as_ref(),
@@ -134,7 +134,7 @@ impl Share {
         federation: Digest,
         here: RegionNumber,
         reader: &RegionId,
-        log: &HandOverLog<'_>,
+        log: &ActionLog<'_>,
         signer: &dyn Signer,
     ) -> Result<(), CliError> {
         let store = log.store;

@@ -34,7 +34,7 @@ struct KeyOutput {
 
 impl Show {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let configured = self.files.load()?;
+        let configured = self.files.load_or_copy()?;
         let store = key_store(&configured)?;
         let kid = base64url(self.kid.bytes());
         for purpose in Purpose::ALL {

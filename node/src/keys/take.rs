@@ -16,10 +16,9 @@ use exequatur_membership::Membership;
 use serde_json::json;
 
 use super::{
+    super::action_log::ActionLog,
     super::{CliError, Exit, Output, cluster::connection::Connection},
-    file_refused_error,
-    hand_over::HandOverLog,
-    key_store,
+    file_refused_error, key_store,
 };
 
 #[derive(Debug, Args)]
@@ -41,7 +40,7 @@ pub(in super::super) struct Take {
 
 impl Take {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let configured = self.connection.files().load()?;
+        let configured = self.connection.files().load_or_copy()?;
         let membership = Membership::from_config(&configured)?;
         let frame = read_document(&self.key)?;
         let (federation, here) = (membership.federation(), membership.number);
@@ -52,7 +51,7 @@ impl Take {
             Ok::<_, CliError>((store, offered.ok_or_else(|| refused(HandoverError::OtherOffer))?))
         };
         let record = |store: &dyn KeyStore, secrets: &str, source: &RegionId| {
-            let log = HandOverLog { connection: &self.connection, configured: &configured, store };
+            let log = ActionLog { connection: &self.connection, configured: &configured, store };
             log.record_take(secrets, source.as_str())
         };
         // If the file is neither, report the error for the more common kind.

@@ -19,7 +19,7 @@ use serde::Serialize;
 use super::super::{
     CliError, Exit, Output,
     cluster::connection::Change,
-    files::{NOT_INSTALLED, install},
+    files::{NOT_INSTALLED, follow, install},
     init::lock,
     keys::key_store,
     review,
@@ -81,7 +81,7 @@ impl Admit {
         // Without a fingerprint, the command changes nothing.
         let _lock = self.fingerprint.as_ref().map(|_| lock(&files.config)).transpose()?;
         let sources = files.read()?;
-        let configured = sources.clone().follow()?;
+        let configured = follow(sources.clone())?;
         let keys = key_store(&configured)?;
         let request = self.read()?;
         let host = Host::new(system_seams());
@@ -172,7 +172,7 @@ fn has_taken_effect(policy: PolicyVersion, ledger: PolicyVersion) -> Result<bool
     }
     let text = format_args!(
         "the regions have changed the policy, and this node does not apply version {} yet: see \
-         `exequatur cluster status`, and run the command again when it does",
+         `exequatur status`, and run the command again when it does",
         ledger.version
     );
     Err(CliError::new(Exit::Refused, text))

@@ -12,6 +12,7 @@ use serde_json::json;
 
 use super::super::{
     CliError, Files, Output,
+    files::follow,
     keys::{key_store, refuse_existing, with_to, write},
     run::{runtime, system_seams},
 };
@@ -53,7 +54,7 @@ impl Invite {
         let name = self.region.to_string();
         let to = self.to.clone().unwrap_or_else(|| PathBuf::from(format!("{name}.invite")));
         refuse_existing(&to).map_err(with_to)?;
-        let configured = self.files.read()?.follow()?;
+        let configured = follow(self.files.read()?)?;
         let (keys, host) = (key_store(&configured)?, Host::new(system_seams()));
         let region = InvitedRegion {
             users: self.users.clone().unwrap_or_else(|| name.clone()),

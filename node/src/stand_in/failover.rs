@@ -80,7 +80,7 @@ impl Start {
         };
         let text = format!(
             "{0} is evacuated, and {stand_in} stands in for it\nwhether it serves was not checked: \
-             run `exequatur stand-in check {0}` there",
+             run `exequatur status` there",
             self.region
         );
         let change = RegionChange {

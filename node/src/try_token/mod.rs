@@ -126,7 +126,7 @@ impl Crossing {
         let file = |region: &str| directory.join(format!("{region}.toml"));
         let asked = Try {
             token: self.subject_token.clone(),
-            files: Files { config: file(&self.from), federation: None },
+            files: Files::new(file(&self.from)),
             client: None,
             resource: None,
             via: Vec::new(),
@@ -205,7 +205,7 @@ impl Try {
 
     /// Reads the rules of the other region.
     fn other_policy(&self, file: &Path) -> Result<RegionPolicy, CliError> {
-        let files = Files { config: file.to_owned(), federation: self.files.federation.clone() };
+        let files = Files { config: file.to_owned(), ..self.files.clone() };
         let policy = files.load()?.compiled.policy;
         let to = self.to.as_deref().unwrap_or_default();
         if policy.region.as_str() == to {

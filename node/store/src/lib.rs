@@ -39,14 +39,14 @@ use exequatur_verify::status_list::{ListId, StatusReference};
 use futures_util::future::BoxFuture;
 
 pub use anchors::{LEAVES_PAGE, StoredEdge};
-pub use authenticated::{AuthenticatedStore, ROLLOUT_FILE, RolloutFile};
+pub use authenticated::{AuthenticatedStore, HEAD_FILE, HeadFile};
 pub use batch::{AdmittedBatch, admit, admit_again, replay_entries};
 pub use error::{CopyError, HoldError, OpenError, StoreError};
 pub use logs::{
     AuditLogState, AuditLogStore, ClaimStage, LogClaim, RecordId, Restoration, RestoreOutcome,
     ServerIdentity, StoredLog,
 };
-pub use notes::{Note, NoteStore, ROLLOUT_NOTE};
+pub use notes::{HEAD_NOTE, Note, NoteStore};
 pub use open::{
     Binding, Location, LogId, LoginFiles, OpenMode, SharingMode, check_free, copy, create, enter,
     hold, local_address, open, registered,

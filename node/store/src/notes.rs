@@ -1,4 +1,5 @@
-//! Small values that all nodes of a region read and write.
+//! Values that all nodes of a region read and write: small notes that change, and the objects of the
+//! configuration's revisions, which never do.
 
 use futures_util::future::BoxFuture;
 
@@ -8,15 +9,15 @@ use super::{
     column,
 };
 
-/// The name of the note with the state of the roll-out.
-pub const ROLLOUT_NOTE: &[u8] = b"rollout";
+/// The name of the note that names the revision of the configuration in force.
+pub const HEAD_NOTE: &[u8] = b"head";
 
 /// A value that the nodes of a region share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
     /// The name.
     pub name: Vec<u8>,
-    /// The number of times that the value was written.
+    /// A number that grows with each write.
     pub revision: u64,
     /// The value.
     pub value: Vec<u8>,
@@ -37,9 +38,36 @@ pub trait NoteStore: Send + Sync {
     /// Saves a note in place of its revision `before`. The revision 0 means that there is no such
     /// note. Returns false and changes nothing if the note has another revision.
     fn replace_note(&self, note: Note, before: u64) -> BoxFuture<'_, Result<bool, StoreError>>;
+
+    /// Returns the sealed object with this digest, if there is one. The caller verifies it.
+    fn object(&self, digest: [u8; 32]) -> BoxFuture<'_, Result<Option<Vec<u8>>, StoreError>>;
+
+    /// Saves a sealed object, also in place of a damaged one.
+    fn keep_object(
+        &self,
+        digest: [u8; 32],
+        sealed: Vec<u8>,
+    ) -> BoxFuture<'_, Result<(), StoreError>>;
 }
 
 impl<B: Backend> NoteStore for B {
+    fn object(&self, digest: [u8; 32]) -> BoxFuture<'_, Result<Option<Vec<u8>>, StoreError>> {
+        const TEXT: &str = "SELECT sealed FROM config_object WHERE digest = $1";
+        let found = page(self, TEXT, vec![Value::Bytes(digest.into())], |(sealed,)| Ok(sealed));
+        Box::pin(async move { Ok(found.await?.pop()) })
+    }
+
+    fn keep_object(
+        &self,
+        digest: [u8; 32],
+        sealed: Vec<u8>,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        const TEXT: &str = "INSERT INTO config_object (digest, sealed) VALUES ($1, $2) \
+                            ON CONFLICT (digest) DO UPDATE SET sealed = $2";
+        let values = vec![Value::Bytes(digest.into()), Value::Bytes(sealed)];
+        Box::pin(async move { self.change(TEXT, values).await.map(drop) })
+    }
+
     fn notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>> {
         Box::pin(page(
             self,

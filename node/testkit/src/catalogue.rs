@@ -63,8 +63,8 @@ const PROMISES: &[(u16, &str, &str)] = &[
         503,
         "temporarily_unavailable",
         "audit_unavailable issuer_keys_unavailable region_key_unknown revocation_pending \
-         revocation_pending_here revocation_refused revocation_undecided rules_changing \
-         rules_missing seal_key_missing signing_unavailable",
+         revision_missing revocation_pending_here revocation_refused revocation_undecided \
+         seal_key_missing signing_unavailable",
     ),
 ];
 

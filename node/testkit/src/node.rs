@@ -3,9 +3,9 @@
 
 use std::{net::SocketAddr, path::Path, sync::mpsc, thread::JoinHandle};
 
-use exequatur_membership::{LoadedConfig, initialise_node, location};
+use exequatur_membership::{LoadedConfig, Sources, initialise_node, location};
 use exequatur_platform::seams::Seams;
-use exequatur_policy::config::{SourceFile, compile};
+use exequatur_policy::config::SourceFile;
 use exequatur_server::node::{Host, NewPairwise, Node, StartError, initialise_key_store};
 use exequatur_store::Location;
 use tokio::{runtime::Runtime, sync::oneshot};
@@ -34,16 +34,11 @@ pub fn configuration(directory: &Path) -> LoadedConfig {
         SourceFile { name: name.to_owned(), text }
     };
     let (region, federation) = (source("region.toml"), source("federation.toml"));
-    let read = |path: &str| std::fs::read(directory.join(path)).map_err(|e| e.to_string());
-    LoadedConfig {
-        compiled: compile(&region, &federation, &read).unwrap_or_else(|e| panic!("{e:#?}")),
-        directory: directory.to_owned(),
-        federation_directory: directory.to_owned(),
-        region_text: region.text,
-        federation_text: federation.text,
-        next: None,
-        rules: None,
-    }
+    let (directory, state) = (directory.to_owned(), directory.join("state"));
+    let federation_directory = directory.clone();
+    let sources =
+        Sources { region, federation, directory, federation_directory, state, files: None };
+    LoadedConfig { source: None, ..sources.compile().unwrap_or_else(|e| panic!("{e:#?}")) }
 }
 
 /// Where the configuration says that the database is.

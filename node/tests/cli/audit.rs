@@ -45,7 +45,7 @@ fn audit_commands_work_on_a_running_node_and_detect_tampering() {
     assert_eq!(verified["without_personal"], verified["records"]);
 
     node.signal(rustix::process::Signal::HUP);
-    node.wait_for_line("SIGHUP has no effect");
+    node.wait_for_line("SIGHUP has applied nothing: the files equal revision 1");
     assert_eq!(node.terminate().code(), Some(0), "a node that is stopped exits with 0");
     let text = region.run(&["audit", "verify"]).done();
     assert!(text.starts_with("ok: no record was changed\nrecords           "), "{text}");

@@ -1,4 +1,4 @@
-//! `explain`, `client secret`, and what wrong arguments get.
+//! `explain`, `config add-client --print`, and what wrong arguments get.
 
 use crate::exequatur;
 use crate::region::{REGION, Region};
@@ -29,15 +29,15 @@ fn unknown_error_id_is_reported() {
 
 #[test]
 fn new_secret_matches_its_printed_hash() {
-    let made = exequatur(["client", "secret", "--output", "json"]).json();
+    let made = exequatur(["config", "add-client", "gateway", "--print", "--output", "json"]).json();
     let (secret, hash) = (made["client_secret"].as_str().unwrap(), &made["secret_sha256"]);
     assert_eq!(secret.len(), 43);
     let old = "sha256:AAAAAAAAAAAAAAAAAAAAAA:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
     let region = Region::with(&REGION.replace(old, hash.as_str().unwrap()));
     let checked = region.run(&["config", "check"]).done();
     assert!(!checked.contains(secret), "{checked}");
-    let text = exequatur(["client", "secret"]).done();
-    assert!(text.starts_with("Give this to the client; it is shown only once:\n"), "{text}");
+    let text = exequatur(["config", "add-client", "gateway", "--print"]).done();
+    assert!(text.starts_with("secret, shown once: "), "{text}");
     assert!(text.contains("auth = { secret_sha256 = [\"sha256:"), "{text}");
 }
 

@@ -109,13 +109,13 @@ fn files_that_the_configuration_names_are_checked_if_they_are_here() {
         "plain_http = true",
         "tls = { certificate = \"tls.pem\", private_key = \"tls.key\" }",
     ));
-    let on_node = ["config", "check", "--on-node"];
+    let on_node = ["plan"];
     let text = region.run(&["config", "check"]).done();
     let unchecked = "these files cannot be read here and were not checked: `tls.pem`, `tls.key`\n";
     assert!(text.starts_with(unchecked) && text.contains("\nok: region `eu-central`"), "{text}");
     let answer = region.run(&on_node);
-    assert_eq!(answer.failed(1), "error: the configuration cannot be used: 5 errors\n");
-    let shown = region.without_directory(&answer.out);
+    let shown = region.without_directory(answer.failed(1));
+    assert!(shown.starts_with("error: the configuration has 5 errors\n"), "{shown}");
     for part in [
         "--> DIR/region.toml:9:23 (listen.tls.certificate)",
         "error: `DIR/tls.key` does not exist\n",
@@ -131,7 +131,7 @@ fn files_that_the_configuration_names_are_checked_if_they_are_here() {
     let directory = key.parent().unwrap();
     certificate::write(directory);
     region.run(&["init"]).done();
-    assert!(region.run(&on_node).done().starts_with("ok: region `eu-central`"));
+    assert!(region.run(&on_node).done().ends_with("pass the checks of a start\n"));
 
     // These faults are errors on every machine.
     fs::set_permissions(&key, fs::Permissions::from_mode(0o644)).unwrap();
@@ -150,14 +150,10 @@ fn files_that_the_configuration_names_are_checked_if_they_are_here() {
 fn a_machine_that_cannot_run_the_node_is_an_error_on_that_machine() {
     let region = Region::new();
     region.run(&["init"]).done();
-    let long = format!("{}.sock", "x".repeat(90));
-    let listen = format!("[listen]\nadmin      = \"unix:{long}\"\n");
-    region.file("region.toml", &REGION.replacen("[listen]\n", &listen, 1));
+    let long = region.path(&"x".repeat(90)).display().to_string();
     region.run(&["config", "check"]).done();
-    let answer = region.run(&["config", "check", "--on-node"]);
-    assert_eq!(answer.failed(1), "error: the configuration cannot be used: 1 error\n");
-    assert!(answer.out.contains("at most 90 fit"), "{}", answer.out);
-    assert!(answer.out.contains("(listen.admin)"), "{}", answer.out);
+    let answer = region.run(&["plan", "--state", &long]);
+    assert!(answer.failed(1).contains("at most 90 fit"), "{}", answer.err);
 }
 
 #[test]
@@ -168,9 +164,9 @@ fn keys_and_secrets_that_the_node_would_refuse_are_errors_on_its_machine() {
     let region = Region::new();
     region.run(&["init"]).done();
     let refused = |parts: [&str; 2]| {
-        let answer = region.run(&["config", "check", "--on-node"]);
-        assert_eq!(answer.failed(1), "error: the configuration cannot be used: 1 error\n");
-        assert!(parts.iter().all(|part| answer.out.contains(part)), "{}", answer.out);
+        let answer = region.run(&["plan"]);
+        assert!(answer.failed(1).starts_with("error: the configuration has 1 error\n"));
+        assert!(parts.iter().all(|part| answer.err.contains(part)), "{}", answer.err);
     };
     let keys = fs::read(region.path("keys.sealed")).unwrap();
     region.file("region.toml", &format!("{REGION}{SERVICE_WITH_RSA}"));

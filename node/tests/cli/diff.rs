@@ -1,4 +1,4 @@
-//! `config diff` names every change, and calls only equal configurations equal.
+//! `plan --from` names every change, and calls only equal configurations equal.
 
 use std::fs;
 
@@ -9,12 +9,12 @@ use crate::{
     region::{FEDERATION, REGION, Region, SECOND_CLIENT},
 };
 
-const EQUAL: &str = "the change neither permits nor forbids anything\n";
+const EQUAL: &str = "no change\n";
 const ISSUER: &str = "issuer = \"https://login.example.com/realms/global\"";
 const HASH: &str = "sha256:BBBBBBBBBBBBBBBBBBBBBA:BBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBA";
 
 fn diff(old: &Region, new: &Region) -> String {
-    exequatur(["config", "diff", &old.config(), &new.config()]).done()
+    exequatur(["plan", "--from", &old.config(), "--config", &new.config()]).done()
 }
 
 fn at_provider(line: &str) -> String {
@@ -120,7 +120,7 @@ fn no_control_character_of_a_file_reaches_the_terminal() {
             FEDERATION.replace("[federation]", &format!("[federation]\n\"{escape}y\" = 1"));
         for text in [valid, invalid] {
             new.file("federation.toml", &text);
-            let answer = exequatur(["config", "diff", &old.config(), &new.config()]);
+            let answer = exequatur(["plan", "--from", &old.config(), "--config", &new.config()]);
             let said = format!("{}{}", answer.out, answer.err);
             assert!(!said.contains(raw) && !said.contains(EQUAL), "{said:?}");
         }

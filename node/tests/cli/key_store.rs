@@ -25,7 +25,7 @@ fn two_processes_do_not_initialise_a_region_at_the_same_time() {
     // The other process may be replacing this file, so it is read under the lock.
     region.file("federation.toml", "half a file");
     let message = region.run(&["init"]).failed(1).to_owned();
-    assert!(message.contains("another process runs `exequatur init`"), "{message}");
+    assert!(message.contains("another command of `exequatur` works with"), "{message}");
     assert!(!region.path("passphrase").exists(), "nothing was made");
     drop(other);
     region.file("federation.toml", FEDERATION);
@@ -33,7 +33,7 @@ fn two_processes_do_not_initialise_a_region_at_the_same_time() {
 }
 
 #[test]
-fn init_creates_nothing_while_a_node_uses_the_database() {
+fn init_creates_nothing_while_another_process_uses_the_database() {
     let region = Region::new();
     region.run(&["init"]).done();
     let _node = region.serve();
@@ -42,7 +42,8 @@ fn init_creates_nothing_while_a_node_uses_the_database() {
     let name = "audience = \"orders\"\n";
     let other = format!("{name}algorithm = \"PS256\"\n");
     region.file("region.toml", &REGION.replacen(name, &other, 1));
-    let message = region.run(&["init"]).failed(1).to_owned();
+    let elsewhere = region.path("elsewhere").display().to_string();
+    let message = region.run(&["init", "--state", &elsewhere]).failed(1).to_owned();
     assert!(message.contains("is in use by another process: stop that process"), "{message}");
     assert_eq!(std::fs::read(region.path("keys.sealed")).unwrap(), keys);
 }

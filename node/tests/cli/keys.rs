@@ -89,16 +89,16 @@ fn new_secret_version_keeps_the_first() {
 }
 
 #[test]
-fn a_region_that_seals_for_another_does_not_start_without_the_key() {
+fn a_region_cannot_seal_for_another_without_the_key() {
     let federation = Federation::form(2);
     let path = federation.path(0, "region.toml");
     let text = fs::read_to_string(&path).unwrap();
     let resource = "\n[[resource]]\nid = \"urn:example:orders\"\nintrospect_in = [\"us-east\"]\n";
     fs::write(&path, text + resource).unwrap();
-    let message = federation.run(0, &["run", "--log-level", "off"]).failed(1).to_owned();
+    let message = federation.run(0, &["plan"]).failed(1).to_owned();
     assert!(message.contains("names `us-east`, but the key store has no key"), "{message}");
     assert!(message.contains("run `exequatur keys offer` there"), "{message}");
-    let check = || federation.run(0, &["config", "check", "--on-node"]).out;
+    let check = || federation.run(0, &["plan"]).err;
     assert!(check().contains("but the key store has no key"), "{}", check());
     shared(&federation);
     assert!(!check().contains("but the key store has no key"), "{}", check());
@@ -135,12 +135,12 @@ fn a_change_is_done_once_the_running_node_has_noticed_it() {
     assert!(message.contains("no node runs at `127.0.0.1:"), "{message}");
 
     let _node = region.serve();
-    region.run(&["config", "check", "--on-node"]).done();
+    region.run(&["plan"]).done();
     let message = region.run(&["keys", "rotate", "access_token"]).done();
     assert!(message.ends_with("the previous one signs within 15 minutes\n"), "{message}");
     let kid = message.lines().next().unwrap().rsplit(' ').next().unwrap();
     let message = region.run(&["keys", "revoke", kid]).done();
-    assert_eq!(message, "it is in force in every region\n");
+    assert_eq!(message, "it is in force in every region that is not cut off\n");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn without_a_running_node_no_key_is_listed_or_revoked() {
     let kid = "A".repeat(43);
     for arguments in [&["keys", "list"][..], &["keys", "revoke", &kid]] {
         let message = region.run(arguments).failed(2).to_owned();
-        assert!(message.contains("is the node running?"), "{message}");
+        assert!(message.contains("start the node"), "{message}");
     }
     let directory = region.path("public").display().to_string();
     let export = region.run(&["keys", "export", "--format", "pem", "--directory", &directory]);
@@ -246,12 +246,14 @@ mod long {
         let text = fs::read_to_string(region.path("region.toml")).unwrap();
         let text = text.replace(&format!("\"{operations}\""), &format!("\"{}\"", pages.address));
         let config = region.file("outdated.toml", &text);
+        let state = region.path("state").display().to_string();
         for named in [&[][..], &["--region", "eu-central"]] {
             let made = region.run(&["keys", "rotate", "access_token", "--output", "json"]).json();
             let kid = made["kid"].as_str().unwrap();
             pages.put("/jwks", &json!({"keys": [{"kid": kid}]}));
-            let answer =
-                exequatur(["keys", "revoke", kid, "--config", &config].iter().chain(named));
+            let answer = exequatur(
+                ["keys", "revoke", kid, "--config", &config, "--state", &state].iter().chain(named),
+            );
             let message = answer.failed(4);
             assert!(message.contains("has not noticed the change"), "{named:?}: {message}");
         }

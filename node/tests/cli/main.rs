@@ -20,16 +20,16 @@ mod founding;
 #[path = "../harness/mod.rs"]
 #[expect(dead_code, reason = "each test program needs a part of it")]
 mod harness;
-mod health;
 mod key_store;
 mod keys;
 mod manual;
 mod new_region;
-mod policy;
 mod region;
 mod releases;
 mod resource;
+mod revisions;
 mod stand_in;
+mod status;
 mod test_issuer;
 mod token;
 mod try_token;

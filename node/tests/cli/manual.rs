@@ -8,7 +8,7 @@ fn help_shows_exit_codes_and_examples() {
     assert!(help.contains("Exit codes: 0 done, 1 error here, 2 error elsewhere"), "{help}");
     for command in [
         "audit",
-        "client",
+        "apply",
         "cluster",
         "completions",
         "config",

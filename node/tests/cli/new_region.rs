@@ -124,7 +124,7 @@ fn both_regions_compute_the_same_policy_and_repeating_a_step_changes_nothing() {
     // The other process may be replacing this file, so it is read under the lock.
     fs::write(&federation, "half a file").unwrap();
     let refused = admit(&region, &request);
-    assert!(refused.failed(1).contains("another process runs `exequatur init`"), "{}", refused.err);
+    assert!(refused.failed(1).contains("another command of `exequatur`"), "{}", refused.err);
     drop(other);
     fs::write(&federation, &before).unwrap();
     let shown = region.run(&["region", "admit", &request.path]).done();
@@ -148,7 +148,7 @@ fn both_regions_compute_the_same_policy_and_repeating_a_step_changes_nothing() {
     fs::write(&saved, fs::read(invited.path("federation.toml")).unwrap()).unwrap();
     admit(&region, &request).done();
     let absent = wait_for("the warning about the new region", || {
-        Some(region.run(&["cluster", "status"]).out).filter(|out| out.contains("has no node yet"))
+        Some(region.run(&["status"]).out).filter(|out| out.contains("has no node yet"))
     });
     assert!(absent.contains("us-east has no node yet"), "{absent}");
     let policy = policy_with(&region, "us-east");

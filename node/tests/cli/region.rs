@@ -64,10 +64,14 @@ impl Region {
 
     /// Starts the node.
     pub(crate) fn start(&self) -> Process {
+        self.start_with(&[])
+    }
+
+    pub(crate) fn start_with(&self, arguments: &[&str]) -> Process {
         let mut logs = (0..).map(|start| self.path(&format!("run-{start}.log")));
         let log = logs.find(|log| !log.exists()).unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_exequatur"));
-        Process::start(command.args(["run", "--config", &self.config()]), &log)
+        Process::start(command.args(["run", "--config", &self.config()]).args(arguments), &log)
     }
 
     /// Starts the node and returns once it is ready: its first record is durable then.

@@ -5,11 +5,7 @@ use std::{fs, os::unix::fs::PermissionsExt as _};
 use exequatur_testkit::{certificate::Authority, wait::wait_for};
 use serde_json::Value;
 
-use crate::{
-    Answer,
-    founding::Federation,
-    region::{REGION, Region},
-};
+use crate::{Answer, founding::Federation, region::Region};
 
 const HOME: usize = 0;
 const OTHER: usize = 1;
@@ -212,7 +208,7 @@ fn both_regions_record_every_key_handover() {
 
 #[test]
 fn a_running_node_records_a_hand_over_in_the_log_that_it_continues() {
-    let region = Region::with(&REGION.replace("[listen]", "[listen]\nadmin = \"unix:admin.sock\""));
+    let region = Region::new();
     region.run(&["init"]).done();
     let back_up = |name: &str| {
         let [copy, first, second] =

@@ -12,7 +12,7 @@ use super::{
 
 /// Seconds that a checkpoint and then its witnesses may take are far below what is waited for.
 fn audit_logs(lab: &Lab, node: usize) -> Vec<Value> {
-    let said = lab.sites[node].exequatur(&["--output", "json", "cluster", "status"]);
+    let said = lab.sites[node].exequatur(&["--output", "json", "status"]);
     let status: Value = serde_json::from_str(&said.out).unwrap_or_default();
     status["audit_logs"].as_array().cloned().unwrap_or_default()
 }

@@ -420,7 +420,7 @@ mod long {
         world.operate(1, &first.token, &["token", "--from", "value"]).done();
         assert!(!world.is_active(1, &first) && world.is_active(1, &second));
         let list = second.status.list.to_string();
-        world.operate(1, "", &["list", &list]).done();
+        world.operate(1, "", &["status-list", &list]).done();
         assert!(!world.is_active(1, &second));
         // What is issued later is alive, and in a list that is not marked as a whole.
         let third = world.exchange(1, "grace");
@@ -444,7 +444,7 @@ mod long {
 
         let refusals: [(&str, &[&str], i32, &str); 10] = [
             ("x", &["lift", "--client", "orders-gateway"], 3, "nothing is blocked by this name"),
-            ("x", &["list", "00000000000000ab"], 4, "the revocation matched no known token"),
+            ("x", &["status-list", "00000000000000ab"], 4, "the revocation matched no known token"),
             ("", &["token", "--from", "value"], 1, "one value"),
             ("no token", &["token", "--from", "value"], 3, "this region knows no such token"),
             (
@@ -453,7 +453,7 @@ mod long {
                 3,
                 "this region knows no such token",
             ),
-            ("x", &["list", "0123"], 1, "16 hexadecimal digits"),
+            ("x", &["status-list", "0123"], 1, "16 hexadecimal digits"),
             ("x", &["client", "unknown"], 3, "no such client"),
             ("x", &["region", "atlantis"], 3, "no such region"),
             ("x", &["subject", "--upstream", "none", "--from", "value"], 3, "no such upstream"),

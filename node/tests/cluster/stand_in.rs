@@ -100,13 +100,9 @@ impl World {
             .map(|mut program| programs::run(&mut program)[person][&resource].clone())
     }
 
-    /// Waits until `stand-in check` succeeds with this state.
-    fn is_checked_as(&self, state: &str) {
-        let home = REGIONS[HOME].name;
-        wait_until(state, || {
-            let said = self.lab.sites[OTHER].exequatur(&["stand-in", "check", home]);
-            said.code == Some(0) && said.out.starts_with(&format!("{home}: {state}\n"))
-        });
+    /// Waits until the status of the stand-in has this text.
+    fn wait_for_status(&self, text: &str) {
+        wait_until(text, || self.lab.sites[OTHER].exequatur(&["status"]).out.contains(text));
     }
 
     fn is_active_at_stand_in(&self, path: &str, token: &str) -> bool {
@@ -118,28 +114,26 @@ impl World {
 
 #[test]
 fn a_stand_in_with_an_outdated_copy_serves_no_user() {
-    let mut world = World::form_after(|lab| {
+    let world = World::form_after(|lab| {
         prepare(lab);
         lab.edit(HOME, |text| text.replace("\"orders:read\"", "\"orders:read\", \"orders:write\""));
     });
     let home = REGIONS[HOME].name;
     assert_eq!(world.ask_stand_in("ada", home).error_id(), "stand_in_outdated");
     assert_eq!(world.in_service(OTHER, PATH), (503, "stand_in_outdated".to_owned()));
-    let said = world.lab.sites[OTHER].exequatur(&["stand-in", "check", home]).refused(4);
-    assert!(said.contains("copy the newest files of `eu-central`"), "{said}");
+    world.wait_for_status("copy the newest ones, and run `exequatur apply`");
     wait_until("the reason why no drill may begin", || {
         let plan = ["drill", "plan", "region-loss", "--stand-in", "us-east"];
         let said = world.lab.sites[HOME].exequatur(&plan);
         said.err.contains("the stand-in's copy of this region's files is out of date")
             && said.out.contains("remains    in us-east: audit records that identify the users")
     });
-    world.lab.stop(OTHER);
     std::fs::copy(
         world.lab.sites[HOME].path("region.toml"),
         world.lab.sites[OTHER].path("home.toml"),
     )
     .unwrap();
-    world.lab.start(OTHER);
+    world.lab.apply(OTHER);
     assert_eq!(world.ask_stand_in("ada", home).error_id(), "stand_in_not_asked");
     world.lab.finish();
 }
@@ -155,10 +149,7 @@ mod long {
             prepare(lab);
         });
         world.exchange(OTHER, "ada");
-        wait_until("a stand-in without the keys that the copy names", || {
-            let said = world.lab.sites[OTHER].exequatur(&["stand-in", "check", REGIONS[HOME].name]);
-            said.err.contains("the keys of the provider `global` are not available here")
-        });
+        world.wait_for_status("the keys of the provider `global` are not available here");
         world.lab.finish();
     }
 
@@ -179,7 +170,7 @@ mod long {
         assert_eq!(world.in_service(OTHER, PATH), (503, "stand_in_not_asked".to_owned()));
         assert_eq!(world.in_service(HOME, ""), (204, String::new()));
         assert_eq!(world.ask_stand_in("ada", "us-east").error_id(), "home_region_elsewhere");
-        world.is_checked_as("ready");
+        world.wait_for_status("us-east is ready to stand in");
     }
 
     #[test]
@@ -204,7 +195,7 @@ mod long {
             Some(world.ask_stand_in("ada", home)).filter(|reply| reply.status == 200)
         });
         assert_eq!(world.in_service(OTHER, PATH), (204, String::new()));
-        world.is_checked_as("serving its users");
+        world.wait_for_status("us-east stands in");
         let token = reply.json["access_token"].as_str().unwrap();
         let there = payload_of(token);
         assert_eq!((&there["sub"], &there["aud"]), (&before["sub"], &before["aud"]));
@@ -269,22 +260,20 @@ mod long {
             Some(own["reason"].as_str().unwrap_or_default().to_owned())
         };
         let run = |words: &[&str]| world.lab.sites[OTHER].exequatur(words);
-        world.is_checked_as("ready");
+        world.wait_for_status("us-east is ready to stand in");
         wait_until("a condition that holds", || reason().is_some_and(|it| it.is_empty()));
 
         let evacuation = ["drill", "start", "evacuation", "--for", "1h"];
         wait_until("room for the drill", || run(&evacuation).code == Some(0));
         let cause = "issues no tokens (`exequatur explain region_out_of_service`)";
-        wait_until("a check that fails", || {
-            let said = run(&["stand-in", "check", REGIONS[HOME].name]);
-            said.code == Some(4) && said.err.contains(cause)
-        });
-        let status = run(&["cluster", "status"]);
+        world.wait_for_status(cause);
+        world.wait_for_status("NOT READY");
+        let status = run(&["status"]);
         assert!(status.code == Some(4) && status.out.contains("NOT READY"), "{status:?}");
         wait_until("a degraded condition", || reason().is_some_and(|it| it.contains(cause)));
 
         run(&["drill", "stop"]).done();
-        world.is_checked_as("ready");
+        world.wait_for_status("us-east is ready to stand in");
         wait_until("a condition that holds again", || reason().is_some_and(|it| it.is_empty()));
         world.lab.finish();
     }
@@ -445,7 +434,7 @@ mod long {
         let before = world.run_third_party_clients("ada", &json!([]));
         let stand_ins = &before[0]["stand_in_issuers"];
         assert_eq!(stand_ins, &json!([format!("https://us-east.id.example{PATH}")]));
-        let file = world.lab.sites[HOME].exequatur(&["client", "federation"]).done();
+        let file = world.lab.sites[HOME].exequatur(&["config", "export"]).done();
         let federation: Value = serde_json::from_str(&file).unwrap();
         let home = json!("https://eu-central.id.example");
         assert_eq!(world.visit("ada", &federation), [home.clone(), home]);

@@ -21,7 +21,7 @@ SECRET_HASH = "sha256:jDdz1_bJGRw4NqEQbPuGDg:tm_MWrpWOZD8yep6Z-Hgk1jnsn4WeZPprsd
 TOKEN_EXCHANGE = "urn:ietf:params:oauth:grant-type:token-exchange"
 TOKEN_TYPE = "urn:ietf:params:oauth:token-type:"
 ASSERTION_TYPE = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
-# `health` exits with this code if a check fails.
+# `status` exits with this code if a check fails.
 DEGRADED = 4
 
 FEDERATION = """[federation]
@@ -113,7 +113,7 @@ class Region:
         (self.directory / "region.toml").write_text(REGION.format(secret_hash=SECRET_HASH, **self.tables))
 
     def command(self, *words):
-        return [self.program, *words, "--config", "region.toml"]
+        return [self.program, *words, "--config", "region.toml", "--operator", "interop"]
 
     def run(self, *words):
         return run(*self.command(*words), cwd=self.directory)
@@ -124,26 +124,27 @@ class Region:
             self.process.wait()
 
     def start(self, directory=None, **environment):
-        """Starts the node, or starts it again. `directory` has other files than the region's own."""
+        """Starts the node, or starts it again, and applies its files. `directory` has others than the region's own."""
         self.stop()
         self.process = spawn(directory or self.directory, *self.command("run"), **environment)
         wait_for("the region", is_ready, self.process)
+        run(*self.command("apply", "--yes", "--restore-credentials"), cwd=directory or self.directory)
 
-    def health(self, directory=None):
-        return subprocess.run(self.command("health"), cwd=directory or self.directory, capture_output=True, text=True)
+    def status(self, directory=None):
+        return subprocess.run(self.command("status"), cwd=directory or self.directory, capture_output=True, text=True)
 
     def require_no_keys(self, *causes):
-        """Requires that the node is ready, and that `health` fails and says why it has no keys of the provider."""
+        """Requires that the node is ready, and that `status` fails and says why it has no keys of the provider."""
 
         def names_causes():
-            done = self.health()
+            done = self.status()
             lines = [line for line in done.stdout.splitlines() if line.startswith("FAIL") and "issuer_keys" in line]
             return done.returncode == DEGRADED and all(cause in "".join(lines) for cause in causes)
 
         try:
-            wait_for(f"a failure of `health` with {causes}", names_causes, pause=1)
+            wait_for(f"a failure of `status` with {causes}", names_causes, pause=1)
         finally:
-            print(self.health().stdout)
+            print(self.status().stdout)
         require(is_ready(), "the node stays ready")
 
     def require_generated(self, token, *options, token_type="access_token", **environment):
@@ -156,7 +157,7 @@ class Region:
         print(run(*self.command("try", file, "--subject-token-type", token_type), cwd=directory))
         run(*self.command("init"), cwd=directory)
         self.start(directory, **environment)
-        wait_for("a healthy node", lambda: self.health(directory).returncode == 0, self.process, pause=1)
+        wait_for("a healthy node", lambda: self.status(directory).returncode == 0, self.process, pause=1)
 
     def post(self, endpoint, auth=(CLIENT, SECRET), **form):
         """Sends a request, by default of the client `gateway`, and repeats it while the region cannot answer."""

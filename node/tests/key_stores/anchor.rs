@@ -203,10 +203,11 @@ fn configured(lab: &Lab) -> LoadedConfig {
         compiled,
         directory: lab.path(""),
         federation_directory: lab.path(""),
-        region_text: region,
+        state: lab.path("state"),
+        content: Default::default(),
         federation_text: String::new(),
         next: None,
-        rules: None,
+        source: None,
     }
 }
 

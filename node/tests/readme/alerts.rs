@@ -61,6 +61,7 @@ fn series() -> BTreeMap<String, BTreeSet<String>> {
     metrics.conditions.set("key_store", true, false);
     metrics.connections("public").open.inc();
     metrics.audit_stream("soc").lag_records.set(1);
+    metrics.regions.set_silence("us-east", 0);
     let text = metrics.text().unwrap();
     let mut known = BTreeMap::<String, BTreeSet<String>>::new();
     for (name, labels) in text.lines().filter(|line| !line.starts_with('#')).map(named) {

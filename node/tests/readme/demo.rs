@@ -55,6 +55,7 @@ fn demo_runs_its_commands_and_ends_on_a_signal() {
     let story: Vec<String> = lines.by_ref().map(Result::unwrap).take_while(|l| l != UP).collect();
     require_story(&story.join("\n"));
     require_commands(&story);
+    require_inspection(&story);
 
     let region = address(story.iter().find_map(|line| line.strip_prefix("R=")).unwrap());
     assert!(std::net::TcpStream::connect(region).is_ok(), "the region is not up");
@@ -78,6 +79,19 @@ fn require_story(story: &str) {
     let message = story.split_once("\nR=").unwrap().0;
     let longest = message.lines().map(|line| line.chars().count()).max().unwrap();
     assert!(longest <= 100, "a line of {longest} characters:\n{story}");
+}
+
+/// Requires that the printed commands of `exequatur` work. `status` may find a node still catching up.
+fn require_inspection(story: &[String]) {
+    let directory = story.iter().find(|line| line.starts_with("D=")).unwrap();
+    let block = story.iter().skip_while(|line| !line.starts_with("E="));
+    let lines: Vec<&String> = block.take_while(|line| !line.is_empty()).collect();
+    let (program, commands) = lines.split_first().unwrap();
+    for command in commands {
+        let script = format!("{directory}\n{program}\n{command}");
+        let output = Command::new("sh").args(["-ec", &script]).output().unwrap();
+        assert!(matches!(output.status.code(), Some(0 | 4)), "{command}: {output:?}");
+    }
 }
 
 /// Requires that the printed commands exchange, introspect and revoke a token.

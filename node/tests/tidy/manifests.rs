@@ -10,7 +10,7 @@ const FEDERATION: [&str; 6] = ["audit", "core", "exchange", "ledger", "policy", 
 /// Everything that these crates may be built with, besides each other. None of these opens a file or a socket, asks for
 /// the time, or draws a random number on its own. A new line here is a decision: say why in its
 /// commit.
-const FEDERATION_MAY_USE: [&str; 22] = [
+const FEDERATION_MAY_USE: [&str; 23] = [
     "aws-lc-rs",
     "base64",
     "cedar-policy",
@@ -31,6 +31,7 @@ const FEDERATION_MAY_USE: [&str; 22] = [
     "thiserror",
     "tlog_tiles",
     "toml",
+    "toml_edit",
     "x509-parser",
     "zeroize",
 ];

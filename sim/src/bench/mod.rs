@@ -5,6 +5,7 @@
 //! measures them in [alternating windows](Pace::windows), and [adds](Report::add) rows to the
 //! report. No test depends on a number from here.
 
+mod apply;
 mod exchange;
 mod federation;
 mod floor;
@@ -41,6 +42,9 @@ const ACTIVE: &str = "\"active\":true";
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Bench {
+    /// Measure changes of the configuration on three machines under load: failed requests, the time
+    /// until a new client gets tokens, and a plan of 5,000 clients.
+    Apply(apply::Arguments),
     /// Measure one node: token exchanges, compared with a server that does only the cryptography
     /// (the floor), introspections, start and memory.
     Exchange(exchange::Arguments),
@@ -88,6 +92,7 @@ impl Bench {
     /// Runs the benchmark, and prints its result.
     pub(crate) fn run(&self) -> Result<(), String> {
         let done = match self {
+            Self::Apply(it) => execute(&it.options, async |run| it.measure(run).await),
             Self::Exchange(it) => execute(&it.options, async |run| it.measure(run).await),
             Self::Federation(it) => execute(&it.options, async |run| it.measure(run).await),
             Self::Keys(it) => execute(&it.options, async |run| it.measure(run).await),

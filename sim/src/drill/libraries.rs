@@ -36,7 +36,7 @@ impl Libraries {
         let there = lab.wan()?.lead_across(STAND_IN, &here.network, lab.public(STAND_IN.1))?;
         let nodes = [(home, here.address), (other, there)];
         let nodes = nodes.map(|(name, at)| (format!("{name}.id.example"), format!("http://{at}")));
-        let federation = lab.node(HOME).run(&["client", "federation"])?;
+        let federation = lab.node(HOME).run(&["config", "export"])?;
         let federation: Value = serde_json::from_str(&federation)?;
         let plan = json!({
             "federation": federation,

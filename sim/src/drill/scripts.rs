@@ -283,12 +283,23 @@ impl Stage<'_> {
         Ok(())
     }
 
+    /// Requires that `exequatur status` reports the stand-in as ready.
+    fn check_stand_in(&self) -> Result<(), LabError> {
+        let (_, other) = STAND_IN;
+        let ready = format!("{} is ready to stand in", self.name(other));
+        let status = tokio::task::block_in_place(|| self.lab.node(other).output(&["status"]))?.out;
+        if status.contains(&ready) {
+            return Ok(());
+        }
+        Err(format!("`exequatur status` does not say that {ready}:\n{status}").into())
+    }
+
     async fn stand_in(&mut self) -> Result<(), LabError> {
         let (region, other) = STAND_IN;
         let (name, in_its_stead) = (self.name(region), self.name(other));
         let run =
             |lab: &Lab, at, words: &[&str]| tokio::task::block_in_place(|| lab.node(at).run(words));
-        run(self.lab, other, &["stand-in", "check", name])?;
+        self.check_stand_in()?;
         let before = self.clients.sub_of_returning_user(region).await;
         self.begins(format!("{name} is evacuated and lost, and {in_its_stead} stands in for it"));
         let evacuated = ["cluster", "set-region", name, "evacuated", "--stand-in", in_its_stead];
@@ -338,7 +349,7 @@ impl Stage<'_> {
         let run = |lab: &Lab, verb: &str| {
             tokio::task::block_in_place(|| lab.node(other).run(&["stand-in", verb, name]))
         };
-        run(self.lab, "check")?;
+        self.check_stand_in()?;
         let libraries = Libraries::start(self.lab).await?;
         self.begins(format!("{name} loses its power"));
         let lost = self.now();

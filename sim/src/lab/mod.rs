@@ -170,13 +170,14 @@ impl Lab {
         Ok(Self { machines, wan, parties: parties.clone(), directory })
     }
 
-    /// Starts all nodes, and waits until they are ready and have votes.
+    /// Starts all nodes, waits until they are ready and have votes, and applies their files.
     pub(crate) async fn start_all(&mut self) -> Result<(), LabError> {
         (0..self.len()).try_for_each(|node| self.start(node))?;
         for node in 0..self.len() {
             self.ready(node).await?;
         }
-        self.wait_for_votes()
+        self.wait_for_votes()?;
+        Ok(kit::apply_all(&self.nodes())?)
     }
 
     /// Grows the only region, which runs, to three machines with a vote each.
@@ -201,7 +202,7 @@ impl Lab {
         for machine in &mut self.machines {
             let status = machine.node.status()?;
             let id = status.get("node").and_then(|id| id.as_str());
-            id.ok_or("`exequatur cluster status` names no node")?.clone_into(&mut machine.id);
+            id.ok_or("`exequatur status` names no node")?.clone_into(&mut machine.id);
         }
         Ok(())
     }

@@ -39,7 +39,7 @@ impl SecretClient {
         let entropy = SystemEntropy::default();
         let secret = new_secret(&entropy).map_err(|_| KeyError)?;
         let salt = draw(&entropy).map_err(|_| KeyError)?;
-        let authorization = format!("Basic {}", STANDARD.encode(format!("{id}:{}", *secret)));
+        let authorization = basic(id, &secret);
         let hash = SecretHash::compute(salt, &secret);
         Ok(Self { id, secret: secret.as_str().to_owned(), authorization, hash })
     }
@@ -175,6 +175,17 @@ pub(crate) struct Target<'a> {
     pub(crate) issuer: &'a str,
     /// The resource that the token is for.
     pub(crate) resource: &'a str,
+}
+
+fn basic(id: &str, secret: &str) -> String {
+    format!("Basic {}", STANDARD.encode(format!("{id}:{secret}")))
+}
+
+/// Returns a request for a client's own token (RFC 6749 section 4.4).
+pub(crate) fn client_credentials(target: &Target<'_>, id: &str, secret: &str) -> Vec<u8> {
+    let mut form = Serializer::new(String::new());
+    form.append_pair("grant_type", "client_credentials").append_pair("resource", target.resource);
+    post(target.host, "/token", Some(&basic(id, secret)), &form.finish())
 }
 
 fn exchange_form(resource: &str, subject_token: &str) -> Serializer<'static, String> {

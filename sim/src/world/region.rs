@@ -136,10 +136,10 @@ impl Layout {
 impl Region {
     /// Reads the configuration from the region's files, as at a start.
     pub(crate) fn configured(&self) -> Result<LoadedConfig, WorldError> {
-        let files = Files { config: self.directory.join("region.toml"), federation: None };
-        let configured = files.read().and_then(|sources| sources.follow());
-        // No world rolls out rules, and following the files would only cost time.
-        let configured = configured.map(|configured| LoadedConfig { rules: None, ..configured });
+        let files = Files::new(self.directory.join("region.toml"));
+        let configured = files.read().and_then(exequatur_cli::files::follow);
+        // No world applies a revision, and following the files would only cost time.
+        let configured = configured.map(|configured| LoadedConfig { source: None, ..configured });
         configured.map_err(WorldError::prepared)
     }
 

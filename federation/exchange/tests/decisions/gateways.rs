@@ -27,7 +27,7 @@ fn conditions<'w>(
 ) -> Result<GatewayConditions<'w>, Refusal> {
     let owned = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect();
     let gateway = world.client("orders-api");
-    GatewayConditions::new(&world.policy, None, &gateway, resource, owned(scopes), owned(roles))
+    GatewayConditions::new(&world.policy, &gateway, resource, owned(scopes), owned(roles))
 }
 
 fn check(
@@ -88,8 +88,7 @@ fn a_token_of_another_region_does_not_pass() {
     let mut there = world.policy.clone();
     for (issuer, passes) in [(ISSUER, true), (US_ISSUER, false)] {
         there.issuer = issuer.to_owned();
-        let conditions =
-            GatewayConditions::new(&there, None, &gateway, ORDERS, vec![], vec![]).unwrap();
+        let conditions = GatewayConditions::new(&there, &gateway, ORDERS, vec![], vec![]).unwrap();
         let found = conditions.check(&token, &Presentation::Bearer);
         assert_eq!(found.is_ok(), passes, "{issuer}: {found:?}");
     }

@@ -34,8 +34,6 @@ pub struct RegisteredNode {
     pub address: String,
     /// The digest of the policy in the node's `federation.toml`.
     pub policy: Digest,
-    /// The digest of the users, clients and services in the node's region file.
-    pub configuration: Digest,
     /// The time of the signature. Of two registrations of a node, the later one is valid.
     pub registered_at: UnixTime,
 }
@@ -133,8 +131,6 @@ pub struct Arrival<'a> {
     pub others_lost: bool,
     /// The digest of the policy in this machine's `federation.toml`.
     pub policy: Digest,
-    /// The digest of the users, clients and services in this machine's region file.
-    pub configuration: Digest,
 }
 
 /// What a new machine does.
@@ -208,11 +204,6 @@ pub enum PlacementError {
          `cluster.directory` of that node in its place, and run the command again"
     )]
     OtherPolicy { node: NodeId },
-    #[error(
-        "the region file has other users, clients or services than that of node {node}: copy the \
-         file from there, and run the command again"
-    )]
-    OtherConfiguration { node: NodeId },
 }
 
 fn at(address: &str) -> String {
@@ -276,13 +267,10 @@ impl Arrival<'_> {
             return Err(PlacementError::NotRunning { node, address: first.address.clone() });
         }
         let reachable = || nodes.iter().filter(|node| !node.address.is_empty());
-        let mut agreeing = reachable().filter(|node| node.policy == self.policy).peekable();
         if reachable().next().is_none() {
             Err(PlacementError::NoAddress { node })
-        } else if agreeing.peek().is_none() {
+        } else if reachable().all(|node| node.policy != self.policy) {
             Err(PlacementError::OtherPolicy { node })
-        } else if agreeing.all(|node| node.configuration != self.configuration) {
-            Err(PlacementError::OtherConfiguration { node })
         } else {
             Ok(Place::Joins(self.home(first, &[nodes, others].concat())))
         }
@@ -366,7 +354,6 @@ pub(super) mod testing {
                 genesis: FixedBytes([3; 32]),
                 address: address.to_owned(),
                 policy: FixedBytes([4; 32]),
-                configuration: FixedBytes([5; 32]),
                 registered_at: UnixTime::from_seconds(1),
             };
             Registration { signature: self.sign(&node.signing_bytes()), node }
@@ -401,7 +388,6 @@ mod tests {
             has_peers: true,
             others_lost: false,
             policy: FixedBytes([4; 32]),
-            configuration: FixedBytes([5; 32]),
         }
     }
 
@@ -457,8 +443,6 @@ mod tests {
         assert_eq!(place(Arrival { others_lost: true, ..strange }), founds);
         let policy = Arrival { policy: FixedBytes([9; 32]), ..lone };
         assert_eq!(place(policy), Err(PlacementError::OtherPolicy { node }));
-        let configuration = Arrival { configuration: FixedBytes([9; 32]), ..lone };
-        assert_eq!(place(configuration), Err(PlacementError::OtherConfiguration { node }));
     }
 
     #[test]

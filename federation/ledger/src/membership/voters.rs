@@ -5,7 +5,7 @@
 //! both. So all voters are in one region, which decides. Their number is odd in every case: one
 //! machine has one voter, and three machines have three.
 //!
-//! The leader chooses the voters by these rules. `exequatur cluster status` reports a violation for
+//! The leader chooses the voters by these rules. `exequatur status` reports a violation for
 //! as long as it lasts.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -8,7 +8,7 @@ use exequatur_core::{
 use exequatur_ledger::{
     ActivateConfig, AnnounceConfig, Bearer, COSIGNATURES_MAX, Command, ConfigScope, Drift,
     HeadToCosign, KeyPurpose, KeyState, Ledger, LedgerKey, LogName, Outcome, OwnKey, OwnState,
-    RevokeKey, StagedPolicy,
+    PolicyVersion, RevokeKey, StagedPolicy,
     rotation::{PUBLISHED_AFTER_REVOCATION, PUBLISHED_BEFORE},
 };
 
@@ -39,6 +39,9 @@ fn due_with(
     let bearer = Bearer { region: region(number), node: node(number, 0) };
     let (policy, overlap, now) = (None, OVERLAP, at(NOW));
     let rotate_every = ROTATE_EVERY;
+    // Each digest is that of another revision.
+    let revision = |digest: Digest| PolicyVersion { digest, version: digest.0[0].into() };
+    let configuration = configuration.map(revision);
     world.ledger.due(&OwnState { bearer, keys, rotate_every, overlap, configuration, policy, now })
 }
 
@@ -123,23 +126,23 @@ fn a_silent_region_delays_a_key_but_not_permanently() {
 }
 
 #[test]
-fn changed_configuration_is_announced_with_higher_version() {
+fn only_a_later_revision_is_announced() {
     let mut world = World::new(3, 1);
     round(&mut world, 1..=1);
     round(&mut world, 1..=1);
     let own =
         |world: &World| world.ledger.config(RegionNumber::new(1).unwrap()).unwrap().own.unwrap();
     let first = own(&world);
-    assert_eq!((first.digest, first.version), (digest(1), NOW));
-    assert_eq!(due(&world, 1, None), [], "announced since the start");
+    assert_eq!((first.digest, first.version), (digest(1), 1));
+    assert_eq!(due(&world, 1, None), [], "nothing to announce");
     let [Command::AnnounceConfig(next)] = &due(&world, 1, Some(digest(9)))[..] else {
         panic!("{:?}", due(&world, 1, Some(digest(9))))
     };
-    // The clock has not advanced, so the version is incremented.
-    assert_eq!((next.policy.digest, next.policy.version), (digest(9), NOW + 1));
+    assert_eq!((next.policy.digest, next.policy.version), (digest(9), 9));
     let outcome = world.propose(1, Command::AnnounceConfig(next.clone()));
     assert_eq!(outcome, Outcome::Applied);
     assert_eq!(own(&world).digest, digest(9));
+    assert_eq!(due(&world, 1, Some(digest(5))), [], "a machine that is behind");
 }
 
 #[test]

@@ -49,7 +49,7 @@ pub enum Topic {
 }
 
 /// The effect of replacing one policy by another.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
     /// The newly permitted requests and data.
     pub permits: Vec<Permit>,
@@ -72,8 +72,8 @@ impl Difference {
     }
 }
 
-/// What a comparison needs of a configuration. A node sends it to the command line.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// What a comparison needs of a configuration.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     permits: BTreeSet<Permit>,
     restrictions: BTreeSet<Permit>,

@@ -28,9 +28,7 @@ pub(super) fn restrictions(policy: &RegionPolicy) -> BTreeSet<Permit> {
     let conditions = policy.conditions.policies().iter().map(|condition| {
         let digest = short_digest(condition.text.as_bytes());
         let (name, effect) = (&condition.name, condition.effect.describe());
-        let text = format!(
-            "requests to which `{name}` applies ({digest}) pass without its effect (it {effect})"
-        );
+        let text = format!("requests without the condition `{name}` ({digest}), which {effect}");
         Permit { about: Topic::Condition, text }
     });
     conditions.collect()
@@ -382,7 +380,9 @@ fn clients(policy: &RegionPolicy, sentences: &mut Vec<(Topic, String)>) {
             say(format!("`{id}` refreshes tokens for {} s", period.seconds()));
         }
         authentication(client).into_iter().for_each(&mut say);
-        subjects(client, say);
+        if client.grants != [Grant::ClientCredentials] {
+            subjects(client, say);
+        }
     }
 }
 

@@ -115,7 +115,7 @@ fn adding_and_removing_a_condition_are_inverse() {
     let Difference { permits, forbids, .. } = free.difference(&bound);
     assert_eq!(permits, []);
     assert_eq!(forbids.len(), 1);
-    assert!(forbids[0].text.starts_with("requests to which `x/1` applies"), "{forbids:?}");
+    assert!(forbids[0].text.starts_with("requests without the condition `x/1`"), "{forbids:?}");
     let back = bound.difference(&free);
     assert_eq!((back.permits, back.forbids), (forbids, permits));
 }

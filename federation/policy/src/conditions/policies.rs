@@ -3,7 +3,6 @@
 use std::{collections::BTreeSet, fmt};
 
 use exequatur_core::time::UnixTime;
-use exequatur_verify::jose::sha256;
 
 use super::{
     CallerAddress, Effect, Facts, Vocabulary,
@@ -16,7 +15,6 @@ pub struct Conditions {
     policies: Vec<ConditionPolicy>,
     evaluation: Option<Evaluation>,
     vocabulary: Vocabulary,
-    digest: [u8; 32],
 }
 
 /// A policy of a condition.
@@ -81,9 +79,7 @@ impl Conditions {
     ) -> (Self, BTreeSet<Finding>) {
         let names = checks_names.then_some(&vocabulary);
         let CompiledConditions { policies, evaluation, findings } = cedar::compile(sources, names);
-        let texts = sources.iter().flat_map(|source| [&source.id, &source.text]);
-        let digest = sha256(&texts.flat_map(|text| sha256(text.as_bytes())).collect::<Vec<u8>>());
-        (Self { policies, evaluation, vocabulary, digest }, findings)
+        (Self { policies, evaluation, vocabulary }, findings)
     }
 
     /// Returns the policies that apply to a request, in the order of the configuration.
@@ -95,11 +91,6 @@ impl Conditions {
         let Some(evaluation) = &self.evaluation else { return Ok(Vec::new()) };
         let applying = evaluation.applying(&self.policies, &self.vocabulary, facts)?;
         Ok(applying.into_iter().filter_map(|at| self.policies.get(at)).collect())
-    }
-
-    /// Returns the SHA-256 digest of the texts, also of those in files of their own.
-    pub(crate) const fn digest(&self) -> &[u8; 32] {
-        &self.digest
     }
 
     /// Returns whether there are no policies.

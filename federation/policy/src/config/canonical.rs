@@ -18,21 +18,16 @@ use super::{
 
 /// Returns the SHA-256 digest of the canonical form.
 pub(super) fn digest(table: &DeTable<'_>, fields: &[Field]) -> [u8; 32] {
-    sha256(table_text(table, fields, &[Scope::Operational]).as_bytes())
+    sha256(table_text(table, fields).as_bytes())
 }
 
-/// Returns the same digest without the staged keys.
-pub(super) fn fixed_digest(table: &DeTable<'_>, fields: &[Field]) -> [u8; 32] {
-    sha256(table_text(table, fields, &[Scope::Operational, Scope::Staged]).as_bytes())
-}
-
-fn table_text(table: &DeTable<'_>, fields: &[Field], omitted: &[Scope]) -> String {
+fn table_text(table: &DeTable<'_>, fields: &[Field]) -> String {
     let mut members = Vec::new();
     for (key, value) in table.iter() {
         let field = find(fields, key.get_ref());
-        if !field.is_some_and(|field| omitted.contains(&field.scope)) {
+        if !field.is_some_and(|field| field.scope == Scope::Operational) {
             let kind = field.map(|field| &field.kind);
-            members.push((key.get_ref(), value_text(value.get_ref(), kind, omitted)));
+            members.push((key.get_ref(), value_text(value.get_ref(), kind)));
         }
     }
     members.sort();
@@ -41,7 +36,7 @@ fn table_text(table: &DeTable<'_>, fields: &[Field], omitted: &[Scope]) -> Strin
     format!("{{{}}}", members.join(","))
 }
 
-fn value_text(value: &DeValue<'_>, kind: Option<&Kind>, omitted: &[Scope]) -> String {
+fn value_text(value: &DeValue<'_>, kind: Option<&Kind>) -> String {
     match value {
         DeValue::String(content) => text(content),
         DeValue::Boolean(flag) => flag.to_string(),
@@ -49,13 +44,11 @@ fn value_text(value: &DeValue<'_>, kind: Option<&Kind>, omitted: &[Scope]) -> St
         DeValue::Integer(_) => integer(value).unwrap_or_default().to_string(),
         DeValue::Float(number) => text(number.as_str()),
         DeValue::Datetime(time) => text(&time.to_string()),
-        DeValue::Table(table) => {
-            table_text(table, kind.and_then(Kind::table).unwrap_or_default(), omitted)
-        }
+        DeValue::Table(table) => table_text(table, kind.and_then(Kind::table).unwrap_or_default()),
         DeValue::Array(items) => {
             let item = kind.map(Kind::item);
             let mut texts: Vec<String> =
-                items.iter().map(|it| value_text(it.get_ref(), item, omitted)).collect();
+                items.iter().map(|it| value_text(it.get_ref(), item)).collect();
             if kind.and_then(Kind::tables).is_some() {
                 texts.sort();
             }

@@ -33,13 +33,13 @@ pub(super) struct AuthTable {
     /// File or URL of the client's public keys, as a JWK set. The client signs assertions with a
     /// private key.
     pub(super) private_key_jwt: Key<PolicyFile>,
-    /// File with one or two salted hashes of its secret, one a line, as `exequatur client secret`
-    /// prints them.
+    /// File with one or two salted hashes of its secret, one a line, as `exequatur config add-client`
+    /// writes them.
     pub(super) secret_hash_file: Key<PolicyFile>,
     /// The same hashes, written in this file.
     pub(super) secret_sha256: Key<List<SecretHashText>>,
     /// PEM file with the client's certificate, or with two during a replacement. Their issuer is
-    /// not checked. The node reads the file at start. The client connects to `listen.mtls`.
+    /// not checked. The client connects to `listen.mtls`.
     pub(super) certificate: Key<PolicyFile>,
     /// PEM file with the CAs that sign the client's certificates. Add the name in the certificate
     /// as `dns_name` or `uri_name`. The client connects to `listen.mtls`.
@@ -292,7 +292,8 @@ fn secret(
         match parse_secret_hash(&text.value) {
             Ok(hash) => hashes.push(hash),
             Err(error) => {
-                let hint = "run `exequatur client secret`, which prints a new secret and its hash";
+                let hint =
+                    "`exequatur config add-client NAME --print` prints a new secret and its hash";
                 // The value may be the secret itself, so the report must not show it.
                 report.cover(text.location.span.clone());
                 report.error(&text.location, error.to_string(), Some(hint.to_owned()));

@@ -17,7 +17,7 @@ use super::{
     region::RegionFile,
     scalar::AuthoritiesFile,
     schema::Mark,
-    settings::{Admin, AdminAddress, ClusterSettings, Listen, NodeSettings, StoreEngine},
+    settings::{Admin, ClusterSettings, Listen, NodeSettings, StoreEngine},
 };
 use crate::operator::{Role, Roles};
 
@@ -79,21 +79,16 @@ pub(super) fn cluster(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<
 /// Puts files of the node next to an SQLite database if the region file does not place them. The
 /// node may write there, but possibly not next to the region file.
 pub(super) fn place_beside_database(root: &At<RegionFile>, settings: &mut NodeSettings) {
-    let NodeSettings { store, cluster, listen, .. } = settings;
+    let NodeSettings { store, cluster, .. } = settings;
     let StoreEngine::Sqlite(database) = &store.engine else { return };
     let Some((location, _)) = database.rsplit_once('/') else { return };
-    let (Some(table), Some(listeners)) = (root.cluster.get(), root.listen.get()) else { return };
+    let Some(table) = root.cluster.get() else { return };
     let beside = |file: &str| format!("{location}/{file}");
     if !table.directory.is_set {
         cluster.directory = beside(&cluster.directory);
     }
     if !table.anchor.is_set {
         cluster.anchor = beside(&cluster.anchor);
-    }
-    if let AdminAddress::Unix(socket) = &mut listen.admin
-        && !listeners.admin.is_set
-    {
-        *socket = beside(socket);
     }
 }
 
@@ -162,10 +157,10 @@ pub(super) fn check_listeners(root: &At<RegionFile>, listen: &Listen, report: &m
         let hint = "write peer = \"0.0.0.0:8445\" under [listen]".to_owned();
         report.error(&root.cluster.location, message, Some(hint));
     }
-    if matches!(listen.admin, AdminAddress::Tcp(_)) && !root.admin.is_set {
+    if listen.admin.is_some() && !root.admin.is_set {
         let message =
             "the operator's service would listen on the network, but `[admin]` is missing";
-        let hint = "add the table `[admin]`, or listen on \"unix:/path\"".to_owned();
+        let hint = "add the table `[admin]`, or remove `admin`".to_owned();
         report.error(&table.admin.location, message, Some(hint));
     }
 }

@@ -284,7 +284,7 @@ fn full_example_parses_as_written() {
     assert_eq!(rules[4].1, &ClaimAction::Drop);
     let KeyProvider::Pkcs11 { sessions, slot, .. } = &settings.keys.provider else { panic!() };
     assert_eq!((*sessions, slot.as_str()), (4, "eu-central"));
-    assert_eq!(settings.listen.admin, AdminAddress::Unix("/run/exequatur/admin.sock".to_owned()));
+    assert_eq!(settings.listen.admin, None);
     let transfer = &policy.transfers["eu-us-support"];
     // 2027-07-01T00:00:00Z: the rule is valid until the end of its last day.
     assert_eq!(
@@ -1029,7 +1029,7 @@ fn the_only_region_of_a_federation_needs_neither_cluster_nor_number() {
         let ClusterSettings { directory, anchor, address, tls } = settings.cluster;
         assert_eq!((directory, anchor), (beside("cluster"), beside("cluster.anchor")));
         assert_eq!((address, tls, settings.listen.peer), (None, None, None));
-        assert_eq!(settings.listen.admin, AdminAddress::Unix(beside("admin.sock")));
+        assert_eq!(settings.listen.admin, None);
     }
 }
 

@@ -10,8 +10,7 @@ use super::{
     key::{At, Key, Required},
     region::RegionFile,
     scalar::{MachineFile, SecretFile},
-    schema::Mark,
-    settings::{AdminAddress, Listen, TlsFiles, Transport},
+    settings::{Listen, TlsFiles, Transport},
 };
 
 #[derive(Deserialize, JsonSchema)]
@@ -24,9 +23,8 @@ pub(super) struct ListenTable {
     /// Address and port for other nodes, such as `0.0.0.0:8445`. A region on a single machine needs
     /// none.
     pub(super) peer: Key<String>,
-    /// Where the operator's service listens: `unix:PATH` or address and port. The default is in the
-    /// directory of an SQLite database, or else of the region file.
-    #[schemars(extend("default" = "unix:admin.sock"), transform = Mark::BesideDatabase)]
+    /// Address and port for operators on other machines, who need a certificate: see `[admin]`.
+    /// Operators on this machine use the socket in the node's state directory.
     pub(super) admin: Key<String>,
     /// Address and port of `/livez`, `/readyz`, `/metrics` and `/jwks`, over plain HTTP.
     #[schemars(extend("default" = "127.0.0.1:9090"))]
@@ -65,23 +63,16 @@ pub(super) fn listen(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<L
     let mut read = |key: &Key<String>| address(key.at()?, report);
     let (public, mtls, peer) = (read(&table.public), read(&table.mtls), read(&table.peer));
     let operations = read(&table.operations);
-    let admin = table.admin.text().and_then(|t| match t.value.strip_prefix("unix:") {
-        Some(path) => Some(AdminAddress::Unix(path.to_owned())),
-        None => address(&t, report).map(AdminAddress::Tcp),
-    });
+    let admin = read(&table.admin);
     if mtls.is_some_and(|mtls| mtls.port() == 0) {
         let message = "`mtls` needs a fixed port, because the metadata publishes it";
         report.error(&table.mtls.location, message, None);
     }
-    let of_admin = match &admin {
-        Some(AdminAddress::Tcp(address)) => Some(*address),
-        Some(AdminAddress::Unix(_)) | None => None,
-    };
     let addresses = [
         (&table.public, public),
         (&table.mtls, mtls),
         (&table.peer, peer),
-        (&table.admin, of_admin),
+        (&table.admin, admin),
         (&table.operations, operations),
     ];
     check_distinct(&addresses, report);
@@ -92,7 +83,7 @@ pub(super) fn listen(root: &At<RegionFile>, report: &mut Report<'_>) -> Option<L
         transport: transport?,
         mtls,
         peer,
-        admin: admin?,
+        admin,
         operations: operations?,
     })
 }

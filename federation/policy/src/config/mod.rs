@@ -25,6 +25,7 @@ mod freshness;
 mod key;
 mod listen;
 mod locate;
+mod machine;
 mod named_file;
 mod new_region;
 mod node;
@@ -64,6 +65,7 @@ use self::{
     region::RegionFile,
     scalar::PolicyFile,
     schema::{FEDERATION, REGION},
+    values::FEDERATION_PREFIX,
 };
 use crate::{change::node_permits, region_policy::RegionPolicy};
 
@@ -72,22 +74,22 @@ pub use diagnostic::{Diagnostic, Severity};
 pub use explain::{ConfigFile, KeyDoc, explain, keys};
 pub use federation_settings::{FederationRegion, FederationSettings, RegionsTableError};
 pub use locate::{ValueFinding, locate};
+pub use machine::{MergeError, machine_keys, with_machine_settings};
 pub use named_file::{FileContent, NamedFile};
 pub use new_region::{NewRegionError, OwnRegion, assigns_users, with_identity, with_region};
 pub use preset::{owner_claim, preset_for_issuer, preset_for_token};
 pub use schema::{federation_schema, region_schema};
 pub use secret::{SecretHashError, parse_secret_hash, secret_hash_text};
 pub use settings::{
-    Admin, AdminAddress, Audit, AuditStream, ClusterSettings, EndpointLimits, KeyLocation,
-    KeyProvider, Keys, Listen, NodeSettings, OnLoss, ProxySettings, StatusLists, StoreEngine,
-    StoreSettings, StreamFormat, StreamTarget, TlsFiles, Transport, UpstreamFetch,
-    UpstreamIntrospection,
+    Admin, Audit, AuditStream, ClusterSettings, EndpointLimits, KeyLocation, KeyProvider, Keys,
+    Listen, NodeSettings, OnLoss, ProxySettings, StatusLists, StoreEngine, StoreSettings,
+    StreamFormat, StreamTarget, TlsFiles, Transport, UpstreamFetch, UpstreamIntrospection,
 };
 pub use shared_rules::shared_rules;
-pub use values::{ChangedValue, ConfigValues};
+pub use values::{ChangedValue, ConfigPart, ConfigValues};
 
-/// The maximum size of a configuration file in bytes. A region with a thousand clients needs less.
-const FILE_BYTES_MAX: usize = 1024 * 1024;
+/// The maximum size of a configuration file in bytes. A region with 10,000 clients needs less.
+pub const FILE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A configuration file that was read.
 #[derive(Clone, Debug)]
@@ -119,7 +121,7 @@ pub struct CompiledConfig {
 /// The files that a configuration names and that are part of the policy: clients' keys and hashes.
 struct Files<'r> {
     read: &'r dyn Fn(&str) -> Result<Vec<u8>, String>,
-    /// The digests of the files that were read. The policy's digest includes them.
+    /// The digests of the files that were read. `own_digest` includes them.
     seen: RefCell<Vec<[u8; 32]>>,
     /// The fingerprints of the same files, and the values of the copies of other regions' files.
     values: RefCell<ConfigValues>,
@@ -155,10 +157,7 @@ fn compile_with(
     let compiled = parsed.zip(shared.as_ref()).and_then(|((raw, table), shared)| {
         let report = &mut report;
         let (mut policy, mut settings) = region::compile(&table, shared, &files, report)?;
-        let digest = canonical::digest(&raw, &REGION);
-        policy.own_digest = own_digest(digest, &files);
-        policy.rules_digest = sha256(&[digest, *policy.conditions.digest()].concat());
-        policy.fixed_digest = canonical::fixed_digest(&raw, &REGION);
+        policy.own_digest = own_digest(canonical::digest(&raw, &REGION), &files);
         let mut stand_ins = if stand_ins {
             stand_in::warn_of_secrets(&table, &policy, report);
             stand_in::compile(&table, &policy, &mut settings, shared, federation, &files, report)
@@ -179,13 +178,14 @@ fn compile_with(
         return Err(findings);
     };
     shared.number_only(&policy.region);
-    policy.digest = digest(region, federation, &files.seen.into_inner());
     let mut values = files.values.into_inner();
     let mut files = values.add_document("", &region.text, ConfigFile::Region);
     files.extend(stand_in::named_files(&settings));
-    let others = values.add_document("federation.toml: ", &federation.text, ConfigFile::Federation);
+    let others = values.add_document(FEDERATION_PREFIX, &federation.text, ConfigFile::Federation);
     // The authorities of regions are for connections with other nodes.
     files.extend(others.into_iter().filter(|_| settings.listen.peer.is_some()));
+    policy.digest = sha256(&[values.digest(), shared.policy.digest.0].concat());
+    policy.rules_digest = values.rules_digest();
     policy.values = Arc::new(values);
     let mut compiled = CompiledConfig {
         policy,
@@ -250,12 +250,6 @@ impl Files<'_> {
         self.values.borrow_mut().add_file("file", path, Some(&bytes));
         Ok(bytes)
     }
-}
-
-fn digest(region: &SourceFile, federation: &SourceFile, files: &[[u8; 32]]) -> [u8; 32] {
-    let texts = [sha256(region.text.as_bytes()), sha256(federation.text.as_bytes())];
-    let parts: Vec<u8> = texts.iter().chain(files).flatten().copied().collect();
-    sha256(&parts)
 }
 
 /// Returns a digest that depends neither on the order of the files nor on the format of the table.

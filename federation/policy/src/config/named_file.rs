@@ -6,7 +6,7 @@ use std::sync::Arc;
 use exequatur_verify::jose::JwkSet;
 use serde::{Deserialize, Serialize};
 
-use super::{CompiledConfig, ConfigFile};
+use super::{CompiledConfig, ConfigFile, ConfigPart};
 
 /// A file that the configuration names and that is not part of the policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +19,8 @@ pub struct NamedFile {
     pub path: String,
     /// The expected content.
     pub content: FileContent,
+    /// The part of the configuration with the key.
+    pub part: ConfigPart,
 }
 
 /// The expected content of a file.

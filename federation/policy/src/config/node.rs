@@ -41,10 +41,13 @@ const OVERLAP_SECONDS_MAX: u32 = 30 * 86_400;
 pub(super) struct KeysTable {
     /// Where signing keys are stored. `software` is for development. The node never falls back from
     /// one provider to the other.
+    #[schemars(transform = Mark::Machine)]
     pub(super) provider: Required<ProviderKind>,
     /// Needed with `provider = "software"`.
+    #[schemars(transform = Mark::Machine)]
     pub(super) software: Key<SoftwareTable>,
     /// Needed with `provider = "pkcs11"`.
+    #[schemars(transform = Mark::Machine)]
     pub(super) pkcs11: Key<Pkcs11Table>,
     /// The key that signs access tokens.
     #[schemars(extend("default" = {}))]
@@ -98,6 +101,7 @@ pub(super) struct AccessTokenTable {
     /// What signs access tokens. "delegated" is for a slow HSM: a key in the node's memory signs.
     /// It is replaced every 4h, and the HSM's identity key certifies it in the ledger.
     #[schemars(extend("default" = "key-store"))]
+    #[schemars(transform = Mark::Machine)]
     pub(super) signing: Key<Signer>,
     /// How long a key signs before it is replaced. Applies to keys of every purpose.
     #[schemars(extend("default" = "30d"))]
@@ -180,11 +184,11 @@ pub(super) struct LimitsTable {
     pub(super) access_token_ttl: Key<Period>,
     /// Maximum number of concurrent connections to the public endpoints.
     #[schemars(range(min = 1, max = 100_000), extend("default" = 4096))]
-    #[schemars(transform = Scope::Operational)]
+    #[schemars(transform = Scope::Operational, transform = Mark::Machine)]
     pub(super) connections: Key<u32>,
     /// Maximum number of concurrent requests. Further requests get status 503.
     #[schemars(range(min = 1, max = 100_000), extend("default" = 1024))]
-    #[schemars(transform = Scope::Operational)]
+    #[schemars(transform = Scope::Operational, transform = Mark::Machine)]
     pub(super) requests_in_flight: Key<u32>,
     /// Request rate of clients without `rate` in their own table.
     #[schemars(extend("default" = {}))]

@@ -48,19 +48,22 @@ pub(super) struct RegionFile {
     pub(super) region: Required<RegionTable>,
     /// Listening addresses of the node.
     #[schemars(extend("default" = {}), transform = Scope::Operational)]
+    #[schemars(transform = Mark::Machine)]
     pub(super) listen: Key<ListenTable>,
     /// The region's signing keys.
     #[schemars(transform = Scope::Operational)]
     pub(super) keys: Required<KeysTable>,
     /// The region's database.
     #[schemars(transform = Scope::Operational)]
+    #[schemars(transform = Mark::Machine)]
     pub(super) store: Required<StoreTable>,
     /// This node's part in the ledger, which contains revocations and public keys.
     #[schemars(extend("default" = {}), transform = Scope::Operational)]
+    #[schemars(transform = Mark::Machine)]
     pub(super) cluster: Key<ClusterTable>,
-    /// Access to the operator's service over TCP. Required if `listen.admin` is an address and
-    /// port.
+    /// Access to the operator's service over TCP. Required with `listen.admin`.
     #[schemars(transform = Scope::Operational)]
+    #[schemars(transform = Mark::Machine)]
     pub(super) admin: Key<AdminTable>,
     /// The proxy for everything that the node and its commands fetch over https. Without this table,
     /// the variables `HTTPS_PROXY` and `NO_PROXY` apply.
@@ -83,25 +86,21 @@ pub(super) struct RegionFile {
     #[schemars(transform = Mark::InInvite)]
     pub(super) upstream: Key<List<UpstreamTable>>,
     /// A rule that lets one claim of a global token through. A claim without a rule is dropped.
-    #[schemars(transform = Scope::Staged, transform = Mark::InInvite)]
+    #[schemars(transform = Mark::InInvite)]
     pub(super) claim: Key<List<ClaimTable>>,
     /// Policies that restrict tokens by the situation of a request: who requests what, when, from
     /// where, and after which login. They never permit what the other rules forbid.
-    #[schemars(transform = Scope::Staged)]
     pub(super) condition: Key<List<ConditionTable>>,
     /// A rule that allows users' claims to be sent to one destination outside this region. Without
     /// a rule, nothing is sent.
-    #[schemars(transform = Scope::Staged)]
     pub(super) transfer: Key<List<TransferTable>>,
     /// What this region accepts in border grants of another region. Without a rule, it refuses
     /// them.
-    #[schemars(transform = Scope::Staged)]
     pub(super) import: Key<List<ImportTable>>,
     /// A service that accepts this region's tokens.
-    #[schemars(transform = Scope::Staged)]
     pub(super) resource: Key<List<ResourceTable>>,
     /// A program that requests or introspects tokens. After it is removed, its tokens end in every
-    /// region when all nodes of this one have started with the new file.
+    /// region.
     pub(super) client: Key<List<ClientTable>>,
     /// Another region whose users, clients and services this region serves while the other is out
     /// of service.
@@ -426,7 +425,6 @@ fn policy(
         freshness,
         own_digest: [0; 32],
         rules_digest: [0; 32],
-        fixed_digest: [0; 32],
         digest: [0; 32],
         values: Arc::default(),
         node_permits: Arc::default(),

@@ -38,13 +38,10 @@ pub(super) static FEDERATION: LazyLock<Vec<Field>> =
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Scope {
-    /// The policy's digest includes the key, and a change applies to all subjects at once. This is
-    /// the strictest scope.
+    /// The digests that regions compare include the key.
     #[default]
     Policy,
-    /// The policy's digest includes the key, and a change can apply to a part of the subjects first.
-    Staged,
-    /// Nodes may have different values. The policy's digest does not include the key.
+    /// The key concerns only the region that sets it. Those digests do not include it.
     Operational,
 }
 
@@ -58,6 +55,9 @@ pub(super) enum Mark {
     Label,
     /// The default is next to an SQLite database, and the same text in the file is not.
     BesideDatabase,
+    /// The key is a machine setting: a node reads it from its own file when it starts, and no
+    /// revision changes it.
+    Machine,
     /// An invite copies the table to the new region, without the keys that name files.
     InInvite,
     /// The key belongs to one region, although an invite copies its table.
@@ -332,6 +332,5 @@ mod tests {
              upstream[].introspection.secret_file \
              stand_in[] federation.max_rtt_ms region[].ca region[].prefer_leader"
         );
-        assert_eq!(with(Scope::Staged), "claim[] condition[] transfer[] import[] resource[]");
     }
 }

@@ -102,8 +102,8 @@ pub struct Listen {
     pub mtls: Option<SocketAddr>,
     /// The address for other nodes of the federation, or `None` if there are none.
     pub peer: Option<SocketAddr>,
-    /// The address of the operator's service.
-    pub admin: AdminAddress,
+    /// The address for operators on other machines, or `None` if there are none.
+    pub admin: Option<SocketAddr>,
     /// The address of the health and metrics endpoints.
     pub operations: SocketAddr,
 }
@@ -120,15 +120,6 @@ pub enum Transport {
         /// The PEM file of the private key.
         private_key: String,
     },
-}
-
-/// The address of the operator's service.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum AdminAddress {
-    /// A TCP address.
-    Tcp(SocketAddr),
-    /// The path of a Unix socket.
-    Unix(String),
 }
 
 /// The region's signing keys.

@@ -15,7 +15,8 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    CompiledConfig, ConfigFile, FileContent, Files, NamedFile, SourceFile, cluster, compile_with,
+    CompiledConfig, ConfigFile, ConfigPart, FileContent, Files, NamedFile, SourceFile, cluster,
+    compile_with,
     diagnostic::{Report, Severity},
     federation::{Federation, region_id},
     key::{At, Key, List, Map, Required},
@@ -125,7 +126,8 @@ pub(super) fn named_files(settings: &NodeSettings) -> Vec<NamedFile> {
             ("jwks_file", keys, FileContent::KeySet),
         ] {
             let Some(path) = path.cloned() else { continue };
-            let file = NamedFile { named_in: ConfigFile::Region, key, path, content };
+            let (named_in, part) = (ConfigFile::Region, ConfigPart::Revision);
+            let file = NamedFile { named_in, key, path, content, part };
             if !files.contains(&file) {
                 files.push(file);
             }

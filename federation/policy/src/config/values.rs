@@ -12,21 +12,24 @@ use toml::de::{DeTable, DeValue};
 use super::{
     ConfigFile, NamedFile,
     check::integer,
+    machine::machine_keys,
     scalar::Format,
     schema::{Field, Kind, Mark},
 };
 
+/// What the paths of the keys of `federation.toml` begin with.
+pub(super) const FEDERATION_PREFIX: &str = "federation.toml: ";
 /// The value of a file whose content is unknown.
 const UNREADABLE: &str = "no readable certificate";
 
 /// The values of a configuration, by the path of their key, such as `client["gateway"].grants`.
 /// Paths and values are printable on one line. Hashes of secrets and the contents of files are
 /// SHA-256 fingerprints.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConfigValues(BTreeMap<String, String>);
 
 /// A key with different values in two configurations.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangedValue {
     /// The path of the key.
     pub key: String,
@@ -36,9 +39,84 @@ pub struct ChangedValue {
     pub new: Option<String>,
 }
 
+/// The part of a configuration that a key belongs to, which determines how a change takes effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConfigPart {
+    /// A key of `federation.toml`, which the regions activate together.
+    Federation,
+    /// A machine setting, which a node reads when it starts.
+    Machine,
+    /// The content of a file that a node reads by itself, such as a provider's `jwks_file`.
+    Reloaded,
+    /// A key or a file of a revision.
+    Revision,
+}
+
+impl ConfigPart {
+    /// Returns the part of the key with this path.
+    #[must_use]
+    pub fn from_key(key: &str) -> Self {
+        let is_below = |path: &String| {
+            key.strip_prefix(path.as_str()).is_some_and(|it| it.is_empty() || it.starts_with('.'))
+        };
+        match key.strip_prefix("content of ").and_then(|rest| rest.split(' ').next()) {
+            Some("file" | "ca_file") => Self::Revision,
+            Some(_) => Self::Reloaded,
+            None if key.starts_with(FEDERATION_PREFIX) => Self::Federation,
+            None if machine_keys().iter().any(is_below) => Self::Machine,
+            None => Self::Revision,
+        }
+    }
+}
+
 impl ConfigValues {
+    /// Returns the values of one file that has passed the check, without the files that it names.
+    #[must_use]
+    pub fn from_file(text: &str, file: ConfigFile) -> Self {
+        let mut values = Self::default();
+        values.add_document("", text, file);
+        values
+    }
+
+    /// Returns the SHA-256 digest of what a revision contains. It is the same on every machine, and
+    /// for every notation.
+    #[must_use]
+    pub fn digest(&self) -> [u8; 32] {
+        self.digest_where(|key| ConfigPart::from_key(key) == ConfigPart::Revision)
+    }
+
+    /// Returns the digest of the keys that can apply to a share of the subjects.
+    pub(super) fn rules_digest(&self) -> [u8; 32] {
+        let files = self.condition_files();
+        self.digest_where(|key| is_rule(key, &files))
+    }
+
+    fn digest_where(&self, is_included: impl Fn(&str) -> bool) -> [u8; 32] {
+        let entries = self.0.iter().filter(|(key, _)| is_included(key));
+        // Keys and values have no line feeds.
+        let lines: String = entries.flat_map(|(key, value)| [key, "\n", value, "\n"]).collect();
+        sha256(lines.as_bytes())
+    }
+
+    /// Returns the keys of a revision that differ, and that cannot apply to a share of the subjects.
+    #[must_use]
+    pub fn unshareable_changes(&self, new: &Self) -> Vec<String> {
+        let files = &self.condition_files() | &new.condition_files();
+        let keys = self.compare(new).into_iter().map(|changed| changed.key);
+        let keys = keys.filter(|key| ConfigPart::from_key(key) == ConfigPart::Revision);
+        keys.filter(|key| !is_rule(key, &files)).collect()
+    }
+
+    /// Returns the keys of the contents of the files that conditions name.
+    fn condition_files(&self) -> BTreeSet<String> {
+        let is_file = |key: &str| key.starts_with("condition[") && key.ends_with("].file");
+        let files = self.0.iter().filter(|(key, _)| is_file(key));
+        files.map(|(_, path)| format!("content of file {path}")).collect()
+    }
+
     /// Returns the keys whose values differ, in the order of their paths.
-    pub(crate) fn compare(&self, new: &Self) -> Vec<ChangedValue> {
+    #[must_use]
+    pub fn compare(&self, new: &Self) -> Vec<ChangedValue> {
         let keys: BTreeSet<&String> = self.0.keys().chain(new.0.keys()).collect();
         let change = |key: &String| {
             let (old, new) = (self.0.get(key), new.0.get(key));
@@ -80,6 +158,14 @@ impl ConfigValues {
     }
 }
 
+/// Returns whether a key belongs to a claim rule or a condition, or lists the claims of a resource.
+fn is_rule(key: &str, condition_files: &BTreeSet<String>) -> bool {
+    let table = key.split(['[', ' ']).next().unwrap_or_default();
+    ["claim", "condition"].contains(&table)
+        || table == "resource" && key.split_once("\"].").is_some_and(|(_, key)| key == "claims")
+        || condition_files.contains(key)
+}
+
 struct Walk<'v> {
     values: &'v mut BTreeMap<String, String>,
     file: ConfigFile,
@@ -111,9 +197,9 @@ impl Walk<'_> {
         field: &'static Field,
     ) {
         let kind = kind.select(value).unwrap_or(kind);
-        if let (Some(Format::File(content)), Some(path)) = (kind.format(), value.as_str()) {
-            let (named_in, path) = (self.file, path.to_owned());
-            let file = NamedFile { named_in, key: &field.name, path, content };
+        if let (Some(Format::File(content)), Some(name)) = (kind.format(), value.as_str()) {
+            let (part, path) = (ConfigPart::from_key(&path), name.to_owned());
+            let file = NamedFile { named_in: self.file, key: &field.name, path, content, part };
             if !self.files.contains(&file) {
                 self.files.push(file);
             }

@@ -78,7 +78,7 @@ impl fmt::Display for StandInState {
             }
             Self::Stale => "the stand-in's revocation data is out of date",
             Self::Unready => {
-                "the stand-in would not serve every client: run `exequatur stand-in check` there"
+                "the stand-in would not serve every client: run `exequatur status` there"
             }
             Self::Silent => "the stand-in does not answer, or has no `[[stand_in]]` for it",
         })

@@ -14,8 +14,8 @@ use base64::{
 use serde_json::{Map, Value};
 
 use super::{
-    Algorithm, JsonError, JwkError, PublicKey, UnverifiedJws, VerifiableAlgorithm, base64url,
-    jwk::is_secret, parse_object, sha256,
+    Algorithm, JsonError, JwkError, KeyId, PublicKey, UnverifiedJws, VerifiableAlgorithm,
+    base64url, jwk::is_secret, parse_object, sha256,
 };
 
 /// The maximum number of keys in a set. Providers publish two to ten.
@@ -46,6 +46,12 @@ pub struct Jwk {
 }
 
 impl Jwk {
+    /// Returns the thumbprint of the key (RFC 7638).
+    #[must_use]
+    pub fn thumbprint(&self) -> KeyId {
+        self.key.thumbprint()
+    }
+
     /// Returns whether the key may verify signatures of `algorithm`: the declared algorithm or, if
     /// none is declared, any that fits the key's type.
     #[must_use]

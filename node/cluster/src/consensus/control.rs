@@ -11,7 +11,6 @@ use exequatur_ledger::{
 use exequatur_policy::{
     drill::{Drill, DrillPlan, Obstacle, Scene},
     freshness::{Bounds, DataScope, Freshness, ViewFacts, judge},
-    rollout::StopLimits,
 };
 
 pub use super::control_error::{ControlError, RECOVER_ADVICE};
@@ -410,24 +409,6 @@ pub trait Cluster: Send + Sync {
 
     /// Stops the drill early.
     fn end_drill(&self) -> ActionFuture<'_, ()>;
-
-    /// Returns the versions of the region's rules and their differences as JSON.
-    ///
-    /// # Errors
-    /// The node has only the installed version.
-    fn rules(&self, _with_permissions: bool) -> Result<Vec<u8>, ControlError> {
-        Err(ControlError::no_rules())
-    }
-
-    /// Applies the next version of the region's rules to a share of its subjects.
-    fn roll_out(&self, _version: String, _share: u16, _limits: StopLimits) -> ActionFuture<'_, ()> {
-        Box::pin(std::future::ready(Err(ControlError::no_rules())))
-    }
-
-    /// Withdraws the next version of the region's rules.
-    fn revert_rules(&self, _reason: Option<String>) -> ActionFuture<'_, ()> {
-        Box::pin(std::future::ready(Err(ControlError::no_rules())))
-    }
 
     /// Returns the committed entry at an index, or the last one with a command other than the time.
     fn entry(&self, index: Option<u64>) -> ActionFuture<'_, LogEntry>;

@@ -26,7 +26,7 @@ pub enum ControlError {
     /// The node is the only voter, or cannot lead.
     #[error("{0}")]
     VoterRules(String),
-    #[error("node {0} is not a member: `exequatur cluster status` lists the members")]
+    #[error("node {0} is not a member: `exequatur status` lists the members")]
     Unknown(NodeId),
     #[error("the federation has no region `{0}`: `federation.toml` lists them")]
     UnknownRegion(RegionId),
@@ -48,7 +48,7 @@ pub enum ControlError {
     )]
     Pending,
     #[error(
-        "the node is overloaded, or the leader's disk is full: see `exequatur cluster status`, and try again later"
+        "the node is overloaded, or the leader's disk is full: see `exequatur status`, and try again later"
     )]
     Overloaded,
     #[error(
@@ -83,15 +83,13 @@ pub enum ControlError {
     NotHalted,
     #[error("no drill now: {0}")]
     Obstacle(Obstacle),
-    #[error(
-        "a drill is in progress: `exequatur drill status` shows it, `exequatur drill stop` ends it"
-    )]
+    #[error("a drill is in progress: `exequatur status` shows it, `exequatur drill stop` ends it")]
     DrillInProgress,
     #[error("no drill is in progress on this node")]
     NoDrill,
-    /// The versions of the region's rules do not permit the change.
+    /// The configuration cannot be changed in this way.
     #[error("{0}")]
-    Rules(String),
+    Configuration(String),
     /// The log does not contain the entry. The range of the available entries is given if there are
     /// any.
     #[error("{}", no_entry(.0))]
@@ -99,14 +97,6 @@ pub enum ControlError {
     /// An error on the node itself.
     #[error("{0}")]
     Local(String),
-}
-
-impl ControlError {
-    /// Returns the error of a node that has only the installed version of its region's rules.
-    #[must_use]
-    pub fn no_rules() -> Self {
-        Self::Rules("this node does not follow its region file".to_owned())
-    }
 }
 
 fn join_node_ids(nodes: &[NodeId]) -> String {

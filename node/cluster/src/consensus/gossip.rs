@@ -16,6 +16,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use exequatur_core::{fixed::Digest, region::RegionNumber};
 use exequatur_ledger::{
     NODES_MAX,
@@ -46,15 +47,16 @@ struct GossipState {
     policies: ArcSwap<BTreeMap<Digest, String>>,
     /// What the nodes of each region have sent.
     received: Mutex<BTreeMap<RegionNumber, Vec<Registration>>>,
-    health: OnceLock<HealthSource>,
+    health: OnceLock<Source<PeerHealth>>,
+    summary: OnceLock<Source<Bytes>>,
 }
 
-/// Returns this node's health for a node of a region.
-struct HealthSource(Box<dyn Fn(RegionNumber) -> PeerHealth + Send + Sync>);
+/// Returns what this node tells a node of a region about itself.
+struct Source<T>(Box<dyn Fn(RegionNumber) -> T + Send + Sync>);
 
-impl fmt::Debug for HealthSource {
+impl<T> fmt::Debug for Source<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("HealthSource")
+        f.write_str("Source")
     }
 }
 
@@ -89,14 +91,18 @@ impl Gossip {
     fn call(&self, region: RegionNumber, policy: Option<Digest>) -> GossipCall {
         let known = self.0.known.load();
         let own = known.iter().filter(|known| known.node.region() == region);
-        GossipCall { registrations: own.cloned().collect(), policy, asks_health: false }
+        GossipCall { registrations: own.cloned().collect(), policy, ..GossipCall::default() }
     }
 
     /// Takes what a node of a region tells, and returns what this node knows.
     pub(super) fn answer(&self, from: RegionNumber, call: GossipCall) -> GossipAnswer {
         if call.asks_health {
-            let health = self.0.health.get().map(|HealthSource(health)| health(from));
+            let health = self.0.health.get().map(|Source(health)| health(from));
             return GossipAnswer { health, ..GossipAnswer::default() };
+        }
+        if call.asks_summary {
+            let summary = self.0.summary.get().map(|Source(summary)| summary(from));
+            return GossipAnswer { summary, ..GossipAnswer::default() };
         }
         self.receive(from, call.registrations);
         let policies = self.0.policies.load();
@@ -112,13 +118,25 @@ impl Consensus {
     /// Sets the function that returns this node's health for a node of a region.
     pub fn set_health_source(&self, health: Box<dyn Fn(RegionNumber) -> PeerHealth + Send + Sync>) {
         // A node sets it once, when it begins to serve.
-        let _first = self.map.gossip.0.health.set(HealthSource(health)).is_ok();
+        let _first = self.map.gossip.0.health.set(Source(health)).is_ok();
     }
 
     /// Asks another node for its health. Returns `None` if it does not answer, or does not serve.
     pub async fn ask_health(&self, node: NodeId) -> Option<PeerHealth> {
         let call = GossipCall { asks_health: true, ..GossipCall::default() };
         self.elsewhere.gossip(node, call).await?.health
+    }
+
+    /// Sets the function that returns this node's summary. Every region can read it.
+    pub fn set_summary_source(&self, summary: Box<dyn Fn(RegionNumber) -> Bytes + Send + Sync>) {
+        // A node sets it once, when it begins to serve.
+        let _first = self.map.gossip.0.summary.set(Source(summary)).is_ok();
+    }
+
+    /// Asks another node for its summary. Returns `None` if it does not answer, or does not serve.
+    pub async fn ask_summary(&self, node: NodeId) -> Option<Bytes> {
+        let call = GossipCall { asks_summary: true, ..GossipCall::default() };
+        self.elsewhere.gossip(node, call).await?.summary
     }
 
     /// Asks all other nodes for the text of a policy, and returns their answers, which the caller
@@ -234,7 +252,6 @@ mod tests {
             genesis: FixedBytes([0; 32]),
             address: String::new(),
             policy: FixedBytes([0; 32]),
-            configuration: FixedBytes([0; 32]),
             registered_at: UnixTime::default(),
         };
         Registration { node, signature: FixedBytes([0; 64]) }

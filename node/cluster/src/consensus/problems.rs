@@ -1,4 +1,4 @@
-//! Problems that Raft's own state does not show, for `cluster status` and `/readyz`.
+//! Problems that Raft's own state does not show, for `status` and `/readyz`.
 
 use std::{collections::BTreeMap, sync::Mutex};
 

@@ -214,7 +214,9 @@ impl Consensus {
         *lock(&self.map.next_regions) = names;
     }
 
-    pub(super) fn region_name(&self, region: RegionNumber) -> String {
+    /// Returns the name of a region, for messages.
+    #[must_use]
+    pub fn region_name(&self, region: RegionNumber) -> String {
         let name = self.map.regions.get(&region).cloned();
         let name = name.or_else(|| lock(&self.map.next_regions).get(&region).cloned());
         name.unwrap_or_else(|| format!("region number {region}"))

@@ -11,7 +11,7 @@ use super::{
     DemoError,
     program::{Program, Report},
 };
-use crate::kit::{KitError, Node, PATIENCE, Process, wait_for_leader};
+use crate::kit::{KitError, Node, PATIENCE, Process, apply_all, wait_for_leader};
 
 /// Interval between two checks of the log, and of the processes.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -67,6 +67,7 @@ impl<'n> Regions<'n> {
         for (node, process) in self.nodes.iter().zip(&mut self.processes) {
             node.wait_until_ready(process)?;
         }
+        apply_all(self.nodes)?;
         agreed(self.nodes, self.nodes.len())
     }
 

@@ -5,7 +5,7 @@
 //! that: it stops the node as soon as it has saved the policy. All regions are admitted before the
 //! second one starts, so that no other region has to agree.
 
-use std::fs;
+use std::{fs, panic::resume_unwind, thread};
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -48,7 +48,8 @@ pub struct Leader {
 /// to `form.log`.
 ///
 /// When this returns, no node runs, and each has its whole region file and the same policy. The
-/// leader gives out the votes about a second after their next start.
+/// leader gives out the votes about a second after their next start. The revisions in force have no
+/// rules until [`apply_all`].
 ///
 /// # Errors
 /// A command fails, or a node does not run.
@@ -226,6 +227,19 @@ pub fn copy_keys(from: &Node, to: &Node) -> Result<(), KitError> {
         }
     }
     Ok(())
+}
+
+/// Puts the files of running nodes in force, each in its own region.
+///
+/// # Errors
+/// A command fails.
+pub fn apply_all(nodes: &[Node]) -> Result<(), KitError> {
+    thread::scope(|scope| {
+        let threads: Vec<_> = nodes.iter().map(|node| scope.spawn(|| node.apply())).collect();
+        let results =
+            threads.into_iter().map(|it| it.join().unwrap_or_else(|it| resume_unwind(it)));
+        results.collect::<Result<Vec<_>, _>>().map(drop)
+    })
 }
 
 /// Waits until one of these running nodes leads, and all others follow it. Each then knows this

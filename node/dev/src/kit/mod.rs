@@ -24,7 +24,7 @@ pub use self::{
     certificate::{Authority, CertifiedKey},
     error::KitError,
     federation::{
-        JoinRequest, Leader, add_machine, copy_keys, form, invite, share_key,
+        JoinRequest, Leader, add_machine, apply_all, copy_keys, form, invite, share_key,
         share_stand_in_secrets, wait_for_leader,
     },
     federation_file::{FederationFile, with_next_version},

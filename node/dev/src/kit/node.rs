@@ -20,6 +20,8 @@ pub const REGION_FILE: &str = "region.toml";
 /// The name of the federation file in a node's directory.
 pub const FEDERATION_FILE: &str = "federation.toml";
 
+/// The name of the operator, where the machine knows of no login.
+const OPERATOR: &str = "kit";
 /// The errors of a node that is busy. After a pause of the machine, the nodes may have to elect a
 /// leader first.
 const BUSY: [&str; 3] = [
@@ -130,6 +132,7 @@ impl Node {
         if let Some(slot) = &self.file.slot {
             command.env(SOFTHSM2_CONF, &slot.configuration);
         }
+        command.env("EXEQUATUR_OPERATOR", OPERATOR);
         command.current_dir(&self.directory).envs(self.environment.iter().cloned());
         command
     }
@@ -172,15 +175,27 @@ impl Node {
         init_result(&self.json(&["init"])?, "/node/id")
     }
 
-    /// Returns the result of `exequatur cluster status`, also if the federation is degraded.
+    /// Returns the result of `exequatur status`, also if the federation is degraded.
     ///
     /// # Errors
     /// The node does not answer.
     pub fn status(&self) -> Result<Value, KitError> {
-        const STATUS: [&str; 4] = ["cluster", "status", "--output", "json"];
+        const STATUS: [&str; 3] = ["status", "--output", "json"];
         let mut output = self.output(&STATUS)?;
         output.code = output.code.map(|code| if code == DEGRADED { 0 } else { code });
         self.parse(&STATUS, &output.success(|| self.describe(&STATUS))?)
+    }
+
+    /// Runs `exequatur apply` without a question, and returns its output. The revision need not be in
+    /// the ledger yet.
+    ///
+    /// # Errors
+    /// The files are not in force.
+    pub fn apply(&self) -> Result<String, KitError> {
+        const APPLY: [&str; 2] = ["apply", "--yes"];
+        let mut output = self.output(&APPLY)?;
+        output.code = output.code.map(|code| if code == DEGRADED { 0 } else { code });
+        output.success(|| self.describe(&APPLY))
     }
 
     /// Starts `exequatur run`, and returns at once. The log is `run.log` in the directory.

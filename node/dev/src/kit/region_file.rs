@@ -99,7 +99,6 @@ impl RegionFile {
         if let Some(peer) = self.peer {
             writeln!(f, "peer       = \"{peer}\"")?;
         }
-        writeln!(f, "admin      = \"unix:admin.sock\"")?;
         writeln!(f, "\n[cluster]\ndirectory = \"cluster\"\nanchor    = \"anchor/node\"")?;
         match &self.address {
             Some(address) => writeln!(f, "address   = \"{address}\""),

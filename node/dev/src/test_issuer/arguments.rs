@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use exequatur_cli::{
     CliError, Files, Output,
-    files::{Sources, parent, read},
+    files::{compile, read},
 };
 use exequatur_core::time::UnixTime;
 use exequatur_platform::{
@@ -90,15 +90,14 @@ impl Arguments {
     fn services(&self) -> Result<Option<CompiledConfig>, CliError> {
         let Some(config) = &self.config else { return Ok(None) };
         let region = read(config)?;
+        let files = Files { federation: self.federation.clone(), ..Files::new(config.clone()) };
         let configured = match completed(&region.text) {
-            None => Files { config: config.clone(), federation: self.federation.clone() }.load()?,
-            Some([text, federation]) => Sources {
-                region: SourceFile { text, ..region },
-                federation: SourceFile { name: "federation.toml".to_owned(), text: federation },
-                directory: parent(config),
-                federation_directory: parent(config),
+            None => files.load()?,
+            Some([text, federation]) => {
+                let federation =
+                    SourceFile { name: "federation.toml".to_owned(), text: federation };
+                compile(files.sources(SourceFile { text, ..region }, federation))?
             }
-            .compile()?,
         };
         Ok(Some(configured.compiled))
     }

@@ -20,6 +20,7 @@ use exequatur_core::time::UnixTime;
 use exequatur_membership::{InitialiseError, LoadedConfig, initialise_node};
 use exequatur_platform::{net::loopback::free_port, seams::Seams};
 use exequatur_policy::config::CompiledConfig;
+use exequatur_policy::revision::RevisionContent;
 use exequatur_server::node::{
     Host, NewPairwise, Node, NodeFault, StartError, initialise_key_store,
 };
@@ -124,10 +125,11 @@ async fn run(
         compiled,
         directory: directory.path().to_owned(),
         federation_directory: directory.path().to_owned(),
-        region_text: String::new(),
+        state: directory.path().join("state"),
+        content: RevisionContent::default(),
         federation_text: String::new(),
         next: None,
-        rules: None,
+        source: None,
     };
     let node = start(seed, configured, &seams).await?;
     let report = IssuerDetails {

@@ -46,7 +46,7 @@ const BACK_INTERVAL: Duration = Duration::from_millis(250);
 /// What a drill needs to know of the node's endpoints.
 pub trait DrilledRegion: Send + Sync {
     /// Returns the region's policy.
-    fn policy(&self) -> &RegionPolicy;
+    fn policy(&self) -> Arc<RegionPolicy>;
 
     /// Returns the state of the federation, as this node sees it.
     fn scene(&self) -> Scene;
@@ -238,7 +238,7 @@ impl DrillRunner {
         let counts = Counts::from_metrics(&self.metrics);
         drill.seen.note_refused(&self.region.served_clients(), took);
         let interrupted = if drill.stand_in.is_some() {
-            interrupted_features(self.region.policy(), self.drills.interrupted())
+            interrupted_features(&self.region.policy(), self.drills.interrupted())
         } else {
             Vec::new()
         };
@@ -249,7 +249,7 @@ impl DrillRunner {
             if returns { timeout(BACK_MAX, back.as_mut()).await.ok() } else { Some(false) };
         let back_after = self.clock.monotonic().saturating_sub(ended);
         self.ask(&mut drill).await;
-        let (policy, plan) = (self.region.policy(), &drill.running.plan);
+        let (policy, plan) = (&self.region.policy(), &drill.running.plan);
         let figures = Figures {
             began_by: drill.running.began_by.to_string(),
             began_at: drill.began_at,

@@ -28,7 +28,6 @@ pub struct FaultyStore {
     faults: Mutex<VecDeque<Fault>>,
     appends: AtomicUsize,
     is_shared: AtomicBool,
-    earlier_note: Mutex<Option<Note>>,
     directory: Arc<TempDir>,
 }
 
@@ -59,7 +58,6 @@ impl FaultyStore {
             faults: Mutex::default(),
             appends: AtomicUsize::new(0),
             is_shared: AtomicBool::new(false),
-            earlier_note: Mutex::default(),
             directory: Arc::new(directory),
         })
     }
@@ -73,7 +71,6 @@ impl FaultyStore {
             faults: Mutex::default(),
             appends: AtomicUsize::new(0),
             is_shared: AtomicBool::new(true),
-            earlier_note: Mutex::default(),
             directory: Arc::clone(&self.directory),
         })
     }
@@ -86,11 +83,6 @@ impl FaultyStore {
     /// Makes the store report that other nodes use it too.
     pub fn share(&self) {
         self.is_shared.store(true, Ordering::SeqCst);
-    }
-
-    /// Saves a note immediately before the next one, as another node may do.
-    pub fn note_earlier(&self, note: Note) {
-        *self.earlier_note.lock().unwrap() = Some(note);
     }
 
     /// Returns the number of transactions that saved data or tried to.
@@ -164,20 +156,24 @@ impl StreamStore for FaultyStore {
 }
 
 impl NoteStore for FaultyStore {
+    fn object(&self, digest: [u8; 32]) -> BoxFuture<'_, Result<Option<Vec<u8>>, StoreError>> {
+        self.real.object(digest)
+    }
+
+    fn keep_object(
+        &self,
+        digest: [u8; 32],
+        sealed: Vec<u8>,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.real.keep_object(digest, sealed)
+    }
+
     fn notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>> {
         self.real.notes()
     }
 
     fn replace_note(&self, note: Note, before: u64) -> BoxFuture<'_, Result<bool, StoreError>> {
-        Box::pin(async move {
-            let earlier = self.earlier_note.lock().unwrap().clone();
-            if let Some(earlier) = earlier {
-                // It may be there already, because the caller gives up on a slow disk and repeats.
-                self.real.write_note(earlier).await?;
-                *self.earlier_note.lock().unwrap() = None;
-            }
-            self.real.replace_note(note, before).await
-        })
+        self.real.replace_note(note, before)
     }
 }
 

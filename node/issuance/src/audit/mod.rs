@@ -41,6 +41,6 @@ pub use sealer::{Sealer, SealerParts};
 pub use stream::{StreamCopier, StreamParts, StreamReport, audit_streams};
 pub use witness::Witness;
 pub use writer::{
-    AuditWriter, BATCH_MAX, Federation, LossParts, PersonalKeys, QUEUE_MAX, RevocationCallback,
-    WriterError, open_log,
+    AuditWriter, BATCH_MAX, Federation, LossParts, LossSettings, PersonalKeys, QUEUE_MAX,
+    RevocationCallback, WriterError, open_log,
 };

@@ -14,14 +14,12 @@ use exequatur_cluster::{
     consensus::{Consensus, FaultSignal, OutdatedProgram, Task, control::RECOVER_ADVICE},
     peer::{PeerServer, limits::PeerLimits},
 };
-use exequatur_core::time::Ttl;
 use exequatur_keystore::KeyStore;
 use exequatur_platform::{
     clock::{every, within},
     seams::Seams,
     telemetry::{health::Condition, metrics::Metrics},
 };
-use exequatur_policy::region_policy::RegionPolicy;
 use exequatur_revocation::{Divergence, Prober, ViewAge};
 use futures_util::FutureExt as _;
 use tokio::{
@@ -89,25 +87,23 @@ struct PeerPort<L> {
     listener: L,
     address: SocketAddr,
     /// The shortest `max_staleness` of the region and its resources.
-    max_staleness: Duration,
+    max_staleness: watch::Receiver<Duration>,
 }
 
 impl ClusterPart {
     /// Starts consensus, and listens for connections of other nodes if the region has
-    /// `listen.peer`. `database_has_clock` is true if the database is on a server.
+    /// `listen.peer`. `database_has_clock` is true if the database is on a server. `max_staleness`
+    /// is the shortest one of the revision in force.
     pub async fn start<M: MemberMachine>(
         configured: &LoadedConfig,
         keys: &Arc<dyn KeyStore>,
         machine: &Arc<M>,
         metrics: &Arc<Metrics>,
         database_has_clock: bool,
+        max_staleness: watch::Receiver<Duration>,
     ) -> Result<Self, ClusterError> {
         let peer = configured.compiled.settings.listen.peer;
         let runtime = machine.consensus_runtime().map_err(ClusterError::Thread)?;
-        let compiled = &configured.compiled;
-        let others = compiled.stand_ins.iter().map(RegionPolicy::staleness_min);
-        let stale = others.fold(compiled.policy.staleness_min(), Ttl::min);
-        let max_staleness = Duration::from_secs(stale.seconds().into());
         let seams = machine.seams().clone();
         let (keys, machine) = (Arc::clone(keys), Arc::clone(machine));
         let assembling =

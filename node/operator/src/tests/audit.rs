@@ -7,6 +7,7 @@ use exequatur_store::StoreError;
 use serde_json::json;
 
 use super::{
+    super::ManageRequest,
     super::{
         ActionReceipt, CallError, Cause,
         action::Order,
@@ -59,7 +60,7 @@ async fn cluster_refusal_is_recorded_and_returned() {
         (ControlError::NoQuorum, Cause::NoQuorum, "start the missing nodes"),
         (ControlError::InProgress, Cause::InProgress, "try again when it is done"),
         (ControlError::VoterRules("too few regions".to_owned()), Cause::VoterRules, "too few"),
-        (ControlError::Unknown(node(3)), Cause::Unknown, "exequatur cluster status"),
+        (ControlError::Unknown(node(3)), Cause::Unknown, "exequatur status"),
         (ControlError::Pending, Cause::Pending, "operator of another region"),
         (ControlError::Overloaded, Cause::Overloaded, "try again later"),
         (ControlError::Local("the disk is full".to_owned()), Cause::Local, "the disk is full"),
@@ -205,21 +206,20 @@ async fn an_action_whose_caller_is_gone_is_not_started() {
 }
 
 #[tokio::test]
-async fn a_revert_of_the_rules_does_not_wait_for_another_action() {
+async fn a_change_of_the_configuration_does_not_wait_for_another_action() {
     let lab = Lab::local().await;
     lab.cluster.close_gate();
     let (mut client, mut second) = (lab.on_socket().await, lab.on_socket().await);
     let reverting = async {
         until(async || !lab.cluster.asked().is_empty()).await;
-        second.revert_rules(id(), None).await
+        second.manage::<()>(&ManageRequest::Withdraw(None)).await
     };
     let open = async {
         until(async || lab.cluster.asked().len() == 2).await;
         lab.cluster.open_gate(2);
     };
     let (drained, reverted, ()) = tokio::join!(client.drain(id()), reverting, open);
-    let done = Ok(ActionReceipt { repeated: false });
-    assert_eq!((&drained, &reverted), (&done, &done));
+    assert_eq!((drained, reverted), (Ok(ActionReceipt { repeated: false }), Ok(())));
 }
 
 #[tokio::test]

@@ -157,7 +157,7 @@ async fn files_and_addresses_that_cannot_be_used_are_named() {
     let connect = async |address: &str| {
         let target =
             OperatorEndpoint::Tcp { address: address.to_owned(), credentials: credentials.clone() };
-        AdminClient::connect(&target).await.unwrap_err().to_string()
+        AdminClient::connect(&target, Some("ops-1")).await.unwrap_err().to_string()
     };
     assert!(connect(lab.address()).await.contains("none.key` does not exist"));
     for address in ["", "localhost", "localhost:", "localhost:99999", ":1", "a b:1"] {
@@ -167,15 +167,18 @@ async fn files_and_addresses_that_cannot_be_used_are_named() {
 }
 
 #[tokio::test]
-async fn connect_error_asks_whether_a_node_runs() {
+async fn connect_error_names_the_remedy() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("admin.sock");
     let connect = async || {
-        AdminClient::connect(&OperatorEndpoint::Unix(path.clone())).await.unwrap_err().to_string()
+        AdminClient::connect(&OperatorEndpoint::Unix(path.clone()), Some("ops-1"))
+            .await
+            .unwrap_err()
+            .to_string()
     };
-    assert!(connect().await.ends_with("admin.sock`: is the node running?"));
+    assert!(connect().await.contains("admin.sock`: start the node"));
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
-    assert!(connect().await.ends_with("admin.sock`: is the node running?"));
+    assert!(connect().await.contains("admin.sock`: start the node"));
     assert!(UnixStream::connect(&path).await.is_err());
 }
 

@@ -24,15 +24,16 @@ use exequatur_ledger::{
     membership::{Build, LevelRange, NodeId},
 };
 use exequatur_operator::{
-    OperatorRequestId, RequestedRevocation, RevocationReceipt, RevokeFuture, Revoker,
+    ManageRequest, Manager, OperatorRequestId, RequestedRevocation, RevocationReceipt,
+    RevokeFuture, Revoker, manage::Overview,
 };
 use exequatur_policy::{
     drill::{Drill, DrillPlan, Obstacle},
     operator::Operator,
-    rollout::StopLimits,
 };
 use exequatur_store::Store;
 use exequatur_verify::status_list::ListId;
+use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 pub(super) struct MemoryCluster {
@@ -93,6 +94,19 @@ impl MemoryCluster {
             let failure = self.failures.lock().unwrap().pop_front();
             failure.map_or(Ok(result), Err)
         })
+    }
+}
+
+impl Manager for MemoryCluster {
+    fn answer<'a>(
+        &'a self,
+        _operator: &'a Operator,
+        request: ManageRequest,
+    ) -> ActionFuture<'a, Value> {
+        if request == ManageRequest::Withdraw(None) {
+            return self.note("withdraw".to_owned(), Value::Null);
+        }
+        Box::pin(ready(Ok(json!(Overview::default()))))
     }
 }
 
@@ -175,18 +189,6 @@ impl Cluster for MemoryCluster {
 
     fn acknowledge_loss(&self, node: NodeId) -> ActionFuture<'_, ()> {
         self.note(format!("acknowledge_loss {node}"), ())
-    }
-
-    fn rules(&self, with_permissions: bool) -> Result<Vec<u8>, ControlError> {
-        Ok(with_permissions.to_string().into_bytes())
-    }
-
-    fn roll_out(&self, version: String, share: u16, limits: StopLimits) -> ActionFuture<'_, ()> {
-        self.note(format!("roll_out {version} {share} {} {}", limits.refusals, limits.delay_us), ())
-    }
-
-    fn revert_rules(&self, reason: Option<String>) -> ActionFuture<'_, ()> {
-        self.note(format!("revert_rules {reason:?}"), ())
     }
 
     fn entry(&self, index: Option<u64>) -> ActionFuture<'_, LogEntry> {

@@ -65,6 +65,7 @@ fn request(path: &str, body: Vec<u8>) -> http::Request<Full<Bytes>> {
     http::Request::post(format!("http://node{path}"))
         .header("content-type", "application/grpc")
         .header("te", "trailers")
+        .header(crate::service::OPERATOR_NAME, "ops-1")
         .body(Full::from(body))
         .unwrap()
 }
@@ -128,7 +129,8 @@ async fn malformed_bytes_reach_no_handler() {
 async fn message_and_header_sizes_are_limited() {
     let lab = Lab::local().await;
     let mut asker = RawClient::new(&lab).await;
-    let raw = asker.call("Act", &[0; 5_000]).await;
+    let long = wire::ActRequest { request_id: vec![0; 5_000].into(), action: None };
+    let raw = asker.call("Act", &long.encode_to_vec()).await;
     assert_eq!(raw.grpc.as_deref(), Some(OUT_OF_RANGE));
     let raw = asker.call("Act", &[0; 1_000_000]).await;
     assert_ne!(raw.grpc.as_deref(), Some("0"));
@@ -191,7 +193,7 @@ async fn idle_connections_keep_no_operator_out() {
         open.push(UnixStream::connect(lab.path("admin.sock")).await.unwrap());
     }
     let target = OperatorEndpoint::Unix(lab.path("admin.sock"));
-    let mut client = AdminClient::connect(&target).await.unwrap();
+    let mut client = AdminClient::connect(&target, Some("ops-1")).await.unwrap();
     client.status().await.unwrap();
     assert!(open[0].read_u8().await.is_err(), "the one that was idle longest has ended");
 }

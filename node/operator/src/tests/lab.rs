@@ -89,6 +89,7 @@ impl Lab {
         let (service, worker) = AdminService::new(AdminParts {
             cluster: Arc::clone(&cluster) as _,
             revoker: Arc::clone(&cluster) as _,
+            manager: Arc::clone(&cluster) as _,
             audit: audit.clone(),
             counted: Arc::clone(&counted),
             clock: Arc::clone(&clock) as _,
@@ -127,7 +128,9 @@ impl Lab {
     }
 
     pub(super) async fn on_socket(&self) -> AdminClient {
-        AdminClient::connect(&OperatorEndpoint::Unix(self.path("admin.sock"))).await.unwrap()
+        AdminClient::connect(&OperatorEndpoint::Unix(self.path("admin.sock")), Some("ops-1"))
+            .await
+            .unwrap()
     }
 
     /// Connects with a certificate of the operators' CA for this SAN URI.
@@ -144,8 +147,11 @@ impl Lab {
             ca: self.path("ca.pem"),
         };
         pair.write(self.directory.path(), "client");
-        AdminClient::connect(&OperatorEndpoint::Tcp { address: self.address.clone(), credentials })
-            .await
+        AdminClient::connect(
+            &OperatorEndpoint::Tcp { address: self.address.clone(), credentials },
+            Some("ops-1"),
+        )
+        .await
     }
 
     pub(super) fn stop(&mut self) {

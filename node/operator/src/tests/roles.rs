@@ -1,5 +1,6 @@
 //! Tests of every role with every method, over both transports.
 
+use crate::ManageRequest;
 use exequatur_cluster::consensus::control::RegionChange;
 use exequatur_core::{fixed::FixedBytes, region::RegionId, time::Ttl};
 use exequatur_exchange::revocation::{RevocationMode, RevocationTarget};
@@ -8,9 +9,9 @@ use exequatur_ledger::RegionState;
 use exequatur_policy::{
     drill::{Drill, DrillPlan},
     operator::{Action, Role},
-    rollout::StopLimits,
 };
 use rcgen::SanType;
+use serde_json::Value;
 
 use super::{
     super::{AdminClient, CallError, Cause, RequestedRevocation},
@@ -39,12 +40,9 @@ async fn call(client: &mut AdminClient, action: Action) -> Option<Cause> {
         }
         Action::EndDrill => client.end_drill(id()).await.map(drop),
         Action::AcknowledgeLoss => client.acknowledge_loss(id(), node(3)).await.map(drop),
-        Action::Rules => client.rules(true).await.map(|report| assert_eq!(report, b"true")),
-        Action::RollOut => {
-            let limits = StopLimits { refusals: 100, errors: 10, delay_us: 5_000 };
-            client.roll_out(id(), "0123456789abcdef", 500, limits).await.map(drop)
-        }
-        Action::RevertRules => client.revert_rules(id(), None).await.map(drop),
+        Action::ReadConfig => client.manage::<Value>(&ManageRequest::History).await.map(drop),
+        Action::Apply => client.manage::<()>(&ManageRequest::Withdraw(None)).await,
+        Action::ReadPersonalData => client.read_personal_data(id(), "2 records").await.map(drop),
         Action::ShareKey => client.share_key(id(), "border1_2_1 to us-east").await.map(drop),
         Action::TakeKey => client.take_key(id(), "border2_1_1 from us-east").await.map(drop),
         Action::SetRegion => client.set_region(id(), &evacuation()).await.map(drop),
@@ -65,7 +63,7 @@ async fn call(client: &mut AdminClient, action: Action) -> Option<Cause> {
     }
 }
 
-const EVERY_ACTION: [&str; 16] = [
+const EVERY_ACTION: [&str; 15] = [
     "remove 0000000000000003",
     "transfer_leader None",
     "drain",
@@ -80,8 +78,7 @@ const EVERY_ACTION: [&str; 16] = [
     "begin_drill evacuation 60",
     "end_drill",
     "acknowledge_loss 0000000000000003",
-    "roll_out 0123456789abcdef 500 100 5000",
-    "revert_rules None",
+    "withdraw",
 ];
 
 fn evacuation() -> RegionChange {
@@ -100,9 +97,9 @@ async fn the_nodes_own_user_may_do_everything_on_the_socket() {
         assert_eq!(call(&mut client, action).await, None, "{action}");
     }
     assert_eq!(lab.cluster.asked(), EVERY_ACTION);
-    let who = format!("unix:{}", rustix::process::geteuid().as_raw());
     for record in lab.records().await {
-        assert_eq!(record["operator"], who.as_str(), "{record}");
+        let who = record["operator"].as_str().unwrap();
+        assert!(who == "unverified:ops-1" || who.starts_with("login:"), "{record}");
     }
 }
 
@@ -156,6 +153,9 @@ async fn one_operator_cannot_crowd_out_the_audit_log() {
         }
     }
     assert_eq!(refused, Some(Cause::RateLimited));
+    for _ in 0..100 {
+        client.manage::<Value>(&ManageRequest::Probe).await.unwrap();
+    }
     assert_eq!(lab.counted.kinds(), [CounterKey::Stranger("admin_rate_limited")]);
     // The rate limit of the other operator is not affected.
     assert_eq!(call(&mut lab.connect_as(OPERATOR).await, Action::Drain).await, None);

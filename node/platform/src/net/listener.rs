@@ -58,6 +58,8 @@ pub enum RemoteOrigin {
     Local {
         /// The user that ran the process when it connected.
         uid: u32,
+        /// The user of the login that the process belongs to, if the node can see one.
+        login: Option<u32>,
     },
 }
 
@@ -66,7 +68,7 @@ impl fmt::Display for RemoteOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Network(address) => TruncatedAddress::new(address.ip()).fmt(f),
-            Self::Local { uid } => write!(f, "user {uid}"),
+            Self::Local { uid, .. } => write!(f, "user {uid}"),
         }
     }
 }
@@ -100,7 +102,7 @@ mod tests {
     fn an_origin_is_shown_without_the_host() {
         let network = RemoteOrigin::Network("192.0.2.77:443".parse().unwrap());
         assert_eq!(network.to_string(), "192.0.2.0/24");
-        assert_eq!(RemoteOrigin::Local { uid: 7 }.to_string(), "user 7");
+        assert_eq!(RemoteOrigin::Local { uid: 7, login: None }.to_string(), "user 7");
     }
 
     #[tokio::test]

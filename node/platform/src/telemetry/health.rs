@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use crate::telemetry::metrics::ConditionMeters;
 
@@ -32,7 +33,7 @@ pub enum Capability {
 /// The conditions of a node.
 #[derive(Debug, Default)]
 pub struct Health {
-    conditions: Arc<RwLock<BTreeMap<&'static str, State>>>,
+    conditions: Arc<RwLock<States>>,
     meters: ConditionMeters,
     /// True if the node should get requests although it cannot serve all of them.
     is_needed: AtomicBool,
@@ -43,7 +44,7 @@ pub struct Health {
 #[derive(Clone, Debug)]
 pub struct Condition {
     name: &'static str,
-    conditions: Arc<RwLock<BTreeMap<&'static str, State>>>,
+    conditions: Arc<RwLock<States>>,
     meters: ConditionMeters,
 }
 
@@ -68,6 +69,22 @@ pub struct ConditionState {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Reason,
 }
+
+/// A condition that is not met, or is degraded.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fault {
+    /// The condition's name.
+    pub name: String,
+    /// True if the condition is met, and only degraded.
+    pub is_met: bool,
+    /// The text for operators.
+    pub reason: String,
+    /// The time for which the fault has lasted, in seconds.
+    pub seconds: u64,
+}
+
+/// The state of each condition, with the time at which it began.
+type States = BTreeMap<&'static str, (State, Instant)>;
 
 /// The problem of a condition, or `None` if there is no problem.
 type Reason = Option<Cow<'static, str>>;
@@ -101,6 +118,38 @@ impl Health {
         // A warning in the log at every start would be useless.
         condition.set(State::new(Capability::Nothing, Some(NOT_YET_REPORTED.into())));
         condition
+    }
+
+    /// Adds or removes a condition that only some configurations have. It is met at first, so that a
+    /// running node stays in rotation. One that exists keeps its state.
+    #[must_use]
+    pub fn optional_condition(&self, name: &'static str, exists: bool) -> Option<Condition> {
+        let (conditions, meters) = (Arc::clone(&self.conditions), self.meters.clone());
+        let condition = Condition { name, conditions, meters };
+        let mut conditions = self.conditions.write().unwrap_or_else(PoisonError::into_inner);
+        if !exists {
+            conditions.remove(name);
+            self.meters.remove(name);
+        } else if !conditions.contains_key(name) {
+            drop(conditions);
+            condition.show(None);
+        }
+        exists.then_some(condition)
+    }
+
+    /// Returns the conditions that are not met or are degraded, ordered by name.
+    #[must_use]
+    pub fn faults(&self) -> Vec<Fault> {
+        let conditions = self.conditions.read().unwrap_or_else(PoisonError::into_inner);
+        let faults = conditions.iter().filter_map(|(name, (state, since))| {
+            Some(Fault {
+                name: (*name).to_owned(),
+                is_met: state.is_met,
+                reason: state.reason.as_ref()?.to_string(),
+                seconds: since.elapsed().as_secs(),
+            })
+        });
+        faults.collect()
     }
 
     /// Returns the requests that all conditions allow. A node without conditions serves nothing.
@@ -146,7 +195,7 @@ impl Health {
         };
         let conditions: Vec<_> = conditions
             .iter()
-            .map(|(name, state)| ConditionState {
+            .map(|(name, (state, _))| ConditionState {
                 name,
                 ready: state.is_met,
                 reason: state.reason.clone(),
@@ -156,8 +205,8 @@ impl Health {
     }
 }
 
-fn capability(conditions: &BTreeMap<&'static str, State>) -> Capability {
-    conditions.values().map(|state| state.capability).min().unwrap_or(Capability::Nothing)
+fn capability(conditions: &States) -> Capability {
+    conditions.values().map(|(state, _)| state.capability).min().unwrap_or(Capability::Nothing)
 }
 
 impl State {
@@ -207,7 +256,7 @@ impl Condition {
 
     fn report(&self, state: State) {
         let conditions = self.conditions.read().unwrap_or_else(PoisonError::into_inner);
-        if conditions.get(self.name) == Some(&state) {
+        if conditions.get(self.name).is_some_and(|(known, _)| *known == state) {
             return;
         }
         drop(conditions);
@@ -223,7 +272,12 @@ impl Condition {
     fn set(&self, state: State) {
         self.meters.set(self.name, state.is_met, state.is_met && state.reason.is_some());
         let mut conditions = self.conditions.write().unwrap_or_else(PoisonError::into_inner);
-        conditions.insert(self.name, state);
+        // The text of a fault may change while it lasts.
+        let continues = |(known, _): &&(State, Instant)| {
+            (known.is_met, known.reason.is_some()) == (state.is_met, state.reason.is_some())
+        };
+        let since = conditions.get(self.name).filter(continues).map(|(_, since)| *since);
+        conditions.insert(self.name, (state, since.unwrap_or_else(Instant::now)));
     }
 }
 

@@ -44,7 +44,7 @@ pub(super) const PROOF_NONCE: HeaderName = HeaderName::from_static("dpop-nonce")
 /// A request in the pipeline.
 pub(super) struct Call<'f> {
     /// The state of the region.
-    pub(super) facade: &'f Facade,
+    pub(super) facade: &'f Arc<Facade>,
     /// The part of it that all regions' endpoints share.
     pub(super) shared: &'f SharedState,
     /// The endpoint that received the request.
@@ -65,7 +65,7 @@ impl<'f> Call<'f> {
     /// Begins a call. The time of the decision is read after the whole request has arrived, because
     /// a body may take long.
     pub(super) fn begin(
-        facade: &'f Facade,
+        facade: &'f Arc<Facade>,
         endpoint: Endpoint,
         started: Duration,
         parts: &Parts,
@@ -120,7 +120,7 @@ impl<'f> Call<'f> {
             endpoint: self.endpoint.name(),
             client,
         };
-        self.facade.refusal_log.add(request, refusal, self.shared.clock.monotonic());
+        self.facade.memory.refusal_log.add(request, refusal, self.shared.clock.monotonic());
     }
 
     /// Ensures that a client assertion was not used before. This is for requests that record

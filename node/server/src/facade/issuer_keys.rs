@@ -46,7 +46,7 @@ pub(super) async fn find_keys(
         Sender::Client
     };
     let request = KeyRequest { kid, failed, sender };
-    match call.shared.keys.keys_for(issuer, &request).await {
+    match call.facade.keys.keys_for(issuer, &request).await {
         Ok(keys) => Ok(Some(IssuerKeys::Available(keys))),
         Err(KeysError::Unavailable { retry_after, cause, .. }) => {
             let id = refusal::ISSUER_KEYS_UNAVAILABLE;

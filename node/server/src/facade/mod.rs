@@ -33,9 +33,10 @@ pub use message::{
     form, request_id,
 };
 pub(crate) use neighbours::Neighbours;
-pub use router::{keys_router, router, stack_refusal_response};
+pub(crate) use router::ActiveFacade;
+pub use router::{router, stack_refusal_response};
 pub use state::{
     Facade,
     documents::{Documents, DocumentsError},
 };
-pub(crate) use state::{ServedRegion, SharedState};
+pub(crate) use state::{ServedRegion, SharedState, trial::Trial};

@@ -19,14 +19,14 @@ use exequatur_issuance::{drills::Drills, statement::Evidence};
 use exequatur_platform::sync::lock;
 use exequatur_policy::operator::Action;
 
-use super::state::{Facade, SharedState};
+use super::{router::ActiveFacade, state::SharedState};
 
 /// The time between two signatures for the same region. Each one writes an audit record.
 const SIGNED_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Answers the questions of other regions.
 pub(crate) struct Neighbours {
-    facade: Arc<Facade>,
+    facade: ActiveFacade,
     drills: Arc<Drills>,
     /// The time of the last signature for each region, on the monotonic clock.
     signed: Mutex<BTreeMap<RegionNumber, Duration>>,
@@ -39,7 +39,7 @@ impl StandInResponder for Neighbours {
 }
 
 impl Neighbours {
-    pub(crate) fn new(facade: Arc<Facade>, drills: Arc<Drills>) -> Self {
+    pub(crate) fn new(facade: ActiveFacade, drills: Arc<Drills>) -> Self {
         Self { facade, drills, signed: Mutex::default() }
     }
 
@@ -48,11 +48,12 @@ impl Neighbours {
         from: RegionNumber,
         question: StandInQuestion,
     ) -> Result<StandInAnswer, ControlError> {
-        let mut known = self.facade.policy().region_numbers.iter();
+        let facade = self.facade.load();
+        let mut known = facade.policy().region_numbers.iter();
         let Some((name, _)) = known.find(|(_, number)| **number == from) else {
             return Err(local_error("this region does not know the region that asks"));
         };
-        if *name == self.facade.policy().region {
+        if *name == facade.policy().region {
             let runs = self.drills.is_region_lost().then(StandInAnswer::default);
             return runs.ok_or_else(|| local_error("this node runs no drill of its region"));
         }
@@ -60,7 +61,7 @@ impl Neighbours {
             Some(digest) => Some(self.attest(name, from, &digest).await?),
             None => None,
         };
-        let home = self.facade.stand_ins().iter().find(|other| other.policy().region == *name);
+        let home = facade.stand_ins().iter().find(|other| other.policy().region == *name);
         match home {
             Some(home) => Ok(StandInAnswer { statement, ..home.answer_home(question.begins) }),
             None if statement.is_some() => {
@@ -77,7 +78,8 @@ impl Neighbours {
         from: RegionNumber,
         digest: &Digest,
     ) -> Result<String, ControlError> {
-        let SharedState { audit, store, clock, .. } = &self.facade.shared;
+        let facade = self.facade.load();
+        let SharedState { audit, store, clock, .. } = &facade.shared;
         if audit.halted().is_some() {
             return Err(local_error("the audit log of the region that was asked is halted"));
         }
@@ -99,7 +101,7 @@ impl Neighbours {
         audit.record_only(&record).await.map_err(|error| failed(&error))?;
         let tail = store.audit_tail().await.map_err(|error| failed(&error))?;
         let evidence = Evidence {
-            iss: self.facade.policy().issuer.clone(),
+            iss: facade.policy().issuer.clone(),
             iat: now,
             sha256: digest.to_string(),
             log: store.log().to_string(),
@@ -107,7 +109,7 @@ impl Neighbours {
             root: FixedBytes(tail.root()).to_string(),
             requested_by: name.to_string(),
         };
-        let signed = self.facade.issuer.sign_evidence(&evidence).await;
+        let signed = facade.issuer.sign_evidence(&evidence).await;
         Ok(signed.map_err(|error| failed(&error))?.as_str().to_owned())
     }
 

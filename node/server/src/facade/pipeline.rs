@@ -44,23 +44,26 @@ use super::{
 const CHALLENGE: HeaderName = HeaderName::from_static("oauth-client-attestation-challenge");
 
 /// Serves one request to an OAuth endpoint.
-pub(super) async fn serve(facade: &Facade, endpoint: Endpoint, request: Request) -> Response {
+pub(super) async fn serve(facade: &Arc<Facade>, endpoint: Endpoint, request: Request) -> Response {
     let started = facade.shared.clock.monotonic();
     let (parts, body) = request.into_parts();
     let body = read_body(body).await;
     facade.shared.view_age.catch_up().await;
+    // The request takes its state here, once: after a pause, it may be a later one than that of its routes.
+    let latest = facade.memory.latest();
+    let facade = latest.as_ref().unwrap_or(facade);
     let call = Call::begin(facade, endpoint, started, &parts);
     let trace = TraceParent::from_headers(&parts.headers);
     let outcome = traced(trace.clone(), call.run(&parts, body)).await;
     let refused = outcome.as_ref().err().map(|refused| refused.refusal.id);
     let mut response = match outcome {
         Ok(answer) => {
-            facade.outages.answered(&*facade.shared.clock);
+            facade.memory.outages.answered(&*facade.shared.clock);
             answer.into_response()
         }
         Err(RequestRefusal { refusal, retry_after_seconds, fault }) => {
             if let Some(fault) = fault {
-                facade.outages.refused(refusal.id, &fault, &*facade.shared.clock);
+                facade.memory.outages.refused(refusal.id, &fault, &*facade.shared.clock);
             }
             let render = if endpoint == Endpoint::Verify { render_denial } else { render };
             render(&facade.policy.issuer, &refusal, &call.request_id, retry_after_seconds)
@@ -77,7 +80,7 @@ pub(super) async fn serve(facade: &Facade, endpoint: Endpoint, request: Request)
         }
     }
     let now = facade.shared.clock.monotonic();
-    facade.refusal_log.report(now);
+    facade.memory.refusal_log.report(now);
     let took = now.saturating_sub(call.started);
     facade.shared.metrics.requests.answered(endpoint, refused, took);
     if let Some(trace) = trace {
@@ -109,6 +112,10 @@ impl<'f> Call<'f> {
         let form = self.form(parts, body).map_err(counted)?;
         if self.endpoint == Endpoint::Logout {
             return Box::pin(logout::answer(self, &form)).await.map_err(counted);
+        }
+        // Tokens can be ended under any revision.
+        if self.endpoint != Endpoint::Revoke {
+            self.facade.check_revision().map_err(|id| counted(id.into()))?;
         }
         let client = self.admit(parts, &form).await.map_err(counted)?;
         if let Err(wait) = self.facade.rates.check(client.client().id.as_str()) {
@@ -201,7 +208,11 @@ impl<'f> Call<'f> {
         if client.is_err() && self.renew_published_keys(&mut credentials).await? {
             client = authenticate(self.policy(), &credentials, self.now);
         }
-        Ok(client.map_err(|refusal| self.unauthenticated(&credentials, refusal))?)
+        let client = client.map_err(|refusal| self.unauthenticated(&credentials, refusal))?;
+        if let ClientCredentials::Secret { secret, .. } = &credentials {
+            self.shared.secret_uses.note(client.client(), secret, self.now);
+        }
+        Ok(client)
     }
 
     /// Fetches published keys once more if newer ones may verify the assertion.
@@ -238,14 +249,14 @@ impl<'f> Call<'f> {
         assertion: &str,
         failed: Option<&Arc<JwkSet>>,
     ) -> Result<Option<Arc<JwkSet>>, RequestRefusal> {
-        let (shared, policy) = (self.shared, self.policy());
-        if shared.client_keys.is_empty() && !policy.authenticates_workloads() {
+        let (facade, policy) = (self.facade, self.policy());
+        if facade.client_keys.is_empty() && !policy.authenticates_workloads() {
             return Ok(None);
         }
         let Some(claimed) = ClaimedKey::from_assertion(policy, assertion) else { return Ok(None) };
         let (issuers, address, unavailable) = match claimed.source {
-            KeySource::Client(url) => (&shared.client_keys, url, refusal::CLIENT_KEYS_UNAVAILABLE),
-            KeySource::Provider(iss) => (&shared.keys, iss, refusal::ISSUER_KEYS_UNAVAILABLE),
+            KeySource::Client(url) => (&facade.client_keys, url, refusal::CLIENT_KEYS_UNAVAILABLE),
+            KeySource::Provider(iss) => (&facade.keys, iss, refusal::ISSUER_KEYS_UNAVAILABLE),
         };
         let request = KeyRequest { kid: claimed.kid.as_deref(), failed, sender: Sender::Stranger };
         match issuers.keys_for(address, &request).await {

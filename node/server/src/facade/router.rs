@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use axum::{
     Router,
     extract::{Request, State},
@@ -23,9 +24,47 @@ use super::{
     message::{error_response::render, request_id::RequestId},
     pipeline,
     public::{authorize, challenge, error_text, in_service, jwks, metadata, refuse, status_list},
-    stack::{StackRefusal, readable_from_any_origin},
+    stack::{Routes, StackRefusal, readable_from_any_origin},
     state::Facade,
 };
+
+/// The state of the revision in force, with its routes. All clones share it.
+#[derive(Clone)]
+pub(crate) struct ActiveFacade(Arc<ArcSwap<(Arc<Facade>, Router)>>);
+
+impl ActiveFacade {
+    pub(crate) fn new(facade: Facade) -> Self {
+        Self(Arc::new(ArcSwap::from_pointee(with_routes(facade))))
+    }
+
+    pub(crate) fn load(&self) -> Arc<Facade> {
+        Arc::clone(&self.0.load().0)
+    }
+
+    /// Replaces the state. Requests that have begun keep theirs.
+    pub(crate) fn store(&self, facade: Facade) {
+        let next = with_routes(facade);
+        next.0.supersede();
+        self.0.store(Arc::new(next));
+    }
+
+    /// Returns the public endpoints of the state that is in force at each request.
+    pub(crate) fn routes(&self) -> Routes {
+        let active = Arc::clone(&self.0);
+        Arc::new(move || active.load().1.clone())
+    }
+
+    /// Returns a router with only the JWK set, for the listener with health and metrics.
+    pub(crate) fn keys_router(&self) -> Router {
+        let keys = |State(active): State<Self>| jwks(State(active.load()));
+        Router::new().route("/jwks", get(keys)).with_state(self.clone())
+    }
+}
+
+fn with_routes(facade: Facade) -> (Arc<Facade>, Router) {
+    let facade = Arc::new(facade);
+    (Arc::clone(&facade), router(facade))
+}
 
 /// Returns the public endpoints of a region, and those of the regions that it stands in for.
 pub fn router(facade: Arc<Facade>) -> Router {
@@ -40,11 +79,6 @@ pub fn router(facade: Arc<Facade>) -> Router {
         routes = routes.layer(from_fn_with_state((Arc::clone(&facade), foreign), check_host));
     }
     routes.with_state(facade)
-}
-
-/// Returns a router with only the JWK set, for the listener with health and metrics.
-pub fn keys_router(facade: &Arc<Facade>) -> Router {
-    Router::new().route("/jwks", get(jwks)).with_state(Arc::clone(facade))
 }
 
 fn endpoints(facade: &Arc<Facade>) -> Router<Arc<Facade>> {

@@ -1,6 +1,6 @@
 //! The background tasks of a node, which run while it serves requests.
 
-use std::{path::PathBuf, sync::Arc};
+use std::sync::Arc;
 
 use exequatur_exchange::verified::takes_logouts;
 use exequatur_issuance::{
@@ -8,71 +8,53 @@ use exequatur_issuance::{
     drills::Drills,
     key_rotation::KeyRotator,
 };
-use exequatur_membership::RulesFile;
-use exequatur_platform::{seams::Seams, telemetry::health::Health};
-use exequatur_policy::config::Audit;
+use exequatur_membership::{LoadedConfig, resolve};
+use exequatur_platform::{
+    seams::Seams,
+    telemetry::health::{Condition, Health},
+};
 use exequatur_revocation::ViewReport;
 use exequatur_store::Store;
-use tokio::sync::Notify;
 
 use super::{
-    maintenance::{Conditions, Maintenance},
+    active::ActiveRevision,
+    maintenance::{Conditions, Maintenance, RevisionView},
     tasks::Tasks,
 };
-use crate::{
-    facade::{Facade, SharedState},
-    rules::{RulesWatch, WatchParts},
-};
+use crate::facade::SharedState;
 
 /// The parts of a node from which its tasks are created.
+#[derive(Clone)]
 pub(super) struct TaskParts {
-    pub(super) facade: Arc<Facade>,
+    pub(super) active: Arc<ActiveRevision>,
     pub(super) state: SharedState,
     pub(super) store: Arc<dyn Store>,
     pub(super) key_rotator: Arc<KeyRotator>,
     pub(super) health: Arc<Health>,
     pub(super) drills: Arc<Drills>,
     pub(super) seams: Seams,
-    /// The settings of the audit log.
-    pub(super) audit: Audit,
-    /// The directory at which relative paths begin.
-    pub(super) directory: PathBuf,
-    /// The node's own directory, `cluster.directory`.
-    pub(super) node_directory: PathBuf,
-    /// The region file, if the node reads it again.
-    pub(super) rules: Option<RulesFile>,
-    /// The text of the federation file.
-    pub(super) federation: String,
-    /// Signals that an operator has changed the roll-out of the rules.
-    pub(super) rules_changed: Arc<Notify>,
 }
 
 /// Creates the tasks that every node runs.
 pub(super) fn region_tasks(serving: &TaskParts) -> Tasks {
-    let TaskParts { facade, state, store, key_rotator, health, seams, audit, .. } = serving;
+    let TaskParts { active, state, store, key_rotator, health, seams, .. } = serving;
+    let configured = Arc::clone(&active.settings.configured.borrow());
     let mut parts = Tasks::default();
-    for issuer in std::iter::once(facade).chain(facade.stand_ins()) {
-        parts.forever(Arc::clone(issuer).keep_provider_keys_fresh());
-    }
-    let client_keys = Arc::clone(&state.client_keys);
-    parts.forever(async move { client_keys.keep_fresh().await });
-    let introspectors = facade.introspectors();
-    for introspector in introspectors.clone() {
-        parts.forever(async move { introspector.keep_checked().await });
-    }
+    parts.spawn(follow_revisions(serving.clone(), health.condition("revocation_view")));
     let maintenance = Maintenance {
         audit: state.audit.clone(),
         counted: Arc::clone(&state.counted),
-        issuer_keys: Arc::clone(&state.keys),
-        conditions: Conditions::register(health, &introspectors),
-        introspectors,
+        revision: Box::new({
+            let active = Arc::clone(active);
+            move || RevisionView::from(&*active)
+        }),
+        conditions: Conditions::register(health),
         revocations: Arc::clone(&state.revocations),
         indexes: Arc::clone(&state.indexes),
         metrics: Arc::clone(&state.metrics),
         store: Arc::clone(store),
         seams: seams.clone(),
-        keep: audit.keep,
-        directory: serving.node_directory.clone(),
+        directory: resolve(&configured.directory, &configured.compiled.settings.cluster.directory),
     };
     parts.spawn(maintenance.run());
     if store.is_shared() {
@@ -81,63 +63,83 @@ pub(super) fn region_tasks(serving: &TaskParts) -> Tasks {
     if let Some(outbox) = state.outbox.clone() {
         parts.forever(outbox.keep_recording(state.audit.clone()));
     }
-    if takes_logouts(facade.policy()) {
-        state.refused_logouts.show_in(health.condition("logouts"));
-    }
     let key_rotator = Arc::clone(key_rotator);
     parts.forever(async move { key_rotator.run().await });
-    let view_report = ViewReport {
-        age: Arc::clone(&state.view_age),
-        bounds: facade.policy().freshness,
-        condition: health.condition("revocation_view"),
-        meters: state.metrics.view.clone(),
-    };
-    parts.spawn(view_report.run());
-    if !facade.stand_ins().is_empty() {
-        let checks = Arc::clone(facade).report_stand_ins(health.condition("stand_ins"));
-        parts.forever(checks);
-    }
-    copy_audit_log(serving, &mut parts);
-    follow_rules(serving, &mut parts);
     parts
 }
 
-/// Starts to follow the region's files and the roll-out of its rules.
-fn follow_rules(serving: &TaskParts, parts: &mut Tasks) {
-    let TaskParts { facade, state, store, health, seams, rules, .. } = serving;
-    let Some(file) = rules else { return };
-    let watch = RulesWatch::new(WatchParts {
-        versions: facade.rules(),
-        file: file.clone(),
-        federation: serving.federation.clone(),
-        store: Arc::clone(store),
-        audit: state.audit.clone(),
-        clock: Arc::clone(&seams.clock),
-        blocking: Arc::clone(&seams.blocking),
-        condition: health.condition("rules"),
-        changed: Arc::clone(&serving.rules_changed),
-    });
-    parts.forever(watch.run());
+/// Runs the tasks of the revision in force, and replaces them with those of the next one. Returns
+/// if one of them ends.
+async fn follow_revisions(serving: TaskParts, view: Condition) {
+    let mut revisions = serving.active.settings.configured.subscribe();
+    let (mut streams, mut copiers) = (Vec::new(), Tasks::default());
+    loop {
+        let configured = Arc::clone(&revisions.borrow_and_update());
+        let mut tasks = revision_tasks(&serving, &view);
+        if streams != configured.compiled.settings.audit.streams {
+            streams.clone_from(&configured.compiled.settings.audit.streams);
+            copiers.shutdown().await;
+            copiers = copy_audit_log(&serving, &configured);
+        }
+        tokio::select! {
+            biased;
+            () = tasks.any_ended() => return,
+            () = copiers.any_ended(), if !streams.is_empty() => return,
+            Ok(()) = revisions.changed() => tasks.shutdown().await,
+        }
+    }
+}
+
+fn revision_tasks(serving: &TaskParts, view: &Condition) -> Tasks {
+    let TaskParts { active, state, health, .. } = serving;
+    let (facade, mut parts) = (active.facade.load(), Tasks::default());
+    for issuer in std::iter::once(&facade).chain(facade.stand_ins()) {
+        parts.forever(Arc::clone(issuer).keep_provider_keys_fresh());
+    }
+    let client_keys = Arc::clone(&facade.client_keys);
+    parts.forever(async move { client_keys.keep_fresh().await });
+    for introspector in facade.introspectors() {
+        parts.forever(async move { introspector.keep_checked().await });
+    }
+    if let Some(trial) = &facade.trial {
+        parts.forever(Arc::clone(trial).run());
+    }
+    if let Some(condition) = health.optional_condition("logouts", takes_logouts(facade.policy())) {
+        state.refused_logouts.show_in(condition);
+    }
+    let view_report = ViewReport {
+        age: Arc::clone(&state.view_age),
+        bounds: facade.policy().freshness,
+        condition: view.clone(),
+        meters: state.metrics.view.clone(),
+    };
+    parts.spawn(view_report.run());
+    if let Some(condition) = health.optional_condition("stand_ins", !facade.stand_ins().is_empty())
+    {
+        parts.forever(facade.report_stand_ins(condition));
+    }
+    parts
 }
 
 /// Starts the copies of the audit log for other systems.
-fn copy_audit_log(serving: &TaskParts, parts: &mut Tasks) {
-    let TaskParts { facade, state, store, health, seams, audit, directory, .. } = serving;
-    if audit.streams.is_empty() {
-        return;
-    }
+fn copy_audit_log(serving: &TaskParts, configured: &LoadedConfig) -> Tasks {
+    let TaskParts { state, store, health, seams, .. } = serving;
+    let (streams, mut parts) = (&configured.compiled.settings.audit.streams, Tasks::default());
+    let Some(condition) = health.optional_condition("audit_streams", !streams.is_empty()) else {
+        return parts;
+    };
     let log = StreamParts {
         store: Arc::clone(store),
         log: state.audit.clone(),
-        region: facade.policy().region.clone(),
+        region: configured.compiled.policy.region.clone(),
         clock: Arc::clone(&seams.clock),
         blocking: Arc::clone(&seams.blocking),
         metrics: Arc::clone(&state.metrics),
     };
-    let (copiers, report) = audit_streams(&audit.streams, directory, &log);
+    let (copiers, report) = audit_streams(streams, &configured.directory, &log);
     for copier in copiers {
         parts.forever(copier.run());
     }
-    let condition = health.condition("audit_streams");
     parts.forever(report.run(condition));
+    parts
 }

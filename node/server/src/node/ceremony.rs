@@ -11,6 +11,7 @@ use exequatur_core::{fixed::FixedBytes, region::RegionId, time::UnixTime};
 use exequatur_issuance::secrets::SECRETS;
 use exequatur_keystore::{Custody, KeyStore, Purpose};
 use exequatur_platform::private_file::{PrivateFileError, Replacement};
+use exequatur_policy::operator::Person;
 use exequatur_verify::jose::sha256;
 use serde::Serialize;
 use serde_json::json;
@@ -22,7 +23,7 @@ use super::StartError;
 pub struct CeremonyRecord {
     region: String,
     at: String,
-    /// The operator, in the format of the audit log: `unix:` and the user's number.
+    /// The operator, in the format of the audit log, or else `unix:` and the user's number.
     operator: String,
     witnesses: Vec<String>,
     program: &'static str,
@@ -53,6 +54,7 @@ impl CeremonyRecord {
         store: &dyn KeyStore,
         made: &[String],
         at: UnixTime,
+        operator: Option<&Person>,
         witnesses: &[String],
     ) -> Result<Self, StartError> {
         let mut keys = Vec::new();
@@ -68,7 +70,10 @@ impl CeremonyRecord {
         Ok(Self {
             region: region.to_string(),
             at: rfc3339(at),
-            operator: format!("unix:{}", rustix::process::geteuid().as_raw()),
+            operator: operator.map_or_else(
+                || format!("unix:{}", rustix::process::geteuid().as_raw()),
+                ToString::to_string,
+            ),
             witnesses: witnesses.to_vec(),
             program: concat!("exequatur ", env!("CARGO_PKG_VERSION")),
             custody: store.custody(),

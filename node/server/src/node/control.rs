@@ -13,27 +13,21 @@ use exequatur_ledger::{LogEntry, membership::NodeId};
 use exequatur_membership::PolicyActivation;
 use exequatur_policy::{
     drill::{DrillPlan, Obstacle, Scene, StandInState},
-    freshness::Bounds,
     region_policy::RegionPolicy,
-    rollout::StopLimits,
 };
 use exequatur_revocation::ViewAge;
 
-use crate::{facade::Facade, rules::RulesControl};
+use crate::facade::ActiveFacade;
 
 /// The operators' access to consensus and the parts that depend on it.
 pub(super) struct OperatorsView {
     pub(super) consensus: Arc<Consensus>,
     pub(super) policies: Arc<PolicyActivation>,
     pub(super) view_age: Arc<ViewAge>,
-    /// The region's own limits for the age of the view.
-    pub(super) bounds: Bounds,
     pub(super) audit: AuditLog,
     pub(super) drills: Arc<Drills>,
     /// The endpoints, with those for the users of other regions.
-    pub(super) facade: Arc<Facade>,
-    /// The versions of the region's rules, if the node reads its region file again.
-    pub(super) rules: Option<RulesControl>,
+    pub(super) facade: ActiveFacade,
 }
 
 impl OperatorsView {
@@ -46,7 +40,7 @@ impl OperatorsView {
     ) -> Result<Option<Obstacle>, ControlError> {
         let obstacle = plan.drill.obstacle(&self.status().scene());
         let (None, Some(stand_in)) = (obstacle, &plan.stand_in) else { return Ok(obstacle) };
-        if self.facade.out_of_service().is_some() {
+        if self.facade.load().out_of_service().is_some() {
             return Ok(Some(Obstacle::OutOfService));
         }
         if self.consensus.ledger().is_other_in_drill(self.consensus.own().region) {
@@ -66,10 +60,11 @@ impl OperatorsView {
 
 impl Cluster for OperatorsView {
     fn status(&self) -> ClusterStatus {
-        let view = ViewStatus::new(&self.bounds, &self.view_age.facts());
+        let facade = self.facade.load();
+        let view = ViewStatus::new(&facade.policy().freshness, &self.view_age.facts());
         let drill = self.drills.status();
         let mut status = ClusterStatus { view: Some(view), drill, ..self.consensus.status() };
-        for other in self.facade.stand_ins() {
+        for other in facade.stand_ins() {
             let home = other.policy().region.as_str();
             let row = status.regions.iter_mut().find(|row| row.region == home);
             if let Some(row) = row {
@@ -170,33 +165,14 @@ impl Cluster for OperatorsView {
         Box::pin(async move { if known { Ok(()) } else { Err(ControlError::NoLoss(node)) } })
     }
 
-    fn rules(&self, with_permissions: bool) -> Result<Vec<u8>, ControlError> {
-        let rules = self.rules.as_ref().ok_or_else(ControlError::no_rules)?;
-        let report = serde_json::to_vec(&rules.report(with_permissions));
-        report.map_err(|error| ControlError::Local(error.to_string()))
-    }
-
-    fn roll_out(&self, version: String, share: u16, limits: StopLimits) -> ActionFuture<'_, ()> {
-        Box::pin(async move {
-            let rules = self.rules.as_ref().ok_or_else(ControlError::no_rules)?;
-            rules.roll_out(&version, share, limits).await
-        })
-    }
-
-    fn revert_rules(&self, reason: Option<String>) -> ActionFuture<'_, ()> {
-        Box::pin(async move {
-            self.rules.as_ref().ok_or_else(ControlError::no_rules)?.revert(reason).await
-        })
-    }
-
     fn entry(&self, index: Option<u64>) -> ActionFuture<'_, LogEntry> {
         Box::pin(self.consensus.entry(index))
     }
 }
 
 impl DrilledRegion for OperatorsView {
-    fn policy(&self) -> &RegionPolicy {
-        self.facade.policy()
+    fn policy(&self) -> Arc<RegionPolicy> {
+        self.facade.load().shared_policy()
     }
 
     fn scene(&self) -> Scene {
@@ -204,10 +180,10 @@ impl DrilledRegion for OperatorsView {
     }
 
     fn served_clients(&self) -> Vec<ServedClient> {
-        self.facade.answer_home(false).clients
+        self.facade.load().answer_home(false).clients
     }
 
     fn forget_served(&self) {
-        self.facade.forget_served();
+        self.facade.load().forget_served();
     }
 }

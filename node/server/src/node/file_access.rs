@@ -7,7 +7,7 @@ use exequatur_membership::{LoadedConfig, resolve};
 use exequatur_platform::private_file::{ForeignFiles, RequiredAccess};
 use exequatur_policy::config::{KeyProvider, StoreEngine};
 
-use super::named_files;
+use super::SavedRevision;
 
 /// The ends of the names of files that a process creates next to the node's data.
 const BESIDE: [&str; 3] = [".lock", "-shm", "-wal"];
@@ -21,7 +21,7 @@ pub fn check_file_access(configured: &LoadedConfig) -> Result<(), ForeignFiles> 
     let path = |file: &String| resolve(&configured.directory, file);
     let named = configured.compiled.files.iter().filter(|file| file.is_secret());
     let mut files: Vec<(PathBuf, RequiredAccess)> =
-        named.map(|file| (named_files::path(file, configured), RequiredAccess::Read)).collect();
+        named.map(|file| (configured.path(file), RequiredAccess::Read)).collect();
     let mut replaced = vec![path(&settings.cluster.anchor)];
     if let StoreEngine::Sqlite(file) = &settings.store.engine {
         replaced.push(path(file));
@@ -38,5 +38,6 @@ pub fn check_file_access(configured: &LoadedConfig) -> Result<(), ForeignFiles> 
         }));
     }
     files.push((path(&settings.cluster.directory), RequiredAccess::Contents));
+    files.push((SavedRevision::path(&configured.state), RequiredAccess::Write));
     ForeignFiles::check(files)
 }

@@ -16,7 +16,7 @@ use exequatur_platform::{
 use futures_util::FutureExt as _;
 use tokio::{sync::Notify, time::sleep};
 
-use crate::facade::Facade;
+use crate::facade::ActiveFacade;
 
 /// The interval at which the condition is updated.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -28,7 +28,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Watches the key store.
 pub(super) struct KeyStoreWatch {
     pub(super) keys: Arc<dyn KeyStore>,
-    pub(super) facade: Arc<Facade>,
+    pub(super) facade: ActiveFacade,
     pub(super) blocking: Arc<dyn BlockingExecutor>,
     pub(super) condition: Condition,
     /// Signals that another node of the region relies on this node's health.
@@ -55,7 +55,7 @@ impl KeyStoreWatch {
                 let failing = self.keys.failing();
                 let is_asked = self.asked.notified().now_or_never().is_some();
                 if is_asked || signing_fault.is_some() || !failing.is_empty() {
-                    let tested = self.facade.issuer().test_keys(failing).await;
+                    let tested = self.facade.load().issuer().test_keys(failing).await;
                     signing_fault = tested.err().map(|_| "the key store makes no signatures");
                 }
                 let key_fault = lock(&key_fault).clone();

@@ -2,8 +2,7 @@
 
 use std::{net::SocketAddr, path::Path, sync::Arc};
 
-use axum::Router;
-use exequatur_membership::resolve;
+use exequatur_membership::{LoadedConfig, admin_socket, resolve};
 use exequatur_operator::{AdminEndpoint, AdminListenError, AdminListener};
 use exequatur_platform::{
     entropy::Entropy,
@@ -17,7 +16,7 @@ use exequatur_platform::{
     telemetry::{health::Health, metrics::Metrics, operations::operations_router},
 };
 use exequatur_policy::{
-    config::{AdminAddress, NodeSettings, Transport},
+    config::{NodeSettings, Transport},
     operator::Roles,
 };
 use futures_util::FutureExt as _;
@@ -25,8 +24,8 @@ use tokio::sync::watch;
 
 use super::{Machine, shutdown::OPERATIONS_MAX};
 use crate::facade::{
-    Facade, keys_router,
-    stack::{StackLimits, StackParts, stack},
+    ActiveFacade,
+    stack::{Routes, StackLimits, StackParts, stack},
     stack_refusal_response,
 };
 
@@ -125,29 +124,30 @@ pub(super) async fn bind<M: Machine>(
     })
 }
 
-/// Opens the listener of the operator service.
+/// Opens the listeners of the operator service: the socket in the state directory, and the address
+/// for other machines if there is one.
 pub(super) async fn admin<M: Machine>(
-    settings: &NodeSettings,
-    directory: &Path,
+    configured: &LoadedConfig,
     machine: &M,
     metrics: &Arc<Metrics>,
-) -> Result<Option<(AdminListener, Roles)>, AdminListenError> {
-    let roles = settings.admin.as_ref().map(|admin| admin.roles.clone()).unwrap_or_default();
-    let endpoint = match (&settings.listen.admin, &settings.admin) {
-        (AdminAddress::Unix(path), _) => AdminEndpoint::Unix(resolve(directory, path)),
-        (AdminAddress::Tcp(address), Some(admin)) => AdminEndpoint::Tcp {
-            address: *address,
-            certificate: PairFiles {
-                certificates: resolve(directory, &admin.tls.certificate),
-                key: resolve(directory, &admin.tls.private_key),
-            },
-            client_ca: resolve(directory, &admin.client_ca),
+) -> Result<(Vec<AdminListener>, Roles), AdminListenError> {
+    let (settings, directory) = (&configured.compiled.settings, &configured.directory);
+    let remote = settings.listen.admin.zip(settings.admin.as_ref());
+    let remote = remote.map(|(address, admin)| AdminEndpoint::Tcp {
+        address,
+        certificate: PairFiles {
+            certificates: resolve(directory, &admin.tls.certificate),
+            key: resolve(directory, &admin.tls.private_key),
         },
-        // The check of the file refuses this.
-        (AdminAddress::Tcp(_), None) => return Ok(None),
-    };
-    let listener = machine.listen_for_operators(endpoint, metrics).await?;
-    Ok(listener.map(|listener| (listener, roles)))
+        client_ca: resolve(directory, &admin.client_ca),
+    });
+    let mut listeners = Vec::new();
+    for endpoint in
+        std::iter::once(AdminEndpoint::Unix(admin_socket(&configured.state))).chain(remote)
+    {
+        listeners.extend(machine.listen_for_operators(endpoint, metrics).await?);
+    }
+    Ok((listeners, settings.admin.as_ref().map(|admin| admin.roles.clone()).unwrap_or_default()))
 }
 
 /// Opens a listener on the address of a setting.
@@ -169,19 +169,19 @@ impl<L: Listener> Listeners<L> {
     /// connections.
     pub(super) async fn serve(
         self,
-        endpoints: Router,
-        facade: &Arc<Facade>,
+        endpoints: Routes,
+        facade: &ActiveFacade,
         health: Arc<Health>,
         draining: watch::Receiver<bool>,
         stop: impl Future<Output = ()>,
     ) {
-        let (renderer, metrics) = (Arc::clone(facade), self.metrics);
+        let (renderer, metrics) = (facade.clone(), self.metrics);
         let parts = StackParts {
             limits: self.stack,
             entropy: self.entropy,
             metrics: Arc::clone(&metrics),
             draining,
-            render: move |why, id: Option<&_>| stack_refusal_response(&renderer, why, id),
+            render: move |why, id: Option<&_>| stack_refusal_response(&renderer.load(), why, id),
         };
         let public = Server {
             service: stack(endpoints, parts),
@@ -195,7 +195,7 @@ impl<L: Listener> Listeners<L> {
             (Server { service, tls, limits, meters }, listener)
         });
         let operations = Server {
-            service: operations_router(health, Arc::clone(&metrics)).merge(keys_router(facade)),
+            service: operations_router(health, Arc::clone(&metrics)).merge(facade.keys_router()),
             tls: Tls::Plain,
             limits: Limits { drain: OPERATIONS_MAX, ..Limits::public() },
             meters: metrics.connections("operations"),

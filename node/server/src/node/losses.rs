@@ -4,14 +4,16 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use exequatur_cluster::consensus::Consensus;
 use exequatur_core::time::UnixTime;
-use exequatur_issuance::audit::{Federation, LossParts, OutboxRow};
+use exequatur_issuance::audit::{Federation, LossParts, LossSettings, OutboxRow};
 use exequatur_ledger::{Mode, Revoke, Target};
+use exequatur_membership::LoadedConfig;
 use exequatur_platform::{
     entropy::EntropyError, failpoint, seams::Seams, telemetry::health::Health,
 };
 use exequatur_policy::config::CompiledConfig;
 use exequatur_revocation::Outbox;
 use exequatur_store::{Head, LogId};
+use tokio::sync::watch;
 
 /// The ledger and the outbox of a node.
 struct NodeFederation {
@@ -39,20 +41,26 @@ impl Federation for NodeFederation {
 }
 
 pub(super) fn loss_parts(
-    CompiledConfig { policy, settings, .. }: &CompiledConfig,
+    configured: watch::Receiver<Arc<LoadedConfig>>,
     consensus: &Arc<Consensus>,
     outbox: &Outbox,
     health: &Health,
     seams: &Seams,
 ) -> LossParts {
-    let refreshing = policy.clients.values().filter(|client| client.refresh_for.is_some());
+    let settings = move || {
+        let CompiledConfig { policy, settings, .. } = &configured.borrow().compiled;
+        let refreshing = policy.clients.values().filter(|client| client.refresh_for.is_some());
+        LossSettings {
+            on_loss: settings.audit.on_loss,
+            keep: settings.audit.keep,
+            refreshing_clients: refreshing.map(|client| client.id.number()).collect(),
+        }
+    };
     let (consensus, outbox) = (Arc::clone(consensus), outbox.clone());
     LossParts {
         federation: Box::new(NodeFederation { consensus, outbox }),
         clock: Arc::clone(&seams.clock),
-        on_loss: settings.audit.on_loss,
-        keep: settings.audit.keep,
-        refreshing_clients: refreshing.map(|client| client.id.number()).collect(),
+        settings: Box::new(settings),
         condition: health.condition("audit_loss"),
     }
 }

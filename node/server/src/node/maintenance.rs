@@ -24,7 +24,7 @@ use futures_util::{StreamExt as _, stream};
 use prometheus_client::metrics::counter::Counter;
 use tokio::task::{JoinError, JoinSet};
 
-use super::status_lists::draw_list;
+use super::{active::ActiveRevision, status_lists::draw_list};
 
 /// The interval at which conditions are checked.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,17 +39,34 @@ const GIVE_BACK_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) struct Conditions {
     audit: Condition,
     issuers: Condition,
-    /// Exists only if opaque tokens are introspected.
-    introspection: Option<Condition>,
+    health: Arc<Health>,
 }
 
 impl Conditions {
-    pub(super) fn register(health: &Health, introspectors: &[Arc<Introspector>]) -> Self {
-        let introspects = !introspectors.is_empty();
+    pub(super) fn register(health: &Arc<Health>) -> Self {
         Self {
-            introspection: introspects.then(|| health.condition("introspection")),
+            health: Arc::clone(health),
             audit: health.condition("audit_log"),
             issuers: health.condition("issuer_keys"),
+        }
+    }
+}
+
+/// The part of the active revision that the periodic work reads.
+pub(super) struct RevisionView {
+    issuer_keys: Arc<KeySets>,
+    introspectors: Vec<Arc<Introspector>>,
+    /// How long personal data is kept; `None` while the revision in force is missing.
+    keep: Option<Ttl>,
+}
+
+impl From<&ActiveRevision> for RevisionView {
+    fn from(active: &ActiveRevision) -> Self {
+        let facade = active.facade.load();
+        Self {
+            issuer_keys: Arc::clone(&facade.keys),
+            introspectors: facade.introspectors(),
+            keep: facade.check_revision().is_ok().then(|| active.settings.node.borrow().audit.keep),
         }
     }
 }
@@ -58,18 +75,13 @@ impl Conditions {
 pub(super) struct Maintenance {
     pub(super) audit: AuditLog,
     pub(super) counted: Arc<CountedRefusals>,
-    /// The keys of global issuers.
-    pub(super) issuer_keys: Arc<KeySets>,
-    /// The clients that introspect tokens of global issuers.
-    pub(super) introspectors: Vec<Arc<Introspector>>,
+    pub(super) revision: Box<dyn Fn() -> RevisionView + Send + Sync>,
     pub(super) revocations: Arc<SharedView>,
     pub(super) indexes: Arc<StatusIndexes>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) store: Arc<dyn Store>,
     pub(super) seams: Seams,
     pub(super) conditions: Conditions,
-    /// The time for which personal data stays in the audit log.
-    pub(super) keep: Ttl,
     /// The node's own directory.
     pub(super) directory: PathBuf,
 }
@@ -83,11 +95,17 @@ impl Maintenance {
 
     async fn report(&self) {
         let (mut look, mut fetches) = (every(LOOK_INTERVAL), FetchCounts::new(&self.metrics));
+        let mut counted = (self.revision)().issuer_keys;
         loop {
             look.tick().await;
-            let status = self.issuer_keys.status();
-            fetches.update(&status);
-            self.poll(&status);
+            let RevisionView { issuer_keys, introspectors, .. } = (self.revision)();
+            fetches.update(&counted.status());
+            let status = issuer_keys.status();
+            if !Arc::ptr_eq(&counted, &issuer_keys) {
+                counted = issuer_keys;
+                fetches.reported = FetchCounts::totals(&status);
+            }
+            self.poll(&status, &introspectors);
         }
     }
 
@@ -106,10 +124,11 @@ impl Maintenance {
                     self.provide_list().await;
                     if erasing.is_empty()
                         && self.seams.clock.monotonic() >= erase_at
+                        && let Some(keep) = (self.revision)().keep
                         && let Some(before) = self.deletable_before()
                     {
                         erase_at = self.seams.clock.monotonic() + ERASE_INTERVAL;
-                        erasing.spawn(erase(Arc::clone(&self.store), before.minus(self.keep)));
+                        erasing.spawn(erase(Arc::clone(&self.store), before.minus(keep)));
                     }
                 }
                 _ = count.tick() => flush_counts(&self.counted, &self.audit).await,
@@ -124,7 +143,7 @@ impl Maintenance {
         }
     }
 
-    fn poll(&self, status: &[IssuerStatus]) {
+    fn poll(&self, status: &[IssuerStatus], introspectors: &[Arc<Introspector>]) {
         let audit = &self.audit;
         match (audit.halted(), audit.fault()) {
             (None, None) => self.conditions.audit.ready(),
@@ -132,8 +151,11 @@ impl Maintenance {
             (None, Some(trouble)) => self.conditions.audit.cannot_issue(trouble.to_string()),
         }
         report_keys(&self.conditions.issuers, status);
-        if let Some(condition) = &self.conditions.introspection {
-            let faults = self.introspectors.iter().filter_map(|introspector| introspector.fault());
+        let introspects = !introspectors.is_empty();
+        if let Some(condition) =
+            &self.conditions.health.optional_condition("introspection", introspects)
+        {
+            let faults = introspectors.iter().filter_map(|introspector| introspector.fault());
             report_providers(condition, &faults.collect::<Vec<_>>());
         }
     }
@@ -245,10 +267,14 @@ impl FetchCounts {
         Self { counters, reported: [0; 3] }
     }
 
-    fn update(&mut self, status: &[IssuerStatus]) {
+    fn totals(status: &[IssuerStatus]) -> [u64; 3] {
         let total = |of: fn(&IssuerStatus) -> u64| status.iter().map(of).sum::<u64>();
         let (fetches, failures) = (total(|s| s.fetches), total(|s| s.failures));
-        let totals = [fetches.saturating_sub(failures), failures, total(|s| s.sets_refused)];
+        [fetches.saturating_sub(failures), failures, total(|s| s.sets_refused)]
+    }
+
+    fn update(&mut self, status: &[IssuerStatus]) {
+        let totals = Self::totals(status);
         for ((counter, reported), total) in self.counters.iter().zip(&mut self.reported).zip(totals)
         {
             // A fetch in progress counts as successful until it fails.

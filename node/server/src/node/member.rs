@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use exequatur_cluster::consensus::{Consensus, StandInResponder};
-use exequatur_core::fixed::FixedBytes;
 use exequatur_drill::DrillRunner;
 use exequatur_issuance::{drills::Drills, issuance_gate::IssuanceGate, keyring::KeyRing};
 use exequatur_ledger::{PolicyVersion, StagedPolicy};
@@ -19,10 +18,10 @@ use tokio::sync::watch;
 
 use super::{
     StartError, anchoring::AnchorTask, background_tasks::TaskParts, control::OperatorsView,
-    health_exchange::HealthExchange, key_store_watch::KeyStoreWatch, revoking::OperatorsRevoker,
-    tasks::Tasks,
+    health_exchange::HealthExchange, key_store_watch::KeyStoreWatch, manager::NodeManager,
+    overview::FederationWatch, revisions::Revisions, revoking::OperatorsRevoker, tasks::Tasks,
 };
-use crate::{facade::Neighbours, rules::RulesControl};
+use crate::facade::Neighbours;
 
 /// The parts for these tasks before the node serves requests.
 pub(super) struct Member {
@@ -32,7 +31,7 @@ pub(super) struct Member {
     issuance_gate: IssuanceGate,
     anchoring: AnchorTask,
     sender: OutboxSender,
-    admin: Option<(AdminListener, Roles)>,
+    admin: (Vec<AdminListener>, Roles),
     registry: Arc<Registry>,
     policies: Arc<PolicyActivation>,
 }
@@ -65,7 +64,7 @@ impl Member {
         issuance_gate: IssuanceGate,
         anchoring: AnchorTask,
         sender: OutboxSender,
-        admin: Option<(AdminListener, Roles)>,
+        admin: (Vec<AdminListener>, Roles),
         cluster: &ClusterPart,
     ) -> Self {
         let (registry, policies) = (Arc::clone(&cluster.registry), Arc::clone(&cluster.policies));
@@ -78,17 +77,16 @@ impl Member {
         parts: &mut Tasks,
         serving: &TaskParts,
         consensus: &Arc<Consensus>,
-        stopped: watch::Receiver<bool>,
+        revisions: Option<Box<Revisions>>,
+        stopped: &watch::Receiver<bool>,
     ) {
-        let TaskParts { facade, state, store, key_rotator, health, drills, .. } = serving;
+        let TaskParts { active, state, store, key_rotator, health, drills, .. } = serving;
         parts.spawn(ClusterPart::report(Arc::clone(consensus), health.condition("consensus")));
         let required_proposals = RequiredProposals {
             consensus: Arc::clone(consensus),
             clock: Arc::clone(&state.clock),
-            keys: Arc::clone(&key_rotator.keys),
-            rotate_every: key_rotator.rotate_every,
-            overlap: key_rotator.overlap,
-            configuration: FixedBytes(facade.policy().own_digest),
+            rotator: Arc::clone(key_rotator),
+            configuration: active.settings.announcement.subscribe(),
             policy: self.policy,
             drills: Arc::clone(drills),
             audit: state.audit.clone(),
@@ -105,16 +103,9 @@ impl Member {
             consensus: Arc::clone(consensus),
             policies: self.policies,
             view_age: Arc::clone(&state.view_age),
-            bounds: facade.policy().freshness,
             audit: state.audit.clone(),
             drills: Arc::clone(drills),
-            facade: Arc::clone(facade),
-            rules: serving.rules.as_ref().map(|_| RulesControl {
-                versions: facade.rules(),
-                store: Arc::clone(store),
-                clock: Arc::clone(&state.clock),
-                changed: Arc::clone(&serving.rules_changed),
-            }),
+            facade: active.facade.clone(),
         });
         let runner = DrillRunner {
             region: Arc::<OperatorsView>::clone(&view),
@@ -126,8 +117,19 @@ impl Member {
             clock: Arc::clone(&state.clock),
         };
         parts.forever(runner.run());
-        let Some((listener, roles)) = self.admin else { return };
+        let federation = FederationWatch::new(serving, Arc::clone(consensus));
+        parts.forever(Arc::clone(&federation).run());
+        let manager = NodeManager {
+            serving: serving.clone(),
+            federation,
+            revisions: revisions.as_ref().map(|it| it.handle()),
+        };
+        if let Some(revisions) = revisions {
+            parts.forever(revisions.run());
+        }
+        let (listeners, roles) = self.admin;
         let admin = AdminParts {
+            manager: Arc::new(manager),
             revoker: Arc::new(OperatorsRevoker::new(serving, Arc::clone(consensus))),
             cluster: view,
             audit: state.audit.clone(),
@@ -135,16 +137,16 @@ impl Member {
             clock: Arc::clone(&state.clock),
             roles,
         };
-        serve_operators(parts, listener, admin, stopped);
+        serve_operators(parts, listeners, admin, stopped);
     }
 }
 
 /// Exchanges health with other nodes, and watches the key store, which their questions test.
 fn exchange_health(parts: &mut Tasks, serving: &TaskParts, consensus: &Arc<Consensus>) {
-    let TaskParts { facade, state, key_rotator, health, seams, .. } = serving;
+    let TaskParts { active, state, key_rotator, health, seams, .. } = serving;
     let key_store = KeyStoreWatch {
         keys: Arc::clone(&key_rotator.store),
-        facade: Arc::clone(facade),
+        facade: active.facade.clone(),
         blocking: Arc::clone(&seams.blocking),
         condition: health.condition("key_store"),
         asked: Arc::default(),
@@ -162,7 +164,7 @@ fn exchange_health(parts: &mut Tasks, serving: &TaskParts, consensus: &Arc<Conse
 /// Answers other regions' questions about their users, and this region's about its drill, until the
 /// node stops.
 fn answer_neighbours(parts: &mut Tasks, serving: &TaskParts, consensus: &Consensus) {
-    let (facade, drills) = (Arc::clone(&serving.facade), Arc::clone(&serving.drills));
+    let (facade, drills) = (serving.active.facade.clone(), Arc::clone(&serving.drills));
     let answers: Arc<dyn StandInResponder> = Arc::new(Neighbours::new(facade, drills));
     consensus.answer_with(&answers);
     parts.spawn(async move {
@@ -175,10 +177,13 @@ fn answer_neighbours(parts: &mut Tasks, serving: &TaskParts, consensus: &Consens
 /// Starts the operator service. Its tasks do not end before the other tasks of the node.
 fn serve_operators(
     parts: &mut Tasks,
-    listener: AdminListener,
+    listeners: Vec<AdminListener>,
     admin: AdminParts,
-    mut stopped: watch::Receiver<bool>,
+    stopped: &watch::Receiver<bool>,
 ) {
+    if listeners.is_empty() {
+        return;
+    }
     let (service, worker) = AdminService::new(admin);
     parts.spawn(async move {
         worker.run().await;
@@ -186,14 +191,17 @@ fn serve_operators(
         // others.
         std::future::pending::<()>().await;
     });
-    parts.spawn(async move {
-        let stop = async move {
-            // An error means that the node has been dropped, which also ends the service.
-            let _gone = stopped.wait_for(|stopped| *stopped).await.is_err();
-        };
-        listener.serve(service, stop).await;
-        // The listener has ended because the node is stopping. The task must not end before the
-        // others.
-        std::future::pending::<()>().await;
-    });
+    for listener in listeners {
+        let (service, mut stopped) = (service.clone(), stopped.clone());
+        parts.spawn(async move {
+            let stop = async move {
+                // An error means that the node has been dropped, which also ends the service.
+                let _gone = stopped.wait_for(|stopped| *stopped).await.is_err();
+            };
+            listener.serve(service, stop).await;
+            // The listener has ended because the node is stopping. The task must not end before the
+            // others.
+            std::future::pending::<()>().await;
+        });
+    }
 }

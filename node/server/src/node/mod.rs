@@ -1,6 +1,7 @@
 //! The composition root: builds the parts of a node, supervises them, and stops them in order. No
 //! other module connects the parts.
 
+mod active;
 mod anchoring;
 mod background_tasks;
 mod ceremony;
@@ -8,7 +9,6 @@ mod control;
 mod database_lock;
 mod facade;
 mod file_access;
-mod hand_over;
 mod health_exchange;
 mod key_store_watch;
 mod keystore;
@@ -17,8 +17,12 @@ mod listen;
 mod losses;
 mod machine;
 mod maintenance;
+mod manager;
 mod member;
 mod named_files;
+mod offline_record;
+mod overview;
+mod revisions;
 mod revoking;
 mod shutdown;
 mod start_error;
@@ -39,15 +43,12 @@ use exequatur_issuance::{
 use exequatur_ledger::KeyPurpose;
 use exequatur_membership::{
     ClusterFault, ClusterPart, LoadedConfig, PolicyActivation, Restart, follow_epoch, location,
-    resolve, with_own_identity,
+    with_own_identity,
 };
 use exequatur_operator::Revoker;
 use exequatur_platform::{clock::within, seams::Seams, telemetry::metrics::Metrics};
-use exequatur_policy::{
-    config::{CompiledConfig, NodeSettings},
-    freshness::ViewFacts,
-};
-use exequatur_revocation::{Cascade, FeedNotifier, Isolation, IssuedAt, Publisher};
+use exequatur_policy::{config::NodeSettings, freshness::ViewFacts};
+use exequatur_revocation::{Cascade, FeedNotifier, Isolation, Publisher};
 use exequatur_store::{Hold, HoldError, SharingMode, StoreError};
 use futures_util::{
     FutureExt as _,
@@ -59,39 +60,45 @@ use tokio::{
 };
 
 use self::{
+    active::{ActiveRevision, RevisionSettings},
     background_tasks::TaskParts,
-    facade::{EarlyParts, LateParts},
+    facade::RevisionBuilder,
     member::{Member, gate_of_member, wanted_policy},
+    revisions::{RevisionParts, Revisions, StartingRevision},
     revoking::OperatorsRevoker,
     start_record::record_start,
-    startup_state::{DatabaseParts, open_region},
+    startup_state::{DatabaseParts, EarlyParts, open_region},
 };
-use crate::facade::{SharedState, router};
+use crate::facade::{
+    SharedState,
+    stack::{Routes, fixed},
+};
 
 pub use ceremony::{CeremonyRecord, rfc3339};
 pub use facade::egress;
 pub use file_access::check_file_access;
-pub use hand_over::{HandOverRecordError, is_node_running, record_hand_over};
 pub use keystore::{
     NewPairwise, examine_key_store, initialise_key_store, open_or_create_key_store, probe_key_store,
 };
 pub use listen::ListenError;
 pub use machine::{Host, Machine};
-pub use named_files::{
-    FileFault, FileFaultKind, check_files, check_machine, fingerprint_authorities,
-};
+pub use named_files::{FileFault, FileFaultKind, check_files, check_machine};
+pub use offline_record::{OfflineRecordError, is_node_running, record_offline};
+pub use revisions::SavedRevision;
 pub use start_error::StartError;
 
 /// A node that is built and has opened its listeners, but does not serve requests yet.
 pub struct Node<M: Machine = Host> {
     serving: TaskParts,
-    endpoints: Router,
+    endpoints: Routes,
     writer: AuditWriter,
     hold: Option<Hold>,
     listeners: listen::Listeners<M::Listener>,
     cluster: ClusterPart,
     member: Member,
     publisher: Publisher,
+    /// Follows the revisions of the region, unless the node is part of another program.
+    revisions: Option<Box<Revisions>>,
 }
 
 /// A part of the node that must not end has ended.
@@ -170,82 +177,79 @@ impl<M: Machine> Node<M> {
         let (seams, metrics) = (machine.seams().clone(), Arc::new(Metrics::new()));
         let keys = machine.open_keys(&configured)?;
         let configured = with_own_identity(configured, keys.as_ref())?;
-        let LoadedConfig { compiled, directory, .. } = &configured;
-        let CompiledConfig { settings, .. } = compiled;
-        let wanted = wanted_policy(&configured)?;
-        let prepared = EarlyParts::new(&configured, keys.as_ref(), &metrics, machine.as_ref())?;
+        let builder = RevisionBuilder::new(Arc::clone(&keys), &machine);
+        let starting = StartingRevision::prepare(configured, &builder)?;
+        let early = EarlyParts::new(&starting.prepared, keys.as_ref(), &metrics, &seams)?;
+        let configured = Arc::clone(&starting.prepared.configured);
+        let (settings, directory) = (&configured.compiled.settings, &configured.directory);
+        let (wanted, live) = (wanted_policy(&configured)?, RevisionSettings::new(&configured));
         let (location, sharing) = (location(settings, directory), sharing_mode(settings));
         let hold = machine.hold_database(&location, sharing).await?;
         Box::pin(follow_epoch(&configured, &keys, &machine, &metrics)).await?;
         let listeners = listen::bind(settings, directory, machine.as_ref(), &metrics).await?;
+        let (has_clock, stale) = (hold.is_some(), live.max_staleness.subscribe());
         let cluster =
-            ClusterPart::start(&configured, &keys, &machine, &metrics, hold.is_some()).await?;
-        let admin = match listen::admin(settings, directory, machine.as_ref(), &metrics).await {
-            Ok(admin) => admin,
-            Err(error) => {
-                cluster.stop().await;
-                return Err(error.into());
-            }
-        };
+            ClusterPart::start(&configured, &keys, &machine, &metrics, has_clock, stale).await?;
         let consensus = &cluster.consensus;
-        let signers = prepared.signers(consensus, &seams);
-        let opening = open_region(&configured, &cluster, &prepared, &signers, &metrics, &machine);
-        let (store, health, opened) = match opening.await {
+        let signers = early.signers(consensus, &seams);
+        let opening = async {
+            let admin = listen::admin(&configured, machine.as_ref(), &metrics).await?;
+            Ok((admin, open_region(&live, &cluster, &early, &signers, &metrics, &machine).await?))
+        };
+        let (admin, (store, health, opened)) = match Box::pin(opening).await {
             Ok(opened) => opened,
             Err(error) => {
                 cluster.stop().await;
                 return Err(error);
             }
         };
-        let DatabaseParts { audit, writer, revocations, outbox, sender, anchoring, list } = opened;
         let complete = || database_lock::view_age(hold.as_ref(), &seams.clock);
         let view_age = cluster.view_age.as_ref().map_or_else(complete, Arc::clone);
         let drills = Arc::new(Drills::new(Arc::clone(&seams.clock), Arc::clone(&metrics)));
-        let ring = Arc::clone(signers.ring());
-        let issuance_gate =
-            gate_of_member(consensus, &compiled.federation.policy, &ring, &seams, &drills);
-        let added = LateParts {
-            audit,
-            revocations,
-            outbox,
-            view_age,
-            list,
-            issued_at: IssuedAt::new(Arc::clone(consensus)),
-            signers,
-            issuance_gate: issuance_gate.clone(),
-            store: Arc::clone(&store),
-        };
-        let (facade, state, publisher) = prepared.complete(added, &seams);
-        let endpoints = router(Arc::clone(&facade));
-        let member = Member::new(wanted, issuance_gate, anchoring, sender, admin, &cluster);
-        let key_rotator = KeyRotator::new(ring, state.audit.clone(), keys, settings, &seams);
+        let (ring, policy) = (Arc::clone(signers.ring()), &configured.compiled.federation.policy);
+        let issuance_gate = gate_of_member(consensus, policy, &ring, &seams, &drills);
+        let state = early.shared_state(&opened, &store, view_age, consensus, metrics, &seams);
+        let publisher = early.publisher(&state, &signers, &live, &seams);
+        let DatabaseParts { writer, sender, anchoring, .. } = opened;
+        let member = Member::new(wanted, issuance_gate.clone(), anchoring, sender, admin, &cluster);
+        let key_rotator =
+            KeyRotator::new(ring, state.audit.clone(), keys, live.node.subscribe(), &seams);
+        let parts = active::FacadeParts { shared: state.clone(), signers, issuance_gate };
         let serving = TaskParts {
-            facade,
+            active: Arc::new(ActiveRevision::new(&starting.prepared, live, parts)),
             state,
             store,
             key_rotator: Arc::new(key_rotator),
             health: Arc::new(health),
             drills,
             seams,
-            audit: settings.audit.clone(),
-            directory: directory.clone(),
-            node_directory: resolve(directory, &settings.cluster.directory),
-            rules: configured.rules.clone(),
-            federation: configured.federation_text.clone(),
-            rules_changed: Arc::default(),
         };
-        Ok(Self { serving, endpoints, writer, hold, listeners, cluster, member, publisher })
+        let parts = RevisionParts::new(&serving, &cluster, builder);
+        let revisions = Revisions::new(starting, parts, early.archive_keys).map(Box::new);
+        let endpoints = serving.active.facade.routes();
+        Ok(Self {
+            serving,
+            endpoints,
+            writer,
+            hold,
+            listeners,
+            cluster,
+            member,
+            publisher,
+            revisions,
+        })
     }
 
-    /// Changes the routes of the public listener. A test issuer adds its own endpoints to them.
+    /// Changes the routes of the public listener. A test issuer adds its own endpoints to them. They
+    /// stay as they are, so this is only for a node without revisions.
     #[must_use]
     pub fn with_routes(self, change: impl FnOnce(Router) -> Router) -> Self {
-        Self { endpoints: change(self.endpoints), ..self }
+        Self { endpoints: fixed(change((self.endpoints)())), ..self }
     }
 
     /// Returns a function that returns whether the federation now lets the node issue access tokens.
     pub fn may_issue(&self) -> impl Fn() -> bool + use<M> {
-        let gate = self.serving.facade.issuance_gate();
+        let gate = self.serving.active.facade.load().issuance_gate();
         move || gate.refusal(KeyPurpose::AccessToken).is_none()
     }
 
@@ -255,7 +259,8 @@ impl<M: Machine> Node<M> {
         move || age.facts()
     }
 
-    /// Makes tokens independent of the position of the ledger: see [`IssuedAt::make_constant`].
+    /// Makes tokens independent of the position of the ledger: see
+    /// [`IssuedAt::make_constant`](exequatur_revocation::IssuedAt::make_constant).
     pub fn make_tokens_repeat(&self) {
         self.serving.state.issued_at.make_constant();
     }
@@ -335,11 +340,16 @@ impl<M: Machine> Node<M> {
     }
 
     async fn serve_until(self, stop: impl Future<Output = ()> + Send) -> Result<(), NodeFault> {
-        let Self { serving, endpoints, writer, listeners, member, .. } = self;
+        let Self { serving, endpoints, writer, listeners, member, mut revisions, .. } = self;
         let (mut hold, mut cluster, mut publisher) = (self.hold, self.cluster, self.publisher);
-        let TaskParts { facade, state, key_rotator, health, drills, .. } = &serving;
+        let TaskParts { active, state, key_rotator, health, drills, .. } = &serving;
         let SharedState { revocations: view, view_age: age, feed, .. } = state;
         let store = Arc::clone(&serving.store);
+        if let Some(revisions) = &mut revisions {
+            // Without the database, the check of the tokens below ends the start.
+            let _unread = Box::pin(revisions.poll()).await.is_err();
+        }
+        let revision = revisions.as_ref().and_then(|revisions| revisions.number());
         let mut cascade = build_cascade(&serving);
         if let Err(error) = cascade.poll().await {
             cluster.stop().await;
@@ -360,7 +370,7 @@ impl<M: Machine> Node<M> {
         parts.forever(publisher.run());
         let (stopping, stopped) = watch::channel(false);
         let leaving = Arc::clone(&cluster.consensus);
-        member.serve(&mut parts, &serving, &leaving, stopped);
+        member.serve(&mut parts, &serving, &leaving, revisions, &stopped);
         let restart = cluster.restart.clone();
         database_lock::compare_clocks(hold.as_mut(), store.as_ref(), age, &leaving).await;
         let stop = async {
@@ -375,7 +385,9 @@ impl<M: Machine> Node<M> {
             feed.close();
         };
         let listening = Box::pin(async {
-            record_start(state, &key_rotator.keys, &facade.policy().digest).await?;
+            let facade = &active.facade;
+            let policy = facade.load().policy().digest;
+            record_start(state, &key_rotator.keys, &policy, revision).await?;
             listeners.serve(endpoints, facade, Arc::clone(health), leaving.draining(), stop).await;
             Ok(())
         });
@@ -408,16 +420,11 @@ impl<M: Machine> Node<M> {
 }
 
 fn build_cascade(serving: &TaskParts) -> Cascade {
-    let TaskParts { facade, state, rules, .. } = serving;
-    let SharedState { store, revocations, view_age, clock, outbox, .. } = state;
-    let (store, clock, versions) = (Arc::clone(store), Arc::clone(clock), facade.rules());
-    // A node that was not started with files has no others.
-    let has_files = rules.is_some();
+    let SharedState { store, revocations, view_age, clock, outbox, audit, .. } = &serving.state;
+    let (store, clock) = (Arc::clone(store), Arc::clone(clock));
     Cascade::new(store, Arc::clone(revocations), Arc::clone(view_age), clock, outbox.clone())
-        .with_log(state.audit.clone())
-        .with_clients(facade.policy().client_numbers.clone(), move || {
-            !has_files || versions.are_installed_everywhere()
-        })
+        .with_log(audit.clone())
+        .with_clients(serving.active.settings.clients.subscribe())
 }
 
 /// Returns the nodes that may share the database. A node without connections does not receive the

@@ -3,20 +3,18 @@
 
 mod machine;
 
-use std::{
-    fs::File,
-    io::ErrorKind,
-    path::{Path, PathBuf},
-};
+use std::{fs::File, io::ErrorKind, path::PathBuf};
 
 use exequatur_core::time::UnixTime;
-use exequatur_membership::{LoadedConfig, read_file, resolve};
+use exequatur_membership::{LoadedConfig, resolve};
 use exequatur_platform::{
     error_chain::with_causes,
     net::certificate::{PairFiles, pair::PairContents},
     private_file::{self, PrivateFileError},
 };
-use exequatur_policy::config::{ConfigFile, FileContent, NamedFile, Transport};
+use exequatur_policy::config::{
+    ConfigFile, ConfigPart, FileContent, NamedFile, StoreEngine, StreamTarget, Transport,
+};
 use exequatur_providers::{Proxy, ProxyError, TrustRoots, read_bearer_token, read_key_file};
 
 use crate::facade::ClientAuthorities;
@@ -50,29 +48,12 @@ pub enum FileFaultKind {
     Unusable,
 }
 
-/// Adds the fingerprints of the files with certificate authorities to the values of a
-/// configuration. The compilation does not read these files.
-pub fn fingerprint_authorities(configured: &mut LoadedConfig) {
-    let LoadedConfig { compiled, directory, federation_directory, .. } = configured;
-    compiled.fingerprint_authorities(|file| {
-        read_file(&resolve_in(file, directory, federation_directory)).ok()
-    });
-}
-
-/// Returns the path of a file on this machine.
-pub(super) fn path(file: &NamedFile, configured: &LoadedConfig) -> PathBuf {
-    resolve_in(file, &configured.directory, &configured.federation_directory)
-}
-
-fn resolve_in(file: &NamedFile, region: &Path, federation: &Path) -> PathBuf {
-    match file.named_in {
-        ConfigFile::Federation => resolve(federation, &file.path),
-        ConfigFile::Region => resolve(region, &file.path),
-    }
-}
-
 async fn check(file: &NamedFile, configured: &LoadedConfig) -> Option<FileFault> {
-    let path = path(file, configured);
+    let path = configured.path(file);
+    if let Some(pem) = configured.content.files.get(&file.path).filter(|_| file.key == "ca_file") {
+        let error = TrustRoots::none().with_ca_pem(&path, pem.as_bytes()).err()?;
+        return Some(fault(file, FileFaultKind::Unusable, error.to_string()));
+    }
     if file.is_secret() {
         let error = private_file::check(&path).err()?;
         return Some(secret_fault(file, &error));
@@ -126,6 +107,30 @@ fn pairs(configured: &LoadedConfig) -> Vec<(&str, &str)> {
     pairs
 }
 
+/// Returns the keys of a revision that name a file of the machine settings, each with its value. An
+/// operator on another machine could otherwise have the HSM's PIN sent to a server, or have audit
+/// events appended to the key file.
+fn files_of_the_machine(configured: &LoadedConfig) -> Vec<(&'static str, String)> {
+    let (settings, files) = (&configured.compiled.settings, &configured.compiled.files);
+    let real = |path: &str| resolve(&configured.directory, path).canonicalize().ok();
+    let secrets = files.iter().filter(|file| file.part == ConfigPart::Machine && file.is_secret());
+    let database =
+        if let StoreEngine::Sqlite(path) = &settings.store.engine { Some(path) } else { None };
+    let data = [&settings.cluster.directory, &settings.cluster.anchor].into_iter().chain(database);
+    let own: Vec<PathBuf> =
+        secrets.map(|file| &file.path).chain(data).filter_map(|it| real(it)).collect();
+
+    let named = files.iter().filter(|file| file.part == ConfigPart::Revision);
+    let named = named.map(|file| (file.key, &file.path, file.path.clone()));
+    let streams = settings.audit.streams.iter().filter_map(|stream| match &stream.to {
+        StreamTarget::File(path) => Some(("to", path, format!("file:{path}"))),
+        StreamTarget::StandardOutput => None,
+    });
+    let is_own =
+        |path: &str| real(path).is_some_and(|it| own.iter().any(|own| it.starts_with(own)));
+    named.chain(streams).filter(|(_, path, _)| is_own(path)).map(|(key, _, it)| (key, it)).collect()
+}
+
 /// Finds the faults in the files that the configuration names. Whether a missing file is an error
 /// depends on the machine: see [`FileFaultKind`].
 pub async fn check_files(configured: &LoadedConfig, now: UnixTime) -> Vec<FileFault> {
@@ -158,6 +163,13 @@ pub async fn check_files(configured: &LoadedConfig, now: UnixTime) -> Vec<FileFa
             Proxy::select(Some(proxy), &configured.directory)
     {
         faults.push(unusable("credentials_file", file, error.to_string()));
+    }
+    for (key, value) in files_of_the_machine(configured) {
+        let message = format!(
+            "`{value}` is a secret or data of the node itself, which `{key}` must not name: use \
+             another file"
+        );
+        faults.push(unusable(key, &value, message));
     }
     if let Err(error) = ClientAuthorities::load(&configured.compiled.policy) {
         faults.push(unusable("id", error.client().as_str(), with_causes(&error)));

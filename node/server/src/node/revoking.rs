@@ -20,12 +20,12 @@ use exequatur_revocation::Outbox;
 use exequatur_store::Store;
 
 use super::background_tasks::TaskParts;
-use crate::facade::Facade;
+use crate::facade::ActiveFacade;
 
 /// Carries out revocations: those of keys and regions itself, and all others with the state of the
 /// endpoints.
 pub(super) struct OperatorsRevoker {
-    facade: Arc<Facade>,
+    facade: ActiveFacade,
     consensus: Arc<Consensus>,
     key_rotator: Arc<KeyRotator>,
     audit: AuditLog,
@@ -37,7 +37,7 @@ pub(super) struct OperatorsRevoker {
 impl OperatorsRevoker {
     pub(super) fn new(serving: &TaskParts, consensus: Arc<Consensus>) -> Self {
         Self {
-            facade: Arc::clone(&serving.facade),
+            facade: serving.active.facade.clone(),
             consensus,
             key_rotator: Arc::clone(&serving.key_rotator),
             audit: serving.state.audit.clone(),
@@ -61,7 +61,7 @@ impl Revoker for OperatorsRevoker {
             } else if let RevocationTarget::Key(name, kid) = revocation.target {
                 self.region(operator, id, name, Some(kid), revocation).await
             } else {
-                self.facade.revoke(operator, id, revocation, self.store.as_ref()).await
+                self.facade.load().revoke(operator, id, revocation, self.store.as_ref()).await
             }
         })
     }
@@ -82,7 +82,7 @@ impl OperatorsRevoker {
             return Err(OrderError::NotBlockable.into());
         }
         let region = RegionId::new(name).map_err(|_| OrderError::UnknownRegion)?;
-        let number = self.facade.policy().region_numbers.get(&region).copied();
+        let number = self.facade.load().policy().region_numbers.get(&region).copied();
         let number = number.ok_or(OrderError::UnknownRegion)?;
         let target = revocation.target.public_name();
         let operator = operator.name().to_owned();

@@ -59,8 +59,8 @@ pub enum StartError {
     AuditLog(#[from] exequatur_issuance::audit::AuditFault),
     #[error(transparent)]
     Regions(#[from] RegionsTableError),
-    #[error("cannot read this node's copy of the state of the roll-out")]
-    RolloutFile(#[source] exequatur_platform::private_file::PrivateFileError),
+    #[error("cannot read this node's note of the revision in force")]
+    HeadFile(#[source] exequatur_platform::private_file::PrivateFileError),
     #[error(transparent)]
     Egress(#[from] EgressError),
     #[error(transparent)]

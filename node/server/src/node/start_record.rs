@@ -14,6 +14,7 @@ pub(super) async fn record_start(
     state: &SharedState,
     ring: &KeyRing,
     policy: &[u8; 32],
+    revision: Option<u64>,
 ) -> Result<(), RecordError> {
     let mut keys: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (purpose, kid, _) in ring.list() {
@@ -22,6 +23,7 @@ pub(super) async fn record_start(
     let event = Event::NodeStarted {
         version: env!("CARGO_PKG_VERSION"),
         policy_sha256: base64url(policy),
+        revision,
         kid: ring.signing(KeyPurpose::AccessToken).map(|(kid, _)| kid),
         keys,
     };

@@ -1,4 +1,4 @@
-//! The data that a node reads from its database before it serves requests.
+//! The data that a node reads from its key store and its database before it serves requests.
 
 use std::sync::Arc;
 
@@ -6,7 +6,10 @@ use exequatur_cluster::consensus::Consensus;
 use exequatur_issuance::{
     audit::{AuditLog, AuditWriter, OutboxRow, PersonalKeys, open_log},
     keyring::Signers,
+    secrets::row_key,
+    stored_tokens::StoredTokens,
 };
+use exequatur_keystore::KeyStore;
 use exequatur_membership::{
     ClusterPart, LoadedConfig, location, log_binding, own_address, resolve,
 };
@@ -14,33 +17,128 @@ use exequatur_platform::{
     seams::Seams,
     telemetry::{health::Health, metrics::Metrics},
 };
-use exequatur_revocation::{CreatedList, Outbox, OutboxParts, OutboxSender, SharedView};
-use exequatur_store::{AuthenticatedStore, RolloutFile, Store};
+use exequatur_revocation::{
+    CreatedList, Feed, IssuedAt, Outbox, OutboxParts, OutboxSender, Publisher, PublisherParts,
+    SharedView, StatusIndexes, ViewAge,
+};
+use exequatur_store::{AuthenticatedStore, HeadFile, RowKey, Store};
 
 use super::{
     Machine, StartError,
+    active::RevisionSettings,
     anchoring::AnchorTask,
-    facade::EarlyParts,
+    facade::PreparedRevision,
     losses::loss_parts,
+    revisions::ArchiveKeys,
     status_lists::{EarlierLists, draw_list},
 };
+use crate::facade::SharedState;
+
+/// The parts that need no database. Any fault in them stops the start before the database is taken
+/// over from another running node.
+pub(super) struct EarlyParts {
+    prepared: Arc<PreparedRevision>,
+    feed: Arc<Feed>,
+    /// The key that authenticates rows of the database.
+    row_key: RowKey,
+    pub(super) archive_keys: ArchiveKeys,
+}
+
+impl EarlyParts {
+    pub(super) fn new(
+        prepared: &Arc<PreparedRevision>,
+        keys: &dyn KeyStore,
+        metrics: &Metrics,
+        seams: &Seams,
+    ) -> Result<Self, StartError> {
+        let (entropy, meters) = (Arc::clone(&seams.entropy), metrics.status_lists.clone());
+        Ok(Self {
+            feed: Arc::new(Feed::new(&prepared.own.policy.issuer, entropy, meters)?),
+            prepared: Arc::clone(prepared),
+            row_key: row_key(keys)?,
+            archive_keys: ArchiveKeys::read(keys)?,
+        })
+    }
+
+    /// Returns the region's keys. The ledger decides which state each key has.
+    pub(super) fn signers(&self, consensus: &Consensus, seams: &Seams) -> Signers {
+        let (ledger, region) = (consensus.shared(), consensus.own().region);
+        Signers::new(self.prepared.held.clone(), ledger, region, Arc::clone(&seams.clock))
+    }
+
+    /// Returns the state that the endpoints share with the tasks of the node.
+    pub(super) fn shared_state(
+        &self,
+        opened: &DatabaseParts,
+        store: &Arc<dyn Store>,
+        view_age: Arc<ViewAge>,
+        consensus: &Arc<Consensus>,
+        metrics: Arc<Metrics>,
+        seams: &Seams,
+    ) -> SharedState {
+        // Stored tokens are encrypted with this region's own keys, even for users of other regions.
+        let (keys, entropy) = (self.prepared.own.seal.clone(), || Arc::clone(&seams.entropy));
+        SharedState {
+            audit: opened.audit.clone(),
+            counted: Arc::default(),
+            lacks_revision: Arc::new(self.prepared.configured.source.is_some().into()),
+            secret_uses: Arc::default(),
+            stored_tokens: Arc::new(StoredTokens::new(Arc::clone(store), keys, entropy())),
+            store: Arc::clone(store),
+            issued_at: IssuedAt::new(Arc::clone(consensus)),
+            revocations: Arc::clone(&opened.revocations),
+            view_age,
+            outbox: Some(opened.outbox.clone()),
+            refused_logouts: Arc::default(),
+            indexes: Arc::new(StatusIndexes::new(&opened.list, entropy())),
+            lists: Arc::default(),
+            feed: Arc::clone(&self.feed),
+            metrics,
+            clock: Arc::clone(&seams.clock),
+            entropy: entropy(),
+        }
+    }
+
+    pub(super) fn publisher(
+        &self,
+        shared: &SharedState,
+        signers: &Signers,
+        settings: &RevisionSettings,
+        seams: &Seams,
+    ) -> Publisher {
+        Publisher::new(PublisherParts {
+            issuer: self.prepared.own.policy.issuer.clone(),
+            settings: settings.status_lists.subscribe(),
+            store: Arc::clone(&shared.store),
+            view: Arc::clone(&shared.revocations),
+            view_age: Arc::clone(&shared.view_age),
+            signers: signers.clone(),
+            feed: Arc::clone(&shared.feed),
+            published: Arc::clone(&shared.lists),
+            meters: shared.metrics.status_lists.clone(),
+            clock: Arc::clone(&shared.clock),
+            blocking: Arc::clone(&seams.blocking),
+        })
+    }
+}
 
 /// Opens the region's database, registers the node in it, and reads what the node needs of it.
 /// Also returns the conditions of the node, the first of which reports false rows.
 pub(super) async fn open_region<M: Machine>(
-    configured: &LoadedConfig,
+    settings: &RevisionSettings,
     cluster: &ClusterPart,
-    prepared: &EarlyParts,
+    early: &EarlyParts,
     signers: &Signers,
     metrics: &Arc<Metrics>,
     machine: &Arc<M>,
 ) -> Result<(Arc<dyn Store>, Health, DatabaseParts), StartError> {
+    let configured = &*early.prepared.configured;
     let (consensus, LoadedConfig { compiled, directory, .. }) = (&cluster.consensus, configured);
     let binding = log_binding(&compiled.policy.region, consensus.own().node);
     let place = location(&compiled.settings, directory);
     let files = resolve(directory, &compiled.settings.cluster.directory);
-    let file = RolloutFile::open(&files, Arc::clone(&machine.seams().blocking));
-    let (file, key) = (file.map_err(StartError::RolloutFile)?, prepared.row_key.clone());
+    let file = HeadFile::open(&files, Arc::clone(&machine.seams().blocking));
+    let (file, key) = (file.map_err(StartError::HeadFile)?, early.row_key.clone());
     let database = machine.open_database(&place, &binding).await?;
     let health = Health::metered(metrics.conditions.clone());
     let store = AuthenticatedStore::new(database, key, file, health.condition("database_rows"));
@@ -53,7 +151,7 @@ pub(super) async fn open_region<M: Machine>(
         }
         let address = own_address(configured, consensus, cluster.peer).await;
         cluster.registry.begin(store.as_ref(), consensus, address).await?;
-        let (personal, seams) = (prepared.personal_keys(), machine.seams());
+        let (personal, seams) = (early.prepared.own.seal.own.clone(), machine.seams());
         DatabaseParts::read(
             &store,
             personal,
@@ -61,7 +159,7 @@ pub(super) async fn open_region<M: Machine>(
             signers,
             metrics,
             seams,
-            (configured, &health),
+            (settings, &health),
         )
         .await
     };
@@ -103,8 +201,10 @@ impl DatabaseParts {
         signers: &Signers,
         metrics: &Metrics,
         seams: &Seams,
-        (LoadedConfig { compiled, directory, .. }, health): (&LoadedConfig, &Health),
+        (settings, health): (&RevisionSettings, &Health),
     ) -> Result<Self, StartError> {
+        let configured = Arc::clone(&settings.configured.borrow());
+        let LoadedConfig { compiled, directory, .. } = &*configured;
         let (audit, writer) = open_log(Arc::clone(store), Arc::clone(&seams.entropy), keys).await?;
         let revocations = Arc::new(SharedView::new(consensus.own().region, consensus.shared()));
         let (outbox, sender) = OutboxSender::open(OutboxParts {
@@ -130,7 +230,7 @@ impl DatabaseParts {
         let files = resolve(directory, &compiled.settings.cluster.directory);
         let earlier = EarlierLists::read(&files).map_err(StartError::ListsFile)?;
         let lacks_start = earlier.restore(store.as_ref(), seams.clock.now()).await?;
-        let parts = loss_parts(compiled, consensus, &outbox, health, seams);
+        let parts = loss_parts(settings.configured.subscribe(), consensus, &outbox, health, seams);
         writer.begin(parts, continuity, lacks_start).await?;
         let list = draw_list(store.as_ref(), files, seams).await?;
         Ok(Self { audit, writer, revocations, outbox, sender, anchoring, list })

@@ -420,7 +420,7 @@ scopes   = []                                    # scopes of the service
 claims   = []                                    # as in `to` of the rules above
 introspect_as = [{id}]                      # clients that may introspect its tokens
 
-# A program that exchanges tokens. This is the hash of its secret; `exequatur client secret` makes another.
+# A program that exchanges tokens. This is the hash of its secret; `exequatur config rotate-secret` replaces it.
 [[client]]
 id           = {id}
 auth         = {{ secret_sha256 = ["{hash}"] }}

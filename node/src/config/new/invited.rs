@@ -24,8 +24,8 @@ use super::{
 };
 use crate::{
     CliError, Exit, Output,
-    client::new_secret,
-    files::{Sources, read},
+    config::new_secret,
+    files::{Files, compile, read},
     run::system_seams,
 };
 
@@ -137,20 +137,14 @@ fn check(
     invitation: &RegionInvitation,
     directory: &Path,
 ) -> Result<(), CliError> {
-    let [_, federation_name] = FILES;
-    let sources = Sources {
-        region: region.clone(),
-        federation: SourceFile {
-            name: federation_name.to_owned(),
-            text: invitation.federation.clone(),
-        },
-        directory: directory.to_owned(),
-        federation_directory: directory.to_owned(),
-    };
+    let [region_name, federation_name] = FILES;
+    let federation =
+        SourceFile { name: federation_name.to_owned(), text: invitation.federation.clone() };
+    let sources = Files::new(directory.join(region_name)).sources(region.clone(), federation);
     let unfit = |why: &dyn std::fmt::Display| {
         CliError::new(Exit::Local, format_args!("no file was written: {why}"))
     };
-    let policy = sources.compile().map_err(|error| unfit(&error))?.compiled.policy;
+    let policy = compile(sources).map_err(|error| unfit(&error))?.compiled.policy;
     let (invited, here) = (invitation.region.name.as_str(), policy.region.as_str());
     if invited == here {
         return Ok(());

@@ -34,7 +34,7 @@ use serde::Serialize;
 use self::{draft::Draft, provider::Provider, sample::Sample, trial::TokenUse};
 use crate::{
     CliError, Exit, Output,
-    client::new_secret,
+    config::new_secret,
     fetcher::fetcher,
     files::{HERE, format_findings},
     run::{runtime, system_seams},
@@ -237,7 +237,13 @@ impl New {
         let client = |server: Option<&str>| {
             let bearer_token = self.bearer_token_file.as_deref().zip(server);
             let ca_file = self.ca_file.as_deref();
-            fetcher(&Egress { directory: Path::new(""), proxy: None, ca_file, bearer_token })
+            fetcher(&Egress {
+                ca_pem: None,
+                directory: Path::new(""),
+                proxy: None,
+                ca_file,
+                bearer_token,
+            })
         };
         let issuer = sample.map(|sample| sample.issuer.as_str());
         let first = self.from.as_deref().or(issuer).filter(|url| RemoteUrl::issuer(url).is_ok());

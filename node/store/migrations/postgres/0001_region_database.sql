@@ -22,12 +22,18 @@ CREATE TABLE registration (
     document BYTEA NOT NULL
 );
 
--- Small values that all nodes of the region read: the state of a roll-out, and the versions of the
--- rules that each node has. A value is replaced only by a node that has read it.
+-- Small values that all nodes of the region read: the revision of the configuration in force, and
+-- what each machine has loaded. A value is replaced only by a node that has read it.
 CREATE TABLE region_note (
     name BYTEA NOT NULL PRIMARY KEY,
     revision BIGINT NOT NULL CHECK (revision > 0),
     value BYTEA NOT NULL
+);
+
+-- The headers and contents of the configuration's revisions, by the SHA-256 of their plaintext.
+CREATE TABLE config_object (
+    digest BYTEA NOT NULL PRIMARY KEY,
+    sealed BYTEA NOT NULL
 );
 
 -- One row for each node's log: its writer, and the right edge of its tree. A log can continue another

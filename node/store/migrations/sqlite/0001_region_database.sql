@@ -22,13 +22,19 @@ CREATE TABLE registration (
     document BLOB NOT NULL
 ) STRICT, WITHOUT ROWID;
 
--- Small values that all nodes of the region read: the state of a roll-out, and the versions of the
--- rules that each node has. A value is replaced only by a node that has read it.
+-- Small values that all nodes of the region read: the revision of the configuration in force, and
+-- what each machine has loaded. A value is replaced only by a node that has read it.
 CREATE TABLE region_note (
     name BLOB NOT NULL PRIMARY KEY,
     revision INTEGER NOT NULL CHECK (revision > 0),
     value BLOB NOT NULL
 ) STRICT, WITHOUT ROWID;
+
+-- The headers and contents of the configuration's revisions, by the SHA-256 of their plaintext.
+CREATE TABLE config_object (
+    digest BLOB NOT NULL PRIMARY KEY,
+    sealed BLOB NOT NULL
+) STRICT;
 
 -- One row for each node's log: its writer, and the right edge of its tree. A log can continue another
 -- one that has lost records. `timeline` is that of the PostgreSQL server on which the writer last

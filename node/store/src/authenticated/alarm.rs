@@ -14,8 +14,8 @@ pub(super) struct Alarm {
 #[derive(Default)]
 struct Findings {
     tables: BTreeSet<&'static str>,
-    /// True while the node does not know the state of the roll-out.
-    lacks_rollout: bool,
+    /// True while the node does not know the revision in force.
+    lacks_head: bool,
 }
 
 impl Alarm {
@@ -33,10 +33,10 @@ impl Alarm {
         }
     }
 
-    /// Reports whether the note of the roll-out is false, and the node knows no true one.
-    pub(super) fn set_lacks_rollout(&self, lacks: bool) {
+    /// Reports whether the note of the revision in force is false, and the node knows no true one.
+    pub(super) fn set_lacks_head(&self, lacks: bool) {
         let mut findings = lock(&self.findings);
-        if std::mem::replace(&mut findings.lacks_rollout, lacks) != lacks {
+        if std::mem::replace(&mut findings.lacks_head, lacks) != lacks {
             self.show(&findings);
         }
     }
@@ -48,10 +48,10 @@ impl Alarm {
              database, and change its credentials",
             tables.join("`, `")
         );
-        if findings.lacks_rollout {
+        if findings.lacks_head {
             self.condition.cannot_issue(format!(
-                "{reason}. This node does not know which rules apply: start another node of the \
-                 region, or delete the row `rollout` of `region_note` to apply the installed ones"
+                "{reason}. This node does not know which revision is in force: start another node of \
+                 the region, or delete the row `head` of `region_note` and run `exequatur apply`"
             ));
         } else {
             self.condition.degraded(reason);

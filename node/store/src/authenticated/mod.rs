@@ -8,6 +8,7 @@
 //! | `issued_token` | counts as a revoked token |
 //! | `audit_stream` | makes the stream copy the log again |
 //! | `audit_log` | prevents the start, if it continues this node's log |
+//! | `config_object` | is refused by its reader, which knows its digest |
 //! | `region_note` | is replaced by the last true one, and so is an older or a missing one |
 //!
 //! A code does not show that a row is current. The ledger refuses an old lift, and the node
@@ -15,10 +16,10 @@
 
 mod alarm;
 mod codes;
+mod head_file;
 mod lists;
 mod logs;
 mod notes;
-mod rollout_file;
 mod streams;
 
 use std::{
@@ -40,7 +41,7 @@ use super::{
 };
 use crate::RowKey;
 
-pub use rollout_file::{ROLLOUT_FILE, RolloutFile};
+pub use head_file::{HEAD_FILE, HeadFile};
 
 /// The number of outcomes of revocations that are remembered for rows that are saved again.
 const SETTLED_MAX: usize = 65_536;
@@ -53,7 +54,7 @@ pub struct AuthenticatedStore {
     alarm: Alarm,
     /// The latest revision of each note that this node has seen.
     known: Mutex<BTreeMap<Vec<u8>, Note>>,
-    file: Arc<RolloutFile>,
+    file: Arc<HeadFile>,
     timelines: Mutex<Timelines>,
     /// The status lists that this node has seen.
     lists: Mutex<BTreeMap<u64, StatusList>>,
@@ -67,7 +68,7 @@ impl AuthenticatedStore {
     pub fn new(
         database: Arc<dyn Store>,
         key: RowKey,
-        file: RolloutFile,
+        file: HeadFile,
         condition: Condition,
     ) -> Self {
         let known = file.at_start().map(|note| (note.name.clone(), note.clone()));

@@ -8,7 +8,7 @@ use exequatur_platform::sync::lock;
 use futures_util::future::BoxFuture;
 
 use super::AuthenticatedStore;
-use crate::{Note, NoteStore, ROLLOUT_NOTE, StoreError};
+use crate::{HEAD_NOTE, Note, NoteStore, StoreError};
 
 const TABLE: &str = "region_note";
 
@@ -30,7 +30,7 @@ enum Finding {
     Forked,
     /// The row is false, older or missing, and this note belongs in its place.
     Wrong(Note),
-    /// The row of the roll-out is false, and the node has never seen a true one or its absence.
+    /// The row of the revision in force is false, and the node has never seen a true one or its absence.
     Unknown,
 }
 
@@ -46,7 +46,7 @@ impl AuthenticatedStore {
                 Ordering::Equal | Ordering::Greater => Finding::Current(read),
             },
             (None, Some(known)) => Finding::Wrong(known.clone()),
-            (None, None) if name == ROLLOUT_NOTE => Finding::Unknown,
+            (None, None) if name == HEAD_NOTE => Finding::Unknown,
             // The node of a true note writes it again.
             (None, None) => Finding::Wrong(absent()),
         }
@@ -62,7 +62,7 @@ impl AuthenticatedStore {
     }
 
     async fn remember(&self, note: Note) {
-        let kept = (note.name == ROLLOUT_NOTE).then(|| note.clone());
+        let kept = (note.name == HEAD_NOTE).then(|| note.clone());
         {
             let mut known = lock(&self.known);
             if known.get(&note.name).is_none_or(|known| known.revision < note.revision) {
@@ -76,6 +76,18 @@ impl AuthenticatedStore {
 }
 
 impl NoteStore for AuthenticatedStore {
+    fn object(&self, digest: [u8; 32]) -> BoxFuture<'_, Result<Option<Vec<u8>>, StoreError>> {
+        self.database.object(digest)
+    }
+
+    fn keep_object(
+        &self,
+        digest: [u8; 32],
+        sealed: Vec<u8>,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.database.keep_object(digest, sealed)
+    }
+
     fn notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>> {
         Box::pin(async move {
             // INVARIANT: copy what is known before the rows are read. The rows may lack a note that
@@ -83,7 +95,7 @@ impl NoteStore for AuthenticatedStore {
             let known = lock(&self.known).clone();
             let timeline = lock(&self.timelines).latest;
             let rows = self.database.notes().await?;
-            let names = known.keys().map(Vec::as_slice).chain([ROLLOUT_NOTE]);
+            let names = known.keys().map(Vec::as_slice).chain([HEAD_NOTE]);
             let mut all: BTreeMap<&[u8], Option<&Note>> = names.map(|name| (name, None)).collect();
             all.extend(rows.iter().map(|row| (row.name.as_slice(), Some(row))));
             for (name, row) in all {
@@ -100,12 +112,12 @@ impl NoteStore for AuthenticatedStore {
                     }
                     Finding::Unknown => {
                         self.alarm.raise(TABLE);
-                        self.alarm.set_lacks_rollout(true);
-                        return Err(StoreError::damaged("the note `rollout` is not authentic"));
+                        self.alarm.set_lacks_head(true);
+                        return Err(StoreError::damaged("the note `head` is not authentic"));
                     }
                 }
             }
-            self.alarm.set_lacks_rollout(false);
+            self.alarm.set_lacks_head(false);
             lock(&self.timelines).of_notes = timeline;
             Ok(lock(&self.known).values().filter(|note| note.revision > 0).cloned().collect())
         })

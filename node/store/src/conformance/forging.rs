@@ -12,9 +12,8 @@ use super::{
     outbox::{claim, key, leaving, outstanding, row},
 };
 use crate::{
-    AuthenticatedStore, LogId, Note, NoteStore as _, OUTBOX_PAGE, ROLLOUT_NOTE, RolloutFile,
-    RowKey, STATUS_LISTS_MAX, StatusList, Store, StoreError, StoredRow, StreamPosition,
-    StreamStore as _,
+    AuthenticatedStore, HEAD_NOTE, HeadFile, LogId, Note, NoteStore as _, OUTBOX_PAGE, RowKey,
+    STATUS_LISTS_MAX, StatusList, Store, StoreError, StoredRow, StreamPosition, StreamStore as _,
 };
 
 /// A node that has just started.
@@ -30,7 +29,7 @@ impl Node {
     }
 
     fn start(database: &Arc<dyn Store>, directory: Arc<TempDir>) -> Self {
-        let file = RolloutFile::open(directory.path(), Arc::new(BlockingPool)).unwrap();
+        let file = HeadFile::open(directory.path(), Arc::new(BlockingPool)).unwrap();
         let (health, key) = (Health::new(), RowKey::new(&[1; 32]));
         let condition = health.condition("rows");
         let store = AuthenticatedStore::new(Arc::clone(database), key, file, condition);
@@ -51,8 +50,8 @@ fn positions(rows: &[StoredRow]) -> Vec<u32> {
     rows.iter().map(|row| row.key.position).collect()
 }
 
-fn rollout(revision: u64, value: &str) -> Note {
-    Note { name: ROLLOUT_NOTE.to_vec(), revision, value: value.into() }
+fn head(revision: u64, value: &str) -> Note {
+    Note { name: HEAD_NOTE.to_vec(), revision, value: value.into() }
 }
 
 pub(super) async fn forged_outbox_rows_are_skipped(fixture: &Fixture) {
@@ -194,7 +193,7 @@ pub(super) async fn a_forged_continuation_of_the_log_is_refused(fixture: &Fixtur
     assert_eq!(check(&reopen(database).await).await, Ok(LogId(2)));
 }
 
-/// Ways to change the second revision of the roll-out. The table `earlier` has the first one.
+/// Ways to change the second revision of the head. The table `earlier` has the first one.
 const CHANGES: [&str; 6] = [
     "UPDATE region_note SET value = name, revision = 3",
     "UPDATE region_note SET revision = 9223372036854775807",
@@ -207,9 +206,9 @@ const CHANGES: [&str; 6] = [
 async fn reverted(fixture: &Fixture) -> (Arc<dyn Store>, Node) {
     let database = fixture.created().await;
     let node = Node::new(&database);
-    assert!(node.store.write_note(rollout(1, "begun")).await.unwrap());
+    assert!(node.store.write_note(head(1, "begun")).await.unwrap());
     fixture.execute("CREATE TABLE earlier AS SELECT * FROM region_note").await;
-    assert!(node.store.write_note(rollout(2, "reverted")).await.unwrap());
+    assert!(node.store.write_note(head(2, "reverted")).await.unwrap());
     (database, node)
 }
 
@@ -217,21 +216,21 @@ pub(super) async fn a_note_that_was_forged_repeated_or_deleted_is_restored(fixtu
     let (database, writer) = reverted(fixture).await;
     for change in CHANGES {
         let node = Node::new(&database);
-        assert_eq!(node.store.notes().await.unwrap(), [rollout(2, "reverted")]);
+        assert_eq!(node.store.notes().await.unwrap(), [head(2, "reverted")]);
         assert!(!node.reports("region_note"), "the row was restored before `{change}`");
         assert_eq!(fixture.execute(change).await, 1);
-        assert_eq!(node.store.notes().await.unwrap(), [rollout(2, "reverted")], "{change}");
+        assert_eq!(node.store.notes().await.unwrap(), [head(2, "reverted")], "{change}");
         assert!(node.reports("region_note"), "{change}");
     }
-    assert!(writer.store.write_note(rollout(3, "next")).await.unwrap());
+    assert!(writer.store.write_note(head(3, "next")).await.unwrap());
 }
 
-pub(super) async fn a_restart_forgets_no_state_of_the_roll_out(fixture: &Fixture) {
+pub(super) async fn a_restart_does_not_forget_the_revision_in_force(fixture: &Fixture) {
     let (database, mut node) = reverted(fixture).await;
     for change in CHANGES {
         assert_eq!(fixture.execute(change).await, 1);
         node = node.restart(&database);
-        assert_eq!(node.store.notes().await.unwrap(), [rollout(2, "reverted")], "{change}");
+        assert_eq!(node.store.notes().await.unwrap(), [head(2, "reverted")], "{change}");
         assert!(node.reports("region_note"), "{change}");
     }
 }
@@ -240,7 +239,7 @@ pub(super) async fn forged_rollout_note_is_not_treated_as_absent(fixture: &Fixtu
     let database = fixture.created().await;
     let earlier = Node::new(&database);
     assert_eq!(earlier.store.notes().await.unwrap(), []);
-    assert!(database.write_note(rollout(1, "begun by an attacker")).await.unwrap());
+    assert!(database.write_note(head(1, "begun by an attacker")).await.unwrap());
     let new = Node::new(&database);
     assert!(new.store.notes().await.is_err() && !new.health.readiness().ready);
     // Another node knows that there is none, and deletes the row.

@@ -107,7 +107,7 @@ on_both! {
         stream_with_altered_position_restarts,
         a_forged_continuation_of_the_log_is_refused,
         a_note_that_was_forged_repeated_or_deleted_is_restored,
-        a_restart_forgets_no_state_of_the_roll_out,
+        a_restart_does_not_forget_the_revision_in_force,
         forged_rollout_note_is_not_treated_as_absent;
     tampering:
         an_untouched_log_verifies_with_and_without_personal_parts,

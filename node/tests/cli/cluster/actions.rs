@@ -3,11 +3,8 @@
 use exequatur_cluster::consensus::control::ControlError;
 use serde_json::json;
 
-use super::{
-    memory::node,
-    service::{Service, region},
-};
-use crate::exequatur;
+use super::{memory::node, service::Service};
+use crate::{exequatur, region::Region};
 
 const NODE: &str = "0000000000000003";
 
@@ -59,7 +56,8 @@ fn each_command_runs_its_action_and_is_recorded() {
     assert_eq!(records[4]["event"], "operator_acting", "{records:?}");
     assert_eq!((&records[1]["action"], &records[1]["target"]), (&json!("remove"), &json!(NODE)));
     assert_eq!(records[1]["outcome"], "done");
-    assert!(records[1]["operator"].as_str().unwrap().starts_with("unix:"));
+    let who = records[1]["operator"].as_str().unwrap();
+    assert!(who == "unverified:test" || who.starts_with("login:"), "{who}");
 }
 
 #[test]
@@ -90,7 +88,7 @@ fn each_cause_has_its_exit_code() {
         (ControlError::Overloaded, 2, "try again later"),
         (ControlError::Local("the disk is full".to_owned()), 2, "the disk is full"),
         (ControlError::VoterRules("two regions are too few".to_owned()), 3, "two regions"),
-        (ControlError::Unknown(node(3)), 3, "`exequatur cluster status` lists the members"),
+        (ControlError::Unknown(node(3)), 3, "`exequatur status` lists the members"),
         (
             ControlError::LevelUnsupported { level: 2, nodes: vec![node(2), node(3)] },
             3,
@@ -161,18 +159,15 @@ fn tcp_access_is_authorised_by_certificate() {
 
 #[test]
 fn unreachable_node_error_names_the_remedy() {
-    // The second file does not name the socket, which has a default.
-    for stopped in [region(), crate::region::Region::new()] {
-        for verb in ["status", "drain"] {
-            let answer = stopped.run(&["cluster", verb]);
-            let message = "error: nothing listens on `DIR/admin.sock`: is the node running?\n";
-            assert_eq!(stopped.without_directory(answer.failed(2)), message);
-        }
+    let stopped = Region::new();
+    for words in [&["status"][..], &["cluster", "drain"]] {
+        let message = "error: nothing listens on `DIR/state/admin.sock`: start the node, or name its state directory with `--state`\n";
+        assert_eq!(stopped.without_directory(stopped.run(words).failed(2)), message);
     }
-    let answer = exequatur(["cluster", "status", "--address", "localhost:1"]);
+    let answer = exequatur(["status", "--address", "localhost:1"]);
     assert!(answer.failed(1).contains("--tls-certificate"), "{}", answer.err);
     let files = ["--tls-certificate", "/a.pem", "--tls-key", "/a.key", "--ca", "/ca.pem"];
-    let remote = ["cluster", "status", "--address", "localhost:1"];
+    let remote = ["status", "--address", "localhost:1"];
     let answer = exequatur(remote.iter().chain(&files));
     assert!(answer.failed(1).contains("`/ca.pem` is not the PEM file"), "{}", answer.err);
     exequatur(["cluster", "drain", "--request-id", "x"]).failed(1);

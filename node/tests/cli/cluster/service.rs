@@ -28,16 +28,10 @@ use serde_json::Value;
 use tokio::sync::oneshot;
 
 use super::memory::{self, MemoryCluster, node};
-use crate::{
-    Answer,
-    region::{REGION, Region},
-};
+use crate::{Answer, region::Region};
 
 const OPERATOR: &str = "spiffe://test/operator/alice";
 const VIEWER: &str = "spiffe://test/operator/audit";
-
-/// The line that the region's file gets.
-const LISTEN: &str = "admin      = \"unix:admin.sock\"\nplain_http = true";
 
 /// A running service; it ends with this value.
 pub(super) struct Service {
@@ -50,9 +44,9 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// On the socket that the region's file names.
+    /// On the socket in the region's state directory.
     pub(super) fn local() -> Self {
-        Self::start(|region| AdminEndpoint::Unix(region.path("admin.sock")))
+        Self::start(|region| AdminEndpoint::Unix(region.path("state/admin.sock")))
     }
 
     /// On TCP; `alice` and `audit` are certificates in the directory.
@@ -75,7 +69,7 @@ impl Service {
     }
 
     fn start(endpoint: impl FnOnce(&Region) -> AdminEndpoint) -> Self {
-        let region = region();
+        let region = Region::new();
         let made = region.run(&["init", "--output", "json"]).json();
         let id = NodeId::from_hex(made["node"]["id"].as_str().unwrap()).unwrap();
         let binding = log_binding(&RegionId::new("eu-central").unwrap(), id);
@@ -93,7 +87,7 @@ impl Service {
     }
 
     pub(super) fn run(&self, arguments: &[&str]) -> Answer {
-        self.region.run(&[&["cluster"], arguments].concat())
+        self.region.run(&command(arguments))
     }
 
     /// Runs a command at the TCP address with the certificate of `who`.
@@ -103,7 +97,7 @@ impl Service {
         let ca = file("ca.pem".to_owned());
         let connection = ["--address", &self.address, "--tls-certificate", &certificate];
         let connection = [&connection[..], &["--tls-key", &key, "--ca", &ca]].concat();
-        crate::exequatur([&["cluster"], arguments, &connection].concat())
+        crate::exequatur([command(arguments), connection].concat())
     }
 
     /// The public parts of the region's audit records.
@@ -114,17 +108,20 @@ impl Service {
     }
 }
 
+/// Returns the words of `status` with the ledger, or of a command below `cluster`.
+fn command<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
+    match arguments {
+        ["status", ..] => [arguments, &["--verbose"]].concat(),
+        _ => [&["cluster"], arguments].concat(),
+    }
+}
+
 impl Drop for Service {
     fn drop(&mut self) {
         drop(self.stop.take());
         let ended = self.thread.take().map(JoinHandle::join);
         assert!(std::thread::panicking() || matches!(ended, Some(Ok(()))));
     }
-}
-
-/// A region whose file names the socket; nothing runs.
-pub(super) fn region() -> Region {
-    Region::with(&REGION.replace("plain_http = true", LISTEN))
 }
 
 async fn serve(
@@ -146,6 +143,7 @@ async fn serve(
     let (service, worker) = AdminService::new(AdminParts {
         cluster: Arc::clone(&cluster) as _,
         revoker: Arc::clone(&cluster) as _,
+        manager: Arc::clone(&cluster) as _,
         audit,
         counted: Arc::new(CountedRefusals::default()),
         clock: clock.clone(),

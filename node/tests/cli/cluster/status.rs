@@ -1,4 +1,4 @@
-//! `cluster status`: text for people, a stable object for programs, and when it says "degraded".
+//! `status`: text for people, a stable object for programs, and when it says "degraded".
 
 use exequatur_cluster::consensus::control::{NodeState, ViewState, ViewStatus, VoterCheck};
 use exequatur_core::time::UnixTime;
@@ -12,7 +12,6 @@ ap-south    0000000000000004  learner  -    -      -      -       -
 eu-central  0000000000000001  leader   0    0.1 s  0.1.0  1-1     eu-central.example:8445
 us-east     0000000000000002  voter    0    0.1 s  0.1.0  1-1     us-east.example:8445
 us-west     0000000000000003  voter    40   0.1 s  0.1.0  1-1     us-west.example:8445
-node 0000000000000004 (ap-south) does not follow: its disk is full
 ";
 
 #[test]
@@ -25,7 +24,7 @@ answered by  0000000000000001 (eu-central), leader in term 7
 leader       0000000000000001 (eu-central)
 log          last 120, committed 119, applied 118, snapshot 100, purged -
 ledger time  ";
-    assert!(text.starts_with(head), "{text}");
+    assert!(text.contains(head), "{text}");
     assert!(text.contains(TABLE), "{text}");
     assert!(text.contains("\nrevocations  known up to 1.2 s ago: fresh\n"), "{text}");
     let policy = format!("\npolicy       {}, version 3\n", "04".repeat(32));
@@ -35,6 +34,7 @@ ledger time  ";
     let log = "\naudit log 0000000000000001 (eu-central): 1200 records anchored ";
     assert!(text.contains(log) && text.contains(" s ago, 1190 witnessed\n"), "{text}");
     let tail = "\
+node 0000000000000004 (ap-south) does not follow: its disk is full
 survives the loss of any one region: yes
 warning: the clock of us-east is 31 s slow
 ";
@@ -93,6 +93,7 @@ fn json_output_has_stable_names() {
         "view": { "state": "fresh", "age_ms": 1250, "local_seconds_left": null },
         "warnings": ["the clock of us-east is 31 s slow"],
         "degraded": [],
+        "drill": null, "regions": [], "faults": [], "configuration": null, "next": null,
     });
     assert_eq!(shown, expected);
 }

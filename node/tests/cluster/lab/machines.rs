@@ -41,7 +41,7 @@ impl Lab {
         }
     }
 
-    /// Gives the operations listener a port that `exequatur health` knows.
+    /// Gives the operations listener a port that `exequatur status` knows.
     pub(crate) fn fix_operations_port(&self, machine: usize) {
         let operations = self.sites[machine].public().replace(":8443", ":9090");
         self.edit(machine, |text| text.replace("127.0.0.1:0", &operations));

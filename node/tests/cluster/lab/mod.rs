@@ -71,6 +71,8 @@ pub(crate) struct Lab {
     small_disks: BTreeMap<usize, &'static str>,
     /// How often each node was started.
     starts: BTreeMap<usize, usize>,
+    /// The region file of each node at its last start.
+    started_with: BTreeMap<usize, String>,
     /// The global issuer of the regions.
     issuer: String,
     directory: tempfile::TempDir,
@@ -92,16 +94,20 @@ impl Lab {
             lab.add_site(region, database.filter(|_| region == 0));
         }
         site::form(&mut lab.sites);
+        if plan.regions > 1 {
+            lab.started_with = (0..plan.regions).map(|node| (node, String::new())).collect();
+        }
         lab
     }
 
     /// Starts the node of every region, and waits until all vote and follow one leader.
     pub(crate) fn start_all(&mut self) {
         for node in 0..self.sites.len() {
-            self.start(node);
+            self.launch(node);
         }
         let nodes: Vec<Node> = self.sites.iter().map(|site| site.node.clone()).collect();
         require(kit::wait_for_leader(&nodes, nodes.len()));
+        require(kit::apply_all(&nodes));
     }
 
     /// Gives a node whose directory is gone another one, as a refusal says, and starts it.
@@ -156,6 +162,7 @@ impl Lab {
             environment: BTreeMap::new(),
             small_disks: plan.small_disk.into_iter().collect(),
             starts: BTreeMap::new(),
+            started_with: BTreeMap::new(),
             issuer: issuer.to_owned(),
             directory,
         }
@@ -183,6 +190,15 @@ impl Lab {
         let changed = change(&text);
         assert_ne!(changed, text);
         fs::write(file, changed).unwrap();
+    }
+
+    /// Puts the files of a running node in force in its region.
+    pub(crate) fn apply(&self, node: usize) {
+        wait_for("a node that applies its files", || {
+            let said = self.sites[node].exequatur(&["apply", "--yes", "--overwrite"]);
+            assert!(matches!(said.code, Some(0 | 2 | 4)), "{}{}", said.out, said.err);
+            (said.code != Some(2)).then_some(())
+        });
     }
 
     /// Forms a federation of regions whose files end with these settings, and returns where their
@@ -220,8 +236,15 @@ impl Lab {
         self.nodes[node].as_mut().expect("the node does not run")
     }
 
-    /// Starts a node and returns at once.
+    /// Starts a node. Returns at once, unless its file has changed since its last start: that is applied.
     pub(crate) fn start(&mut self, node: usize) {
+        if self.launch(node) {
+            self.apply(node);
+        }
+    }
+
+    /// Starts a node, and returns whether its file has changed since its last start.
+    pub(crate) fn launch(&mut self, node: usize) -> bool {
         assert!(self.nodes[node].is_none(), "the node runs already");
         let mut command = self.run_command(node);
         let log = self.sites[node].path("run.log");
@@ -231,6 +254,8 @@ impl Lab {
         self.history.started(node);
         *self.starts.entry(node).or_default() += 1;
         self.nodes[node] = Some(started);
+        let file = fs::read_to_string(self.sites[node].path("region.toml")).unwrap();
+        self.started_with.insert(node, file.clone()).is_some_and(|before| before != file)
     }
 
     /// Runs a node where it must end by itself with exit code 1, and returns what it said.

@@ -1,4 +1,4 @@
-//! What `exequatur cluster status --output json` says, as far as tests ask.
+//! What `exequatur status --output json` says, as far as tests ask.
 
 use serde_json::Value;
 
@@ -25,10 +25,10 @@ pub(crate) struct Status {
 }
 
 impl Site {
-    /// `exequatur cluster status`, if the node answers. A federation that is degraded has a status,
+    /// `exequatur status`, if the node answers. A federation that is degraded has a status,
     /// too.
     pub(crate) fn status(&self) -> Option<Status> {
-        let said = self.exequatur(&["--output", "json", "cluster", "status"]);
+        let said = self.exequatur(&["--output", "json", "status"]);
         matches!(said.code, Some(0 | 4)).then(|| Status::read(&said.out))
     }
 }

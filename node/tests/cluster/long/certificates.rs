@@ -24,13 +24,13 @@ fn now() -> UnixTime {
 fn own_authorities_are_checked_and_used_as_documented() {
     let mut lab = Lab::prepare(Plan::PRODUCT, NO_ISSUER, None);
     lab.use_own_authorities();
-    let (site, check) = (&lab.sites[0], ["config", "check", "--on-node"]);
+    let (site, check) = (&lab.sites[0], ["plan"]);
     lab.authorities[0].sign(&lab.sites[1].uri()).write(site.directory(), "peer");
     let refused = site.exequatur(&check);
     assert_eq!(refused.code, Some(1));
-    assert!(refused.out.contains("other nodes would refuse the certificate"), "{}", refused.out);
+    assert!(refused.err.contains("other nodes would refuse the certificate"), "{}", refused.err);
     site.certify(&lab.authorities[0]);
-    site.exequatur(&check).done();
+    assert!(site.exequatur(&check).out.contains("pass the checks of a start"));
     lab.start_all();
     lab.finish();
 }

@@ -45,8 +45,8 @@ fn region_stops_issuing_only_during_the_drill() {
     wait_until("tokens of another region", || world.try_exchange(1, "ada", 60).status == 200);
     let said = drill(&world, &["start", "evacuation"]).refused(3);
     assert!(said.contains("a drill is in progress"), "{said}");
-    let said = drill(&world, &["status"]).done();
-    assert!(said.starts_with("evacuation: 35"), "{said}");
+    let said = world.lab.sites[HOME].exequatur(&["status"]).out;
+    assert!(said.contains("\ndrill evacuation: 35"), "{said}");
     assert!(world.is_active(HOME, &before), "issued tokens stay valid");
     assert_eq!(world.revoke_until_acknowledged(HOME, &before.token).status, 200);
     drill(&world, &["stop"]).done();
@@ -103,7 +103,7 @@ fn leader_returns_by_itself_after_the_drill() {
     assert!(started.done().contains("this node stops for 5 s"));
     wait_until("another leader", || lab.leader_among(&[follower, other]) != leader);
     wait_until("the node to come back", || {
-        lab.sites[leader].exequatur(&["cluster", "status"]).out.contains("follower")
+        lab.sites[leader].exequatur(&["status", "--verbose"]).out.contains("follower")
     });
     assert_eq!(lab.node(leader).pid(), process);
 

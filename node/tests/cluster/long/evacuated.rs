@@ -37,7 +37,7 @@ fn evacuated_region_issues_nothing_until_two_regions_agree() {
     });
     assert!(world.is_active(HOME, &before), "issued tokens stay valid");
     wait_until("the end abroad", || {
-        let status = world.lab.sites[OTHER].exequatur(&["cluster", "status"]);
+        let status = world.lab.sites[OTHER].exequatur(&["status"]);
         status.out.contains("is out of service")
     });
     wait_until("tokens of another region", || world.try_exchange(OTHER, "ada", 60).status == 200);

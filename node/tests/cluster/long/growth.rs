@@ -58,7 +58,7 @@ fn user_and_key(issued: &TrackedToken) -> [Value; 2] {
 
 /// Waits until the first machine says what may be lost.
 fn status_says(world: &World, text: &str) {
-    wait_until(text, || world.lab.sites[0].exequatur(&["cluster", "status"]).out.contains(text));
+    wait_until(text, || world.lab.sites[0].exequatur(&["status"]).out.contains(text));
 }
 
 #[test]

@@ -61,9 +61,6 @@ fn mismatched_machine_creates_nothing_and_reports_why() {
         fs::write(&path, text.replace(from, to)).unwrap();
         text
     };
-    let region = edited("region.toml", "\"orders:read\"", "\"orders:write\"");
-    refused(&world, "the region file has other users, clients or services");
-    fs::write(world.lab.sites[machine].path("region.toml"), region).unwrap();
     let federation = edited("federation.toml", "//exequatur.example", "//other.example");
     refused(&world, "federation.toml has another policy");
     fs::write(world.lab.sites[machine].path("federation.toml"), federation).unwrap();
@@ -206,7 +203,7 @@ fn a_machine_whose_clock_is_wrong_reports_it_and_issues_nothing() {
     world.lab.start(machine);
     world.lab.status_when(0, "another machine", |status| status.learners.len() == 1);
     let reports = |world: &World, machine: usize| {
-        let said = world.lab.sites[machine].exequatur(&["cluster", "status"]).out;
+        let said = world.lab.sites[machine].exequatur(&["status"]).out;
         said.contains("apart from that of the leader")
     };
     clocks::set(&world.lab, machine, "+600s");
@@ -220,7 +217,7 @@ fn a_machine_whose_clock_is_wrong_reports_it_and_issues_nothing() {
         wait_until("a machine that issues nothing", || {
             world.try_exchange(wrong, "ada", 60).error_id() == "clock_apart"
         });
-        let said = world.lab.sites[wrong].exequatur(&["cluster", "status"]).out;
+        let said = world.lab.sites[wrong].exequatur(&["status"]).out;
         assert!(said.contains("the region's database are more than 30 s apart"), "{said}");
         world.exchange(right, "ada");
         clocks::set(&world.lab, wrong, "+0s");
@@ -233,7 +230,7 @@ fn a_machine_whose_clock_is_wrong_reports_it_and_issues_nothing() {
     wait_until("no report of the right clock", || !reports(&world, 0));
     clocks::set(&world.lab, 0, "+7200s");
     wait_until("a leader that refuses its own time", || reports(&world, 0));
-    let status = world.lab.sites[0].exequatur(&["--output", "json", "cluster", "status"]).out;
+    let status = world.lab.sites[0].exequatur(&["--output", "json", "status"]).out;
     let status: serde_json::Value = serde_json::from_str(&status).unwrap();
     assert!(status["replicated_time"].as_u64().unwrap() < wall_seconds() + 3_600, "{status}");
     clocks::set(&world.lab, 0, "+0s");

@@ -43,13 +43,12 @@ fn a_staged_policy_comes_into_force_everywhere_when_two_regions_ask() {
     let (next, version) = with_next_version(&same).unwrap();
     world.lab.stop(0);
     world.lab.sites[0].write_federation(&same);
-    let said = world.lab.start_expecting_failure(0);
-    assert!(said.contains(&format!("give it a version above {}", version - 1)), "{said}");
+    world.lab.start(0);
+    world.lab.wait_for_log(0, &format!("give it a version above {}", version - 1));
+    world.lab.wait_for_log(0, "the node has started with its copy of federation.toml");
 
     for node in 0..3 {
-        if node > 0 {
-            world.lab.stop(node);
-        }
+        world.lab.stop(node);
         world.lab.sites[node].write_federation(&next);
         world.lab.start(node);
         world.lab.settle();

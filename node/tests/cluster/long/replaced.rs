@@ -194,7 +194,7 @@ fn printed_advice_recovers_a_lost_quorum() {
     for machine in [lost[0], lost[1], survivor] {
         let (addresses, site) = (lab.addresses(machine), &lab.sites[machine]);
         advice.push(wait_for("advice in /readyz", || advised_command(&addresses.readiness().body)));
-        advice.push(advised_command(&site.shell("exequatur cluster status").out).unwrap());
+        advice.push(advised_command(&site.shell("exequatur status").out).unwrap());
         advice.push(advised_command(&site.shell(&remove).refused(2)).unwrap());
     }
     advice.dedup();

@@ -47,7 +47,7 @@ fn held(lab: &mut Lab, canary: &Canary, node: usize) -> BTreeSet<Hit> {
     let said = [
         ("/metrics", addresses.metrics()),
         ("/readyz", addresses.readiness().body),
-        ("status", site.exequatur(&["cluster", "status"]).out),
+        ("status", site.exequatur(&["status"]).out),
         ("audit show", site.exequatur(&["audit", "show", "--personal"]).done()),
     ];
     for (place, text) in said {

@@ -1,44 +1,35 @@
-//! Two nodes that share one database: a next version of the region's rules, and their audit logs.
+//! Two nodes that share one database: revisions of the configuration, and their audit logs.
 
-use std::fs;
+use std::{fs, thread};
 
 use exequatur_testkit::jwt::payload_of;
 use serde_json::Value;
 
 use super::super::{
-    lab::{Plan, site::CommandOutput, wait_for, wait_until},
+    lab::{
+        Plan,
+        files::{CLIENT, REGIONS},
+        site::CommandOutput,
+        wait_until,
+    },
     long::borders::allow_billing_call,
     revocation::World,
 };
 use crate::harness::postgres::database;
 
-/// People of whom some have the next version at half of the region, and some do not.
+/// People of whom some have the candidate at half of the region, and some do not.
 const PEOPLE: usize = 20;
 
-/// Repeats `exequatur policy` while the node is busy or has just started.
-fn policy(world: &World, node: usize, words: &[&str]) -> CommandOutput {
-    let words = [&["policy"], words].concat();
-    wait_for("an answer of the node", || {
-        Some(world.lab.sites[node].exequatur(&words)).filter(|said| said.code != Some(2))
-    })
+fn run(world: &World, node: usize, words: &[&str]) -> CommandOutput {
+    world.lab.sites[node].exequatur(words)
 }
 
-/// What a node reports about the versions of its rules.
-fn report(world: &World, node: usize) -> Value {
-    let said = policy(world, node, &["compare", "--output", "json"]).done();
-    serde_json::from_str(&said).unwrap()
+/// Changes a machine's file, so that it no longer releases an address's domain.
+fn drop_claim(world: &World, node: usize) {
+    world.lab.edit(node, |text| text.replace("claims = [\"email_domain\"]", "claims = []"));
 }
 
-/// Writes the next version of the rules, which no longer releases an address's domain.
-fn stage(world: &World, node: usize, claims: &str) {
-    let site = &world.lab.sites[node];
-    let installed = fs::read_to_string(site.path("region.toml")).unwrap();
-    let next = installed.replace("claims = [\"email_domain\"]", claims);
-    assert_ne!(next, installed);
-    fs::write(site.path("region.next.toml"), next).unwrap();
-}
-
-/// Whether each person's token at a node has what only the installed version releases.
+/// Whether each person's token at a node has what only the first revision releases.
 fn released(world: &World, node: usize) -> Vec<bool> {
     let people = (0..PEOPLE).map(|person| format!("person-{person}"));
     let tokens = people.map(|person| world.exchange(node, &person).token);
@@ -46,31 +37,18 @@ fn released(world: &World, node: usize) -> Vec<bool> {
 }
 
 #[test]
-fn rollout_and_revert_are_consistent_across_nodes() {
+fn a_share_and_its_withdrawal_are_consistent_across_nodes() {
     let (mut world, second) = World::form_with_second_machine(Plan::PRODUCT, &database("rules"));
-    assert_eq!(released(&world, second), [true; PEOPLE]);
-
-    // Nodes with different files do not begin.
-    stage(&world, 0, "claims = []");
-    let version =
-        wait_for("the next version", || report(&world, 0)["next"].as_str().map(str::to_owned));
-    let roll_out = |share: &str| policy(&world, 0, &["roll-out", &version, "--to", share]);
-    assert!(roll_out("50%").refused(3).contains("these nodes have other files"));
-    let compared = policy(&world, 0, &["compare"]).done();
-    assert!(compared.contains(", next none\n"), "{compared}");
-    stage(&world, second, "claims = []");
-    wait_until("the same files on both nodes", || {
-        let nodes = report(&world, 0)["nodes"].as_array().unwrap().clone();
-        nodes.len() == 2 && nodes.iter().all(|node| node["next"] == version.as_str())
+    drop_claim(&world, 0);
+    run(&world, 0, &["apply", "--shadow", "--yes"]).done();
+    assert_eq!(released(&world, 0), [true; PEOPLE]);
+    wait_until("the comparison", || {
+        let compared = run(&world, 0, &["status"]).out;
+        assert!(!compared.contains("person-"), "{compared}");
+        compared.contains("`email_domain` would no longer be released to ")
     });
 
-    // Until then it is only compared.
-    assert_eq!(released(&world, 0), [true; PEOPLE]);
-    let compared = policy(&world, 0, &["compare"]).done();
-    assert!(compared.contains("`email_domain` would no longer be released to "), "{compared}");
-    assert!(!compared.contains("person-") && !compared.contains("example.com"), "{compared}");
-
-    roll_out("50%").done();
+    run(&world, 0, &["apply", "--share", "50%", "--yes"]).done();
     let half = released(&world, 0);
     assert!(half.contains(&true) && half.contains(&false), "{half:?}");
     assert_eq!(released(&world, second), half);
@@ -79,7 +57,7 @@ fn rollout_and_revert_are_consistent_across_nodes() {
     world.lab.settle();
     assert_eq!(released(&world, second), half, "a restart changes nothing");
 
-    policy(&world, second, &["revert"]).done();
+    run(&world, second, &["config", "rollback"]).done();
     for node in [0, second] {
         assert_eq!(released(&world, node), [true; PEOPLE], "no trace of the new rules");
     }
@@ -87,17 +65,141 @@ fn rollout_and_revert_are_consistent_across_nodes() {
 }
 
 #[test]
-fn a_chain_covers_the_logs_of_all_nodes() {
+fn every_machine_checks_a_revision_and_old_files_undo_none() {
     let (mut world, second) =
-        World::form_with_second_machine(Plan::PRODUCT, &database("chain_in_two_logs"));
-    for node in [0, second] {
-        world.lab.kill(node);
-        allow_billing_call(&world.lab, node, "");
+        World::form_with_second_machine(Plan::PRODUCT, &database("revisions"));
+    let proxy = "\n[proxy]\nurl = \"http://127.0.0.1:9\"\ncredentials_file = \"proxy.secret\"\n";
+    world.lab.edit(0, |text| format!("{text}{proxy}"));
+    world.lab.sites[0].shell("umask 077; printf user:password > proxy.secret").done();
+    let refused = run(&world, 0, &["apply", "--yes"]).refused(3);
+    assert!(
+        refused.contains("nothing was changed: node ") && refused.contains("proxy.secret"),
+        "{refused}"
+    );
+    world.lab.edit(0, |text| text.replace(proxy, ""));
+
+    drop_claim(&world, 0);
+    assert!(run(&world, 0, &["apply", "--yes"]).done().contains("in force on 2 of 2"));
+    assert_eq!(released(&world, second), [false; PEOPLE]);
+    let address = world.lab.sites[second].public();
+    world.lab.edit(second, |text| format!("{text}\n[audit]\nkeep = \"30d\"\n"));
+    assert!(run(&world, second, &["apply", "--yes"]).refused(3).contains("config show --write"));
+    run(&world, second, &["config", "show", "--write"]).done();
+    let written = fs::read_to_string(world.lab.sites[second].path("region.toml")).unwrap();
+    assert!(
+        written.contains("claims = []") && written.contains(address.trim_start_matches("http://")),
+        "{written}"
+    );
+
+    // A machine that is down does not prevent a change, and has it when it returns.
+    world.lab.kill(second);
+    assert!(matches!(run(&world, 0, &["config", "rollback"]).code, Some(0 | 4)));
+    world.lab.launch(second);
+    world.lab.settle();
+    assert_eq!(released(&world, second), [true; PEOPLE]);
+    world.lab.finish();
+}
+
+#[test]
+fn a_node_that_dies_during_an_apply_leaves_one_revision_in_force() {
+    let (mut world, second) = World::form_with_second_machine(Plan::PRODUCT, &database("crash"));
+    for (step, is_applied) in [("apply-recorded", false), ("apply-committed", true)] {
+        world.lab.stop(second);
+        world.lab.run_with(second, &[("FAILPOINTS", &format!("{step}=panic"))]);
+        world.lab.launch(second);
+        world.lab.settle();
+        if !is_applied {
+            drop_claim(&world, second);
+        }
+        let said = run(&world, second, &["apply", "--yes", "--overwrite"]).refused(2);
+        assert!(said.contains("may or may not") || said.contains("exequatur status"), "{said}");
+        world.lab.kill(second);
+        world.lab.run_with(second, &[]);
+        world.lab.launch(second);
+        world.lab.settle();
+        for node in [second, 0] {
+            wait_until(step, || released(&world, node) == [!is_applied; PEOPLE]);
+        }
     }
+    world.lab.finish();
+}
+
+#[test]
+fn a_machine_that_was_paused_loads_the_revision_before_it_answers() {
+    let (mut world, second) = World::form_with_second_machine(Plan::PRODUCT, &database("paused"));
+    released(&world, second);
+    world.lab.node(second).pause();
+    drop_claim(&world, 0);
+    assert!(run(&world, 0, &["apply", "--yes"]).refused(4).contains("has not confirmed it"));
+    world.lab.node(second).resume();
+    assert_eq!(released(&world, second), [false; PEOPLE]);
+    world.lab.finish();
+}
+
+#[test]
+fn a_secret_that_another_machine_has_just_accepted_is_not_removed() {
+    let (world, second) = World::form_with_second_machine(Plan::PRODUCT, &database("secret"));
+    run(&world, 0, &["config", "rotate-secret", CLIENT]).done();
+    world.exchange(second, "ada");
+    let said = run(&world, 0, &["config", "rotate-secret", CLIENT, "--finish", "--yes"]).refused(3);
+    assert!(said.contains("the old secret was last used"), "{said}");
+    world.lab.finish();
+}
+
+#[test]
+fn only_one_of_two_simultaneous_applies_takes_effect() {
+    let (world, second) = World::form_with_second_machine(Plan::PRODUCT, &database("race"));
+    drop_claim(&world, 0);
+    world.lab.edit(second, |text| format!("{text}\n[audit]\nkeep = \"30d\"\n"));
+    let sites = [0, second].map(|node| &world.lab.sites[node]);
+    let codes = thread::scope(|scope| {
+        let applies = sites.map(|site| scope.spawn(|| site.exequatur(&["apply", "--yes"]).code));
+        applies.map(|apply| apply.join().unwrap())
+    });
+    assert_eq!(codes.iter().filter(|code| **code == Some(3)).count(), 1, "{codes:?}");
     for node in [0, second] {
+        wait_until("the winner", || released(&world, node) == [codes[0] == Some(3); PEOPLE]);
+    }
+    world.lab.finish();
+}
+
+#[test]
+fn every_survivor_reports_a_silent_region_and_an_apply_needs_no_quorum() {
+    let mut world = World::form_product();
+    world.lab.kill(2);
+    for survivor in [0, 1] {
+        wait_until("a silent region", || {
+            let said = run(&world, survivor, &["status"]);
+            let is_silent =
+                |line: &str| line.starts_with(REGIONS[2].name) && line.contains("silent for");
+            said.code == Some(4) && said.out.lines().any(is_silent) && said.out.contains("\nnext: ")
+        });
+        let series = format!("region_silent_seconds{{other_region=\"{}\"}} ", REGIONS[2].name);
+        let addresses = world.lab.addresses(survivor);
+        wait_until("the metric", || {
+            let metrics = addresses.metrics();
+            metrics.contains(&series) && !metrics.contains(&format!("{series}0\n"))
+        });
+    }
+    world.lab.kill(1);
+    drop_claim(&world, 0);
+    let said = run(&world, 0, &["apply", "--yes"]);
+    assert!(said.out.contains("is in force on 1 of 1"), "{said:?}");
+    assert!(said.refused(4).contains("the ledger does not know of it yet"));
+    assert_eq!(released(&world, 0), [false; PEOPLE]);
+    for node in [1, 2] {
         world.lab.start(node);
     }
-    world.lab.settle();
+    wait_until("a sound federation", || run(&world, 1, &["status"]).code == Some(0));
+    world.lab.finish();
+}
+
+#[test]
+fn a_chain_covers_the_logs_of_all_nodes() {
+    let (world, second) =
+        World::form_with_second_machine(Plan::PRODUCT, &database("chain_in_two_logs"));
+    allow_billing_call(&world.lab, 0, "");
+    world.lab.apply(0);
     let first = world.exchange(second, "ada").token;
     let next = world.exchange_token(0, &first).token;
     let [first, next] = [&first, &next].map(|token| payload_of(token));

@@ -76,7 +76,7 @@ fn leader_without_quorum_becomes_stale_and_refuses() {
     {
         assert!(metrics.contains(line), "{metrics}");
     }
-    let status = lab.sites[leader].exequatur(&["cluster", "status"]);
+    let status = lab.sites[leader].exequatur(&["status"]);
     assert!(status.refused(4).contains("revocation data is too old"));
 
     for other in &others {
@@ -130,7 +130,7 @@ fn local_mode_serves_for_a_reported_limited_time() {
     // The text is no token and is looked at: it is not refused unseen.
     let exchange = node.exchange();
     assert!(exchange.error_id() == "subject_token_malformed" || exchange.is_stale());
-    let status = lab.sites[cut_off].exequatur(&["cluster", "status"]);
+    let status = lab.sites[cut_off].exequatur(&["status"]);
     assert!(status.refused(4).contains("revocation data is too old"));
 
     wait_until("the end of local mode", || node.introspect().is_stale());

@@ -11,7 +11,6 @@ use exequatur_testkit::{
     region::{ISSUER, Variation},
 };
 use exequatur_verify::status_list::{ARRAY_BYTES_MAX, StatusArray, StatusReference};
-use serde_json::{Value, json};
 
 use super::{
     exchange, lost_machine::revoke, outcome, process, program, readiness, wait_for, wait_until,
@@ -138,68 +137,66 @@ fn a_token_whose_row_names_another_person_is_marked() {
     assert!(reports(&lab, "issued_token"));
 }
 
-fn policy(lab: &Lab, words: &[&str]) -> String {
-    let (code, said, error) = program::ask(lab, &[&["policy"], words].concat());
-    assert_eq!(code, Some(0), "{said}{error}");
-    said
-}
-
-fn rules(lab: &Lab) -> Value {
-    serde_json::from_str(&policy(lab, &["compare", "--output", "json"])).unwrap()
-}
-
-/// Starts a program whose installed rules refuse every request, and whose next rules do not.
-fn closed() -> (Lab, process::Process, String) {
+/// Starts a program whose revision 2 refuses every request. The table `copy` has the notes of revision 1.
+fn closed() -> (Lab, process::Process) {
     let lab = program::lab(Variation::default());
-    let file = lab.directory().join("region.toml");
-    let text = fs::read_to_string(&file).unwrap();
-    fs::write(lab.directory().join("region.next.toml"), &text).unwrap();
-    fs::write(&file, format!("{text}{CONDITION}")).unwrap();
     program::initialise(program::exequatur(&lab, "init"));
     let node = program::run(&lab, program::exequatur(&lab, "run"));
-    let next = wait_for("the next version", || rules(&lab)["next"].as_str().map(str::to_owned));
-    (lab, node, next)
+    sql(&lab, &["CREATE TABLE copy AS SELECT * FROM region_note"]);
+    let file = lab.directory().join("region.toml");
+    fs::write(&file, format!("{}{CONDITION}", fs::read_to_string(&file).unwrap())).unwrap();
+    apply(&lab);
+    (lab, node)
 }
 
-/// Waits until the node has read the note, and requires that the installed rules still apply.
+fn apply(lab: &Lab) {
+    let (code, said, error) = program::ask(lab, &["apply", "--yes"]);
+    assert_eq!(code, Some(0), "{said}{error}");
+}
+
+/// Requires that the next decision is that of revision 2.
 fn stays_closed(lab: &Lab) {
-    wait_until("a node that has seen the note", || {
-        reports(lab, "region_note") || rules(lab)["rollout"]["share"] == 10_000
-    });
     let answer = wait_for("a decision", || {
         Some(lab.send(&exchange(lab))).filter(|answer| answer.status != 503)
     });
     assert_eq!(answer.status, 400, "{:?}", outcome(&answer));
-    assert!(reports(lab, "region_note"));
 }
 
 #[test]
-fn a_forged_note_begins_no_roll_out() {
-    let (lab, _node, next) = closed();
-    let note = json!({
-        "base": rules(&lab)["installed"], "version": next, "share": 10_000, "changing": [0, 0],
-        "limits": {"refusals": 10_000, "errors": 10_000, "delay_us": 1_000_000},
-        "withdrawn": null, "is_over": false,
-    });
-    let values = format!("CAST('rollout' AS BLOB), 1, CAST('{note}' AS BLOB)");
-    sql(&lab, &[&format!("INSERT INTO region_note (name, revision, value) VALUES ({values})")]);
-    stays_closed(&lab);
-    policy(&lab, &["roll-out", &next, "--to", "100%"]);
-    assert_eq!(lab.send(&exchange(&lab)).status, 200, "a true roll-out still works");
-}
-
-#[test]
-fn old_note_cannot_undo_a_revert() {
-    for restarts in [false, true] {
-        let (lab, mut node, next) = closed();
-        policy(&lab, &["roll-out", &next, "--to", "100%"]);
-        sql(&lab, &["CREATE TABLE copy AS SELECT * FROM region_note"]);
-        policy(&lab, &["revert"]);
+fn a_forged_or_older_head_brings_back_no_revision() {
+    let older = "REPLACE INTO region_note SELECT * FROM copy";
+    let forged = "UPDATE region_note SET revision = revision * 2, value = (SELECT value FROM copy)";
+    for (change, restarts) in [(older, false), (older, true), (forged, false)] {
+        let (lab, mut node) = closed();
         if restarts {
             assert!(node.terminate().success());
         }
-        sql(&lab, &["REPLACE INTO region_note SELECT * FROM copy"]);
+        sql(&lab, &[change]);
         let _next = restarts.then(|| program::run(&lab, program::exequatur(&lab, "run")));
+        wait_until("a node that has seen the note", || reports(&lab, "region_note"));
         stays_closed(&lab);
     }
+}
+
+#[test]
+fn a_machine_writes_its_copy_back_and_without_one_issues_nothing_until_an_apply() {
+    let (lab, mut node) = closed();
+    let objects = || sql(&lab, &["SELECT count(*) FROM config_object WHERE length(sealed) > 1"]);
+    sql(&lab, &["UPDATE config_object SET sealed = x'00'"]);
+    wait_until("two headers and a content", || objects() == "3");
+
+    assert!(node.terminate().success());
+    sql(&lab, &["REPLACE INTO region_note SELECT * FROM copy"]);
+    for copy in ["state/revision.json", "cluster/head"] {
+        fs::remove_file(lab.directory().join(copy)).unwrap();
+    }
+    let mut node = process::Process::start(
+        &mut program::exequatur(&lab, "run"),
+        &lab.directory().join("next.log"),
+    );
+    node.wait_for_line("revision 2 is in force, but the database does not have it");
+    node.wait_for_line("operations=");
+    assert_eq!(lab.send(&exchange(&lab)).error_id(), "revision_missing");
+    apply(&lab);
+    stays_closed(&lab);
 }

@@ -114,7 +114,10 @@ fn revoking_a_stolen_key_ends_its_tokens_only() {
     assert!(lab.is_active(&token));
     let known = published(&lab);
     let (code, message, _) = ask(&lab, &["keys", "revoke", "--", &kid(&token)]);
-    assert_eq!((code, message.as_str()), (Some(0), "it is in force in every region\n"));
+    assert_eq!(
+        (code, message.as_str()),
+        (Some(0), "it is in force in every region that is not cut off\n")
+    );
     assert!(!lab.is_active(&token));
     let next = lab.issued();
     assert!(kid(&next) != kid(&token) && lab.is_active(&next));

@@ -124,7 +124,7 @@ mod long {
         remote.fail_until("a new process signs with the HSM: restart the node");
         wait_until("a failing /livez", || remote.liveness().status == 503);
         assert!(remote.liveness().body.contains("the PKCS#11 library does not answer"));
-        let asked = exequatur(&remote.lab, "health").arg("--live").output().unwrap();
+        let asked = exequatur(&remote.lab, "status").arg("--live").output().unwrap();
         assert_eq!(asked.status.code(), Some(4));
         assert!(String::from_utf8_lossy(&asked.stderr).contains("restart the node"), "{asked:?}");
 

@@ -68,7 +68,7 @@ class Kubernetes(Component):
         """Keys fetched without a token."""
         self.start_region('ca_file = "cluster.pem"')
         self.region.require_no_keys("403", "bearer_token_file")
-        return "refused by the API server: `health` fails and names `bearer_token_file`"
+        return "refused by the API server: `status` fails and names `bearer_token_file`"
 
     def try_new_token(self):
         """`bearer_token_file` replaced while the node runs."""
@@ -76,7 +76,7 @@ class Kubernetes(Component):
         self.start_region()
         self.region.require_no_keys("401")
         self.mount()
-        wait_for("a healthy node", lambda: self.region.health().returncode == 0, pause=1)
+        wait_for("a healthy node", lambda: self.region.status().returncode == 0, pause=1)
         self.region.require_job(self.token())
 
     def try_key_file(self):

@@ -30,9 +30,11 @@ class Tinyproxy(Component):
 
     def start_region(self, proxy=None, *lines, **environment):
         """Starts the node again. `proxy` and `lines` are its `[proxy]`."""
+        self.region.write(more="\n".join(["[proxy]", f'url = "{proxy}"', *lines]) if proxy else "")
+        # The first start still fetches by the revision before.
+        self.region.start()
         self.region.stop()
         self.provider.peers.clear()
-        self.region.write(more="\n".join(["[proxy]", f'url = "{proxy}"', *lines]) if proxy else "")
         self.region.start(**environment)
 
     def require_peers(self, *addresses):
@@ -67,14 +69,14 @@ class Tinyproxy(Component):
         self.write("proxy.secret", f"{USER}:{PASSWORD}\n").chmod(0o600)
         self.start_region(WITH_PASSWORD, 'credentials_file = "proxy.secret"')
         self.require_exchange(PROXIED)
-        return "works with `credentials_file`; without it, `health` fails and names this key"
+        return "works with `credentials_file`; without it, `status` fails and names this key"
 
     def try_filter(self):
         """A proxy that refuses the provider's host."""
         self.start_region(WITH_FILTER)
         self.region.require_no_keys("proxy", PROVIDER_HOST)
         self.require_peers()
-        return "refused: `health` fails and names the proxy and the host"
+        return "refused: `status` fails and names the proxy and the host"
 
     def try_generator(self):
         """`config new --token` with `HTTPS_PROXY`."""

@@ -47,7 +47,7 @@ enum Rows {
     Start,
     /// Exchanges of new subject tokens, compared with the floor.
     Exchange,
-    /// The same with twenty conditions, and with a next version of the rules.
+    /// The same with twenty conditions, and with a candidate in the shadow.
     Policies,
     /// Exchanges of the same subject token.
     CachedSubject,
@@ -132,7 +132,7 @@ impl Arguments {
             for (name, variant) in [
                 ("policy", Variant::Conditions),
                 ("policy_unique", Variant::UniqueConditions),
-                ("shadow", Variant::NextVersion),
+                ("shadow", Variant::Shadow),
             ] {
                 variants.push((name, fixture.start(run, variant).await?));
             }
@@ -198,10 +198,11 @@ impl Fixture {
             Ok(Setup { tables, database, core: Some(NODE_CORE), ..Setup::default() })
         })?;
         for lab in &mut labs {
-            if let Some(next) = variant.next_version(&lab.node(0).read(REGION_FILE)?) {
-                lab.node(0).write("region.next.toml", &next)?;
-            }
             lab.start_all().await?;
+            if let Some(candidate) = variant.candidate(&lab.node(0).read(REGION_FILE)?) {
+                lab.node(0).write(REGION_FILE, &candidate)?;
+                lab.node(0).run(&["apply", "--shadow", "--yes"])?;
+            }
         }
         Ok(labs)
     }

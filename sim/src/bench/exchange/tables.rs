@@ -29,8 +29,8 @@ pub(super) enum Variant {
     Conditions,
     /// Conditions that read a claim which differs for each user.
     UniqueConditions,
-    /// A next version of the rules, by which the node also decides every request.
-    NextVersion,
+    /// A candidate, by which the node also decides every request.
+    Shadow,
 }
 
 impl Variant {
@@ -39,7 +39,7 @@ impl Variant {
         let secret = format!(r#"secret_sha256 = ["{}"]"#, secret_hash_text(client.hash()));
         let assertion = format!(r#"private_key_jwt = "{}""#, keys.display());
         let conditions = match self {
-            Self::Plain | Self::NextVersion => String::new(),
+            Self::Plain | Self::Shadow => String::new(),
             Self::Conditions => conditions("roles"),
             Self::UniqueConditions => conditions("user") + UNIQUE_RULE,
         };
@@ -47,9 +47,9 @@ impl Variant {
         [claims_and_resource(client.id()), clients, conditions].concat()
     }
 
-    /// Returns the next version of a region's file, if the variant has one.
-    pub(super) fn next_version(self, file: &str) -> Option<String> {
-        (self == Self::NextVersion).then(|| file.replace("years = 18", "years = 21"))
+    /// Returns the candidate for a region's file, if the variant has one.
+    pub(super) fn candidate(self, file: &str) -> Option<String> {
+        (self == Self::Shadow).then(|| file.replace("years = 18", "years = 21"))
     }
 }
 
@@ -123,8 +123,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_next_version_differs_from_the_first() {
+    fn the_candidate_differs_from_the_file() {
         let file = claims_and_resource("bench");
-        assert_ne!(Variant::NextVersion.next_version(&file).unwrap(), file);
+        assert_ne!(Variant::Shadow.candidate(&file).unwrap(), file);
     }
 }

@@ -6,6 +6,21 @@ use futures_util::future::BoxFuture;
 use super::Connection;
 
 impl NoteStore for Connection {
+    fn object(&self, digest: [u8; 32]) -> BoxFuture<'_, Result<Option<Vec<u8>>, StoreError>> {
+        self.transact(move |tables| Ok(tables.objects.get(&digest).cloned()))
+    }
+
+    fn keep_object(
+        &self,
+        digest: [u8; 32],
+        sealed: Vec<u8>,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.change(move |tables| {
+            tables.objects.insert(digest, sealed.clone());
+            Ok(())
+        })
+    }
+
     fn notes(&self) -> BoxFuture<'_, Result<Vec<Note>, StoreError>> {
         self.transact(|tables| Ok(tables.notes.values().cloned().collect()))
     }

@@ -28,6 +28,7 @@ pub(super) struct Tables {
     pub(super) stored_tokens: BTreeMap<[u8; 32], StoredToken>,
     pub(super) streams: BTreeMap<(String, LogId), StreamPosition>,
     pub(super) notes: BTreeMap<Vec<u8>, Note>,
+    pub(super) objects: BTreeMap<[u8; 32], Vec<u8>>,
     /// The signed documents of nodes. That of a removed node is empty.
     pub(super) registrations: BTreeMap<u64, Vec<u8>>,
     /// The number of rows that were deleted before their end.

@@ -52,7 +52,7 @@ pub(crate) fn wire_done(done: &Result<(), ControlError>) -> proto::ControlRespon
             | ControlError::Obstacle(_)
             | ControlError::DrillInProgress
             | ControlError::NoDrill
-            | ControlError::Rules(_)
+            | ControlError::Configuration(_)
             | ControlError::Local(_)),
         ) => Reply::Failed(error.to_string()),
     };

@@ -32,6 +32,8 @@ pub struct GossipCall {
     pub policy: Option<Digest>,
     /// True if the sender asks only for the receiver's health.
     pub asks_health: bool,
+    /// True if the sender asks only for the receiver's summary.
+    pub asks_summary: bool,
 }
 
 /// The answer to a [`GossipCall`].
@@ -45,6 +47,8 @@ pub struct GossipAnswer {
     pub election: Option<Election>,
     /// The receiver's health, if the sender has asked for it and the receiver serves.
     pub health: Option<PeerHealth>,
+    /// The receiver's summary, under the same conditions. It is not verified.
+    pub summary: Option<Bytes>,
 }
 
 /// Encodes a call.
@@ -53,6 +57,7 @@ pub(crate) fn wire_gossip(call: &GossipCall) -> proto::GossipRequest {
         registrations: encode_registrations(&call.registrations),
         policy: call.policy.map(|digest| Bytes::copy_from_slice(digest.bytes())),
         asks_health: call.asks_health,
+        asks_summary: call.asks_summary,
     }
 }
 
@@ -69,12 +74,13 @@ pub(crate) fn read_gossip(message: &proto::GossipRequest) -> Result<GossipCall, 
         registrations: decode_registrations(&message.registrations),
         policy: message.policy.as_ref().map(digest).transpose()?,
         asks_health: message.asks_health,
+        asks_summary: message.asks_summary,
     })
 }
 
 /// Encodes an answer.
 pub(crate) fn wire_gossip_answer(answer: GossipAnswer) -> proto::GossipResponse {
-    let GossipAnswer { registrations, policy, election, health } = answer;
+    let GossipAnswer { registrations, policy, election, health, summary } = answer;
     let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let election = election.map(|Election { took, ago }| proto::Election {
         took_ms: milliseconds(took),
@@ -89,12 +95,13 @@ pub(crate) fn wire_gossip_answer(answer: GossipAnswer) -> proto::GossipResponse 
         policy,
         election,
         health,
+        summary,
     }
 }
 
 /// Decodes an answer.
 pub(crate) fn read_gossip_answer(message: proto::GossipResponse) -> GossipAnswer {
-    let proto::GossipResponse { registrations, policy, election, health } = message;
+    let proto::GossipResponse { registrations, policy, election, health, summary } = message;
     let election = election.map(|proto::Election { took_ms, ms_ago }| Election {
         took: Duration::from_millis(took_ms),
         ago: Duration::from_millis(ms_ago),
@@ -103,7 +110,13 @@ pub(crate) fn read_gossip_answer(message: proto::GossipResponse) -> GossipAnswer
         let capability = *CAPABILITIES.get(usize::try_from(capability).ok()?)?;
         Some(PeerHealth { capability, confirmed_for: Duration::from_millis(confirmed_for_ms) })
     });
-    GossipAnswer { registrations: decode_registrations(&registrations), policy, election, health }
+    GossipAnswer {
+        registrations: decode_registrations(&registrations),
+        policy,
+        election,
+        health,
+        summary,
+    }
 }
 
 fn encode_registrations(registrations: &[Registration]) -> Vec<Bytes> {

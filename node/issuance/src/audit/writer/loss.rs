@@ -59,14 +59,20 @@ pub struct LossParts {
     pub federation: Box<dyn Federation>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
+    /// The settings of the revision in force.
+    pub settings: Box<dyn Fn() -> LossSettings + Send + Sync>,
+    /// Shows a recorded loss for an hour.
+    pub condition: Condition,
+}
+
+/// The settings for a loss.
+pub struct LossSettings {
     /// Whether the node continues by itself.
     pub on_loss: OnLoss,
     /// The time for which personal data stays in the log.
     pub keep: Ttl,
     /// The numbers of the clients that can have stored logins.
     pub refreshing_clients: Vec<u32>,
-    /// Shows a recorded loss for an hour.
-    pub condition: Condition,
 }
 
 /// A gap of the writer's own log that waits for an operator.
@@ -118,7 +124,7 @@ impl AuditWriter {
         }
         self.repair().await?;
         // No other node restores a file, and a restart must not end a halt.
-        let on_loss = self.losses()?.on_loss;
+        let on_loss = (self.losses()?.settings)().on_loss;
         if self.halt.is_none() && (on_loss == OnLoss::Halt || !self.store.is_shared()) {
             self.close_others(on_loss, Grace::None).await?;
         }
@@ -158,7 +164,7 @@ impl AuditWriter {
             self.restart_at(stored.edge.clone());
             Ok(())
         });
-        let is_accepted = losses.on_loss == OnLoss::Continue;
+        let is_accepted = (losses.settings)().on_loss == OnLoss::Continue;
         if is_accepted && gap.cause != LossCause::Changed && self.halt.is_none() {
             return self.continue_log(stored, gap, displaced).await;
         }
@@ -221,7 +227,7 @@ impl AuditWriter {
             return Ok(());
         }
         self.looked_at = Instant::now();
-        self.close_others(losses.on_loss, Grace::Full).await
+        self.close_others((losses.settings)().on_loss, Grace::Full).await
     }
 
     /// Closes the logs that have no writer, and records their gaps or halts for them.
@@ -300,7 +306,8 @@ impl AuditWriter {
         let lists = timed(self.store.status_lists(since)).await?;
         let lists = lists.iter().filter(|list| list.log == stored.log);
         // The node that has recorded this loss before has ended the logins.
-        let clients = losses.refreshing_clients.iter().filter(|_| stored.loss.is_none());
+        let clients = (losses.settings)().refreshing_clients;
+        let clients = clients.iter().filter(|_| stored.loss.is_none());
         let targets = lists
             .map(|list| Target::List(ListId::new(list.list_id)))
             .chain(clients.map(|number| Target::Client(*number)));

@@ -32,7 +32,7 @@ use tokio::{
 };
 use zeroize::Zeroizing;
 
-pub use self::loss::{Federation, LossParts};
+pub use self::loss::{Federation, LossParts, LossSettings};
 use self::{
     loss::HaltedLog,
     repair::{CHECK_INTERVAL, timed},

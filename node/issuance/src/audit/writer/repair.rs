@@ -170,7 +170,8 @@ impl AuditWriter {
     ) -> Result<Frontier, AuditFault> {
         if let Some(losses) = &self.losses {
             let now = losses.clock.now();
-            items.iter_mut().for_each(|item| item.expire(now, now.minus(losses.keep)));
+            let erased_before = now.minus((losses.settings)().keep);
+            items.iter_mut().for_each(|item| item.expire(now, erased_before));
         }
         let tokens = || items.iter().filter(|item| item.append.issued.is_some());
         loop {

@@ -26,6 +26,13 @@ impl ConditionMeters {
         }
     }
 
+    /// Removes the metrics of a condition.
+    pub fn remove(&self, condition: &'static str) {
+        let labels = ConditionLabels { condition };
+        self.ready.remove(&labels);
+        self.degraded.remove(&labels);
+    }
+
     /// Sets the state of a condition.
     pub fn set(&self, condition: &'static str, ready: bool, degraded: bool) {
         let labels = ConditionLabels { condition };

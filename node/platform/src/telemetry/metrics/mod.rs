@@ -7,6 +7,7 @@
 mod audit_streams;
 mod conditions;
 mod connections;
+mod regions;
 mod requests;
 mod status_lists;
 mod view;
@@ -26,6 +27,7 @@ pub use self::audit_streams::StreamMeters;
 pub use self::conditions::ConditionMeters;
 use self::connections::ConnectionFamilies;
 pub use self::connections::ConnectionMeters;
+pub use self::regions::RegionMeters;
 pub use self::requests::{Endpoint, RequestMeters, Tally};
 pub use self::status_lists::StatusListMeters;
 pub use self::view::{ProbeMeters, ViewMeters, ViewStateLabel};
@@ -48,6 +50,8 @@ pub struct Metrics {
     pub requests: RequestMeters,
     /// The state of the conditions in `/readyz`.
     pub conditions: ConditionMeters,
+    /// The revision in force, and the silence of other regions.
+    pub regions: RegionMeters,
     /// The metrics of signing.
     pub signer: SignerMeters,
     /// The metrics of the audit writer.
@@ -131,6 +135,7 @@ impl Metrics {
         Self {
             requests: RequestMeters::register(r),
             conditions: ConditionMeters::register(r),
+            regions: RegionMeters::register(r),
             signer: SignerMeters::register(r),
             audit: AuditMeters::register(r),
             view: ViewMeters::register(r),

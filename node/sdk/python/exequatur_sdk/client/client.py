@@ -36,7 +36,7 @@ class Entry:
 class Client:
     """An application with its credentials. Create one for the whole process. Several threads can use it.
 
-    - `federation`: the content of the file that `exequatur client federation` writes.
+    - `federation`: the content of the file that `exequatur config export` writes.
     - `credentials`: for each region the client's id there, and its secret or a private JWK with `alg` and `kid`.
     - `services`: the regions of services that people of other regions use.
     - `key`: a private JWK with `alg`. All tokens are bound to it (DPoP).

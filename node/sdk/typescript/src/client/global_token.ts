@@ -17,7 +17,7 @@ const WRONG_SUBJECTS = 3;
 /** The time for which such an entry is not used. */
 const WRONG_PAUSE_SECONDS = 60;
 
-/** The content of the file that `exequatur client federation` writes. */
+/** The content of the file that `exequatur config export` writes. */
 export interface Federation {
   regions: Record<string, { issuer: string; stand_ins: string[] }>;
   /** For each provider, by its issuer, how its tokens name the home region. */

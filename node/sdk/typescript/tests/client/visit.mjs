@@ -1,6 +1,6 @@
 // People of a real federation use services: visit.mjs PLAN
 //
-// PLAN is a JSON file: `federation` (by `exequatur client federation`), `client` and `secret`, `services` (their
+// PLAN is a JSON file: `federation` (by `exequatur config export`), `client` and `secret`, `services` (their
 // regions), `people` (their global tokens), `resources` to ask for, and `nodes`: where requests for a host go, if
 // nothing resolves its name. Every token is bound to a key.
 //

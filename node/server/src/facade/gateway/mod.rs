@@ -20,7 +20,6 @@ use exequatur_exchange::{
     },
     introspection::Introspection,
 };
-use exequatur_policy::region_policy::RegionPolicy;
 use exequatur_verify::jose::{ProofRequest, base64url, sha256};
 use http::{HeaderMap, HeaderName, HeaderValue, header::AUTHORIZATION, request::Parts};
 
@@ -98,8 +97,7 @@ pub(super) async fn answer(
     form: &Form,
 ) -> Result<Answer, RequestRefusal> {
     let is_form = !call.is_asked_by_url(parts);
-    let other = call.facade.rules.other();
-    let conditions = conditions(call, other.as_deref(), client, form, is_form)?;
+    let conditions = conditions(call, client, form, is_form)?;
     let swaps = match form.optional("swap")? {
         None | Some("false") => false,
         Some("true") => true,
@@ -120,7 +118,6 @@ pub(super) async fn answer(
 
 fn conditions<'p>(
     call: &Call<'p>,
-    other: Option<&'p RegionPolicy>,
     client: &AuthenticatedClient<'_>,
     form: &Form,
     is_form: bool,
@@ -132,7 +129,7 @@ fn conditions<'p>(
     let scopes = form.all("scope").flat_map(|list| list.split(' ')).map(str::to_owned).collect();
     let roles = form.all("role").map(str::to_owned).collect();
     let resource = form.required("resource")?;
-    Ok(GatewayConditions::new(call.policy(), other, client, resource, scopes, roles)?)
+    Ok(GatewayConditions::new(call.policy(), client, resource, scopes, roles)?)
 }
 
 /// Reads the token from the header `Authorization`. Another scheme is for the service.
@@ -209,15 +206,13 @@ async fn exchange_if_global(
 }
 
 /// Returns a digest of a global token and of everything else that can change the decision about it:
-/// the versions of the rules, and the facts of the request that their conditions read.
+/// the facts of the request that conditions read. Each revision has a cache of its own.
 fn decision_digest(call: &Call<'_>, global_token: &str) -> [u8; 32] {
-    let rules = &call.facade.rules;
     let mut parts = sha256(global_token.as_bytes()).to_vec();
-    parts.extend(rules.revision().to_be_bytes());
-    // The subject is not known yet, so both versions may apply.
-    let other = rules.other();
+    // The subject is not known yet, so a candidate may apply.
+    let other = call.facade.trial.as_ref().filter(|it| it.share > 0).map(|it| &*it.candidate);
     let view_age = call.view().age().map(|age| age.as_secs());
-    for policy in std::iter::once(call.policy()).chain(other.as_deref()) {
+    for policy in std::iter::once(call.policy()).chain(other) {
         parts.extend(policy.conditions.situation(call.now, call.network, view_age).bytes());
     }
     sha256(&parts)
@@ -250,13 +245,7 @@ async fn exchange(
         ("resource", conditions.resource()),
         ("scope", scope.as_str()),
     ]);
-    let issued = exchange_for_gateway(call, client, &form).await.map_err(|mut refused| {
-        // A version of the rules has the scope, but not the one for this subject.
-        if refused.refusal.id == refusal::SCOPE_UNKNOWN {
-            refused.refusal.id = refusal::SCOPE_NOT_ALLOWED;
-        }
-        refused
-    })?;
+    let issued = exchange_for_gateway(call, client, &form).await?;
     let text = issued.token.as_str();
     let found = TokenLookup::find(call.facade, text).await?;
     let (token, as_of) = found.judge(call, client, text)?;
@@ -305,7 +294,7 @@ fn check(
     };
     let presented = Presentation::Dpop { proofs: &proofs(headers)?, request };
     if let Some(proof) = conditions.check(token, &presented).map_err(by_clock)? {
-        call.facade.proofs.use_up(&proof, token.text("sub"), call.now)?;
+        call.facade.memory.proofs.use_up(&proof, token.text("sub"), call.now)?;
     }
     Ok(())
 }

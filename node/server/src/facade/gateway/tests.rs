@@ -84,11 +84,11 @@ async fn an_exchanged_token_is_used_again_until_it_is_revoked_or_ends() {
 
 #[tokio::test]
 async fn after_a_change_of_the_rules_an_earlier_token_is_not_used_again() {
-    let lab = Lab::start().await;
+    let mut lab = Lab::start().await;
     lab.confirm();
     let global_token = lab.provider_token("1");
     let first = swapped(&lab, ORDERS, &global_token).await;
-    lab.facade.rules.show_complete(policy());
+    lab.install(policy(), None);
     assert_ne!(swapped(&lab, ORDERS, &global_token).await, first);
 }
 
@@ -96,16 +96,16 @@ async fn after_a_change_of_the_rules_an_earlier_token_is_not_used_again() {
 async fn a_condition_decides_about_each_request_with_the_same_token() {
     let when =
         |condition: &str| format!("forbid (principal, action, resource) when {{ {condition} }};");
-    for (policy, error) in [
+    for (text, error) in [
         (when("context.network.isInRange(ip(\"192.0.2.0/24\"))"), (403, "condition_not_met")),
         (when("context.authentication.age > 4"), (403, "condition_not_met")),
         (when("context.view_age > 4"), (403, "condition_not_met")),
         (format!("@max_age(\"4s\") {}", when("true")), (401, "authentication_insufficient")),
     ] {
-        let lab = Lab::start().await;
+        let mut lab = Lab::start().await;
         lab.confirm();
-        let condition = format!("[[condition]]\nid = \"c\"\npolicies = '''{policy}'''\n");
-        lab.facade.rules.show_complete(files().append(&condition).policy());
+        let condition = format!("[[condition]]\nid = \"c\"\npolicies = '''{text}'''\n");
+        lab.install(policy(), Some((files().append(&condition).policy(), 10_000)));
         let global_token = lab.provider_token("1");
         let send = async |address: [u8; 4]| {
             let origin = RemoteOrigin::Network((address, 443).into());
@@ -115,31 +115,12 @@ async fn a_condition_decides_about_each_request_with_the_same_token() {
         };
         let first = send([10, 1, 2, 3]).await;
         let second = send([10, 1, 2, 3]).await;
-        assert_eq!((first.status, second.status), (200, 200), "{policy}");
-        assert_eq!(second.header("authorization"), first.header("authorization"), "{policy}");
+        assert_eq!((first.status, second.status), (200, 200), "{text}");
+        assert_eq!(second.header("authorization"), first.header("authorization"), "{text}");
         lab.pass(5);
         let (status, id) = error;
-        assert_eq!(send([192, 0, 2, 7]).await.error(), (status, id.to_owned()), "{policy}");
+        assert_eq!(send([192, 0, 2, 7]).await.error(), (status, id.to_owned()), "{text}");
     }
-}
-
-#[tokio::test]
-async fn scope_from_next_version_is_no_gateway_error() {
-    let lab = Lab::start().await;
-    lab.confirm();
-    let global_token = lab.provider_token("1");
-    let send = async || {
-        let query = format!("resource={ORDERS}&scope=openid&swap=true");
-        ask(&lab, question(&query, &format!("Bearer {global_token}"))).await
-    };
-    assert_eq!(send().await.error(), (500, "scope_unknown".to_owned()));
-    let mut next = policy();
-    next.resources.get_mut(ORDERS).unwrap().scopes = vec!["openid".to_owned()];
-    next.rules_digest = [1; 32];
-    lab.facade.rules.show_complete(next.clone());
-    assert_eq!(send().await.status, 200);
-    lab.facade.rules.show_share(next, 0);
-    assert_eq!(send().await.error(), (403, "scope_not_allowed".to_owned()));
 }
 
 #[tokio::test]
@@ -358,7 +339,7 @@ async fn wrong_node_clock_is_not_blamed_on_the_caller() {
         lab.confirm();
         let now = lab.clock.now();
         let ledger = SharedLedger::with_times([now; 4]);
-        lab.facade.issuance_gate = lab.gate(ledger.clone());
+        lab.facade_mut().issuance_gate = lab.gate(ledger.clone());
         assert_eq!(send(&lab, "GET").await, (401, id.to_owned()));
         let moment = lab.clock.moment();
         assert!(!ledger.compare_clock(moment, now.minus(Ttl::from_seconds(100)), moment));

@@ -36,8 +36,8 @@ pub(crate) async fn lists(
     Ok(Answer::Json(body.map_err(|_| refusal::INTERNAL_FAULT)?))
 }
 
-/// Opens the feed of revocations for a client that represents a resource. If the client is blocked
-/// later, the feed ends in place of its next piece.
+/// Opens the feed of revocations for a client that represents a resource. If the client is blocked or
+/// removed later, the feed ends in place of its next piece.
 pub(crate) async fn feed(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
@@ -56,7 +56,11 @@ pub(crate) async fn feed(
         pieces.map_err(|_| RequestRefusal::until(refusal::TOO_MANY_FEEDS, RETRY_AFTER_SECONDS))?;
     let (view, clock) = (Arc::clone(&call.shared.revocations), Arc::clone(&call.shared.clock));
     let (region, number) = (call.policy().region_number, client.client().id.number());
-    let is_allowed = move || view.current().check_not_blocked(region, number, clock.now()).is_ok();
+    let memory = Arc::clone(&call.facade.memory);
+    let is_allowed = move || {
+        memory.latest().is_none_or(|latest| latest.policy.client_numbers.contains(&number))
+            && view.current().check_not_blocked(region, number, clock.now()).is_ok()
+    };
     let pieces = pieces.take_while(move |_| ready(is_allowed()));
     let pieces = pieces.map(Ok::<_, std::convert::Infallible>);
     Ok(Answer::Events(Body::from_stream(pieces)))

@@ -133,7 +133,7 @@ fn report_accepted(call: &Call<'_>, logout: &Logout<'_>) {
     reported.clear(logout.upstream());
     let is_in_step = facade.issuance_gate.is_in_step();
     let faults = logout.faults.iter().filter(|fault| is_in_step || !fault.depends_on_clock());
-    let may_escape = facade.logins.may_escape(logout).then_some(LogoutFault::SessionOnly);
+    let may_escape = facade.memory.logins.may_escape(logout).then_some(LogoutFault::SessionOnly);
     faults.copied().chain(may_escape).for_each(|fault| reported.add(logout.upstream(), fault));
 }
 
@@ -156,8 +156,8 @@ async fn forward(
     token: &str,
     key: [u8; 32],
 ) -> Result<(), RequestRefusal> {
-    let Some(fetch) = call.shared.neighbours.as_deref() else { return Ok(()) };
-    let (clock, forwarded) = (call.shared.clock.as_ref(), &call.facade.forwarded_logouts);
+    let Some(fetch) = call.facade.neighbours.as_deref() else { return Ok(()) };
+    let (clock, forwarded) = (call.shared.clock.as_ref(), &call.facade.memory.forwarded_logouts);
     forwarded.forward(fetch, clock, receivers, token, key).await.map_err(|wait| {
         let seconds = u32::try_from(wait.as_secs() + 1).unwrap_or(u32::MAX);
         RequestRefusal::until(refusal::LOGOUT_NOT_FORWARDED, seconds)

@@ -60,6 +60,9 @@ pub struct StackLimits {
     pub request: Duration,
 }
 
+/// Gives each request its routes, which may change while the stack serves.
+pub type Routes = Arc<dyn Fn() -> Router + Send + Sync>;
+
 /// The dependencies of the stack.
 pub struct StackParts<F> {
     /// The limits.
@@ -110,9 +113,14 @@ impl StackRefusal {
     }
 }
 
+/// Returns routes that never change.
+pub fn fixed(routes: Router) -> Routes {
+    Arc::new(move || routes.clone())
+}
+
 /// Adds the layers to `routes`. Handlers find the [`RequestId`] in the extensions.
 pub fn stack<F, B>(
-    routes: Router,
+    routes: Routes,
     parts: StackParts<F>,
 ) -> impl Service<
     Request<B>,
@@ -130,7 +138,7 @@ where
     B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
 {
     let StackParts { limits, entropy, metrics, draining, render } = parts;
-    let limited = |routes: Router| {
+    let limited = |routes: Routes| {
         let panics = metrics.handler_panics.clone();
         ServiceBuilder::new()
             // This layer must be directly above the concurrency limit, whose readiness it checks:
@@ -141,12 +149,12 @@ where
             // longer counts.
             .layer(TimeoutLayer::new(limits.request))
             .service(service_fn(move |request: Request<Body>| {
-                answer(routes.clone(), request, panics.clone())
+                answer(routes(), request, panics.clone())
             }))
     };
     // Documents have a separate limit, because they must be available even if all other requests
     // wait.
-    let (documents, others) = (limited(routes.clone()), limited(routes));
+    let (documents, others) = (limited(Arc::clone(&routes)), limited(routes));
     // Every response has an id and the security headers, even if a layer rejects the request.
     service_fn(move |mut request: Request<B>| {
         let id = RequestId::draw(entropy.as_ref()).ok();

@@ -56,7 +56,7 @@ fn trip() -> &'static str {
 }
 
 async fn send(parts: StackParts<RenderFn>, request: Request<Body>) -> (Response<()>, String) {
-    let response = stack(routes(), parts).oneshot(request).await.unwrap();
+    let response = stack(fixed(routes()), parts).oneshot(request).await.unwrap();
     let (parts, body) = response.into_parts();
     let bytes = body.collect().await.unwrap().to_bytes();
     (Response::from_parts(parts, ()), String::from_utf8(bytes.to_vec()).unwrap())
@@ -181,7 +181,7 @@ async fn excess_load_is_shed_and_capacity_returns() {
         let _permit = ends.acquire().await.unwrap();
         "done"
     });
-    let service = stack(routes().route("/", gated), parts());
+    let service = stack(fixed(routes().route("/", gated)), parts());
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(service.clone().oneshot(request("POST", "/")));
     let _begun = begun.acquire().await.unwrap();
@@ -203,7 +203,7 @@ async fn stalled_bodies_use_no_concurrency_slot() {
     let address = listener.local_addr().unwrap();
     let echo = post(|body: Body| async { read_body(body).await.unwrap() });
     let server = Server {
-        service: stack(routes().route("/echo", echo), parts()),
+        service: stack(fixed(routes().route("/echo", echo)), parts()),
         tls: Tls::Plain,
         limits: Limits::public(),
         meters: Metrics::new().connections("test"),
@@ -239,7 +239,7 @@ async fn the_serve_loop_serves_the_stack() {
     let address = listener.local_addr().unwrap();
     let echo = post(|body: Body| async { read_body(body).await.unwrap() });
     let server = Server {
-        service: stack(Router::new().route("/token", echo), parts()),
+        service: stack(fixed(Router::new().route("/token", echo)), parts()),
         tls: Tls::Plain,
         limits: Limits::public(),
         meters: Metrics::new().connections("test"),

@@ -1,5 +1,5 @@
 //! The public documents: metadata (RFC 8414, OpenID Connect Discovery) and the JWK set (RFC 7517).
-//! Metadata changes only with the policy, so it is encoded once, at the start.
+//! Metadata changes only with the policy, so it is encoded once for each revision.
 
 use std::collections::BTreeSet;
 

@@ -6,13 +6,23 @@ pub(super) mod forwarded_logouts;
 pub(super) mod logout_faults;
 mod outages;
 pub(super) mod refusal_log;
+pub(super) mod secret_uses;
 mod seen_logins;
 mod stand_in;
 pub(super) mod swapped_tokens;
+pub(super) mod trial;
 pub(super) mod used_proofs;
 
-use std::sync::Arc;
+use std::{
+    num::NonZeroU32,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
+use arc_swap::ArcSwap;
+use exequatur_core::refusal::{self, RefusalId};
 use exequatur_exchange::{
     foreign::ForeignToken,
     seal::SealKeys,
@@ -27,7 +37,10 @@ use exequatur_issuance::{
     stored_tokens::StoredTokens,
 };
 use exequatur_platform::{
-    clock::Clock, entropy::Entropy, rate::ClientRateLimiter, telemetry::metrics::Metrics,
+    clock::Clock,
+    entropy::Entropy,
+    rate::{ClientRate, ClientRateLimiter},
+    telemetry::metrics::Metrics,
 };
 use exequatur_policy::{region_policy::RegionPolicy, subject::PairwiseKey};
 use exequatur_providers::{DocumentFetcher, Introspector, KeySets};
@@ -39,26 +52,31 @@ use exequatur_store::Store;
 use self::{
     cache::TokenCache, documents::Documents, forwarded_logouts::ForwardedLogouts,
     logout_faults::RefusedLogouts, outages::Outages, refusal_log::RefusalLog,
-    seen_logins::SeenLogins, stand_in::ServedClients, swapped_tokens::SwappedTokens,
-    used_proofs::UsedProofs,
+    secret_uses::SecretUses, seen_logins::SeenLogins, stand_in::ServedClients,
+    swapped_tokens::SwappedTokens, trial::Trial, used_proofs::UsedProofs,
 };
 use super::message::certificates::ClientAuthorities;
-use crate::rules::RuleVersions;
 
-/// The state that the endpoints of a region use.
+/// The state that the endpoints of a region use, for one revision of the configuration. A request
+/// takes it once. The next revision gets another one, with empty caches.
 pub struct Facade {
     pub(super) policy: Arc<RegionPolicy>,
     pub(super) pairwise: PairwiseKey,
     pub(super) seal: SealKeys,
     pub(super) documents: Documents,
-    pub(super) authorities: ClientAuthorities,
+    pub(super) authorities: Arc<ClientAuthorities>,
     pub(super) introspector: Option<Arc<Introspector>>,
     pub(super) rates: ClientRateLimiter,
     pub(super) issuance_gate: IssuanceGate,
-    /// The versions of the region's rules.
-    pub(super) rules: Arc<RuleVersions>,
+    /// The keys of global issuers.
+    pub(crate) keys: Arc<KeySets>,
+    /// The keys that clients publish, by URL.
+    pub(crate) client_keys: Arc<KeySets>,
+    pub(super) neighbours: Option<Arc<dyn DocumentFetcher>>,
+    /// The candidate for the next revision that is being tried.
+    pub(crate) trial: Option<Arc<Trial>>,
     /// Signs tokens and responses.
-    pub(super) issuer: Issuer,
+    pub(super) issuer: Arc<Issuer>,
     /// A cache of verified global tokens.
     pub(super) subjects: TokenCache<VerifiedToken>,
     /// A cache of verified tokens of this region.
@@ -67,6 +85,16 @@ pub struct Facade {
     pub(super) foreign: TokenCache<ForeignToken>,
     /// The regional tokens that gateways got for the global tokens of others.
     pub(super) swapped: SwappedTokens,
+    pub(super) memory: Arc<Memory>,
+    pub(super) shared: SharedState,
+    /// The state for other regions' users, who are served here while their region is out of
+    /// service.
+    pub(super) stand_ins: Vec<Arc<Self>>,
+}
+
+/// What the endpoints of a region keep from one revision to the next.
+#[derive(Default)]
+pub(super) struct Memory {
     /// The proofs of possession in requests to services.
     pub(super) proofs: UsedProofs,
     /// The providers whose tokens name no session.
@@ -79,13 +107,12 @@ pub struct Facade {
     pub(super) refusal_log: RefusalLog,
     /// The figures of clients during a drill of their region.
     pub(super) served: ServedClients,
-    pub(super) shared: SharedState,
-    /// The state for other regions' users, who are served here while their region is out of
-    /// service.
-    pub(super) stand_ins: Vec<Arc<Self>>,
+    /// The state of the latest revision, for requests and responses that outlast theirs.
+    pub(super) latest: ArcSwap<Weak<Facade>>,
 }
 
 /// The policy of a region whose users are served, and the parts that belong to it.
+#[derive(Clone)]
 pub(crate) struct ServedRegion {
     pub(crate) policy: Arc<RegionPolicy>,
     /// The key for pseudonyms.
@@ -94,11 +121,15 @@ pub(crate) struct ServedRegion {
     pub(crate) seal: SealKeys,
     pub(crate) documents: Documents,
     /// The certificate authorities of clients.
-    pub(crate) authorities: ClientAuthorities,
+    pub(crate) authorities: Arc<ClientAuthorities>,
     /// The client that introspects opaque tokens at their provider.
     pub(crate) introspector: Option<Arc<Introspector>>,
-    /// The rate limits of clients.
-    pub(crate) rates: ClientRateLimiter,
+    /// The keys of global issuers. Each region whose users are served has its own.
+    pub(crate) keys: Arc<KeySets>,
+    /// The keys that clients publish, by URL.
+    pub(crate) client_keys: Arc<KeySets>,
+    /// The HTTP client for other regions, which forwards logouts.
+    pub(crate) neighbours: Option<Arc<dyn DocumentFetcher>>,
 }
 
 /// The state that the endpoints share with the tasks of the node, and with the endpoints for other
@@ -109,10 +140,9 @@ pub(crate) struct SharedState {
     pub(crate) audit: AuditLog,
     /// The refusals of unauthenticated requests, which are recorded as counts.
     pub(crate) counted: Arc<CountedRefusals>,
-    /// The keys of global issuers. Each region whose users are served has its own.
-    pub(crate) keys: Arc<KeySets>,
-    /// The keys that clients publish, by URL.
-    pub(crate) client_keys: Arc<KeySets>,
+    /// True while the node has not loaded the revision in force.
+    pub(crate) lacks_revision: Arc<AtomicBool>,
+    pub(crate) secret_uses: Arc<SecretUses>,
     /// Stored data of tokens.
     pub(crate) stored_tokens: Arc<StoredTokens>,
     /// The region's database, which contains the tokens that a logout ends.
@@ -125,8 +155,6 @@ pub(crate) struct SharedState {
     pub(crate) outbox: Option<Outbox>,
     /// The faults of providers' logout tokens.
     pub(crate) refused_logouts: Arc<RefusedLogouts>,
-    /// The HTTP client for other regions, which forwards logouts.
-    pub(crate) neighbours: Option<Arc<dyn DocumentFetcher>>,
     /// Assigns status list indexes to new tokens.
     pub(crate) indexes: Arc<StatusIndexes>,
     pub(crate) lists: Arc<PublishedLists>,
@@ -142,45 +170,61 @@ impl Facade {
     }
 
     /// Creates the state for the users of one region. `issuance_gate` contains the federation's
-    /// conditions for issuing tokens to them.
+    /// conditions for issuing tokens to them. `earlier` is the state of the revision before.
     pub(crate) fn new(
         served: ServedRegion,
         issuance_gate: IssuanceGate,
         signers: Signers,
         shared: SharedState,
-        stand_ins: Vec<Arc<Self>>,
+        earlier: Option<&Self>,
     ) -> Self {
-        let ServedRegion { policy, pairwise, seal, documents, authorities, introspector, rates } =
-            served;
         let SharedState { metrics, clock, .. } = &shared;
+        let mut rates = rates(&served.policy, clock);
+        let (issuer, memory) = if let Some(earlier) = earlier {
+            rates = rates.continuing(&earlier.rates);
+            (Arc::clone(&earlier.issuer), Arc::clone(&earlier.memory))
+        } else {
+            let issuer = Issuer::new(signers, metrics.signer.clone(), Arc::clone(clock));
+            (Arc::new(issuer), Arc::default())
+        };
         Self {
-            rules: Arc::new(RuleVersions::new(Arc::clone(&policy))),
-            policy,
-            pairwise,
-            seal,
-            documents,
-            authorities,
-            introspector,
+            policy: served.policy,
+            pairwise: served.pairwise,
+            seal: served.seal,
+            documents: served.documents,
+            authorities: served.authorities,
+            introspector: served.introspector,
+            keys: served.keys,
+            client_keys: served.client_keys,
+            neighbours: served.neighbours,
+            trial: None,
             rates,
             issuance_gate,
-            issuer: Issuer::new(signers, metrics.signer.clone(), Arc::clone(clock)),
+            issuer,
             subjects: TokenCache::new(metrics.cache("subject_tokens")),
             tokens: TokenCache::new(metrics.cache("regional_tokens")),
             foreign: TokenCache::new(metrics.cache("foreign_tokens")),
             swapped: SwappedTokens::new(metrics.cache("swapped_tokens")),
-            proofs: UsedProofs::default(),
-            logins: SeenLogins::default(),
-            forwarded_logouts: ForwardedLogouts::default(),
-            outages: Outages::default(),
-            refusal_log: RefusalLog::default(),
-            served: ServedClients::default(),
+            memory,
             shared,
-            stand_ins,
+            stand_ins: Vec::new(),
         }
     }
 
+    /// Adds the states for the users of other regions, and a candidate that is being tried.
+    pub(crate) fn with(self, stand_ins: Vec<Arc<Self>>, trial: Option<Arc<Trial>>) -> Self {
+        Self { stand_ins, trial, ..self }
+    }
+
+    /// Checks that this is the state of the revision in force, as far as the node knows. An earlier
+    /// one may have a client that was removed since.
+    pub(crate) fn check_revision(&self) -> Result<(), RefusalId> {
+        let lacks = self.shared.lacks_revision.load(Ordering::Relaxed);
+        if lacks { Err(refusal::REVISION_MISSING) } else { Ok(()) }
+    }
+
     /// Returns the part that signs.
-    pub(crate) const fn issuer(&self) -> &Issuer {
+    pub(crate) fn issuer(&self) -> &Issuer {
         &self.issuer
     }
 
@@ -189,14 +233,14 @@ impl Facade {
         &self.policy
     }
 
+    /// Returns the region's policy, to keep it.
+    pub(crate) fn shared_policy(&self) -> Arc<RegionPolicy> {
+        Arc::clone(&self.policy)
+    }
+
     /// Returns what the opaque tokens of these endpoints name as their issuer.
     pub(super) fn opaque_origin(&self) -> OpaqueOrigin {
         OpaqueOrigin { region: self.seal.region, home: self.policy.region_number }
-    }
-
-    /// Returns the versions of the region's rules.
-    pub(crate) fn rules(&self) -> Arc<RuleVersions> {
-        Arc::clone(&self.rules)
     }
 
     /// Returns the clients that introspect opaque tokens, including those for other regions' users.
@@ -204,4 +248,29 @@ impl Facade {
         let others = self.stand_ins.iter().filter_map(|other| other.introspector.as_ref());
         self.introspector.iter().chain(others).cloned().collect()
     }
+}
+
+impl Memory {
+    /// Returns the state that has replaced the region's first one, if any has.
+    pub(super) fn latest(&self) -> Option<Arc<Facade>> {
+        self.latest.load().upgrade()
+    }
+}
+
+impl Facade {
+    /// Makes this the latest state of its region, and of those that it stands in for.
+    pub(crate) fn supersede(self: &Arc<Self>) {
+        for facade in std::iter::once(self).chain(&self.stand_ins) {
+            facade.memory.latest.store(Arc::new(Arc::downgrade(facade)));
+        }
+    }
+}
+
+fn rates(policy: &RegionPolicy, clock: &Arc<dyn Clock>) -> ClientRateLimiter {
+    let at_least_one = |number| NonZeroU32::new(number).unwrap_or(NonZeroU32::MIN);
+    let rates = policy.clients.iter().map(|(id, client)| {
+        let [per_second, burst] = [client.rate.per_second, client.rate.burst].map(at_least_one);
+        (id.as_str().to_owned(), ClientRate { per_second, burst })
+    });
+    ClientRateLimiter::new(rates, Arc::clone(clock))
 }

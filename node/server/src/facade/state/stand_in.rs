@@ -29,6 +29,9 @@ use super::Facade;
 /// The interval at which the region checks itself. It is short, because no node can issue tokens in
 /// the first moments after its start.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The reason of the condition if the copy differs from what its region has announced.
+const OUTDATED: &str =
+    "the copy of its files is out of date: copy the newest ones, and run `exequatur apply`";
 
 /// Returns why users or clients of a region would get no token here. `unusable` are the providers
 /// and the addresses of clients' keys for which this region has no keys.
@@ -132,14 +135,14 @@ impl Facade {
     /// Counts a token for a client of another region.
     pub(crate) fn count_issued(&self, client: &ClientId) {
         if self.is_stand_in() {
-            self.served.issued(client, self.shared.clock.monotonic());
+            self.memory.served.issued(client, self.shared.clock.monotonic());
         }
     }
 
     /// Counts a refused request of a client of another region, if this region was the cause.
     pub(crate) fn count_refused(&self, client: &ClientId, refusal: RefusalId) {
         if self.is_stand_in() && refusal.status() >= 500 {
-            self.served.failed(client, self.shared.clock.monotonic());
+            self.memory.served.failed(client, self.shared.clock.monotonic());
         }
     }
 
@@ -157,13 +160,13 @@ impl Facade {
         }
         match interruption(asked, assertion) {
             Some(interruption) => self.issuance_gate.interrupt(interruption),
-            None => self.served.failed(client, self.shared.clock.monotonic()),
+            None => self.memory.served.failed(client, self.shared.clock.monotonic()),
         }
     }
 
     /// Drops the figures of clients when a drill begins.
     pub(crate) fn forget_served(&self) {
-        lock(&self.served.0).clear();
+        lock(&self.memory.served.0).clear();
     }
 
     /// Answers the region whose users are served here. `begins` means that its drill is about to
@@ -175,7 +178,7 @@ impl Facade {
         StandInAnswer {
             refusal: self.out_of_service().map(|id| id.as_str().to_owned()),
             faults: self.stand_in_faults(),
-            clients: self.served.figures(self.shared.clock.monotonic()),
+            clients: self.memory.served.figures(self.shared.clock.monotonic()),
             view_age_ms: self.shared.view_age.facts().age().map(milliseconds),
             statement: None,
         }
@@ -188,7 +191,7 @@ impl Facade {
 
     /// Fetches the keys of this issuer's providers when they are due. Never returns.
     pub(crate) async fn keep_provider_keys_fresh(self: Arc<Self>) -> Infallible {
-        self.shared.keys.keep_fresh().await
+        self.keys.keep_fresh().await
     }
 
     /// Returns why this issuer does not serve its users now: the refusal that every token request
@@ -201,12 +204,13 @@ impl Facade {
     fn blocked(&self) -> Option<RefusalId> {
         let view = self.shared.view_age.facts();
         let stale = judge(&self.policy.freshness, DataScope::Resident, &view).permit().err();
-        stale.or_else(|| self.issuance_gate.refusal(KeyPurpose::AccessToken))
+        let refusal = self.check_revision().err().or(stale);
+        refusal.or_else(|| self.issuance_gate.refusal(KeyPurpose::AccessToken))
     }
 
     /// Returns why users or clients of the other region would get no token here.
     pub(crate) fn stand_in_faults(&self) -> Vec<String> {
-        let status = self.shared.keys.status().into_iter().chain(self.shared.client_keys.status());
+        let status = self.keys.status().into_iter().chain(self.client_keys.status());
         let unusable = status.filter(|status| !status.usable).map(|status| status.issuer).collect();
         let mut found = faults(&self.policy, &unusable);
         found.extend(self.introspector.as_ref().and_then(|introspector| introspector.fault()));
@@ -235,7 +239,7 @@ impl Facade {
             let reasons = self.stand_ins.iter().flat_map(|other| {
                 let home = &other.policy.region;
                 let outdated = (other.stand_in_status() == StandInStatus::Outdated)
-                    .then(|| "the copy of its files is out of date".to_owned());
+                    .then(|| OUTDATED.to_owned());
                 let found = outdated.into_iter().chain(other.stand_in_faults());
                 found.map(move |fault| format!("`{home}`: {fault}")).collect::<Vec<_>>()
             });

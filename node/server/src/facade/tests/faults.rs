@@ -27,14 +27,14 @@ use super::lab::{Lab, ORDERS, PAYROLL, RELAY, read, seal_keys};
 use crate::facade::{
     pipeline::serve,
     router::{router, stack_refusal_response},
-    stack::{StackLimits, StackParts, stack},
+    stack::{StackLimits, StackParts, fixed, stack},
 };
 
 #[tokio::test]
 async fn without_randomness_nothing_is_issued() {
     let mut lab = Lab::start().await;
     lab.confirm();
-    lab.facade.shared.entropy = Arc::new(NoEntropy);
+    lab.facade_mut().shared.entropy = Arc::new(NoEntropy);
     assert_eq!(lab.exchange(ORDERS).await.error(), (503, "internal_fault".to_owned()));
     assert!(lab.records("token_authorized").await.is_empty());
 }
@@ -47,7 +47,7 @@ async fn undecryptable_token_is_an_error_not_inactive() {
     let token = lab.token(PAYROLL).await;
     let other = SealKeys { own: Versions::only(ReaderKey::new(&[9; 32])), ..seal_keys() };
     let (store, entropy) = (Arc::clone(&lab.store), Arc::new(SystemEntropy::default()));
-    lab.facade.shared.stored_tokens = Arc::new(StoredTokens::new(store, other, entropy));
+    lab.facade_mut().shared.stored_tokens = Arc::new(StoredTokens::new(store, other, entropy));
     let said = lab.introspect(&token).await;
     assert_eq!(said.error(), (503, "token_unreadable".to_owned()));
 }
@@ -61,7 +61,8 @@ async fn a_service_waits_while_the_region_cannot_read_the_token_that_it_received
     let closed = FaultyStore::new().await;
     closed.close().await;
     let entropy = Arc::new(SystemEntropy::default());
-    lab.facade.shared.stored_tokens = Arc::new(StoredTokens::new(closed, seal_keys(), entropy));
+    lab.facade_mut().shared.stored_tokens =
+        Arc::new(StoredTokens::new(closed, seal_keys(), entropy));
     let said = lab.exchange_token(&token, ORDERS).await;
     assert_eq!(said.error(), (503, "token_unreadable".to_owned()));
 }
@@ -89,13 +90,13 @@ async fn a_fault_is_logged_when_it_begins_and_when_it_ends() {
     let (wrong, right) = (stored(other), stored(seal_keys()));
     let lines = LogLines::default();
     let _listening = lines.listen();
-    lab.facade.shared.stored_tokens = wrong;
+    lab.facade_mut().shared.stored_tokens = wrong;
     for _ in 0..100 {
         let said = lab.introspect(&token).await;
         assert_eq!(said.error(), (503, "token_unreadable".to_owned()));
     }
     assert_eq!(lines.take(), ["requests are refused"]);
-    lab.facade.shared.stored_tokens = right;
+    lab.facade_mut().shared.stored_tokens = right;
     lab.pass(10);
     lab.confirm();
     assert_eq!(lab.introspect(&token).await.error(), (200, String::new()));
@@ -146,7 +147,7 @@ async fn slow_key_store_reports_overload_not_failure() {
 
 #[tokio::test]
 async fn a_request_above_the_limit_gets_retry_after() {
-    let facade = Arc::new(Lab::start().await.facade);
+    let facade = Lab::start().await.facade;
     let renderer = Arc::clone(&facade);
     let parts = StackParts {
         limits: StackLimits { in_flight_max: 0, ..StackLimits::public() },
@@ -156,7 +157,7 @@ async fn a_request_above_the_limit_gets_retry_after() {
         render: move |why, id: Option<&_>| stack_refusal_response(&renderer, why, id),
     };
     let request = Request::post("/token").body(Body::empty()).unwrap();
-    let answer = stack(router(facade), parts).oneshot(request).await.unwrap();
+    let answer = stack(fixed(router(facade)), parts).oneshot(request).await.unwrap();
     assert!(answer.headers().contains_key("retry-after"), "{answer:?}");
     assert_eq!(read(answer).await.error(), (503, "overloaded".to_owned()));
 }

@@ -118,7 +118,8 @@ async fn a_wall_clock_that_is_set_makes_the_view_stale_until_the_next_probe() {
 async fn a_node_that_knows_that_its_clock_is_wrong_does_not_blame_a_client() {
     let mut lab = Lab::start().await;
     let (wrong, right) = (lab.clock.now(), lab.clock.now().plus(Ttl::from_seconds(600)));
-    lab.facade.issuance_gate = lab.gate(SharedLedger::with_times([wrong, right, right, right]));
+    lab.facade_mut().issuance_gate =
+        lab.gate(SharedLedger::with_times([wrong, right, right, right]));
     lab.confirm();
     let said = lab.introspect_by_assertion(right).await;
     assert_eq!(said.error(), (503, "clock_apart".to_owned()));
@@ -134,7 +135,7 @@ async fn a_node_whose_clock_is_apart_from_the_database_issues_nothing() {
     let mut lab = Lab::start().await;
     let now = lab.clock.now();
     let ledger = SharedLedger::with_times([now; 4]);
-    lab.facade.issuance_gate = lab.gate(ledger.clone());
+    lab.facade_mut().issuance_gate = lab.gate(ledger.clone());
     lab.confirm();
     let moment = lab.clock.moment();
     assert!(!ledger.compare_clock(moment, now.plus(Ttl::from_seconds(31)), moment));

@@ -103,7 +103,7 @@ async fn refused_requests_use_up_no_status_list_index() {
         let mut lab = Lab::start().await;
         lab.confirm();
         let drawn = StatusIndexes::new(&list(), Arc::new(RepeatingEntropy::default()));
-        lab.facade.shared.indexes = Arc::new(drawn);
+        lab.facade_mut().shared.indexes = Arc::new(drawn);
         for _ in 0..refused {
             exchange_junk(&lab).await;
         }

@@ -3,7 +3,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    num::NonZeroU32,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -32,7 +31,6 @@ use exequatur_ledger::KeyPurpose;
 use exequatur_platform::{
     clock::{Clock, testing::HandClock},
     entropy::SystemEntropy,
-    rate::{ClientRate, ClientRateLimiter},
     telemetry::metrics::{Endpoint, Metrics},
 };
 use exequatur_policy::config::KeyLocation;
@@ -61,10 +59,11 @@ use serde_json::{Value, json};
 use tokio::{sync::oneshot, task::JoinSet};
 
 use crate::facade::{
-    message::certificates::ClientAuthorities,
+    Trial,
     pipeline::serve,
     state::{Facade, ServedRegion, SharedState, documents::Documents},
 };
+use exequatur_policy::rollout::StopLimits;
 
 const GLOBAL: &str = "https://login.example.com/realms/global";
 pub(crate) const ORDERS: &str = "https://api.eu.example/orders";
@@ -182,7 +181,8 @@ impl DocumentFetcher for Jwks {
 }
 
 pub(crate) struct Lab {
-    pub(crate) facade: Facade,
+    pub(crate) facade: Arc<Facade>,
+    parts: (ServedRegion, Signers),
     pub(crate) clock: Arc<HandClock>,
     signer: Arc<SlowSigner>,
     provider: Key,
@@ -240,9 +240,9 @@ impl Lab {
             let made_at = UnixTime::default();
             (purpose, HeldKey { signer: Arc::<SlowSigner>::clone(&signer), made_at })
         });
-        let (held, overlap) = (held.into_iter().collect(), Ttl::from_seconds(3_600));
+        let held = held.into_iter().collect();
         let (ledger, region) = (SharedLedger::empty(), RegionNumber::FIRST);
-        let signers = Signers::new(held, ledger.clone(), region, overlap, Arc::clone(&time));
+        let signers = Signers::new(held, ledger.clone(), region, Arc::clone(&time));
         let fetch = Arc::new(Jwks(provider.jwks()));
         let keys = KeyLocation::Url("https://login.example.com/keys".to_owned());
         let keys = IssuerSource::new(GLOBAL, &keys, "".as_ref(), fetch);
@@ -255,8 +255,6 @@ impl Lab {
                 .unwrap();
         let mut writing = JoinSet::new();
         writing.spawn(async move { writer.run().await.unwrap() });
-        let many = NonZeroU32::new(1_000).unwrap();
-        let rate = |id: &str| (id.to_owned(), ClientRate { per_second: many, burst: many });
         let (own, feeds) = (Arc::<SystemEntropy>::clone(&entropy), metrics.status_lists.clone());
         let feed = Feed::new(&policy.issuer, own, feeds);
         let client_keys = KeySets::new([], KeyAges::STANDARD, Arc::clone(&time)).unwrap();
@@ -265,15 +263,17 @@ impl Lab {
             policy,
             pairwise: PairwiseKey::new(&[7; 32]),
             seal: seal_keys(),
-            authorities: ClientAuthorities::default(),
+            authorities: Arc::default(),
             introspector: None,
-            rates: ClientRateLimiter::new(["gateway", "signer"].map(rate), Arc::clone(&time)),
+            keys: Arc::new(keys.unwrap()),
+            client_keys: Arc::new(client_keys),
+            neighbours: None,
         };
         let shared = SharedState {
             audit,
             counted: Arc::new(CountedRefusals::default()),
-            keys: Arc::new(keys.unwrap()),
-            client_keys: Arc::new(client_keys),
+            lacks_revision: Arc::default(),
+            secret_uses: Arc::default(),
             stored_tokens: Arc::new(StoredTokens::new(
                 Arc::<FaultyStore>::clone(&store),
                 seal_keys(),
@@ -285,7 +285,6 @@ impl Lab {
             view_age: Arc::new(ViewAge::for_member(Arc::clone(&time))),
             outbox: None,
             refused_logouts: Arc::default(),
-            neighbours: None,
             indexes: Arc::new(StatusIndexes::new(&list(), Arc::<SystemEntropy>::clone(&entropy))),
             lists: Arc::default(),
             feed: Arc::new(feed.unwrap()),
@@ -293,8 +292,27 @@ impl Lab {
             clock: time,
             entropy,
         };
-        let facade = Facade::new(served, IssuanceGate::default(), signers, shared, Vec::new());
-        Self { facade, clock, signer, provider, store, _writing: writing }
+        let gate = IssuanceGate::default();
+        let facade = Arc::new(Facade::new(served.clone(), gate, signers.clone(), shared, None));
+        Self { parts: (served, signers), facade, clock, signer, provider, store, _writing: writing }
+    }
+
+    pub(crate) fn facade_mut(&mut self) -> &mut Facade {
+        self.facade.memory.latest.store(Arc::default());
+        Arc::get_mut(&mut self.facade).unwrap()
+    }
+
+    /// Puts another revision in force, and tries a candidate for a share of the subjects.
+    pub(crate) fn install(&mut self, policy: RegionPolicy, trial: Option<(RegionPolicy, u16)>) {
+        let (served, signers) = self.parts.clone();
+        let served = ServedRegion { policy: Arc::new(policy), ..served };
+        let (gate, shared) = (self.facade.issuance_gate(), self.facade.shared.clone());
+        let limits = StopLimits { refusals: 100, errors: 10, delay_us: 1_000 };
+        let trial = trial
+            .map(|(policy, share)| Arc::new(Trial::new(Arc::new(policy), share, limits, None)));
+        let facade = Facade::new(served, gate, signers, shared, Some(&self.facade));
+        self.facade = Arc::new(facade.with(Vec::new(), trial));
+        self.facade.supersede();
     }
 
     /// Records a successful probe at the current time.

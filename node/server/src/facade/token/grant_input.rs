@@ -77,6 +77,7 @@ impl SubjectToken {
 }
 
 /// The tokens that a client sent, with the keys of their issuers.
+#[derive(Clone)]
 pub(super) enum PresentedTokens {
     Tokens(Box<TokenFacts>, Option<Box<TokenFacts>>),
     /// A token of this region, what is stored about its subject, and whether there is an actor
@@ -112,7 +113,7 @@ impl PresentedTokens {
 
 /// Collects the tokens of a request, and the keys that verify them. `subject` is the subject token
 /// of an exchange.
-pub(super) async fn gather(
+pub(super) async fn gather_tokens(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
     form: &Form,

@@ -2,51 +2,46 @@
 //! refresh tokens (RFC 6749 sections 4.4 and 6). The order of the steps matters for security:
 //! collect, decide, record, sign, respond.
 
+mod decision;
+mod facts;
 mod grant_input;
 mod parameters;
-mod staged;
 #[cfg(test)]
 mod tests;
 
 use exequatur_audit::{AuditRecord, Event};
-use exequatur_core::refusal::{self, Refusal, RefusalId};
+use exequatur_core::refusal::{self, Refusal};
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
     authorization::{Authorization, Origin},
-    binding::{ProofFacts, ProvedKey, prove},
-    context::{IssueContext, LoginIds, SealingContext},
     record::authorization_record,
-    request::ExchangeRequest,
     requested_grant::{RequestedGrant, precheck},
     single_use::Replay,
     stored_login::Continuation,
-    token::{OpaqueToken, OpaqueUse, TokenId},
+    token::{OpaqueToken, OpaqueUse},
 };
 use exequatur_issuance::{
-    audit::{AuditItem, RecordError},
+    audit::{AuditItem, RecordError, RecordedValue},
     issuer::{IssueError, SignedAuthorization},
 };
 use exequatur_ledger::KeyPurpose;
-use exequatur_platform::{entropy::draw, failpoint};
-use exequatur_policy::region_policy::TokenForm;
-use exequatur_revocation::ReservedIndex;
-use exequatur_verify::jose::{Algorithm, KeyId};
+use exequatur_platform::failpoint;
+use exequatur_policy::region_policy::{RegionPolicy, TokenForm};
 use http::HeaderMap;
 
+pub(super) use self::facts::proofs;
 use self::{
-    grant_input::{PresentedTokens, SubjectToken, gather},
+    decision::{Decision, decide},
+    facts::{gather, proved_key, random_opaque_token},
+    grant_input::{SubjectToken, gather_tokens},
     parameters::{parse, render},
-    staged::{
-        PrecheckedRequest, check_deliverable, decide_staged, note_rules, precheck_staged, select,
-    },
 };
 use super::{
-    call::{Call, PROOF, audit_refusal, signing_refusal},
+    call::{Call, audit_refusal, signing_refusal},
     message::{answer::Answer, form::Form, refused::RequestRefusal},
     revoke::end_reused,
     state::Facade,
 };
-use crate::rules::Selection;
 
 pub(super) async fn answer(
     call: &Call<'_>,
@@ -99,156 +94,65 @@ async fn issue(
     let request = parse(form)?;
     let subject = SubjectToken::read(call, client, form, &request.grant_type).await?;
     let regional = subject.as_ref().and_then(SubjectToken::regional);
-    let rules = &call.facade.rules;
-    let next = rules.next();
-    let checked = precheck_staged(call, next.as_deref(), client, &request, regional)?;
-    // A version that is only compared must not change the answer, not even its error.
-    let refusal = checked.refusal.as_ref().filter(|_| rules.other().is_none());
-    let issued = issue_checked(call, client, headers, form, &request, subject, &checked).await;
-    issued.map_err(|refused| refusal.cloned().map_or(refused, RequestRefusal::from))
-}
+    let grant = precheck(call.policy(), client, &request, regional)?;
+    check_may_issue(call, client, &grant, form)?;
 
-/// Issues a token for a request that one version of the rules may permit.
-async fn issue_checked(
-    call: &Call<'_>,
-    client: &AuthenticatedClient<'_>,
-    headers: Option<&HeaderMap>,
-    form: &Form,
-    request: &ExchangeRequest,
-    subject: Option<SubjectToken>,
-    checked: &PrecheckedRequest<'_>,
-) -> Result<SignedAuthorization, RequestRefusal> {
-    let (facade, asked) = (call.facade, checked.asked);
-    // Refuse the request if the view cannot be used, before a provider's keys are fetched. This may
-    // take long, so the decision judges a newer view.
-    asked.freshness(call.policy(), &call.view()).permit()?;
-    if let Some(refusal) = facade.issuance_gate.refusal(asked.key_purpose()) {
-        facade.count_unserved(&client.client().id, &asked, form.optional("assertion")?);
-        return Err(refusal.into());
-    }
-    let proved = headers.map(|headers| proved_key(call, client, headers)).transpose()?.flatten();
-    let sent = gather(call, client, form, &asked, subject).await?;
-    let first_seen = sent.is_first_seen();
+    let proved = proved_key(call, client, headers)?;
+    let tokens = gather_tokens(call, client, form, &grant, subject).await?;
+    let is_first_seen = tokens.is_first_seen();
     let keeps_login = headers.is_some() && client.client().refresh_for.is_some();
-    let PermittedRequest { rules, signed_by, authorization } =
-        decide(call, client, request, checked, sent, proved.as_ref(), keeps_login)?;
-    let is_opaque = authorization.token.form == TokenForm::Opaque;
-    let opaque = is_opaque.then(|| random_opaque_token(facade, OpaqueUse::Access)).transpose()?;
-    failpoint!("token-record");
-    let item = audit_item(call, client, &rules, &authorization, opaque.as_ref())?;
-    let issued = record_and_issue(call, authorization, item, opaque).await?;
-    note(facade, &issued.authorization.origin, first_seen);
-    // This is the last check, so nothing that takes time may follow it.
-    match check_deliverable(call, &rules, signed_by, &issued) {
-        Ok(()) => {
-            failpoint!("token-leave");
-            facade.count_issued(&client.client().id);
-            Ok(issued)
-        }
-        Err(refusal) => Err(withheld(call, &issued, refusal).await),
-    }
+    let (facts, indexes) = gather(call, &grant, tokens, proved, keeps_login)?;
+
+    let Decision { policy, authorization } = decide(call, client, &request, grant, facts)?;
+    indexes.assign(&authorization);
+
+    let (recorded, opaque) = record(call, client, policy, authorization).await?;
+    let issued = sign(call, recorded, opaque).await?;
+    note(call.facade, &issued.authorization.origin, is_first_seen);
+    release(call, client, policy, grant.key_purpose(), issued).await
 }
 
-/// A permitted request.
-struct PermittedRequest {
-    /// The version of the rules that permitted it.
-    rules: Selection,
-    signed_by: KeyPurpose,
-    authorization: Box<Authorization>,
-}
-
-/// Collects the remaining facts of a request, and decides it. Nothing here waits, so the views that
-/// it reads are released before the record is saved.
-fn decide(
+/// Refuses a request before a provider's keys are fetched, if the node could issue nothing now. The
+/// fetch may take long, so the decision judges a newer view.
+fn check_may_issue(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
-    request: &ExchangeRequest,
-    checked: &PrecheckedRequest<'_>,
-    sent: PresentedTokens,
-    proved: Option<&ProvedKey>,
-    keeps_login: bool,
-) -> Result<PermittedRequest, RequestRefusal> {
-    let (facade, shared, asked) = (call.facade, call.shared, checked.asked);
-    // Read the age of the view first, then the ledger position for the new token, then the
-    // revocations. A revocation that arrives in between has a later position than the token, and so
-    // applies to it.
-    let view = call.view();
-    let position = shared.issued_at.now();
-    let revocations = shared.revocations.current();
-    let ledger = shared.revocations.ledger().load();
-    let grant_input = sent.grant_input(&ledger.ledger);
-    let rules = select(call, client, &grant_input)?;
-    let selected = if rules.is_installed {
-        checked.refusal.clone().map_or(Ok(asked), Err)
-    } else {
-        precheck(&rules.policy, client, request, grant_input.regional().as_ref())
+    grant: &RequestedGrant<'_>,
+    form: &Form,
+) -> Result<(), RequestRefusal> {
+    grant.freshness(call.policy(), &call.view()).permit()?;
+    let Some(refusal) = call.facade.issuance_gate.refusal(grant.key_purpose()) else {
+        return Ok(());
     };
-    // If the selected version refuses the request, the other one still decides it for comparison.
-    let asked = *selected.as_ref().unwrap_or(&asked);
-    let signed_by = asked.key_purpose();
-    let (key, algorithm) = signing_key(facade, &asked)?;
-    let status = shared.indexes.reserve().map_err(|_| refusal::INTERNAL_FAULT)?;
-    let login = keeps_login.then(|| draw_login(facade)).transpose()?;
-    let context = IssueContext {
-        policy: &rules.policy,
-        client,
-        scope: request.scope.as_deref(),
-        details: request.authorization_details.as_deref(),
-        now: call.now,
-        token_id: TokenId::new(draw(shared.entropy.as_ref()).map_err(|_| refusal::INTERNAL_FAULT)?),
-        status: status.reference(),
-        login: login.as_ref().map(|(index, refresh_tokens)| LoginIds {
-            reference: index.reference(),
-            refresh_tokens,
-        }),
-        view,
-        network: call.network,
-        proved,
-        key: &key,
-        algorithm,
-        pairwise: &facade.pairwise,
-        sealing: SealingContext { keys: &facade.seal, position },
-        revocations: &revocations,
-    };
-    let decided = decide_staged(call, &rules, request, selected, grant_input, context);
-    count_unreadable(facade, &decided);
-    let mut authorization = Box::new(decided?);
-    note_rules(&rules, &mut authorization);
-    if let Some(refusal) = facade.issuance_gate.not_serving_refusal() {
-        return Err(refusal.into());
-    }
-    assign(status, login, &authorization);
-    Ok(PermittedRequest { rules, signed_by, authorization })
+    call.facade.count_unserved(&client.client().id, grant, form.optional("assertion")?);
+    Err(refusal.into())
 }
 
-/// Counts the claims that a decision could not read.
-fn count_unreadable(facade: &Facade, decided: &Result<Authorization, Refusal>) {
-    let count = |claim: &str| facade.shared.metrics.count_unreadable_claim(claim, decided.is_err());
-    match decided {
-        Ok(authorization) => authorization.unreadable.iter().for_each(|claim| count(claim)),
-        Err(refusal) => refusal.unreadable_claim().into_iter().for_each(count),
+/// Returns a signed token unless the view of revocations has become stale, or the region was taken
+/// out of service. This is the last check, so nothing that takes time may follow it.
+async fn release(
+    call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    policy: &RegionPolicy,
+    signed_by: KeyPurpose,
+    issued: SignedAuthorization,
+) -> Result<SignedAuthorization, RequestRefusal> {
+    let gate = &call.facade.issuance_gate;
+    let stale = issued.authorization.check_freshness(policy, &call.view()).err();
+    let closed = || gate.refusal(signed_by).or_else(|| gate.not_serving_refusal());
+    if let Some(refusal) = stale.or_else(|| closed().map(Refusal::from)) {
+        return Err(withheld(call, &issued, refusal).await);
     }
-}
-
-/// Returns the key that will sign the requested token.
-fn signing_key(
-    facade: &Facade,
-    asked: &RequestedGrant<'_>,
-) -> Result<(KeyId, Algorithm), RefusalId> {
-    let (keys, purpose) = (facade.issuer.keys(), asked.key_purpose());
-    let signing = if asked.is_for_external_server() {
-        keys.signing_kept(purpose)
-    } else {
-        keys.signing(purpose)
-    };
-    signing.ok_or(refusal::SIGNING_KEY_WAITS)
+    failpoint!("token-leave");
+    call.facade.count_issued(&client.client().id);
+    Ok(issued)
 }
 
 /// Counts a token by its origin, and caches the global token that it was issued for.
 fn note(facade: &Facade, origin: &Origin, first_seen: bool) {
     match origin {
         Origin::Exchange(exchanged) => {
-            facade.logins.note(exchanged);
+            facade.memory.logins.note(exchanged);
             if first_seen {
                 let token = &exchanged.subject_token;
                 facade.subjects.keep(token.digest(), token);
@@ -261,66 +165,12 @@ fn note(facade: &Facade, origin: &Origin, first_seen: bool) {
     }
 }
 
-/// The identifiers under which a login is stored, if the token begins one.
-type ReservedLoginIds<'f> = (ReservedIndex<'f>, [OpaqueToken; 2]);
-
-fn draw_login(facade: &Facade) -> Result<ReservedLoginIds<'_>, RefusalId> {
-    let index = facade.shared.indexes.reserve().map_err(|_| refusal::INTERNAL_FAULT)?;
-    let token = || random_opaque_token(facade, OpaqueUse::Refresh);
-    Ok((index, [token()?, token()?]))
-}
-
-/// Assigns the status list indexes that an authorization uses. The others become free again.
-fn assign(
-    status: ReservedIndex<'_>,
-    login: Option<ReservedLoginIds<'_>>,
-    authorization: &Authorization,
-) {
-    let reserved = std::iter::once(status).chain(login.map(|(index, _)| index));
-    let used = reserved.filter(|index| authorization.uses(index.reference()));
-    used.for_each(ReservedIndex::assign);
-}
-
-fn random_opaque_token(facade: &Facade, used: OpaqueUse) -> Result<OpaqueToken, RefusalId> {
-    let bytes = draw(facade.shared.entropy.as_ref()).map_err(|_| refusal::INTERNAL_FAULT)?;
-    Ok(OpaqueToken::new(used, &facade.opaque_origin().mark(bytes)))
-}
-
-/// Returns the key that the request proves with DPoP, or the key of the client's certificate.
-fn proved_key(
-    call: &Call<'_>,
-    client: &AuthenticatedClient<'_>,
-    headers: &HeaderMap,
-) -> Result<Option<ProvedKey>, RequestRefusal> {
-    let certificate = client.proved();
-    if !headers.contains_key(PROOF) {
-        return Ok(certificate);
-    }
-    // The proof names the URL to which the client sent the request.
-    let endpoint = certificate.as_ref().and_then(|_| call.policy().certificate_token_endpoint());
-    let facts = ProofFacts {
-        method: "POST",
-        uri: &endpoint.unwrap_or_else(|| call.policy().token_endpoint()),
-        now: call.now,
-        nonces: &call.facade.seal.digest,
-    };
-    Ok(prove(&proofs(headers)?, &facts)?.or(certificate))
-}
-
-/// Returns the proofs of possession in a request.
-pub(super) fn proofs(headers: &HeaderMap) -> Result<Vec<&str>, Refusal> {
-    let proofs: Result<_, _> = headers.get_all(PROOF).iter().map(|proof| proof.to_str()).collect();
-    proofs.map_err(|_| {
-        refusal::PROOF_INVALID.because("the `DPoP` header contains other characters than a JWT")
-    })
-}
-
 /// Returns the record of a token with all data that is saved with it, unless its signer is
 /// overloaded.
 fn audit_item(
     call: &Call<'_>,
     client: &AuthenticatedClient<'_>,
-    rules: &Selection,
+    policy: &RegionPolicy,
     authorization: &Authorization,
     opaque: Option<&OpaqueToken>,
 ) -> Result<AuditItem, RequestRefusal> {
@@ -329,7 +179,7 @@ fn audit_item(
         return Err(refusal::OVERLOADED.into());
     }
     let client = &client.client().id;
-    let record = authorization_record(&rules.policy, client, authorization, &call.request_id);
+    let record = authorization_record(policy, client, authorization, &call.request_id);
     let stored = shared.stored_tokens.seal(&authorization.token, opaque);
     let login = match &authorization.continuation {
         Some(Continuation { refresh_token, login: Some(login) }) => {
@@ -348,26 +198,38 @@ fn audit_item(
     Ok(item)
 }
 
-async fn record_and_issue(
+/// Makes the record of a token durable. Also returns the token's text if it is opaque.
+async fn record(
     call: &Call<'_>,
+    client: &AuthenticatedClient<'_>,
+    policy: &RegionPolicy,
     authorization: Box<Authorization>,
-    item: AuditItem,
-    opaque: Option<OpaqueToken>,
-) -> Result<SignedAuthorization, RequestRefusal> {
-    let (facade, shared) = (call.facade, call.shared);
+) -> Result<(RecordedValue<Box<Authorization>>, Option<OpaqueToken>), RequestRefusal> {
+    let is_opaque = authorization.token.form == TokenForm::Opaque;
+    let opaque =
+        is_opaque.then(|| random_opaque_token(call.facade, OpaqueUse::Access)).transpose()?;
+    failpoint!("token-record");
+    let item = audit_item(call, client, policy, &authorization, opaque.as_ref())?;
     let replays = authorization.replays.clone();
-    let recorded = shared.audit.record_authorization(authorization, item).await;
-    let recorded = match recorded {
-        Ok(recorded) => recorded,
+    match call.shared.audit.record_authorization(authorization, item).await {
+        Ok(recorded) => {
+            call.assertion_is_used();
+            Ok((recorded, opaque))
+        }
         Err(RecordError::Replayed { key }) => {
             let used = replays.iter().find(|replay| replay.key == key);
-            let refused = used.map_or_else(|| refusal::INTERNAL_FAULT.into(), Replay::refused);
-            return Err(refused.into());
+            Err(used.map_or_else(|| refusal::INTERNAL_FAULT.into(), Replay::refused).into())
         }
-        Err(error) => return Err(audit_refusal(&error)),
-    };
-    call.assertion_is_used();
-    match facade.issuer.issue(recorded, opaque).await {
+        Err(error) => Err(audit_refusal(&error)),
+    }
+}
+
+async fn sign(
+    call: &Call<'_>,
+    recorded: RecordedValue<Box<Authorization>>,
+    opaque: Option<OpaqueToken>,
+) -> Result<SignedAuthorization, RequestRefusal> {
+    match call.facade.issuer.issue(recorded, opaque).await {
         Ok(issued) => Ok(issued),
         Err((authorization, error)) => Err(signing_failed(call, &authorization, &error).await),
     }

@@ -42,20 +42,23 @@ async fn maintenance_of(ledger: SharedLedger, wall: UnixTime) -> (Maintenance, T
     let (audit, _writer) =
         open_log(Arc::clone(&store), Arc::clone(&seams.entropy), personal).await.unwrap();
     let issuer_keys = KeySets::new([], KeyAges::STANDARD, Arc::clone(&seams.clock)).unwrap();
+    let issuer_keys = Arc::new(issuer_keys);
     let directory = tempfile::tempdir().unwrap();
     let list = draw_list(store.as_ref(), directory.path().to_owned(), &seams).await.unwrap();
     let maintenance = Maintenance {
         audit,
         counted: Arc::new(CountedRefusals::default()),
-        issuer_keys: Arc::new(issuer_keys),
-        introspectors: Vec::new(),
+        revision: Box::new(move || RevisionView {
+            issuer_keys: Arc::clone(&issuer_keys),
+            introspectors: Vec::new(),
+            keep: Some(KEEP),
+        }),
         revocations: Arc::new(SharedView::new(RegionNumber::FIRST, ledger)),
         indexes: Arc::new(StatusIndexes::new(&list, Arc::clone(&seams.entropy))),
         metrics: Arc::new(Metrics::new()),
         store,
         seams,
-        conditions: Conditions::register(&Health::new(), &[]),
-        keep: KEEP,
+        conditions: Conditions::register(&Arc::new(Health::new())),
         directory: directory.path().to_owned(),
     };
     (maintenance, directory)

@@ -4,16 +4,16 @@
 use std::sync::Arc;
 
 use exequatur_membership::{
-    LoadedConfig, MemberMachine as _, check_peer_certificate, location, log_binding, node_id,
-    resolve,
+    LoadedConfig, MemberMachine as _, admin_socket, check_peer_certificate, location, log_binding,
+    node_id,
 };
 use exequatur_operator::check_socket_path;
-use exequatur_platform::{error_chain::with_causes, seams::Seams, telemetry::metrics::Metrics};
-use exequatur_policy::config::{AdminAddress, ConfigFile, KeyProvider, StoreEngine};
+use exequatur_platform::{error_chain::with_causes, seams::Seams};
+use exequatur_policy::config::{ConfigFile, KeyProvider, Listen, StoreEngine};
 use exequatur_store::{Binding, LogId, OpenError, OpenMode, open};
 
 use super::{FileFault, FileFaultKind};
-use crate::node::{Host, StartError, facade::EarlyParts};
+use crate::node::{Host, StartError, facade::RevisionBuilder};
 
 /// Finds the faults of this machine. Call this only on the machine of the node. `files` are the
 /// faults of the named files. If there are any, keys and secrets are not loaded, because that would
@@ -44,10 +44,23 @@ pub async fn check_machine(
         let (key, value) = faulty_setting(configured, &error);
         faults.push(fault(key, value.to_owned(), with_causes(&error)));
     }
-    if let AdminAddress::Unix(path) = &settings.listen.admin
-        && let Err(error) = check_socket_path(&resolve(&configured.directory, path))
-    {
-        faults.push(fault("admin", format!("unix:{path}"), with_causes(&error)));
+    if let Err(error) = check_socket_path(&admin_socket(&configured.state)) {
+        faults.push(fault(
+            "name",
+            configured.compiled.policy.region.to_string(),
+            with_causes(&error),
+        ));
+    }
+    let Listen { public, mtls, peer, admin, operations, .. } = settings.listen;
+    let public = [("public", Some(public)), ("mtls", mtls), ("operations", Some(operations))];
+    for (key, address) in public.into_iter().chain([("peer", peer), ("admin", admin)]) {
+        // The node itself may have the port.
+        if let Some(address) = address
+            && let Err(error) = std::net::TcpListener::bind((address.ip(), 0))
+        {
+            let message = format!("this machine cannot listen on {}: {error}", address.ip());
+            faults.push(fault(key, address.to_string(), message));
+        }
     }
     if let Err(error) = open_database(configured).await {
         let url = match &settings.store.engine {
@@ -61,9 +74,9 @@ pub async fn check_machine(
 
 /// Loads keys and secrets as a node does at its start. This changes nothing and takes no lock.
 fn load_keys(configured: &LoadedConfig, seams: Seams) -> Result<(), StartError> {
-    let host = Host::new(seams);
+    let host = Arc::new(Host::new(seams));
     let keys = host.open_keys(configured)?;
-    EarlyParts::new(configured, keys.as_ref(), &Arc::new(Metrics::new()), &host).map(drop)
+    RevisionBuilder::new(keys, &host).prepare(configured.clone(), None).map(drop)
 }
 
 /// Returns the key and the value in the region file at which an error of [`load_keys`] is shown.

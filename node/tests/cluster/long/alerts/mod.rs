@@ -90,8 +90,13 @@ fn each_alert_fires_for_a_fault_of_running_nodes() {
         drill.restart_with_certificates_for_a_week();
     });
     drill.step(&["ExequaturCertificateUnreadable"], Drill::damage_certificate);
-    let alone =
-        ["ExequaturDown", "ExequaturDegraded", "ExequaturViewStale", "ExequaturRevocationsPending"];
+    let alone = [
+        "ExequaturDown",
+        "ExequaturRegionSilent",
+        "ExequaturDegraded",
+        "ExequaturViewStale",
+        "ExequaturRevocationsPending",
+    ];
     drill.step(&alone, Drill::lose_two_regions);
     drill.step(&["ExequaturInvariantViolated"], Drill::start_without_the_block);
     drill.step(&["ExequaturRevocationsRejected"], Drill::lift_block_that_the_leader_lacks);
@@ -243,7 +248,7 @@ impl Drill {
         authority.sign_after("localhost", shorten).write(site.directory(), "tls");
         authority.sign_after(&site.uri(), shorten).write(site.directory(), "peer");
         lab.edit(EXPIRING, |text| {
-            text.replace("plain_http = true", TLS).replace("unix:admin.sock", "127.0.0.1:0") + ADMIN
+            text.replace("plain_http = true", &format!("admin = \"127.0.0.1:0\"\n{TLS}")) + ADMIN
         });
         self.start_node(EXPIRING);
     }

@@ -73,7 +73,7 @@ impl BalancedRegion {
             run_to_end(&mut init);
             world.lab.start(machine);
             let site = &world.lab.sites[machine];
-            wait_until("a healthy machine", || site.exequatur(&["health"]).code == Some(0));
+            wait_until("a healthy machine", || site.exequatur(&["status"]).code == Some(0));
         }
         for machine in machines {
             world.lab.status_when(machine, "three voters", |status| status.voters.len() == 3);
@@ -181,10 +181,10 @@ impl BalancedRegion {
         let swap = [("token", login.as_str()), ("resource", ORDERS), ("swap", "true")];
         assert_eq!(self.ask("/verify", &swap).status, 503);
         let site = &self.world.lab.sites[self.machines[0]];
-        let health = site.exequatur(&["health"]);
-        assert!(health.out.contains(&format!("FAIL  {condition}: ")), "{health:?}");
-        assert!(health.refused(4).contains("cannot issue tokens"));
-        site.exequatur(&["health", "--ready"]).done();
+        let status = site.exequatur(&["status"]);
+        assert!(status.out.contains(&format!("FAIL  {condition}, for ")), "{status:?}");
+        assert!(status.refused(4).contains("degraded"));
+        site.exequatur(&["status", "--ready"]).done();
     }
 
     /// Lets a machine find out by a request that it cannot issue.
@@ -197,7 +197,7 @@ impl BalancedRegion {
     fn recovers(&self) {
         for machine in self.machines {
             let site = &self.world.lab.sites[machine];
-            wait_until("a healthy machine", || site.exequatur(&["health"]).code == Some(0));
+            wait_until("a healthy machine", || site.exequatur(&["status"]).code == Some(0));
         }
         self.token(ORDERS);
     }
@@ -290,13 +290,16 @@ fn machines_serve_reads_with_halted_audit_logs() {
     let mut standby = primary.start_standby().unwrap();
     let name = Relay::start(primary.address()).unwrap();
     let mut region = BalancedRegion::start([&url_at(name.address()); 3], None);
+    let (lab, first) = (&region.world.lab, region.machines[0]);
+    lab.edit(first, |text| format!("{text}\n[audit]\non_loss = \"halt\"\n"));
+    lab.apply(first);
     let token = region.token(ORDERS);
     hold_replication(&standby, &primary);
     let kept: u64 = standby.query("SELECT count(*) FROM audit_record").unwrap().parse().unwrap();
     wait_until("anchors of records that the standby lacks", || {
         region.machines.iter().for_each(|it| drop(region.exchange_at(region.public(*it), ORDERS)));
         let site = &region.world.lab.sites[region.machines[0]];
-        let status = site.exequatur(&["--output", "json", "cluster", "status"]).out;
+        let status = site.exequatur(&["--output", "json", "status"]).out;
         let status: Value = serde_json::from_str(&status).unwrap_or_default();
         let logs = status["audit_logs"].as_array().into_iter().flatten();
         logs.filter(|log| log["anchored"].as_u64() > Some(kept)).count() == 3
@@ -306,8 +309,7 @@ fn machines_serve_reads_with_halted_audit_logs() {
     standby.promote().unwrap();
     name.move_to(standby.address());
     for machine in region.machines {
-        region.world.lab.edit(machine, |text| format!("{text}\n[audit]\non_loss = \"halt\"\n"));
-        region.world.lab.start(machine);
+        region.world.lab.launch(machine);
     }
     for machine in region.machines {
         region.wait_for_refusal(machine, "audit_halted");
@@ -453,7 +455,7 @@ fn a_key_is_revoked_without_the_database_and_recorded_later() {
     let kid = header["kid"].as_str().unwrap();
     let revoke = ["keys", "revoke", "--region", REGIONS[0].name, "--", kid];
     let said = world.lab.sites[0].exequatur(&revoke);
-    assert!(said.out.contains("it is in force in every region"), "{said:?}");
+    assert!(said.out.contains("it is in force in every region that is not cut off"), "{said:?}");
     wait_until("a revoked key on another machine", || !world.is_active(1, &issued));
     server.start().unwrap();
     for event in ["operator_acting", "operator_acted"] {

@@ -25,10 +25,7 @@ use exequatur_policy::{
 use exequatur_verify::jose::base64url;
 use serde_json::json;
 
-use crate::{
-    facade::tests::lab::{Lab, ORDERS, RELAY, files},
-    rules::RuleVersions,
-};
+use crate::facade::tests::lab::{Lab, ORDERS, RELAY, files};
 
 const US_EAST: &str = "https://us-east.id.example";
 /// A server outside the federation.
@@ -71,8 +68,7 @@ transfers    = ["visits", "travel"]"#;
 /// has received before.
 async fn in_drill(policy: RegionPolicy) -> (Lab, Arc<Drills>, String) {
     let mut lab = Lab::start().await;
-    lab.facade.policy = Arc::new(policy);
-    lab.facade.rules = Arc::new(RuleVersions::new(Arc::clone(&lab.facade.policy)));
+    lab.install(policy, None);
     lab.confirm();
     let received = lab.token(RELAY).await;
     let time: Arc<dyn Clock> = Arc::<HandClock>::clone(&lab.clock);
@@ -81,7 +77,7 @@ async fn in_drill(policy: RegionPolicy) -> (Lab, Arc<Drills>, String) {
     // By a ledger without entries, no region may issue tokens.
     let (ledger, region) = (SharedLedger::empty(), RegionNumber::FIRST);
     let gate = IssuanceGate::for_member(ledger, region, keys, policy, time, Arc::clone(&drills));
-    lab.facade.issuance_gate = gate;
+    lab.facade_mut().issuance_gate = gate;
     let plan = DrillPlan {
         drill: Drill::RegionLoss,
         length: Ttl::from_seconds(600),

@@ -2,4 +2,4 @@
 
 mod interrupted;
 mod refresh;
-mod staged;
+mod trial;

@@ -5,21 +5,18 @@ use std::sync::Arc;
 use exequatur_core::{oauth::GRANT_REFRESH_TOKEN, time::Ttl};
 use exequatur_issuance::{audit::faulty::FaultyStore, stored_tokens::StoredTokens};
 use exequatur_platform::{entropy::SystemEntropy, telemetry::metrics::Endpoint};
-use exequatur_policy::client::ClientId;
+use exequatur_policy::{client::ClientId, rollout::BUCKETS};
 use exequatur_store::Store as _;
 use exequatur_testkit::http::Answer;
 use futures_util::future::join;
 
-use crate::{
-    facade::tests::lab::{Lab, ORDERS, policy, seal_keys},
-    rules::RuleVersions,
-};
+use crate::facade::tests::lab::{Lab, ORDERS, policy, seal_keys};
 
 /// Returns a region that stores logins, and the first refresh token of one.
 async fn logged_in() -> (Lab, String) {
     let mut lab = Lab::start().await;
     lab.confirm();
-    let clients = &mut Arc::make_mut(&mut lab.facade.policy).clients;
+    let clients = &mut Arc::make_mut(&mut lab.facade_mut().policy).clients;
     clients.get_mut(&ClientId::new("gateway")).unwrap().refresh_for =
         Some(Ttl::from_seconds(3_600));
     let token = refresh_token(&lab.exchange(ORDERS).await);
@@ -52,7 +49,7 @@ async fn a_refresh_token_whose_request_failed_is_valid_again() {
 }
 
 #[tokio::test]
-async fn revert_restores_the_scopes_of_a_login() {
+async fn withdrawal_restores_the_scopes_of_a_login() {
     let mut lab = Lab::start().await;
     lab.confirm();
     let mut installed = policy();
@@ -63,12 +60,10 @@ async fn revert_restores_the_scopes_of_a_login() {
     let mut next = installed.clone();
     next.resources.get_mut(ORDERS).unwrap().scopes = vec!["openid".to_owned()];
     next.rules_digest = [1; 32];
-    lab.facade.policy = Arc::new(installed);
-    lab.facade.rules = Arc::new(RuleVersions::new(Arc::clone(&lab.facade.policy)));
-    lab.facade.rules.show_complete(next.clone());
+    lab.install(installed.clone(), Some((next, BUCKETS)));
     let first = lab.exchange(ORDERS).await;
     assert_eq!(first.json["scope"], "openid");
-    lab.facade.rules.show_share(next, 0);
+    lab.install(installed, None);
     let later = refresh(&lab, &refresh_token(&first)).await;
     assert_eq!(later.json["scope"], "openid profile");
 }
@@ -79,7 +74,8 @@ async fn a_text_that_is_no_refresh_token_causes_no_lookup() {
     let closed = FaultyStore::new().await;
     closed.close().await;
     let entropy = Arc::new(SystemEntropy::default());
-    lab.facade.shared.stored_tokens = Arc::new(StoredTokens::new(closed, seal_keys(), entropy));
+    lab.facade_mut().shared.stored_tokens =
+        Arc::new(StoredTokens::new(closed, seal_keys(), entropy));
     assert_eq!(refresh(&lab, &token).await.error(), (503, "token_unreadable".to_owned()));
     let other = refresh(&lab, "no refresh token").await;
     assert_eq!(other.error(), (400, "refresh_token_unacceptable".to_owned()));

@@ -1,51 +1,106 @@
-//! `exequatur cluster status`: shows the federation as one node sees it. Field names are stable,
-//! because programs read them.
+//! `exequatur status`: shows what works in the federation, as one node finds it. Field names are
+//! stable, because programs read them.
+
+mod condition;
+mod next;
+mod summary;
+mod table;
 
 use clap::Args;
 use exequatur_cluster::consensus::control::{
-    AuditLogStatus, ClusterStatus, NodeState, NodeStatus, Stage, TableStatus, ViewState, ViewStatus,
+    AuditLogStatus, ClusterStatus, DrillStatus, NodeState, NodeStatus, Stage, TableStatus,
+    ViewState, ViewStatus,
+};
+use exequatur_operator::{
+    ManageRequest,
+    manage::{Overview, Probe},
 };
 use exequatur_platform::clock::{Clock as _, SystemClock};
 use serde_json::{Value, json};
 
+use self::condition::Condition;
 use super::{
-    super::{CliError, Exit, Output},
-    condition::Condition,
-    connection::Connection,
-    table,
+    CliError, Exit, Output,
+    cluster::connection::{Connection, within_rate},
 };
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The leader asks every voter first, so the result is the same on every machine.
+The node asks every other node, and the leader checks the voters. The command reads no file.
 
-Exit code 4 if there is no leader, if the node's data or its revocation data is too old, if a voter
-is silent, behind, drained or has a full disk, while the voters change, or if the federation survives
-less than it could at its size: the loss of any one region with three regions or more, of the other
-region with two, and of any other machine with one.
+Exit code 4 if a region in service or a voter is silent, if a node fails a condition, if there is no
+leader, if the node's data is too old, if a voter is behind, drained or has a full disk, while the
+voters change, or if the federation survives less than it could at its size. With --ready or --live,
+4 if the probe fails. 2 if no node answers.
 
 Examples:
-  exequatur cluster status
-  exequatur cluster status --address eu1.example:8444 \\
-    --tls-certificate alice.pem --tls-key alice.key --ca eu-ca.pem --output json")]
-pub(crate) struct Status {
+  exequatur status
+  exequatur status --ready                  (for a readiness probe)
+  exequatur status --live                   (for a liveness probe)
+  exequatur status --address eu1.example:8444 \\
+      --tls-certificate ops.pem --tls-key ops.key --ca eu-ca.pem --output json")]
+pub(super) struct Status {
+    /// Also show the ledger: its log, its voters, and the audit logs that it anchors.
+    #[arg(long, conflicts_with_all = ["live", "ready"])]
+    verbose: bool,
+    /// Only check that the node answers, and needs no restart, like `/livez`.
+    #[arg(long)]
+    live: bool,
+    /// Only check that the node should get requests, like `/readyz`. A node that cannot issue tokens
+    /// passes if no other node of its region can.
+    #[arg(long, conflicts_with = "live")]
+    ready: bool,
     #[command(flatten)]
     connection: Connection,
 }
 
 impl Status {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let status = self.connection.ask(async |node| node.checked_status().await)?;
+        if self.live || self.ready {
+            return self.probe(output);
+        }
+        let (status, overview): (_, Overview) = self.connection.ask(async |node| {
+            let mut other = node.clone();
+            let status = within_rate(async || node.checked_status().await);
+            let overview = within_rate(async || other.manage(&ManageRequest::Overview).await);
+            tokio::try_join!(status, overview)
+        })?;
         let now = SystemClock::start().now();
-        let degraded = Condition::find_all(&status, now);
-        let shown = status_json(&status, &degraded);
-        output.result(&shown, |out| table::write(out, &status, &degraded, now))?;
+        let mut degraded = Condition::find_all(&status, now);
+        degraded.extend(Condition::find_in_overview(&overview));
+        let next = next::command(&status, &overview);
+        let mut shown = status_json(&status, &degraded);
+        if let (Some(members), Value::Object(more)) = (shown.as_object_mut(), json!(overview)) {
+            members.extend(more.into_iter().chain([("next".to_owned(), json!(next))]));
+        }
+        output.result(&shown, |out| {
+            summary::write(out, &status, &overview)?;
+            if self.verbose {
+                table::write_ledger(out, &status, now)?;
+            }
+            table::write_verdict(out, &status, &degraded)?;
+            next.iter().try_for_each(|next| writeln!(out, "next: {next}"))
+        })?;
         if degraded.is_empty() {
             return Ok(());
         }
         let reasons: Vec<&str> = degraded.iter().map(|condition| condition.as_str()).collect();
         let text = format_args!("the federation is degraded: {}", reasons.join("; "));
         Err(CliError::new(Exit::Degraded, text))
+    }
+
+    fn probe(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        let probe: Probe = self.connection.manage(&ManageRequest::Probe)?;
+        output.result(&probe, |out| summary::write_faults(out, &probe.faults))?;
+        match probe.restart_reason {
+            Some(reason) if self.live => {
+                Err(CliError::new(Exit::Degraded, format_args!("the node is not live: {reason}")))
+            }
+            _ if self.ready && !probe.ready => {
+                Err(CliError::new(Exit::Degraded, "the node is not ready"))
+            }
+            _ => Ok(()),
+        }
     }
 }
 
@@ -76,6 +131,9 @@ fn status_json(status: &ClusterStatus, degraded: &[Condition]) -> Value {
         // not achieve that.
         "stage": status.stage().map(stage_name),
         "view": status.view.map(shown_view),
+        "drill": status.drill.map(|DrillStatus { drill, left, failed }| {
+            json!({ "drill": drill.as_str(), "seconds_left": left, "failed": failed })
+        }),
         "warnings": status.warnings,
         "degraded": degraded,
     })
@@ -128,7 +186,7 @@ const fn stage_name(stage: Stage<'_>) -> &'static str {
 }
 
 /// Returns the name of a node's state, for people and programs.
-pub(super) const fn name(state: NodeState) -> &'static str {
+const fn name(state: NodeState) -> &'static str {
     match state {
         NodeState::Leader => "leader",
         NodeState::Follower => "follower",
@@ -139,7 +197,7 @@ pub(super) const fn name(state: NodeState) -> &'static str {
 }
 
 /// Returns the name of a revocation view's state, for people and programs.
-pub(super) const fn view_name(state: ViewState) -> &'static str {
+const fn view_name(state: ViewState) -> &'static str {
     match state {
         ViewState::Fresh => "fresh",
         ViewState::Local => "local",

@@ -1,9 +1,10 @@
-//! The degraded conditions of a federation, for which `cluster status` exits with code 4.
+//! The degraded conditions of a federation, for which `exequatur status` exits with code 4.
 
 use exequatur_cluster::consensus::control::{
     ClusterStatus, NodeState, Stage, StandInStatus, ViewState, VoterCheck,
 };
 use exequatur_core::time::UnixTime;
+use exequatur_operator::manage::Overview;
 use serde::Serialize;
 
 /// The maximum age in seconds of the newest time in the ledger. An idle region proposes the time
@@ -32,6 +33,10 @@ pub(super) enum Condition {
     StaleView,
     /// The region could not serve all users of a region that it stands in for.
     StandIn,
+    /// A region in service answers neither this node nor the leader.
+    RegionLost,
+    /// A node of a region in service does not meet a condition of `/readyz`.
+    NodeFails,
 }
 
 impl Condition {
@@ -62,9 +67,25 @@ impl Condition {
         found.into_iter().flatten().collect()
     }
 
+    /// Returns the degraded conditions of the regions in service, and of the node that was asked.
+    pub(super) fn find_in_overview(overview: &Overview) -> impl Iterator<Item = Self> {
+        let serving = || overview.regions.iter().filter(|region| region.serves);
+        let heard =
+            || serving().filter(|it| it.silent_seconds.is_none()).flat_map(|it| it.nodes.values());
+        let fails = overview.faults.iter().any(|fault| !fault.is_met)
+            || heard().flatten().any(|node| !node.failed.is_empty());
+        let found = [
+            serving().any(|region| region.silent_seconds.is_some()).then_some(Self::RegionLost),
+            fails.then_some(Self::NodeFails),
+        ];
+        found.into_iter().flatten()
+    }
+
     /// Describes the condition.
     pub(super) const fn as_str(self) -> &'static str {
         match self {
+            Self::RegionLost => "a region in service is silent, so its users may get no tokens",
+            Self::NodeFails => "a node cannot serve all requests",
             Self::NoLeader => "no leader: revocations and other proposals wait",
             Self::ReducedSurvival => "the loss of one region or machine can stop the federation",
             Self::SilentRegion => {

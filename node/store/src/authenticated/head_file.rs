@@ -1,5 +1,5 @@
-//! The node's own copy of the note with the state of the roll-out. With it, an old note in the
-//! database undoes no revert after a restart.
+//! The node's own copy of the note that names the revision in force. With it, an old note in the
+//! database brings back no earlier revision after a restart.
 //!
 //! ```text
 //! revision u64 | value
@@ -20,16 +20,16 @@ use exequatur_platform::{
     sync::lock,
 };
 
-use crate::{Note, ROLLOUT_NOTE};
+use crate::{HEAD_NOTE, Note};
 
 /// The name of the file in the node's directory.
-pub const ROLLOUT_FILE: &str = "rollout";
+pub const HEAD_FILE: &str = "head";
 
 /// The maximum size of the file.
 const BYTES_MAX: usize = 1_024 * 1_024;
 
-/// The file with the latest state of the roll-out that a node has seen.
-pub struct RolloutFile {
+/// The file with the latest such note that a node has seen.
+pub struct HeadFile {
     path: PathBuf,
     blocking: Arc<dyn BlockingExecutor>,
     at_start: Option<Note>,
@@ -39,7 +39,7 @@ pub struct RolloutFile {
     has_failed: Mutex<bool>,
 }
 
-impl RolloutFile {
+impl HeadFile {
     /// Reads the file in a node's directory, if there is one.
     ///
     /// # Errors
@@ -48,10 +48,10 @@ impl RolloutFile {
         directory: &Path,
         blocking: Arc<dyn BlockingExecutor>,
     ) -> Result<Self, PrivateFileError> {
-        let path = directory.join(ROLLOUT_FILE);
+        let path = directory.join(HEAD_FILE);
         let at_start = match private_file::read(&path, size_of::<u64>(), BYTES_MAX) {
             Ok(bytes) => bytes.split_first_chunk().map(|(revision, value)| Note {
-                name: ROLLOUT_NOTE.to_vec(),
+                name: HEAD_NOTE.to_vec(),
                 revision: u64::from_be_bytes(*revision),
                 value: value.to_vec(),
             }),
@@ -67,7 +67,7 @@ impl RolloutFile {
     }
 
     /// Saves a note that is later than the one in the file. A failure is only logged, because a
-    /// full disk must not prevent a revert. The next read of the notes tries again.
+    /// full disk must not prevent a rollback. The next read of the notes tries again.
     pub(super) async fn keep(self: &Arc<Self>, note: Note) {
         if self.lacks(&note) {
             let file = Arc::clone(self);
@@ -91,7 +91,7 @@ impl RolloutFile {
             Ok(()) => self.next.store(note.revision.saturating_add(1), Ordering::Release),
             Err(error) if !*has_failed => tracing::error!(
                 error = with_causes(error),
-                "cannot save the state of the roll-out on this machine: the node tries again"
+                "cannot note the revision in force on this machine: the node tries again"
             ),
             Err(_) => {}
         }

@@ -1,5 +1,5 @@
-//! Records the hand-over of a key while the node is stopped. A node does not start without some of
-//! these keys, so it cannot write every such record itself.
+//! Records what an operator does while the node is stopped: the hand-over of a key, or a reading of
+//! personal data.
 
 use std::{io, sync::Arc};
 
@@ -13,13 +13,13 @@ use exequatur_issuance::{
 use exequatur_keystore::KeyStore;
 use exequatur_membership::{IdentityError, LoadedConfig, location, log_binding, node_id, resolve};
 use exequatur_platform::seams::Seams;
-use exequatur_policy::operator::Action;
+use exequatur_policy::operator::{Action, Person};
 use exequatur_store::{OpenError, OpenMode, StoreError, open};
 
-/// The reason why a hand-over has no record.
+/// The reason why an action has no record.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
-pub enum HandOverRecordError {
+pub enum OfflineRecordError {
     #[error("cannot find out whether the node uses `cluster.directory`")]
     Directory(#[source] io::Error),
     #[error(transparent)]
@@ -37,22 +37,23 @@ pub enum HandOverRecordError {
 }
 
 /// Returns whether a process runs the node of this machine, and so writes its audit log.
-pub fn is_node_running(configured: &LoadedConfig) -> Result<bool, HandOverRecordError> {
+pub fn is_node_running(configured: &LoadedConfig) -> Result<bool, OfflineRecordError> {
     let directory = resolve(&configured.directory, &configured.compiled.settings.cluster.directory);
-    DataDirectory::new(directory).is_in_use().map_err(HandOverRecordError::Directory)
+    DataDirectory::new(directory).is_in_use().map_err(OfflineRecordError::Directory)
 }
 
-/// Appends the record of a hand-over to the log of this machine's node, and waits until it is
+/// Appends the record of an action to the log of this machine's node, and waits until it is
 /// durable. Call this only while the node is stopped: it takes the log over from its writer.
-pub async fn record_hand_over(
+pub async fn record_offline(
     configured: &LoadedConfig,
     keys: &dyn KeyStore,
     seams: &Seams,
+    operator: &Person,
     action: Action,
     target: String,
-) -> Result<(), HandOverRecordError> {
+) -> Result<(), OfflineRecordError> {
     let event = Event::OperatorActing {
-        operator: format!("unix:{}", rustix::process::geteuid().as_raw()),
+        operator: operator.to_string(),
         action: action.as_str(),
         target: Some(target),
         reason: None,

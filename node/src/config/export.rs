@@ -1,64 +1,36 @@
-//! `exequatur client`: creates a secret for a client that cannot sign, and the file with which client
-//! libraries find home regions.
+//! `exequatur config export`: writes the file with which client libraries find home regions.
 
 use std::collections::BTreeMap;
 
-use clap::{Args, Subcommand};
+use clap::Args;
 use exequatur_core::issuer::stand_in_issuer;
-use exequatur_exchange::authenticate::SECRET_CHARS;
-use exequatur_platform::entropy::{Entropy, EntropyError, SystemEntropy, draw};
 use exequatur_policy::{
-    client::SecretHash,
-    config::{CompiledConfig, secret_hash_text},
+    config::CompiledConfig,
     trust::{Marker, ServicesHome, Upstream, UserHome},
 };
-use serde::Serialize;
 use serde_json::{Value, json};
-use zeroize::Zeroizing;
 
-use super::{CliError, Files, Output};
+use crate::{CliError, Files, Output};
 
-/// The characters of a secret.
-const BASE62: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-
-#[derive(Debug, Subcommand)]
-pub(super) enum Client {
-    /// Write the file with which client libraries find a person's home region.
-    #[command(after_help = "\
+#[derive(Debug, Args)]
+#[command(after_help = "\
 The file is JSON. It contains the issuer and the stand-ins of each region, and for each provider of
 the region file the claim that names the home region. It contains no secret. Clients send global
 tokens where this file says, so protect it from changes like their code. Give clients a new file
 after a change of the regions, of `home_region` or of an `[[upstream]]`.
 
 Example:
-  exequatur client federation --config region.toml > federation.json")]
-    Federation(Federation),
-    /// Print a new secret, and the line with its hash for the region file.
-    Secret,
-}
-
-#[derive(Debug, Args)]
-pub(super) struct Federation {
+  exequatur config export --config region.toml > federation.json")]
+pub(crate) struct Export {
     #[command(flatten)]
     files: Files,
 }
 
-#[derive(Serialize)]
-struct NewSecret<'a> {
-    client_secret: &'a str,
-    secret_sha256: String,
-}
-
-impl Client {
+impl Export {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        match self {
-            Self::Federation(Federation { files }) => {
-                // The file is JSON in either format.
-                let file = federation(&files.load()?.compiled);
-                output.text(|out| writeln!(out, "{file:#}"))
-            }
-            Self::Secret => secret(output),
-        }
+        // The file is JSON in either format.
+        let file = federation(&self.files.load()?.compiled);
+        output.text(|out| writeln!(out, "{file:#}"))
     }
 }
 
@@ -125,38 +97,6 @@ fn condition(marker: &Marker) -> Value {
         }
     }
 }
-
-fn secret(output: &mut Output<'_>) -> Result<(), CliError> {
-    let entropy = SystemEntropy::default();
-    let secret = new_secret(&entropy)?;
-    let salt = draw(&entropy)?;
-    let new = NewSecret {
-        client_secret: &secret,
-        secret_sha256: secret_hash_text(&SecretHash::compute(salt, &secret)),
-    };
-    output.result(&new, |out| {
-        writeln!(out, "Give this to the client; it is shown only once:")?;
-        writeln!(out, "  {}", new.client_secret)?;
-        writeln!(out, "Add this to the client's table in the region file:")?;
-        writeln!(out, "  auth = {{ secret_sha256 = [\"{}\"] }}", new.secret_sha256)
-    })
-}
-
-/// Creates a secret of 43 characters from an alphabet of 62, which has 256 bits.
-pub fn new_secret(entropy: &dyn Entropy) -> Result<Zeroizing<String>, EntropyError> {
-    let mut secret = Zeroizing::new(String::with_capacity(SECRET_CHARS));
-    while secret.len() < SECRET_CHARS {
-        let byte = draw::<1>(entropy)?[0];
-        // Larger values are rejected, because they would make some characters more likely.
-        if byte < 248
-            && let Some(character) = BASE62.get(usize::from(byte % 62))
-        {
-            secret.push(char::from(*character));
-        }
-    }
-    Ok(secret)
-}
-
 #[cfg(test)]
 mod tests {
     use exequatur_testkit::region::RegionFiles;
@@ -202,13 +142,5 @@ mod tests {
         let marks = &services["when"]["all"];
         assert_eq!(marks[0]["any"][0], json!({ "at": "/idtyp", "one_of": ["app"] }));
         assert_eq!(marks[1]["not"]["any"][0], json!({ "at": "/idtyp", "one_of": ["user"] }));
-    }
-
-    #[test]
-    fn a_new_secret_is_one_that_authentication_accepts() {
-        let secret = new_secret(&SystemEntropy::default()).unwrap();
-        assert_eq!(secret.len(), SECRET_CHARS);
-        assert!(secret.bytes().all(|b| b.is_ascii_alphanumeric()));
-        assert_ne!(secret, new_secret(&SystemEntropy::default()).unwrap());
     }
 }

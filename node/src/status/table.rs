@@ -1,4 +1,4 @@
-//! The status as text: the node that answered, the leader, all nodes, and degraded conditions.
+//! The ledger as text: the node that answered, the leader, all nodes, and what the federation survives.
 
 use std::{
     io::{self, Write},
@@ -6,18 +6,14 @@ use std::{
 };
 
 use exequatur_cluster::consensus::control::{
-    AuditLogStatus, ClusterStatus, NodeState, NodeStatus, RECOVER_ADVICE, Stage, StandInStatus,
-    TableStatus, ViewStatus, VoterCheck,
+    AuditLogStatus, ClusterStatus, NodeState, NodeStatus, RECOVER_ADVICE, Stage, TableStatus,
+    ViewStatus, VoterCheck,
 };
 use exequatur_core::time::UnixTime;
 use exequatur_ledger::membership::NodeId;
 use exequatur_policy::freshness::minutes_left;
 
-use super::{
-    super::output::count_with_noun,
-    condition::Condition,
-    status::{name, view_name},
-};
+use super::{super::output::count_with_noun, condition::Condition, name, view_name};
 
 const HEAD: [&str; 8] = ["REGION", "NODE", "ROLE", "LAG", "SEEN", "BUILD", "LEVELS", "ADDRESS"];
 
@@ -27,11 +23,10 @@ const PERCENT_LISTED: u64 = 10;
 /// Placeholder for an unknown value.
 const UNKNOWN: &str = "-";
 
-/// Writes the status.
-pub(super) fn write(
+/// Writes the details of the ledger.
+pub(super) fn write_ledger(
     out: &mut dyn Write,
     status: &ClusterStatus,
-    degraded: &[Condition],
     now: UnixTime,
 ) -> io::Result<()> {
     let ClusterStatus { cluster, epoch, level, node, region, term, .. } = status;
@@ -62,13 +57,6 @@ pub(super) fn write(
     }
     writeln!(out)?;
     rows(out, status)?;
-    for NodeStatus { node, region, problem, .. } in &status.nodes {
-        if let Some(problem) = problem {
-            let (region, problem) = (printable(region), printable(problem));
-            let verb = if status.leader == Some(*node) { "cannot lead" } else { "does not follow" };
-            writeln!(out, "node {node} ({region}) {verb}: {problem}")?;
-        }
-    }
     writeln!(out)?;
     for log in &status.audit_logs {
         let (region, ago) = (printable(&log.region), now.since(log.anchored_at));
@@ -80,14 +68,20 @@ pub(super) fn write(
              witnessed"
         )?;
     }
-    for region in &status.regions {
-        if let Some(stand_in) = region.stand_in {
-            writeln!(
-                out,
-                "stand-in for {}: {}",
-                printable(&region.region),
-                stand_in_name(stand_in)
-            )?;
+    writeln!(out)
+}
+
+/// Writes what the federation survives, and what is degraded.
+pub(super) fn write_verdict(
+    out: &mut dyn Write,
+    status: &ClusterStatus,
+    degraded: &[Condition],
+) -> io::Result<()> {
+    for NodeStatus { node, region, problem, .. } in &status.nodes {
+        if let Some(problem) = problem {
+            let (region, problem) = (printable(region), printable(problem));
+            let verb = if status.leader == Some(*node) { "cannot lead" } else { "does not follow" };
+            writeln!(out, "node {node} ({region}) {verb}: {problem}")?;
         }
     }
     writeln!(out, "{}", survival(status))?;
@@ -151,16 +145,6 @@ const fn claim(survives: bool, status: &ClusterStatus) -> &'static str {
         (false, Some(_), VoterCheck::NotDone) => "not checked",
         (false, Some(_), VoterCheck::Changing) => "not checked, because the voters change",
         (false, None, _) | (false, Some(_), VoterCheck::Done) => "NO",
-    }
-}
-
-/// Describes whether the region can stand in for another one.
-pub(crate) const fn stand_in_name(stand_in: StandInStatus) -> &'static str {
-    match stand_in {
-        StandInStatus::Ready => "ready",
-        StandInStatus::Serving => "serving its users",
-        StandInStatus::Outdated => "NOT READY, this region's copy of its files is out of date",
-        StandInStatus::Unready => "NOT READY, some of its clients would get no token",
     }
 }
 
@@ -255,6 +239,6 @@ fn index(index: Option<u64>) -> String {
 }
 
 /// Replaces control characters, so that another node's text cannot control the terminal.
-fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }

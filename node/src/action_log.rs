@@ -1,33 +1,42 @@
-//! The audit record that precedes each hand-over of a key.
+//! The audit record that precedes what a command does by itself: the hand-over of a key, or a reading
+//! of personal data.
 
 use exequatur_keystore::KeyStore;
 use exequatur_membership::LoadedConfig;
 use exequatur_operator::OperatorRequestId;
-use exequatur_policy::operator::Action;
-use exequatur_server::node::{is_node_running, record_hand_over};
+use exequatur_policy::operator::{Action, UnnamedOperator};
+use exequatur_server::node::{is_node_running, record_offline};
 
-use super::super::{
+use super::{
     CliError, Exit,
     cluster::connection::Connection,
+    operator::person,
     run::{runtime, system_seams},
 };
 
-/// The key store whose secrets are handed over, and the log that records it.
-pub(super) struct HandOverLog<'a> {
+const NO_KEY: &str = "no key was handed over";
+
+/// The log of this machine's node, and the key store that it needs.
+pub(super) struct ActionLog<'a> {
     pub(super) connection: &'a Connection,
     pub(super) configured: &'a LoadedConfig,
     pub(super) store: &'a dyn KeyStore,
 }
 
-impl HandOverLog<'_> {
+impl ActionLog<'_> {
     /// Records that secrets are about to leave the key store.
     pub(super) fn record_share(&self, secrets: &str, to: &str) -> Result<(), CliError> {
-        self.record(Action::ShareKey, &format!("{secrets} to {to}")).map_err(unrecorded_error)
+        self.record(Action::ShareKey, &format!("{secrets} to {to}")).map_err(unrecorded(NO_KEY))
     }
 
     /// Records that secrets of another region are about to enter the key store.
     pub(super) fn record_take(&self, secrets: &str, from: &str) -> Result<(), CliError> {
-        self.record(Action::TakeKey, &format!("{secrets} from {from}")).map_err(unrecorded_error)
+        self.record(Action::TakeKey, &format!("{secrets} from {from}")).map_err(unrecorded(NO_KEY))
+    }
+
+    /// Records that the personal data of some records is about to be shown.
+    pub(super) fn record_reading(&self, records: &str) -> Result<(), CliError> {
+        self.record(Action::ReadPersonalData, records).map_err(unrecorded("nothing is shown"))
     }
 
     /// Asks the node for the record, or writes it if the node is stopped.
@@ -35,7 +44,9 @@ impl HandOverLog<'_> {
         let Self { connection, configured, store } = *self;
         let seams = system_seams();
         if !is_node_running(configured)? {
-            let record = record_hand_over(configured, store, &seams, action, target.to_owned());
+            let person = person().ok_or(UnnamedOperator)?;
+            let record =
+                record_offline(configured, store, &seams, &person, action, target.to_owned());
             return Ok(runtime()?.block_on(record)?);
         }
         let own = configured.compiled.policy.region.as_str();
@@ -48,6 +59,8 @@ impl HandOverLog<'_> {
         let recorded = connection.ask(async |node| {
             if action == Action::TakeKey {
                 node.take_key(id, target).await
+            } else if action == Action::ReadPersonalData {
+                node.read_personal_data(id, target).await
             } else {
                 node.share_key(id, target).await
             }
@@ -56,9 +69,9 @@ impl HandOverLog<'_> {
     }
 }
 
-fn unrecorded_error(mut error: CliError) -> CliError {
-    error
-        .message
-        .insert_str(0, "no key was handed over, because the audit log has no record of it: ");
-    error
+fn unrecorded(outcome: &str) -> impl FnOnce(CliError) -> CliError {
+    move |error| {
+        let message = format!("{outcome}, because the audit log has no record of it: {error}");
+        CliError { message, ..error }
+    }
 }

@@ -1,0 +1,142 @@
+//! Machine settings: the keys of a region file that belong to one machine, such as addresses and
+//! the place of the key store. A node reads them when it starts. All other keys come from the
+//! [revision](crate::revision) in force.
+
+use std::sync::LazyLock;
+
+use toml_edit::{DocumentMut, Item, Table};
+
+use super::schema::{Field, Mark, REGION};
+
+static MACHINE_KEYS: LazyLock<Vec<String>> = LazyLock::new(|| marked("", &REGION));
+
+/// The error for a text that is no region file. It does not quote the text, which may contain a
+/// secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the region file is not valid TOML: `exequatur config check` shows where")]
+pub struct MergeError;
+
+/// Returns the dotted paths of the keys and tables that are machine settings.
+#[must_use]
+pub fn machine_keys() -> &'static [String] {
+    &MACHINE_KEYS
+}
+
+fn marked(prefix: &str, fields: &[Field]) -> Vec<String> {
+    let below = |field: &Field| {
+        let path = format!("{prefix}{}", field.name);
+        if field.marks.contains(&Mark::Machine) {
+            return vec![path];
+        }
+        marked(&format!("{path}."), field.kind.table().unwrap_or_default())
+    };
+    fields.iter().flat_map(below).collect()
+}
+
+/// Returns the region file `revision` with the machine settings of the region file `machine`. All
+/// other lines keep their comments and their order.
+///
+/// # Errors
+/// One of the texts is not TOML, or has another value in place of a table.
+pub fn with_machine_settings(revision: &str, machine: &str) -> Result<String, MergeError> {
+    if revision == machine {
+        return Ok(revision.to_owned());
+    }
+    let parse = |text: &str| text.parse::<DocumentMut>().map_err(|_| MergeError);
+    let (mut merged, machine) = (parse(revision)?, parse(machine)?);
+    for path in machine_keys() {
+        let path: Vec<&str> = path.split('.').collect();
+        let setting = path.iter().try_fold(machine.as_item(), |table, key| table.get(key));
+        replace(merged.as_item_mut(), &path, setting)?;
+    }
+    Ok(merged.to_string())
+}
+
+/// Replaces the value at a path below a table, or removes it.
+fn replace(table: &mut Item, path: &[&str], setting: Option<&Item>) -> Result<(), MergeError> {
+    let (table, [key, rest @ ..]) = (table.as_table_like_mut().ok_or(MergeError)?, path) else {
+        return Ok(());
+    };
+    if !rest.is_empty() {
+        if setting.is_some() && !table.contains_key(key) {
+            table.insert(key, Item::Table(Table::new()));
+        }
+        return table.get_mut(key).map_or(Ok(()), |table| replace(table, rest, setting));
+    }
+    let Some(mut setting) = setting.cloned() else {
+        table.remove(key);
+        return Ok(());
+    };
+    match (table.get_mut(key), &mut setting) {
+        (Some(Item::Table(old)), Item::Table(new)) => {
+            new.set_position(old.position());
+            std::mem::swap(old, new);
+        }
+        (Some(Item::Value(old)), Item::Value(new)) => std::mem::swap(old, new),
+        _ => drop(table.insert(key, setting)),
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const REVISION: &str = r#"# first line
+[listen]
+public = "192.0.2.1:8443" # this machine
+
+[keys]
+provider     = "software"
+software     = { file = "a", passphrase_file = "b" }
+certificates = true
+
+[[client]] # the gateway
+id = "gateway"
+[client.rate]
+burst = 1
+"#;
+
+    fn values(text: &str) -> toml::Table {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn machine_settings_are_the_documented_keys() {
+        let expected = "listen keys.provider keys.software keys.pkcs11 keys.access_token.signing \
+                        store cluster admin limits.connections limits.requests_in_flight";
+        assert_eq!(machine_keys().join(" "), expected);
+    }
+
+    #[test]
+    fn equal_machine_settings_leave_the_text_as_it_is() {
+        let machine = REVISION.replace("gateway", "other").replace("true", "false");
+        assert_eq!(with_machine_settings(REVISION, &machine).unwrap(), REVISION);
+    }
+
+    #[test]
+    fn machine_settings_are_replaced_added_and_removed_in_any_notation() {
+        let machine = r#"
+            limits = { connections = 5, access_token_ttl = "1m" }
+            cluster.directory = "here"
+            [keys]
+            provider = "pkcs11"
+            [keys.pkcs11]
+            slot = "one"
+            [listen.tls]
+            certificate = "c"
+        "#;
+        let expected = r#"
+            listen.tls.certificate = "c"
+            keys = { provider = "pkcs11", pkcs11.slot = "one", certificates = true }
+            cluster.directory = "here"
+            limits.connections = 5
+            client = [{ id = "gateway", rate.burst = 1 }]
+        "#;
+        let merged = with_machine_settings(REVISION, machine).unwrap();
+        assert_eq!(values(&merged), values(expected), "{merged}");
+        assert!(merged.contains("[[client]] # the gateway"), "{merged}");
+        let back = with_machine_settings(expected, REVISION).unwrap();
+        assert_eq!(values(&back)["keys"], values(REVISION)["keys"], "{back}");
+    }
+}

@@ -1,0 +1,197 @@
+//! Revisions of a region's configuration, and the rules for putting one in force.
+//!
+//! A revision has [content](RevisionContent) and a [header](RevisionHeader), which the region's
+//! identity key signs. Each header names its content and its parent by digest. The [`Head`] names the
+//! revision in force, so it vouches for the whole history.
+
+mod credentials;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, fmt};
+
+use exequatur_core::{fixed::FixedBytes, time::UnixTime};
+use exequatur_verify::jose::sha256;
+use serde::{Deserialize, Serialize};
+
+use crate::{change::Difference, config::ChangedValue, rollout::StopLimits};
+pub use credentials::{Credentials, secret_fingerprint};
+
+/// The maximum number of tables that a header names.
+const TABLES_NAMED_MAX: usize = 6;
+
+/// A SHA-256 digest. Its text form is 64 hexadecimal digits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub struct Fingerprint(pub [u8; 32]);
+
+/// The files of a revision.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevisionContent {
+    /// The text of the region file. Its machine settings have no effect.
+    pub region: String,
+    /// The texts of the public files that it names, by their paths as written: clients' keys, hashes
+    /// and certificates, conditions, the authorities of providers, and copies for standing in.
+    pub files: BTreeMap<String, String>,
+}
+
+/// Who made a revision, when, and from what.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevisionHeader {
+    /// The name of the region.
+    pub region: String,
+    /// The number of the revision, from 1.
+    pub number: u64,
+    /// The digest of the signed header before this one.
+    pub parent: Option<Fingerprint>,
+    /// The digest of the content.
+    pub content: Fingerprint,
+    /// The [digest of the values](crate::config::ConfigValues::digest), which comments, notation
+    /// and machine settings do not change.
+    pub values: Fingerprint,
+    /// The time of its creation.
+    pub at: UnixTime,
+    /// The operator who applied it, as in the audit log.
+    pub operator: String,
+    /// The reason that the operator gave.
+    pub reason: Option<String>,
+    /// The earlier revision whose content it has, if it is a rollback.
+    pub rollback_to: Option<u64>,
+    /// The first tables and keys that it changes, such as `client["billing"]`.
+    pub changes: Vec<String>,
+    /// The credentials that it removes.
+    pub removed: Vec<Fingerprint>,
+}
+
+/// What is in force in a region. All its machines share it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Head {
+    /// The number of the revision in force.
+    pub number: u64,
+    /// The digest of its signed header.
+    pub revision: Fingerprint,
+    /// The candidate for the next revision that is or was tried.
+    pub trial: Option<Trial>,
+}
+
+/// A candidate that decides requests without effect, or for a share of the subjects.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trial {
+    /// The digest of its signed header.
+    pub candidate: Fingerprint,
+    /// The number of [buckets](crate::rollout::BUCKETS) that it applies to: 0 for a shadow.
+    pub share: u16,
+    /// The limits at which a machine withdraws it from its share.
+    pub limits: StopLimits,
+    /// The reason why it was withdrawn, if it was.
+    pub withdrawn: Option<String>,
+}
+
+/// The headers of a region's revisions, the oldest first.
+#[derive(Clone, Copy, Debug)]
+pub struct History<'h>(pub &'h [RevisionHeader]);
+
+impl Fingerprint {
+    /// Computes the digest of some bytes.
+    #[must_use]
+    pub fn new(bytes: &[u8]) -> Self {
+        Self(sha256(bytes))
+    }
+}
+
+impl fmt::Display for Fingerprint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        FixedBytes(self.0).fmt(f)
+    }
+}
+
+impl From<Fingerprint> for String {
+    fn from(fingerprint: Fingerprint) -> Self {
+        fingerprint.to_string()
+    }
+}
+
+impl TryFrom<String> for Fingerprint {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let bytes = FixedBytes::from_hex(&text).ok_or("expected 64 hexadecimal digits")?;
+        Ok(Self(bytes.0))
+    }
+}
+
+impl Head {
+    /// Returns the trial unless it was withdrawn.
+    #[must_use]
+    pub fn running_trial(&self) -> Option<&Trial> {
+        self.trial.as_ref().filter(|trial| trial.withdrawn.is_none())
+    }
+}
+
+impl History<'_> {
+    /// Returns the owner of each credential in `added` that a revision has removed, with the number
+    /// of the last such revision. An old file or a rollback must not bring it back unasked, because
+    /// it may have been stolen.
+    #[must_use]
+    pub fn restored(self, added: &Credentials) -> Vec<(String, u64)> {
+        let removals = self.0.iter().flat_map(|it| it.removed.iter().map(|gone| (gone, it.number)));
+        let removals: BTreeMap<&Fingerprint, u64> = removals.collect();
+        let restored = added.iter().filter_map(|(it, owner)| Some((owner, *removals.get(it)?)));
+        restored.map(|(owner, number)| (owner.to_owned(), number)).collect()
+    }
+
+    /// Returns the revisions whose changes files would undo, because they were made from other files
+    /// since. `matched` is the last revision that the files are known to have equalled. Without it,
+    /// only files that still equal an earlier revision are recognised.
+    #[must_use]
+    pub fn overwritten(self, values: Fingerprint, matched: Option<u64>) -> Vec<u64> {
+        let equal = self.0.iter().rfind(|header| header.values == values).map(|it| it.number);
+        let Some(base) = matched.max(equal) else { return Vec::new() };
+        // A rollback to the same revision or an earlier one has nothing that the files' author has
+        // not seen. One to a later revision follows a revision that counts.
+        let later = self.0.iter().filter(|it| it.number > base && it.rollback_to.is_none());
+        later.map(|header| header.number).collect()
+    }
+
+    /// Returns the revision that makes a watch leave files alone: one with their values, that is or
+    /// was in force after they appeared. `appeared` is the revision in force at that time, or 0 for
+    /// the files that a node found at its start. So a rollback stays, and an old machine undoes
+    /// nothing.
+    #[must_use]
+    pub fn handled(self, values: Fingerprint, appeared: u64) -> Option<u64> {
+        let since = self.0.iter().filter(|header| header.number >= appeared);
+        since.filter(|header| header.values == values).map(|header| header.number).next_back()
+    }
+}
+
+/// Returns the first tables and keys that a difference changes, for [`RevisionHeader::changes`].
+#[must_use]
+pub fn changed_tables(difference: &Difference) -> Vec<String> {
+    let table = |key: &str| key.split_once("].").map(|(table, _)| format!("{table}]"));
+    let same_table = |a: &ChangedValue, b: &ChangedValue| {
+        table(&a.key).is_some_and(|name| table(&b.key) == Some(name))
+    };
+    let is_id = |keys: &[ChangedValue], is_missing: fn(&ChangedValue) -> bool| {
+        keys.iter()
+            .any(|it| (it.key.ends_with("].id") || it.key.ends_with("].name")) && is_missing(it))
+    };
+    let describe = |keys: &[ChangedValue]| {
+        let first = &keys.first()?.key;
+        Some(match table(first) {
+            Some(name) if is_id(keys, |it| it.old.is_none()) => {
+                format!("added {name}")
+            }
+            Some(name) if is_id(keys, |it| it.new.is_none()) => {
+                format!("removed {name}")
+            }
+            Some(name) if keys.len() > 1 => name,
+            Some(_) | None => first.clone(),
+        })
+    };
+    let mut tables: Vec<_> = difference.changed.chunk_by(same_table).filter_map(describe).collect();
+    if let Some(more) = tables.len().checked_sub(TABLES_NAMED_MAX).filter(|more| *more > 0) {
+        tables.truncate(TABLES_NAMED_MAX);
+        tables.push(format!("{more} more"));
+    }
+    tables
+}

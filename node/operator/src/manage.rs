@@ -1,0 +1,295 @@
+//! Requests about a region's configuration and about the state of its federation, with their
+//! answers. They travel as JSON.
+
+use std::{collections::BTreeMap, path::PathBuf};
+
+use exequatur_cluster::consensus::control::ActionFuture;
+use exequatur_core::time::UnixTime;
+use exequatur_exchange::comparison::Comparison;
+use exequatur_platform::telemetry::health::Fault;
+use exequatur_policy::{
+    change::Difference,
+    config::ChangedValue,
+    operator::{Action, Operator},
+    revision::{RevisionContent, RevisionHeader},
+    rollout::StopLimits,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// The part of a node that answers these requests.
+pub trait Manager: Send + Sync {
+    /// Answers an operator whose role permits the request.
+    fn answer<'a>(
+        &'a self,
+        operator: &'a Operator,
+        request: ManageRequest,
+    ) -> ActionFuture<'a, Value>;
+}
+
+/// A request, with the type of its answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ManageRequest {
+    /// Puts a revision in force, or tries it: [`ApplyOutcome`].
+    Apply(Box<ApplyRequest>),
+    /// Lists blocks and suspensions: [`Blocks`].
+    Blocks,
+    /// Returns the text of the `federation.toml` that the node applies: `String`.
+    Federation,
+    /// Lists the revisions, the oldest first: [`RevisionList`].
+    History,
+    /// Asks every node what works: [`Overview`].
+    Overview,
+    /// Compares a source with the revision in force, and checks it: [`Plan`].
+    Plan(Source),
+    /// Returns what `/readyz` and `/livez` say: [`Probe`].
+    Probe,
+    /// Returns when the secrets of a client were last used: [`SecretUses`].
+    SecretUses(String),
+    /// Returns a revision, by default the one in force: [`ShownRevision`].
+    Show(Option<u64>),
+    /// Withdraws the candidate that is being tried, for this reason: `Option<ApplyOutcome>`, which is
+    /// `None` if there is none.
+    Withdraw(Option<String>),
+}
+
+/// What a revision is made from.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Source {
+    /// An operator's files.
+    Files {
+        /// Their content.
+        content: RevisionContent,
+        /// The canonical path of the region file, if it is on the node's machine.
+        path: Option<PathBuf>,
+    },
+    /// An earlier revision, by default the one before that in force.
+    Revision(Option<u64>),
+}
+
+/// A request to put a revision in force, or to try it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApplyRequest {
+    /// The source of the revision.
+    pub source: Source,
+    /// The [id of the plan](Plan::id) that the operator has seen. Another plan is refused.
+    pub plan: Option<String>,
+    /// The share in hundredths of a percent and the limits, if it is only tried. A shadow has the
+    /// share 0.
+    pub trial: Option<(u16, StopLimits)>,
+    /// True if it may undo [revisions from other files](Plan::overwrites).
+    pub overwrite: bool,
+    /// True if it may [restore credentials](Plan::restores).
+    pub restore_credentials: bool,
+    /// The reason, as one line.
+    pub reason: Option<String>,
+}
+
+/// What would change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Plan {
+    /// Identifies the source together with what is in force: 16 hexadecimal digits.
+    pub id: String,
+    /// The revision in force, or `None` if the node has none.
+    pub revision: Option<u64>,
+    /// True if the source differs from that revision.
+    pub has_changes: bool,
+    /// The differences from that revision.
+    #[serde(flatten)]
+    pub difference: Difference,
+    /// The machine settings that differ from those that the node has started with.
+    pub needs_restart: Vec<ChangedValue>,
+    /// The clients that are removed. Their tokens end.
+    pub removed_clients: Vec<String>,
+    /// The credentials that come back, each with the revision that has removed it.
+    pub restores: Vec<(String, u64)>,
+    /// The revisions that were made from other files since these ones last matched.
+    pub overwrites: Vec<u64>,
+    /// True if a candidate is being tried, which a plain apply ends.
+    pub ends_trial: bool,
+    /// Findings that prevent nothing.
+    pub warnings: Vec<String>,
+}
+
+/// What is in force after a request.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApplyOutcome {
+    /// The revision in force.
+    pub revision: u64,
+    /// The earlier revision that it equals, after a rollback.
+    pub equals: Option<u64>,
+    /// The number of running machines that have confirmed it.
+    pub confirmed: usize,
+    /// The number of running machines.
+    pub machines: usize,
+    /// What has not happened yet, and goes on by itself.
+    pub pending: Vec<String>,
+    /// Findings that have prevented nothing.
+    pub warnings: Vec<String>,
+}
+
+/// The revisions of a region.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevisionList {
+    /// The headers whose signature the node has verified, the oldest first.
+    pub revisions: Vec<RevisionHeader>,
+    /// The reason why earlier revisions are missing, if they are.
+    pub gap: Option<String>,
+}
+
+/// A revision with its files.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShownRevision {
+    /// The number of the revision.
+    pub revision: u64,
+    /// The files. The region file has the machine settings that the node has started with.
+    #[serde(flatten)]
+    pub content: RevisionContent,
+}
+
+/// The uses of a client's secrets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecretUses {
+    /// When each secret was last used at any machine since the client has two, in the order of the file.
+    pub last_used: Vec<Option<UnixTime>>,
+    /// The nodes that seem to run, but did not answer.
+    pub silent_nodes: Vec<String>,
+}
+
+/// The answers of the probes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Probe {
+    /// True if the node should get requests.
+    pub ready: bool,
+    /// The reason why only a restart repairs the node, if there is one.
+    pub restart_reason: Option<String>,
+    /// The conditions that are not met or are degraded.
+    pub faults: Vec<Fault>,
+}
+
+/// What works in a federation, as one node has just found out.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Overview {
+    /// The faults of that node.
+    pub faults: Vec<Fault>,
+    /// All regions.
+    pub regions: Vec<RegionOverview>,
+    /// The configuration of that node's region, if the node follows revisions.
+    pub configuration: Option<ConfigurationOverview>,
+}
+
+/// A region in an overview.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegionOverview {
+    /// The name of the region.
+    pub region: String,
+    /// True if the region is in service.
+    pub serves: bool,
+    /// The region that stands in for it now.
+    pub served_by: Option<String>,
+    /// The regions that may stand in for it.
+    pub stand_ins: Vec<String>,
+    /// The revision that it has announced.
+    pub revision: Option<u64>,
+    /// The time for which it has been silent, in seconds; `None` if it is heard.
+    pub silent_seconds: Option<u64>,
+    /// Its nodes by id, each with its answer.
+    pub nodes: BTreeMap<String, Option<NodeSummary>>,
+}
+
+/// What a node tells every other one about itself. It has no operators' names and no reasons, which
+/// may name clients or hosts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeSummary {
+    /// The revision that it has loaded.
+    pub revision: Option<u64>,
+    /// The conditions that are not met, each with the time for which that has lasted, in seconds.
+    pub failed: BTreeMap<String, u64>,
+    /// The regions that it is a stand-in for, each with whether it could serve their users.
+    pub stands_in_for: BTreeMap<String, bool>,
+    /// The number of its audit records that the ledger does not vouch for yet.
+    pub unanchored_records: u64,
+    /// The number of its revocations that the ledger does not have yet.
+    pub pending_revocations: u64,
+}
+
+/// The configuration of a region in an overview.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigurationOverview {
+    /// The revision that the node has loaded.
+    pub revision: Option<RevisionHeader>,
+    /// The candidate that is or was tried.
+    pub trial: Option<TrialOverview>,
+    /// The running machines whose files are not what is in force, by node id, each with the reason.
+    pub other_files: BTreeMap<String, String>,
+}
+
+/// A trial in an overview.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrialOverview {
+    /// The operator who began it.
+    pub operator: String,
+    /// The share of the subjects in hundredths of a percent: 0 for a shadow.
+    pub share: u16,
+    /// The reason why the candidate was withdrawn, if it was.
+    pub withdrawn: Option<String>,
+    /// The differences in the requests to this node.
+    pub comparison: Comparison,
+}
+
+/// The blocks and suspensions that the ledger has of a region, and of those that it stands in for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Blocks {
+    /// The blocks.
+    pub blocks: Vec<Block>,
+    /// The number of this node's revocations that the ledger does not have yet. They are not listed.
+    pub pending: u64,
+}
+
+/// A block of a client or a subject, or the suspension of a transfer rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Block {
+    /// The region that the target belongs to.
+    pub region: String,
+    /// `client`, `subject` or `transfer`.
+    pub kind: String,
+    /// The id. It is `None` for a subject, of which the ledger has only a digest, and for what the
+    /// revision in force does not have.
+    pub name: Option<String>,
+    /// The end of the block.
+    pub until: UnixTime,
+}
+
+impl ManageRequest {
+    /// Returns the action that the request needs permission for.
+    #[must_use]
+    pub const fn action(&self) -> Action {
+        match self {
+            Self::Apply(_) | Self::Withdraw(_) => Action::Apply,
+            Self::Blocks | Self::Overview | Self::Probe => Action::Status,
+            Self::Federation
+            | Self::History
+            | Self::Plan(_)
+            | Self::SecretUses(_)
+            | Self::Show(_) => Action::ReadConfig,
+        }
+    }
+}
+
+impl ApplyRequest {
+    /// Creates a request that permits nothing special.
+    #[must_use]
+    pub const fn new(source: Source) -> Self {
+        Self {
+            source,
+            plan: None,
+            trial: None,
+            overwrite: false,
+            restore_credentials: false,
+            reason: None,
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! Metrics of the region's configuration, and of the other regions.
+
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+use super::add;
+
+/// The revision in force, and the silence of other regions.
+#[derive(Clone, Debug, Default)]
+pub struct RegionMeters {
+    /// The number of the revision that the node has loaded.
+    pub revision: Gauge,
+    silent_seconds: Family<SilentLabels, Gauge>,
+}
+
+impl RegionMeters {
+    pub(super) fn register(r: &mut Registry) -> Self {
+        Self {
+            revision: add(r, "config_revision", "The revision of the configuration on this node"),
+            silent_seconds: add(
+                r,
+                "region_silent_seconds",
+                "The time for which another region in service has been silent, else 0",
+            ),
+        }
+    }
+
+    /// Sets the time for which a region has been silent.
+    pub fn set_silence(&self, region: &str, seconds: u64) {
+        let labels = SilentLabels { other_region: region.to_owned() };
+        self.silent_seconds.get_or_create(&labels).set(seconds.try_into().unwrap_or(i64::MAX));
+    }
+}
+
+/// The label is not `region`, which collectors often give to the node's own region.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct SilentLabels {
+    other_region: String,
+}

@@ -1,0 +1,108 @@
+//! The trial of a candidate for the next revision: it decides requests without effect, and perhaps
+//! with effect for a share of the subjects. Requests do not wait for the comparison.
+
+use std::{
+    convert::Infallible,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use exequatur_core::refusal::Refusal;
+use exequatur_exchange::{
+    authorization::Authorization,
+    comparison::{Comparison, DifferenceTally, differences},
+};
+use exequatur_platform::sync::lock;
+use exequatur_policy::{
+    region_policy::RegionPolicy,
+    rollout::{ComparedDecisions, RolloutSubject, RulesVersion, StopLimits, SubjectWindow},
+};
+use tokio::sync::{Mutex as AsyncMutex, mpsc};
+
+/// The maximum number of requests that wait for their comparison. Further ones are not compared.
+const QUEUE_MAX: usize = 256;
+
+/// Decides a request by the revision in force and by the candidate, unless another revision has
+/// followed.
+type Job = Box<dyn FnOnce() -> Option<ComparedRequest> + Send>;
+
+/// A candidate, and its differences from the revision in force.
+pub(crate) struct Trial {
+    pub(crate) candidate: Arc<RegionPolicy>,
+    pub(crate) version: RulesVersion,
+    /// The number of buckets of subjects that it applies to: 0 for a shadow.
+    pub(crate) share: u16,
+    limits: StopLimits,
+    queue: (mpsc::Sender<Job>, AsyncMutex<mpsc::Receiver<Job>>),
+    measurement: Mutex<(DifferenceTally, SubjectWindow)>,
+}
+
+/// Both decisions about a request, each with its duration.
+pub(crate) struct ComparedRequest {
+    pub(crate) request_id: String,
+    pub(crate) client: String,
+    pub(crate) subject: RolloutSubject,
+    pub(crate) in_force: (Result<Authorization, Refusal>, Duration),
+    pub(crate) candidate: (Result<Authorization, Refusal>, Duration),
+}
+
+impl Trial {
+    /// Begins a trial. `earlier` is one of the same candidate with another share: its differences
+    /// still count, but the limits start again.
+    pub(crate) fn new(
+        candidate: Arc<RegionPolicy>,
+        share: u16,
+        limits: StopLimits,
+        earlier: Option<&Self>,
+    ) -> Self {
+        let tally = earlier.map(|it| lock(&it.measurement).0.clone()).unwrap_or_default();
+        let (sender, receiver) = mpsc::channel(QUEUE_MAX);
+        Self {
+            version: RulesVersion::from_policy(&candidate),
+            candidate,
+            share,
+            limits,
+            queue: (sender, AsyncMutex::new(receiver)),
+            measurement: Mutex::new((tally, SubjectWindow::default())),
+        }
+    }
+
+    /// Queues a comparison, which `prepare` returns, unless too many wait.
+    pub(crate) fn compare_later(&self, prepare: impl FnOnce() -> Job) {
+        if let Ok(place) = self.queue.0.try_reserve() {
+            place.send(prepare());
+        }
+    }
+
+    /// Runs the queued comparisons. Never returns.
+    pub(crate) async fn run(self: Arc<Self>) -> Infallible {
+        let mut jobs = self.queue.1.lock().await;
+        while let Some(job) = jobs.recv().await {
+            job().inspect(|request| self.count(request));
+            tokio::task::yield_now().await;
+        }
+        std::future::pending().await
+    }
+
+    fn count(&self, request: &ComparedRequest) {
+        let ((in_force, old), (candidate, new)) = (&request.in_force, &request.candidate);
+        let [before, after] = [in_force, candidate].map(|it| it.as_ref().map(|it| &it.token));
+        let found = differences(&request.client, before, after);
+        let (tally, window) = &mut *lock(&self.measurement);
+        tally.add(&request.request_id, found);
+        if before.is_ok() {
+            let (subject, refusal) = (request.subject, after.err());
+            window.add(&self.limits, &ComparedDecisions { subject, refusal, old: *old, new: *new });
+        }
+    }
+
+    /// Returns the differences so far.
+    pub(crate) fn comparison(&self) -> Comparison {
+        lock(&self.measurement).0.comparison()
+    }
+
+    /// Returns the reason to withdraw the candidate from its share, if it exceeds a limit.
+    pub(crate) fn exceeded_limit(&self) -> Option<String> {
+        (self.share > 0).then(|| lock(&self.measurement).1.exceeds(&self.limits)).flatten()
+    }
+}

@@ -1,0 +1,141 @@
+//! Decides a token request by the revision in force, or by a candidate if the subject is in its share.
+
+use std::sync::Arc;
+
+use exequatur_core::refusal::Refusal;
+use exequatur_exchange::{
+    authenticate::{AuthenticatedClient, DetachedClient},
+    authorization::Authorization,
+    request::ExchangeRequest,
+    requested_grant::{RequestedGrant, precheck},
+    rollout_subject::rollout_subject,
+};
+use exequatur_policy::{
+    region_policy::RegionPolicy,
+    rollout::{RolloutSubject, RulesVersion},
+};
+
+use super::facts::Facts;
+use crate::facade::{
+    call::Call,
+    state::{
+        Facade,
+        trial::{ComparedRequest, Trial},
+    },
+};
+
+/// A permitted request.
+pub(super) struct Decision<'f> {
+    /// The policy that has permitted it.
+    pub(super) policy: &'f RegionPolicy,
+    pub(super) authorization: Box<Authorization>,
+}
+
+/// Decides a request.
+pub(super) fn decide<'f>(
+    call: &Call<'f>,
+    client: &AuthenticatedClient<'_>,
+    request: &ExchangeRequest,
+    grant: RequestedGrant<'_>,
+    facts: Facts,
+) -> Result<Decision<'f>, Refusal> {
+    let facade = call.facade;
+    let sharing = facade.trial.as_deref().filter(|trial| {
+        let id = client.client().id.as_str();
+        let subject = rollout_subject(
+            call.policy(),
+            id,
+            &facts.grant_input(),
+            &facade.pairwise,
+            &trial.version,
+        );
+        compare_later(call, trial, client, request, &facts, subject);
+        subject.bucket() < trial.share
+    });
+    let policy = sharing.map_or(call.policy(), |trial| &trial.candidate);
+    if let Some(subject) = facts.stored_subject() {
+        let in_force = sharing.map(|_| RulesVersion::from_policy(call.policy()));
+        subject.check_rules(policy, in_force.as_ref())?;
+    }
+    let decided = match sharing {
+        None => facts.decide(facade, policy, client, request, grant),
+        Some(trial) => decide_in_share(facade, trial, client, request, facts),
+    };
+    count_unreadable(facade, &decided);
+    let authorization = Box::new(decided?);
+    match facade.issuance_gate.not_serving_refusal() {
+        Some(refusal) => Err(refusal.into()),
+        None => Ok(Decision { policy, authorization }),
+    }
+}
+
+/// Decides by the candidate, and prepares what the region stores for the candidate's withdrawal.
+fn decide_in_share(
+    facade: &Facade,
+    trial: &Trial,
+    client: &AuthenticatedClient<'_>,
+    request: &ExchangeRequest,
+    facts: Facts,
+) -> Result<Authorization, Refusal> {
+    let mut authorization = decide_by(facade, &trial.candidate, client, request, facts.clone())?;
+    if authorization.continuation.is_some()
+        && let Ok(in_force) = decide_by(facade, &facade.policy, client, request, facts)
+    {
+        authorization.adopt_scopes(&in_force);
+    }
+    if let Some(subject) = &mut authorization.stored {
+        subject.rolled_out = Some(trial.version.clone());
+    }
+    Ok(authorization)
+}
+
+/// Lets both policies decide the request again, outside of the time that the client waits.
+fn compare_later(
+    call: &Call<'_>,
+    trial: &Trial,
+    client: &AuthenticatedClient<'_>,
+    request: &ExchangeRequest,
+    facts: &Facts,
+    subject: RolloutSubject,
+) {
+    trial.compare_later(|| {
+        let (client, request, facts) =
+            (DetachedClient::new(client), request.clone(), facts.clone());
+        let (candidate, request_id) = (Arc::clone(&trial.candidate), call.request_id.clone());
+        // The state owns the queue, which must not keep it alive.
+        let facade = Arc::downgrade(call.facade);
+        Box::new(move || {
+            let facade = facade.upgrade()?;
+            let timed = |policy: &RegionPolicy| {
+                let (facts, started) = (facts.clone(), facade.shared.clock.monotonic());
+                let client = client.attach(policy);
+                let decided =
+                    client.and_then(|it| decide_by(&facade, policy, &it, &request, facts));
+                (decided, facade.shared.clock.monotonic().saturating_sub(started))
+            };
+            let (in_force, candidate) = (timed(&facade.policy), timed(&candidate));
+            let client = client.id().to_string();
+            Some(ComparedRequest { request_id, client, subject, in_force, candidate })
+        })
+    });
+}
+
+fn decide_by(
+    facade: &Facade,
+    policy: &RegionPolicy,
+    client: &AuthenticatedClient<'_>,
+    request: &ExchangeRequest,
+    facts: Facts,
+) -> Result<Authorization, Refusal> {
+    let grant = precheck(policy, client, request, facts.grant_input().regional().as_ref())?;
+    facts.decide(facade, policy, client, request, grant)
+}
+
+/// Counts the claims that a decision could not read.
+fn count_unreadable(facade: &Facade, decided: &Result<Authorization, Refusal>) {
+    let count = |claim: &str| facade.shared.metrics.count_unreadable_claim(claim, decided.is_err());
+    match decided {
+        Ok(authorization) => authorization.unreadable.iter().for_each(|claim| count(claim)),
+        Err(refusal) => refusal.unreadable_claim().into_iter().for_each(count),
+    }
+}

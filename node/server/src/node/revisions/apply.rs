@@ -1,0 +1,364 @@
+//! Puts a revision in force, tries a candidate, or withdraws one.
+//!
+//! 1. Every running machine builds the candidate. One that cannot stops the change.
+//! 2. The header is signed and stored, and the audit log records the operator's action.
+//! 3. The head is replaced, unless another operator was faster. This one write is the change.
+//! 4. The machines load it, and the ledger learns its number. Both go on without this node.
+
+use std::{sync::Arc, time::Duration};
+
+use exequatur_audit::Event;
+use exequatur_cluster::consensus::control::ControlError;
+use exequatur_operator::manage::{ApplyOutcome, ApplyRequest, Plan};
+use exequatur_platform::{entropy::draw, error_chain::with_causes, failpoint};
+use exequatur_policy::{
+    operator::Action,
+    revision::{Fingerprint, Head, RevisionHeader, Trial, changed_tables},
+    rollout::BUCKETS,
+};
+use exequatur_store::{HEAD_NOTE, Note, StoreError};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    Revisions,
+    archive::{ArchiveError, encode, with_deadline},
+    machines::MachineState,
+    plan::{CheckedPlan, refused},
+};
+
+/// The operator of a region's first revision.
+const FIRST_START: &str = "first start";
+/// The time for which other machines are awaited in each step, and the database.
+const MACHINES_MAX: Duration = Duration::from_secs(10);
+/// The time for which the ledger is awaited.
+const LEDGER_MAX: Duration = Duration::from_secs(5);
+/// The interval at which the notes are read meanwhile.
+const WAIT_INTERVAL: Duration = Duration::from_millis(100);
+/// The number of bits in the revision of the head's note that count the changes of a trial. The higher
+/// ones are the number of the revision, so a machine with an older one never writes its note back.
+const TRIAL_BITS: u32 = 20;
+/// The maximum length of a reason in bytes.
+const REASON_BYTES_MAX: usize = 256;
+
+/// Returns the error of a step before the change.
+fn unchanged(cause: impl std::fmt::Display) -> ControlError {
+    ControlError::Local(format!("nothing was changed: {cause}"))
+}
+
+/// Checks what a request permits against what its plan would do.
+fn check_request(request: &ApplyRequest, checked: &CheckedPlan) -> Result<(), String> {
+    let Plan { id, restores, overwrites, has_changes, .. } = &checked.plan;
+    if request.plan.as_ref().is_some_and(|seen| seen != id) {
+        return Err(
+            "the files or the revision in force have changed since the plan: plan again".into()
+        );
+    }
+    if let (Some(last), false) = (overwrites.last(), request.overwrite) {
+        return Err(format!(
+            "revision {last} was made from other files after these last matched, and they would undo \
+             it: update them with `exequatur config show --write`, or add --overwrite"
+        ));
+    }
+    if let (Some((credential, number)), false) = (restores.first(), request.restore_credentials) {
+        return Err(format!(
+            "this restores {credential} that revision {number} removed: use a new one, or add \
+             --restore-credentials"
+        ));
+    }
+    let Some((share, _)) = request.trial else { return Ok(()) };
+    let in_force = checked.in_force.as_ref().filter(|_| *has_changes);
+    let in_force = in_force
+        .ok_or("there is nothing to try: the files must differ from a revision in force")?;
+    let others = in_force.values.unshareable_changes(&checked.candidate.prepared.own.policy.values);
+    match others.first() {
+        _ if share > BUCKETS => Err("a share is at most 100 %".into()),
+        Some(key) if share > 0 => Err(format!(
+            "only `claim`, `condition` and `claims` of a resource can apply to a share, but `{key}` \
+             changes too: apply that first, by itself"
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn check_reason(reason: Option<&str>) -> Result<(), ControlError> {
+    if reason.is_some_and(|it| it.len() > REASON_BYTES_MAX || it.contains(char::is_control)) {
+        return Err(refused(format!("a reason is one line of at most {REASON_BYTES_MAX} bytes")));
+    }
+    Ok(())
+}
+
+impl Revisions {
+    /// Makes the machine's files the first revision of a new region.
+    pub(super) async fn make_first_revision(&mut self) -> Result<(), String> {
+        let started = Arc::clone(&self.started);
+        let header = RevisionHeader {
+            region: started.compiled.policy.region.to_string(),
+            number: 1,
+            parent: None,
+            content: encode(&started.content).1,
+            values: Fingerprint(started.compiled.policy.values.digest()),
+            at: self.parts.serving.state.clock.now(),
+            operator: FIRST_START.to_owned(),
+            reason: None,
+            rollback_to: None,
+            changes: Vec::new(),
+            removed: Vec::new(),
+        };
+        let made = async {
+            self.archive.keep_content(&started.content).await?;
+            let revision = self.archive.keep_header(header).await?;
+            // Another machine may be faster. Its revision then counts.
+            Ok::<_, ArchiveError>(
+                self.replace_head(0, &Head { number: 1, revision, trial: None }).await?,
+            )
+        };
+        made.await
+            .map(drop)
+            .map_err(|it| format!("cannot save the first revision: {}", with_causes(&it)))
+    }
+
+    /// Replaces the head whose note has the revision `before`. Returns the revision of the new note, or
+    /// `None` if there is another head by now.
+    async fn replace_head(&self, before: u64, head: &Head) -> Result<Option<u64>, StoreError> {
+        let revision = (before + 1).max(head.number << TRIAL_BITS);
+        let note = Note {
+            name: HEAD_NOTE.to_vec(),
+            revision,
+            value: serde_json::to_vec(head).unwrap_or_default(),
+        };
+        let is_saved =
+            with_deadline(MACHINES_MAX, self.parts.serving.store.replace_note(note, before))
+                .await?;
+        Ok(is_saved.then_some(revision))
+    }
+
+    pub(super) async fn apply(
+        &mut self,
+        operator: &str,
+        request: ApplyRequest,
+    ) -> Result<ApplyOutcome, ControlError> {
+        check_reason(request.reason.as_deref())?;
+        let checked = self.plan(request.source.clone()).await?;
+        check_request(&request, &checked).map_err(refused)?;
+        let (before, head) = self.head.clone().unzip();
+        if !checked.plan.has_changes {
+            let withdrawn = self.withdraw(operator, request.reason).await?;
+            return Ok(match withdrawn {
+                Some(outcome) => outcome,
+                None => self.confirm(before.unwrap_or_default(), &[]).await,
+            });
+        }
+        let CheckedPlan { plan, candidate, parent, rollback_to, removed, is_own_file, .. } =
+            checked;
+        let number = head
+            .as_ref()
+            .map_or(0, |head| head.number)
+            .max(self.announced().map_or(0, |it| it.version))
+            + 1;
+        self.archive.keep_content(&candidate.content).await.map_err(unchanged)?;
+        let (warnings, silent) = self.check_everywhere(candidate.digest).await?;
+        let header = RevisionHeader {
+            region: candidate.prepared.own.policy.region.to_string(),
+            number,
+            parent,
+            content: candidate.digest,
+            values: Fingerprint(candidate.prepared.own.policy.values.digest()),
+            at: self.parts.serving.state.clock.now(),
+            operator: operator.to_owned(),
+            reason: request.reason.clone(),
+            rollback_to,
+            changes: changed_tables(&plan.difference),
+            removed,
+        };
+        let tried = self
+            .loaded
+            .as_ref()
+            .filter(|it| it.candidate.as_ref().is_some_and(|it| it.values == header.values));
+        let tried = tried
+            .and_then(|loaded| loaded.head.running_trial())
+            .filter(|_| request.trial.is_some());
+        let digest = match tried {
+            Some(trial) => trial.candidate,
+            None => self.archive.keep_header(header).await.map_err(unchanged)?,
+        };
+        let (next, target) = match (request.trial, head) {
+            (Some((share, limits)), Some(head)) => {
+                let trial = Some(Trial { candidate: digest, share, limits, withdrawn: None });
+                let target = format!("candidate {digest} for {}.{:02} %", share / 100, share % 100);
+                (Head { trial, ..head }, target)
+            }
+            _ => (
+                Head { number, revision: digest, trial: None },
+                format!("revision {number} {digest}"),
+            ),
+        };
+        let note = self
+            .commit(operator, target, request.reason, before.unwrap_or_default(), &next)
+            .await?;
+        if is_own_file && next.trial.is_none() {
+            self.matched = Some(digest);
+        }
+        Ok(ApplyOutcome { equals: rollback_to, warnings, ..self.confirm(note, &silent).await })
+    }
+
+    /// Lets the other machines build a content. Returns their warnings, and the machines that were
+    /// silent.
+    pub(super) async fn check_everywhere(
+        &mut self,
+        content: Fingerprint,
+    ) -> Result<(Vec<String>, Vec<String>), ControlError> {
+        let number =
+            u64::from_be_bytes(draw(self.parts.serving.seams.entropy.as_ref()).map_err(unchanged)?);
+        self.state.asks = Some((number, content));
+        self.wait_for_machines(|_, machine| machine.answers.contains_key(&number)).await;
+        self.state.asks = None;
+        let (mut warnings, mut silent) = (Vec::new(), Vec::new());
+        for (node, machine) in self.machines.running() {
+            match machine.answers.get(&number) {
+                Some(Ok(found)) => {
+                    warnings.extend(found.iter().map(|it| format!("node {node}: {it}")));
+                }
+                Some(Err(fault)) => {
+                    return Err(refused(format!(
+                        "nothing was changed: node {node} cannot apply it: {fault}"
+                    )));
+                }
+                None => silent.push(node.clone()),
+            }
+        }
+        Ok((warnings, silent))
+    }
+
+    /// Reads the notes until all other machines that run have done something, or the time is over.
+    async fn wait_for_machines(&mut self, has_done: impl Fn(&String, &MachineState) -> bool) {
+        let began = Instant::now();
+        loop {
+            let is_read = Box::pin(self.poll()).await.is_ok();
+            let are_done = self.machines.running().all(|(node, machine)| has_done(node, machine));
+            if is_read && are_done || began.elapsed() >= MACHINES_MAX {
+                return;
+            }
+            sleep(WAIT_INTERVAL).await;
+        }
+    }
+
+    /// Records an operator's action, and replaces the head. Returns the revision of its note.
+    async fn commit(
+        &self,
+        operator: &str,
+        target: String,
+        reason: Option<String>,
+        before: u64,
+        head: &Head,
+    ) -> Result<u64, ControlError> {
+        let (operator, action, target) =
+            (operator.to_owned(), Action::Apply.as_str(), Some(target));
+        let acting = Event::OperatorActing {
+            operator: operator.clone(),
+            action,
+            target: target.clone(),
+            reason,
+        };
+        self.record(acting).await.map_err(unchanged)?;
+        failpoint!("apply-recorded");
+        let replaced = self.replace_head(before, head).await;
+        failpoint!("apply-committed");
+        let (outcome, note) = match replaced {
+            Ok(Some(note)) => ("done", Ok(note)),
+            Ok(None) => {
+                let text = "nothing was changed: another operator has just changed the configuration. Plan again";
+                ("refused", Err(refused(text)))
+            }
+            Err(error) => {
+                let text = format!(
+                    "the change may or may not be in force, because {error}: `exequatur status` shows the \
+                     revision in force"
+                );
+                ("deadline", Err(ControlError::Local(text)))
+            }
+        };
+        if let Err(error) =
+            self.record(Event::OperatorActed { operator, action, target, outcome }).await
+        {
+            tracing::error!(
+                error,
+                outcome,
+                "cannot record the outcome of an operator's action in the audit log"
+            );
+        }
+        note
+    }
+
+    /// Waits until the machines have loaded a head and the ledger knows of it. It does not wait again
+    /// for those that were `silent`.
+    async fn confirm(&mut self, note: u64, silent: &[String]) -> ApplyOutcome {
+        self.wait_for_machines(|node, machine| machine.head >= note || silent.contains(node)).await;
+        let revision = note >> TRIAL_BITS;
+        let mut outcome = ApplyOutcome { revision, ..ApplyOutcome::default() };
+        let all = std::iter::once((&self.machines.own, &self.state)).chain(self.machines.running());
+        for (node, machine) in all {
+            outcome.machines += 1;
+            match &machine.fault {
+                _ if machine.head < note => outcome.pending.push(format!(
+                    "node {node} has not confirmed it. If it runs, it loads it as soon as it can read the database"
+                )),
+                Some(fault) => outcome.pending.push(format!("node {node} refuses clients: {fault}")),
+                None => outcome.confirmed += 1,
+            }
+        }
+        let (consensus, began) = (&self.parts.consensus, Instant::now());
+        let is_awaited = || {
+            consensus.ledger().serves(consensus.own().region)
+                && self.announced().is_none_or(|it| it.version < revision)
+        };
+        while is_awaited() && began.elapsed() < LEDGER_MAX {
+            sleep(WAIT_INTERVAL).await;
+        }
+        if is_awaited() {
+            let text = "the ledger does not know of it yet, so a stand-in would serve the revision before. The node keeps trying";
+            outcome.pending.push(text.to_owned());
+        }
+        outcome
+    }
+
+    /// Returns the head without its running trial, and the revision of the note that it replaces.
+    fn withdrawn_head(&self, why: String) -> Option<(u64, Head, Fingerprint)> {
+        let (before, head) = self.head.as_ref()?;
+        let trial = Trial { withdrawn: Some(why), ..head.running_trial()?.clone() };
+        Some((*before, Head { trial: Some(trial.clone()), ..head.clone() }, trial.candidate))
+    }
+
+    /// Withdraws the candidate that is being tried. Returns `None` if there is none.
+    pub(super) async fn withdraw(
+        &mut self,
+        operator: &str,
+        reason: Option<String>,
+    ) -> Result<Option<ApplyOutcome>, ControlError> {
+        check_reason(reason.as_deref())?;
+        let why = reason.clone().unwrap_or_else(|| format!("{operator} withdrew it"));
+        let Some((before, head, candidate)) = self.withdrawn_head(why) else { return Ok(None) };
+        let note = self
+            .commit(operator, format!("withdrawal of candidate {candidate}"), reason, before, &head)
+            .await?;
+        Ok(Some(self.confirm(note, &[]).await))
+    }
+
+    /// Withdraws the candidate if it exceeds a limit on this machine.
+    pub(super) async fn withdraw_if_exceeded(&mut self) {
+        let is_current =
+            self.loaded.as_ref().map(|it| it.note) == self.head.as_ref().map(|it| it.0);
+        let trial = self.parts.serving.active.facade.load().trial.clone().filter(|_| is_current);
+        let Some(why) = trial.and_then(|trial| trial.exceeded_limit()) else { return };
+        let Some((before, head, candidate)) = self.withdrawn_head(why.clone()) else { return };
+        // After a failure, the next round tries again.
+        if let Ok(Some(_)) = self.replace_head(before, &head).await {
+            tracing::warn!(why, "withdrew the candidate");
+            let _later = self.poll().await.is_err();
+            if let Err(error) =
+                self.record(Event::RulesWithdrawn { version: candidate.to_string(), why }).await
+            {
+                tracing::error!(error, "cannot record that the candidate was withdrawn");
+            }
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! The notes in the database by which the machines of a region tell each other what they have loaded,
+//! and ask each other to check a candidate.
+//!
+//! A machine renews its note every few seconds. Others measure its silence with their own clocks,
+//! because the wall clocks of two machines may differ.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use exequatur_core::time::UnixTime;
+use exequatur_policy::revision::Fingerprint;
+use exequatur_store::Note;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+/// The beginning of the name of a machine's note. The id of its node follows.
+const PREFIX: &str = "machine ";
+/// The interval at which a note is renewed.
+const RENEW_EVERY: Duration = Duration::from_secs(5);
+/// The silence after which a machine counts as stopped.
+const STOPPED_AFTER: Duration = Duration::from_secs(15);
+
+/// What a machine tells the others at once when it changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct MachineState {
+    /// The revision of the note of the head that it has loaded, or has failed to load.
+    pub(super) head: u64,
+    /// The reason why it does not serve the revision in force.
+    pub(super) fault: Option<String>,
+    /// The values of its own files, or their fault.
+    pub(super) files: Option<Result<Fingerprint, String>>,
+    /// True if its file has other machine settings than it has started with.
+    pub(super) needs_restart: bool,
+    /// The number of a request to check a content, and the digest of that content.
+    pub(super) asks: Option<(u64, Fingerprint)>,
+    /// The outcomes of other machines' requests, by their numbers: warnings, or a fault.
+    pub(super) answers: BTreeMap<u64, Result<Vec<String>, String>>,
+}
+
+/// The note of a machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct MachineNote {
+    pub(super) state: MachineState,
+    pub(super) at: UnixTime,
+    /// When secrets were last used at this machine.
+    pub(super) secret_uses: BTreeMap<Fingerprint, UnixTime>,
+}
+
+/// The last note of each machine.
+pub(super) struct Machines {
+    pub(super) own: String,
+    notes: BTreeMap<String, SeenNote>,
+}
+
+struct SeenNote {
+    revision: u64,
+    /// The time at which this machine first saw it; `None` if it was old by then.
+    seen: Option<Instant>,
+    note: MachineNote,
+}
+
+impl Machines {
+    pub(super) const fn new(own: String) -> Self {
+        Self { own, notes: BTreeMap::new() }
+    }
+
+    /// Takes the notes of machines from all notes of the database.
+    pub(super) fn read(&mut self, notes: &[Note], now: UnixTime) {
+        for Note { name, revision, value } in notes {
+            let node = str::from_utf8(name).ok().and_then(|name| name.strip_prefix(PREFIX));
+            let Some(node) = node else { continue };
+            let known = self.notes.get(node).map(|known| known.revision);
+            if known == Some(*revision) {
+                continue;
+            }
+            let note: MachineNote = serde_json::from_slice(value).unwrap_or_default();
+            // The first one may be that of a machine that stopped long ago, so its time counts once.
+            let is_recent = known.is_some() || now.since(note.at) <= STOPPED_AFTER.as_secs();
+            let seen = is_recent.then(Instant::now);
+            self.notes.insert(node.to_owned(), SeenNote { revision: *revision, seen, note });
+        }
+    }
+
+    /// Returns the other machines that run.
+    pub(super) fn running(&self) -> impl Iterator<Item = (&String, &MachineState)> {
+        let runs = |known: &SeenNote| known.seen.is_some_and(|at| at.elapsed() < STOPPED_AFTER);
+        let others = self.notes.iter().filter(move |(node, it)| **node != self.own && runs(it));
+        others.map(|(node, known)| (node, &known.note.state))
+    }
+
+    /// Returns the uses of secrets at all machines, also at those that have stopped.
+    pub(super) fn secret_uses(&self) -> impl Iterator<Item = (Fingerprint, UnixTime)> {
+        self.notes.values().flat_map(|known| known.note.secret_uses.clone())
+    }
+
+    /// Returns this machine's next note if it is due. Without other machines, only the uses of
+    /// secrets are worth a note.
+    pub(super) fn due_note(&self, note: &MachineNote, is_shared: bool) -> Option<Note> {
+        let last = self.notes.get(&self.own);
+        let is_old = last.and_then(|last| last.seen).is_none_or(|at| at.elapsed() >= RENEW_EVERY);
+        let nothing = MachineNote::default();
+        let before = last.map_or(&nothing, |last| &last.note);
+        let is_due = !before.secret_uses.keys().eq(note.secret_uses.keys())
+            || is_old && (is_shared || before.secret_uses != note.secret_uses)
+            || is_shared && before.state != note.state;
+        is_due.then(|| Note {
+            name: format!("{PREFIX}{}", self.own).into_bytes(),
+            revision: last.map_or(0, |last| last.revision) + 1,
+            value: serde_json::to_vec(note).unwrap_or_default(),
+        })
+    }
+}

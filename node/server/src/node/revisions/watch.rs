@@ -1,0 +1,155 @@
+//! Applies the machine's files without an operator: always with `run --watch`, and once after SIGHUP.
+//!
+//! Files count when all running machines have had the same ones for a while, so pods that get a new
+//! ConfigMap at different times do not fight. A watch never restores a credential.
+
+use std::{sync::Arc, time::Duration};
+
+use exequatur_operator::manage::{ApplyRequest, Source};
+use exequatur_policy::revision::History;
+use tokio::time::Instant;
+
+use super::{
+    Revisions,
+    files::{self, ValidFiles},
+};
+
+/// The operator of the revisions that a watch makes.
+const WATCH: &str = "watch";
+/// The interval at which the files are read.
+const READ_INTERVAL: Duration = Duration::from_secs(1);
+/// The time for which all machines must have had the same files. Each machine waits this much longer
+/// than the one before it, so that usually one alone applies them.
+const SETTLED_AFTER: Duration = Duration::from_secs(2);
+/// The pause after a refusal, whose cause may go away. SIGHUP waits as long for the other machines.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+
+/// What a node knows about its own files.
+#[derive(Default)]
+pub(super) struct FileWatch {
+    read_at: Option<Instant>,
+    /// The last files that compiled, with the revision in force when they appeared: 0 at the start.
+    valid: Option<(Arc<ValidFiles>, u64)>,
+    /// The time since which all machines have had these files.
+    agreed_at: Option<Instant>,
+    /// The time of a SIGHUP that has had no outcome yet.
+    asked_at: Option<Instant>,
+    /// The last refusal of these files, with its time.
+    refused: Option<(Instant, String)>,
+}
+
+/// What a round of the watch has found.
+enum Round {
+    /// There is nothing to apply, for this reason.
+    Idle(String),
+    /// It is too early, for this reason.
+    Waiting(String),
+    Due(Arc<ValidFiles>),
+}
+
+impl FileWatch {
+    /// Asks for one round with the files as they are now.
+    pub(super) fn reload(&mut self) {
+        (self.read_at, self.asked_at, self.refused) = (None, Some(Instant::now()), None);
+    }
+
+    pub(super) fn refusal(&self) -> Option<String> {
+        self.refused.as_ref().map(|(_, why)| format!("the changed files were not applied: {why}"))
+    }
+}
+
+impl Revisions {
+    /// Reads the machine's files if that is due.
+    pub(super) async fn read_files(&mut self) {
+        if self.watch.read_at.is_none_or(|at| at.elapsed() >= READ_INTERVAL) {
+            let (path, started) = (self.source.path.clone(), Arc::clone(&self.started));
+            let known = self.watch.valid.as_ref().map(|(files, _)| Arc::clone(files));
+            let read = self.run_blocking(move || files::read(&path, &started, known)).await;
+            let is_first = self.state.files.is_none();
+            self.state.files = Some(read.as_ref().map(|files| files.values).map_err(Clone::clone));
+            self.watch.read_at = Some(Instant::now());
+            if let Ok(files) = read {
+                let now =
+                    self.head.as_ref().filter(|_| !is_first).map_or(0, |(_, head)| head.number);
+                let same =
+                    self.watch.valid.take().filter(|(known, _)| known.values == files.values);
+                if same.is_none() {
+                    (self.watch.agreed_at, self.watch.refused) = (None, None);
+                }
+                self.state.needs_restart = files.needs_restart;
+                self.watch.valid = Some((files, same.map_or(now, |(_, appeared)| appeared)));
+            }
+        }
+        let loaded = self.loaded.as_ref();
+        if let Some(loaded) = loaded.filter(|it| self.state.files == Some(Ok(it.header.values))) {
+            (self.matched, self.watch.refused) = (Some(loaded.head.revision), None);
+        }
+    }
+
+    /// Runs a round of the watch, if the node has one or was asked for one.
+    pub(super) async fn apply_watched_files(&mut self) {
+        let asked_at = self.watch.asked_at;
+        if !self.source.is_watched && asked_at.is_none() {
+            return;
+        }
+        let why = match self.round().await {
+            Round::Waiting(_) if asked_at.is_none_or(|at| at.elapsed() < RETRY_AFTER) => return,
+            Round::Idle(why) | Round::Waiting(why) => Some(why),
+            Round::Due(files) => {
+                let source = Source::Files { content: files.content.clone(), path: None };
+                let request = ApplyRequest { overwrite: true, ..ApplyRequest::new(source) };
+                let why =
+                    Box::pin(self.apply(WATCH, request)).await.err().map(|error| error.to_string());
+                self.watch.refused = why.clone().map(|why| (Instant::now(), why));
+                why
+            }
+        };
+        if let (Some(why), Some(_)) = (why, self.watch.asked_at.take()) {
+            tracing::warn!("SIGHUP has applied nothing: {why}");
+        }
+    }
+
+    async fn round(&mut self) -> Round {
+        let (files, appeared) = match (&self.state.files, self.watch.valid.clone()) {
+            (Some(Ok(_)), Some(valid)) => valid,
+            (Some(Err(fault)), _) => return Round::Idle(fault.clone()),
+            _ => return Round::Waiting("the files were not read".to_owned()),
+        };
+        if let Some(loaded) = &self.loaded {
+            if loaded.header.values == files.values {
+                return Round::Idle(format!("the files equal revision {}", loaded.head.number));
+            }
+            if loaded.candidate.as_ref().is_some_and(|header| header.values == files.values) {
+                return Round::Idle(
+                    "an operator has tried these files: `exequatur apply` applies them".to_owned(),
+                );
+            }
+        }
+        let history = match self.history().await {
+            Ok(history) if !self.is_behind_ledger && !history.revisions.is_empty() => {
+                history.revisions
+            }
+            Ok(history) => return Round::Idle(history.gap.unwrap_or_default()),
+            Err(error) => return Round::Waiting(error.to_string()),
+        };
+        if let Some(number) = History(&history).handled(files.values, appeared) {
+            return Round::Idle(format!(
+                "the files equal revision {number}, which others have followed: `exequatur apply` applies them again"
+            ));
+        }
+        if let Some((node, _)) =
+            self.machines.running().find(|(_, it)| it.files != Some(Ok(files.values)))
+        {
+            self.watch.agreed_at = None;
+            return Round::Waiting(format!("node {node} has other files"));
+        }
+        let before = self.machines.running().filter(|(node, _)| **node < self.machines.own).count();
+        let turn = SETTLED_AFTER * (u32::try_from(before).unwrap_or_default() + 1);
+        let is_settled = self.watch.agreed_at.get_or_insert_with(Instant::now).elapsed() >= turn;
+        let pauses = self.watch.refused.as_ref().is_some_and(|(at, _)| at.elapsed() < RETRY_AFTER);
+        if self.watch.asked_at.is_some() || is_settled && !pauses {
+            return Round::Due(files);
+        }
+        Round::Waiting("the files have just changed".to_owned())
+    }
+}

@@ -1,0 +1,433 @@
+//! `exequatur config add-client` and `config rotate-secret`: edit a client in the region's files, and
+//! apply the change. The files keep their comments.
+
+use std::{fs, path::PathBuf};
+
+use clap::Args;
+use exequatur_core::time::Ttl;
+use exequatur_exchange::authenticate::SECRET_CHARS;
+use exequatur_membership::{LoadedConfig, Sources, resolve};
+use exequatur_operator::{
+    ManageRequest,
+    manage::{ApplyOutcome, ApplyRequest, Plan, SecretUses},
+};
+use exequatur_platform::entropy::{Entropy, EntropyError, draw};
+use exequatur_policy::{
+    client::{ClientAuth, ClientId, SecretHash},
+    config::secret_hash_text,
+};
+use exequatur_server::node::SavedRevision;
+use serde::Serialize;
+use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, value};
+use zeroize::Zeroizing;
+
+use crate::{
+    CliError, Exit, Output,
+    apply::{check_complete, write_outcome},
+    cluster::connection::Connection,
+    files::{compile, install},
+    init::lock,
+    operator::confirm,
+    output::format_duration,
+    plan::{compile_for_node, source},
+    run::system_seams,
+};
+
+/// The characters of a secret.
+const BASE62: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+/// The key with the hashes of a client's secrets, and the key with the file of them.
+const HASHES: &str = "secret_sha256";
+const HASH_FILE: &str = "secret_hash_file";
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The client gets a new secret, which is shown once, unless it has keys. The region file must equal the
+revision in force, so that nothing else is applied with the client. If the file is read-only, the
+command prints the lines for it. If no node runs, it only changes the file.
+
+Examples:
+  exequatur config add-client billing --resource https://orders.eu.example
+  exequatur config add-client reports --resource orders --grant client-credentials --scope orders:read
+  exequatur config add-client gateway --resource orders --jwks clients/gateway.jwks")]
+pub(crate) struct AddClient {
+    /// The client's id.
+    #[arg(value_name = "CLIENT")]
+    id: String,
+    /// A resource that it may get tokens for, by `id` or `audience`. Can be repeated.
+    #[arg(long = "resource", value_name = "RESOURCE")]
+    resources: Vec<String>,
+    /// A grant that it may use. Can be repeated. With a resource, the default is token-exchange.
+    #[arg(long = "grant", value_name = "GRANT", value_parser = ["client-credentials", "jwt-bearer", "token-exchange"])]
+    grants: Vec<String>,
+    /// A scope that it may request with client-credentials. Can be repeated.
+    #[arg(long = "scope", value_name = "SCOPE")]
+    scopes: Vec<String>,
+    /// Its id at the global provider, if that is another one. Can be repeated.
+    #[arg(long = "upstream-id", value_name = "ID")]
+    upstream_ids: Vec<String>,
+    /// The URL of its public keys, or their file, relative to the region file.
+    #[arg(long, value_name = "FILE_OR_URL")]
+    jwks: Option<String>,
+    /// Only print the lines for the region file. Nothing is read or changed.
+    #[arg(long)]
+    print: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Without --finish, the client gets a second secret, which is shown once. Both work until you run the
+command with --finish. The files must equal the revision in force. If they are read-only, the command
+prints the line for them.
+
+Examples:
+  exequatur config rotate-secret billing
+  exequatur config rotate-secret billing --finish")]
+pub(crate) struct RotateSecret {
+    /// The client's id.
+    #[arg(value_name = "CLIENT")]
+    id: String,
+    /// Remove the old secret, after showing when it was last used.
+    #[arg(long)]
+    finish: bool,
+    /// Refuse to remove a secret that was used within this time. For one that was stolen, use 0s.
+    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = Ttl::parse, requires = "finish")]
+    unused_for: Ttl,
+    /// Do not ask.
+    #[arg(long, requires = "finish")]
+    yes: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// A change of one file.
+struct Edit {
+    /// The file, as the region file names it; `None` for the region file itself.
+    file: Option<String>,
+    text: String,
+    /// What an operator must write into a file that is read-only.
+    lines: String,
+}
+
+#[derive(Default, Serialize)]
+struct EditOutput<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client_secret: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    secret_sha256: Option<&'a str>,
+    /// The lines for a file that was not changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lines: Option<&'a str>,
+    /// Absent if nothing was applied.
+    #[serde(flatten)]
+    outcome: Option<ApplyOutcome>,
+    #[serde(skip)]
+    remark: Option<String>,
+}
+
+/// A new secret, and the text of its hash.
+struct NewSecret(Zeroizing<String>, String);
+
+/// The region's files, locked against other commands, and equal to the revision in force.
+struct Editor<'a> {
+    connection: &'a Connection,
+    configured: LoadedConfig,
+    is_stopped: bool,
+    _lock: fs::File,
+}
+
+impl AddClient {
+    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        let secret = self.jwks.is_none().then(NewSecret::draw).transpose()?;
+        let shown = EditOutput::new(secret.as_ref());
+        if self.print {
+            let lines = self.table(self.resources.iter().map(String::as_str), secret.as_ref());
+            return EditOutput { lines: Some(&lines), ..shown }.write(output);
+        }
+        let editor = Editor::open(&self.connection)?;
+        let (policy, text) =
+            (&editor.configured.compiled.policy, &editor.configured.content.region);
+        if policy.clients.contains_key(&ClientId::new(&self.id)) {
+            let text = format_args!(
+                "the region has a client `{0}`: choose another id, or run `exequatur config rotate-secret {0}`",
+                self.id
+            );
+            return Err(CliError::new(Exit::Local, text));
+        }
+        // The check of the file reports a name that no resource has.
+        let resources = self.resources.iter();
+        let resources =
+            resources.map(|name| policy.resource(name).map_or(name, |it| &it.id).as_str());
+        let lines = self.table(resources, secret.as_ref());
+        let text = format!("{}\n\n{lines}", text.trim_end());
+        editor.apply(&Edit { file: None, text, lines }, shown, output)
+    }
+
+    /// Returns the client's table.
+    fn table<'a>(
+        &self,
+        resources: impl Iterator<Item = &'a str>,
+        secret: Option<&NewSecret>,
+    ) -> String {
+        let mut auth = InlineTable::new();
+        auth.extend(self.jwks.iter().map(|keys| ("private_key_jwt", keys.as_str())));
+        auth.extend(secret.map(|NewSecret(_, hash)| (HASHES, Array::from_iter([hash]))));
+        let mut grants = Array::from_iter(&self.grants);
+        if grants.is_empty() && !self.resources.is_empty() {
+            grants.push("token-exchange");
+        }
+        let mut table = Table::from_iter([
+            ("id", value(&self.id)),
+            ("auth", value(auth)),
+            ("grants", value(grants)),
+        ]);
+        let lists = [
+            ("resources", Array::from_iter(resources)),
+            ("scopes", Array::from_iter(&self.scopes)),
+            ("upstream_ids", Array::from_iter(&self.upstream_ids)),
+        ];
+        table.extend(
+            lists
+                .into_iter()
+                .filter(|(_, list)| !list.is_empty())
+                .map(|(key, it)| (key, value(it))),
+        );
+        format!("[[client]]\n{table}")
+    }
+}
+
+impl RotateSecret {
+    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        let (editor, id) = (Editor::open(&self.connection)?, &self.id);
+        let local = |text: String| Err(CliError::new(Exit::Local, text));
+        let client = editor.configured.compiled.policy.clients.get(&ClientId::new(id));
+        let Some(ClientAuth::Secret { hashes, .. }) = client.map(|client| &client.auth) else {
+            return local(format!("the region file has no client `{id}` with a secret"));
+        };
+        let hashes: Vec<String> = hashes.iter().map(secret_hash_text).collect();
+        match (hashes.as_slice(), self.finish) {
+            ([old], false) => {
+                let secret = NewSecret::draw()?;
+                let edit = set_hashes(&editor.configured, id, &[old, &secret.1])?;
+                let next =
+                    format!("once the client has it: exequatur config rotate-secret {id} --finish");
+                editor.apply(
+                    &edit,
+                    EditOutput { remark: Some(next), ..EditOutput::new(Some(&secret)) },
+                    output,
+                )
+            }
+            ([_, new], true) => {
+                let remark = Some(self.confirm_unused(&editor.configured)?);
+                let edit = set_hashes(&editor.configured, id, &[new])?;
+                editor.apply(&edit, EditOutput { remark, ..EditOutput::default() }, output)
+            }
+            (_, true) => {
+                local(format!("`{id}` has only one secret: run the command without --finish first"))
+            }
+            (_, false) => {
+                local(format!("`{id}` has two secrets already: remove the old one with --finish"))
+            }
+        }
+    }
+
+    /// Checks that the old secret may go, and returns when it was last used, in words.
+    fn confirm_unused(&self, configured: &LoadedConfig) -> Result<String, CliError> {
+        let uses: SecretUses =
+            self.connection.manage(&ManageRequest::SecretUses(self.id.clone()))?;
+        let now = system_seams().clock.now();
+        let [old, new] =
+            [0, 1].map(|at| uses.last_used.get(at).copied().flatten().map(|at| now.since(at)));
+        let describe = |age: Option<u64>| match age {
+            Some(age) => format!("was last used {} ago", format_duration(age)),
+            None => "has not been used since the client has two".to_owned(),
+        };
+        let mut text = format!("the old secret {}; the new one {}", describe(old), describe(new));
+        if !configured.compiled.policy.stand_in_issuers.is_empty() {
+            text.push_str(". Uses at a stand-in are not known here");
+        }
+        if let Some(node) = uses.silent_nodes.first().filter(|_| self.unused_for.seconds() > 0) {
+            let text = format_args!(
+                "{text}, but node {node} has not answered: try again later, or add --unused-for 0s"
+            );
+            return Err(CliError::new(Exit::Refused, text));
+        }
+        if old.is_some_and(|age| age < self.unused_for.seconds().into()) {
+            let text = format_args!(
+                "{text}: give the client the new one and wait, or add --unused-for 0s"
+            );
+            return Err(CliError::new(Exit::Refused, text));
+        }
+        if !self.yes {
+            confirm(&format!("{text}. Remove the old one?"))
+                .map_err(|error| CliError { message: format!("{text}\n{error}"), ..error })?;
+        }
+        Ok(text)
+    }
+}
+
+/// Returns the change that gives a client these hashes.
+fn set_hashes(configured: &LoadedConfig, id: &str, hashes: &[&String]) -> Result<Edit, CliError> {
+    let mut document: DocumentMut = configured.content.region.parse()?;
+    let count = configured.compiled.policy.clients.len();
+    let is_client = |at: &usize| {
+        let client = document.get("client").and_then(|clients| clients.get(*at));
+        client.and_then(|client| client.get("id")).and_then(Item::as_str) == Some(id)
+    };
+    let auth = (0..count)
+        .find(is_client)
+        .and_then(|at| document.get_mut("client")?.get_mut(at)?.get_mut("auth"));
+    let missing =
+        || CliError::new(Exit::Local, format_args!("the region file has no `auth` of `{id}`"));
+    let auth = auth.and_then(Item::as_table_like_mut).ok_or_else(missing)?;
+    if let Some(file) = auth.get(HASH_FILE).and_then(Item::as_str) {
+        let text: String = hashes.iter().flat_map(|hash| [hash.as_str(), "\n"]).collect();
+        return Ok(Edit { file: Some(file.to_owned()), lines: text.clone(), text });
+    }
+    let list = auth.get_mut(HASHES).and_then(Item::as_array_mut).ok_or_else(missing)?;
+    let new = Array::from_iter(hashes.iter().copied());
+    let (lines, decor) =
+        (format!("# in `auth` of the client `{id}`:\n{HASHES} = {new}\n"), list.decor().clone());
+    *list = new;
+    *list.decor_mut() = decor;
+    Ok(Edit { file: None, text: document.to_string(), lines })
+}
+
+impl<'a> Editor<'a> {
+    fn open(connection: &'a Connection) -> Result<Self, CliError> {
+        let (_lock, is_stopped) = (lock(&connection.files().config)?, connection.is_stopped());
+        if is_stopped {
+            return Ok(Self {
+                connection,
+                configured: connection.files().load()?,
+                is_stopped,
+                _lock,
+            });
+        }
+        let configured = compile_for_node(connection)?;
+        let plan: Plan =
+            connection.manage(&ManageRequest::Plan(source(connection, &configured)))?;
+        let text = if plan.ends_trial {
+            "a candidate is being tried: end that with `exequatur apply` or `exequatur config rollback`"
+        } else if plan.has_changes {
+            "the files differ from the revision in force, as `exequatur plan` shows: apply them, or \
+             replace them with `exequatur config show --write`"
+        } else {
+            return Ok(Self { connection, configured, is_stopped, _lock });
+        };
+        Err(CliError::new(Exit::Refused, format_args!("nothing was changed, because {text}")))
+    }
+
+    /// Checks a change, writes it, and applies it. If the node refuses it, the file is restored.
+    fn apply<'o>(
+        &self,
+        edit: &'o Edit,
+        mut shown: EditOutput<'o>,
+        output: &mut Output<'_>,
+    ) -> Result<(), CliError> {
+        let (files, content) = (self.connection.files(), &self.configured.content);
+        let mut sources = self.configured.sources();
+        sources.region.name = files.config.display().to_string();
+        let (path, before): (PathBuf, _) = if let Some(file) = &edit.file {
+            let before =
+                sources.files.get_or_insert_default().insert(file.clone(), edit.text.clone());
+            (resolve(&sources.directory, file), before.unwrap_or_default())
+        } else {
+            sources = Sources { files: None, ..sources };
+            sources.region.text.clone_from(&edit.text);
+            (files.config.clone(), content.region.clone())
+        };
+        let edited = compile(sources)?;
+        let name = path.display();
+        if let Err(error) = install(&path, &edit.text) {
+            let remark = format!("nothing was applied: write these lines into `{name}` ({error})");
+            return EditOutput { lines: Some(&edit.lines), remark: Some(remark), ..shown }
+                .write(output);
+        }
+        if self.is_stopped {
+            let next = match SavedRevision::path(&files.state_directory()).exists() {
+                true => "start it, and run `exequatur apply`",
+                false => "the first start of a region applies the file",
+            };
+            shown.remark = Some(format!("changed `{name}`. The node does not run: {next}"));
+            return shown.write(output);
+        }
+        let request = ApplyRequest::new(source(self.connection, &edited));
+        match self.connection.manage(&ManageRequest::Apply(Box::new(request))) {
+            Ok(outcome) => {
+                shown.outcome = Some(outcome);
+                shown.write(output)?;
+                shown.outcome.iter().try_for_each(check_complete)
+            }
+            Err(error) if error.exit == Exit::Refused => {
+                install(&path, &before).map_err(|cause| CliError::unwritten(&path, cause))?;
+                Err(error)
+            }
+            // The change may be in force, so its secret must not get lost.
+            Err(error) => {
+                shown.remark =
+                    Some(format!("changed `{name}`. `exequatur apply` completes the change"));
+                shown.write(output).and(Err(error))
+            }
+        }
+    }
+}
+
+impl<'a> EditOutput<'a> {
+    fn new(secret: Option<&'a NewSecret>) -> Self {
+        let (client_secret, secret_sha256) =
+            secret.map(|it| (it.0.as_str(), it.1.as_str())).unzip();
+        Self { client_secret, secret_sha256, ..Self::default() }
+    }
+
+    fn write(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        output.result(self, |out| {
+            if let Some(secret) = self.client_secret {
+                writeln!(out, "secret, shown once: {secret}")?;
+            }
+            self.outcome.iter().try_for_each(|outcome| write_outcome(outcome, out))?;
+            self.remark.iter().try_for_each(|remark| writeln!(out, "{remark}"))?;
+            self.lines.iter().try_for_each(|lines| write!(out, "\n{lines}"))
+        })
+    }
+}
+
+impl NewSecret {
+    fn draw() -> Result<Self, EntropyError> {
+        let entropy = system_seams().entropy;
+        let secret = new_secret(entropy.as_ref())?;
+        let hash = secret_hash_text(&SecretHash::compute(draw(entropy.as_ref())?, &secret));
+        Ok(Self(secret, hash))
+    }
+}
+
+/// Creates a secret of 43 characters from an alphabet of 62, which has 256 bits.
+pub fn new_secret(entropy: &dyn Entropy) -> Result<Zeroizing<String>, EntropyError> {
+    let mut secret = Zeroizing::new(String::with_capacity(SECRET_CHARS));
+    while secret.len() < SECRET_CHARS {
+        let byte = draw::<1>(entropy)?[0];
+        // Larger values are rejected, because they would make some characters more likely.
+        if byte < 248
+            && let Some(character) = BASE62.get(usize::from(byte % 62))
+        {
+            secret.push(char::from(*character));
+        }
+    }
+    Ok(secret)
+}
+
+#[cfg(test)]
+mod tests {
+    use exequatur_platform::entropy::SystemEntropy;
+
+    use super::*;
+
+    #[test]
+    fn a_new_secret_is_one_that_authentication_accepts() {
+        let secret = new_secret(&SystemEntropy::default()).unwrap();
+        assert_eq!(secret.len(), SECRET_CHARS);
+        assert!(secret.bytes().all(|b| b.is_ascii_alphanumeric()));
+        assert_ne!(secret, new_secret(&SystemEntropy::default()).unwrap());
+    }
+}

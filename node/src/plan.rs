@@ -1,0 +1,220 @@
+//! `exequatur plan`: shows every difference between the files and what is in force.
+
+use std::{
+    io::{self, Write},
+    path::PathBuf,
+};
+
+use clap::Args;
+use exequatur_membership::LoadedConfig;
+use exequatur_operator::{
+    ManageRequest,
+    manage::{Plan as NodePlan, Source},
+};
+use exequatur_policy::{
+    change::Summary,
+    config::{ChangedValue, ConfigFile, ConfigValues, SourceFile, compile_federation},
+};
+use exequatur_server::node::SavedRevision;
+use serde::Serialize;
+use serde_json::json;
+
+use super::{
+    CliError, Exit, Files, Output,
+    cluster::connection::Connection,
+    config::check_on_node,
+    files::{compile, follow, format_findings, read},
+    review::{self, write_keys, write_text},
+};
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Sentences describe the main effects. Then each changed key follows, with both values. Hashes of
+secrets and the contents of public files appear as SHA-256 fingerprints. Comments, layout and the
+order of tables with `id` or `name` are no change, and files with secrets are not compared.
+
+The node builds the files with the code of its start, and changes nothing. If machine settings differ,
+or if no node runs, the command also opens the key store and the database itself. Run it as the
+node's user then. A wrong PIN uses up one of the tries that the HSM allows.
+
+Examples:
+  exequatur plan
+  git show HEAD:region.toml > old.toml && exequatur plan --from old.toml")]
+pub(super) struct Plan {
+    /// Compare with this region file instead, without a node. Paths are relative to each file.
+    #[arg(long, value_name = "FILE", conflicts_with = "address")]
+    from: Option<PathBuf>,
+    /// Exit with code 4 if there is a difference.
+    #[arg(long)]
+    exit_code: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// The plan for an operator's files.
+#[derive(Serialize)]
+pub(super) struct FilesPlan {
+    #[serde(flatten)]
+    pub(super) plan: NodePlan,
+    /// The keys of `federation.toml` that differ from those in force.
+    federation: Vec<ChangedValue>,
+    #[serde(skip)]
+    pub(super) source: Source,
+}
+
+impl Plan {
+    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        let files = self.connection.files();
+        let differs = if let Some(old) = &self.from {
+            let summary =
+                |files: &Files| Ok::<_, CliError>(Summary::new(&files.load()?.compiled.policy));
+            let difference = summary(&Files { config: old.clone(), ..files.clone() })?
+                .difference(&summary(files)?);
+            review::show(&difference, output)?;
+            !difference.is_empty()
+        } else if self.connection.is_stopped() {
+            return check_without_node(files, output);
+        } else {
+            let planned = FilesPlan::new(&self.connection)?;
+            output.result(&planned, |out| {
+                planned.write(out)?;
+                let NodePlan { id, restores, overwrites, .. } = &planned.plan;
+                let overwrite = if overwrites.is_empty() { "" } else { " --overwrite" };
+                let restore = if restores.is_empty() { "" } else { " --restore-credentials" };
+                if planned.plan.has_changes {
+                    writeln!(
+                        out,
+                        "to apply exactly this: exequatur apply --plan {id}{overwrite}{restore}"
+                    )
+                } else {
+                    Ok(())
+                }
+            })?;
+            planned.plan.has_changes
+                || !planned.plan.needs_restart.is_empty()
+                || !planned.federation.is_empty()
+        };
+        if differs && self.exit_code {
+            Err(CliError::new(Exit::Degraded, "there are differences"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Checks the files on a machine whose node does not run.
+fn check_without_node(files: &Files, output: &mut Output<'_>) -> Result<(), CliError> {
+    let warnings: Vec<String> =
+        check_on_node(&files.read()?)?.iter().map(ToString::to_string).collect();
+    output.result(&json!({ "warnings": warnings }), |out| {
+        warnings.iter().try_for_each(|warning| writeln!(out, "{warning}\n"))?;
+        writeln!(out, "the files, the key store and the database pass the checks of a start")
+    })?;
+    if !SavedRevision::path(&files.state_directory()).exists() {
+        return Ok(());
+    }
+    Err(CliError::new(
+        Exit::Remote,
+        "nothing was compared, because the node does not run: start it",
+    ))
+}
+
+/// Compiles the region file with the `federation.toml` that the node applies.
+pub(super) fn compile_for_node(connection: &Connection) -> Result<LoadedConfig, CliError> {
+    let (files, region) = (connection.files(), read(&connection.files().config)?);
+    let text = connection.manage(&ManageRequest::Federation)?;
+    let federation = SourceFile { name: "federation.toml in force".to_owned(), text };
+    compile(files.sources(region, federation)).map_err(|error| {
+        if files.load().is_err() {
+            return error;
+        }
+        let text = "the region file needs the changes of federation.toml, which are not in force: restart \
+                    the node, and with several regions run `exequatur cluster activate-policy`";
+        CliError::new(Exit::Local, format_args!("{text}\n{error}"))
+    })
+}
+
+/// Returns compiled files as the source of a revision.
+pub(super) fn source(connection: &Connection, configured: &LoadedConfig) -> Source {
+    let path = connection.files().config.canonicalize().ok().filter(|_| connection.is_local());
+    Source::Files { content: configured.content.clone(), path }
+}
+
+/// Returns what the local `federation.toml` would change at the next start.
+fn federation_changes(
+    connection: &Connection,
+    configured: &LoadedConfig,
+) -> Result<Vec<ChangedValue>, CliError> {
+    let files = connection.files();
+    // An operator on another machine needs only the region file.
+    if !connection.is_local() && !files.federation_file().exists() {
+        return Ok(Vec::new());
+    }
+    let file = read(&files.federation_file())?;
+    let settings =
+        compile_federation(&file).map_err(|it| CliError::new(Exit::Local, format_findings(&it)))?;
+    // A node ignores a file that the regions have replaced since.
+    if settings.policy.version < configured.compiled.federation.policy.version {
+        return Ok(Vec::new());
+    }
+    let values = |text| ConfigValues::from_file(text, ConfigFile::Federation);
+    let changed = values(&configured.federation_text).compare(&values(&file.text));
+    if !changed.is_empty() && connection.is_local() {
+        follow(files.read()?)?;
+    }
+    Ok(changed)
+}
+
+impl FilesPlan {
+    pub(super) fn new(connection: &Connection) -> Result<Self, CliError> {
+        let configured = compile_for_node(connection)?;
+        let (federation, source) =
+            (federation_changes(connection, &configured)?, source(connection, &configured));
+        let mut plan: NodePlan = connection.manage(&ManageRequest::Plan(source.clone()))?;
+        if !plan.needs_restart.is_empty() {
+            check_on_node(&connection.files().read()?)?;
+        }
+        let warnings = configured.compiled.warnings.iter().filter(|_| plan.has_changes);
+        let warnings: Vec<_> =
+            warnings.map(|it| format!("{}, line {}: {}", it.file, it.line, it.message)).collect();
+        plan.warnings.extend(warnings);
+        Ok(Self { plan, federation, source })
+    }
+
+    pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        write_plan(&self.plan, out)?;
+        write_keys(
+            "not applied, because these machine settings need a restart:",
+            &self.plan.needs_restart,
+            out,
+        )?;
+        let title =
+            "not applied, because federation.toml needs a restart, and the other regions' consent:";
+        write_keys(title, &self.federation, out)
+    }
+}
+
+/// Writes what a plan does to the revision in force.
+pub(super) fn write_plan(plan: &NodePlan, out: &mut dyn Write) -> io::Result<()> {
+    match (plan.revision, plan.has_changes) {
+        (Some(revision), false) => writeln!(out, "no change of revision {revision}")?,
+        (Some(revision), true) => writeln!(out, "compared with revision {revision}:")?,
+        (None, _) => writeln!(out, "the node has no revision in force, so everything is new:")?,
+    }
+    if plan.has_changes {
+        write_text(&plan.difference, out)?;
+    }
+    for client in &plan.removed_clients {
+        writeln!(out, "the tokens of `{client}` end in every region")?;
+    }
+    for (credential, revision) in &plan.restores {
+        writeln!(out, "restores {credential} that revision {revision} removed")?;
+    }
+    for revision in &plan.overwrites {
+        writeln!(out, "may undo revision {revision}, which was made from other files")?;
+    }
+    if plan.ends_trial {
+        writeln!(out, "a candidate is being tried, which a plain apply ends")?;
+    }
+    plan.warnings.iter().try_for_each(|warning| writeln!(out, "warning: {warning}"))
+}

@@ -1,0 +1,48 @@
+//! `exequatur revoke show`: lists the blocks and suspensions that are in force.
+
+use clap::Args;
+use exequatur_operator::{
+    ManageRequest,
+    manage::{Block, Blocks},
+};
+use exequatur_server::node::rfc3339;
+
+use crate::{CliError, Output, cluster::connection::Connection, output::count_with_noun};
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Lists blocked clients, users and services, and suspended transfer rules, of this region and of those
+that it stands in for. Users and services have no names here: the ledger has only digests of their
+ids, one for each version of the digest key. Cut-offs are not listed, because they prevent no token.")]
+pub(crate) struct Show {
+    #[command(flatten)]
+    connection: Connection,
+}
+
+impl Show {
+    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        let found: Blocks = self.connection.manage(&ManageRequest::Blocks)?;
+        output.result(&found, |out| {
+            for Block { region, kind, name, until } in &found.blocks {
+                let verb = if kind == "transfer" { "suspended" } else { "blocked" };
+                let target = match name {
+                    Some(name) => format!("{kind} `{name}`"),
+                    None if kind == "subject" => "a user or service".to_owned(),
+                    None => format!("a {kind} that the configuration does not have"),
+                };
+                writeln!(out, "{region}: {target} is {verb} until {}", rfc3339(*until))?;
+            }
+            if found.blocks.is_empty() {
+                writeln!(out, "this node's ledger has no block and no suspension of the region")?;
+            }
+            if found.pending > 0 {
+                let pending = count_with_noun(found.pending, "revocation");
+                writeln!(
+                    out,
+                    "not listed: {pending} of this node that the ledger does not have yet"
+                )?;
+            }
+            Ok(())
+        })
+    }
+}

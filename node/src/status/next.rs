@@ -1,0 +1,83 @@
+//! Chooses the command that an operator should run next.
+
+use exequatur_cluster::consensus::control::ClusterStatus;
+use exequatur_operator::manage::{Overview, RegionOverview};
+
+/// Returns whether every node of a stand-in that answers could serve the users of `home`. Returns
+/// `None` if none answers.
+pub(super) fn readiness(overview: &Overview, stand_in: &str, home: &str) -> Option<bool> {
+    let region = overview.regions.iter().find(|region| region.region == stand_in)?;
+    let answers = region.nodes.values().flatten();
+    answers.map(|node| node.stands_in_for.get(home) == Some(&true)).reduce(|a, b| a && b)
+}
+
+/// Returns the next step for the most urgent problem that has one.
+pub(super) fn command(status: &ClusterStatus, overview: &Overview) -> Option<String> {
+    let (regions, own) = (&overview.regions, status.node.to_string());
+    if let Some(silent) = regions.iter().find(|it| it.serves && it.silent_seconds.is_some()) {
+        return Some(after_silence(status, overview, silent));
+    }
+    if overview.faults.iter().any(|fault| fault.name == "configuration" && !fault.is_met) {
+        return Some("exequatur plan".to_owned());
+    }
+    let serving = regions.iter().filter(|region| region.serves);
+    let mut nodes = serving
+        .flat_map(|it| it.nodes.iter().map(move |(node, answer)| (&it.region, node, answer)));
+    let amiss = nodes.find(|(_, node, answer)| {
+        **node != own && answer.as_ref().is_none_or(|it| !it.failed.is_empty())
+    });
+    if let Some((region, node, _)) = amiss {
+        return Some(format!("exequatur status  (on the machine of node {node} in {region})"));
+    }
+    let is_back = |region: &&RegionOverview| {
+        region.served_by.is_some()
+            && region.nodes.values().flatten().any(|node| node.failed.is_empty())
+    };
+    if let Some(back) = regions.iter().find(is_back).filter(|_| status.drill.is_none()) {
+        return Some(format!(
+            "exequatur stand-in stop {0}  (in {0}, unless a drill runs there)",
+            back.region
+        ));
+    }
+    for home in regions {
+        if let Some(other) =
+            home.stand_ins.iter().find(|it| readiness(overview, it, &home.region) == Some(false))
+        {
+            return Some(format!(
+                "exequatur plan  (in {other}, with the newest files of {})",
+                home.region
+            ));
+        }
+    }
+    let configuration = overview.configuration.as_ref()?;
+    if configuration.trial.as_ref().is_some_and(|trial| trial.withdrawn.is_none()) {
+        return Some(
+            "exequatur apply  (or, to withdraw the candidate: exequatur config rollback)"
+                .to_owned(),
+        );
+    }
+    if configuration.other_files.contains_key(&own) {
+        return Some("exequatur plan".to_owned());
+    }
+    let other = configuration.other_files.keys().next()?;
+    Some(format!(
+        "exequatur plan, or exequatur config show --write  (on the machine of node {other})"
+    ))
+}
+
+fn after_silence(status: &ClusterStatus, overview: &Overview, silent: &RegionOverview) -> String {
+    let home = &silent.region;
+    // Without a leader, no region can be taken out of service.
+    if status.leader.is_none() {
+        return format!(
+            "exequatur status  (in another region: this one may be cut off, or start the nodes of {home})"
+        );
+    }
+    match silent.stand_ins.iter().find(|other| readiness(overview, other, home) == Some(true)) {
+        Some(other) if *other == status.region => format!("exequatur stand-in start {home}"),
+        Some(other) => format!("exequatur stand-in start {home} --by {other}"),
+        None => format!(
+            "exequatur cluster set-region {home} evacuated  (if its nodes cannot be started)"
+        ),
+    }
+}

@@ -1,0 +1,156 @@
+//! The status as text: a line for each region, then the node that was asked, and what may be lost.
+
+use std::io::{self, Write};
+
+use exequatur_cluster::consensus::control::{ClusterStatus, DrillStatus};
+use exequatur_exchange::comparison::Comparison;
+use exequatur_operator::manage::{
+    ConfigurationOverview, NodeSummary, Overview, RegionOverview, TrialOverview,
+};
+use exequatur_platform::telemetry::health::Fault;
+use exequatur_server::node::rfc3339;
+
+use super::{next::readiness, table::printable};
+use crate::{
+    apply::describe_share,
+    output::{count_with_noun, format_duration},
+};
+
+pub(super) fn write(
+    out: &mut dyn Write,
+    status: &ClusterStatus,
+    overview: &Overview,
+) -> io::Result<()> {
+    let width = overview.regions.iter().map(|it| it.region.len()).max().unwrap_or_default();
+    for region in &overview.regions {
+        writeln!(
+            out,
+            "{:width$}  {}",
+            printable(&region.region),
+            describe_region(region, overview)
+        )?;
+        for (node, summary) in region.nodes.iter().filter(|_| region.silent_seconds.is_none()) {
+            if let Some(text) = describe_node(summary.as_ref(), region) {
+                writeln!(out, "{:width$}    node {node} {}", "", printable(&text))?;
+            }
+        }
+    }
+    writeln!(out, "\nthis is node {} of {}", status.node, printable(&status.region))?;
+    write_faults(out, &overview.faults)?;
+    overview.configuration.iter().try_for_each(|it| write_configuration(out, it))?;
+    if let Some(DrillStatus { drill, left, failed }) = status.drill {
+        let failed = count_with_noun(failed, "request");
+        writeln!(out, "drill {drill}: {left} s left; {failed} failed for other reasons")?;
+    }
+    let answers = || overview.regions.iter().flat_map(|region| region.nodes.values().flatten());
+    let sum = |of: fn(&NodeSummary) -> u64| answers().map(of).fold(0, u64::saturating_add);
+    let revocations = count_with_noun(sum(|node| node.pending_revocations), "revocation");
+    let records = count_with_noun(sum(|node| node.unanchored_records), "audit record");
+    let is_complete = overview.regions.iter().flat_map(|it| it.nodes.values()).all(Option::is_some);
+    let rest = if is_complete { "" } else { ", and what silent nodes have" };
+    writeln!(
+        out,
+        "\nnot yet in the ledger, and lost with their region: {revocations}, {records}{rest}"
+    )
+}
+
+/// Writes the conditions of a node that are not met or are degraded.
+pub(super) fn write_faults(out: &mut dyn Write, faults: &[Fault]) -> io::Result<()> {
+    for Fault { name, is_met, reason, seconds } in faults {
+        let word = if *is_met { "warn" } else { "FAIL" };
+        writeln!(out, "{word}  {name}, for {}: {}", format_duration(*seconds), printable(reason))?;
+    }
+    Ok(())
+}
+
+fn describe_region(region: &RegionOverview, overview: &Overview) -> String {
+    let answers = region.nodes.values().flatten();
+    let (answered, sound) =
+        (answers.clone().count(), answers.filter(|it| it.failed.is_empty()).count());
+    let state = match (&region.served_by, region.serves) {
+        (Some(other), _) => Some(format!("out of service, {other} stands in")),
+        (None, false) => Some("out of service".to_owned()),
+        (None, true) if region.nodes.is_empty() => Some("has no node yet".to_owned()),
+        (None, true) if sound > 0 => Some("serves".to_owned()),
+        (None, true) if answered > 0 => Some("FAILS".to_owned()),
+        (None, true) => None,
+    };
+    let mut parts: Vec<String> = state.into_iter().collect();
+    match region.silent_seconds {
+        Some(seconds) => parts.push(format!("silent for {}", format_duration(seconds))),
+        None if region.nodes.is_empty() => {}
+        None => {
+            parts.push(format!(
+                "answers from {answered} of {}",
+                count_with_noun(region.nodes.len(), "node")
+            ));
+            parts.extend(region.revision.map(|number| format!("revision {number}")));
+        }
+    }
+    for stand_in in &region.stand_ins {
+        let is_serving = region.served_by.as_ref() == Some(stand_in);
+        parts.extend(match readiness(overview, stand_in, &region.region) {
+            Some(true) if is_serving => None,
+            Some(true) => Some(format!("{stand_in} is ready to stand in")),
+            Some(false) => Some(format!("{stand_in} is NOT READY to stand in")),
+            None => Some(format!("its stand-in {stand_in} does not answer")),
+        });
+    }
+    printable(&parts.join("; "))
+}
+
+/// Describes a node that does not answer, fails a condition, or has an earlier revision.
+fn describe_node(summary: Option<&NodeSummary>, region: &RegionOverview) -> Option<String> {
+    let Some(summary) = summary else { return Some("does not answer".to_owned()) };
+    let failed = summary.failed.iter();
+    let failed =
+        failed.map(|(name, seconds)| format!("fails `{name}` for {}", format_duration(*seconds)));
+    let behind = summary.revision.filter(|number| Some(*number) < region.revision);
+    let parts: Vec<String> =
+        failed.chain(behind.map(|number| format!("has revision {number}"))).collect();
+    (!parts.is_empty()).then(|| parts.join("; "))
+}
+
+fn write_configuration(
+    out: &mut dyn Write,
+    configuration: &ConfigurationOverview,
+) -> io::Result<()> {
+    if let Some(header) = &configuration.revision {
+        let (number, at, operator) = (header.number, rfc3339(header.at), &header.operator);
+        writeln!(out, "revision {number} of {at}, by {operator}")?;
+    }
+    for (node, how) in &configuration.other_files {
+        writeln!(out, "the files of node {node} {how}")?;
+    }
+    let Some(TrialOverview { operator, share, withdrawn, comparison }) = &configuration.trial
+    else {
+        return Ok(());
+    };
+    match withdrawn {
+        Some(why) => writeln!(out, "the candidate of {operator} was withdrawn: {why}")?,
+        None => writeln!(out, "a candidate of {operator} {}", describe_share(*share))?,
+    }
+    write_differences(comparison, out)
+}
+
+/// Writes the differences in words.
+fn write_differences(comparison: &Comparison, out: &mut dyn Write) -> io::Result<()> {
+    let Comparison { compared, differences, unlisted } = comparison;
+    writeln!(out, "on this node, both have decided {}", count_with_noun(*compared, "request"))?;
+    if *compared == 0 {
+        return writeln!(out, "nothing was compared: `exequatur plan` shows the change");
+    }
+    if differences.is_empty() {
+        return writeln!(out, "there was no difference in these requests");
+    }
+    for counted in differences {
+        writeln!(out, "{:>8}  {}", counted.count, counted.difference)?;
+        if !counted.examples.is_empty() {
+            writeln!(out, "          for example {}", counted.examples.join(", "))?;
+        }
+    }
+    if *unlisted > 0 {
+        writeln!(out, "{unlisted:>8}  not listed: there are too many kinds of differences")?;
+    }
+    Ok(())
+}

@@ -1,0 +1,332 @@
+//! `plan`, `apply`, the watch, and the commands of `config` that need a running node.
+
+use std::{fs, os::unix::fs::PermissionsExt as _};
+
+use exequatur_testkit::{
+    http::{self, basic},
+    request::OAuthRequest,
+    wait::wait_until,
+};
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::{
+    Answer,
+    harness::process::Process,
+    region::{REGION, Region, answers},
+};
+
+const ORDERS: &str = "https://api.eu.example/orders";
+/// A condition that refuses every request.
+const CLOSED: &str = "\n[[condition]]\nid = \"closed\"\npolicies = '''\n\
+    forbid (principal, action, resource) when { context.time.weekday > 0 };\n'''\n";
+
+/// A region whose node runs.
+struct Running {
+    region: Region,
+    node: Process,
+}
+
+impl Running {
+    fn start() -> Self {
+        let region = Region::new();
+        region.run(&["init"]).done();
+        Self { node: region.serve(), region }
+    }
+
+    fn restart(&mut self, arguments: &[&str]) {
+        assert!(self.node.terminate().success());
+        self.node = self.region.start_with(arguments);
+        self.node.wait_for_line("operations=");
+    }
+
+    fn run(&self, arguments: &[&str]) -> Answer {
+        self.region.run(arguments)
+    }
+
+    fn json(&self, arguments: &[&str]) -> Value {
+        self.run(&[arguments, &["--output", "json"]].concat()).json()
+    }
+
+    fn text(&self) -> String {
+        fs::read_to_string(self.region.path("region.toml")).unwrap()
+    }
+
+    fn write(&self, text: &str) {
+        self.region.file("next", text);
+        fs::rename(self.region.path("next"), self.region.path("region.toml")).unwrap();
+    }
+
+    /// Adds a client that gets tokens for itself, and returns its secret.
+    fn add_client(&self, id: &str) -> String {
+        let words =
+            ["config", "add-client", id, "--resource", ORDERS, "--grant", "client-credentials"];
+        let added = self.json(&[&words[..], &["--scope", "orders:read"]].concat());
+        added["client_secret"].as_str().unwrap().to_owned()
+    }
+
+    fn post(&self, request: OAuthRequest, id: &str, secret: &str) -> http::Answer {
+        let log = self.node.log();
+        let address = log.split_once("public=").unwrap().1.split(' ').next().unwrap();
+        request.authorization(&basic(id, secret)).http().send(address)
+    }
+
+    fn token(&self, id: &str, secret: &str) -> http::Answer {
+        let request = OAuthRequest::new("/token").set("grant_type", "client_credentials");
+        self.post(request.set("resource", ORDERS), id, secret)
+    }
+
+    fn revision(&self) -> u64 {
+        self.json(&["config", "show"])["revision"].as_u64().unwrap()
+    }
+
+    fn wait_for_status(&self, text: &str) {
+        wait_until(text, || self.run(&["status"]).out.contains(text));
+    }
+}
+
+#[test]
+fn the_commands_of_the_guide_work_in_their_order() {
+    let (lab, page) = (Running::start(), include_str!("../../docs/changes.md"));
+    let add_rule = |id: &str| lab.write(&(lab.text() + &CLOSED.replace("closed", id)));
+    let (mut said, mut commands) = (String::new(), 0);
+    for line in page.lines() {
+        if line.starts_with("revision ") && line.contains(" is in force on ") {
+            let expected = line.replace("3 of 3 running machines", "1 of 1 running machine");
+            assert!(said.contains(&expected), "{expected}\n{said}");
+        }
+        let Some(command) = line.strip_prefix("eu# exequatur ") else { continue };
+        match command {
+            "plan" => add_rule("first"),
+            "apply --shadow" => add_rule("tried"),
+            "config history" => {
+                add_rule("mistake");
+                lab.run(&["apply", "--yes"]).done();
+            }
+            _ => {}
+        }
+        let (words, quoted) = command.split_once(" \"").unzip();
+        let mut words: Vec<&str> = words.unwrap_or(command).split(' ').chain(quoted).collect();
+        if command.starts_with("apply") || command.ends_with("--finish") {
+            words.push("--yes");
+        }
+        let answer = lab.run(&words);
+        // The region's provider cannot be reached from here.
+        assert_eq!(answer.code, Some(if command == "status" { 4 } else { 0 }), "{}", answer.err);
+        (said, commands) = (answer.out, commands + 1);
+    }
+    assert_eq!((commands, lab.revision()), (12, 8));
+}
+
+#[test]
+fn a_client_is_added_and_its_secret_is_rotated_without_a_restart() {
+    let lab = Running::start();
+    let old = lab.add_client("billing");
+    assert_eq!(lab.token("billing", &old).status, 200);
+    assert!(lab.text().starts_with(REGION.trim_end()), "the file keeps its text");
+
+    let rotate = ["config", "rotate-secret", "billing"];
+    let new = lab.json(&rotate)["client_secret"].as_str().unwrap().to_owned();
+    assert!(lab.run(&rotate).failed(1).contains("two secrets already"));
+    assert_eq!([&old, &new].map(|secret| lab.token("billing", secret).status), [200, 200]);
+    let finish =
+        |unused| lab.run(&[&rotate[..], &["--finish", "--yes", "--unused-for", unused]].concat());
+    assert!(finish("1h").failed(3).contains("the old secret was last used"));
+    assert!(finish("0s").done().contains("revision 4 is in force on 1 of 1 running machine"));
+    assert_eq!([&old, &new].map(|secret| lab.token("billing", secret).status), [401, 200]);
+
+    let back = lab.run(&["config", "rollback"]);
+    assert!(
+        back.failed(3).contains("restores a secret of `billing` that revision 4 removed"),
+        "{}",
+        back.err
+    );
+    assert!(
+        lab.run(&["config", "rollback", "--restore-credentials"]).done().contains("it equals 3")
+    );
+    assert_eq!(lab.token("billing", &old).status, 200);
+
+    let records = lab.json(&["audit", "show", "--last", "100"]).to_string();
+    assert_eq!(records.matches("revision_applied").count(), 4, "{records}");
+    assert!(!records.contains(&old) && !lab.node.log().contains(&old));
+}
+
+#[test]
+fn a_broken_rule_is_rolled_back_and_then_repaired() {
+    let lab = Running::start();
+    let secret = lab.add_client("billing");
+    let good = lab.text();
+    lab.write(&format!("{good}{CLOSED}"));
+    assert!(lab.run(&["config", "add-client", "other"]).failed(3).contains("the files differ"));
+    assert!(lab.run(&["apply"]).failed(1).contains("add --yes"));
+    let plan = lab.json(&["plan"]);
+    assert!(plan["forbids"].to_string().contains("closed/1"), "{plan}");
+    assert_eq!(lab.run(&["plan", "--exit-code"]).code, Some(4));
+    assert!(lab.run(&["apply", "--plan", "0123456789abcdef"]).failed(3).contains("plan again"));
+    assert_eq!(lab.token("billing", &secret).status, 200);
+    lab.run(&["apply", "--plan", plan["id"].as_str().unwrap(), "--reason", "a test"]).done();
+    assert_eq!(lab.token("billing", &secret).error_id(), "condition_not_met");
+
+    assert!(lab.run(&["config", "rollback"]).done().contains("revision 4 is in force"));
+    assert_eq!(lab.token("billing", &secret).status, 200);
+    let history = lab.run(&["config", "history"]).done();
+    assert!(
+        history.contains("added condition[\"closed\"] (a test)") && history.contains("back to 2"),
+        "{history}"
+    );
+    lab.write(&format!("{good}{}", CLOSED.replace("> 0", "> 7")));
+    assert!(lab.run(&["apply", "--yes"]).done().contains("revision 5"));
+    lab.run(&["config", "show", "2", "--write"]).done();
+    assert_eq!(lab.text(), good);
+}
+
+#[test]
+fn the_tokens_of_a_removed_client_end() {
+    let lab = Running::start();
+    let (before, secret) = (lab.text(), lab.add_client("billing"));
+    assert_eq!(lab.token("billing", &secret).status, 200);
+    lab.write(&before);
+    assert!(lab.run(&["apply", "--yes"]).done().contains("the tokens of `billing` end"));
+    assert_eq!(lab.token("billing", &secret).status, 401);
+    wait_until("the revocation", || {
+        lab.node.log().contains("revoked the tokens of removed clients")
+    });
+}
+
+#[test]
+fn a_start_applies_nothing_and_survives_any_file() {
+    let mut lab = Running::start();
+    let secret = lab.add_client("billing");
+    let good = lab.text();
+    let foreign = good.replace("eu-central", "us-east");
+    for text in
+        [REGION, "", "oops", good.split_at(good.len() - 9).0, &"#".repeat(5_000_000), &foreign]
+    {
+        lab.write(text);
+        assert_eq!(lab.run(&["status", "--live"]).code, Some(0));
+        lab.restart(&[]);
+        answers(&mut lab.node);
+        assert_eq!(lab.token("billing", &secret).status, 200);
+        lab.wait_for_status("the files of node");
+    }
+    assert_eq!(lab.run(&["revoke", "client", "billing"]).code, Some(0));
+    let shown = lab.run(&["audit", "show"]);
+    assert!(
+        shown.code == Some(0) && shown.err.contains("last working configuration"),
+        "{}",
+        shown.err
+    );
+    fs::remove_file(lab.region.path("region.toml")).unwrap();
+    lab.run(&["config", "show", "--write"]).done();
+    assert_eq!((lab.text(), lab.revision()), (good, 2));
+}
+
+#[test]
+fn plan_refuses_what_a_start_would_and_names_what_needs_a_restart() {
+    let lab = Running::start();
+    let stream =
+        |to: &str| format!("{REGION}\n[[audit.stream]]\nname = \"siem\"\nto = \"file:{to}\"\n");
+    let rsa = REGION.replace("[[resource]]", "[[resource]]\nalgorithm = \"RS256\"");
+    for (text, cause) in
+        [(stream("region.db"), "data of the node itself"), (rsa.clone(), "run `exequatur init`")]
+    {
+        lab.write(&text);
+        for command in [&["plan"][..], &["apply", "--yes"]] {
+            let refused = lab.run(command);
+            assert!(refused.failed(3).contains(cause), "{}", refused.err);
+        }
+    }
+    lab.write(
+        &REGION.replace(
+            "\"127.0.0.1:0\"\nplain",
+            "\"192.0.2.1:9090\"\noperations_public = true\nplain",
+        ),
+    );
+    assert!(lab.run(&["plan"]).failed(1).contains("cannot listen on 192.0.2.1"));
+    lab.write(&rsa);
+    // The next step works while the node runs.
+    lab.run(&["init"]).done();
+    assert!(lab.run(&["apply", "--yes"]).done().contains("revision 2"));
+    let secret = lab.add_client("billing");
+    wait_until("a token with the new key", || lab.token("billing", &secret).status == 200);
+
+    let limits =
+        "\n[limits]\nconnections = 7\n[[audit.stream]]\nname = \"siem\"\nto = \"file:events\"\n";
+    lab.write(&format!("{}{limits}", lab.text()));
+    let applied = lab.run(&["apply", "--yes"]).done();
+    assert!(applied.contains("need a restart:\n  limits.connections: 4096 -> 7\n"), "{applied}");
+    wait_until("the stream", || {
+        fs::read_to_string(lab.region.path("events")).is_ok_and(|it| !it.is_empty())
+    });
+    lab.wait_for_status("machine settings that need a restart");
+}
+
+#[test]
+fn a_candidate_is_compared_shared_and_withdrawn() {
+    let lab = Running::start();
+    let secret = lab.add_client("billing");
+    let good = lab.text();
+    lab.write(&format!("{good}{CLOSED}\n[audit]\nkeep = \"1d\"\n"));
+    assert!(
+        lab.run(&["apply", "--share", "5%", "--yes"])
+            .failed(3)
+            .contains("`audit.keep` changes too")
+    );
+    lab.run(&["apply", "--shadow", "--yes"]).done();
+    assert_eq!(lab.token("billing", &secret).status, 200);
+    lab.wait_for_status("would get no token");
+
+    lab.write(&format!("{good}{CLOSED}"));
+    lab.run(&["apply", "--share", "100%", "--yes"]).done();
+    assert_eq!(lab.token("billing", &secret).error_id(), "condition_not_met");
+    assert!(
+        lab.run(&["config", "rollback", "--reason", "too strict"]).done().contains("withdrawn")
+    );
+    assert_eq!((lab.token("billing", &secret).status, lab.revision()), (200, 2));
+    lab.wait_for_status("was withdrawn: too strict");
+    assert!(lab.run(&["config", "rollback"]).failed(3).contains("already withdrawn"));
+    assert!(lab.run(&["config", "rollback", "1"]).done().contains("it equals 1"));
+}
+
+#[test]
+fn a_watch_applies_changes_but_undoes_no_rollback_and_restores_no_secret() {
+    let mut lab = Running::start();
+    let (first, secret) = (lab.text(), lab.add_client("billing"));
+    let good = lab.text();
+    lab.write(&format!("{good}{CLOSED}"));
+    lab.node.signal(Signal::HUP);
+    wait_until("the revision after SIGHUP", || lab.revision() == 3);
+    lab.run(&["config", "rollback"]).done();
+
+    // The files equal revision 3.
+    lab.restart(&["--watch"]);
+    answers(&mut lab.node);
+    lab.node.signal(Signal::HUP);
+    lab.node.wait_for_line("the files equal revision 3");
+    assert_eq!(lab.token("billing", &secret).status, 200);
+
+    lab.write(&first);
+    wait_until("the removal", || lab.token("billing", &secret).status == 401);
+    lab.write(&good);
+    lab.wait_for_status("this restores a secret of `billing`");
+    assert_eq!((lab.token("billing", &secret).status, lab.revision()), (401, 5));
+    assert!(lab.run(&["config", "history", "--last", "1"]).done().contains("  watch  "));
+}
+
+#[test]
+fn a_read_only_file_gets_its_lines_printed() {
+    let lab = Running::start();
+    fs::set_permissions(lab.region.path("region.toml"), fs::Permissions::from_mode(0o444)).unwrap();
+    let printed = lab.run(&["config", "add-client", "billing", "--resource", ORDERS]).done();
+    assert!(printed.contains("nothing was applied") && lab.revision() == 1, "{printed}");
+    lab.write(&format!("{REGION}\n{}", printed.split_at(printed.find("[[client]]").unwrap()).1));
+    assert!(lab.run(&["apply", "--yes"]).done().contains("revision 2"));
+}
+
+#[test]
+fn the_schema_for_editors_names_the_region() {
+    let text = Region::new().run(&["config", "schema", "conditions"]).done();
+    for name in ["orders-gateway", "orders:read", "email_domain"] {
+        assert!(text.contains(name), "{name}\n{text}");
+    }
+}
