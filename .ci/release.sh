@@ -39,8 +39,8 @@ write_files() {
 
     mkdir -p "$usr/share/man/man1" "$usr/share/bash-completion/completions" \
         "$usr/share/fish/vendor_completions.d" "$usr/share/zsh/vendor-completions" "$documents"
-    "$program" man "$usr/share/man/man1"
-    for shell in bash fish zsh; do "$program" completions "$shell" >"$stage/$shell"; done
+    "$program" help --man "$usr/share/man/man1"
+    for shell in bash fish zsh; do "$program" help --completions "$shell" >"$stage/$shell"; done
     mv "$stage/bash" "$usr/share/bash-completion/completions/exequatur"
     mv "$stage/fish" "$usr/share/fish/vendor_completions.d/exequatur.fish"
     mv "$stage/zsh" "$usr/share/zsh/vendor-completions/_exequatur"

@@ -9,7 +9,7 @@ use exequatur_server::node::{is_node_running, record_offline};
 
 use super::{
     CliError, Exit,
-    cluster::connection::Connection,
+    connection::Connection,
     operator::person,
     run::{runtime, system_seams},
 };

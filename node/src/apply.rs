@@ -11,8 +11,8 @@ use exequatur_policy::rollout::{BUCKETS, StopLimits};
 use serde_json::json;
 
 use super::{
-    CliError, Format, Output, cluster::connection::Connection, operator::confirm,
-    output::count_with_noun, plan::FilesPlan,
+    CliError, Format, Output, connection::Connection, operator::confirm, output::count_with_noun,
+    plan::FilesPlan,
 };
 
 #[derive(Debug, Args)]

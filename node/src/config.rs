@@ -6,6 +6,7 @@ mod clients;
 mod export;
 mod new;
 mod revisions;
+pub(super) mod try_token;
 
 use clap::{Args, Subcommand, ValueEnum};
 use exequatur_policy::config::{
@@ -21,9 +22,10 @@ use self::{
     export::Export,
     new::New,
     revisions::{History, Rollback, Show},
+    try_token::{Crossing, Try},
 };
 pub(super) use self::{check::check_on_node, new::open_invite};
-use super::{CliError, Exit, Files, Output, review::Test, try_token::Crossing};
+use super::{CliError, Exit, Files, Output, review::Test};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Config {
@@ -46,10 +48,10 @@ Examples:
   exequatur config explain client.auth      (and all keys below it)
   exequatur config explain --subject-token token.txt --from eu-central --to us-east
 
-The last one is `exequatur try`, with the files of both regions: `eu-central.toml`,
+The last one is `exequatur config try`, with the files of both regions: `eu-central.toml`,
 `us-east.toml`. Exit code 3 if the exchange would be refused.")]
     Explain(Explain),
-    /// Write the file with which client libraries find a person's home region.
+    /// Write a file for client libraries or for a service, or a revision to this machine's files.
     Export(Export),
     /// List the revisions, with their operators.
     History(History),
@@ -61,7 +63,7 @@ The last one is `exequatur try`, with the files of both regions: `eu-central.tom
     RotateSecret(RotateSecret),
     /// Print the schema of a file, for editors.
     Schema(Schema),
-    /// Print a revision, or write it to this machine's files.
+    /// Print a revision.
     Show(Show),
     /// Test the region's rules with example tokens.
     #[command(after_help = "\
@@ -72,6 +74,8 @@ Exit code 3 if a case fails.
 Example:
   exequatur config test tests/*.toml --config region.toml")]
     Test(Test),
+    /// Show what the region's rules do to a real token, offline.
+    Try(Try),
 }
 
 #[derive(Debug, Args)]
@@ -125,6 +129,7 @@ impl Config {
             Self::Show(command) => command.run(output),
             Self::New(new) => new.run(output),
             Self::Schema(schema) => schema.run(output),
+            Self::Try(command) => command.run(output),
             Self::Test(test) => test.run(output),
         }
     }

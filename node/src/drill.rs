@@ -15,11 +15,8 @@ use serde::Serialize;
 
 use super::{
     CliError, Exit, Format, Output,
-    cluster::{
-        connection::{Change, Connection},
-        outcome,
-    },
-    stand_in::region,
+    connection::{Change, region},
+    outcome,
 };
 
 #[derive(Debug, Subcommand)]
@@ -41,14 +38,12 @@ Exit codes: 0 done, 1 error here, 2 the node cannot be reached, 3 not now, 4 (`h
 has no recent drill.
 
 Examples:
-  exequatur drill plan region-loss --stand-in us-east --for 15m
+  exequatur drill start --dry-run region-loss --stand-in us-east --for 15m
   exequatur drill start region-loss --stand-in us-east --for 15m
   exequatur drill stop
   exequatur drill report --out drills/2026-03-region-loss
   exequatur drill history drills --within 90d")]
 pub(super) enum Drill {
-    /// Show what a drill would do and whether it may start, without starting it.
-    Plan(Plan),
     /// Start a drill.
     Start(Start),
     /// Stop the current drill.
@@ -85,17 +80,12 @@ enum Name {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Plan {
-    #[command(flatten)]
-    arguments: DrillArguments,
-    #[command(flatten)]
-    connection: Connection,
-}
-
-#[derive(Debug, Args)]
 pub(super) struct Start {
     #[command(flatten)]
     arguments: DrillArguments,
+    /// Only show what the drill would do, and whether it may start.
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     change: Change,
 }
@@ -142,7 +132,7 @@ impl From<Name> for Kind {
 impl Drill {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         match self {
-            Self::Plan(plan) => plan.run(output),
+            Self::Start(start) if start.dry_run => start.show_plan(output),
             Self::Start(start) => start.run(output),
             Self::Stop(Stop { change }) => {
                 let done = change.ask(async |node, id| node.end_drill(id).await)?;
@@ -173,13 +163,13 @@ impl DrillArguments {
     }
 }
 
-impl Plan {
-    fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+impl Start {
+    fn show_plan(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let plan = self.arguments.checked()?;
         let kind = plan.drill;
-        let policy = self.connection.files().load_or_copy()?.compiled.policy;
-        let status = self.connection.ask(async |node| node.status().await)?;
-        let obstacle = self.connection.ask(async |node| node.plan_drill(&plan).await)?;
+        let policy = self.change.connection().files().load_or_copy()?.compiled.policy;
+        let status = self.change.connection().ask(async |node| node.status().await)?;
+        let obstacle = self.change.connection().ask(async |node| node.plan_drill(&plan).await)?;
         let planned = PlanOutput {
             drill: kind.as_str(),
             seconds: plan.length.seconds(),
@@ -200,7 +190,7 @@ impl Plan {
             write_lost(out, &planned.does_not_survive)?;
             write_records(out, &plan)?;
             match &planned.obstacle {
-                None => writeln!(out, "may begin  yes: `exequatur drill start`"),
+                None => writeln!(out, "may begin  yes"),
                 Some(obstacle) => writeln!(out, "may begin  no: {obstacle}"),
             }
         })?;
@@ -236,8 +226,8 @@ impl Start {
     fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let plan = self.arguments.checked()?;
         if plan.stand_in.is_some() && output.format() == Format::Text {
-            // This belongs before the drill, and programs get it from `drill plan`.
-            let policy = self.change.files().load_or_copy()?.compiled.policy;
+            // This belongs before the drill, and programs get it from `drill start --dry-run`.
+            let policy = self.change.connection().files().load_or_copy()?.compiled.policy;
             output.text(|out| {
                 write_lost(out, &lost(&policy)).and_then(|()| write_records(out, &plan))
             })?;

@@ -6,41 +6,37 @@
 mod action_log;
 mod apply;
 mod audit;
-mod cluster;
 mod config;
+mod connection;
 mod drill;
-mod explain;
 mod fetcher;
 pub mod files;
-mod hsm;
+mod help;
 mod init;
 mod keys;
-mod manual;
+mod node;
 mod operations;
 mod operator;
+mod outcome;
 mod output;
 mod plan;
 mod region;
-mod resource;
 mod review;
 mod revoke;
 mod revoked;
 mod run;
-mod stand_in;
 mod status;
-mod store;
 mod token;
-mod transfer;
-mod try_token;
 
 use std::{fmt, io::Write, path::Path, process::ExitCode};
 
-use clap::{Parser, Subcommand};
+use clap::{Parser, Subcommand, error::ErrorKind};
 use exequatur_platform::error_chain::with_causes;
 
 pub use config::new_secret;
 pub use files::Files;
 pub use output::{Format, Output};
+pub use token::{read_jwks, read_token};
 
 /// Exchanges a global identity provider's token for a regional one.
 #[derive(Debug, Parser)]
@@ -48,6 +44,8 @@ pub use output::{Format, Output};
     name = "exequatur",
     version,
     max_term_width = 100,
+    disable_help_subcommand = true,
+    help_template = help::template(),
     after_help = "\
 Exit codes: 0 done, 1 error here, 2 error elsewhere, 3 refused by the rules, 4 degraded, or
 `pending`: the request waits for other regions.
@@ -57,7 +55,7 @@ never from arguments. The demo and the test issuer are in the program `exequatur
 First steps:
   exequatur config new --from https://login.example.com/realms/global
   exequatur config check
-  exequatur try TOKEN_FILE
+  exequatur config try TOKEN_FILE
   exequatur init
   exequatur run
 
@@ -80,63 +78,39 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Put the files in force on all machines of the region.
-    Apply(apply::Apply),
-    /// Read and verify the audit log.
-    #[command(subcommand)]
-    Audit(audit::Audit),
-    /// Manage the members of the federation.
-    #[command(subcommand)]
-    Cluster(cluster::Cluster),
-    /// Write shell completions to standard output.
-    Completions(manual::Completions),
-    /// Write, check and explain the configuration, add clients, and go back to a revision.
+    /// Write and check the configuration, add clients, and go back to a revision.
     #[command(subcommand)]
     Config(config::Config),
-    /// Test how a running federation copes with a failure.
-    #[command(subcommand)]
-    Drill(drill::Drill),
-    /// Explain an error id.
-    Explain(explain::Explain),
-    /// Check the key store.
-    #[command(subcommand)]
-    Hsm(hsm::Hsm),
     /// Create the keys, secrets, database and ledger of a region.
     Init(init::Init),
-    /// Show, replace, revoke, share and back up keys and secrets.
-    #[command(subcommand)]
-    Keys(keys::Keys),
-    /// Write the man pages to a directory.
-    Man(manual::Man),
+    /// Run the region's node.
+    Run(run::Run),
     /// Show what `apply` would change, and check the files as a start would.
     Plan(plan::Plan),
-    /// Let another region join the federation.
+    /// Put the files in force on all machines of the region.
+    Apply(apply::Apply),
+    /// List, replace, revoke, share and back up keys, and check the key store.
     #[command(subcommand)]
-    Region(region::Region),
-    /// Write and check what a service publishes about itself.
-    #[command(subcommand)]
-    Resource(resource::Resource),
+    Keys(keys::Keys),
+    /// Show what works in the federation, what does not, and the next command.
+    Status(status::Status),
     /// Revoke tokens, sessions, users, clients or regions, in every region.
     #[command(subcommand)]
     Revoke(revoke::Revoke),
-    /// Run the region's node.
-    Run(run::Run),
-    /// Let a region serve the users of a lost one.
+    /// Drain, remove and repair nodes.
     #[command(subcommand)]
-    StandIn(stand_in::StandIn),
-    /// Show what works in the federation, what does not, and the next command.
-    Status(status::Status),
-    /// Move the region's database.
+    Node(node::Node),
+    /// Admit regions, evacuate them and bring them back, and list what crosses borders.
     #[command(subcommand)]
-    Store(store::Store),
-    /// Read and verify tokens.
+    Region(region::Region),
+    /// Test how a running federation copes with a failure, and write the report.
     #[command(subcommand)]
-    Token(token::Token),
-    /// List, suspend and resume the rules for transfers to other regions.
+    Drill(drill::Drill),
+    /// Read, export and verify the audit log.
     #[command(subcommand)]
-    Transfer(transfer::Transfer),
-    /// Show what the region's rules do to a real token, offline.
-    Try(try_token::Try),
+    Audit(audit::Audit),
+    /// Explain a command or an error id, and write completions and man pages.
+    Help(help::Help),
 }
 
 /// The kind of a failure, which determines the exit code.
@@ -222,33 +196,30 @@ impl<E: std::error::Error + 'static> From<E> for CliError {
 pub fn main(out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
-        Err(report) => return usage(&report, out, err),
+        Err(report) => {
+            let is_unknown = report.kind() == ErrorKind::InvalidSubcommand;
+            return match help::suggest(std::env::args_os().skip(1)).filter(|_| is_unknown) {
+                Some(error) => finish(Err(error), err),
+                None => usage(&report, out, err),
+            };
+        }
     };
     operator::set_given_name(cli.operator);
     let mut output = Output::new(cli.output, out);
     let result = match cli.command {
         Command::Audit(command) => command.run(&mut output),
-        Command::Cluster(command) => command.run(&mut output),
-        Command::Completions(command) => command.run(&mut output),
+        Command::Node(command) => command.run(&mut output),
         Command::Config(command) => command.run(&mut output),
         Command::Drill(command) => command.run(&mut output),
-        Command::Explain(command) => command.run(&mut output),
         Command::Apply(command) => command.run(&mut output),
-        Command::Hsm(command) => command.run(&mut output),
         Command::Init(command) => command.run(&mut output),
         Command::Keys(command) => command.run(&mut output),
-        Command::Man(command) => command.run(),
+        Command::Help(command) => command.run(&mut output),
         Command::Plan(command) => command.run(&mut output),
         Command::Region(command) => command.run(&mut output),
-        Command::Resource(command) => command.run(&mut output),
         Command::Revoke(command) => command.run(&mut output),
         Command::Run(command) => command.run(),
-        Command::StandIn(command) => command.run(&mut output),
         Command::Status(command) => command.run(&mut output),
-        Command::Store(command) => command.run(&mut output),
-        Command::Token(command) => command.run(&mut output),
-        Command::Transfer(command) => command.run(&mut output),
-        Command::Try(command) => command.run(&mut output),
     };
     finish(result, err)
 }

@@ -21,8 +21,8 @@ use serde_json::json;
 
 use super::{
     CliError, Exit, Files, Output,
-    cluster::connection::Connection,
     config::check_on_node,
+    connection::Connection,
     files::{compile, follow, format_findings, read},
     review::{self, write_keys, write_text},
 };
@@ -129,7 +129,7 @@ pub(super) fn compile_for_node(connection: &Connection) -> Result<LoadedConfig, 
             return error;
         }
         let text = "the region file needs the changes of federation.toml, which are not in force: restart \
-                    the node, and with several regions run `exequatur cluster activate-policy`";
+                    the node, and with several regions run `exequatur region activate-policy`";
         CliError::new(Exit::Local, format_args!("{text}\n{error}"))
     })
 }

@@ -16,7 +16,7 @@ use exequatur_operator::{AdminClient, RequestedRevocation};
 use exequatur_verify::status_list::ListId;
 use zeroize::Zeroizing;
 
-use super::{CliError, Exit, Output, cluster::connection::Change, revoked};
+use super::{CliError, Exit, Output, connection::Change, revoked};
 
 /// The maximum size of a value: a token has at most 2 KiB, a subject 255 characters.
 const VALUE_BYTES_MAX: u64 = 3 * 1_024;
@@ -53,7 +53,7 @@ Examples:
 pub(super) enum Revoke {
     /// Revoke the tokens of a client, or block it.
     Client(Client),
-    /// Lift the block of a user, service or client.
+    /// Lift the block of a user, service or client, or resume a transfer rule.
     Lift(Lift),
     /// Revoke everything that a region has issued.
     Region(Region),
@@ -67,6 +67,8 @@ pub(super) enum Revoke {
     Subject(Subject),
     /// Revoke one token of the region.
     Token(Token),
+    /// Suspend a transfer rule, and revoke what was issued under it.
+    Transfer(Transfer),
 }
 
 #[derive(Debug, Args)]
@@ -87,8 +89,11 @@ pub(super) struct Lift {
     /// The blocked client.
     #[arg(long, value_name = "CLIENT", conflicts_with_all = ["upstream", "from"])]
     client: Option<String>,
+    /// `id` of the suspended `[[transfer]]`.
+    #[arg(long, value_name = "RULE", conflicts_with_all = ["client", "upstream", "from", "home"])]
+    transfer: Option<String>,
     /// Name of the `[[upstream]]` of the blocked user or service.
-    #[arg(long, value_name = "NAME", required_unless_present = "client", requires = "from")]
+    #[arg(long, value_name = "NAME", required_unless_present_any = ["client", "transfer"], requires = "from")]
     upstream: Option<String>,
     /// Tenant at the provider, if it has several.
     #[arg(long, value_name = "TENANT", requires = "upstream")]
@@ -159,6 +164,20 @@ pub(super) struct Token {
     /// File with the token, or `-` for standard input.
     #[arg(long, value_name = "FILE")]
     from: PathBuf,
+    #[command(flatten)]
+    change: Change,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The rule permits no transfer until the suspension ends, or until `exequatur revoke lift --transfer`.")]
+pub(super) struct Transfer {
+    /// `id` of the `[[transfer]]`.
+    #[arg(value_name = "RULE")]
+    rule: String,
+    /// Duration, as in `90s`, `15m`, `2h` or `30d`. The default is the longest.
+    #[arg(long = "for", value_name = "TIME", value_parser = Ttl::parse, default_value = "400d")]
+    length: Ttl,
     #[command(flatten)]
     change: Change,
 }
@@ -250,6 +269,10 @@ impl Revoke {
                 let target = RevocationTarget::TokenText(value(&token.from, &mut text)?);
                 (cutoff(target), &token.change)
             }
+            Self::Transfer(Transfer { rule, length, change }) => {
+                let measure = RevocationMode::Block(*length);
+                (RequestedRevocation { measure, ..cutoff(RevocationTarget::Rule(rule)) }, change)
+            }
         };
         ask(output, &revocation, change)
     }
@@ -299,6 +322,9 @@ impl Lift {
         &'a self,
         text: &'a mut Zeroizing<String>,
     ) -> Result<RevocationTarget<'a>, CliError> {
+        if let Some(rule) = &self.transfer {
+            return Ok(RevocationTarget::Rule(rule));
+        }
         match (&self.client, &self.upstream, &self.from) {
             (Some(client), ..) => Ok(RevocationTarget::Client(client)),
             (None, Some(upstream), Some(from)) => Ok(RevocationTarget::Subject(RevokedParty {
@@ -308,7 +334,8 @@ impl Lift {
                 service: self.service,
             })),
             (None, ..) => {
-                let text = "name a person with --upstream and --from, or a client with --client";
+                let text =
+                    "name a person with --upstream and --from, or add --client or --transfer";
                 Err(CliError::new(Exit::Local, text))
             }
         }

@@ -18,7 +18,7 @@ use tokio::{
 };
 use tracing_subscriber::filter::LevelFilter;
 
-use super::{CliError, Exit, Files, files::follow, hsm::probe_command};
+use super::{CliError, Exit, Files, files::follow, keys::doctor::probe_command};
 
 /// Argument that delays the start of a restarted node.
 const WAIT: &str = "--after=";

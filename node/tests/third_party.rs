@@ -196,12 +196,12 @@ fn a_final_checkpoint_of_an_audit_log_is_verified(outer: &Path, report: &Value) 
         }
         Ok(output.stdout)
     };
-    let checkpoint = retry("a final checkpoint", || run(home, &["audit", "checkpoint"]));
+    let checkpoint = retry("a final checkpoint", || run(home, &["audit", "export", "checkpoint"]));
     // The first record is covered as well, by this checkpoint or an earlier one.
-    run(home, &["audit", "checkpoint", "--record", "0"]).unwrap();
-    let none = run(home, &["audit", "checkpoint", "--record", "1000000"]).unwrap_err();
+    run(home, &["audit", "export", "checkpoint", "--record", "0"]).unwrap();
+    let none = run(home, &["audit", "export", "checkpoint", "--record", "1000000"]).unwrap_err();
     assert!(none.contains("no final checkpoint covers record 1000000 yet"), "{none}");
-    let keys = run(abroad, &["audit", "keys", "--output", "json"]).unwrap();
+    let keys = run(abroad, &["audit", "export", "keys", "--output", "json"]).unwrap();
     let [note, key_file] = ["checkpoint", "keys.json"].map(|name| outer.join(name));
     std::fs::write(&note, &checkpoint).unwrap();
     std::fs::write(&key_file, keys).unwrap();
@@ -218,7 +218,7 @@ fn a_final_checkpoint_of_an_audit_log_is_verified(outer: &Path, report: &Value) 
     let refused = compared(&forged).unwrap_err();
     assert!(refused.contains("do not match the root"), "{refused}");
 
-    let leaves = String::from_utf8(run(home, &["audit", "leaves"]).unwrap()).unwrap();
+    let leaves = String::from_utf8(run(home, &["audit", "export", "leaves"]).unwrap()).unwrap();
     third_party_verifier_accepts_only_the_true_log(&key_file, home, &text, &leaves);
 }
 

@@ -118,7 +118,7 @@ catalogue! {
         "Configure the provider to write `kid` into its tokens, and to publish each key under its own `kid`.";
     SUBJECT_TOKEN_KIND = "subject_token_kind", 400 InvalidRequest,
         "The subject token does not match `subject_token_type`.",
-        "Send access tokens as `access_token` or `jwt`, and ID tokens as `id_token`. If the type is right, the provider marks its tokens differently: correct `access_typ` and the markers in `upstream.profile`. `exequatur try TOKEN` names the condition that the token does not meet.";
+        "Send access tokens as `access_token` or `jwt`, and ID tokens as `id_token`. If the type is right, the provider marks its tokens differently: correct `access_typ` and the markers in `upstream.profile`. `exequatur config try TOKEN` names the condition that the token does not meet.";
     SUBJECT_TOKEN_TIMES_INVALID = "subject_token_times_invalid", 400 InvalidRequest,
         "The subject token has no `exp` or `iat`, or one of its times is invalid.",
         "Configure the provider to send `exp` and `iat` as numbers of seconds since 1970 (RFC 7519 section 2).";
@@ -139,7 +139,7 @@ catalogue! {
         "Send a `DPoP` header with a proof that is signed by the token's key. A gateway that exchanges other clients' tokens needs `bound_subject = \"recipient\"`. If the token is bound to a certificate, authenticate with that certificate. A service that exchanges a token of this region proves a key of its own, and authenticates with a key.";
     SUBJECT_TOKEN_CLAIMS = "subject_token_claims", 400 InvalidRequest,
         "The subject token's claims do not satisfy a rule of this region.",
-        "`exequatur try TOKEN` names the rule: a required claim is missing or has an unacceptable value, or what the rules release would make a token of more than 2 KiB.";
+        "`exequatur config try TOKEN` names the rule: a required claim is missing or has an unacceptable value, or what the rules release would make a token of more than 2 KiB.";
     SUBJECT_TOKEN_SUBJECT_MISSING = "subject_token_subject_missing", 400 InvalidRequest,
         "The subject token names no subject (`sub`).",
         "Configure the provider to send `sub`, in the token or in its introspection response. If another claim identifies persons, set `subject` in `upstream.profile`.";
@@ -193,10 +193,10 @@ catalogue! {
         "Set `services` of the upstream's `home_region` in federation.toml. If the token is a person's, correct `service` in `upstream.profile`.";
     SUBJECT_AMBIGUOUS = "subject_ambiguous", 400 InvalidRequest,
         "The token may be a person's or a service's. The region's `upstream.profile.service` and `upstream.profile.person` do not decide it.",
-        "`exequatur try TOKEN` names the marks of the token. In the `[[upstream]]`, set `profile.service` to marks that only services have, or `profile.person` to marks that only people have.";
+        "`exequatur config try TOKEN` names the marks of the token. In the `[[upstream]]`, set `profile.service` to marks that only services have, or `profile.person` to marks that only people have.";
     CLAIMS_NOT_ACCEPTED = "claims_not_accepted", 400 InvalidRequest,
         "The token does not meet the conditions that this region sets for tokens of its provider.",
-        "Compare the token's claims with `required_claims` of the `[[upstream]]`. `exequatur try TOKEN` names the condition.";
+        "Compare the token's claims with `required_claims` of the `[[upstream]]`. `exequatur config try TOKEN` names the condition.";
     TARGET_MISSING = "target_missing", 400 InvalidTarget,
         "The request names no target, and the client does not have exactly one service.",
         "Name one service by `resource` or `audience`. For a border grant, name the other region's issuer by `audience`. For an identity assertion whose rule has several `resources`, also name one by `resource`.";
@@ -226,7 +226,7 @@ catalogue! {
         "Ask the rule's owner to review it and to set a new `limits.expires`.";
     TRANSFER_SUSPENDED = "transfer_suspended", 400 InvalidTarget,
         "The transfer rule is suspended.",
-        "An operator of the region can resume it with `exequatur transfer resume`.";
+        "An operator of the region can resume it with `exequatur revoke lift --transfer`.";
     TRANSFER_OF_SERVICE = "transfer_of_service", 400 InvalidTarget,
         "The subject of the token is a service. Border grants are for people only.",
         "Exchange the service's global token in the other region.";
@@ -370,13 +370,13 @@ catalogue! {
         "Wait as `Retry-After` says; `/readyz` shows what is wrong with the database.";
     SIGNING_UNAVAILABLE = "signing_unavailable", 503 TemporarilyUnavailable,
         "The signing key cannot be used at the moment.",
-        "Wait as `Retry-After` says; `exequatur hsm doctor` shows the cause.";
+        "Wait as `Retry-After` says; `exequatur keys doctor` shows the cause.";
     SIGNING_KEY_WAITS = "signing_key_waits", 503 TemporarilyUnavailable,
         "Other regions have not accepted this region's signing key yet, or the key was revoked.",
         "Repeat the request after `Retry-After`. A region publishes a key before it signs with it. `/readyz` names the missing condition.";
     REGION_OUT_OF_SERVICE = "region_out_of_service", 503 TemporarilyUnavailable,
         "The federation has taken this region out of service.",
-        "Ask a region that serves. Operators bring this one back with `exequatur cluster set-region`.";
+        "Ask a region that serves. Operators bring this one back with `exequatur region return`.";
     STAND_IN_NOT_ASKED = "stand_in_not_asked", 503 TemporarilyUnavailable,
         "The client's home region is in service, so this stand-in does not serve the client.",
         "Send the request to the home region. This region grants it only while it stands in for the home region.";
@@ -424,7 +424,7 @@ catalogue! {
         "Get a token with the scopes that the `WWW-Authenticate` header of this answer names.";
     ACCESS_TOKEN_ROLE = "access_token_role", 403 InsufficientScope,
         "The user lacks a role that the service requires.",
-        "Compare `roles` of the token with `role` of the gateway's request. The roles come from the provider's token and the region's `[[claim]]` rules, which `exequatur try TOKEN` shows.";
+        "Compare `roles` of the token with `role` of the gateway's request. The roles come from the provider's token and the region's `[[claim]]` rules, which `exequatur config try TOKEN` shows.";
     GATEWAY_NOT_ALLOWED = "gateway_not_allowed", 400 UnauthorizedClient,
         "This client may not verify tokens for this resource.",
         "Compare `resource` of the request with `id` and `audience` of the `[[resource]]`, and add the client to its `introspect_as`.";

@@ -1,5 +1,5 @@
 //! Shows what a user receives in another region when a border grant is redeemed there, for
-//! `exequatur try`.
+//! `exequatur config try`.
 
 use exequatur_core::{
     refusal::{self, Refusal},

@@ -1,4 +1,4 @@
-//! Evaluates a request without issuing a token, for `exequatur try`.
+//! Evaluates a request without issuing a token, for `exequatur config try`.
 //!
 //! It makes the same checks in the same order as [`decide`], but without
 //! client credentials and, if no keys are given, without verifying the signature. Its result cannot

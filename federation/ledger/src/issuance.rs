@@ -34,7 +34,7 @@ pub enum IssuanceBlock {
     #[error("a drill is in progress: `exequatur drill stop` ends it")]
     Drill,
     /// The region is drained or evacuated, or other regions have revoked it.
-    #[error("this region is out of service: `exequatur cluster set-region` changes that")]
+    #[error("this region is out of service: `exequatur region return` brings it back")]
     OutOfService,
     /// Other regions have not acknowledged the signing key yet, and could not verify the tokens.
     #[error("no signing key of this region has been acknowledged yet")]

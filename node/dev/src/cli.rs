@@ -5,7 +5,7 @@ use std::{io::Write, process::ExitCode};
 use clap::{Parser, Subcommand};
 use exequatur_cli::{CliError, Format, Output};
 
-use crate::{demo, test_issuer};
+use crate::{demo, test_issuer, token};
 
 /// Runs regions on loopback, to try Exequatur and to test other software with it.
 #[derive(Debug, Parser)]
@@ -15,7 +15,7 @@ use crate::{demo, test_issuer};
     max_term_width = 100,
     after_help = "\
 Its identity provider issues a token for every request, so do not install this program on the
-machines of a region. Exit codes: 0 done, 1 error."
+machines of a region. Exit codes: 0 done, 1 error, 3 a token is not valid."
 )]
 pub struct Cli {
     /// Format of the results on standard output.
@@ -31,6 +31,9 @@ enum Command {
     Demo(demo::Arguments),
     /// Run a region on loopback that issues the same tokens in every test.
     TestIssuer(test_issuer::Arguments),
+    /// Read and verify tokens.
+    #[command(subcommand)]
+    Token(token::Token),
 }
 
 /// Runs the command that the arguments name. Results go to `out`, errors to `err`.
@@ -48,6 +51,7 @@ impl Cli {
         match &self.command {
             Command::Demo(arguments) => runtime.block_on(arguments.run(&mut output)),
             Command::TestIssuer(arguments) => runtime.block_on(arguments.run(&mut output)),
+            Command::Token(command) => command.run(&mut output),
         }
     }
 }

@@ -9,5 +9,6 @@ mod directory;
 pub mod kit;
 mod signals;
 mod test_issuer;
+mod token;
 
 pub use cli::{Cli, main};

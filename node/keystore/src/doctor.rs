@@ -1,4 +1,4 @@
-//! The checks of `exequatur hsm doctor`. They find out if the key store is reachable, what it
+//! The checks of `exequatur keys doctor`. They find out if the key store is reachable, what it
 //! supports, which keys exist, and how fast they sign. In an HSM, they make keys and other objects
 //! as a node does, and destroy them again.
 

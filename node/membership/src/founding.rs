@@ -113,7 +113,7 @@ pub enum InitialiseError {
     #[error(
         "the key store has the keys of a region that has begun, but its database is not on this \
          machine, and machines cannot share an SQLite database. To run the region on several \
-         machines, move it to PostgreSQL with `exequatur store copy`, and copy the region file to \
+         machines, move it to PostgreSQL with `exequatur node copy-store`, and copy the region file to \
          this machine again. If the database is permanently lost, or `init` was interrupted, add \
          `--others-lost`"
     )]
@@ -344,7 +344,7 @@ async fn join(
 }
 
 /// Registers the node before its first start, so that no other machine founds the region's ledger as
-/// well. Other machines can also reach an SQLite database later, after `exequatur store copy`.
+/// well. Other machines can also reach an SQLite database later, after `exequatur node copy-store`.
 async fn register(
     membership: &Membership<'_>,
     configured: &LoadedConfig,

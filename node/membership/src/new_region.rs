@@ -58,7 +58,7 @@ pub enum NewRegionFault {
     PolicyChanged { region: String },
     #[error(
         "version {version} of the policy waits until all regions accept it: admit `{region}` after \
-         that, or withdraw the other change with `exequatur cluster activate-policy {in_force}`, \
+         that, or withdraw the other change with `exequatur region activate-policy {in_force}`, \
          which is in force"
     )]
     OtherChange { version: u64, in_force: u64, region: String },

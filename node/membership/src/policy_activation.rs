@@ -458,7 +458,7 @@ fn common_staged_policy(
     };
     Err(ControlError::Local(format!(
         "the regions have staged different files with version {}: one of them must withdraw its \
-         file with `exequatur cluster activate-policy {in_force}`",
+         file with `exequatur region activate-policy {in_force}`",
         other.version
     )))
 }

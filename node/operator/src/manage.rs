@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, path::PathBuf};
 
 use exequatur_cluster::consensus::control::ActionFuture;
-use exequatur_core::time::UnixTime;
+use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::comparison::Comparison;
 use exequatur_platform::telemetry::health::Fault;
 use exequatur_policy::{
@@ -276,6 +276,32 @@ impl ManageRequest {
             | Self::SecretUses(_)
             | Self::Show(_) => Action::ReadConfig,
         }
+    }
+}
+
+impl Overview {
+    /// Returns the region with this name.
+    #[must_use]
+    pub fn region(&self, name: &str) -> Option<&RegionOverview> {
+        self.regions.iter().find(|region| region.region == name)
+    }
+
+    /// Returns whether every node of a stand-in that answers could serve the users of `home`, or
+    /// `None` if none answers.
+    #[must_use]
+    pub fn is_ready_to_stand_in(&self, stand_in: &str, home: &str) -> Option<bool> {
+        let answers = self.region(stand_in)?.nodes.values().flatten();
+        answers.map(|node| node.stands_in_for.get(home) == Some(&true)).reduce(|a, b| a && b)
+    }
+
+    /// Returns the stand-in for a region's users: the one that serves them, or else the first that is
+    /// ready, or else the first. The choice does not depend on the region that is asked, because two
+    /// regions must request the same.
+    #[must_use]
+    pub fn preferred_stand_in(&self, home: &str) -> Option<RegionId> {
+        let RegionOverview { served_by, stand_ins, .. } = self.region(home)?;
+        let ready = stand_ins.iter().find(|it| self.is_ready_to_stand_in(it, home) == Some(true));
+        RegionId::new(served_by.as_ref().or(ready).or(stand_ins.first())?).ok()
     }
 }
 

@@ -1,4 +1,4 @@
-# Lets the cluster drain one machine after the other.
+# Lets the node drain one machine after the other.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -1,4 +1,4 @@
-//! `exequatur audit checkpoint`: prints a final head of an audit log as a C2SP signed note.
+//! `exequatur audit export checkpoint`: prints a final head of an audit log as a C2SP signed note.
 
 use clap::Args;
 use exequatur_policy::config::CompiledConfig;
@@ -16,11 +16,11 @@ majority of the witnesses of other regions has cosigned it. Each record is cover
 checkpoint within 20 seconds. The database has all of them for 90 days, and then one of each hour.
 
 The output is a signed note (c2sp.org/tlog-checkpoint and c2sp.org/tlog-cosignature). Other
-programs can verify it with the keys that `exequatur audit keys` prints in any region.
+programs can verify it with the keys that `exequatur audit export keys` prints in any region.
 
 Examples:
-  exequatur audit checkpoint > newest.checkpoint
-  exequatur audit checkpoint --record 1024")]
+  exequatur audit export checkpoint > newest.checkpoint
+  exequatur audit export checkpoint --record 1024")]
 pub(crate) struct Checkpoint {
     #[command(flatten)]
     log: Log,

@@ -22,8 +22,8 @@ use super::{
 #[command(after_help = "\
 The report counts tokens by client and by service. It says when the first and the last token were
 issued, when the last one expires, and the size and root of the log. It names no person. The
-report is a JWT signed with the region's audit key, and `exequatur audit check` verifies it in any
-region. Each node has its own log (`exequatur audit logs`): make a report for each.
+report is a JWT signed with the region's audit key, and `exequatur audit verify` verifies it in any
+region. Each node has its own log (`exequatur audit show --logs`): make a report for each.
 
 Example:
   exequatur audit incident gSGjfSNd8JqmXZTS9Qg2rLrdZqQ6WmVnRiTGUVQhAfM --write incident.jwt")]

@@ -1,4 +1,4 @@
-//! `exequatur audit leaves`: prints the bytes from which other programs compute a log's hash tree.
+//! `exequatur audit export leaves`: prints the bytes from which other programs compute a log's hash tree.
 
 use clap::Args;
 use exequatur_core::fixed::FixedBytes;
@@ -19,7 +19,7 @@ text of `record` in UTF-8, are the input of the record's leaf in the hash tree (
 The command verifies nothing. Compare the root of the tree with that of a final checkpoint.
 
 Example:
-  exequatur audit leaves > eu.leaves")]
+  exequatur audit export leaves > eu.leaves")]
 pub(crate) struct Leaves {
     #[command(flatten)]
     log: Log,

@@ -1,6 +1,5 @@
-//! `exequatur audit logs`: lists the audit logs in the region's database.
+//! `exequatur audit show --logs`: lists the audit logs in the region's database.
 
-use clap::Args;
 use exequatur_core::fixed::FixedBytes;
 use exequatur_store::StoredLog;
 use serde_json::{Value, json};
@@ -10,35 +9,26 @@ use super::{
     Log,
 };
 
-#[derive(Debug, Args)]
-pub(crate) struct Logs {
-    #[command(flatten)]
-    log: Log,
-}
-
-impl Logs {
-    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let (own, logs) =
-            self.log.read(async |store| Ok((store.log(), store.audit_logs().await?)))?;
-        let row = |stored: &StoredLog| {
-            json!({
-                "log": stored.log.to_string(),
-                "predecessor": stored.predecessor.map(|log| log.to_string()),
-                "records": stored.edge.size(),
-                "root": FixedBytes(stored.edge.root()).to_string(),
-                // True for the log that this node writes.
-                "own": stored.log == own,
-            })
-        };
-        let rows: Value = logs.iter().map(row).collect();
-        output.result(&json!({ "logs": rows }), |out| {
-            writeln!(out, "LOG               CONTINUES         RECORDS")?;
-            for stored in &logs {
-                let before = stored.predecessor.map_or("-".to_owned(), |log| log.to_string());
-                let own = if stored.log == own { "  (own)" } else { "" };
-                writeln!(out, "{}  {before:16}  {}{own}", stored.log, stored.edge.size())?;
-            }
-            Ok(())
+pub(super) fn list(log: &Log, output: &mut Output<'_>) -> Result<(), CliError> {
+    let (own, logs) = log.read(async |store| Ok((store.log(), store.audit_logs().await?)))?;
+    let row = |stored: &StoredLog| {
+        json!({
+            "log": stored.log.to_string(),
+            "predecessor": stored.predecessor.map(|log| log.to_string()),
+            "records": stored.edge.size(),
+            "root": FixedBytes(stored.edge.root()).to_string(),
+            // True for the log that this node writes.
+            "own": stored.log == own,
         })
-    }
+    };
+    let rows: Value = logs.iter().map(row).collect();
+    output.result(&json!({ "logs": rows }), |out| {
+        writeln!(out, "LOG               CONTINUES         RECORDS")?;
+        for stored in &logs {
+            let before = stored.predecessor.map_or("-".to_owned(), |log| log.to_string());
+            let own = if stored.log == own { "  (own)" } else { "" };
+            writeln!(out, "{}  {before:16}  {}{own}", stored.log, stored.edge.size())?;
+        }
+        Ok(())
+    })
 }

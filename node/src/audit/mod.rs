@@ -2,7 +2,6 @@
 //! file. Only `new-origin` changes something. It asks the node to do it.
 
 mod chain;
-mod check;
 mod checkpoint;
 mod incident;
 mod leaves;
@@ -10,6 +9,7 @@ mod logs;
 mod new_origin;
 mod recorded_loss;
 mod show;
+mod signed_file;
 mod statement;
 mod verifier_keys;
 mod verify;
@@ -25,8 +25,8 @@ use exequatur_store::{
 };
 
 use super::{
-    CliError, Exit, Files, Output, action_log::ActionLog, cluster::connection::Connection,
-    keys::key_store, run::runtime,
+    CliError, Exit, Files, Output, action_log::ActionLog, connection::Connection, keys::key_store,
+    run::runtime,
 };
 
 #[derive(Debug, Subcommand)]
@@ -34,22 +34,7 @@ use super::{
 Exit codes: 0 done, 1 error here, or the log was changed, 2 the node cannot be reached or cannot do
 it now, 3 refused, or the statement is not genuine, 4 the log has a recorded loss.")]
 pub(super) enum Audit {
-    /// Verify a statement that a region signed with its audit key.
-    Check(check::Check),
-    /// Print a final checkpoint of an audit log, with the signatures of the witnesses.
-    Checkpoint(checkpoint::Checkpoint),
-    /// Report which tokens were signed with a key that may have been stolen.
-    Incident(incident::Incident),
-    /// Print the public keys that verify checkpoints and cosignatures.
-    Keys(verifier_keys::VerifierKeys),
-    /// Print all records of a log in the form from which other programs compute its hash tree.
-    Leaves(leaves::Leaves),
-    /// List the audit logs of the region: one for each node, past and present, and those that
-    /// replaced another one.
-    Logs(logs::Logs),
-    /// Record a loss of audit records for which the node has halted, and issue tokens again.
-    NewOrigin(new_origin::NewOrigin),
-    /// Show audit records.
+    /// Show audit records, or list the region's logs.
     #[command(after_help = "\
 The text form shows the time, the event, and who did what. --output json shows whole records.
 
@@ -59,15 +44,30 @@ selects one.
 
 Examples:
   exequatur audit show --last 5
+  exequatur audit show --logs
   exequatur audit show --txn Nc4Yd0kZQ1m7sV3xJt2uWg
   exequatur audit show --request-id M2b1vX0tTkqXk8c0ZpS3bA
   exequatur audit show --from 100 --count 20 --output json")]
     Show(show::Show),
-    /// Recompute the log's hash tree from its records, and compare.
-    #[command(after_help = "\
-Exit code 1 if a record was changed, replaced or deleted: the error names the first one. Exit code 4
-if the log has lost records, or may have, and a node has recorded that.")]
+    /// Print what another program needs to verify a log.
+    #[command(subcommand)]
+    Export(Export),
+    /// Verify a log against its hash tree, or a statement that a region has signed.
     Verify(verify::Verify),
+    /// Report which tokens were signed with a key that may have been stolen.
+    Incident(incident::Incident),
+    /// Record a loss of audit records for which the node has halted, and issue tokens again.
+    NewOrigin(new_origin::NewOrigin),
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Export {
+    /// Print a final checkpoint of an audit log, with the signatures of the witnesses.
+    Checkpoint(checkpoint::Checkpoint),
+    /// Print the public keys that verify checkpoints and cosignatures.
+    Keys(verifier_keys::VerifierKeys),
+    /// Print all records of a log in the form from which other programs compute its hash tree.
+    Leaves(leaves::Leaves),
 }
 
 /// Arguments that select a log.
@@ -75,7 +75,7 @@ if the log has lost records, or may have, and a node has recorded that.")]
 pub(super) struct Log {
     #[command(flatten)]
     files: Files,
-    /// Id of a log, as listed by `exequatur audit logs`. The default is this node's log, and all
+    /// Id of a log, as listed by `exequatur audit show --logs`. The default is this node's log, and all
     /// logs of the region for `audit show --txn`.
     #[arg(long, value_name = "LOG", value_parser = log_id)]
     log: Option<LogId>,
@@ -84,12 +84,10 @@ pub(super) struct Log {
 impl Audit {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         match self {
-            Self::Check(check) => check.run(output),
-            Self::Checkpoint(checkpoint) => checkpoint.run(output),
+            Self::Export(Export::Checkpoint(checkpoint)) => checkpoint.run(output),
             Self::Incident(incident) => incident.run(output),
-            Self::Keys(keys) => keys.run(output),
-            Self::Leaves(leaves) => leaves.run(output),
-            Self::Logs(logs) => logs.run(output),
+            Self::Export(Export::Keys(keys)) => keys.run(output),
+            Self::Export(Export::Leaves(leaves)) => leaves.run(output),
             Self::NewOrigin(origin) => origin.run(output),
             Self::Show(show) => show.run(output),
             Self::Verify(verify) => verify.run(output),
@@ -128,7 +126,7 @@ impl Log {
             let store: Arc<dyn Store> = match (open(&place, &binding, OpenMode::Read).await, self.log) {
                 (Err(OpenError::NoLog { location }), Some(log)) => {
                     let text = format_args!(
-                        "`{location}` has no audit log {log}: `exequatur audit logs` lists the logs. \
+                        "`{location}` has no audit log {log}: `exequatur audit show --logs` lists the logs. \
                          If `exequatur status` lists this one, it was lost or deleted"
                     );
                     return Err(CliError::new(Exit::Local, text));

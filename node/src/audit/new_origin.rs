@@ -2,10 +2,7 @@
 
 use clap::Args;
 
-use super::super::{
-    CliError, Output,
-    cluster::{connection::Change, outcome},
-};
+use super::super::{CliError, Output, connection::Change, outcome};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::{
     super::{CliError, Exit, Output, output::count_with_noun},
-    Log, chain,
+    Log, chain, logs,
 };
 
 /// Maximum number of records to show at once, about 20 MiB.
@@ -79,6 +79,10 @@ pub(crate) struct Show {
     /// needs the region's key store. The audit log records who has read it.
     #[arg(long)]
     personal: bool,
+    /// List the logs of the region instead: one for each node, past and present, and those that
+    /// replaced another one.
+    #[arg(long, conflicts_with_all = ["last", "from", "count", "request_id", "txn", "personal"])]
+    logs: bool,
 }
 
 /// The part of a record that names its request.
@@ -123,6 +127,9 @@ impl Show {
     }
 
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        if self.logs {
+            return logs::list(&self.log, output);
+        }
         let records: Vec<(Option<(usize, LogId)>, StoredRecord)> = match &self.txn {
             Some(txn) => {
                 let tree = chain::tree(self.records_of_chain(txn)?).into_iter();

@@ -1,4 +1,4 @@
-//! `exequatur audit keys`: prints the public keys that verify checkpoints and cosignatures.
+//! `exequatur audit export keys`: prints the public keys that verify checkpoints and cosignatures.
 
 use clap::Args;
 use exequatur_cluster::consensus::control::{AuditLogStatus, ClusterStatus, KeyStatus};
@@ -9,7 +9,7 @@ use exequatur_policy::config::{FederationRegion, FederationSettings};
 use exequatur_store::LogId;
 use serde::Serialize;
 
-use super::super::{CliError, Exit, Files, Output, cluster::connection::Connection};
+use super::super::{CliError, Exit, Files, Output, connection::Connection};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -22,7 +22,7 @@ The list has replaced keys for 400 days, and no revoked keys. Keep it together w
 that you need for longer.
 
 Example:
-  exequatur audit keys --output json")]
+  exequatur audit export keys --output json")]
 pub(crate) struct VerifierKeys {
     #[command(flatten)]
     files: Files,

@@ -23,23 +23,49 @@ use exequatur_verify::jose::{base64url, from_base64url};
 use serde::Serialize;
 
 use super::{
-    super::{CliError, Exit, Output, cluster::connection::Connection},
+    super::{
+        CliError, Exit, Output,
+        connection::{Connection, RemoteArguments},
+    },
     Log,
     recorded_loss::{self, RecordedLoss},
+    signed_file,
 };
 
 #[derive(Debug, Args)]
+#[command(after_help = "\
+Without STATEMENT, the command recomputes the log's hash tree from its records. Exit code 1 if a
+record was changed, replaced or deleted: the error names the first one. Exit code 4 if the log has
+lost records, or may have, and a node has recorded that.
+
+`exequatur drill report` and `exequatur audit incident` write statements. For one of them, the
+command verifies the signature, and asks a node of any region whose key it is. Nodes know a key for
+400 days after it was replaced. The time in the statement is the region's own claim. Exit code 3 if
+it is not genuine, or is about another file.
+
+Examples:
+  exequatur audit verify --anchored
+  exequatur audit verify report.jwt --file report.json")]
+#[command(mut_arg("address", |address| address.requires("statement")))]
 pub(crate) struct Verify {
+    /// A signed statement, which is verified instead of a log.
+    #[arg(value_name = "STATEMENT", conflicts_with_all = ["log", "anchored", "checkpoint"])]
+    statement: Option<PathBuf>,
+    /// The file that the statement must be about.
+    #[arg(long, value_name = "FILE", requires = "statement")]
+    file: Option<PathBuf>,
     #[command(flatten)]
     log: Log,
     /// Also compare the log with the roots that the federation has stored. This asks the region's
     /// node.
     #[arg(long)]
     anchored: bool,
-    /// Also compare the log with a checkpoint that `exequatur audit checkpoint` has printed. Verify
-    /// its signatures first, with the keys that `exequatur audit keys` prints in another region.
+    /// Also compare the log with a checkpoint that `exequatur audit export checkpoint` has printed. Verify
+    /// its signatures first, with the keys that `exequatur audit export keys` prints in another region.
     #[arg(long, value_name = "FILE", conflicts_with = "anchored")]
     checkpoint: Option<PathBuf>,
+    #[command(flatten)]
+    remote: RemoteArguments,
 }
 
 #[derive(Serialize)]
@@ -71,6 +97,10 @@ struct Findings {
 
 impl Verify {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        if let Some(statement) = &self.statement {
+            let node = Connection::new(self.log.files(), &self.remote);
+            return signed_file::verify(statement, self.file.as_deref(), &node, output);
+        }
         let logs = if self.anchored { Some(self.known()?) } else { None };
         let checkpoint = self.checkpoint.as_deref().map(read).transpose()?;
         let found = self.examine(logs.as_deref(), checkpoint)?;

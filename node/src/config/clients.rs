@@ -24,7 +24,7 @@ use zeroize::Zeroizing;
 use crate::{
     CliError, Exit, Output,
     apply::{check_complete, write_outcome},
-    cluster::connection::Connection,
+    connection::Connection,
     files::{compile, install},
     init::lock,
     operator::confirm,
@@ -312,7 +312,7 @@ impl<'a> Editor<'a> {
             "a candidate is being tried: end that with `exequatur apply` or `exequatur config rollback`"
         } else if plan.has_changes {
             "the files differ from the revision in force, as `exequatur plan` shows: apply them, or \
-             replace them with `exequatur config show --write`"
+             replace them with `exequatur config export revision`"
         } else {
             return Ok(Self { connection, configured, is_stopped, _lock });
         };

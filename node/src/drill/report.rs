@@ -19,8 +19,9 @@ use exequatur_verify::jose::sha256;
 use serde::{Deserialize, Serialize};
 
 use super::super::{
-    CliError, Exit, Files, Output, audit, cluster::connection::Change, run::system_seams,
-    stand_in::region,
+    CliError, Exit, Files, Output, audit,
+    connection::{Change, region},
+    run::system_seams,
 };
 
 /// The time since the end of a drill for which its figures are found.
@@ -41,7 +42,7 @@ cannot be reached, 3 refused by the rules.
 
 Examples:
   exequatur drill report --out drills/2026-03-region-loss
-  exequatur audit check drills/2026-03-region-loss/report.jwt \\
+  exequatur audit verify drills/2026-03-region-loss/report.jwt \\
     --file drills/2026-03-region-loss/report.json")]
 pub(crate) struct Report {
     /// Folder for the report. It replaces an earlier one.
@@ -161,7 +162,7 @@ impl Report {
         let name = match &figures.stand_in {
             Some(region) => Some(region.clone()),
             None => {
-                let status = change.query(async |node| node.status().await)?;
+                let status = change.connection().ask(async |node| node.status().await)?;
                 let mut others = status.regions.into_iter();
                 let other = others.find(|row| row.serves && row.region != figures.region);
                 other.map(|row| row.region)

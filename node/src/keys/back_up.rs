@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::{
     super::action_log::ActionLog,
-    super::{CliError, Output, cluster::connection::Connection, run::system_seams},
+    super::{CliError, Output, connection::Connection, run::system_seams},
     key_store, refuse_existing,
 };
 
@@ -17,7 +17,7 @@ use super::{
 #[command(after_help = "\
 The backup is encrypted with a key that is split into two shares. Restoring needs both. Give them
 to two people who store them offline, apart from each other and from the backup, and delete the
-files here. Make a new backup after `exequatur keys new`, `share` and `take`. A backup contains no
+files here. Make a new backup after `exequatur keys rotate`, `share` and `take`. A backup contains no
 signing keys: these never leave the key store. The audit log records the backup first (`share_key`).
 
 Example:

@@ -5,16 +5,18 @@ use std::io::{self, Write};
 use clap::Args;
 use exequatur_cluster::consensus::control::KeyStatus;
 use exequatur_core::time::UnixTime;
-use exequatur_ledger::KeyState;
+use exequatur_ledger::{KeyState, KeyThumbprint};
 use exequatur_server::node::rfc3339;
 use exequatur_verify::jose::base64url;
 use serde::Serialize;
 
-use super::super::{CliError, Files, Output, cluster::connection::Connection};
+use super::{show::show, thumbprint};
+use crate::{CliError, Files, Output, connection::Connection};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-This command asks the running node over its Unix socket, and lists the keys of every region.
+Without KID, this command asks the running node over its Unix socket, and lists the keys of every
+region.
 
 published  other parties accept the key, but it does not sign yet. One key for access tokens always
            waits as a spare
@@ -22,6 +24,9 @@ active     the newest active key signs
 retired    the key no longer signs. Its signatures are accepted until the time shown
 revoked    its signatures are not accepted since the time shown")]
 pub(in super::super) struct List {
+    /// Id of a key of this region. Shows its public key, and how the key store keeps it.
+    #[arg(value_name = "KID", value_parser = thumbprint, allow_hyphen_values = true)]
+    kid: Option<KeyThumbprint>,
     #[command(flatten)]
     files: Files,
 }
@@ -39,6 +44,9 @@ struct ListedKey {
 
 impl List {
     pub(in super::super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        if let Some(kid) = &self.kid {
+            return show(kid, &self.files, output);
+        }
         let status = Connection::local(&self.files).ask(async |node| node.status().await)?;
         let keys: Vec<ListedKey> = status.keys.into_iter().map(ListedKey::from_status).collect();
         output.result(&keys, |out| write(out, &keys))

@@ -2,11 +2,12 @@
 //! regions. Secrets are never written to standard output, or unencrypted to a file.
 
 mod back_up;
+pub(super) mod doctor;
 mod effect;
 mod export;
 mod list;
-mod new;
 mod offer;
+mod renew_secret;
 mod restore;
 mod revoke;
 mod rotate;
@@ -24,23 +25,19 @@ use exequatur_ledger::KeyThumbprint;
 use exequatur_membership::{LoadedConfig, open_key_store};
 use exequatur_verify::jose::from_base64url;
 
-use super::{CliError, Exit, Output, run::system_seams};
+use super::{CliError, Exit, Files, Output, run::system_seams};
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Exit codes: 0 done, 1 error here, 2 the node cannot be reached or cannot do it now, 3 refused by
 the rules, 4 done, but not every node knows it yet: the message says what to do.")]
 pub(super) enum Keys {
-    /// List the public keys and their states.
+    /// List the public keys and their states, or show one key.
     List(list::List),
-    /// Show details of one key.
-    Show(show::Show),
-    /// Replace the signing key of a purpose.
+    /// Replace a signing key, or create a new version of a secret.
     Rotate(rotate::Rotate),
     /// Revoke a key that may have been stolen. A region replaces its own key first.
     Revoke(revoke::Revoke),
-    /// Create a new version of a secret.
-    New(new::NewKeyArguments),
     /// Write a public key with which another region can share keys with this one.
     Offer(offer::Offer),
     /// Share a key with another region.
@@ -53,6 +50,11 @@ pub(super) enum Keys {
     BackUp(back_up::BackUp),
     /// Restore a region's secrets from a backup.
     Restore(restore::Restore),
+    /// Check the key store, and measure how fast it signs. The node may be running.
+    Doctor(doctor::Doctor),
+    /// Sign once, and write each step as a line. A node runs this when its own library is silent.
+    #[command(hide = true)]
+    Probe(Files),
 }
 
 impl Keys {
@@ -61,10 +63,10 @@ impl Keys {
             Self::List(list) => list.run(output),
             Self::Rotate(rotate) => rotate.run(output),
             Self::Revoke(revoke) => revoke.run(output),
-            Self::New(new) => new.run(output),
+            Self::Doctor(doctor) => doctor.run(output),
+            Self::Probe(files) => doctor::probe(files, output),
             Self::Offer(offer) => offer.run(output),
             Self::Share(share) => share.run(output),
-            Self::Show(show) => show.run(output),
             Self::Take(take) => take.run(output),
             Self::Export(export) => export.run(output),
             Self::BackUp(back_up) => back_up.run(output),

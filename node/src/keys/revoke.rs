@@ -9,7 +9,7 @@ use exequatur_verify::jose::base64url;
 use super::{
     super::{
         CliError, Output,
-        cluster::connection::Change,
+        connection::Change,
         revoke::{ReasonArguments, ask, cutoff},
     },
     effect::{KeyChange, observe},
@@ -36,7 +36,7 @@ To revoke a key of another region, two regions other than that one must run this
 tokens until then: `/readyz` shows this.
 
 Other regions may have issued tokens for border grants that the key signed. These tokens stay
-valid. To end them, use `exequatur transfer suspend`.
+valid. To end them, use `exequatur revoke transfer`.
 
 Example:
   exequatur keys revoke gSGjfSNd8JqmXZTS9Qg2rLrdZqQ6WmVnRiTGUVQhAfM --reason \"backup lost\" --config region.toml")]
@@ -61,7 +61,7 @@ impl Revoke {
             ask(output, &RequestedRevocation { reason, ..cutoff(target) }, &self.change)
         };
         // The key of another region can be revoked from a machine without a region file.
-        let configured = self.change.files().load_or_copy();
+        let configured = self.change.connection().files().load_or_copy();
         let own = configured.as_ref().ok().map(|own| own.compiled.policy.region.as_str());
         if let Some(region) = self.region.as_deref().filter(|region| Some(*region) != own) {
             return revoke(region);

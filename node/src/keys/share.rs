@@ -22,7 +22,7 @@ use serde_json::json;
 use super::{
     super::action_log::ActionLog,
     super::files::{compile, follow},
-    super::{CliError, Exit, Output, cluster::connection::Connection, run::runtime},
+    super::{CliError, Exit, Output, connection::Connection, run::runtime},
     file_refused_error, identity, key_store, refuse_existing, write,
 };
 

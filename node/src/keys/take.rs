@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::{
     super::action_log::ActionLog,
-    super::{CliError, Exit, Output, cluster::connection::Connection},
+    super::{CliError, Exit, Output, connection::Connection},
     file_refused_error, key_store,
 };
 

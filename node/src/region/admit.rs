@@ -18,7 +18,7 @@ use serde::Serialize;
 
 use super::super::{
     CliError, Exit, Output,
-    cluster::connection::Change,
+    connection::Change,
     files::{NOT_INSTALLED, follow, install},
     init::lock,
     keys::key_store,
@@ -33,7 +33,7 @@ of that region for the fingerprint: a file that was exchanged on the way has ano
 --fingerprint, the command only shows what would change.
 
 If the federation has other regions, the command exits with code 4, and each of them must accept the
-same version with `exequatur cluster activate-policy`. The nodes then restart by themselves.
+same version with `exequatur region activate-policy`. The nodes then restart by themselves.
 
 Example:
   exequatur region admit us-east.request --fingerprint 3f1c-52aa-90b4-6e17-c8d2-0b5f-7a39-e164")]
@@ -77,7 +77,7 @@ enum State {
 
 impl Admit {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let files = self.change.files();
+        let files = self.change.connection().files();
         // Without a fingerprint, the command changes nothing.
         let _lock = self.fingerprint.as_ref().map(|_| lock(&files.config)).transpose()?;
         let sources = files.read()?;
@@ -107,7 +107,7 @@ impl Admit {
         if state == State::Accepted {
             let text = format_args!(
                 "the other regions must accept the policy too: run in each of them\n  exequatur \
-                 cluster activate-policy {version}"
+                 region activate-policy {version}"
             );
             return Err(CliError::pending(text));
         }
@@ -141,7 +141,7 @@ impl Admit {
         policy: PolicyVersion,
     ) -> Result<State, CliError> {
         // Without a running node, save nothing that it would accept later.
-        let status = self.change.query(async |node| node.status().await)?;
+        let status = self.change.connection().ask(async |node| node.status().await)?;
         let ledger = PolicyVersion { digest: status.policy, version: status.policy_version };
         if has_taken_effect(policy, ledger)? {
             return Ok(State::Admitted);

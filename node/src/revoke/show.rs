@@ -7,7 +7,7 @@ use exequatur_operator::{
 };
 use exequatur_server::node::rfc3339;
 
-use crate::{CliError, Output, cluster::connection::Connection, output::count_with_noun};
+use crate::{CliError, Output, connection::Connection, output::count_with_noun};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

@@ -91,7 +91,7 @@ impl Condition {
             Self::SilentRegion => {
                 "one of the two regions has reported no time for over 2 minutes, so new keys wait and \
                  nothing is purged: start its node or correct its clock, or, if it is lost, run \
-                 `exequatur cluster set-region REGION evacuated`"
+                 `exequatur region evacuate REGION`"
             }
             Self::Unchecked => {
                 "the leader has not answered, so the voters were not checked: try again"

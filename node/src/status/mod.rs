@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use self::condition::Condition;
 use super::{
     CliError, Exit, Output,
-    cluster::connection::{Connection, within_rate},
+    connection::{Connection, within_rate},
 };
 
 #[derive(Debug, Args)]

@@ -3,14 +3,6 @@
 use exequatur_cluster::consensus::control::ClusterStatus;
 use exequatur_operator::manage::{Overview, RegionOverview};
 
-/// Returns whether every node of a stand-in that answers could serve the users of `home`. Returns
-/// `None` if none answers.
-pub(super) fn readiness(overview: &Overview, stand_in: &str, home: &str) -> Option<bool> {
-    let region = overview.regions.iter().find(|region| region.region == stand_in)?;
-    let answers = region.nodes.values().flatten();
-    answers.map(|node| node.stands_in_for.get(home) == Some(&true)).reduce(|a, b| a && b)
-}
-
 /// Returns the next step for the most urgent problem that has one.
 pub(super) fn command(status: &ClusterStatus, overview: &Overview) -> Option<String> {
     let (regions, own) = (&overview.regions, status.node.to_string());
@@ -35,13 +27,15 @@ pub(super) fn command(status: &ClusterStatus, overview: &Overview) -> Option<Str
     };
     if let Some(back) = regions.iter().find(is_back).filter(|_| status.drill.is_none()) {
         return Some(format!(
-            "exequatur stand-in stop {0}  (in {0}, unless a drill runs there)",
+            "exequatur region return {0}  (in another region than {0}, unless a drill runs there)",
             back.region
         ));
     }
     for home in regions {
-        if let Some(other) =
-            home.stand_ins.iter().find(|it| readiness(overview, it, &home.region) == Some(false))
+        if let Some(other) = home
+            .stand_ins
+            .iter()
+            .find(|it| overview.is_ready_to_stand_in(it, &home.region) == Some(false))
         {
             return Some(format!(
                 "exequatur plan  (in {other}, with the newest files of {})",
@@ -61,7 +55,7 @@ pub(super) fn command(status: &ClusterStatus, overview: &Overview) -> Option<Str
     }
     let other = configuration.other_files.keys().next()?;
     Some(format!(
-        "exequatur plan, or exequatur config show --write  (on the machine of node {other})"
+        "exequatur plan, or exequatur config export revision  (on the machine of node {other})"
     ))
 }
 
@@ -73,11 +67,11 @@ fn after_silence(status: &ClusterStatus, overview: &Overview, silent: &RegionOve
             "exequatur status  (in another region: this one may be cut off, or start the nodes of {home})"
         );
     }
-    match silent.stand_ins.iter().find(|other| readiness(overview, other, home) == Some(true)) {
-        Some(other) if *other == status.region => format!("exequatur stand-in start {home}"),
-        Some(other) => format!("exequatur stand-in start {home} --by {other}"),
-        None => format!(
-            "exequatur cluster set-region {home} evacuated  (if its nodes cannot be started)"
-        ),
-    }
+    let is_ready = |other: &String| overview.is_ready_to_stand_in(other, home) == Some(true);
+    let unless = if silent.stand_ins.iter().any(is_ready) {
+        ""
+    } else {
+        "  (if its nodes cannot be started)"
+    };
+    format!("exequatur region evacuate {home}{unless}")
 }

@@ -10,7 +10,7 @@ use exequatur_operator::manage::{
 use exequatur_platform::telemetry::health::Fault;
 use exequatur_server::node::rfc3339;
 
-use super::{next::readiness, table::printable};
+use super::table::printable;
 use crate::{
     apply::describe_share,
     output::{count_with_noun, format_duration},
@@ -89,7 +89,7 @@ fn describe_region(region: &RegionOverview, overview: &Overview) -> String {
     }
     for stand_in in &region.stand_ins {
         let is_serving = region.served_by.as_ref() == Some(stand_in);
-        parts.extend(match readiness(overview, stand_in, &region.region) {
+        parts.extend(match overview.is_ready_to_stand_in(stand_in, &region.region) {
             Some(true) if is_serving => None,
             Some(true) => Some(format!("{stand_in} is ready to stand in")),
             Some(false) => Some(format!("{stand_in} is NOT READY to stand in")),

@@ -123,7 +123,7 @@ fn missing_database_error_names_the_remedy() {
 #[test]
 fn the_only_region_has_no_checkpoints() {
     let region = Region::new();
-    let said = region.run(&["audit", "checkpoint"]).failed(1).to_owned();
+    let said = region.run(&["audit", "export", "checkpoint"]).failed(1).to_owned();
     assert!(said.contains("has no checkpoints"), "{said}");
 }
 

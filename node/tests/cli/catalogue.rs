@@ -1,4 +1,4 @@
-//! `explain`, `config add-client --print`, and what wrong arguments get.
+//! `help ERROR_ID`, `config add-client --print`, and what wrong arguments get.
 
 use crate::exequatur;
 use crate::region::{REGION, Region};
@@ -12,18 +12,18 @@ fn an_error_id_is_explained_also_as_a_whole_uri() {
                 remedy  Name one service by `resource` or `audience`. For a border grant, name the \
                 other region's issuer by `audience`. For an identity assertion whose rule has \
                 several `resources`, also name one by `resource`.\n";
-    assert_eq!(exequatur(["explain", "target_missing"]).done(), text);
+    assert_eq!(exequatur(["help", "target_missing"]).done(), text);
     let uri = "https://eu.id.example/errors/target_missing";
-    assert_eq!(exequatur(["explain", uri]).done(), text);
-    let all = exequatur(["explain", "--output", "json"]).json();
+    assert_eq!(exequatur(["help", uri]).done(), text);
+    let all = exequatur(["help", "--errors", "--output", "json"]).json();
     assert!(all.as_array().unwrap().iter().any(|e| e["error_id"] == "target_missing"));
 }
 
 #[test]
 fn unknown_error_id_is_reported() {
     assert_eq!(
-        exequatur(["explain", "nonsense"]).failed(1),
-        "error: `nonsense` is not an error id: `exequatur explain` lists every id\n"
+        exequatur(["help", "nonsense"]).failed(1),
+        "error: `nonsense` is neither a command nor an error id: `exequatur help --errors` lists every id\n"
     );
 }
 
@@ -50,8 +50,7 @@ fn wrong_arguments_fail_locally_with_a_suggestion() {
         answer.err
     );
     exequatur(["config", "check", "--confg", "x"]).failed(1);
-    exequatur(["token", "verify", "x"]).failed(1);
-    exequatur(["--output", "yaml", "explain"]).failed(1);
+    exequatur(["--output", "yaml", "help"]).failed(1);
     assert_eq!(
         exequatur([""; 0]).failed(1).lines().next().unwrap_or_default(),
         "Exchanges a global identity provider's token for a regional one"

@@ -122,8 +122,17 @@ impl Desk {
         assert_eq!(checked.matches("warning: ").count(), placeholders, "{name}: {checked}");
         let is_id_token = answer.json()["token_accepted_as"] == "id_token";
         let kind = if is_id_token { "id_token" } else { "access_token" };
-        let tried =
-            ["try", &token, "--config", &config, "--jwks", &keys, "--subject-token-type", kind];
+        let tried = [
+            "config",
+            "try",
+            &token,
+            "--config",
+            &config,
+            "--jwks",
+            &keys,
+            "--subject-token-type",
+            kind,
+        ];
         let tried = exequatur(tried.into_iter().chain(AT));
         assert_eq!(tried.code, Some(0), "{name}: {}", tried.out);
         fs::read_to_string(config).unwrap()
@@ -248,7 +257,7 @@ fn an_assertion_for_a_service_behind_a_server_can_be_tried() {
                     resources = ['https://a.example', 'https://b.example']\n";
     fs::write(&config, written + transfer).unwrap();
     let target = ["--to", "https://login.partner.example", "--resource", "https://b.example/"];
-    let arguments = ["try", &token, "--config", &config, "--output", "json"];
+    let arguments = ["config", "try", &token, "--config", &config, "--output", "json"];
     let tried = exequatur(arguments.into_iter().chain(target).chain(AT));
     assert_eq!(tried.json()["claims"]["resource"], "https://b.example", "{}", tried.err);
 }

@@ -41,7 +41,7 @@ fn a_second_node_waits_until_the_first_has_ended() {
 fn a_region_moves_from_sqlite_to_postgresql() {
     let (region, url) = (Region::new(), database("moved"));
     region.run(&["init"]).done();
-    let copy = ["store", "copy", "--to", &url];
+    let copy = ["node", "copy-store", "--to", &url];
     let mut node = region.serve();
     let running = region.run(&copy).failed(1).to_owned();
     assert!(running.contains("is in use by another process: stop that process"), "{running}");
@@ -99,7 +99,7 @@ fn a_region_stays_on_sqlite_if_the_server_is_away() {
     let (region, (url, mut relay)) = (Region::new(), relayed_database("target"));
     region.run(&["init"]).done();
     relay.close();
-    let copy = ["store", "copy", "--to", &url];
+    let copy = ["node", "copy-store", "--to", &url];
     let said = region.run(&copy).failed(1).to_owned();
     assert!(said.starts_with(AWAY), "{said}");
     assert_eq!(region.serve().terminate().code(), Some(0));

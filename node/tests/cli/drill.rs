@@ -19,9 +19,13 @@ fn a_plan_that_no_node_would_accept_is_refused_at_once() {
         (&["region-loss"], "--stand-in <REGION>"),
     ];
     for (arguments, expected) in cases {
-        for verb in ["plan", "start"] {
-            let answer = region.run(&[&["drill", verb], arguments].concat());
-            assert!(answer.failed(1).contains(expected), "{verb} {arguments:?}: {}", answer.err);
+        for options in [&["--dry-run"][..], &[]] {
+            let answer = region.run(&[&["drill", "start"], options, arguments].concat());
+            assert!(
+                answer.failed(1).contains(expected),
+                "{options:?} {arguments:?}: {}",
+                answer.err
+            );
         }
     }
 }

@@ -75,7 +75,7 @@ fn invited_regions_share_one_policy_and_are_complete() {
 fn a_federation_that_has_not_begun_cannot_be_recovered() {
     let federation = Federation::form(1);
     let before = fs::read(federation.path(0, "cluster/genesis")).unwrap();
-    let said = federation.run(0, &["cluster", "recover", "--unsafe"]).failed(1).to_owned();
+    let said = federation.run(0, &["node", "recover", "--unsafe"]).failed(1).to_owned();
     assert!(said.contains("this node has no ledger"), "{said}");
     assert_eq!(fs::read(federation.path(0, "cluster/genesis")).unwrap(), before);
     assert!(!federation.path(0, "cluster.before-epoch-1").exists());

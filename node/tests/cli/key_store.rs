@@ -1,4 +1,4 @@
-//! `init`, `run`, `hsm doctor`: keys and database are made by `init` alone.
+//! `init`, `run`, `keys doctor`: keys and database are made by `init` alone.
 
 use crate::region::{FEDERATION, REGION, Region};
 
@@ -141,16 +141,16 @@ fn a_start_that_fails_for_another_reason_does_not_touch_the_database() {
 #[test]
 fn the_doctor_says_which_check_fails() {
     let region = Region::new();
-    let before = region.run(&["hsm", "doctor"]);
+    let before = region.run(&["keys", "doctor"]);
     assert_eq!(before.failed(4), "error: 1 of 1 checks of the key store failed\n");
     assert!(before.out.starts_with("FAIL  key store: "), "{}", before.out);
     region.run(&["init"]).done();
-    let after = region.run(&["hsm", "doctor"]).done();
+    let after = region.run(&["keys", "doctor"]).done();
     assert!(
         after.starts_with("ok    key store: it opens\nok    key access_token ES256: kid "),
         "{after}"
     );
-    let json = region.run(&["hsm", "doctor", "--output", "json"]).json();
+    let json = region.run(&["keys", "doctor", "--output", "json"]).json();
     assert_eq!(json["healthy"], true);
     assert_eq!(json["checks"].as_array().unwrap().len(), 11, "{json}");
 }
@@ -162,7 +162,8 @@ fn no_command_shows_the_passphrase() {
     let passphrase = std::fs::read_to_string(region.path("passphrase")).unwrap();
     let passphrase = passphrase.trim();
     assert!(passphrase.len() >= 32);
-    for command in [["init", "--output"], ["config", "check"], ["hsm", "doctor"], ["audit", "show"]]
+    for command in
+        [["init", "--output"], ["config", "check"], ["keys", "doctor"], ["audit", "show"]]
     {
         let arguments: Vec<&str> =
             if command[1] == "--output" { vec!["init"] } else { command.to_vec() };

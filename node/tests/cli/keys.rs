@@ -81,11 +81,11 @@ fn new_secret_version_keeps_the_first() {
     let federation = Federation::form(1);
     for (name, secret) in [("trailer", "trailer2"), ("digest", "digest2"), ("trailer", "trailer3")]
     {
-        let message = federation.run(0, &["keys", "new", name]).done();
+        let message = federation.run(0, &["keys", "rotate", name]).done();
         assert!(message.starts_with(&format!("made secret {secret}\n")), "{message}");
         assert_eq!(message.contains("repeat the revocations"), name == "digest", "{message}");
     }
-    assert!(federation.run(0, &["hsm", "doctor"]).done().contains("ok    secret trailer1"));
+    assert!(federation.run(0, &["keys", "doctor"]).done().contains("ok    secret trailer1"));
 }
 
 #[test]
@@ -111,12 +111,12 @@ fn keys_show_prints_key_store_attributes() {
     let federation = Federation::form(1);
     let made = federation.run(0, &["keys", "rotate", "access_token"]).done();
     let kid = made.lines().next().unwrap().rsplit(' ').next().unwrap().to_owned();
-    let shown = federation.run(0, &["keys", "show", &kid, "--output", "json"]).json();
+    let shown = federation.run(0, &["keys", "list", &kid, "--output", "json"]).json();
     assert_eq!((&shown["purpose"], &shown["jwk"]["kid"]), (&"access_token".into(), &kid.into()));
     assert!(shown["kept_in"].as_str().unwrap().starts_with("file `"), "{shown}");
     assert_eq!(shown["attributes"], serde_json::json!([]));
     let unknown = "A".repeat(43);
-    let message = federation.run(0, &["keys", "show", &unknown]).failed(1).to_owned();
+    let message = federation.run(0, &["keys", "list", &unknown]).failed(1).to_owned();
     assert!(message.contains("`exequatur keys list` shows those"), "{message}");
 }
 

@@ -78,7 +78,15 @@ fn exequatur_reading<A: AsRef<OsStr>>(
     input: &str,
     arguments: impl IntoIterator<Item = A>,
 ) -> Answer {
-    let mut child = Command::new(env!("CARGO_BIN_EXE_exequatur"))
+    run(env!("CARGO_BIN_EXE_exequatur"), input, arguments)
+}
+
+fn run<A: AsRef<OsStr>>(
+    program: impl AsRef<OsStr>,
+    input: &str,
+    arguments: impl IntoIterator<Item = A>,
+) -> Answer {
+    let mut child = Command::new(program)
         .args(arguments)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -209,9 +209,9 @@ fn an_invite_or_a_request_that_does_not_fit_is_refused() {
     fs::copy(region.path("cluster/policy.toml"), &saved).unwrap();
     fs::write(&saved, fs::read(invited[0].path("federation.toml")).unwrap()).unwrap();
     let refused = admit(&region, &ap);
-    let withdraw = "withdraw the other change with `exequatur cluster activate-policy 1`";
+    let withdraw = "withdraw the other change with `exequatur region activate-policy 1`";
     assert!(refused.failed(1).contains(withdraw), "{}", refused.err);
-    region.run(&["cluster", "activate-policy", "1"]).done();
+    region.run(&["region", "activate-policy", "1"]).done();
 
     // Each invite has the policy of before, without the other region.
     admit(&region, &ap).done();

@@ -1,4 +1,4 @@
-//! `resource metadata`: what a service publishes about itself, written and compared.
+//! `config export resource`: what a service publishes about itself, written and compared.
 
 use std::fs;
 
@@ -13,7 +13,7 @@ const PATH: &str = "/.well-known/oauth-protected-resource/orders";
 fn the_document_names_the_region_and_its_address_is_on_the_services_host() {
     let region = Region::new();
     let file = region.path("orders.json").display().to_string();
-    let said = region.run(&["resource", "metadata", "orders", "--write", &file]).done();
+    let said = region.run(&["config", "export", "resource", "orders", "--write", &file]).done();
     let address = format!("https://api.eu.example{PATH}");
     let challenge = format!("Bearer scope=\"orders:read\", resource_metadata=\"{address}\"");
     let expected =
@@ -27,10 +27,11 @@ fn the_document_names_the_region_and_its_address_is_on_the_services_host() {
         "scopes_supported": ["orders:read"],
     });
     assert_eq!(written, metadata);
-    let arguments = ["resource", "metadata", "https://api.eu.example/orders", "--output", "json"];
+    let arguments =
+        ["config", "export", "resource", "https://api.eu.example/orders", "--output", "json"];
     let all = region.run(&arguments).json();
     assert_eq!((&all["address"], &all["metadata"]), (&json!(address), &metadata));
-    let unknown = region.run(&["resource", "metadata", "bank"]);
+    let unknown = region.run(&["config", "export", "resource", "bank"]);
     assert!(unknown.failed(1).starts_with("error: `bank` is not a resource of this region"));
 }
 
@@ -41,9 +42,10 @@ fn service_metadata_is_compared_with_the_region() {
     let bound = "audience = \"orders\"\nrequire_sender_constraint = true";
     let region = REGION.replace("https://api.eu.example/orders", &id);
     let region = Region::with(&region.replace("audience = \"orders\"", bound));
-    let check = || region.run(&["resource", "metadata", "orders", "--check"]);
+    let check = || region.run(&["config", "export", "resource", "orders", "--check"]);
     assert!(check().failed(2).contains("answered with status 404"));
-    let mut published = region.run(&["resource", "metadata", "orders", "--output", "json"]).json();
+    let mut published =
+        region.run(&["config", "export", "resource", "orders", "--output", "json"]).json();
     let metadata = &mut published["metadata"];
     assert_eq!(metadata["dpop_bound_access_tokens_required"], true);
     metadata["resource_name"] = json!("Orders");

@@ -176,7 +176,7 @@ fn a_broken_rule_is_rolled_back_and_then_repaired() {
     );
     lab.write(&format!("{good}{}", CLOSED.replace("> 0", "> 7")));
     assert!(lab.run(&["apply", "--yes"]).done().contains("revision 5"));
-    lab.run(&["config", "show", "2", "--write"]).done();
+    lab.run(&["config", "export", "revision", "2"]).done();
     assert_eq!(lab.text(), good);
 }
 
@@ -217,7 +217,7 @@ fn a_start_applies_nothing_and_survives_any_file() {
         shown.err
     );
     fs::remove_file(lab.region.path("region.toml")).unwrap();
-    lab.run(&["config", "show", "--write"]).done();
+    lab.run(&["config", "export", "revision"]).done();
     assert_eq!((lab.text(), lab.revision()), (good, 2));
 }
 

@@ -123,7 +123,7 @@ fn a_region_with_a_stand_in_is_warned_of_client_secrets() {
 #[test]
 fn the_registers_of_both_regions_list_a_stand_in() {
     let federation = Federation::form(3);
-    let register = |region| federation.run(region, &["transfer", "register"]).done();
+    let register = |region| federation.run(region, &["region", "transfers"]).done();
     let row = "| eu-central (EU) | us-east (US) |";
     assert!(register(HOME).contains(&format!("{row} `audit.keep` of us-east |")));
     assert!(register(OTHER).contains(&format!("{row} 400 days |")), "{}", register(OTHER));

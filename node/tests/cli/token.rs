@@ -1,14 +1,21 @@
-//! `token inspect`, `token verify`.
+//! `exequatur-dev token`.
 
 use exequatur_testkit::keys::Key;
 use serde_json::{Value, json};
 
-use crate::exequatur;
-use crate::harness::tokens::global;
-use crate::region::Region;
+use crate::{
+    Answer,
+    harness::{programs::exequatur_dev, tokens::global},
+    region::Region,
+    run,
+};
 
 const ISSUER: &str = "https://eu.id.example";
 const AUDIENCE: &str = "https://api.eu.example/orders";
+
+fn dev<'a>(arguments: impl IntoIterator<Item = &'a str>) -> Answer {
+    run(exequatur_dev(), "", arguments)
+}
 
 fn regional() -> Value {
     // The command reads the machine's clock, so the token must be valid now.
@@ -20,12 +27,12 @@ fn regional() -> Value {
 fn inspect_warns_that_the_token_is_unverified() {
     let region = Region::new();
     let token = region.file("token.txt", &Key::ec().sign_jwt(&json!({"typ": "JWT"}), &global()));
-    let text = exequatur(["token", "inspect", &token]).done();
+    let text = dev(["token", "inspect", &token]).done();
     assert!(
         text.starts_with("verified   no: do not trust the values below\nalgorithm  ES256\n"),
         "{text}"
     );
-    let json = exequatur(["token", "inspect", &token, "--output", "json"]).json();
+    let json = dev(["token", "inspect", &token, "--output", "json"]).json();
     assert_eq!((&json["verified"], &json["claims"]["azp"]), (&json!(false), &json!("gateway")));
 }
 
@@ -43,7 +50,7 @@ fn a_regional_token_is_verified_and_a_wrong_one_refused() {
     let others = region.file("others.jwks", &Key::ec().jwks());
     let verify = |token: &str, keys: &str, audience: &str| {
         let arguments = ["token", "verify", token, "--jwks", keys, "--issuer", ISSUER];
-        exequatur(arguments.into_iter().chain(["--audience", audience]))
+        dev(arguments.into_iter().chain(["--audience", audience]))
     };
     for token in [&token, &plain] {
         let text = verify(token, &keys, AUDIENCE).done();
@@ -64,7 +71,7 @@ fn a_regional_token_is_verified_and_a_wrong_one_refused() {
 
 #[test]
 fn a_missing_token_file_is_named() {
-    let answer = exequatur(["token", "inspect", "/nowhere/token"]);
+    let answer = dev(["token", "inspect", "/nowhere/token"]);
     assert_eq!(
         answer.failed(1),
         "error: `/nowhere/token` cannot be read: No such file or directory (os error 2)\n"

@@ -1,4 +1,4 @@
-//! `try`: what the policy would do to a real token.
+//! `config try`: what the policy would do to a real token.
 
 use exequatur_testkit::keys::Key;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use crate::{exequatur, exequatur_reading};
 
 fn rehearsed(region: &Region, claims: &Value, more: &[&str]) -> crate::Answer {
     let token = region.file("token.txt", &Key::ec().sign_jwt(&json!({"typ": "JWT"}), claims));
-    let arguments = ["try", &token, "--at", NOW];
+    let arguments = ["config", "try", &token, "--at", NOW];
     region.run(&arguments.into_iter().chain(more.iter().copied()).collect::<Vec<_>>())
 }
 
@@ -74,14 +74,23 @@ fn with_keys_the_signature_is_checked() {
     let token = region.file("token.txt", &signer.sign_jwt(&json!({"typ": "JWT"}), &global()));
     let right = region.file("right.jwks", &signer.jwks());
     let wrong = region.file("wrong.jwks", &Key::ec().jwks());
-    let checked = region.run(&["try", &token, "--at", NOW, "--jwks", &right]).done();
+    let checked = region.run(&["config", "try", &token, "--at", NOW, "--jwks", &right]).done();
     assert!(checked.starts_with("signature  verified with the given keys\n"), "{checked}");
-    let expired =
-        region.run(&["try", &token, "--at", "1782009999", "--jwks", &right, "--output", "json"]);
+    let expired = region.run(&[
+        "config",
+        "try",
+        &token,
+        "--at",
+        "1782009999",
+        "--jwks",
+        &right,
+        "--output",
+        "json",
+    ]);
     let expired = expired.json();
     assert_eq!(expired["signature"], "verified", "{expired}");
     assert_eq!(expired["refusal"]["answer"]["error_id"], "subject_token_expired");
-    let refused = region.run(&["try", &token, "--at", NOW, "--jwks", &wrong]);
+    let refused = region.run(&["config", "try", &token, "--at", NOW, "--jwks", &wrong]);
     assert!(refused.out.starts_with("signature  NOT VERIFIED with"), "{}", refused.out);
     let cause = "cause  no key of the set has the token's `kid` and fits its `alg`\n";
     assert!(refused.out.contains(cause), "{}", refused.out);
@@ -232,9 +241,10 @@ fn a_token_comes_from_a_file_or_standard_input_and_never_as_an_argument() {
     let region = Region::new();
     let token = Key::ec().sign_jwt(&json!({"typ": "JWT"}), &global());
     let config = region.config();
-    let read = exequatur_reading(&token, ["try", "-", "--at", NOW, "--config", &config]).done();
+    let read =
+        exequatur_reading(&token, ["config", "try", "-", "--at", NOW, "--config", &config]).done();
     assert!(read.contains("email_domain"), "{read}");
-    let given = region.run(&["try", &token]);
+    let given = region.run(&["config", "try", &token]);
     assert_eq!(
         given.failed(1),
         "error: this looks like a token, and other users can read arguments: name a file that \
@@ -246,19 +256,19 @@ fn a_token_comes_from_a_file_or_standard_input_and_never_as_an_argument() {
 fn invalid_token_or_key_set_is_reported() {
     let region = Region::new();
     let noise = region.file("noise.txt", "hello");
-    let answer = region.run(&["try", &noise]);
+    let answer = region.run(&["config", "try", &noise]);
     assert_eq!(
         answer.failed(3),
         "error: the exchange would be refused: `subject_token_malformed`\n"
     );
     assert!(answer.out.contains("cause  not three parts separated by dots\n"), "{}", answer.out);
     let token = region.file("token.txt", &Key::ec().sign_jwt(&json!({"typ": "JWT"}), &global()));
-    let keys = region.run(&["try", &token, "--jwks", &noise]);
+    let keys = region.run(&["config", "try", &token, "--jwks", &noise]);
     let message = region.without_directory(keys.failed(1));
     assert!(message.starts_with("error: `DIR/noise.txt` is not a usable JWK set: "), "{message}");
-    let missing = region.run(&["try", &token, "--jwks", "/nowhere/keys"]);
+    let missing = region.run(&["config", "try", &token, "--jwks", "/nowhere/keys"]);
     assert!(missing.failed(1).starts_with("error: `/nowhere/keys` cannot be read: "));
-    let kind = region.run(&["try", &token, "--subject-token-type", "saml2"]);
+    let kind = region.run(&["config", "try", &token, "--subject-token-type", "saml2"]);
     assert!(kind.failed(1).contains("expected access_token, id_token, jwt, or a URN"));
 }
 
@@ -271,7 +281,7 @@ fn output_shows_exported_and_imported_claims() {
     let file = |name: &str| format!("{}/../region-configs/{name}.toml", env!("CARGO_MANIFEST_DIR"));
     let (here, there) = (file("eu-central"), file("us-east"));
     let try_to = |more: &[&str]| {
-        let words = ["try", &token, "--at", NOW, "--config", &here];
+        let words = ["config", "try", &token, "--at", NOW, "--config", &here];
         exequatur(words.into_iter().chain(more.iter().copied()))
     };
 

@@ -73,7 +73,7 @@ fn restored_region_halts_until_a_new_origin() {
     assert!(world.is_active(0, &late));
 
     let site = &world.lab.sites[0];
-    let listed = site.exequatur(&["--output", "json", "audit", "logs"]).done();
+    let listed = site.exequatur(&["--output", "json", "audit", "show", "--logs"]).done();
     let listed: Value = serde_json::from_str(&listed).unwrap();
     let logs = listed["logs"].as_array().unwrap();
     let own = logs.iter().find(|log| log["own"] == true).unwrap();

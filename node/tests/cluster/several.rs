@@ -17,7 +17,7 @@ fn peer_node_delivers_revocations_of_a_dead_node() {
     for node in [0, second] {
         let site = &world.lab.sites[node];
         site.exequatur(&["audit", "verify"]).done();
-        let listed = site.exequatur(&["--output", "json", "audit", "logs"]).done();
+        let listed = site.exequatur(&["--output", "json", "audit", "show", "--logs"]).done();
         let listed: Value = serde_json::from_str(&listed).unwrap();
         let logs = listed["logs"].as_array().unwrap();
         let own = logs.iter().find(|log| log["own"] == true).unwrap();

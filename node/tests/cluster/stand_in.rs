@@ -123,7 +123,7 @@ fn a_stand_in_with_an_outdated_copy_serves_no_user() {
     assert_eq!(world.in_service(OTHER, PATH), (503, "stand_in_outdated".to_owned()));
     world.wait_for_status("copy the newest ones, and run `exequatur apply`");
     wait_until("the reason why no drill may begin", || {
-        let plan = ["drill", "plan", "region-loss", "--stand-in", "us-east"];
+        let plan = ["drill", "start", "--dry-run", "region-loss", "--stand-in", "us-east"];
         let said = world.lab.sites[HOME].exequatur(&plan);
         said.err.contains("the stand-in's copy of this region's files is out of date")
             && said.out.contains("remains    in us-east: audit records that identify the users")
@@ -185,7 +185,7 @@ mod long {
         let block = [&OF_PERSON[..], &["--mode", "block", "--for", "30d"]].concat();
         world.operate(HOME, "grace", &block).done();
 
-        let evacuate = ["cluster", "set-region", home, "evacuated", "--stand-in", "us-east"];
+        let evacuate = ["region", "evacuate", home, "--stand-in", "us-east"];
         world.lab.sites[HOME].exequatur(&evacuate).done();
         wait_until("the end of service", || {
             world.in_service(HOME, "") == (503, "region_out_of_service".to_owned())
@@ -233,7 +233,7 @@ mod long {
 
         world.lab.start(HOME);
         world.lab.settle();
-        let active = ["cluster", "set-region", home, "active"];
+        let active = ["region", "return", home];
         world.lab.sites[HOME].exequatur(&active).refused(4);
         world.lab.sites[THIRD].exequatur(&active).done();
         let back = payload_of(&world.exchange(HOME, "barbara").token);
@@ -265,7 +265,7 @@ mod long {
 
         let evacuation = ["drill", "start", "evacuation", "--for", "1h"];
         wait_until("room for the drill", || run(&evacuation).code == Some(0));
-        let cause = "issues no tokens (`exequatur explain region_out_of_service`)";
+        let cause = "issues no tokens (`exequatur help region_out_of_service`)";
         world.wait_for_status(cause);
         world.wait_for_status("NOT READY");
         let status = run(&["status"]);
@@ -287,13 +287,13 @@ mod long {
             world.ask_stand_in("ada", home).error_id() == "stand_in_not_asked"
         });
         world.lab.kill(HOME);
-        let started = world.lab.sites[OTHER].exequatur(&["stand-in", "start", home]);
+        let started = world.lab.sites[OTHER].exequatur(&["region", "evacuate", home]);
         assert!(started.done().contains("us-east stands in for it"));
         wait_until("a token of the stand-in", || world.ask_stand_in("ada", home).status == 200);
 
         world.lab.start(HOME);
         world.lab.settle();
-        world.lab.sites[THIRD].exequatur(&["stand-in", "stop", home]).done();
+        world.lab.sites[THIRD].exequatur(&["region", "return", home]).done();
         world.exchange(HOME, "barbara");
         wait_until("the end of the stand-in", || {
             world.ask_stand_in("ada", home).error_id() == "stand_in_not_asked"
@@ -305,7 +305,7 @@ mod long {
     fn check_statement(world: &World, statement: &str, file: &str) {
         let third = &world.lab.sites[THIRD];
         let check =
-            |statement, file| third.exequatur(&["audit", "check", statement, "--file", file]);
+            |statement, file| third.exequatur(&["audit", "verify", statement, "--file", file]);
         let said = check(statement, file).done();
         assert!(said.starts_with("signed by us-east:\n"), "{said}");
         assert!(said.contains("requested_by: \"eu-central\""), "{said}");
@@ -393,9 +393,10 @@ mod long {
         };
         let is_back = |world: &World| world.in_service(HOME, "") == (204, String::new());
 
-        for verb in ["plan", "start"] {
-            let said = drill(&world, &[verb, "region-loss", "--stand-in", "ap-southeast"]);
-            assert!(said.refused(3).contains("has no `[[stand_in]]`"), "{verb}");
+        for verb in [&["start", "--dry-run"][..], &["start"]] {
+            let said =
+                drill(&world, &[verb, &["region-loss", "--stand-in", "ap-southeast"]].concat());
+            assert!(said.refused(3).contains("has no `[[stand_in]]`"), "{verb:?}");
         }
         assert!(is_back(&world), "a drill that cannot begin has no effect");
         begin(&world);
@@ -439,8 +440,7 @@ mod long {
         let home = json!("https://eu-central.id.example");
         assert_eq!(world.visit("ada", &federation), [home.clone(), home]);
 
-        let evacuate =
-            ["cluster", "set-region", REGIONS[HOME].name, "evacuated", "--stand-in", "us-east"];
+        let evacuate = ["region", "evacuate", REGIONS[HOME].name, "--stand-in", "us-east"];
         world.lab.sites[HOME].exequatur(&evacuate).done();
         wait_until("the stand-in", || world.ask_stand_in("ada", REGIONS[HOME].name).status == 200);
         // At first, the region answers that it does not serve users. Then it is down.

@@ -38,9 +38,9 @@ class Hsm(Component):
         run(*tool, "--token-label", self.slot, "--login", "--login-type", "so", "--init-pin", "--pin", PIN)
 
     def try_exchange(self):
-        """`init`, `hsm doctor`, and an exchange."""
+        """`init`, `keys doctor`, and an exchange."""
         self.region.run("init")
-        self.region.run("hsm", "doctor")
+        self.region.run("keys", "doctor")
         self.region.start()
         self.region.token()
 

@@ -154,7 +154,7 @@ class Region:
         directory = pathlib.Path(tempfile.mkdtemp(dir=self.directory))
         command = [self.program, "config", "new", "--token", file, "--to", directory, *options]
         print(run(*command, cwd=self.directory, env=os.environ | environment))
-        print(run(*self.command("try", file, "--subject-token-type", token_type), cwd=directory))
+        print(run(*self.command("config", "try", file, "--subject-token-type", token_type), cwd=directory))
         run(*self.command("init"), cwd=directory)
         self.start(directory, **environment)
         wait_for("a healthy node", lambda: self.status(directory).returncode == 0, self.process, pause=1)

@@ -1,4 +1,4 @@
-//! `exequatur hsm doctor` before SoftHSM, and before a library that fails on demand.
+//! `exequatur keys doctor` before SoftHSM, and before a library that fails on demand.
 
 use std::{
     sync::{

@@ -149,7 +149,7 @@ impl Lab {
         Arc::new(SystemClock::start())
     }
 
-    /// Runs the checks of `exequatur hsm doctor`.
+    /// Runs the checks of `exequatur keys doctor`.
     pub(crate) fn examined(
         config: &Pkcs11Config,
         expected: ExpectedKeys<'_>,

@@ -36,7 +36,7 @@ fn check_detects_a_renamed_command_or_option() {
         ("```text\neu# exequatur revoke key KID\n```", Some("key")),
         (" ```text\n exequatur run --log json \\\n   --logs json\n ```", Some("--logs")),
         ("```text\neu# exequatur keys revoke KID --reason \"a lost backup\"\n```", None),
-        ("`exequatur init --config region.toml`, `exequatur cluster …`, `--logs`", None),
+        ("`exequatur init --config region.toml`, `exequatur node …`, `--logs`", None),
     ] {
         let found = shown(text);
         let found = found.iter().find_map(|command| unknown_word(&program, command));

@@ -85,14 +85,14 @@ fn readme_shows_the_two_quick_start_commands() {
 #[test]
 fn check_detects_failing_commands() {
     let cases = [
-        ("$ exequatur explain scope_not_allowed\nno such line", "`no such line` is not in"),
-        ("$ exequatur explain no_such_id", "exits with 1 and not 0"),
-        ("$ exequatur explain scope_not_allowed  # exit 3", "exits with 0 and not 3"),
-        ("$ exequatur explain | head", "more than words"),
+        ("$ exequatur help scope_not_allowed\nno such line", "`no such line` is not in"),
+        ("$ exequatur help no_such_id", "exits with 1 and not 0"),
+        ("$ exequatur help scope_not_allowed  # exit 3", "exits with 0 and not 3"),
+        ("$ exequatur help | head", "more than words"),
         ("$ make coffee", "no target"),
         ("$ make", "no target"),
         ("$ wget https://example.com", "neither"),
-        ("exequatur explain", "no command above it"),
+        ("exequatur help", "no command above it"),
     ];
     for (block, words) in cases {
         let found = check(&format!("# Title\n```console\n{block}\n```\n"));
@@ -326,7 +326,7 @@ fn write_private(path: &Path, text: &str) {
     fs::set_permissions(path, fs::Permissions::from_mode(0o600)).unwrap();
 }
 
-/// A person's token. Its signature is none: `try` looks at signatures only with a key set.
+/// A person's token. Its signature is none: `config try` looks at signatures only with a key set.
 fn global_token() -> String {
     let header = json!({"alg": "ES256", "typ": "JWT", "kid": "example"});
     Jwt { header, payload: global_with("home_region", "eu".into()) }.sign_by(|_| vec![7; 64])

@@ -107,7 +107,7 @@ fn make_first_node_lead(lab: &Lab) -> Result<(), LabError> {
             return Ok(());
         }
         // Shortly after an election, the transfer is refused.
-        lab.node(0).run(&["cluster", "transfer-leader", lab.id(0)])?;
+        lab.node(0).run(&["node", "drain", "--leadership-only", "--to", lab.id(0)])?;
         Err("another node leads".into())
     })?)
 }

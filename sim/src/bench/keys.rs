@@ -33,7 +33,7 @@ const SESSIONS: u64 = 4;
 const CONTROL: &str = "FAULTY_HSM_CONTROL";
 /// A device that makes 60 signatures per second, one at a time, like many TPMs.
 const SLOW: &str = "C_Sign busy_ms=16\n";
-const DOCTOR: [&str; 2] = ["hsm", "doctor"];
+const DOCTOR: [&str; 2] = ["keys", "doctor"];
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
@@ -53,7 +53,7 @@ struct Module {
     pin_file: PathBuf,
 }
 
-/// The result of `exequatur hsm doctor`.
+/// The result of `exequatur keys doctor`.
 #[derive(Deserialize)]
 struct Examination {
     speeds: Vec<Speed>,
@@ -112,14 +112,14 @@ fn share_region(run: &Run, keys: Keys) -> Result<(Lab, Vec<Node>), LabError> {
     Ok((lab, nodes))
 }
 
-/// Measures the speed of a slot, as `exequatur hsm doctor` reports it.
+/// Measures the speed of a slot, as `exequatur keys doctor` reports it.
 async fn measure_slot(run: &mut Run, name: &str, keys: Keys) -> Result<(), LabError> {
-    eprintln!("{name}: exequatur hsm doctor");
+    eprintln!("{name}: exequatur keys doctor");
     let (_lab, mut nodes) = share_region(run, keys)?;
     let examine = async |node: &mut Node| {
         let Examination { speeds } = serde_json::from_value(node.json(&DOCTOR)?)?;
         let usual = speeds.iter().find(|it| it.sessions == SESSIONS && !it.session_copies);
-        let usual = *usual.ok_or("`exequatur hsm doctor` did not measure the default settings")?;
+        let usual = *usual.ok_or("`exequatur keys doctor` did not measure the default settings")?;
         Ok((usual, speeds.iter().map(|speed| speed.pool_per_s).fold(0.0, f64::max)))
     };
     let rounds = run.pace.alternate(&mut nodes, examine).await?;
@@ -130,7 +130,7 @@ async fn measure_slot(run: &mut Run, name: &str, keys: Keys) -> Result<(), LabEr
     Ok(())
 }
 
-/// Measures how long `exequatur hsm doctor` takes with a [slow](SLOW) device.
+/// Measures how long `exequatur keys doctor` takes with a [slow](SLOW) device.
 async fn measure_slow_device(run: &mut Run) -> Result<(), LabError> {
     let module = find_program("libexequatur_faulty_hsm.so")?;
     let slot = Slot { module, ..Slot::create(run.directory.path(), SLOT_LABEL)? };

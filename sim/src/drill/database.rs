@@ -39,7 +39,7 @@ pub(super) struct Servers {
     other: Option<PostgresServer>,
 }
 
-/// The output of `exequatur audit logs`.
+/// The output of `exequatur audit show --logs`.
 #[derive(Deserialize)]
 struct LogList {
     logs: Vec<ListedLog>,
@@ -233,7 +233,8 @@ impl Stage<'_> {
     pub(super) fn judge_logs(&mut self) -> Result<(), LabError> {
         let issued = self.clients.seen().issued.clone();
         let mut events = Vec::new();
-        for ListedLog { log, records } in self.ask::<LogList>(0, &["audit", "logs"])?.logs {
+        for ListedLog { log, records } in self.ask::<LogList>(0, &["audit", "show", "--logs"])?.logs
+        {
             for from in (0..records.div_ceil(PAGE)).map(|page| (page * PAGE).to_string()) {
                 let count = PAGE.to_string();
                 let show = ["audit", "show", "--log", &log, "--from", &from, "--count", &count];

@@ -103,7 +103,7 @@ impl Name {
                 "The other regions continue to issue tokens, and the lost one accepts no token that they revoked."
             }
             Self::QuorumLoss => {
-                "Without a majority no revocation is acknowledged. After `cluster recover`, with all others declared \
+                "Without a majority no revocation is acknowledged. After `node recover`, with all others declared \
                  lost, the last region continues with every revocation that it knew."
             }
             Self::NetworkSplit => {

@@ -136,7 +136,7 @@ impl Stage<'_> {
         self.observed.controls.push(self.is_cut(survivor, from));
         let decided = self.now();
         self.lab.kill(survivor);
-        let mut recover = vec!["cluster", "recover", "--unsafe"];
+        let mut recover = vec!["node", "recover", "--unsafe"];
         for region in lost {
             recover.extend(["--lost", self.lab.id(region)]);
         }
@@ -263,18 +263,18 @@ impl Stage<'_> {
         // Not the first region, because the other regions introspect its tokens.
         let region = self.lab.len() - 1;
         let name = self.name(region);
-        let set = |lab: &Lab, at, state| {
-            let words = ["cluster", "set-region", name, state];
+        let set = |lab: &Lab, at, verb| {
+            let words = ["region", verb, name];
             tokio::task::block_in_place(|| lab.node(at).run(&words))
         };
         self.begins(format!("{name} is evacuated"));
-        set(self.lab, region, "evacuated")?;
+        set(self.lab, region, "evacuate")?;
         let from = self.now();
         sleep(self.pace.loss(15, 120)).await;
         let until = self.now();
         // An evacuated region cannot return alone: its command fails until another region agrees.
-        let alone = set(self.lab, region, "active");
-        set(self.lab, 0, "active")?;
+        let alone = set(self.lab, region, "return");
+        set(self.lab, 0, "return")?;
         let back = self.until_acknowledged(region).await;
         self.ends();
         self.judge_silence(region, from..until, back);
@@ -302,7 +302,7 @@ impl Stage<'_> {
         self.check_stand_in()?;
         let before = self.clients.sub_of_returning_user(region).await;
         self.begins(format!("{name} is evacuated and lost, and {in_its_stead} stands in for it"));
-        let evacuated = ["cluster", "set-region", name, "evacuated", "--stand-in", in_its_stead];
+        let evacuated = ["region", "evacuate", name, "--stand-in", in_its_stead];
         run(self.lab, region, &evacuated)?;
         self.lab.kill(region);
         let is_gone = self.lab.public(region).connect().await.is_err();
@@ -315,7 +315,7 @@ impl Stage<'_> {
         let until = self.now();
         self.lab.start(region)?;
         self.lab.ready(region).await?;
-        let active = ["cluster", "set-region", name, "active"];
+        let active = ["region", "return", name];
         let alone = run(self.lab, region, &active);
         run(self.lab, 0, &active)?;
         let returned = self.now();
@@ -347,7 +347,7 @@ impl Stage<'_> {
         let (region, other) = STAND_IN;
         let (name, in_its_stead) = (self.name(region), self.name(other));
         let run = |lab: &Lab, verb: &str| {
-            tokio::task::block_in_place(|| lab.node(other).run(&["stand-in", verb, name]))
+            tokio::task::block_in_place(|| lab.node(other).run(&["region", verb, name]))
         };
         self.check_stand_in()?;
         let libraries = Libraries::start(self.lab).await?;
@@ -360,7 +360,7 @@ impl Stage<'_> {
         self.begins(format!("{in_its_stead} stands in for {name}"));
         Libraries::log_in_again(self.lab)?;
         let commanded = Instant::now();
-        run(self.lab, "start")?;
+        run(self.lab, "evacuate")?;
         self.clients.move_to_stand_in(region, true);
         let moved = async {
             self.until_acknowledged(region).await;
@@ -374,7 +374,7 @@ impl Stage<'_> {
         self.lab.ready(region).await?;
         Libraries::log_in_again(self.lab)?;
         let returns = self.now();
-        run(self.lab, "stop")?;
+        run(self.lab, "return")?;
         self.clients.move_to_stand_in(region, false);
         self.until_acknowledged(region).await;
         let back = self.now() - returns;

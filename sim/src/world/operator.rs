@@ -248,7 +248,7 @@ impl MachineOperator {
     }
 
     /// Returns the number of this region, if it may leave service. Operators agree that one region
-    /// stays in service and is never lost. Without it, only `cluster recover` could bring the
+    /// stays in service and is never lost. Without it, only `node recover` could bring the
     /// others back.
     fn leaving(&self) -> Option<RegionNumber> {
         let region = self.regions.get(self.region).filter(|_| self.shared.traits.evacuates)?.number;

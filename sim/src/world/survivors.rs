@@ -158,7 +158,7 @@ impl Survivors {
         Ok(())
     }
 
-    /// Runs `cluster recover` once: either to found the next epoch, or to yield to the other
+    /// Runs `node recover` once: either to found the next epoch, or to yield to the other
     /// survivor. Returns whether the node may be started.
     async fn act(
         &self,

@@ -34,7 +34,7 @@ pub enum Hint {
     Scope(String),
 }
 
-/// The specific cause of a refusal, for the node's log and `exequatur try`. Clients never see it.
+/// The specific cause of a refusal, for the node's log and `exequatur config try`. Clients never see it.
 ///
 /// The text consists of fixed words, names of members, and values of the configuration. It never
 /// contains a value of a request.

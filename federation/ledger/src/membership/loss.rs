@@ -55,7 +55,7 @@ impl Losses {
         open.map(|(node, loss)| {
             format!(
                 "node {node} has lost data: {loss}. Its disk was restored from a backup, or another process \
-                 uses its id. Stop it, let it join as a new node, and remove node {node}. `exequatur cluster \
+                 uses its id. Stop it, let it join as a new node, and remove node {node}. `exequatur node \
                  acknowledge-loss {node}` ends this warning"
             )
         })

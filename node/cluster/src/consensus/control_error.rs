@@ -6,7 +6,7 @@ use exequatur_policy::drill::Obstacle;
 
 /// The step after the permanent loss of a quorum.
 pub const RECOVER_ADVICE: &str = "If most voters are permanently lost, stop the node on every machine \
-                                  that remains, and run `exequatur cluster recover` on each";
+                                  that remains, and run `exequatur node recover` on each";
 
 /// Reasons why an operator's request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -58,7 +58,7 @@ pub enum ControlError {
     NotStaged { version: u64 },
     #[error(
         "this region has staged another file with version {version}: activate that one first, or \
-         withdraw it with `exequatur cluster activate-policy {in_force}`, which is in force"
+         withdraw it with `exequatur region activate-policy {in_force}`, which is in force"
     )]
     OtherPolicy { version: u64, in_force: u64 },
     #[error(

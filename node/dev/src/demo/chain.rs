@@ -201,7 +201,7 @@ impl Chain {
              its caller as 401, and the gateway sends the user to log in."
         );
         page.paragraph(&words, Tone::Plain)?;
-        page.note(&format!("exequatur explain {next_call}"))
+        page.note(&format!("exequatur help {next_call}"))
     }
 }
 

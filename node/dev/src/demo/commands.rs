@@ -75,7 +75,7 @@ REGIONAL=$(sed 's/.*"access_token":"\([^"]*\)".*/\1/' $D/regional.json)
              $E audit show --config $D/{REGION}/region.toml\n\
              $E audit verify --config $D/{REGION}/region.toml\n\
              $E status --config $D/{REGION}/region.toml\n\
-             $E cluster entry --config $D/{REGION}/region.toml\n\
+             $E node debug entry --config $D/{REGION}/region.toml\n\
              $E explain {}",
             self.error_id
         )

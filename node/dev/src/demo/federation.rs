@@ -19,7 +19,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Maximum number of entries that follow a revocation in the log. They contain keys that nodes
 /// acknowledge.
 const LOOK_BACK: usize = 64;
-/// The part of a command in the output of `exequatur cluster entry` that names a revoked user.
+/// The part of a command in the output of `exequatur node debug entry` that names a revoked user.
 const REVOKED_USER: &str = "target: Subject(";
 
 /// The regions' nodes, and their processes in the same order.
@@ -77,7 +77,7 @@ impl<'n> Regions<'n> {
         let program = Program(self.nodes.last().ok_or(DemoError::NoRegion)?.clone());
         let started = clock.monotonic();
         while clock.monotonic().saturating_sub(started) < PATIENCE {
-            let mut entry = program.report(&["cluster", "entry"]).await?;
+            let mut entry = program.report(&["node", "debug", "entry"]).await?;
             for _ in 0..LOOK_BACK {
                 let index = entry.count("index")?;
                 if revokes_user(&entry) {
@@ -85,7 +85,7 @@ impl<'n> Regions<'n> {
                 }
                 let Some(before) = index.checked_sub(1) else { break };
                 let before = before.to_string();
-                entry = program.report(&["cluster", "entry", &before]).await?;
+                entry = program.report(&["node", "debug", "entry", &before]).await?;
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }

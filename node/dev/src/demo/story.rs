@@ -328,7 +328,7 @@ fn refusal(page: &mut Page<'_>, journey: &Journey) -> io::Result<()> {
     fact(page, "answer", &answer, Tone::Bad)?;
     fact(page, "error_description", &refused.description, Tone::Plain)?;
     fact(page, "error_id", &refused.error_id, Tone::Plain)?;
-    fact(page, "", &format!("exequatur explain {}", refused.error_id), Tone::Dim)?;
+    fact(page, "", &format!("exequatur help {}", refused.error_id), Tone::Dim)?;
     if let Some(home) = &refused.home_issuer {
         fact(page, "home_issuer", home, Tone::Plain)?;
     }
@@ -420,7 +420,7 @@ mod tests {
         let text = output(&testing::journey(), false);
         for part in [
             "400 invalid_request",
-            "exequatur explain home_region_elsewhere",
+            "exequatur help home_region_elsewhere",
             "kD0a8cJvS1C3nS4m0o3k5w",
             "https://us-east.id.example",
         ] {

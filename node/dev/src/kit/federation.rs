@@ -108,7 +108,7 @@ fn assign_roles(founder: &Node, federation: &FederationFile) -> Result<(), KitEr
     }
     let (next, version) = with_next_version(&with_roles)?;
     founder.write(FEDERATION_FILE, &next)?;
-    change_policy(founder, start(founder)?, &["cluster", "activate-policy", &version.to_string()])
+    change_policy(founder, start(founder)?, &["region", "activate-policy", &version.to_string()])
 }
 
 /// Runs a command that changes the policy, and stops the node when it has saved the new one.

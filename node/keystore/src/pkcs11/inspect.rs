@@ -1,4 +1,4 @@
-//! The checks of `exequatur hsm doctor` that find a slot and read what it supports. They do not
+//! The checks of `exequatur keys doctor` that find a slot and read what it supports. They do not
 //! change it.
 
 use std::sync::Arc;

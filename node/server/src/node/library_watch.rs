@@ -110,7 +110,7 @@ impl LibraryWatch {
                         cause,
                         "the PKCS#11 library does not answer, and a new process cannot log in. \
                          This node starts no other, because the slot could lock: restart it once \
-                         `exequatur hsm doctor` passes"
+                         `exequatur keys doctor` passes"
                     );
                     return std::future::pending().await;
                 }

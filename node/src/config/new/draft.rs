@@ -134,7 +134,7 @@ url = "sqlite:{state}region.db"
             None => {
                 "# No preset is known for this issuer. These are the claims of the standard (RFC \
                      9068 access tokens).\n\
-                     # Compare them with a real token: `exequatur token inspect TOKEN_FILE`."
+                     # Compare them with a real token: `exequatur config try TOKEN_FILE`."
                     .to_owned()
             }
         });

@@ -35,10 +35,10 @@ use self::{draft::Draft, provider::Provider, sample::Sample, trial::TokenUse};
 use crate::{
     CliError, Exit, Output,
     config::new_secret,
+    config::try_token::describe_refusal,
     fetcher::fetcher,
     files::{HERE, format_findings},
     run::{runtime, system_seams},
-    try_token::describe_refusal,
 };
 
 pub(crate) use invited::open_invite;
@@ -386,7 +386,7 @@ impl NewOutput<'_> {
     }
 }
 
-/// Writes the commands that follow. `options` are those of `exequatur try`.
+/// Writes the commands that follow. `options` are those of `exequatur config try`.
 fn write_next_steps(
     region_file: &Path,
     system: bool,
@@ -403,7 +403,7 @@ fn write_next_steps(
     let config =
         if is_found { String::new() } else { format!(" --config {}", region_file.display()) };
     writeln!(out, "  exequatur config check{config}")?;
-    writeln!(out, "  exequatur try TOKEN_FILE{options}{config}")?;
+    writeln!(out, "  exequatur config try TOKEN_FILE{options}{config}")?;
     writeln!(out, "  exequatur init{config}")?;
     writeln!(out, "  exequatur run{config}")
 }

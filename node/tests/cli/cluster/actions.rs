@@ -17,9 +17,9 @@ fn each_command_runs_its_action_and_is_recorded() {
             "remove 0000000000000003",
             "node 0000000000000003 is permanently removed\n",
         ),
-        (&["transfer-leader"], "transfer_leader None", "another voter leads now\n"),
+        (&["drain", "--leadership-only"], "transfer_leader None", "another voter leads now\n"),
         (
-            &["transfer-leader", NODE],
+            &["drain", "--leadership-only", "--to", NODE],
             "transfer_leader Some(0000000000000003)",
             "node 0000000000000003 leads now\n",
         ),
@@ -37,15 +37,11 @@ fn each_command_runs_its_action_and_is_recorded() {
         ),
         (&["raise-level", "2"], "raise_level 2", "feature level 2 is in force\n"),
         (
-            &["set-region", "eu-west", "evacuated", "--stand-in", "eu-central"],
-            "set_region eu-west Evacuated Some(RegionId(\"eu-central\"))",
-            "region eu-west is evacuated, and eu-central stands in for it\n",
+            &["evacuate", "eu-west", "--no-stand-in"],
+            "set_region eu-west Evacuated None",
+            "eu-west is evacuated, and no region stands in for it\n",
         ),
-        (
-            &["set-region", "eu-west", "active"],
-            "set_region eu-west Active None",
-            "region eu-west is active\n",
-        ),
+        (&["return", "eu-west"], "set_region eu-west Active None", "eu-west is in service\n"),
     ];
     for (arguments, asked, message) in cases {
         assert_eq!(service.run(arguments).done(), message);
@@ -69,7 +65,7 @@ fn repeated_request_runs_once() {
     assert_eq!(first, json!({ "action": "acknowledge_loss", "node": NODE, "repeated": false }));
     assert_eq!(service.run(&arguments).json()["repeated"], true);
     assert_eq!(service.cluster.asked().len(), 1);
-    let other = service.run(&["transfer-leader", NODE, "--request-id", id]);
+    let other = service.run(&["drain", "--leadership-only", "--to", NODE, "--request-id", id]);
     assert!(other.failed(1).contains("used for another request"), "{}", other.err);
     assert_eq!(service.records()[0]["request_id"], id);
 }
@@ -113,8 +109,10 @@ fn evacuated_region_gets_a_stand_in_when_others_agree() {
     for _ in 0..2 {
         service.cluster.fail(ControlError::Pending);
     }
-    let start = ["stand-in", "start", "ap-south", "--by", "us-east"];
-    assert!(service.region.run(&start).done().contains("us-east stands in for it"));
+    let start = ["region", "evacuate", "ap-south", "--stand-in", "us-east"];
+    let said = service.region.run(&start);
+    assert_eq!(said.out, "ap-south is evacuated, and us-east stands in for it\n");
+    assert!(said.failed(4).contains("us-east did not say whether it can serve"), "{}", said.err);
     assert_eq!(service.cluster.asked().len(), 3);
 }
 
@@ -131,7 +129,7 @@ fn removal_needs_the_id_as_confirmation() {
         assert!(answer.failed(1).contains("16 hexadecimal digits"), "{}", answer.err);
     }
     assert!(service.cluster.asked().is_empty());
-    let help = exequatur(["cluster", "remove", "--help"]).done();
+    let help = exequatur(["node", "remove", "--help"]).done();
     assert!(help.contains("A removed id can never return"), "{help}");
 }
 
@@ -144,7 +142,7 @@ fn tcp_access_is_authorised_by_certificate() {
         service.run_as("alice", &["drain"]).done(),
         "the node is drained: it can be stopped\n"
     );
-    let refused = service.run_as("audit", &["transfer-leader"]);
+    let refused = service.run_as("audit", &["drain", "--leadership-only"]);
     let message = "error: the role `viewer` may not transfer leader: ask an operator\n";
     assert_eq!(refused.failed(3), message);
     let stranger = service.run_as("server", &["drain"]);
@@ -160,7 +158,7 @@ fn tcp_access_is_authorised_by_certificate() {
 #[test]
 fn unreachable_node_error_names_the_remedy() {
     let stopped = Region::new();
-    for words in [&["status"][..], &["cluster", "drain"]] {
+    for words in [&["status"][..], &["node", "drain"]] {
         let message = "error: nothing listens on `DIR/state/admin.sock`: start the node, or name its state directory with `--state`\n";
         assert_eq!(stopped.without_directory(stopped.run(words).failed(2)), message);
     }
@@ -170,5 +168,5 @@ fn unreachable_node_error_names_the_remedy() {
     let remote = ["status", "--address", "localhost:1"];
     let answer = exequatur(remote.iter().chain(&files));
     assert!(answer.failed(1).contains("`/ca.pem` is not the PEM file"), "{}", answer.err);
-    exequatur(["cluster", "drain", "--request-id", "x"]).failed(1);
+    exequatur(["node", "drain", "--request-id", "x"]).failed(1);
 }

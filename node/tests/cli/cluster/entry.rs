@@ -1,4 +1,4 @@
-//! `cluster entry`: what the log holds, decoded and byte by byte.
+//! `node debug entry`: what the log holds, decoded and byte by byte.
 
 use exequatur_cluster::consensus::control::ControlError;
 

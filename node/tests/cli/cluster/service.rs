@@ -108,11 +108,13 @@ impl Service {
     }
 }
 
-/// Returns the words of `status` with the ledger, or of a command below `cluster`.
+/// Returns the words of `status` with the ledger, or of the command with this verb.
 fn command<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
     match arguments {
         ["status", ..] => [arguments, &["--verbose"]].concat(),
-        _ => [&["cluster"], arguments].concat(),
+        ["activate-policy" | "evacuate" | "return", ..] => [&["region"], arguments].concat(),
+        ["entry" | "snapshot", ..] => [&["node", "debug"], arguments].concat(),
+        _ => [&["node"], arguments].concat(),
     }
 }
 

@@ -69,7 +69,7 @@ pub(crate) fn check(lab: &mut Lab) {
     wait_until("snapshots of the whole log", || {
         thread::scope(|threads| {
             for site in running.iter().map(|node| &lab.sites[*node]) {
-                threads.spawn(|| site.exequatur(&["cluster", "snapshot"]).done());
+                threads.spawn(|| site.exequatur(&["node", "debug", "snapshot"]).done());
             }
         });
         running.iter().all(|node| lab.status(*node).is_some_and(|s| s.snapshot >= Some(last)))

@@ -93,7 +93,7 @@ impl Lab {
                 let said = admitted.refused(4);
                 let (_, version) = said.trim_end().rsplit_once("activate-policy ").unwrap();
                 let said =
-                    self.sites[other].exequatur(&["cluster", "activate-policy", version]).done();
+                    self.sites[other].exequatur(&["region", "activate-policy", version]).done();
                 let named = format!("{} ({}) is a region", names.name, names.jurisdiction);
                 assert!(said.contains(&named) && said.contains(&issuer), "{said}");
             }

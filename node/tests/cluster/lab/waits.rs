@@ -54,7 +54,8 @@ impl Lab {
         wait_until("the node that is to lead", || {
             let leads = self.status(to).is_some_and(|status| status.leads());
             if !leads {
-                let _early = self.sites[to].exequatur(&["cluster", "transfer-leader", &id]);
+                let _early =
+                    self.sites[to].exequatur(&["node", "drain", "--leadership-only", "--to", &id]);
             }
             leads
         });

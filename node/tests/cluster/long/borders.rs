@@ -313,15 +313,15 @@ fn a_region_that_does_not_agree_to_a_crossing_refuses_it() {
     let grant = world.grant(ELSEWHERE, ABROAD, &subject, TokenType::AccessToken);
     refused(&world.redeem(ABROAD, &text(&grant.json, "access_token")), "import_not_allowed");
 
-    let set = |at: usize, state: &str| {
+    let set = |at: usize, verb: &str| {
         let region = REGIONS[ABROAD].name;
-        world.lab.sites[at].exequatur(&["cluster", "set-region", region, state])
+        world.lab.sites[at].exequatur(&["region", verb, region])
     };
-    set(ABROAD, "evacuated").done();
+    set(ABROAD, "evacuate").done();
     wait_until("a closed border", || world.ask_for_grant("ada").status == 400);
     refused(&world.ask_for_grant("ada"), "target_region_closed");
-    set(ABROAD, "active").refused(4);
-    set(HOME, "active").done();
+    set(ABROAD, "return").refused(4);
+    set(HOME, "return").done();
     world.lab.finish();
 }
 

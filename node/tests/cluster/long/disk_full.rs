@@ -54,7 +54,9 @@ fn a_leader_with_a_full_disk_steps_aside_names_the_disk_and_resumes() {
                 && said.out.lines().any(|line| line.contains(&id) && line.contains(FULL))
         });
     }
-    let said = lab.sites[leader].exequatur(&["cluster", "transfer-leader", &id]).refused(3);
+    let said = lab.sites[leader]
+        .exequatur(&["node", "drain", "--leadership-only", "--to", &id])
+        .refused(3);
     assert!(said.contains(FULL), "{said}");
 
     // It votes in the next election, and does not win it.

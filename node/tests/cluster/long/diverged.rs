@@ -19,7 +19,7 @@ fn diverged_node_stops_and_the_others_continue() {
     let mut lab = Lab::form(Plan::DRIVEN);
     let odd = lab.others(lab.running()[0])[0];
     lab.revoke_until_acknowledged(odd);
-    lab.sites[odd].exequatur(&["cluster", "snapshot"]).done();
+    lab.sites[odd].exequatur(&["node", "debug", "snapshot"]).done();
     lab.status_when(odd, "a snapshot", |status| status.snapshot.is_some());
     lab.stop(odd);
 

@@ -36,7 +36,9 @@ fn region_stops_issuing_only_during_the_drill() {
     };
 
     wait_until("a plan of the drill", || {
-        drill(&world, &["plan", "evacuation", "--for", "1h"]).out.contains("may begin  yes")
+        drill(&world, &["start", "--dry-run", "evacuation", "--for", "1h"])
+            .out
+            .contains("may begin  yes")
     });
     assert!(issues(&world), "a plan changes nothing");
     begin(&world, "1h");
@@ -71,7 +73,7 @@ fn region_stops_issuing_only_during_the_drill() {
     wait_for("the end of a drill that the federation no longer tolerates", || {
         recorded(&world, "no_leader")
     });
-    let said = drill(&world, &["plan", "evacuation"]).refused(3);
+    let said = drill(&world, &["start", "--dry-run", "evacuation"]).refused(3);
     assert!(said.contains("no leader is known"), "{said}");
     world.lab.start(1);
     world.lab.start(2);
@@ -83,7 +85,7 @@ fn leader_returns_by_itself_after_the_drill() {
     let mut lab = Lab::form(Plan::PRODUCT);
     let leader = lab.leader();
     let [follower, other] = lab.others(leader)[..] else { panic!("there are three nodes") };
-    let plan = ["drill", "plan", "leader-loss", "--for", "5s"];
+    let plan = ["drill", "start", "--dry-run", "leader-loss", "--for", "5s"];
     let said = lab.sites[follower].exequatur(&plan).refused(3);
     assert!(said.contains("this node is not the leader"), "{said}");
     lab.kill(other);

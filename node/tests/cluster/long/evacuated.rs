@@ -13,19 +13,19 @@ const OTHER: usize = 1;
 fn evacuated_region_issues_nothing_until_two_regions_agree() {
     let mut world = World::form_product();
     let before = world.exchange(HOME, "ada");
-    let set = |world: &World, at: usize, state: &str| {
+    let set = |world: &World, at: usize, verb: &str| {
         let region = REGIONS[HOME].name;
-        world.lab.sites[at].exequatur(&["cluster", "set-region", region, state])
+        world.lab.sites[at].exequatur(&["region", verb, region])
     };
 
-    let said = set(&world, OTHER, "evacuated").refused(4);
+    let said = set(&world, OTHER, "evacuate").refused(4);
     assert!(said.contains("another region asks for the same"), "{said}");
     assert_eq!(world.try_exchange(HOME, "ada", 60).status, 200, "one other region is not enough");
 
-    let said = set(&world, HOME, "evacuated").done();
+    let said = set(&world, HOME, "evacuate").done();
     assert_eq!(
         said,
-        format!("region {} is evacuated, and no region stands in for it\n", REGIONS[HOME].name)
+        format!("{} is evacuated, and no region stands in for it\n", REGIONS[HOME].name)
     );
     let refused = world.try_exchange(HOME, "ada", 60);
     assert_eq!(refused.status, 503);
@@ -42,9 +42,9 @@ fn evacuated_region_issues_nothing_until_two_regions_agree() {
     });
     wait_until("tokens of another region", || world.try_exchange(OTHER, "ada", 60).status == 200);
 
-    set(&world, HOME, "active").refused(4);
+    set(&world, HOME, "return").refused(4);
     assert_eq!(world.try_exchange(HOME, "ada", 60).status, 503, "it cannot come back by itself");
-    set(&world, OTHER, "active").done();
+    set(&world, OTHER, "return").done();
     wait_until("tokens of the region", || world.try_exchange(HOME, "ada", 60).status == 200);
     world.lab.finish();
 }

@@ -20,7 +20,7 @@ fn keys_sign_once_all_nodes_have_them() {
     lab.start(node);
     let announced = wait_for("the announcement of another configuration", || {
         // Entry after entry, since others follow it at once.
-        let entry = lab.sites[0].exequatur(&["cluster", "entry", &next.to_string()]);
+        let entry = lab.sites[0].exequatur(&["node", "debug", "entry", &next.to_string()]);
         if entry.code != Some(0) {
             return None;
         }

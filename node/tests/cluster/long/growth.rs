@@ -87,7 +87,7 @@ fn one_machine_becomes_a_federation_of_three_regions_while_clients_use_it() {
 
     let url = database("growth");
     world.lab.stop(0);
-    world.lab.sites[0].exequatur(&["store", "copy", "--to", &url]).done();
+    world.lab.sites[0].exequatur(&["node", "copy-store", "--to", &url]).done();
     world.lab.sites[0].set_store(&url);
     world.lab.start(0);
     // `init` of another machine needs a running node.

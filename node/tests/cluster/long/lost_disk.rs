@@ -36,7 +36,7 @@ fn wiped_node_is_refused_and_rejoins_with_new_id() {
     lab.status_when(wiped, "the vote of the old node", |status| {
         status.voters.contains(&new) && status.learners.contains(&old)
     });
-    lab.sites[wiped].exequatur(&["cluster", "remove", &old, "--yes-permanently", &old]).done();
+    lab.sites[wiped].exequatur(&["node", "remove", &old, "--yes-permanently", &old]).done();
     for node in lab.running() {
         lab.status_when(node, "the new voters", |status| {
             status.voters.contains(&new)
@@ -106,7 +106,7 @@ fn restored_directory_is_refused_even_without_the_old_leader() {
     lab.start(leader);
     lab.leader_among(&[leader, witness]);
     lab.status_when(leader, "the loss, also after a restart", reports);
-    lab.sites[leader].exequatur(&["cluster", "acknowledge-loss", &id]).done();
+    lab.sites[leader].exequatur(&["node", "acknowledge-loss", &id]).done();
     lab.status_when(leader, "no more report", |status| !reports(status));
     lab.revoke_until_acknowledged(witness);
     lab.finish();

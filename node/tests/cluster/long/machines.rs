@@ -98,7 +98,7 @@ fn a_removed_machine_ends_and_joins_again_as_a_new_node() {
     let leader = world.lab.leader();
     let gone = world.lab.others(leader)[0];
     let id = world.lab.sites[gone].id().unwrap().to_owned();
-    let remove = ["cluster", "remove", &id, "--yes-permanently", &id];
+    let remove = ["node", "remove", &id, "--yes-permanently", &id];
     world.lab.sites[leader].exequatur(&remove).done();
     let ended = world.lab.node(gone).ended();
     let log = world.lab.node(gone).log();
@@ -123,7 +123,7 @@ fn the_only_voter_cannot_be_removed() {
     world.lab.start(0);
     world.exchange(0, "ada");
     let id = world.lab.sites[0].id().unwrap().to_owned();
-    let remove = ["cluster", "remove", &id, "--yes-permanently", &id];
+    let remove = ["node", "remove", &id, "--yes-permanently", &id];
     let said = world.lab.sites[0].exequatur(&remove).refused(3);
     assert!(said.contains("is the only voter: start machines"), "{said}");
     world.lab.finish();

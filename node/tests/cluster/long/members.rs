@@ -35,7 +35,7 @@ fn fourth_node_joins_as_learner_and_removal_is_final() {
     assert!(status.voters.len() == 3 && status.learners.contains(&id), "{status:?}");
 
     lab.stop(fourth);
-    lab.sites[0].exequatur(&["cluster", "remove", &id, "--yes-permanently", &id]).done();
+    lab.sites[0].exequatur(&["node", "remove", &id, "--yes-permanently", &id]).done();
     wait_for_voters(lab, [0, 1, 2]);
     let said = lab.start_expecting_failure(fourth);
     assert!(said.contains("removed"), "{said}");
@@ -48,7 +48,7 @@ fn removed_leader_stops_and_its_vote_moves() {
     let lab = &mut world.lab;
     let old = id(lab, 0);
     lab.hand_over(0);
-    lab.sites[new].exequatur(&["cluster", "remove", &old, "--yes-permanently", &old]).done();
+    lab.sites[new].exequatur(&["node", "remove", &old, "--yes-permanently", &old]).done();
     wait_for_voters(lab, [1, 2, new]);
     assert_eq!(lab.node(0).ended().code(), Some(1));
     lab.kill(0);
@@ -63,7 +63,7 @@ fn voter_change_completes_after_the_leader_is_killed() {
     lab.hand_over(leader);
     let load = lab.load_at(&remaining);
     lab.acknowledged.wait_for_more(10);
-    let remove = ["cluster", "remove", &old, "--yes-permanently", &old];
+    let remove = ["node", "remove", &old, "--yes-permanently", &old];
     lab.sites[new].exequatur(&remove).done();
     // The leader changes the voters after the ledger has the removal.
     lab.kill(leader);
@@ -99,7 +99,7 @@ fn a_new_node_joins_a_ledger_whose_snapshot_has_many_parts() {
     for node in founders.iter().chain(&founders) {
         let last = lab.revoke_until_acknowledged(*node);
         lab.status_when(*node, "all of it", |status| status.applied >= Some(last));
-        lab.sites[*node].exequatur(&["cluster", "snapshot"]).done();
+        lab.sites[*node].exequatur(&["node", "debug", "snapshot"]).done();
         lab.status_when(*node, "a snapshot", |status| status.snapshot >= Some(last));
     }
     let mut purged = None;

@@ -165,7 +165,7 @@ fn a_snapshot_arrives_over_a_slow_link_that_loses_packets() {
     for node in others.iter().chain(&others) {
         let last = lab.revoke_until_acknowledged(*node);
         lab.status_when(*node, "all of it", |status| status.applied >= Some(last));
-        lab.sites[*node].exequatur(&["cluster", "snapshot"]).done();
+        lab.sites[*node].exequatur(&["node", "debug", "snapshot"]).done();
         lab.status_when(*node, "a snapshot", |status| status.snapshot >= Some(last));
     }
     let mut purged = None;

@@ -64,12 +64,12 @@ fn a_staged_policy_comes_into_force_everywhere_when_two_regions_ask() {
     world.exchange(0, "grace");
 
     let [staged, later] = [version, version + 1].map(|version| version.to_string());
-    let said = world.lab.sites[0].exequatur(&["cluster", "activate-policy", &later]).refused(3);
+    let said = world.lab.sites[0].exequatur(&["region", "activate-policy", &later]).refused(3);
     assert!(said.contains(&format!("this region has not staged policy {later}")), "{said}");
-    let said = world.lab.sites[0].exequatur(&["cluster", "activate-policy", &staged]).refused(4);
+    let said = world.lab.sites[0].exequatur(&["region", "activate-policy", &staged]).refused(4);
     assert!(said.contains("another region asks for the same"), "{said}");
     world.exchange(1, "grace");
-    world.lab.sites[2].exequatur(&["cluster", "activate-policy", &staged]).done();
+    world.lab.sites[2].exequatur(&["region", "activate-policy", &staged]).done();
     for node in 0..3 {
         // By itself, and as the same process.
         wait_for("a node that has restarted", || {

@@ -14,7 +14,7 @@ use crate::harness::postgres::database;
 /// The arguments of the only survivor, which declares the others lost.
 fn alone<'i>(lost: &[&'i str]) -> Vec<&'i str> {
     let lost = lost.iter().flat_map(|id| ["--lost", *id]);
-    ["cluster", "recover", "--unsafe"].into_iter().chain(lost).collect()
+    ["node", "recover", "--unsafe"].into_iter().chain(lost).collect()
 }
 
 #[test]
@@ -42,9 +42,9 @@ fn recovery_keeps_revocations_and_others_rejoin() {
         lab.kill(*node);
     }
 
-    let said = lab.sites[survivor].exequatur(&["cluster", "recover"]).done();
+    let said = lab.sites[survivor].exequatur(&["node", "recover"]).done();
     assert!(lost_ids.iter().all(|id| said.contains(id)), "{said}");
-    let said = lab.sites[survivor].exequatur(&["cluster", "recover", "--unsafe"]).refused(3);
+    let said = lab.sites[survivor].exequatur(&["node", "recover", "--unsafe"]).refused(3);
     assert!(lost_ids.iter().all(|id| said.contains(id)), "{said}");
     let said = lab.sites[survivor].exequatur(&recover).done();
     assert!(said.contains("founded epoch 1") && said.contains("cluster.before-epoch-1"), "{said}");
@@ -79,7 +79,7 @@ fn recovery_keeps_revocations_and_others_rejoin() {
 
 /// A stopped survivor: where its log ends, its id, its number.
 fn survivor(lab: &Lab, node: usize) -> ([u64; 2], String, usize) {
-    let said = lab.sites[node].exequatur(&["--output", "json", "cluster", "recover"]).done();
+    let said = lab.sites[node].exequatur(&["--output", "json", "node", "recover"]).done();
     let said: Value = serde_json::from_str(&said).unwrap();
     let last = [0, 1].map(|part| said["last_entry"][part].as_u64().unwrap());
     (last, said["node"].as_str().unwrap().to_owned(), node)
@@ -108,7 +108,7 @@ fn second_survivor_yields_and_follows_the_new_epoch() {
         let said = lab.sites[node].exequatur(&lost).refused(3);
         assert!(said.contains("neither a ballot nor `--lost`") && said.contains(other), "{said}");
     }
-    let to = |node, end| ["cluster", "recover", "--yield-to", node, "--last-entry", end];
+    let to = |node, end| ["node", "recover", "--yield-to", node, "--last-entry", end];
     let said = lab.sites[founds].exequatur(&to(&yielding, &its_end)).refused(3);
     assert!(said.contains("has to yield to this one"), "{said}");
 

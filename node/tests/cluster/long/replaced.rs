@@ -166,7 +166,7 @@ fn command_after<'t>(text: &'t str, words: &str) -> &'t str {
     found.unwrap_or_else(|| panic!("no command after `{words}` in {text}"))
 }
 
-/// Returns the term, the entry and the id in the report of `cluster recover`, if the node has a ledger.
+/// Returns the term, the entry and the id in the report of `node recover`, if the node has a ledger.
 fn log_end(report: &str) -> Option<(u64, u64, String)> {
     let words: Vec<&str> = report.lines().next()?.split(' ').collect();
     let ["node", id, "has", "the", "log", .., entry, "of", "term", term] = words[..] else {
@@ -189,7 +189,7 @@ fn printed_advice_recovers_a_lost_quorum() {
     let survivor = lab.running()[0];
     lost.iter().for_each(|machine| return_empty(lab, *machine));
 
-    let remove = format!("exequatur cluster remove {0} --yes-permanently {0}", lost_ids[0]);
+    let remove = format!("exequatur node remove {0} --yes-permanently {0}", lost_ids[0]);
     let mut advice = Vec::new();
     for machine in [lost[0], lost[1], survivor] {
         let (addresses, site) = (lab.addresses(machine), &lab.sites[machine]);

@@ -36,7 +36,7 @@ fn held(lab: &mut Lab, canary: &Canary, node: usize) -> BTreeSet<Hit> {
     let addresses = lab.addresses(node);
     let process = format!("/proc/{}", lab.node(node).pid());
     let applied = lab.status(node).unwrap().applied;
-    lab.sites[node].exequatur(&["cluster", "snapshot"]).done();
+    lab.sites[node].exequatur(&["node", "debug", "snapshot"]).done();
     lab.status_when(node, "a snapshot", |status| status.snapshot >= applied);
     let site = &lab.sites[node];
     let mut hits = canary.search_files(site.directory());

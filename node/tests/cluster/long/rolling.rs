@@ -34,7 +34,7 @@ fn rolling_restart_under_load_loses_nothing() {
 fn a_leader_that_is_drained_hands_over_and_refuses_proposals_of_its_own() {
     let mut lab = Lab::form(Plan::DRIVEN);
     let drained = lab.leader();
-    lab.sites[drained].exequatur(&["cluster", "drain"]).done();
+    lab.sites[drained].exequatur(&["node", "drain"]).done();
     let leader = lab.leader();
     assert_ne!(leader, drained);
     let answer = lab.revoke(drained);

@@ -83,8 +83,8 @@ fn every_machine_checks_a_revision_and_old_files_undo_none() {
     assert_eq!(released(&world, second), [false; PEOPLE]);
     let address = world.lab.sites[second].public();
     world.lab.edit(second, |text| format!("{text}\n[audit]\nkeep = \"30d\"\n"));
-    assert!(run(&world, second, &["apply", "--yes"]).refused(3).contains("config show --write"));
-    run(&world, second, &["config", "show", "--write"]).done();
+    assert!(run(&world, second, &["apply", "--yes"]).refused(3).contains("config export revision"));
+    run(&world, second, &["config", "export", "revision"]).done();
     let written = fs::read_to_string(world.lab.sites[second].path("region.toml")).unwrap();
     assert!(
         written.contains("claims = []") && written.contains(address.trim_start_matches("http://")),

@@ -51,7 +51,7 @@ fn token_with_unknown_seal_key_is_an_error() {
     lab.stop();
     let first = files(lab.directory());
     let made = Command::new(env!("CARGO_BIN_EXE_exequatur"))
-        .args(["keys", "new", "trailer"])
+        .args(["keys", "rotate", "trailer"])
         .args(arguments(lab.directory()))
         .output()
         .unwrap();

@@ -214,7 +214,7 @@ fn record_names_parent_token_and_chain() {
     assert_eq!(public["border"]["to"], "us-east");
 }
 
-/// What `exequatur try --via` and the cases of `exequatur config test` show.
+/// What `exequatur config try --via` and the cases of `exequatur config test` show.
 #[test]
 fn rehearsal_of_a_call_matches_the_decision() {
     let regions = Regions::new();

@@ -28,7 +28,7 @@ SILENT_PAUSE_SECONDS = 5
 
 
 class ExequaturError(Exception):
-    """There is no token. `id` is the region's reason, which `exequatur explain ID` explains."""
+    """There is no token. `id` is the region's reason, which `exequatur help ID` explains."""
 
     def __init__(self, message: str, id: str | None = None) -> None:
         super().__init__(message)

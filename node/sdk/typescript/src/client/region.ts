@@ -12,7 +12,7 @@ const SILENT_PAUSE_MS = 5_000;
 /** A border grant is no access token, and has a type of its own (RFC 8693 section 2.2.1). */
 const GRANT_TYPE = { n_a: () => {} };
 
-/** There is no token. `id` is the region's reason, which `exequatur explain ID` explains. */
+/** There is no token. `id` is the region's reason, which `exequatur help ID` explains. */
 export class ExequaturError extends Error {
   constructor(message: string, readonly id?: string) {
     super(message);

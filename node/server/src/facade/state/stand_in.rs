@@ -216,7 +216,7 @@ impl Facade {
         found.extend(self.introspector.as_ref().and_then(|introspector| introspector.fault()));
         found.extend(self.blocked().map(|refusal| {
             let id = refusal.as_str();
-            format!("this node issues no tokens (`exequatur explain {id}`)")
+            format!("this node issues no tokens (`exequatur help {id}`)")
         }));
         found
     }

@@ -56,7 +56,7 @@ fn check_request(request: &ApplyRequest, checked: &CheckedPlan) -> Result<(), St
     if let (Some(last), false) = (overwrites.last(), request.overwrite) {
         return Err(format!(
             "revision {last} was made from other files after these last matched, and they would undo \
-             it: update them with `exequatur config show --write`, or add --overwrite"
+             it: update them with `exequatur config export revision`, or add --overwrite"
         ));
     }
     if let (Some((credential, number)), false) = (restores.first(), request.restore_credentials) {

@@ -265,7 +265,7 @@ impl Drill {
         // then has no metrics.
         self.lab().kill(EXPIRING);
         self.lab().settle();
-        self.lab().sites[FORGETFUL].exequatur(&["cluster", "snapshot"]).done();
+        self.lab().sites[FORGETFUL].exequatur(&["node", "debug", "snapshot"]).done();
         let block = ["revoke", "client", CLIENT, "--mode", "block", "--for", "1h"];
         self.lab().sites[HOME].exequatur(&block).done();
         self.catch_up(FORGETFUL);
@@ -287,7 +287,8 @@ impl Drill {
             let leader = sites[HOME].status().and_then(|status| status.leader);
             let leads = leader.as_deref() == Some(id);
             if !leads {
-                let _early = sites[FORGETFUL].exequatur(&["cluster", "transfer-leader", id]);
+                let _early =
+                    sites[FORGETFUL].exequatur(&["node", "drain", "--leadership-only", "--to", id]);
             }
             leads
         });

@@ -3,6 +3,7 @@
 use std::{io::ErrorKind, os::unix::net::UnixStream, path::PathBuf, time::Duration};
 
 use clap::Args;
+use exequatur_core::region::RegionId;
 use exequatur_ledger::membership::NodeId;
 use exequatur_membership::admin_socket;
 use exequatur_operator::{
@@ -13,10 +14,7 @@ use exequatur_platform::entropy::SystemEntropy;
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
-use super::{
-    super::{CliError, Files, operator::given_name, run::runtime},
-    outcome,
-};
+use crate::{CliError, Files, operator::given_name, outcome, run::runtime};
 
 /// Arguments that select a node.
 #[derive(Debug, Args)]
@@ -29,7 +27,7 @@ pub(crate) struct Connection {
 
 /// Arguments for a node on another machine.
 #[derive(Clone, Debug, Default, Args)]
-struct RemoteArguments {
+pub(crate) struct RemoteArguments {
     /// Address of the node (`listen.admin`). The default is the socket in the state directory.
     #[arg(long, value_name = "HOST:PORT", requires = "tls_certificate")]
     address: Option<String>,
@@ -59,6 +57,11 @@ impl Connection {
     /// Selects the node of these files, over its Unix socket.
     pub(crate) fn local(files: &Files) -> Self {
         Self { files: files.clone(), remote: RemoteArguments::default() }
+    }
+
+    /// Selects the node of these files, or the one that `remote` names.
+    pub(crate) fn new(files: &Files, remote: &RemoteArguments) -> Self {
+        Self { files: files.clone(), remote: remote.clone() }
     }
 
     /// Returns whether the node is on this machine.
@@ -143,22 +146,14 @@ impl Change {
         Self { connection: Connection::local(files), request_id: None }
     }
 
-    /// Returns the region's files.
-    pub(crate) const fn files(&self) -> &Files {
-        &self.connection.files
+    /// Returns the connection for requests that change nothing.
+    pub(crate) const fn connection(&self) -> &Connection {
+        &self.connection
     }
 
     /// Returns the region's files if the node is on this machine.
-    pub(super) fn local_files(&self) -> Option<&Files> {
+    pub(crate) fn local_files(&self) -> Option<&Files> {
         self.connection.is_local().then_some(&self.connection.files)
-    }
-
-    /// Sends a request that changes nothing to the same node.
-    pub(crate) fn query<T>(
-        &self,
-        call: impl AsyncFnOnce(&mut AdminClient) -> Result<T, CallError>,
-    ) -> Result<T, CliError> {
-        self.connection.ask(call)
     }
 
     /// Sends a request for a change, with an id that makes it safe to repeat.
@@ -173,9 +168,14 @@ impl Change {
 }
 
 /// Reads a node's id.
-pub(super) fn node_id(text: &str) -> Result<NodeId, String> {
+pub(crate) fn node_id(text: &str) -> Result<NodeId, String> {
     let none = || "a node id is 16 hexadecimal digits in lower case, and not 0".to_owned();
     NodeId::from_hex(text).ok_or_else(none)
+}
+
+/// Reads the name of a region.
+pub(crate) fn region(text: &str) -> Result<RegionId, String> {
+    RegionId::new(text).map_err(|error| error.to_string())
 }
 
 fn request_id(text: &str) -> Result<OperatorRequestId, String> {

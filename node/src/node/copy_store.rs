@@ -1,20 +1,14 @@
-//! `exequatur store`: moves the region's database.
+//! `exequatur node copy-store`: moves the region's database to PostgreSQL.
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::Args;
 use exequatur_membership::{location, log_binding, node_id};
 use exequatur_policy::config::NodeSettings;
 use exequatur_store::{Location, LoginFiles, copy};
 use serde_json::json;
 
-use super::{CliError, Exit, Files, Output, output::count_with_noun, run::runtime};
-
-#[derive(Debug, Subcommand)]
-pub(super) enum Store {
-    /// Copy an SQLite database to PostgreSQL, which several machines can share.
-    Copy(Copy),
-}
+use crate::{CliError, Exit, Files, Output, output::count_with_noun, run::runtime};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -24,8 +18,8 @@ file needs. Change the file before you start the node again: what the node saves
 after this is missing in the new one.
 
 Example:
-  exequatur store copy --to postgres://exequatur@db.example/region")]
-pub(super) struct Copy {
+  exequatur node copy-store --to postgres://exequatur@db.example/region")]
+pub(crate) struct CopyStore {
     #[command(flatten)]
     files: Files,
     /// An empty PostgreSQL database, as in `store.url`.
@@ -39,16 +33,8 @@ pub(super) struct Copy {
     password_file: Option<PathBuf>,
 }
 
-impl Store {
+impl CopyStore {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        match self {
-            Self::Copy(copy) => copy.run(output),
-        }
-    }
-}
-
-impl Copy {
-    fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let configured = self.files.load()?;
         let settings = &configured.compiled.settings;
         let Location::Sqlite { path } = location(settings, &configured.directory) else {

@@ -1,4 +1,4 @@
-//! `exequatur hsm doctor`: checks that the region's keys exist and can sign, and measures how fast.
+//! `exequatur keys doctor`: checks that the region's keys exist and can sign, and measures how fast.
 
 use std::{
     io::{self, Write},
@@ -6,28 +6,18 @@ use std::{
     process::Command,
 };
 
-use clap::{Args, Subcommand};
+use clap::Args;
 use exequatur_keystore::doctor::{Advice, Check, Speed};
 use exequatur_server::node::{examine_key_store, probe_key_store};
 use serde::Serialize;
 
-use super::{CliError, Exit, Files, Format, Output, run::system_seams};
-
-#[derive(Debug, Subcommand)]
-pub(super) enum Hsm {
-    /// Check the key store, and measure how fast it signs. The node may be running.
-    ///
-    /// In an HSM, the command makes keys and other objects as a node does, and destroys them again.
-    /// Their labels begin with `exequatur-doctor-`.
-    #[command(after_help = "Exit code 4 if a check fails.")]
-    Doctor(Doctor),
-    /// Sign once, and write each step as a line. A node runs this when its own library is silent.
-    #[command(hide = true)]
-    Probe(Files),
-}
+use crate::{CliError, Exit, Files, Format, Output, run::system_seams};
 
 #[derive(Debug, Args)]
-pub(super) struct Doctor {
+#[command(after_help = "\
+In an HSM, the command makes keys and other objects as a node does, and destroys them again. Their
+labels begin with `exequatur-doctor-`. Exit code 4 if a check fails.")]
+pub(crate) struct Doctor {
     #[command(flatten)]
     files: Files,
 }
@@ -44,32 +34,26 @@ struct DoctorOutput<'a> {
     advice: Option<Advice>,
 }
 
-impl Hsm {
-    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        match self {
-            Self::Doctor(doctor) => doctor.run(output),
-            Self::Probe(files) => {
-                let mut written = Ok(());
-                probe_key_store(&files.load_or_copy()?, &system_seams(), &mut |step| {
-                    // The library may have written half a line.
-                    written = output.text(|out| writeln!(out, "\n{step}").and(out.flush()));
-                });
-                written
-            }
-        }
-    }
+/// Signs once, and writes each step as a line.
+pub(super) fn probe(files: &Files, output: &mut Output<'_>) -> Result<(), CliError> {
+    let mut written = Ok(());
+    probe_key_store(&files.load_or_copy()?, &system_seams(), &mut |step| {
+        // The library may have written half a line.
+        written = output.text(|out| writeln!(out, "\n{step}").and(out.flush()));
+    });
+    written
 }
 
-/// Returns the command that runs `hsm probe` with this program, even if its file was replaced.
-pub(super) fn probe_command(files: &Files) -> Command {
+/// Returns the command that runs `keys probe` with this program, even if its file was replaced.
+pub(crate) fn probe_command(files: &Files) -> Command {
     let mut command = Command::new("/proc/self/exe");
-    command.arg0("exequatur").args(["hsm", "probe", "--config"]).arg(&files.config);
+    command.arg0("exequatur").args(["keys", "probe", "--config"]).arg(&files.config);
     command.arg("--federation").arg(files.federation_file());
     command
 }
 
 impl Doctor {
-    fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let is_text = output.format() == Format::Text;
         let mut written = Ok(());
         // An HSM may be slow, so text appears line by line.

@@ -1,10 +1,10 @@
-//! `exequatur resource metadata`: the document in which a service names the region that issues its
+//! `exequatur config export resource`: the document in which a service names the region that issues its
 //! tokens (RFC 9728). The service must serve the document itself, because its address is on the
 //! service's own host.
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::Args;
 use exequatur_policy::{
     region_policy::{self, RegionPolicy},
     url::sanitise,
@@ -15,7 +15,7 @@ use exequatur_verify::jose::parse_object;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::{CliError, Exit, Files, Output, fetcher::fetcher, run::runtime};
+use crate::{CliError, Exit, Files, Output, fetcher::fetcher, run::runtime};
 
 /// The well-known part of the document's address (RFC 9728 section 3).
 const WELL_KNOWN: &str = "/.well-known/oauth-protected-resource";
@@ -26,22 +26,16 @@ const OPTIONAL: [&str; 3] = [
     "scopes_supported",
 ];
 
-#[derive(Debug, Subcommand)]
-pub(super) enum Resource {
-    /// Write the metadata of a service, or compare it with what the service publishes.
-    #[command(after_help = "\
+#[derive(Debug, Args)]
+#[command(after_help = "\
 Clients that know only the address of a service find its region by this document (RFC 9728). The
 service serves it on its own host, and names its address in the answer to a request without a token.
 With --check, it is fetched and compared. Exit code 2 if it is missing or differs; members that the
 region does not know are ignored.
 
 Examples:
-  exequatur resource metadata orders --write orders.json
-  exequatur resource metadata https://api.eu.example/orders --check")]
-    Metadata(Metadata),
-}
-
-#[derive(Debug, Args)]
+  exequatur config export resource orders --write orders.json
+  exequatur config export resource https://api.eu.example/orders --check")]
 pub(super) struct Metadata {
     #[command(flatten)]
     files: Files,
@@ -69,16 +63,8 @@ struct MetadataOutput {
     metadata: Map<String, Value>,
 }
 
-impl Resource {
-    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        match self {
-            Self::Metadata(metadata) => metadata.run(output),
-        }
-    }
-}
-
 impl Metadata {
-    fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
         let configured = self.files.load()?;
         let policy = &configured.compiled.policy;
         let resource = policy.resource(&self.resource).ok_or_else(|| {

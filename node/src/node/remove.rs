@@ -1,10 +1,10 @@
-//! `exequatur cluster remove`: removes a node permanently.
+//! `exequatur node remove`: removes a node permanently.
 
 use clap::Args;
 use exequatur_ledger::membership::NodeId;
 
-use super::{
-    super::{CliError, Exit, Output},
+use crate::{
+    CliError, Exit, Output,
     connection::{Change, node_id},
     outcome,
 };
@@ -22,7 +22,7 @@ The leader gives the vote of a removed node to another machine. The only voter c
 first start machines of its region until three of them vote.
 
 Example:
-  exequatur cluster remove 0123456789abcdef --yes-permanently 0123456789abcdef")]
+  exequatur node remove 0123456789abcdef --yes-permanently 0123456789abcdef")]
 pub(crate) struct Remove {
     /// The node's id.
     #[arg(value_name = "NODE", value_parser = node_id)]

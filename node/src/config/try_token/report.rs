@@ -287,7 +287,7 @@ impl<'a> BorderReport<'a> {
         if let Some(id) = self.error_id {
             return writeln!(
                 out,
-                "\n{} refuses the border grant: `exequatur explain {id}`",
+                "\n{} refuses the border grant: `exequatur help {id}`",
                 self.region
             );
         }

@@ -1,71 +1,26 @@
-//! `exequatur transfer`: lists, suspends and resumes the rules for transfers to other regions.
+//! `exequatur region transfers`: lists what may cross the region's borders.
 
 use std::collections::BTreeSet;
 
-use clap::{Args, Subcommand};
-use exequatur_core::{region::RegionId, time::Ttl};
-use exequatur_exchange::revocation::{RevocationMode, RevocationTarget};
-use exequatur_operator::RequestedRevocation;
+use clap::Args;
+use exequatur_core::region::RegionId;
 use exequatur_policy::config::CompiledConfig;
 use serde::Serialize;
 
-use super::{
-    CliError, Files, Output, cluster::connection::Change, output::count_with_noun, revoke,
-};
+use crate::{CliError, Files, Output, output::count_with_noun};
 
-/// The default duration of a suspension: the longest time that the ledger keeps a revocation.
-const SUSPENDED_DEFAULT: &str = "400d";
 const DAY_SECONDS: u32 = 86_400;
 
-#[derive(Debug, Subcommand)]
-#[command(after_help = "\
-`register` needs only the two files. It writes Markdown, for a record of processing activities,
-or JSON with `--output json`.
-
-`suspend` revokes everything that was issued under the rule, in every region, and prevents new
-transfers until you resume the rule.
-
-Exit codes: 0 stored by the federation, 1 error here, 2 the node cannot be reached or cannot do it
-now, 3 refused, 4 in force in this region only, so far: the node keeps sending it.
-
-Examples:
-  exequatur transfer register --config region.toml > transfers.md
-  exequatur transfer suspend eu-us-support
-  exequatur transfer resume eu-us-support")]
-pub(super) enum Transfer {
-    /// List every rule with its claims, purposes, legal basis and last day, and the stand-ins.
-    Register(Register),
-    /// Resume a suspended rule.
-    Resume(Resume),
-    /// Suspend a rule, and revoke what was issued under it.
-    Suspend(Suspend),
-}
-
 #[derive(Debug, Args)]
-pub(super) struct Register {
+#[command(after_help = "\
+This needs no node. It writes Markdown, for a record of processing activities, or JSON with
+`--output json`.
+
+Example:
+  exequatur region transfers --config region.toml > transfers.md")]
+pub(crate) struct Transfers {
     #[command(flatten)]
     files: Files,
-}
-
-#[derive(Debug, Args)]
-pub(super) struct Resume {
-    /// `id` of the `[[transfer]]`.
-    #[arg(value_name = "RULE")]
-    rule: String,
-    #[command(flatten)]
-    change: Change,
-}
-
-#[derive(Debug, Args)]
-pub(super) struct Suspend {
-    /// `id` of the `[[transfer]]`.
-    #[arg(value_name = "RULE")]
-    rule: String,
-    /// Duration, as in `90s`, `15m`, `2h` or `30d`.
-    #[arg(long = "for", value_name = "TIME", value_parser = Ttl::parse, default_value = SUSPENDED_DEFAULT)]
-    length: Ttl,
-    #[command(flatten)]
-    change: Change,
 }
 
 /// The register of a region's border rules.
@@ -125,26 +80,12 @@ struct Import<'a> {
     scopes: Vec<&'a str>,
 }
 
-impl Transfer {
+impl Transfers {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        match self {
-            Self::Register(register) => {
-                let compiled = register.files.load()?.compiled;
-                let borders = Borders::new(&compiled);
-                output.result(&borders, |out| borders.write(out))
-            }
-            Self::Resume(Resume { rule, change }) => {
-                revoke::ask(output, &revocation(rule, RevocationMode::Lift), change)
-            }
-            Self::Suspend(Suspend { rule, length, change }) => {
-                revoke::ask(output, &revocation(rule, RevocationMode::Block(*length)), change)
-            }
-        }
+        let compiled = self.files.load()?.compiled;
+        let borders = Borders::new(&compiled);
+        output.result(&borders, |out| borders.write(out))
     }
-}
-
-const fn revocation(rule: &str, measure: RevocationMode) -> RequestedRevocation<'_> {
-    RequestedRevocation { target: RevocationTarget::Rule(rule), measure, home: None, reason: None }
 }
 
 impl<'a> Borders<'a> {

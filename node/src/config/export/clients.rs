@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use clap::Args;
 use exequatur_core::issuer::stand_in_issuer;
 use exequatur_policy::{
     config::CompiledConfig,
@@ -12,26 +11,10 @@ use serde_json::{Value, json};
 
 use crate::{CliError, Files, Output};
 
-#[derive(Debug, Args)]
-#[command(after_help = "\
-The file is JSON. It contains the issuer and the stand-ins of each region, and for each provider of
-the region file the claim that names the home region. It contains no secret. Clients send global
-tokens where this file says, so protect it from changes like their code. Give clients a new file
-after a change of the regions, of `home_region` or of an `[[upstream]]`.
-
-Example:
-  exequatur config export --config region.toml > federation.json")]
-pub(crate) struct Export {
-    #[command(flatten)]
-    files: Files,
-}
-
-impl Export {
-    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        // The file is JSON in either format.
-        let file = federation(&self.files.load()?.compiled);
-        output.text(|out| writeln!(out, "{file:#}"))
-    }
+pub(super) fn write(files: &Files, output: &mut Output<'_>) -> Result<(), CliError> {
+    // The file is JSON in either format.
+    let file = federation(&files.load()?.compiled);
+    output.text(|out| writeln!(out, "{file:#}"))
 }
 
 /// Returns the content of the file for client libraries.

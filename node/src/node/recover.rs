@@ -1,4 +1,4 @@
-//! `exequatur cluster recover`: recovers from the permanent loss of a majority. One survivor founds
+//! `exequatur node recover`: recovers from the permanent loss of a majority. One survivor founds
 //! a new epoch, and all others yield to it.
 
 use std::{
@@ -23,9 +23,9 @@ use super::{
         CliError, Exit, Files, Output,
         run::{runtime, system_seams},
     },
-    connection::node_id,
     reach::reachable_nodes,
 };
+use crate::connection::node_id;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -35,13 +35,13 @@ keys, anchored audit logs. Two survivors must never do this: each would accept t
 but not learn of its revocations. So every other survivor must first give up the old epoch, and
 sign a ballot that confirms this.
 
-1. Stop the nodes of all survivors, and run `cluster recover` at each. It changes nothing, and
+1. Stop the nodes of all survivors, and run `node recover` at each. It changes nothing, and
    prints where the log ends.
 2. Choose the node whose log ends last: first by term, then by index, then by the higher node id.
-3. At every other survivor that the chosen node lists, also at one without a ledger, run `cluster
+3. At every other survivor that the chosen node lists, also at one without a ledger, run `node
    recover --yield-to NODE --last-entry TERM:INDEX`. This cannot be undone: the node never takes
    part in the old epoch again. Copy the file `ballot` that it writes to the chosen node.
-4. At the chosen node, run `cluster recover --unsafe`, with `--ballot` for each ballot and
+4. At the chosen node, run `node recover --unsafe`, with `--ballot` for each ballot and
    `--lost` for each permanently lost node. Start that node, then all other nodes. Survivors that
    have yielded and nodes that did not vote follow into the new epoch as learners, and the
    leader gives them votes. Lost nodes can only join as new nodes.
@@ -54,9 +54,9 @@ Exit codes: 0 done, 1 error here, 3 refused: a majority can be reached, a ballot
 missing or does not count, or this node has yielded.
 
 Examples:
-  exequatur cluster recover
-  exequatur cluster recover --yield-to 0123456789abcdef --last-entry 9:48211
-  exequatur cluster recover --unsafe --ballot ap.ballot --lost 89abcdef01234567")]
+  exequatur node recover
+  exequatur node recover --yield-to 0123456789abcdef --last-entry 9:48211
+  exequatur node recover --unsafe --ballot ap.ballot --lost 89abcdef01234567")]
 pub(in super::super) struct Recover {
     #[command(flatten)]
     files: Files,
@@ -69,7 +69,7 @@ pub(in super::super) struct Recover {
         conflicts_with = "confirmed"
     )]
     yield_to: Option<NodeId>,
-    /// The last log entry of that survivor, as printed by `cluster recover` there.
+    /// The last log entry of that survivor, as printed by `node recover` there.
     #[arg(long, value_name = "TERM:INDEX", requires = "yield_to")]
     last_entry: Option<LogEnd>,
     /// Found the next epoch at this node.
@@ -190,7 +190,7 @@ fn found_command(ballots: &[PathBuf], lost: impl Iterator<Item = impl ToString>)
     let ballots =
         ballots.iter().flat_map(|path| ["--ballot".to_owned(), path.display().to_string()]);
     let lost = lost.flat_map(|node| ["--lost".to_owned(), node.to_string()]);
-    let command = std::iter::once("exequatur cluster recover --unsafe".to_owned());
+    let command = std::iter::once("exequatur node recover --unsafe".to_owned());
     command.chain(ballots).chain(lost).collect::<Vec<_>>().join(" ")
 }
 
@@ -256,7 +256,7 @@ fn write_text(recovery: &Recovery, out: &mut dyn io::Write) -> io::Result<()> {
             out,
             "if this node founds epoch {epoch}, stop each of the nodes above that still exists, and run there:"
         )?;
-        writeln!(out, "  exequatur cluster recover --yield-to {node} --last-entry {term}:{index}")?;
+        writeln!(out, "  exequatur node recover --yield-to {node} --last-entry {term}:{index}")?;
         writeln!(out, "if all of them are permanently lost, run here:")?;
         return writeln!(out, "  {}", found_command(&[], others.iter().map(|other| &other.node)));
     };
@@ -292,6 +292,6 @@ fn write_yielded(yielded: &YieldOutput, out: &mut dyn io::Write) -> io::Result<(
         out,
         "when all other survivors have yielded, run there, in the folder with the copies:"
     )?;
-    writeln!(out, "  exequatur cluster recover --unsafe --ballot *.ballot")?;
+    writeln!(out, "  exequatur node recover --unsafe --ballot *.ballot")?;
     writeln!(out, "then start all nodes: this one follows into the new epoch as a learner")
 }

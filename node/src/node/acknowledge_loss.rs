@@ -1,10 +1,10 @@
-//! `exequatur cluster acknowledge-loss`: ends the warnings that a node has lost data.
+//! `exequatur node acknowledge-loss`: ends the warnings that a node has lost data.
 
 use clap::Args;
 use exequatur_ledger::membership::NodeId;
 
-use super::{
-    super::{CliError, Output},
+use crate::{
+    CliError, Output,
     connection::{Change, node_id},
     outcome,
 };
@@ -14,11 +14,11 @@ use super::{
 A node that shows less data than it had confirmed was restored from a backup, or another process
 uses its id. The other nodes refuse it, also after a restart, and `status` and `/readyz`
 report it. This command ends the report at the node that answers. That node still refuses the
-other one: let it join as a new node, and remove the old id with `exequatur cluster remove`, which
+other one: let it join as a new node, and remove the old id with `exequatur node remove`, which
 ends the report at every node.
 
 Example:
-  exequatur cluster acknowledge-loss 0123456789abcdef")]
+  exequatur node acknowledge-loss 0123456789abcdef")]
 pub(crate) struct AcknowledgeLoss {
     /// The id of the node that has lost data.
     #[arg(value_name = "NODE", value_parser = node_id)]

@@ -1,12 +1,8 @@
-//! `exequatur cluster snapshot`: makes a node write a snapshot.
+//! `exequatur node debug snapshot`: makes a node write a snapshot.
 
 use clap::Args;
 
-use super::{
-    super::{CliError, Output},
-    connection::Change,
-    outcome,
-};
+use crate::{CliError, Output, connection::Change, outcome};
 
 #[derive(Debug, Args)]
 pub(crate) struct Snapshot {

@@ -1,12 +1,8 @@
-//! `exequatur cluster raise-level`: activates the next feature level in every region.
+//! `exequatur node raise-level`: activates the next feature level in every region.
 
 use clap::Args;
 
-use super::{
-    super::{CliError, Output},
-    connection::Change,
-    outcome,
-};
+use crate::{CliError, Output, connection::Change, outcome};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -16,7 +12,7 @@ command once, in any region. A level never falls, and a program that does not su
 longer start.
 
 Example:
-  exequatur cluster raise-level 2")]
+  exequatur node raise-level 2")]
 pub(crate) struct RaiseLevel {
     /// The new level: the one in force plus 1.
     #[arg(value_name = "LEVEL")]

@@ -1,4 +1,4 @@
-//! `exequatur cluster entry`: shows one entry of the replicated log, decoded and as bytes. It lets
+//! `exequatur node debug entry`: shows one entry of the replicated log, decoded and as bytes. It lets
 //! an auditor check which data leaves a region.
 
 use std::io::{self, Write};
@@ -7,10 +7,7 @@ use clap::Args;
 use exequatur_ledger::{EntryPayload, Header, LogEntry, Proposal};
 use serde::Serialize;
 
-use super::{
-    super::{CliError, Output},
-    connection::Connection,
-};
+use crate::{CliError, Output, connection::Connection};
 
 /// The number of bytes in a line of the dump.
 const BYTES_A_LINE: usize = 16;
@@ -20,8 +17,8 @@ const BYTES_A_LINE: usize = 16;
 Exit code 3 if the log does not contain the entry.
 
 Examples:
-  exequatur cluster entry
-  exequatur cluster entry 42 --output json")]
+  exequatur node debug entry
+  exequatur node debug entry 42 --output json")]
 pub(crate) struct Entry {
     #[command(flatten)]
     connection: Connection,

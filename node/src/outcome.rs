@@ -5,7 +5,7 @@ use exequatur_operator::{ActionReceipt, CallError, Cause, ConnectError, Operator
 use exequatur_policy::change::Difference;
 use serde::Serialize;
 
-use super::super::{CliError, Exit, Output, review};
+use crate::{CliError, Exit, Output, review};
 
 #[derive(Serialize)]
 struct ChangeOutput<'a> {
@@ -33,7 +33,7 @@ pub(crate) fn done(
 }
 
 /// Reports a policy that is in force, and its effect if the region has accepted it from another.
-pub(super) fn report_activation(
+pub(crate) fn report_activation(
     output: &mut Output<'_>,
     difference: Option<&Difference>,
     done: ActionReceipt,

@@ -1,4 +1,4 @@
-//! `exequatur try TOKEN_FILE`: shows offline what the region's rules do to a real token: every
+//! `exequatur config try TOKEN_FILE`: shows offline what the region's rules do to a real token: every
 //! claim, every rule, and the response to the client. Nothing is fetched, recorded or issued.
 
 mod found;
@@ -32,7 +32,7 @@ use exequatur_policy::{
 use exequatur_verify::jose::UnverifiedJws;
 use serde_json::json;
 
-use super::{
+use crate::{
     CliError, Exit, Files, Output,
     run::system_seams,
     token::{read_jwks, read_token_text},
@@ -52,12 +52,12 @@ that region's file to see what its services would get.
 With --via, services on the way exchange the token for the next one (`calls` of a resource).
 
 Examples:
-  exequatur try token.txt
-  exequatur try - --client orders-gateway --resource orders < token.txt
-  exequatur try token.txt --jwks provider.jwks --at 1782000000
-  exequatur try token.txt --to us-east --there us-east/region.toml
-  exequatur try token.txt --client orders-gateway --via orders-api --resource billing")]
-pub(super) struct Try {
+  exequatur config try token.txt
+  exequatur config try - --client orders-gateway --resource orders < token.txt
+  exequatur config try token.txt --jwks provider.jwks --at 1782000000
+  exequatur config try token.txt --to us-east --there us-east/region.toml
+  exequatur config try token.txt --client orders-gateway --via orders-api --resource billing")]
+pub(crate) struct Try {
     /// File that holds the global token; `-` for standard input.
     token: PathBuf,
     #[command(flatten)]
@@ -102,7 +102,7 @@ pub(super) struct Try {
 /// Arguments for a simulated border grant with the files of both regions.
 #[derive(Debug, Args)]
 #[group(conflicts_with = "key")]
-pub(super) struct Crossing {
+pub(crate) struct Crossing {
     /// Show instead which claims of this global token a border grant would carry to another region.
     #[arg(long, value_name = "FILE", required = false, requires_all = ["from", "to"])]
     subject_token: PathBuf,

@@ -1,15 +1,11 @@
-//! `exequatur cluster activate-policy`: activates a staged version of `federation.toml` in every
+//! `exequatur region activate-policy`: activates a staged version of `federation.toml` in every
 //! region.
 
 use clap::Args;
 use exequatur_membership::{StoredPolicies, resolve};
 use exequatur_policy::{change::Difference, config::SourceFile};
 
-use super::{
-    super::{CliError, Exit, Files, Output, files::Sources, review},
-    connection::Change,
-    outcome,
-};
+use crate::{CliError, Exit, Files, Output, connection::Change, files::Sources, outcome, review};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -24,7 +20,7 @@ command shows what a version of another region permits and forbids here. With th
 it withdraws a version that waits.
 
 Example:
-  exequatur cluster activate-policy 2")]
+  exequatur region activate-policy 2")]
 pub(crate) struct ActivatePolicy {
     /// The `version` in the new file.
     #[arg(value_name = "VERSION")]

@@ -1,0 +1,51 @@
+//! `exequatur audit verify STATEMENT`: verifies a region's signed statement, in any region.
+
+use std::{fs, path::Path};
+
+use exequatur_core::fixed::FixedBytes;
+use exequatur_ledger::{KeyPurpose, KeyState};
+use exequatur_verify::jose::sha256;
+use serde_json::{Value, json};
+
+use super::{
+    super::{CliError, Exit, Output, connection::Connection},
+    statement,
+};
+
+/// Verifies the statement in the file `path`, and that it is about `file`. The node says whose key has
+/// signed it.
+pub(super) fn verify(
+    path: &Path,
+    file: Option<&Path>,
+    node: &Connection,
+    output: &mut Output<'_>,
+) -> Result<(), CliError> {
+    let read = |path: &Path| fs::read(path).map_err(|error| CliError::unread(path, error));
+    let text = String::from_utf8_lossy(&read(path)?).into_owned();
+    let (jws, kid) = statement::verify(&text)?;
+    let refused = |why: &str| Err(CliError::new(Exit::Refused, why));
+    let said = jws.payload().get("sha256").and_then(Value::as_str);
+    if let Some(file) = file
+        && said != Some(FixedBytes(sha256(&read(file)?)).to_string().as_str())
+    {
+        return refused("the statement is about another file");
+    }
+    let status = node.ask(async |node| node.status().await)?;
+    let known = status.keys.iter().find(|key| (key.purpose, key.kid) == (KeyPurpose::Audit, kid));
+    let Some(key) = known else {
+        return refused(
+            "no region of the federation has published the key that signed the statement",
+        );
+    };
+    if let KeyState::Revoked(_) = key.state {
+        return refused("the key that signed the statement is revoked, so its author is unknown");
+    }
+    let checked = json!({ "region": key.region, "statement": jws.payload() });
+    output.result(&checked, |out| {
+        writeln!(out, "signed by {}:", key.region)?;
+        for (name, value) in jws.payload().iter().filter(|(name, _)| *name != "key") {
+            writeln!(out, "  {name}: {value}")?;
+        }
+        Ok(())
+    })
+}

@@ -1,0 +1,47 @@
+//! `exequatur config export`: writes files that follow from the configuration.
+
+mod clients;
+mod resource;
+mod revision;
+
+use clap::{Args, Subcommand};
+
+use crate::{CliError, Files, Output};
+
+#[derive(Debug, Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "\
+Without a command, this prints the file with which client libraries find a person's home region. It
+is JSON, with the issuer and the stand-ins of each region, and for each provider the claim that names
+the home region. It contains no secret. Clients send global tokens where this file says, so protect
+it from changes like their code. Give clients a new file after a change of the regions, of
+`home_region` or of an `[[upstream]]`.
+
+Example:
+  exequatur config export --config region.toml > federation.json"
+)]
+pub(crate) struct Export {
+    #[command(subcommand)]
+    other: Option<OtherFile>,
+    #[command(flatten)]
+    files: Files,
+}
+
+#[derive(Debug, Subcommand)]
+enum OtherFile {
+    /// Write the metadata of a service, or compare it with what the service publishes.
+    Resource(resource::Metadata),
+    /// Replace this machine's region file, and the public files that it names, by a revision.
+    Revision(revision::Revision),
+}
+
+impl Export {
+    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        match &self.other {
+            None => clients::write(&self.files, output),
+            Some(OtherFile::Resource(metadata)) => metadata.run(output),
+            Some(OtherFile::Revision(revision)) => revision.run(output),
+        }
+    }
+}

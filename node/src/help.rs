@@ -1,0 +1,243 @@
+//! `exequatur help`: commands by task, error ids, completions and man pages. Also finds the command
+//! that a user may have meant.
+
+use std::{ffi::OsString, fmt::Write as _, path::PathBuf};
+
+use clap::{Args, CommandFactory as _, Subcommand as _};
+use clap_complete::Shell;
+use exequatur_core::refusal::RefusalId;
+use serde_json::{Value, json};
+
+use super::{Cli, CliError, Command, Exit, Output};
+
+/// The top-level commands by task.
+const GROUPS: [(&str, &[&str]); 5] = [
+    ("Set up a region", &["config", "init", "run"]),
+    ("Change it", &["plan", "apply", "keys"]),
+    ("Keep it running", &["status", "revoke", "node"]),
+    ("Work with other regions", &["region", "drill"]),
+    ("Look things up", &["audit", "help"]),
+];
+
+/// Words that users try, each with the command that does the job. A word that is the name of a
+/// command elsewhere in the tree needs no entry.
+const GUESSES: [(&str, &str); 41] = [
+    ("audit check", "exequatur audit verify STATEMENT"),
+    ("audit keys", "exequatur audit export keys"),
+    ("audit logs", "exequatur audit show --logs"),
+    ("backup", "exequatur keys back-up"),
+    ("client federation", "exequatur config export"),
+    ("client", "exequatur config add-client"),
+    ("cluster set-region", "exequatur region evacuate, or exequatur region return"),
+    ("cluster transfer-leader", "exequatur node drain --leadership-only"),
+    ("cluster", "exequatur node"),
+    ("completions", "exequatur help --completions SHELL"),
+    ("config diff", "exequatur plan"),
+    ("config validate", "exequatur config check"),
+    ("demo", "exequatur-dev demo"),
+    ("diff", "exequatur plan"),
+    ("drill plan", "exequatur drill start --dry-run"),
+    ("explain", "exequatur help ERROR_ID, or exequatur config explain KEY"),
+    ("failback", "exequatur region return"),
+    ("failover", "exequatur region evacuate"),
+    ("health", "exequatur status"),
+    ("hsm", "exequatur keys doctor"),
+    ("keys new", "exequatur keys rotate"),
+    ("keys show", "exequatur keys list KID"),
+    ("logs", "exequatur audit show"),
+    ("man", "exequatur help --man DIR"),
+    ("policy compare", "exequatur apply --shadow"),
+    ("policy revert", "exequatur config rollback"),
+    ("policy", "exequatur apply"),
+    ("region list", "exequatur status"),
+    ("reload", "exequatur apply"),
+    ("resource", "exequatur config export resource"),
+    ("revoke list", "exequatur revoke show, or exequatur revoke status-list"),
+    ("serve", "exequatur run"),
+    ("stand-in check", "exequatur status"),
+    ("stand-in stop", "exequatur region return"),
+    ("stand-in", "exequatur region evacuate"),
+    ("start", "exequatur run"),
+    ("store", "exequatur node copy-store"),
+    ("test-issuer", "exequatur-dev test-issuer"),
+    ("token", "exequatur-dev token"),
+    ("transfer resume", "exequatur revoke lift --transfer RULE"),
+    ("transfer", "exequatur region transfers, or exequatur revoke transfer RULE"),
+];
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  exequatur help region evacuate
+  exequatur help home_region_elsewhere
+  exequatur help --completions bash > ~/.local/share/bash-completion/completions/exequatur
+  exequatur help --man ~/.local/share/man/man1")]
+pub(super) struct Help {
+    /// A command, or an error id: the last part of `error_uri` in an error response.
+    #[arg(value_name = "TOPIC", conflicts_with_all = ["errors", "completions", "man"])]
+    topic: Vec<String>,
+    /// List all error ids.
+    #[arg(long, conflicts_with_all = ["completions", "man"])]
+    errors: bool,
+    /// Print completions for this shell.
+    #[arg(long, value_name = "SHELL", value_enum, conflicts_with = "man")]
+    completions: Option<Shell>,
+    /// Write the man pages to this directory, which must exist.
+    #[arg(long, value_name = "DIR")]
+    man: Option<PathBuf>,
+}
+
+impl Help {
+    pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        if let Some(shell) = self.completions {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "exequatur", &mut script);
+            return output.text(|out| out.write_all(&script));
+        }
+        if let Some(directory) = &self.man {
+            return clap_mangen::generate_to(Cli::command(), directory).map_err(|error| {
+                let directory = directory.display();
+                CliError::new(Exit::Local, format_args!("no man page in `{directory}`: {error}"))
+            });
+        }
+        if self.errors {
+            return list_errors(output);
+        }
+        let mut program = Cli::command();
+        program.build();
+        let command = self.topic.iter().try_fold(&program, |it, word| it.find_subcommand(word));
+        if let Some(command) = command {
+            return output.text(|out| write!(out, "{}", command.clone().render_long_help()));
+        }
+        let topic = self.topic.join(" ");
+        // The whole `error_uri` is accepted as well.
+        if let Some(id) = topic.rsplit('/').next().and_then(RefusalId::find) {
+            return explain_error(id, output);
+        }
+        let next = guess(&self.topic).map_or_else(
+            || "`exequatur help --errors` lists every id".to_owned(),
+            |command| format!("try {command}"),
+        );
+        let text = format_args!("`{topic}` is neither a command nor an error id: {next}");
+        Err(CliError::new(Exit::Local, text))
+    }
+}
+
+/// Returns the template of the program's help, with the commands grouped by task.
+pub(super) fn template() -> String {
+    let commands = Command::augment_subcommands(clap::Command::new("exequatur"));
+    let mut text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    for (task, names) in GROUPS {
+        let _written = writeln!(text, "\n{task}:");
+        for command in names.iter().filter_map(|name| commands.find_subcommand(name)) {
+            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            let _written = writeln!(text, "  {:8}{about}", command.get_name());
+        }
+    }
+    text + "\nOptions:\n{options}{after-help}"
+}
+
+/// Returns the error for arguments with an unknown command, if it is clear which one is meant.
+pub(super) fn suggest(arguments: impl Iterator<Item = OsString>) -> Option<CliError> {
+    let words = arguments.filter_map(|word| word.into_string().ok());
+    let mut words: Vec<String> = words.collect();
+    // Only the options of the whole program can precede a command.
+    while let Some(option) = words.first().filter(|word| word.starts_with('-')) {
+        words.drain(..words.len().min(if option.contains('=') { 1 } else { 2 }));
+    }
+    let command = guess(&words)?;
+    Some(CliError::new(Exit::Local, format_args!("there is no such command: try {command}")))
+}
+
+/// Returns the commands that words may mean, each in backticks.
+fn guess(words: &[String]) -> Option<String> {
+    let listed = |count: usize| {
+        let typed = words.get(..count)?.join(" ");
+        GUESSES.iter().find(|(guess, _)| *guess == typed).map(|(_, command)| (*command).to_owned())
+    };
+    let program = Cli::command();
+    let named = |place: usize| {
+        let found = paths(&program, "exequatur", words.get(place)?);
+        (1..=2).contains(&found.len()).then(|| found.join(", or "))
+    };
+    let is_known = words.first().is_some_and(|word| program.find_subcommand(word).is_some());
+    let is_moved = words.first().is_some_and(|word| word == "cluster");
+    let by_second = || named(1).filter(|_| is_known || is_moved);
+    let by_first = || listed(1).or_else(|| named(0)).filter(|_| !is_known);
+    let found = listed(2).or_else(by_second).or_else(by_first)?;
+    Some(format!("`{}`", found.replace(", or ", "`, or `")))
+}
+
+/// Returns the full names of the commands below `command` that are called `name`.
+fn paths(command: &clap::Command, path: &str, name: &str) -> Vec<String> {
+    let below = |below: &clap::Command| {
+        let path = format!("{path} {}", below.get_name());
+        if below.get_name() == name { vec![path] } else { paths(below, &path, name) }
+    };
+    command.get_subcommands().filter(|it| !it.is_hide_set()).flat_map(below).collect()
+}
+
+fn explain_error(id: RefusalId, output: &mut Output<'_>) -> Result<(), CliError> {
+    output.result(&describe_error(id), |out| {
+        writeln!(out, "{id}")?;
+        writeln!(out, "  answer  HTTP {}, error `{}`", id.status(), id.code().as_str())?;
+        writeln!(out, "  means   {}", id.description())?;
+        writeln!(out, "  remedy  {}", id.remedy())
+    })
+}
+
+fn list_errors(output: &mut Output<'_>) -> Result<(), CliError> {
+    let entries: Value = RefusalId::catalogue().map(describe_error).collect();
+    output.result(&entries, |out| {
+        for id in RefusalId::catalogue() {
+            writeln!(out, "{:<34} {}", id.as_str(), id.description())?;
+        }
+        Ok(())
+    })
+}
+
+fn describe_error(id: RefusalId) -> Value {
+    json!({
+        "error_id": id.as_str(),
+        "status": id.status(),
+        "error": id.code().as_str(),
+        "description": id.description(),
+        "remedy": id.remedy(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_command_is_in_one_group() {
+        let program = Cli::command();
+        let mut commands: Vec<&str> = program.get_subcommands().map(|it| it.get_name()).collect();
+        let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
+        commands.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(commands, grouped);
+    }
+
+    #[test]
+    fn each_guess_is_no_command_and_leads_to_one() {
+        let program = Cli::command();
+        let find =
+            |words: &[&str]| words.iter().try_fold(&program, |it, word| it.find_subcommand(word));
+        for (guess, commands) in GUESSES {
+            assert!(find(&Vec::from_iter(guess.split(' '))).is_none(), "{guess}");
+            for command in commands.split(", or ").filter_map(|it| it.strip_prefix("exequatur ")) {
+                let (words, rest): (Vec<&str>, Vec<&str>) =
+                    command.split(' ').partition(|word| word.starts_with(char::is_lowercase));
+                let found = find(&words).unwrap_or_else(|| panic!("{command}"));
+                for option in rest.iter().filter_map(|word| word.strip_prefix("--")) {
+                    assert!(
+                        found.get_arguments().any(|it| it.get_long() == Some(option)),
+                        "{command}"
+                    );
+                }
+            }
+        }
+    }
+}
