@@ -6,7 +6,10 @@ use exequatur_core::{
     refusal::{self, Hint, Refusal, RefusalId},
     time::{Ttl, UnixTime},
 };
-use exequatur_policy::region_policy::{RegionPolicy, Resource};
+use exequatur_policy::{
+    freshness::{self, DataScope, ViewFacts},
+    region_policy::{RegionPolicy, Resource},
+};
 use exequatur_verify::jose::{ProofRequest, UnverifiedJws, numeric_date, sha256};
 
 use crate::{
@@ -224,6 +227,25 @@ pub fn claims_regional_issuer(policy: &RegionPolicy, text: &str) -> bool {
     let Ok(jws) = UnverifiedJws::parse(text) else { return false };
     let mut known = policy.region_issuers.values().chain([&policy.issuer]);
     jws.issuer().is_some_and(|issuer| known.any(|known| known == issuer))
+}
+
+/// Checks that an issuer may call a token invalid that it does not know. A region and its stand-in
+/// each know only their own tokens, so one that may not be the serving one leaves the decision to the
+/// other. `out_of_service` is the refusal that a token request would get.
+///
+/// # Errors
+/// Returns a refusal with status 503, after which a gateway can ask the other issuer.
+pub fn check_unknown_token(
+    policy: &RegionPolicy,
+    out_of_service: Option<RefusalId>,
+    view: &ViewFacts,
+) -> Result<(), RefusalId> {
+    if policy.stand_in_issuers.is_empty() && policy.home_elsewhere().is_none() {
+        return Ok(());
+    }
+    // A region that is cut off does not learn that it was evacuated.
+    let is_stale = freshness::judge(&policy.freshness, DataScope::Border, view).is_stale();
+    out_of_service.or(is_stale.then_some(refusal::VIEW_STALE)).map_or(Ok(()), Err)
 }
 
 /// Returns the time until which a gateway may use an issued token for further requests with the

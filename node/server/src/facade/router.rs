@@ -23,7 +23,10 @@ use super::{
     gateway::ext_authz,
     message::{error_response::render, request_id::RequestId},
     pipeline,
-    public::{authorize, challenge, error_text, in_service, jwks, metadata, refuse, status_list},
+    public::{
+        authorize, challenge, error_text, in_service, in_service_redirect, jwks, metadata, refuse,
+        status_list,
+    },
     stack::{Routes, StackRefusal, readable_from_any_origin},
     state::Facade,
 };
@@ -106,6 +109,7 @@ fn endpoints(facade: &Arc<Facade>) -> Router<Arc<Facade>> {
         .route(&at("/logout"), post(serve(Endpoint::Logout)))
         .route(&at("/challenge"), post(challenge))
         .route(&at("/in-service"), get(in_service))
+        .route(&at("/in-service/redirect"), get(in_service_redirect))
         .route(&at("/statuslists"), get(lists).post(lists))
         .route(&at("/revocations"), get(revocations).post(revocations))
         .route(&at("/errors/{id}"), get(error_text))

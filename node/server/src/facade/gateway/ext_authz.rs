@@ -24,6 +24,9 @@ use crate::facade::{call::PROOF, pipeline, state::Facade};
 const PATH: &str = "/envoy.service.auth.v3.Authorization/Check";
 /// The context extension that contains the parameters of `/verify`.
 const QUERY: &str = "query";
+/// The metadata that names the region whose service Envoy protects. The path of the method is the
+/// same for every issuer, so a stand-in needs it.
+const REGION: &str = "exequatur-region";
 /// Headers of a refusal that Envoy passes on.
 const OF_REFUSAL: [HeaderName; 3] = [CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE];
 /// `OVERWRITE_IF_EXISTS_OR_ADD`: the header replaces the one that the client has sent.
@@ -58,10 +61,18 @@ impl Authorization for ExtAuthz {
         let (metadata, extensions, message) = request.into_parts();
         let mut question = question(message.attributes.unwrap_or_default());
         *question.extensions_mut() = extensions;
-        if let Some(credentials) = metadata.into_headers().remove(PROXY_AUTHORIZATION) {
+        let mut metadata = metadata.into_headers();
+        let mut issuers = std::iter::once(&self.0).chain(self.0.stand_ins());
+        let issuer = match metadata.get(REGION) {
+            None => issuers.next(),
+            Some(name) => issuers.find(|it| name == it.policy().region.as_str()),
+        };
+        let unknown = "`exequatur-region` names neither this region nor one that it stands in for";
+        let issuer = issuer.ok_or_else(|| Status::not_found(unknown))?;
+        if let Some(credentials) = metadata.remove(PROXY_AUTHORIZATION) {
             question.headers_mut().insert(PROXY_AUTHORIZATION, credentials);
         }
-        let answer = pipeline::serve(&self.0, Endpoint::Verify, question).await;
+        let answer = pipeline::serve(issuer, Endpoint::Verify, question).await;
         Ok(Response::new(reply(answer).await))
     }
 }
@@ -238,6 +249,14 @@ mod tests {
                     assert_eq!(challenge.is_empty(), status != 401, "{challenge}");
                 }
             }
+        }
+
+        for (region, code) in
+            [(facade.policy().region.as_str(), None), ("other", Some(Code::NotFound))]
+        {
+            let mut request = Request::new(asked(&query, &token));
+            request.metadata_mut().insert(REGION, region.parse().unwrap());
+            assert_eq!(client.check(request).await.err().map(|status| status.code()), code);
         }
     }
 }

@@ -15,8 +15,8 @@ use exequatur_core::{
 use exequatur_exchange::{
     authenticate::AuthenticatedClient,
     gateway::{
-        Denial, GatewayConditions, Presentation, claims_regional_issuer, depends_on_clock,
-        forwarded_url, reusable_until,
+        Denial, GatewayConditions, Presentation, check_unknown_token, claims_regional_issuer,
+        depends_on_clock, forwarded_url, reusable_until,
     },
     introspection::Introspection,
 };
@@ -167,6 +167,9 @@ fn judge(
     sent: &SentToken<'_>,
     found: &TokenLookup,
 ) -> Result<TokenVerdict, RequestRefusal> {
+    if found.token().is_none() {
+        check_unknown_token(call.policy(), call.facade.out_of_service(), &call.view())?;
+    }
     let (token, as_of) = found.judge(call, client, sent.text)?;
     let headers = headers(&token, sent.authorization.clone())?;
     Ok(TokenVerdict { token, as_of, headers })

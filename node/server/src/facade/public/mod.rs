@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use axum::{
     extract::{Path, Request, State},
-    response::{IntoResponse as _, Response},
+    response::{IntoResponse as _, Redirect, Response},
 };
 use bytes::Bytes;
 use exequatur_core::refusal::{self, RefusalId};
@@ -52,6 +52,20 @@ pub(super) async fn in_service(State(facade): State<Arc<Facade>>, request: Reque
         Some(id) => refuse(&facade, &request, id),
         None => (StatusCode::NO_CONTENT, [(CACHE_CONTROL, "no-store")]).into_response(),
     }
+}
+
+/// Answers as [`in_service`], with 303 in place of 204. nginx can act on no status below 300, and lets
+/// a request through after one, so its question needs an address that never answers with a success.
+pub(super) async fn in_service_redirect(
+    State(facade): State<Arc<Facade>>,
+    request: Request,
+) -> Response {
+    let target = format!("{}/in-service", facade.policy.issuer);
+    let answer = in_service(State(facade), request).await;
+    if !answer.status().is_success() {
+        return answer;
+    }
+    ([(CACHE_CONTROL, "no-store")], Redirect::to(&target)).into_response()
 }
 
 pub(super) async fn jwks(State(facade): State<Arc<Facade>>) -> Response {
