@@ -1,18 +1,21 @@
 //! `exequatur drill`: tests how a running federation copes with a failure.
 
 mod history;
+mod probe;
 mod report;
 
 use std::io::{self, Write};
 
 use clap::{Args, Subcommand, ValueEnum};
 use exequatur_core::{region::RegionId, time::Ttl};
+use exequatur_operator::{ManageRequest, manage::Overview};
 use exequatur_policy::{
     drill::{Drill as Kind, DrillPlan, Interruption},
     region_policy::RegionPolicy,
 };
 use serde::Serialize;
 
+use self::probe::ProbeArguments;
 use super::{
     CliError, Exit, Format, Output,
     connection::{Change, region},
@@ -38,14 +41,15 @@ Exit codes: 0 done, 1 error here, 2 the node cannot be reached, 3 not now, 4 (`h
 has no recent drill.
 
 Examples:
-  exequatur drill start --dry-run region-loss --stand-in us-east --for 15m
-  exequatur drill start region-loss --stand-in us-east --for 15m
+  exequatur drill start region-loss --for 5m --dry-run
+  exequatur drill start region-loss --for 5m --probe https://orders.example/ \\
+    --client probe --secret-file probe.secret
   exequatur drill stop
-  exequatur drill report --out drills/2026-03-region-loss
+  exequatur drill report
   exequatur drill history drills --within 90d")]
 pub(super) enum Drill {
     /// Start a drill.
-    Start(Start),
+    Start(Box<Start>),
     /// Stop the current drill.
     Stop(Stop),
     /// Write the report of the last drill, signed by another region.
@@ -63,9 +67,8 @@ struct DrillArguments {
     /// `evacuation`, 25 minutes for `region-loss`.
     #[arg(long = "for", value_name = "TIME", value_parser = Ttl::parse, default_value = "30s")]
     length: Ttl,
-    /// The region that serves the users during `region-loss`.
-    #[arg(long, value_name = "REGION", value_parser = region,
-          required_if_eq("name", "region-loss"))]
+    /// The region that serves the users during `region-loss`. By default a stand-in that is ready.
+    #[arg(long, value_name = "REGION", value_parser = region)]
     stand_in: Option<RegionId>,
 }
 
@@ -88,6 +91,8 @@ pub(super) struct Start {
     dry_run: bool,
     #[command(flatten)]
     change: Change,
+    #[command(flatten)]
+    probe: ProbeArguments,
 }
 
 #[derive(Debug, Args)]
@@ -115,7 +120,7 @@ struct PlanOutput<'a> {
 /// Something that the stand-in cannot do.
 #[derive(Serialize)]
 struct LostFeature<'a> {
-    arguments: &'static str,
+    what: &'static str,
     affected: Vec<&'a str>,
 }
 
@@ -144,30 +149,42 @@ impl Drill {
     }
 }
 
-impl DrillArguments {
-    /// Checks the arguments before any request is sent.
-    fn checked(&self) -> Result<DrillPlan, CliError> {
-        let drill = Kind::from(self.name);
+impl Start {
+    /// Checks the arguments, and chooses a stand-in if they name none.
+    fn plan(&self) -> Result<DrillPlan, CliError> {
+        let DrillArguments { name, length, stand_in } = self.arguments.clone();
+        let drill = Kind::from(name);
         let max = drill.length_max();
-        if self.length > max || self.length.seconds() == 0 {
+        if length > max || length.seconds() == 0 {
             let text = format_args!("--for: this drill lasts from 1 to {} s", max.seconds());
             return Err(CliError::new(Exit::Local, text));
         }
-        if self.stand_in.is_some() && drill != Kind::RegionLoss {
-            return Err(CliError::new(
-                Exit::Local,
-                "--stand-in: only `region-loss` has a stand-in",
-            ));
+        if drill != Kind::RegionLoss && (stand_in.is_some() || self.probe.is_given()) {
+            let text =
+                "only `region-loss` has a stand-in and a probe: remove --stand-in and --probe";
+            return Err(CliError::new(Exit::Local, text));
         }
-        Ok(DrillPlan { drill, length: self.length, stand_in: self.stand_in.clone() })
+        if drill != Kind::RegionLoss || stand_in.is_some() {
+            return Ok(DrillPlan { drill, length, stand_in });
+        }
+        let node = self.change.connection();
+        let home = node.ask(async |node| node.status().await)?.region;
+        let overview: Overview = node.manage(&ManageRequest::Overview)?;
+        let stand_in = overview.preferred_stand_in(&home).ok_or_else(|| {
+            let text = format_args!("`{home}` has no stand-in: name one in its `stand_ins`, or start the drill `evacuation`");
+            CliError::new(Exit::Refused, text)
+        })?;
+        Ok(DrillPlan { drill, length, stand_in: Some(stand_in) })
     }
-}
 
-impl Start {
     fn show_plan(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let plan = self.arguments.checked()?;
+        let plan = self.plan()?;
         let kind = plan.drill;
-        let policy = self.change.connection().files().load_or_copy()?.compiled.policy;
+        let configured = self.change.connection().files().load_or_copy()?;
+        if let Some(stand_in) = &plan.stand_in {
+            self.probe.prepare(&configured, stand_in)?;
+        }
+        let policy = configured.compiled.policy;
         let status = self.change.connection().ask(async |node| node.status().await)?;
         let obstacle = self.change.connection().ask(async |node| node.plan_drill(&plan).await)?;
         let planned = PlanOutput {
@@ -202,6 +219,39 @@ impl Start {
             )),
         }
     }
+
+    fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
+        let (plan, node) = (self.plan()?, self.change.connection());
+        let is_text = output.format() == Format::Text;
+        let mut probe = None;
+        if let Some(stand_in) = plan.stand_in.as_ref().filter(|_| is_text || self.probe.is_given())
+        {
+            let configured = node.files().load_or_copy()?;
+            probe = self.probe.prepare(&configured, stand_in)?;
+            // This belongs before the drill, and programs get it from --dry-run.
+            if is_text {
+                let lost = lost(&configured.compiled.policy);
+                output
+                    .text(|out| write_lost(out, &lost).and_then(|()| write_records(out, &plan)))?;
+            }
+        }
+        let done = self.change.ask(async |node, id| node.begin_drill(id, &plan).await)?;
+        let (seconds, stop) = (plan.length.seconds(), "`exequatur drill stop` ends the drill");
+        let text = match plan.drill {
+            Kind::LeaderLoss => {
+                format!("this node stops for {seconds} s: ask another node for the leader")
+            }
+            Kind::Evacuation => format!("this region issues no tokens for {seconds} s: {stop}"),
+            Kind::RegionLoss => format!("this region is out of service for {seconds} s: {stop}"),
+        };
+        let Some(probe) = probe else {
+            return outcome::done(output, "begin_drill", None, done, &text);
+        };
+        if is_text {
+            output.text(|out| writeln!(out, "{text}"))?;
+        }
+        probe.follow(node, output)
+    }
 }
 
 impl PlanOutput<'_> {
@@ -222,45 +272,16 @@ impl PlanOutput<'_> {
     }
 }
 
-impl Start {
-    fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let plan = self.arguments.checked()?;
-        if plan.stand_in.is_some() && output.format() == Format::Text {
-            // This belongs before the drill, and programs get it from `drill start --dry-run`.
-            let policy = self.change.connection().files().load_or_copy()?.compiled.policy;
-            output.text(|out| {
-                write_lost(out, &lost(&policy)).and_then(|()| write_records(out, &plan))
-            })?;
-        }
-        let done = self.change.ask(async |node, id| node.begin_drill(id, &plan).await)?;
-        let seconds = plan.length.seconds();
-        let text = match plan.drill {
-            Kind::LeaderLoss => {
-                format!("this node stops for {seconds} s: ask another node for the leader")
-            }
-            Kind::Evacuation => {
-                format!(
-                    "this region issues no tokens for {seconds} s: `exequatur drill stop` ends the drill"
-                )
-            }
-            Kind::RegionLoss => format!(
-                "this region is out of service for {seconds} s: `exequatur drill stop` ends the drill"
-            ),
-        };
-        outcome::done(output, "begin_drill", None, done, &text)
-    }
-}
-
 /// Returns what the stand-in of a region cannot do.
 fn lost(policy: &RegionPolicy) -> Vec<LostFeature<'_>> {
     let all = Interruption::ALL.into_iter();
-    let all = all.map(|it| LostFeature { arguments: it.as_str(), affected: it.affected(policy) });
+    let all = all.map(|it| LostFeature { what: it.as_str(), affected: it.affected(policy) });
     all.filter(|lost| !lost.affected.is_empty()).collect()
 }
 
 fn write_lost(out: &mut dyn Write, all: &[LostFeature<'_>]) -> io::Result<()> {
-    for LostFeature { arguments, affected } in all {
-        writeln!(out, "is lost    {arguments}: {}", affected.join(", "))?;
+    for LostFeature { what, affected } in all {
+        writeln!(out, "is lost    {what}: {}", affected.join(", "))?;
     }
     Ok(())
 }

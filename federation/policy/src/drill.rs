@@ -6,6 +6,7 @@ mod region_loss;
 use std::fmt;
 
 use exequatur_core::{region::RegionId, time::Ttl};
+use serde::{Deserialize, Serialize};
 
 pub use region_loss::{Interruption, LossScene, StandInState};
 
@@ -33,6 +34,19 @@ pub struct DrillPlan {
     pub length: Ttl,
     /// The region that serves the users meanwhile. Only [`Drill::RegionLoss`] has one.
     pub stand_in: Option<RegionId>,
+}
+
+/// The result of one call to the operator's service, which the command that began a drill has made.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProbeCall {
+    /// The address of the service, without its query.
+    pub url: String,
+    /// The client whose token was sent.
+    pub client: String,
+    /// True if the stand-in was asked for the token.
+    pub is_by_stand_in: bool,
+    /// The reason why the call failed, or `None` if the service has answered with a status 2xx.
+    pub fault: Option<String>,
 }
 
 /// The state of the federation that a node sees before and during a drill.

@@ -459,6 +459,14 @@ pub struct ServedClient {
     /// Requests that failed because of the region, not of the client.
     #[prost(uint64, tag = "5")]
     pub failed: u64,
+    /// Questions of a gateway at `/verify`: about a valid token, about another one, and those that the
+    /// region could not decide.
+    #[prost(uint64, tag = "6")]
+    pub allowed: u64,
+    #[prost(uint64, tag = "7")]
+    pub denied: u64,
+    #[prost(uint64, tag = "8")]
+    pub undecided: u64,
 }
 /// Generated client implementations.
 pub mod peer_client {

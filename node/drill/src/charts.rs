@@ -2,7 +2,7 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use super::text::escape_markup;
+use super::document::escape_markup;
 
 /// Width of a chart, in SVG units. `LEFT` is the width of the labels, `ROW` the height of a
 /// region's row, and `HIGH` the height of a chart without such rows.
@@ -24,6 +24,19 @@ pub struct Traffic {
     pub slowest_ms: Vec<f64>,
 }
 
+/// The requests during and shortly after a drill with real clients.
+#[derive(Clone, Debug, Default)]
+pub struct Timeline {
+    /// The length of a period in seconds.
+    pub every_s: u32,
+    /// For each period, the token requests that were served at home, served by the stand-in, and refused.
+    pub requests: Vec<[u64; 3]>,
+    /// For each period, the successful and the failed calls of the operator's service.
+    pub calls: Vec<[u64; 2]>,
+    /// The description of the fault.
+    pub fault: String,
+}
+
 /// The data of the charts. A chart without data is left out.
 #[derive(Debug, Default)]
 pub struct Charts<'a> {
@@ -35,18 +48,20 @@ pub struct Charts<'a> {
     pub faults: Vec<(f64, f64, &'a str)>,
     /// The times until another region refused a revoked token, or `None` if they were not measured.
     pub visible: Option<&'a [Duration]>,
-    /// The seconds until each client was served again.
-    pub waited: Vec<(String, f64)>,
+    /// The requests of a drill with real clients.
+    pub timeline: Option<Timeline>,
 }
 
 impl Charts<'_> {
-    /// Draws the availability by region with the faults behind it, the waiting time of each client,
-    /// the latency over time, and the time until revocations reach other regions.
+    /// Draws the availability by region with the faults behind it or the timeline, the
+    /// latency over time, and the time until revocations reach other regions.
     pub(super) fn all(&self) -> String {
         let mut svg = String::new();
-        self.availability(&mut svg);
-        if !self.waited.is_empty() {
-            self.waiting(&mut svg);
+        if !self.traffic.is_empty() {
+            self.availability(&mut svg);
+        }
+        if let Some(timeline) = &self.timeline {
+            timeline.draw(self.seconds, &mut svg);
         }
         if self.traffic.iter().any(|traffic| !traffic.slowest_ms.is_empty()) {
             self.latency(&mut svg);
@@ -63,7 +78,7 @@ impl Charts<'_> {
 
     fn availability(&self, svg: &mut String) {
         let high = ROW * self.traffic.len() as f64;
-        open(svg, "Tokens issued, second by second; faults are shaded", high);
+        open(svg, "Token requests, second by second", high + ROW);
         self.shade(svg, high);
         for (place, Traffic { region, issued, .. }) in self.traffic.iter().enumerate() {
             let y = place as f64 * ROW;
@@ -86,27 +101,14 @@ impl Charts<'_> {
                 );
             }
         }
+        let entries = [
+            ("served", "all served"),
+            ("part", "some served"),
+            ("none", "none served"),
+            ("fault", "fault"),
+        ];
+        legend(svg, &entries, high + ROW + 15.0);
         self.close(svg, high);
-    }
-
-    fn waiting(&self, svg: &mut String) {
-        let high = ROW * self.waited.len() as f64;
-        open(svg, "Seconds until each client was served again", high);
-        let longest = self.waited.iter().map(|(_, seconds)| *seconds).fold(1.0_f64, f64::max);
-        for (place, (client, seconds)) in self.waited.iter().enumerate() {
-            let y = place as f64 * ROW;
-            // Labels are above the bars, because ids of clients may be long.
-            let wide = (WIDE * seconds / longest).max(2.0);
-            let client = escape_markup(client);
-            let _written = writeln!(
-                svg,
-                "<rect class=\"bar\" x=\"0\" y=\"{:.0}\" width=\"{wide:.1}\" height=\"4\"/>\
-                 <text x=\"0\" y=\"{:.0}\">{client}: {seconds:.1} s</text>",
-                y + 15.0,
-                y + 11.0
-            );
-        }
-        svg.push_str("</svg>\n");
     }
 
     fn latency(&self, svg: &mut String) {
@@ -162,7 +164,84 @@ impl Charts<'_> {
                 "<text class=\"soft\" text-anchor=\"{anchor}\" x=\"{x:.0}\" y=\"{y:.0}\">{at:.0} s</text>"
             );
         }
-        svg.push_str("</svg>\n");
+        svg.push_str("</svg></figure>\n");
+    }
+}
+
+impl Timeline {
+    /// Draws stacked bars, and below them the calls of the service. The drill lasted `seconds`.
+    fn draw(&self, seconds: f64, svg: &mut String) {
+        const HATCH: &str = "<defs><pattern id=\"hatch\" width=\"5\" height=\"5\" patternUnits=\"userSpaceOnUse\" \
+            patternTransform=\"rotate(45)\"><line class=\"hatch\" x1=\"1\" x2=\"1\" y2=\"5\"/></pattern></defs>";
+        let (every, periods) =
+            (f64::from(self.every_s), self.requests.len().max(self.calls.len()) as f64);
+        let axis = Charts { seconds: (periods * every).max(seconds), ..Charts::default() };
+        let (floor, wide) = (ROW + HIGH * 0.75, axis.x_coordinate(every) - LEFT);
+        let high = if self.calls.is_empty() { floor } else { floor + ROW };
+        open(svg, "Timeline", high + ROW);
+        svg.push_str(HATCH);
+        rectangle(svg, "outage", [LEFT, 0.0, axis.x_coordinate(seconds) - LEFT, high]);
+        let most =
+            self.requests.iter().map(|period| period.iter().sum::<u64>()).max().unwrap_or(0).max(1);
+        let _written = writeln!(
+            svg,
+            "<text x=\"{:.0}\" y=\"15\">{}</text><text text-anchor=\"end\" x=\"{end}\" y=\"{:.0}\">{most}</text>\
+             <text text-anchor=\"end\" x=\"{end}\" y=\"{floor}\">0</text><text y=\"85\">Token requests</text>\
+             <text y=\"101\">in {every} s</text><line class=\"axis\" x1=\"{LEFT}\" x2=\"{WIDE}\" y1=\"{floor}\" y2=\"{floor}\"/>",
+            LEFT + 6.0,
+            escape_markup(&self.fault),
+            ROW + 10.0,
+            end = LEFT - 6.0,
+        );
+        let column = |place: usize| (LEFT + wide * place as f64, wide * 0.85);
+        for (place, period) in self.requests.iter().enumerate() {
+            let ((x, wide), mut top) = (column(place), floor);
+            for (class, count) in
+                ["home", "stand-in", "refused"].into_iter().zip(period).filter(|(_, it)| **it > 0)
+            {
+                let part = ((floor - ROW) * *count as f64 / most as f64).max(1.5);
+                top -= part;
+                rectangle(svg, class, [x, top, wide, part]);
+            }
+        }
+        for (place, [_, failed]) in
+            self.calls.iter().enumerate().filter(|(_, calls)| **calls != [0, 0])
+        {
+            let (x, wide) = column(place);
+            rectangle(
+                svg,
+                if *failed > 0 { "refused" } else { "served" },
+                [x, floor + 7.0, wide, 12.0],
+            );
+        }
+        let mut entries = vec![
+            ("home", "served at home"),
+            ("stand-in", "served by the stand-in"),
+            ("refused", "refused or failed"),
+        ];
+        if !self.calls.is_empty() {
+            let _written = writeln!(svg, "<text y=\"{:.0}\">Service calls</text>", floor + 17.0);
+            entries.push(("served", "service answered"));
+        }
+        legend(svg, &entries, high + ROW + 15.0);
+        axis.close(svg, high);
+    }
+}
+
+/// Draws a rectangle at `x` and `y`, with a width and a height.
+fn rectangle(svg: &mut String, class: &str, [x, y, wide, high]: [f64; 4]) {
+    let _written = writeln!(
+        svg,
+        "<rect class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\" width=\"{wide:.1}\" height=\"{high:.1}\"/>"
+    );
+}
+
+/// Draws the colour of each class with its meaning, on the line `y`.
+fn legend(svg: &mut String, entries: &[(&str, &str)], y: f64) {
+    for (place, (class, meaning)) in entries.iter().enumerate() {
+        let x = LEFT + 195.0 * place as f64;
+        rectangle(svg, class, [x, y - 11.0, 18.0, 12.0]);
+        let _written = writeln!(svg, "<text x=\"{:.0}\" y=\"{y:.0}\">{meaning}</text>", x + 24.0);
     }
 }
 
@@ -192,7 +271,7 @@ fn propagation(times: &[Duration], svg: &mut String) {
     let _written = writeln!(
         svg,
         "<text x=\"0\" y=\"12\">{most} tokens</text><text x=\"{LEFT}\" y=\"{0:.0}\">0</text><text \
-         x=\"{1:.0}\" y=\"{0:.0}\">{last:.0} ms</text></svg>",
+         x=\"{1:.0}\" y=\"{0:.0}\">{last:.0} ms</text></svg></figure>",
         HIGH + 15.0,
         WIDE - 60.0
     );
@@ -200,5 +279,8 @@ fn propagation(times: &[Duration], svg: &mut String) {
 
 fn open(svg: &mut String, title: &str, high: f64) {
     let high = high + 20.0;
-    let _written = writeln!(svg, "<h2>{title}</h2><svg viewBox=\"0 0 {WIDE} {high:.0}\">");
+    let _written = writeln!(
+        svg,
+        "<figure><h2>{title}</h2><svg role=\"img\" aria-label=\"{title}\" viewBox=\"0 0 {WIDE} {high:.0}\">"
+    );
 }

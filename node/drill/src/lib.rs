@@ -5,16 +5,18 @@
 //! have the same report. A region signs `report.json` of a live drill (`report.jwt`).
 
 mod charts;
+mod document;
 mod history;
 mod live;
 mod report;
 mod runner;
 mod text;
 
-pub use charts::{Charts, Traffic};
+pub use charts::{Charts, Timeline, Traffic};
 pub use history::{History, OverduePromise, date, files};
 pub use live::{
-    ClientFigures, Figures, InterruptedFeature, LiveReport, Observation, PROMISES, RequestFigures,
+    ClientFigures, Figures, GatewayFigures, InterruptedFeature, LiveReport, NODE_LOST, Observation,
+    PROMISES, ProbeFigures, RequestFigures,
 };
 pub use report::{
     Availability, Class, Control, Criterion, DataLoss, Line, Objective, Percentiles, Report,

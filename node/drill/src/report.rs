@@ -7,7 +7,8 @@ use std::{
     time::Duration,
 };
 
-use exequatur_core::time::UnixTime;
+use exequatur_core::{fixed::FixedBytes, time::UnixTime};
+use exequatur_verify::jose::sha256;
 use serde::{Deserialize, Serialize};
 
 use super::{Charts, LiveReport};
@@ -28,10 +29,17 @@ pub struct Criterion {
     pub name: &'static str,
     /// The limit of the value.
     pub limit: f64,
-    /// The measured value.
-    pub value: f64,
-    /// True if the criterion holds.
+    /// The measured value, or `None` if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<f64>,
+    /// False if the criterion does not hold.
     pub ok: bool,
+    /// False if nothing happened that it applies to.
+    pub tested: bool,
+    /// The condition for people.
+    pub requirement: String,
+    /// The measured value for people, with its unit.
+    pub finding: String,
 }
 
 /// A check that a fault took effect.
@@ -53,6 +61,8 @@ pub enum Verdict {
     Fail,
     /// The result is not conclusive.
     Invalid,
+    /// A stop condition has ended the drill, or its node was lost.
+    Aborted,
 }
 
 /// The class of a request.
@@ -97,6 +107,10 @@ pub struct Availability {
     pub region: String,
     /// The class of the requests.
     pub class: Class,
+    /// The number of requests, which is not 0.
+    pub requests: u64,
+    /// The number of those that were not served.
+    pub failed: u64,
     /// The share of served requests.
     pub served: f64,
     /// The share of the objective's error budget that this drill alone has used.
@@ -162,7 +176,9 @@ pub struct Report {
     pub availability: Vec<Availability>,
     /// The faults.
     pub timeline: Vec<Line>,
-    /// What the drill does not show.
+    /// What the drill did not test, as sentences.
+    pub not_tested: Vec<String>,
+    /// The sources and limits of the figures.
     pub limits: String,
     /// The figures of a drill with real clients.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -194,8 +210,23 @@ impl Objective {
 impl Criterion {
     /// Creates a criterion that was judged already.
     #[must_use]
-    pub const fn number(name: &'static str, value: f64, limit: f64, ok: bool) -> Self {
-        Self { name, limit, value, ok }
+    pub fn number(name: &'static str, value: f64, limit: f64, ok: bool) -> Self {
+        let (requirement, finding) = (format!("`{name}`"), format!("{value} (limit: {limit})"));
+        Self { name, limit, value: Some(value), ok, tested: true, requirement, finding }
+    }
+
+    /// Replaces the texts for people.
+    pub(crate) fn worded(self, requirement: impl Into<String>, finding: impl Into<String>) -> Self {
+        Self { requirement: requirement.into(), finding: finding.into(), ..self }
+    }
+
+    /// Marks the criterion as not tested, unless something happened that it applies to.
+    pub(crate) fn tested_if(self, tested: bool) -> Self {
+        if tested {
+            self
+        } else {
+            Self { value: None, ok: true, tested, finding: String::new(), ..self }
+        }
     }
 
     /// Creates a criterion for a duration.
@@ -214,6 +245,25 @@ impl Criterion {
     #[must_use]
     pub fn holds(name: &'static str, ok: bool) -> Self {
         Self::number(name, f64::from(u8::from(ok)), 1.0, ok)
+    }
+}
+
+impl Availability {
+    /// Creates the figures of a drill that took this long, or `None` if there was no request.
+    #[must_use]
+    pub fn new(
+        region: &str,
+        class: Class,
+        requests: u64,
+        failed: u64,
+        took: Duration,
+    ) -> Option<Self> {
+        // Rounded down, so that only a drill without a failure has 1.
+        let per_mille =
+            requests.saturating_sub(failed).saturating_mul(1_000).checked_div(requests)?;
+        let (region, served) = (region.to_owned(), per_mille as f64 / 1_000.0);
+        let error_budget_used = Objective::MONTHLY.used(served, took);
+        Some(Self { region, class, requests, failed, served, error_budget_used })
     }
 }
 
@@ -254,20 +304,28 @@ impl Verdict {
             Self::Pass => "pass",
             Self::Fail => "fail",
             Self::Invalid => "invalid",
+            Self::Aborted => "aborted",
         }
     }
 }
 
 impl Class {
-    /// Returns the word for people.
-    #[must_use]
-    pub const fn word(self) -> &'static str {
+    /// Returns what such requests are called at the beginning of a sentence.
+    pub(crate) const fn plural(self) -> &'static str {
         match self {
-            Self::Issue => "issue",
-            Self::Introspect => "introspect",
-            Self::Revoke => "revoke",
+            Self::Issue => "Token requests",
+            Self::Introspect => "Introspections",
+            Self::Revoke => "Revocations",
         }
     }
+}
+
+/// The content of `report.json`. Its signature covers the page too.
+#[derive(Serialize)]
+struct SignedPart<'a> {
+    #[serde(flatten)]
+    report: &'a Report,
+    html_sha256: String,
 }
 
 impl Report {
@@ -284,10 +342,15 @@ impl Report {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             _gone => {}
         }
-        fs::write(&json, serde_json::to_string_pretty(self)? + "\n")?;
+        let html = self.html(charts);
+        let signed = SignedPart {
+            report: self,
+            html_sha256: FixedBytes(sha256(html.as_bytes())).to_string(),
+        };
+        fs::write(&json, serde_json::to_string_pretty(&signed)? + "\n")?;
         fs::write(folder.join("report.md"), self.markdown())?;
         fs::write(folder.join("junit.xml"), self.junit())?;
-        fs::write(folder.join("report.html"), self.html(charts))?;
+        fs::write(folder.join("report.html"), html)?;
         Ok(ReportFiles { json, statement })
     }
 }

@@ -2,108 +2,244 @@
 
 use std::fmt::Write as _;
 
+use exequatur_core::time::UnixTime;
+
 use super::{
-    Availability, Charts, ClientFigures, Criterion, InterruptedFeature, Line, LiveReport,
-    Percentiles, Report, Verdict, date,
+    Availability, Charts, ClientFigures, Criterion, GatewayFigures, InterruptedFeature, Line,
+    LiveReport, NODE_LOST, Percentiles, ProbeFigures, Report, Verdict, date,
+    document::{Block, escape_markup},
 };
 
-/// Returns a text for HTML and XML.
-pub(super) fn escape_markup(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+/// Returns a table with its heading, or nothing if it has no rows.
+fn section(
+    heading: &'static str,
+    head: &[&'static str],
+    rows: impl Iterator<Item = Vec<String>>,
+) -> Vec<Block> {
+    let rows: Vec<_> = rows.collect();
+    if rows.is_empty() {
+        Vec::new()
+    } else {
+        vec![Block::Heading(heading), Block::Table(head.to_vec(), rows)]
+    }
+}
+
+fn time(at: UnixTime) -> String {
+    date(at).replace('T', " ").replace('Z', " UTC")
+}
+
+/// Returns the name of an operator in the audit log, with how the node knows it.
+fn operator(name: &str) -> String {
+    match name.split_once(':') {
+        Some(("login", name)) => format!("{name} (login on the machine)"),
+        Some(("unverified", name)) => format!("{name} (as stated, not verified)"),
+        Some(_) | None => name.to_owned(),
+    }
 }
 
 impl LiveReport {
-    /// Returns the tables about clients, and about what did not survive: for each table its head
-    /// and its rows.
-    fn tables(&self) -> [(Vec<&'static str>, Vec<Vec<String>>); 2] {
-        let seconds = |time: Option<f64>| time.map_or_else(String::new, |time| format!("{time} s"));
-        let client = |of: &ClientFigures| {
-            let ClientFigures { client, waited_s, observed_s, tokens, failed } = of;
-            let [waited, observed] = [waited_s, observed_s].map(|time| seconds(*time));
-            vec![client.clone(), waited, observed, tokens.to_string(), failed.to_string()]
-        };
-        let interrupted = |of: &InterruptedFeature| {
-            let InterruptedFeature { what, affected, requests } = of;
-            let requests = requests.map_or_else(|| "not counted".to_owned(), |it| it.to_string());
-            vec![what.clone(), affected.join(", "), requests]
-        };
-        [
-            (
-                vec!["client", "waited", "waited, by its own log", "tokens", "failed"],
-                self.clients.iter().map(client).collect(),
+    fn head(&self, report: &Report) -> Block {
+        let mut facts =
+            vec![("Federation", self.federation.clone()), ("Region", self.region.clone())];
+        facts.extend(self.stand_in.clone().map(|region| ("Stand-in", region)));
+        let signer = self
+            .signed_by
+            .as_ref()
+            .map(|region| format!("{region}, a region that stayed in service"));
+        facts.extend([
+            ("Date", format!("{}, planned for {} s", time(self.began_at), self.planned_s)),
+            ("End", self.ending(report.seconds)),
+            ("Operator", operator(&self.began_by)),
+            ("Signed by", signer.unwrap_or_else(|| "not signed".to_owned())),
+            ("Promise", report.hypothesis.clone()),
+        ]);
+        Block::Facts(facts)
+    }
+
+    fn details(&self) -> Vec<Block> {
+        let probe = self.probe.iter().map(
+            |ProbeFigures { url, client, calls, failed, last_fault, .. }| {
+                let fault = last_fault.clone().unwrap_or_else(|| "none".to_owned());
+                vec![
+                    format!("`{url}`"),
+                    format!("`{client}`"),
+                    calls.to_string(),
+                    failed.to_string(),
+                    fault,
+                ]
+            },
+        );
+        let gateways = self.gateways.iter().map(|it| {
+            let GatewayFigures { gateway, refused_at_home, allowed, denied, undecided, lost } = it;
+            let counts =
+                [refused_at_home, allowed, denied, undecided, lost].map(ToString::to_string);
+            [format!("`{gateway}`")].into_iter().chain(counts).collect()
+        });
+        let clients = self.clients.iter().filter(|client| client.waited_s.is_some()).map(|it| {
+            let ClientFigures { client, waited_s, observed_s, tokens, failed } = it;
+            let seconds = |time: &Option<f64>| {
+                time.map_or_else(|| "no log".to_owned(), |it| format!("{it:.1} s"))
+            };
+            vec![
+                format!("`{client}`"),
+                seconds(waited_s),
+                seconds(observed_s),
+                tokens.to_string(),
+                failed.to_string(),
+            ]
+        });
+        let interrupted =
+            self.did_not_survive.iter().map(|InterruptedFeature { what, affected, requests }| {
+                let requests =
+                    requests.map_or_else(|| "not counted".to_owned(), |it| it.to_string());
+                vec![what.clone(), affected.join(", "), requests]
+            });
+        let of_gateways = [
+            "Gateway",
+            "Refused at home",
+            "Allowed by the stand-in",
+            "Denied there",
+            "Undecided there",
+            "Lost",
+        ];
+        let of_clients = [
+            "Client",
+            "Waited",
+            "Waited, by its own log",
+            "Tokens of the stand-in",
+            "Failures there",
+        ];
+        let sections = [
+            section(
+                "Calls of the service",
+                &["Address", "Client", "Calls", "Failed", "Last failure"],
+                probe,
             ),
-            (
-                vec!["did not survive", "affects", "refused requests"],
-                self.did_not_survive.iter().map(interrupted).collect(),
+            section("Requests at gateways", &of_gateways, gateways),
+            section("Clients", &of_clients, clients),
+            section(
+                "What a stand-in cannot do",
+                &["Function", "Affects", "Refused requests"],
+                interrupted,
             ),
+        ];
+        sections.into_iter().flatten().collect()
+    }
+
+    fn signature(&self) -> Vec<Block> {
+        let Some(signer) = &self.signed_by else { return Vec::new() };
+        vec![
+            Block::Heading("How to check the signature"),
+            Block::Paragraph(format!(
+                "Keep `report.html`, `report.json` and `report.jwt` together, and run these commands at a node of \
+                 any region of the federation. The first must print \"signed by {signer}\". The second must print \
+                 the value of `html_sha256` in `report.json`."
+            )),
+            Block::Code(
+                "exequatur audit verify report.jwt --file report.json\nsha256sum report.html",
+            ),
+            Block::Paragraph(format!(
+                "The signature shows that the files have not changed since {signer} recorded their digest in its \
+                 audit log. It does not vouch for the figures. Compare them with the record `drill_ended` in the \
+                 audit log of {}.",
+                self.region
+            )),
         ]
-    }
-
-    fn beginning(&self) -> String {
-        let Self { began_by, began_at, planned_s, ended_because, .. } = self;
-        let began_at = date(*began_at);
-        format!("Begun by {began_by} at {began_at}, for {planned_s} s. It ended: {ended_because}.")
-    }
-
-    fn markdown(&self) -> String {
-        let mut text = format!("\n{}\n", self.beginning());
-        for (head, rows) in self.tables() {
-            let line = "---|".repeat(head.len());
-            let _written = writeln!(text, "\n| {} |\n|{line}", head.join(" | "));
-            for row in rows {
-                let _written = writeln!(text, "| {} |", row.join(" | "));
-            }
-        }
-        text
-    }
-
-    fn html(&self) -> String {
-        let mut text = format!("<p>{}</p>\n", escape_markup(&self.beginning()));
-        for (head, rows) in self.tables() {
-            let _written = writeln!(text, "<table><tr><th>{}</tr>", head.join("<th>"));
-            for row in rows {
-                let cells: String =
-                    row.iter().map(|cell| format!("<td>{}</td>", escape_markup(cell))).collect();
-                let _written = writeln!(text, "<tr>{cells}</tr>");
-            }
-            text.push_str("</table>\n");
-        }
-        text
     }
 }
 
 impl Report {
+    /// Returns the title without the verdict.
+    fn title(&self) -> String {
+        let Some(live) = &self.live else { return self.drill.clone() };
+        let began = date(live.began_at);
+        format!(
+            "Drill {} of {}, {}",
+            self.drill,
+            live.region,
+            began.split('T').next().unwrap_or_default()
+        )
+    }
+
+    fn blocks(&self, charts: Option<&Charts<'_>>) -> Vec<Block> {
+        let live = self.live.as_ref();
+        let mut blocks = vec![
+            live.map_or_else(|| Block::Paragraph(self.hypothesis.clone()), |it| it.head(self)),
+        ];
+        let invalid = self.invalid_because.iter();
+        blocks.extend(
+            invalid.map(|reason| Block::Paragraph(format!("The result is invalid: {reason}."))),
+        );
+        let criteria =
+            self.criteria.iter().map(|Criterion { requirement, finding, ok, tested, .. }| {
+                let result = match (ok, tested) {
+                    (false, _) => "not met",
+                    (true, false) => "not tested",
+                    (true, true) => "met",
+                };
+                vec![requirement.clone(), finding.clone(), result.to_owned()]
+            });
+        blocks.extend(section("Criteria", &["Requirement", "Found", "Result"], criteria));
+        blocks.extend(charts.map(|charts| Block::Charts(charts.all())));
+        if !self.not_tested.is_empty() {
+            blocks.extend([
+                Block::Heading("What was not tested"),
+                Block::List(self.not_tested.clone()),
+            ]);
+        }
+        if let Some(live) = live {
+            blocks.extend(live.details());
+        } else {
+            let faults = self.timeline.iter().map(|Line { from, until, what }| {
+                vec![format!("{from:.1} s"), format!("{until:.1} s"), what.clone()]
+            });
+            blocks.extend(section("Faults", &["Since", "Until", "Fault"], faults));
+            blocks.push(Block::Paragraph(self.summary()));
+        }
+        let requests = self.availability.iter().map(|it| {
+            let Availability { region, class, requests, failed, error_budget_used, .. } = it;
+            let used = format!("{:.1} %", error_budget_used * 100.0);
+            vec![
+                region.clone(),
+                class.plural().to_owned(),
+                requests.to_string(),
+                failed.to_string(),
+                used,
+            ]
+        });
+        let head = [
+            "Region",
+            "Kind",
+            "Requests",
+            "Not served",
+            "Share of a month's error budget (99.9 %)",
+        ];
+        blocks.extend(section("Requests by region", &head, requests));
+        if live.is_none_or(|live| live.ended_because != NODE_LOST) {
+            blocks.extend([
+                Block::Heading("Sources of the figures"),
+                Block::Paragraph(self.limits.clone()),
+            ]);
+        }
+        blocks.extend(live.into_iter().flat_map(LiveReport::signature));
+        blocks
+    }
+
     /// Returns the report in Markdown.
     #[must_use]
     pub fn markdown(&self) -> String {
-        let mut text = format!(
-            "# {}: {}\n\n{}\n\n| criterion | value | limit | |\n|---|--:|--:|---|\n",
-            self.drill,
-            self.verdict.word(),
-            self.hypothesis
-        );
-        for Criterion { name, limit, value, ok } in &self.criteria {
-            let word = if *ok { "holds" } else { "**does not hold**" };
-            let _written = writeln!(text, "| {name} | {value} | {limit} | {word} |");
-        }
-        for reason in &self.invalid_because {
-            let _written = writeln!(text, "\n**The result is invalid**: {reason}.");
-        }
-        text.push_str("\n| since | until | |\n|--:|--:|---|\n");
-        for Line { from, until, what } in &self.timeline {
-            let _written = writeln!(text, "| {from:.1} s | {until:.1} s | {what} |");
-        }
-        text.push_str(
-            "\n| region | requests | served | of a month's error budget |\n|---|---|--:|--:|\n",
-        );
-        for Availability { region, class, served, error_budget_used } in &self.availability {
-            let [served, used] = [served, error_budget_used].map(|share| share * 100.0);
-            let _written =
-                writeln!(text, "| {region} | {} | {served:.1} % | {used:.1} % |", class.word());
-        }
-        text.push_str(&self.live.as_ref().map_or_else(String::new, LiveReport::markdown));
-        let _written = writeln!(text, "\n{}\n\nLimits: {}", self.summary(), self.limits);
-        text
+        let body: String = self.blocks(None).iter().map(Block::markdown).collect();
+        format!("# {}: {}\n{body}", self.title(), self.verdict.word())
+    }
+
+    pub(super) fn html(&self, charts: &Charts<'_>) -> String {
+        format!(
+            include_str!("report.html"),
+            title = escape_markup(&self.title()),
+            verdict = self.verdict.word(),
+            class = if self.verdict == Verdict::Pass { "ok" } else { "bad" },
+            body = self.blocks(Some(charts)).iter().map(Block::html).collect::<String>(),
+        )
     }
 
     fn summary(&self) -> String {
@@ -141,11 +277,11 @@ impl Report {
             tests + errors,
             self.seconds
         );
-        for Criterion { name: criterion, limit, value, ok } in &self.criteria {
-            let found = if *ok {
-                String::new()
-            } else {
-                format!("<failure>{value}, not {limit}</failure>")
+        for Criterion { name: criterion, finding, ok, tested, .. } in &self.criteria {
+            let found = match (ok, tested) {
+                (false, _) => format!("<failure>{}</failure>", escape_markup(finding)),
+                (true, false) => "<skipped/>".to_owned(),
+                (true, true) => String::new(),
             };
             let _written = writeln!(
                 xml,
@@ -160,44 +296,5 @@ impl Report {
             );
         }
         xml + "</testsuite>\n"
-    }
-
-    pub(super) fn html(&self, charts: &Charts<'_>) -> String {
-        let mut rows = String::new();
-        for Criterion { name, limit, value, ok } in &self.criteria {
-            let (class, word) = if *ok { ("ok", "holds") } else { ("bad", "does not hold") };
-            let _written = writeln!(
-                rows,
-                "<tr><td>{name}</td><td>{value}</td><td>{limit}</td><td class=\"{class}\">{word}</td></tr>"
-            );
-        }
-        let reasons = self.invalid_because.iter();
-        let reasons: String = reasons
-            .map(|reason| format!("<p class=\"bad\">{}</p>", escape_markup(reason)))
-            .collect();
-        let mut served_rows = String::new();
-        for Availability { region, class, served, error_budget_used } in &self.availability {
-            let [served, used] = [served, error_budget_used].map(|share| share * 100.0);
-            let _written = writeln!(
-                served_rows,
-                "<tr><td>{}</td><td>{}</td><td>{served:.1} %</td><td>{used:.1} %</td></tr>",
-                escape_markup(region),
-                class.word()
-            );
-        }
-        format!(
-            include_str!("report.html"),
-            drill = self.drill,
-            verdict = self.verdict.word(),
-            class = if self.verdict == Verdict::Pass { "ok" } else { "bad" },
-            hypothesis = escape_markup(&self.hypothesis),
-            reasons = reasons,
-            rows = rows,
-            charts = charts.all(),
-            live = self.live.as_ref().map_or_else(String::new, LiveReport::html),
-            served = served_rows,
-            summary = self.summary(),
-            limits = escape_markup(&self.limits),
-        )
     }
 }

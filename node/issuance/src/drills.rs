@@ -12,12 +12,15 @@ use std::{
 use exequatur_cluster::consensus::control::{ControlError, DrillStatus};
 use exequatur_core::time::Ttl;
 use exequatur_platform::{clock::Clock, sync::lock, telemetry::metrics::Metrics};
-use exequatur_policy::drill::{Drill, DrillPlan, Interruption};
+use exequatur_policy::drill::{Drill, DrillPlan, Interruption, ProbeCall};
 use tokio::sync::{oneshot, watch};
 
 /// The time before the leader stops, in which the caller gets its answer and the action is
 /// recorded.
 const FAREWELL: Duration = Duration::from_secs(1);
+
+/// The maximum number of probe calls that wait to be counted. They come once a second.
+const PROBE_CALLS_MAX: usize = 256;
 
 /// The result of taking the region out of service for a drill.
 pub type Departure = Result<(), ControlError>;
@@ -32,6 +35,9 @@ pub struct Drills {
     interrupted: [AtomicU64; Interruption::ALL.len()],
     /// The drill that has stopped this node and restarted it.
     survived: OnceLock<DrillPlan>,
+    /// The probe calls that are not counted yet, each with its time on the monotonic clock. `None` while
+    /// no drill is observed.
+    probe_calls: Mutex<Option<Vec<(Duration, ProbeCall)>>>,
 }
 
 /// A drill that runs.
@@ -65,7 +71,7 @@ impl Drills {
     pub fn new(clock: Arc<dyn Clock>, metrics: Arc<Metrics>) -> Self {
         let interrupted = Interruption::ALL.map(|_| AtomicU64::new(0));
         let (current, survived) = (watch::Sender::new(None), OnceLock::new());
-        Self { clock, metrics, current, interrupted, survived }
+        Self { clock, metrics, current, interrupted, survived, probe_calls: Mutex::default() }
     }
 
     /// Records that a drill has stopped this node, and restarted it after `length`.
@@ -100,6 +106,23 @@ impl Drills {
             free
         });
         begun.then_some(departure)
+    }
+
+    /// Begins or ceases to accept probe calls.
+    pub fn accept_probe_calls(&self, accepts: bool) {
+        *lock(&self.probe_calls) = accepts.then(Vec::new);
+    }
+
+    /// Adds a probe call that has just ended. Returns whether further ones are wanted.
+    pub fn add_probe_call(&self, call: ProbeCall) -> bool {
+        let mut calls = lock(&self.probe_calls);
+        let calls = calls.as_mut().filter(|calls| calls.len() < PROBE_CALLS_MAX);
+        calls.map(|calls| calls.push((self.clock.monotonic(), call))).is_some()
+    }
+
+    /// Removes and returns the probe calls so far, each with its time on the monotonic clock.
+    pub fn take_probe_calls(&self) -> Vec<(Duration, ProbeCall)> {
+        lock(&self.probe_calls).as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     /// Ends the current drill, if there is one.

@@ -10,6 +10,7 @@ use exequatur_platform::telemetry::health::Fault;
 use exequatur_policy::{
     change::Difference,
     config::ChangedValue,
+    drill::ProbeCall,
     operator::{Action, Operator},
     revision::{RevisionContent, RevisionHeader},
     rollout::StopLimits,
@@ -35,6 +36,9 @@ pub enum ManageRequest {
     Apply(Box<ApplyRequest>),
     /// Lists blocks and suspensions: [`Blocks`].
     Blocks,
+    /// Adds a call of the operator's service to the figures of the drill: `bool`, which is false once the
+    /// drill has been recorded.
+    DrillCall(ProbeCall),
     /// Returns the text of the `federation.toml` that the node applies: `String`.
     Federation,
     /// Lists the revisions, the oldest first: [`RevisionList`].
@@ -270,6 +274,7 @@ impl ManageRequest {
         match self {
             Self::Apply(_) | Self::Withdraw(_) => Action::Apply,
             Self::Blocks | Self::Overview | Self::Probe => Action::Status,
+            Self::DrillCall(_) => Action::BeginDrill,
             Self::Federation
             | Self::History
             | Self::Plan(_)

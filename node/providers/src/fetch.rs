@@ -210,6 +210,27 @@ impl HttpFetcher {
         Ok((response.status(), self.read(response, self.limits.body_bytes_max).await?))
     }
 
+    /// Sends a GET request, and returns only the status of the response.
+    pub async fn get_status(
+        &self,
+        url: &RemoteUrl,
+        authorization: Option<HeaderValue>,
+    ) -> Result<StatusCode, FetchError> {
+        let headers =
+            authorization.map(|value| (header::AUTHORIZATION, value)).into_iter().collect();
+        Ok(self.send_to(url, self.get.get(url.as_str()).headers(headers)).await?.status())
+    }
+
+    /// Sends a form. Returns the status and the body, whatever they are.
+    pub async fn post(
+        &self,
+        url: &RemoteUrl,
+        form: PostForm,
+    ) -> Result<(StatusCode, Bytes), FetchError> {
+        let response = self.send_form(url, form).await?;
+        Ok((response.status(), self.read(response, self.limits.body_bytes_max).await?))
+    }
+
     async fn get_document(&self, url: &RemoteUrl) -> Result<Bytes, FetchError> {
         let mut request = self.get.get(url.as_str());
         if let Some(token) = self.token.as_ref().filter(|token| token.server.has_origin_of(url)) {
@@ -229,15 +250,20 @@ impl HttpFetcher {
         }
     }
 
-    async fn post_form(&self, url: &RemoteUrl, form: PostForm) -> Result<Bytes, FetchError> {
-        let PostForm { authorization, body, is_question } = form;
+    async fn send_form(&self, url: &RemoteUrl, form: PostForm) -> Result<Response, FetchError> {
+        let PostForm { authorization, body, .. } = form;
         let request = self
             .post
             .post(url.as_str())
             .headers(authorization.map(|v| (header::AUTHORIZATION, v)).into_iter().collect())
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
             .body(body);
-        let response = self.send_to(url, request).await?;
+        self.send_to(url, request).await
+    }
+
+    async fn post_form(&self, url: &RemoteUrl, form: PostForm) -> Result<Bytes, FetchError> {
+        let is_question = form.is_question;
+        let response = self.send_form(url, form).await?;
         if let Err(error) = check_status(&response) {
             let status = response.status().as_u16();
             return match is_question && self.refuses_credentials(response).await? {

@@ -12,8 +12,12 @@ use exequatur_core::{
     region::RegionId,
     time::{Ttl, UnixTime},
 };
-use exequatur_drill::{Figures, Observation, Verdict};
-use exequatur_policy::operator::Action;
+use exequatur_drill::{Figures, NODE_LOST, Observation, Verdict};
+use exequatur_operator::{
+    ManageRequest,
+    manage::{Overview, RegionOverview},
+};
+use exequatur_policy::{drill::Drill, operator::Action};
 use exequatur_server::node::rfc3339;
 use exequatur_verify::jose::sha256;
 use serde::{Deserialize, Serialize};
@@ -26,13 +30,15 @@ use super::super::{
 
 /// The time since the end of a drill for which its figures are found.
 const AGE_MAX: Ttl = Ttl::from_seconds(7 * 86_400);
+/// The time after its start within which a node records the figures of `leader-loss`.
+const RECORDED_WITHIN: Ttl = Ttl::from_seconds(120);
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Run this command where the drill was started, within seven days. The figures come from the node's
 audit log. A region that stayed in service records the digest of `report.json` and signs it
 (`report.jwt`). Every region can verify the signature. There is no report until the last drill has
-ended and the region has returned.
+ended and the region has returned. If its node was stopped or killed, the report says `aborted`.
 
 A line of a clients' file is a request that a client sent:
   {\"client\": \"orders-gateway\", \"at\": 1800000000.5, \"served\": true}
@@ -45,9 +51,9 @@ Examples:
   exequatur audit verify drills/2026-03-region-loss/report.jwt \\
     --file drills/2026-03-region-loss/report.json")]
 pub(crate) struct Report {
-    /// Folder for the report. It replaces an earlier one.
+    /// Folder for the report. It replaces an earlier one. The default is `drills/TIME-DRILL`.
     #[arg(long, value_name = "DIR")]
-    out: PathBuf,
+    out: Option<PathBuf>,
     /// File with the requests that clients sent, as they saw them.
     #[arg(long, value_name = "FILE")]
     clients: Vec<PathBuf>,
@@ -63,7 +69,11 @@ struct ReportOutput {
     drill: String,
     began_at: String,
     verdict: Verdict,
-    signed_by: String,
+    /// The criteria that do not hold, and the reasons for an invalid result.
+    faults: Vec<String>,
+    not_tested: Vec<String>,
+    folder: PathBuf,
+    signed_by: Option<String>,
 }
 
 /// The parts of an audit record that concern drills.
@@ -73,6 +83,8 @@ struct Record {
     event: String,
     action: Option<String>,
     outcome: Option<String>,
+    operator: Option<String>,
+    target: Option<String>,
     figures: Option<Figures>,
 }
 
@@ -83,94 +95,132 @@ struct Search {
     figures: Vec<Figures>,
     /// True if a command to begin a drill has succeeded. Its first record is still to be found.
     is_begun: bool,
+    /// The time of the node's earliest start in the records so far.
+    started_at: Option<UnixTime>,
 }
 
 impl Search {
-    /// Reads a record. Returns the time of the command that began the last drill, if this is its
-    /// first record. The record of its outcome can follow the figures of a short drill.
-    fn read(&mut self, record: &[u8]) -> Option<UnixTime> {
-        let record: Record = serde_json::from_slice(record).ok()?;
-        self.figures.extend(record.figures);
+    /// Reads a record. Returns it if it is the first one of the command that began the last drill. The
+    /// record of its outcome can follow the figures of a short drill.
+    fn read(&mut self, record: &[u8]) -> Option<Record> {
+        let mut record: Record = serde_json::from_slice(record).ok()?;
+        self.figures.extend(record.figures.take());
+        if record.event == EventKind::NodeStarted.as_str() {
+            self.started_at = Some(record.at);
+        }
         if record.action.as_deref() != Some(Action::BeginDrill.as_str()) {
             return None;
         }
         self.is_begun |= record.outcome.as_deref() == Some("done");
-        (self.is_begun && record.event == EventKind::OperatorActing.as_str()).then_some(record.at)
+        (self.is_begun && record.event == EventKind::OperatorActing.as_str()).then_some(record)
     }
 
-    /// Returns the figures of the drill that was `commanded` at this time. Those of the drill
-    /// before it can be recorded after the command.
-    fn finish(self, commanded: Option<UnixTime>) -> Result<Figures, CliError> {
-        let is_last = |figures: &Figures| commanded.is_none_or(|at| figures.began_at >= at);
-        self.figures.into_iter().find(is_last).ok_or_else(|| {
-            let text = match commanded {
-                Some(at) => format!(
-                    "the drill that began at {} has no figures: wait until it has ended \
-                     (`exequatur status`) and the region has returned. If the node was \
-                     stopped or killed meanwhile, repeat the drill",
-                    rfc3339(at)
-                ),
-                None => "this node's audit log has no figures of a drill of the last 7 days: run \
-                         the command where the drill was started"
-                    .to_owned(),
+    /// Returns the figures of the drill that `command` began. Those of the drill before it can be recorded
+    /// after the command. `is_stopped` is true if the node does not run at `now`.
+    fn finish(
+        self,
+        command: Option<Record>,
+        is_stopped: bool,
+        now: UnixTime,
+    ) -> Result<Figures, CliError> {
+        let is_last =
+            |figures: &Figures| command.as_ref().is_none_or(|it| figures.began_at >= it.at);
+        if let Some(figures) = self.figures.into_iter().find(is_last) {
+            return Ok(figures);
+        }
+        let Some(command) = command else {
+            let text = "this node's audit log has no figures of a drill of the last 7 days: run the \
+                        command where the drill was started";
+            return Err(CliError::new(Exit::Local, text));
+        };
+        let is_lost =
+            if command.target.as_ref().is_some_and(|it| it.starts_with(Drill::LeaderLoss.as_str()))
+            {
+                self.started_at.is_some_and(|at| at.plus(RECORDED_WITHIN) < now)
+            } else {
+                is_stopped || self.started_at.is_some()
             };
-            CliError::new(Exit::Local, text)
-        })
+        let text = format!(
+            "the drill that began at {} has no figures: wait until it has ended (`exequatur status`) \
+             and the region has returned",
+            rfc3339(command.at)
+        );
+        is_lost.then(|| command.into_aborted()).ok_or_else(|| CliError::new(Exit::Local, text))
+    }
+}
+
+impl Record {
+    /// Returns what is known of a drill from its command alone, whose target is as in
+    /// `region_loss 900 s, stand-in us-east`.
+    fn into_aborted(self) -> Figures {
+        let target = self.target.unwrap_or_default();
+        let mut words = target.split(' ');
+        Figures {
+            drill: words.next().unwrap_or_default().replace('_', "-"),
+            planned_s: words.next().and_then(|seconds| seconds.parse().ok()).unwrap_or_default(),
+            stand_in: words.nth(2).map(str::to_owned),
+            began_by: self.operator.unwrap_or_default(),
+            began_at: self.at,
+            why: NODE_LOST.to_owned(),
+            ..Figures::default()
+        }
     }
 }
 
 impl Report {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let since = system_seams().clock.now().minus(AGE_MAX);
+        let (change, now) = (Change::local(&self.files), system_seams().clock.now());
+        let (compiled, is_stopped) =
+            (self.files.load_or_copy()?.compiled, change.connection().is_stopped());
+        if let Some(region) = self.signed_by.as_ref().filter(|it| **it == compiled.policy.region) {
+            let text = format_args!("--signed-by: `{region}` was in the drill: name another one");
+            return Err(CliError::new(Exit::Local, text));
+        }
         let mut search = Search::default();
-        let commanded = audit::newest(&self.files, since, |it| search.read(&it.sealed.record))?;
-        let mut figures = search.finish(commanded)?;
+        let command =
+            audit::newest(&self.files, now.minus(AGE_MAX), |it| search.read(&it.sealed.record))?;
+        let region = compiled.policy.region.to_string();
+        let mut figures = Figures { region, ..search.finish(command, is_stopped, now)? };
         figures.add(&self.observations()?);
-        let change = Change::local(&self.files);
-        let signed_by = self.signer(&figures, &change)?;
-        let report = figures.report();
-        let written = report.write(&self.out, &figures.charts(&report));
-        let written = written.map_err(|error| unwritten(&self.out, &error))?;
-        let json = fs::read(&written.json).map_err(|error| unwritten(&self.out, &error))?;
-        let digest = FixedBytes(sha256(&json));
-        let sign = change.ask(async |node, id| node.attest_in(id, &signed_by, &digest).await);
-        let statement = sign.map_err(|error| {
-            let text = format!("the report is written, but {signed_by} did not sign it: {error}");
-            CliError::new(error.exit, text)
-        })?;
-        fs::write(&written.statement, statement).map_err(|error| unwritten(&self.out, &error))?;
-        let (verdict, folder) = (report.verdict, self.out.display());
-        let (began_at, signed_by) = (rfc3339(figures.began_at), signed_by.to_string());
-        let written = ReportOutput { drill: report.drill, began_at, verdict, signed_by };
-        output.result(&written, |out| {
-            let ReportOutput { drill, began_at, signed_by, .. } = &written;
-            writeln!(out, "{drill}: {}", verdict.word())?;
-            writeln!(out, "the drill began at {began_at}")?;
-            writeln!(out, "the report is in `{folder}`, signed by {signed_by}")
+        let began_at = rfc3339(figures.began_at);
+        let usual =
+            || Path::new("drills").join(format!("{}-{}", began_at.replace(':', ""), figures.drill));
+        let (folder, federation) =
+            (self.out.clone().unwrap_or_else(usual), compiled.federation.name.as_str());
+        let signed = self.write_signed(&figures, federation, &folder, &change);
+        let signed_by = signed.as_ref().ok().map(ToString::to_string);
+        let report = figures.report(federation, signed_by.as_deref());
+        if signed.is_err() {
+            report.write(&folder, &figures.charts()).map_err(|error| unwritten(&folder, &error))?;
+        }
+        let failed = report.criteria.iter().filter(|criterion| !criterion.ok);
+        let failed = failed.map(|it| format!("{} Found: {}", it.requirement, it.finding));
+        let faults = report.invalid_because.iter().cloned().chain(failed).collect();
+        let (drill, verdict, not_tested) = (report.drill, report.verdict, report.not_tested);
+        let written =
+            ReportOutput { drill, began_at, verdict, faults, not_tested, folder, signed_by };
+        output.result(&written, |out| written.write(out))?;
+        signed.map(drop).map_err(|error| {
+            CliError::new(error.exit, format_args!("the report is not signed: {error}"))
         })
     }
 
-    fn signer(&self, figures: &Figures, change: &Change) -> Result<RegionId, CliError> {
-        if let Some(region) = &self.signed_by {
-            if region.as_str() == figures.region {
-                let text =
-                    format_args!("--signed-by: `{region}` was in the drill: name another one");
-                return Err(CliError::new(Exit::Local, text));
-            }
-            return Ok(region.clone());
-        }
-        let name = match &figures.stand_in {
-            Some(region) => Some(region.clone()),
-            None => {
-                let status = change.connection().ask(async |node| node.status().await)?;
-                let mut others = status.regions.into_iter();
-                let other = others.find(|row| row.serves && row.region != figures.region);
-                other.map(|row| row.region)
-            }
-        };
-        let text = "no other region is in service, so none can sign the report";
-        let name = name.ok_or_else(|| CliError::new(Exit::Refused, text))?;
-        region(&name).map_err(|error| CliError::new(Exit::Remote, error))
+    /// Writes the report, and lets another region sign it. Returns that region.
+    fn write_signed(
+        &self,
+        figures: &Figures,
+        federation: &str,
+        folder: &Path,
+        change: &Change,
+    ) -> Result<RegionId, CliError> {
+        let signer = self.signed_by.clone().map_or_else(|| choose_signer(figures, change), Ok)?;
+        let unwritten = |error| unwritten(folder, &error);
+        let report = figures.report(federation, Some(signer.as_str()));
+        let written = report.write(folder, &figures.charts()).map_err(unwritten)?;
+        let digest = FixedBytes(sha256(&fs::read(&written.json).map_err(unwritten)?));
+        let statement = change.ask(async |node, id| node.attest_in(id, &signer, &digest).await)?;
+        fs::write(&written.statement, statement).map_err(unwritten)?;
+        Ok(signer)
     }
 
     fn observations(&self) -> Result<Vec<Observation>, CliError> {
@@ -187,6 +237,38 @@ impl Report {
         }
         Ok(all)
     }
+}
+
+impl ReportOutput {
+    fn write(&self, out: &mut dyn io::Write) -> io::Result<()> {
+        writeln!(
+            out,
+            "{}: {}\nthe drill began at {}",
+            self.drill,
+            self.verdict.word(),
+            self.began_at
+        )?;
+        self.faults.iter().try_for_each(|fault| writeln!(out, "not met     {fault}"))?;
+        self.not_tested.iter().try_for_each(|what| writeln!(out, "not tested  {what}"))?;
+        let signer = self.signed_by.as_ref().map(|region| format!(", signed by {region}"));
+        writeln!(out, "the report is in `{}`{}", self.folder.display(), signer.unwrap_or_default())
+    }
+}
+
+/// Returns another region that is in service and answers: the stand-in, if it does.
+fn choose_signer(figures: &Figures, change: &Change) -> Result<RegionId, CliError> {
+    let overview: Overview = change.connection().manage(&ManageRequest::Overview)?;
+    let can_sign = |it: &&RegionOverview| {
+        it.serves && it.region != figures.region && it.nodes.values().any(Option::is_some)
+    };
+    let stand_in = figures.stand_in.as_ref().and_then(|name| overview.region(name));
+    let signer = stand_in.into_iter().chain(&overview.regions).find(can_sign).ok_or_else(|| {
+        CliError::new(
+            Exit::Remote,
+            "no other region in service answers: repeat the command when one does",
+        )
+    })?;
+    region(&signer.region).map_err(|error| CliError::new(Exit::Remote, error))
 }
 
 fn unwritten(folder: &Path, error: &io::Error) -> CliError {
@@ -239,7 +321,37 @@ mod tests {
                 [start_record(10), outcome_record("done")].into_iter().chain(later).collect();
             let mut search = Search::default();
             let commanded = log.iter().rev().find_map(|it| search.read(it.to_string().as_bytes()));
-            let found = search.finish(commanded).ok().map(|figures| figures.began_at.seconds());
+            let found = search
+                .finish(commanded, false, UnixTime::default())
+                .ok()
+                .map(|figures| figures.began_at.seconds());
+            assert_eq!(found, expected, "{log:?}");
+        }
+    }
+
+    #[test]
+    fn a_drill_is_aborted_once_its_node_can_record_no_figures() {
+        let lost = "region_loss 900 s, stand-in us-east";
+        for (target, started_at, is_stopped, expected) in [
+            (lost, None, false, None),
+            (lost, Some(990), false, Some(("region-loss", 900, Some("us-east")))),
+            ("evacuation 5 s", None, true, Some(("evacuation", 5, None))),
+            ("leader_loss 5 s", None, true, None),
+            ("leader_loss 5 s", Some(990), false, None),
+            ("leader_loss 5 s", Some(20), false, Some(("leader-loss", 5, None))),
+        ] {
+            let mut log = vec![
+                json!({"at": 5, "event": "node_started"}),
+                start_record(10),
+                outcome_record("done"),
+            ];
+            log[1]["target"] = target.into();
+            log.extend(started_at.map(|at| json!({"at": at, "event": "node_started"})));
+            let mut search = Search::default();
+            let command = log.iter().rev().find_map(|it| search.read(it.to_string().as_bytes()));
+            let found = search.finish(command, is_stopped, UnixTime::from_seconds(1_000)).ok();
+            let found =
+                found.as_ref().map(|it| (it.drill.as_str(), it.planned_s, it.stand_in.as_deref()));
             assert_eq!(found, expected, "{log:?}");
         }
     }

@@ -422,8 +422,12 @@ mod long {
         world.lab.start(HOME);
         wait_until("the start of the node", || world.get_public(HOME, "/in-service").is_ok());
         wait_until("the end of a drill without its node", || is_back(&world));
-        let said = drill(&world, &["report", "--out", "killed"]).refused(1);
-        assert!(said.contains("has no figures: wait until"), "{said}");
+        let folder = world.lab.sites[HOME].path("killed").display().to_string();
+        let said = drill(&world, &["report", "--out", &folder]).out;
+        assert!(
+            said.starts_with("region-loss: aborted\n") && said.contains("node that ran"),
+            "{said}"
+        );
         world.lab.settle();
         world.lab.finish();
     }

@@ -170,7 +170,7 @@ impl Plan<'_> {
         let runtime = runtime.map_err(LabError::from)?;
         match runtime.block_on(self.hold())? {
             Verdict::Pass => Ok(()),
-            verdict @ (Verdict::Fail | Verdict::Invalid) => {
+            verdict @ (Verdict::Fail | Verdict::Invalid | Verdict::Aborted) => {
                 Err(DrillFailure::Verdict(verdict, self.folder.join("report.html")))
             }
         }

@@ -89,12 +89,10 @@ fn availability(
     let share = |((place, region), class): ((usize, &&'static str), Class)| {
         let own = |o: &&Operation| o.region == place && o.class == class;
         let all: Vec<_> = seen.operations.iter().filter(own).collect();
-        let served = all.iter().filter(|o| o.outcome == Outcome::Served).count();
-        let served = rounded(served as f64 / all.len().max(1) as f64);
-        let error_budget_used = Objective::MONTHLY.used(served, took);
-        Availability { region: (*region).to_owned(), class, served, error_budget_used }
+        let failed = all.iter().filter(|o| o.outcome != Outcome::Served).count();
+        Availability::new(region, class, all.len() as u64, failed as u64, took)
     };
-    all.map(share).collect()
+    all.filter_map(share).collect()
 }
 
 /// Makes the report of a drill.
@@ -144,6 +142,7 @@ pub(super) fn report(
         visible_ms: Some(Percentiles::from_durations(&seen.visible)),
         objective: Objective::MONTHLY,
         timeline: observed.events.iter().map(line).collect(),
+        not_tested: Vec::new(),
         limits: if name.regions() == 1 { LIMITS_OF_REGION } else { LIMITS }.to_owned(),
         live: None,
     }
@@ -178,6 +177,6 @@ pub(super) fn charts<'a>(report: &'a Report, seen: &'a ClientObservations) -> Ch
         seconds: report.seconds,
         faults: faults.collect(),
         visible: Some(&seen.visible),
-        waited: Vec::new(),
+        timeline: None,
     }
 }

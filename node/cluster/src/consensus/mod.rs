@@ -42,8 +42,9 @@ mod type_config;
 pub use admission::RetryDelay;
 pub use contact::{Election, LeaderContact};
 pub use convert::{
-    ENTRIES_MAX, ForwardResponse, GossipAnswer, GossipCall, MemberCheck, MembersCheck, PeerHealth,
-    ProbeConfirmation, ProbeReply, ServedClient, StandInAnswer, StandInQuestion,
+    ENTRIES_MAX, ForwardResponse, GatewayVerdicts, GossipAnswer, GossipCall, MemberCheck,
+    MembersCheck, PeerHealth, ProbeConfirmation, ProbeReply, ServedClient, StandInAnswer,
+    StandInQuestion,
 };
 pub use disk::{
     DataDirectory, DiskExecutor, DiskThread, Job, LogBytes, LogDisk, SnapshotBytes, SnapshotDisk,

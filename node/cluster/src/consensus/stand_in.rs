@@ -122,12 +122,13 @@ fn merge_clients(one: &ServedClient, other: &ServedClient) -> ServedClient {
         failed_ms_ago: one.failed_ms_ago.max(other.failed_ms_ago),
         tokens: one.tokens.saturating_add(other.tokens),
         failed: one.failed.saturating_add(other.failed),
+        verdicts: one.verdicts.combine(other.verdicts, u64::saturating_add),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{super::GatewayVerdicts, *};
 
     #[test]
     fn stand_in_status_merges_all_nodes() {
@@ -137,6 +138,7 @@ mod tests {
             failed_ms_ago: Some(1_000),
             tokens,
             failed: 1,
+            verdicts: GatewayVerdicts { allowed: 1, denied: 2, undecided: 3 },
         };
         let stale = StandInAnswer {
             refusal: Some("view_stale".to_owned()),
@@ -151,7 +153,8 @@ mod tests {
             ..StandInAnswer::default()
         };
         let all = both(stale, serving);
-        let expected = ServedClient { failed: 2, ..client(Some(900), 4) };
+        let verdicts = GatewayVerdicts { allowed: 2, denied: 4, undecided: 6 };
+        let expected = ServedClient { failed: 2, verdicts, ..client(Some(900), 4) };
         assert_eq!((all.refusal, all.view_age_ms), (None, Some(40)));
         assert_eq!((all.faults.len(), all.clients), (2, vec![expected]));
     }

@@ -59,7 +59,7 @@ impl DrillRunner {
             // The counters began after the drill.
             requests: Vec::new(),
             revocations: 0,
-            ..seen.figures(plan, policy, Counts::from_metrics(&self.metrics), length)
+            ..seen.figures(plan, policy, Counts::from_metrics(&self.metrics), length, length)
         };
         self.record(plan.drill, "over", figures).await;
     }

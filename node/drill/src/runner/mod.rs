@@ -1,9 +1,11 @@
 //! Runs the drills in which this region issues no tokens: takes the region out of service, watches
 //! for stop conditions, brings the region back, and records the figures for the report.
 
+mod gateways;
 mod leader_loss;
 mod lost;
 mod observations;
+mod probe;
 
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
@@ -33,7 +35,7 @@ use exequatur_store::Store;
 use tokio::time::{sleep, timeout};
 
 use self::observations::{Counts, DrillObservations, interrupted_features};
-use crate::{Figures, rounded};
+use crate::{Figures, live::BACK_WITHIN, rounded};
 
 /// The interval at which the node checks that a drill may continue.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -42,6 +44,9 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const BACK_MAX: Duration = Duration::from_secs(60);
 /// The interval at which the region tries to return.
 const BACK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The time after the return for which requests are still counted, so that the report shows it.
+const AFTER_RETURN: Duration = Duration::from_secs(3);
 
 /// What a drill needs to know of the node's endpoints.
 pub trait DrilledRegion: Send + Sync {
@@ -106,15 +111,16 @@ impl DrillRunner {
             let begun = changes.wait_for(is_ours).await.ok().and_then(|running| running.clone());
             let Some(running) = begun else { continue };
             let (began, began_at) = (running.began, self.clock.now());
-            if !self.leave(&running).await {
-                continue;
+            self.drills.accept_probe_calls(running.plan.stand_in.is_some());
+            if self.leave(&running).await {
+                let mut drill = self.begin(running, began_at);
+                let why = tokio::select! {
+                    why = self.follow(&mut drill) => why,
+                    () = self.stopped(began) => "stopped",
+                };
+                self.finish(drill, why).await;
             }
-            let mut drill = self.begin(running, began_at);
-            let why = tokio::select! {
-                why = self.follow(&mut drill) => why,
-                () = self.stopped(began) => "stopped",
-            };
-            self.finish(drill, why).await;
+            self.drills.accept_probe_calls(false);
         }
     }
 
@@ -170,8 +176,7 @@ impl DrillRunner {
         let mut look = every(LOOK_INTERVAL);
         loop {
             look.tick().await;
-            let state = self.ask(drill).await;
-            drill.seen.count(Counts::from_metrics(&self.metrics), self.passed(drill));
+            let state = self.observe(drill).await;
             if let Some(obstacle) = self.obstacle(drill, state) {
                 tracing::warn!(%obstacle, "the drill was aborted");
                 return obstacle.as_str();
@@ -216,6 +221,32 @@ impl DrillRunner {
         LossScene { scene, in_drill, stand_in, unserved, failed_there }.obstacle()
     }
 
+    /// Adds what has happened since the last look. Returns the state of the stand-in.
+    async fn observe(&self, drill: &mut ActiveDrill) -> StandInState {
+        // A gateway asks the stand-in after the region, so the region's counters are read first.
+        drill.seen.note_refused(&self.region.served_clients(), self.passed(drill));
+        let state = self.ask(drill).await;
+        drill.seen.count(Counts::from_metrics(&self.metrics), self.passed(drill));
+        for (at, call) in self.drills.take_probe_calls() {
+            drill.seen.probe.add(at.saturating_sub(drill.began), &call);
+        }
+        state
+    }
+
+    /// Goes on observing after the return, until the probe has reached the service again.
+    async fn observe_return(&self, drill: &mut ActiveDrill, took: Duration) {
+        let shown = self.passed(drill) + AFTER_RETURN;
+        let is_wanted = |drill: &ActiveDrill| {
+            let (now, awaits_probe) = (self.passed(drill), drill.seen.probe.awaits_return(took));
+            now < shown || awaits_probe && now < took + BACK_WITHIN
+        };
+        // The operator of the next drill must not wait.
+        while is_wanted(drill) && self.drills.current().is_none() {
+            sleep(LOOK_INTERVAL).await;
+            self.observe(drill).await;
+        }
+    }
+
     /// Asks the stand-in about this region's clients.
     async fn ask(&self, drill: &mut ActiveDrill) -> StandInState {
         let Some(stand_in) = drill.stand_in else { return StandInState::Silent };
@@ -236,7 +267,6 @@ impl DrillRunner {
         let (ended, took) = (self.clock.monotonic(), self.passed(&drill));
         self.end(drill.running.began);
         let counts = Counts::from_metrics(&self.metrics);
-        drill.seen.note_refused(&self.region.served_clients(), took);
         let interrupted = if drill.stand_in.is_some() {
             interrupted_features(&self.region.policy(), self.drills.interrupted())
         } else {
@@ -248,7 +278,11 @@ impl DrillRunner {
         let returned =
             if returns { timeout(BACK_MAX, back.as_mut()).await.ok() } else { Some(false) };
         let back_after = self.clock.monotonic().saturating_sub(ended);
-        self.ask(&mut drill).await;
+        self.observe(&mut drill).await;
+        if returned == Some(true) {
+            self.observe_return(&mut drill, took).await;
+        }
+        let observed = self.passed(&drill);
         let (policy, plan) = (&self.region.policy(), &drill.running.plan);
         let figures = Figures {
             began_by: drill.running.began_by.to_string(),
@@ -257,14 +291,18 @@ impl DrillRunner {
             why: why.to_owned(),
             back_after_s: (returned == Some(true)).then(|| seconds(back_after)),
             interrupted,
-            ..drill.seen.figures(plan, policy, counts, took)
+            ..drill.seen.figures(plan, policy, counts, took, observed)
         };
         let late_return = async {
             if returned.is_none() {
                 back.await;
             }
         };
-        tokio::join!(self.record(plan.drill, why, figures), late_return);
+        let recorded = async {
+            self.record(plan.drill, why, figures).await;
+            self.drills.accept_probe_calls(false);
+        };
+        tokio::join!(recorded, late_return);
     }
 
     /// Adds the lost revocations to the figures, and writes them to the audit log.

@@ -11,14 +11,16 @@ use exequatur_policy::{
     region_policy::RegionPolicy,
 };
 
-use super::seconds;
+use super::{gateways::Gateways, probe::ProbeCalls, seconds};
 use crate::{Class, ClientFigures, Figures, InterruptedFeature, RequestFigures};
 
 /// The maximum number of periods and of clients in the figures, and of names for each interruption.
 /// They keep the record below the limit of the audit log.
 const PERIODS_MAX: u32 = 300;
-const CLIENTS_MAX: usize = 150;
-const AFFECTED_MAX: usize = 30;
+const CLIENTS_MAX: usize = 120;
+const AFFECTED_MAX: usize = 20;
+/// The time after the end of a drill that the periods usually have to cover, in seconds.
+const AFTER_END_S: u32 = 30;
 /// The endpoints whose requests are counted, with their class.
 const COUNTED: [(Endpoint, Class); 3] = [
     (Endpoint::Token, Class::Issue),
@@ -98,6 +100,8 @@ pub(super) struct DrillObservations {
     last: [u64; 4],
     /// The same for each period.
     issued: Vec<[u64; 4]>,
+    gateways: Gateways,
+    pub(super) probe: ProbeCalls,
 }
 
 impl DrillObservations {
@@ -108,9 +112,11 @@ impl DrillObservations {
             view_age: Duration::ZERO,
             is_served: false,
             failed_there: 0,
-            every: length.seconds().div_ceil(PERIODS_MAX).max(1),
+            every: (length.seconds() + AFTER_END_S).div_ceil(PERIODS_MAX),
             last: [0; 4],
             issued: Vec::new(),
+            gateways: Gateways::default(),
+            probe: ProbeCalls::default(),
         }
     }
 
@@ -127,6 +133,7 @@ impl DrillObservations {
             known.tokens = known.tokens.max(client.tokens);
             known.failed = known.failed.max(client.failed);
         }
+        self.gateways.note_stand_in(&answer.clients, at);
         let now = self.stand_in_tally();
         // Requests also fail before every node of the stand-in knows that it must serve.
         let is_row = self.is_served && is_served && now.served == before.served;
@@ -148,6 +155,7 @@ impl DrillObservations {
 
     /// Adds the times at which the region itself refused its clients.
     pub(super) fn note_refused(&mut self, clients: &[ServedClient], at: Duration) {
+        self.gateways.note_home(clients, at);
         for client in clients {
             self.clients.entry(client.client.clone()).or_default().note_times(client, at);
         }
@@ -158,12 +166,7 @@ impl DrillObservations {
         let [Tally { served, failed }, ..] = now.since(&self.before).requests;
         let there = self.stand_in_tally();
         let now = [served + failed, served, there.served + there.failed, there.served];
-        let period = (at.as_secs() / u64::from(self.every)).min(PERIODS_MAX.into());
-        let place = usize::try_from(period).unwrap_or_default();
-        if self.issued.len() <= place {
-            self.issued.resize(place + 1, [0; 4]);
-        }
-        if let Some(period) = self.issued.get_mut(place) {
+        if let Some(period) = period_at(&mut self.issued, at, self.every) {
             for (sum, (now, last)) in period.iter_mut().zip(now.into_iter().zip(self.last)) {
                 *sum += now.saturating_sub(last);
             }
@@ -171,13 +174,15 @@ impl DrillObservations {
         self.last = now;
     }
 
-    /// Returns the figures of a drill that ended at `end`, when the counters were `now`.
+    /// Returns the figures of a drill that ended at `end`, when the counters were `now`, and that
+    /// was observed until `observed`.
     pub(super) fn figures(
         self,
         plan: &DrillPlan,
         policy: &RegionPolicy,
         now: Counts,
         end: Duration,
+        observed: Duration,
     ) -> Figures {
         let region = policy.region.to_string();
         let stand_in = plan.stand_in.as_ref().map(ToString::to_string);
@@ -208,11 +213,27 @@ impl DrillObservations {
                 clients(self.clients, policy, end)
             },
             issued: self.issued,
+            gateways: if stand_in.is_some() { self.gateways.figures() } else { Vec::new() },
+            probe: self.probe.figures(end, observed, self.every),
             region,
             stand_in,
             ..Figures::default()
         }
     }
+}
+
+/// Returns the counters of the period that contains `at`. Each period has `every` seconds.
+pub(super) fn period_at<const N: usize>(
+    periods: &mut Vec<[u64; N]>,
+    at: Duration,
+    every: u32,
+) -> Option<&mut [u64; N]> {
+    let period = (at.as_secs() / u64::from(every)).min(PERIODS_MAX.into());
+    let place = usize::try_from(period).unwrap_or_default();
+    if periods.len() <= place {
+        periods.resize(place + 1, [0; N]);
+    }
+    periods.get_mut(place)
 }
 
 /// Returns the figures of a region's clients. Those that waited longest come first, so that the
@@ -263,9 +284,13 @@ mod tests {
     use exequatur_core::region::RegionId;
     use exequatur_fixtures::region::RegionFiles;
     use exequatur_issuance::audit::RECORD_BYTES_MAX;
-    use exequatur_policy::calls::{Call, Callee};
+    use exequatur_policy::{
+        calls::{Call, Callee},
+        drill::ProbeCall,
+    };
 
     use super::*;
+    use crate::{GatewayFigures, runner::gateways::GATEWAYS_MAX};
 
     fn policy() -> RegionPolicy {
         RegionFiles::example("us-east").policy()
@@ -312,6 +337,24 @@ mod tests {
             tokens: 1_000_000,
             failed: 1_000_000,
         };
+        let many = 1_000_000;
+        let gateway = GatewayFigures {
+            gateway: id.clone(),
+            refused_at_home: many,
+            allowed: many,
+            denied: many,
+            undecided: many,
+            lost: many,
+        };
+        let mut probe = ProbeCalls::default();
+        let text = "\"".repeat(4_096);
+        let call = ProbeCall {
+            url: text.clone(),
+            client: text.clone(),
+            is_by_stand_in: true,
+            fault: Some(text),
+        };
+        (0..15_000).for_each(|number| probe.add(at(number / 10), &call));
         let interrupted = InterruptedFeature {
             what: "w".repeat(64),
             affected: vec![id; AFFECTED_MAX + 1],
@@ -321,6 +364,8 @@ mod tests {
             clients: vec![client; CLIENTS_MAX],
             interrupted: vec![interrupted; Interruption::ALL.len()],
             issued: vec![[1_000_000; 4]; PERIODS_MAX as usize + 1],
+            gateways: vec![gateway; GATEWAYS_MAX],
+            probe: probe.figures(at(1_500), at(1_530), 5),
             ..Figures::default()
         };
         let size = serde_json::to_vec(&figures).unwrap().len();
@@ -354,6 +399,7 @@ mod tests {
             failed_ms_ago,
             tokens: 4,
             failed: 1,
+            ..ServedClient::default()
         };
         let mut seen = DrillObservations::new(Ttl::from_seconds(60), Counts::default());
         let clients = vec![client(Some(1_000), Some(2_000))];
@@ -390,7 +436,7 @@ mod tests {
             let requests = [Tally { served, failed }, Tally::default(), Tally::default()];
             Counts { requests, ..Counts::default() }
         };
-        let mut seen = DrillObservations::new(Ttl::from_seconds(600), counts(100, 0));
+        let mut seen = DrillObservations::new(Ttl::from_seconds(570), counts(100, 0));
         for (now, second) in [((101, 0), 0), ((101, 2), 1), ((101, 5), 5)] {
             seen.count(counts(now.0, now.1), at(second));
         }

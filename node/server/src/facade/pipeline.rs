@@ -135,7 +135,12 @@ impl<'f> Call<'f> {
         let outcome = match self.endpoint {
             Endpoint::Token => token::answer(self, &client, &parts.headers, &form).await,
             Endpoint::Introspect => introspect::answer(self, &client, &parts.headers, &form).await,
-            Endpoint::Verify => gateway::answer(self, &client, parts, &form).await,
+            Endpoint::Verify => {
+                let outcome = gateway::answer(self, &client, parts, &form).await;
+                let refused = outcome.as_ref().err().map(|refused| refused.refusal.id);
+                self.facade.count_verdict(&client.client().id, refused);
+                outcome
+            }
             Endpoint::Revoke => revoke::answer(self, &client, &form).await,
             Endpoint::StatusLists => offline::lists(self, &client).await,
             Endpoint::RevocationFeed => offline::feed(self, &client, &parts.headers).await,

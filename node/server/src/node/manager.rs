@@ -27,10 +27,11 @@ impl Manager for NodeManager {
         operator: &'a Operator,
         request: ManageRequest,
     ) -> ActionFuture<'a, Value> {
-        let TaskParts { active, health, .. } = &self.serving;
+        let TaskParts { active, health, drills, .. } = &self.serving;
         Box::pin(async move {
             Ok(match request {
                 ManageRequest::Blocks => json!(self.blocks()),
+                ManageRequest::DrillCall(call) => json!(drills.add_probe_call(call)),
                 ManageRequest::Federation => {
                     json!(active.settings.configured.borrow().federation_text)
                 }

@@ -43,7 +43,7 @@ pub(crate) use membership::{BadMembership, from_membership, to_membership};
 pub(crate) use offer::{Offer, read_offer, wire_offer};
 pub use probe::{ProbeConfirmation, ProbeReply};
 pub(crate) use probe::{read_probe, read_probed, wire_probe, wire_probed};
-pub use stand_in::{ServedClient, StandInAnswer, StandInQuestion};
+pub use stand_in::{GatewayVerdicts, ServedClient, StandInAnswer, StandInQuestion};
 pub(crate) use stand_in::{read_question, read_stand_in, wire_question, wire_stand_in};
 pub(crate) use transfer::{
     read_transfer, read_transfer_answer, wire_transfer, wire_transfer_answer,

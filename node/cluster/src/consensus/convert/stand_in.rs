@@ -45,6 +45,31 @@ pub struct ServedClient {
     pub tokens: u64,
     /// The number of its requests that failed because of the region.
     pub failed: u64,
+    /// The answers to its questions at `/verify`, if it is a gateway.
+    pub verdicts: GatewayVerdicts,
+}
+
+/// The numbers of a region's answers to a gateway.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GatewayVerdicts {
+    /// The request may pass.
+    pub allowed: u64,
+    /// The request may not pass: status 401 or 403.
+    pub denied: u64,
+    /// The region did not decide: status 500 or 503.
+    pub undecided: u64,
+}
+
+impl GatewayVerdicts {
+    /// Combines two sets of numbers, member by member.
+    #[must_use]
+    pub fn combine(self, other: Self, with: fn(u64, u64) -> u64) -> Self {
+        Self {
+            allowed: with(self.allowed, other.allowed),
+            denied: with(self.denied, other.denied),
+            undecided: with(self.undecided, other.undecided),
+        }
+    }
 }
 
 /// Encodes a question.
@@ -68,8 +93,18 @@ pub(crate) fn read_question(message: &proto::StandInRequest) -> Result<StandInQu
 pub(crate) fn wire_stand_in(answer: StandInAnswer) -> proto::StandInResponse {
     let StandInAnswer { refusal, faults, clients, view_age_ms, statement } = answer;
     let client = |of: ServedClient| {
-        let ServedClient { client, first_ms_ago, failed_ms_ago, tokens, failed } = of;
-        proto::ServedClient { client, first_ms_ago, failed_ms_ago, tokens, failed }
+        let ServedClient { client, first_ms_ago, failed_ms_ago, tokens, failed, verdicts } = of;
+        let GatewayVerdicts { allowed, denied, undecided } = verdicts;
+        proto::ServedClient {
+            client,
+            first_ms_ago,
+            failed_ms_ago,
+            tokens,
+            failed,
+            allowed,
+            denied,
+            undecided,
+        }
     };
     let clients = clients.into_iter().map(client).collect();
     proto::StandInResponse { refusal, faults, clients, view_age_ms, statement }
@@ -85,8 +120,10 @@ pub(crate) fn read_stand_in(message: proto::StandInResponse) -> Result<StandInAn
         return Err(WireError::Field { what: "the clients of a region" });
     }
     let client = |of: proto::ServedClient| {
-        let proto::ServedClient { client, first_ms_ago, failed_ms_ago, tokens, failed } = of;
-        ServedClient { client, first_ms_ago, failed_ms_ago, tokens, failed }
+        let verdicts =
+            GatewayVerdicts { allowed: of.allowed, denied: of.denied, undecided: of.undecided };
+        let proto::ServedClient { client, first_ms_ago, failed_ms_ago, tokens, failed, .. } = of;
+        ServedClient { client, first_ms_ago, failed_ms_ago, tokens, failed, verdicts }
     };
     let clients = clients.into_iter().map(client).collect();
     Ok(StandInAnswer { refusal, faults, clients, view_age_ms, statement })
@@ -108,6 +145,7 @@ mod tests {
             failed_ms_ago: Some(1_200),
             tokens: 3,
             failed: 1,
+            verdicts: GatewayVerdicts { allowed: 5, denied: 6, undecided: 7 },
         };
         let answer = StandInAnswer {
             refusal: Some("stand_in_not_asked".to_owned()),

@@ -11,9 +11,13 @@ use std::{
     time::Duration,
 };
 
-use exequatur_cluster::consensus::{ServedClient, StandInAnswer, control::StandInStatus};
-use exequatur_core::refusal::RefusalId;
-use exequatur_exchange::{requested_grant::RequestedGrant, verified::is_identity_assertion};
+use exequatur_cluster::consensus::{
+    GatewayVerdicts, ServedClient, StandInAnswer, control::StandInStatus,
+};
+use exequatur_core::refusal::{self, RefusalId};
+use exequatur_exchange::{
+    gateway::Denial, requested_grant::RequestedGrant, verified::is_identity_assertion,
+};
 use exequatur_ledger::{KeyPurpose, NoStandIn};
 use exequatur_platform::{clock::every, sync::lock, telemetry::health::Condition};
 use exequatur_policy::{
@@ -89,6 +93,7 @@ struct ClientOutcome {
     first_failed: Option<Duration>,
     tokens: u64,
     failed: u64,
+    verdicts: GatewayVerdicts,
 }
 
 impl ServedClients {
@@ -116,6 +121,7 @@ impl ServedClients {
                 failed_ms_ago: ago(served.first_failed),
                 tokens: served.tokens,
                 failed: served.failed,
+                verdicts: served.verdicts,
             }
         };
         lock(&self.0).iter().map(figures).collect()
@@ -161,6 +167,26 @@ impl Facade {
         match interruption(asked, assertion) {
             Some(interruption) => self.issuance_gate.interrupt(interruption),
             None => self.memory.served.failed(client, self.shared.clock.monotonic()),
+        }
+    }
+
+    /// Counts the answer to a gateway, if it belongs to a failover: every one of a stand-in that serves,
+    /// and those of the region itself that send the gateway to the stand-in.
+    pub(crate) fn count_verdict(&self, gateway: &ClientId, refused: Option<RefusalId>) {
+        let is_counted = if self.is_stand_in() {
+            refused != Some(refusal::STAND_IN_NOT_ASKED)
+        } else {
+            refused == Some(refusal::REGION_OUT_OF_SERVICE)
+        };
+        if !is_counted {
+            return;
+        }
+        let mut clients = lock(&self.memory.served.0);
+        let verdicts = &mut clients.entry(gateway.clone()).or_default().verdicts;
+        match refused.map(Denial::from_refusal) {
+            None => verdicts.allowed += 1,
+            Some(Denial::Unauthorized(_) | Denial::Forbidden) => verdicts.denied += 1,
+            Some(Denial::Unavailable | Denial::Misconfigured) => verdicts.undecided += 1,
         }
     }
 
@@ -275,6 +301,7 @@ mod tests {
             failed_ms_ago: Some(5_000),
             tokens: 2,
             failed: 1,
+            ..ServedClient::default()
         };
         assert_eq!(served.figures(Duration::from_secs(6)), [expected]);
     }

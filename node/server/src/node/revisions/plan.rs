@@ -74,6 +74,7 @@ impl Revisions {
             ManageRequest::Show(number) => json!(self.show(number).await?),
             ManageRequest::Withdraw(reason) => json!(self.withdraw(operator, reason).await?),
             ManageRequest::Blocks
+            | ManageRequest::DrillCall(_)
             | ManageRequest::Federation
             | ManageRequest::Overview
             | ManageRequest::Probe => {

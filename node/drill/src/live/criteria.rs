@@ -1,0 +1,141 @@
+//! What must hold in a drill with real clients, as sentences for a reader who does not know the product.
+
+use std::time::Duration;
+
+use super::{BACK_WITHIN, EVACUATION, Figures, NODE_LOST, ProbeFigures, SWITCH_WITHIN, ending};
+use crate::{Class, Criterion};
+
+/// The maximum time until clients of a lost region are served by its stand-in.
+const SERVED_WITHIN: Duration = Duration::from_secs(30);
+
+pub(super) fn criteria(figures: &Figures) -> Vec<Criterion> {
+    let planned = Criterion::holds("ended_as_planned", !figures.is_aborted());
+    let ending = ending(&figures.why, figures.seconds);
+    let mut found = vec![planned.worded("No stop condition ends the drill.", ending)];
+    if figures.why == NODE_LOST {
+        return found;
+    }
+    found.push(revocations(figures));
+    if figures.stand_in.is_some() {
+        found.extend(stand_in(figures));
+        found.push(gateways(figures));
+        found.extend(probe(figures.probe.as_ref()));
+    }
+    if figures.is_leader_lost() {
+        let (limit, back) = (figures.elected_max_s, BACK_WITHIN.as_secs_f64());
+        found.extend([
+            within("elected_s", "Another node becomes leader", figures.elected_s, limit),
+            within(
+                "back_s",
+                "After the drill, the stopped node works again",
+                figures.back_after_s,
+                back,
+            ),
+        ]);
+    }
+    if figures.drill == EVACUATION {
+        let promised = || figures.requests.iter().filter(|it| it.class != Class::Issue);
+        let (failed, all) =
+            (promised().map(|it| it.failed).sum(), promised().map(|it| it.answered).sum());
+        let requirement = "No introspection and no revocation fails.";
+        found.push(none(
+            "introspections_and_revocations_failed",
+            requirement,
+            failed,
+            all,
+            "requests failed",
+        ));
+    }
+    found
+}
+
+/// Returns a criterion for a time in seconds. `None` means that the event did not happen.
+fn within(name: &'static str, event: &str, seconds: Option<f64>, limit: f64) -> Criterion {
+    let ok = seconds.is_some_and(|seconds| seconds <= limit);
+    let finding = seconds.map_or_else(|| "not observed".to_owned(), |it| format!("{it:.1} s"));
+    let criterion = Criterion { value: seconds, ..Criterion::number(name, 0.0, limit, ok) };
+    criterion.worded(format!("{event} within {limit} s."), finding)
+}
+
+/// Returns a criterion for a number that must be 0, among `all` events.
+fn none(name: &'static str, requirement: &str, count: u64, all: u64, what: &str) -> Criterion {
+    let criterion = Criterion::number(name, count as f64, 0.0, count == 0);
+    criterion.worded(requirement, format!("{count} of {all} {what}")).tested_if(all > 0)
+}
+
+fn revocations(figures: &Figures) -> Criterion {
+    let (name, requirement) = (
+        "acknowledged_revocations_lost",
+        "No revocation that the region has acknowledged is lost.",
+    );
+    let Some(lost) = figures.revocations_lost else {
+        let unknown = Criterion { value: None, ..Criterion::number(name, 0.0, 0.0, false) };
+        return unknown.worded(requirement, "unknown: the region's database did not answer");
+    };
+    none(name, requirement, lost, figures.revocations.max(lost), "revocations were lost")
+}
+
+fn stand_in(figures: &Figures) -> [Criterion; 3] {
+    let (served, back) = (SERVED_WITHIN.as_secs_f64(), BACK_WITHIN.as_secs_f64());
+    let waited = figures.served_after();
+    let has_served = figures.clients.iter().any(|client| client.tokens > 0);
+    // The time of a client without a token ends with the drill, which may be shorter than the limit.
+    let is_left_out = figures.clients.iter().any(|it| it.waited_s.is_some() && it.tokens == 0);
+    let event = "Every client that asks for a token gets one from the stand-in";
+    let mut clients = within("served_again_s", event, waited, served).tested_if(waited.is_some());
+    if is_left_out {
+        (clients.ok, clients.finding) = (false, "a client was refused, and got none".to_owned());
+    }
+    let age = (Some(figures.view_age_s), figures.view_age_max_s.into());
+    [
+        clients,
+        within("back_s", "After the drill, the region serves again", figures.back_after_s, back),
+        within("revocation_age_s", "The stand-in learns of every revocation", age.0, age.1)
+            .tested_if(has_served),
+    ]
+}
+
+fn gateways(figures: &Figures) -> Criterion {
+    let lost = figures.gateways.iter().map(|it| it.lost).sum();
+    let asked = figures
+        .gateways
+        .iter()
+        .map(|it| it.refused_at_home.max(it.allowed + it.denied + it.undecided));
+    let requirement = format!(
+        "Every gateway that asks the region follows it to the stand-in within {} s.",
+        SWITCH_WITHIN.as_secs()
+    );
+    none("gateway_requests_lost", &requirement, lost, asked.sum(), "requests were lost")
+}
+
+fn probe(figures: Option<&ProbeFigures>) -> Vec<Criterion> {
+    let switch = SWITCH_WITHIN.as_secs_f64();
+    let outage = |seconds: f64| {
+        let requirement =
+            format!("The operator's service is never unavailable for more than {switch} s.");
+        let finding = format!("at most {seconds:.1} s between two successful calls");
+        Criterion::number("api_outage_s", seconds, switch, seconds <= switch)
+            .worded(requirement, finding)
+    };
+    let Some(probe) = figures else { return vec![outage(0.0).tested_if(false)] };
+    let served = probe.served_by_stand_in;
+    let accepts = Criterion::number("api_calls_by_stand_in", served as f64, 1.0, served > 0);
+    let late =
+        format!("From {switch} s after the beginning until the end, no call of the service fails.");
+    let back = "After the drill, the service accepts a new token of the region";
+    vec![
+        outage(probe.outage_s),
+        accepts.worded(
+            "The service accepts tokens of the stand-in.",
+            format!("{served} of {} calls succeeded with one", probe.calls),
+        ),
+        none(
+            "api_calls_failed",
+            &late,
+            probe.failed_after_switch,
+            probe.calls_after_switch,
+            "calls failed",
+        ),
+        within("api_back_s", back, probe.back_after_s, BACK_WITHIN.as_secs_f64()),
+    ]
+}

@@ -1,0 +1,65 @@
+//! What a drill with real clients does not show.
+
+use super::{Figures, NODE_LOST};
+
+/// The maximum number of clients that a sentence names.
+const NAMED_MAX: usize = 10;
+
+/// Returns a sentence for each thing that the drill did not test.
+pub(super) fn not_tested(figures: &Figures) -> Vec<String> {
+    if figures.why == NODE_LOST {
+        return vec!["Everything, because the drill has no figures. Repeat it.".to_owned()];
+    }
+    let mut found = Vec::new();
+    let has_stand_in = figures.stand_in.is_some();
+    if figures.probe.is_some() {
+        found.push("Other services and gateways than the one that was called.".to_owned());
+    } else {
+        found.push("Whether any service stayed available: the drill called none.".to_owned());
+    }
+    if has_stand_in && figures.gateways.is_empty() {
+        found.push("Gateways: none asked about a token of the stand-in.".to_owned());
+    }
+    let idle = figures.clients.iter().filter(|client| client.waited_s.is_none());
+    let idle: Vec<String> = idle.map(|client| format!("`{}`", client.client)).collect();
+    if has_stand_in && !idle.is_empty() {
+        let more = idle.len().checked_sub(NAMED_MAX).filter(|more| *more > 0);
+        let more = more.map(|more| format!(", and {more} others")).unwrap_or_default();
+        let named = idle.chunks(NAMED_MAX).next().unwrap_or_default().join(", ");
+        found.push(format!("Clients that asked for no token: {named}{more}."));
+    }
+    for unused in figures.requests.iter().filter(|requests| requests.answered == 0) {
+        found.push(format!("{} at {}: there were none.", unused.class.plural(), unused.region));
+    }
+    if figures.is_leader_lost() {
+        found.push("Requests of clients: the stopped node could not count them.".to_owned());
+    } else {
+        found.push(
+            "The loss of machines or networks, and whether it is noticed: they kept running, and \
+             the region left service by itself."
+                .to_owned(),
+        );
+    }
+    found
+}
+
+/// Says where the figures come from.
+pub(super) fn limits(figures: &Figures) -> String {
+    let mut text =
+        "The figures come from the audit log of the node that ran the drill. Requests to the \
+        region are those to this node. Requests that reached no node are not counted."
+            .to_owned();
+    if figures.probe.is_some() {
+        text +=
+            " The operator's command made the calls of the service, and reported each to the node.";
+    }
+    let observed = figures.clients.iter().filter(|client| client.observed_s.is_some());
+    let observed: Vec<String> = observed.map(|client| format!("`{}`", client.client)).collect();
+    if !observed.is_empty() {
+        text +=
+            &format!(" The operator has added the logs of the clients {}.", observed.join(", "));
+    }
+    text + " A revocation is lost if the region stored it between the beginning of the drill and the \
+        return, and the federation refused it or still lacked it after 10 s. Revocations in other \
+        regions, including the stand-in, are not counted."
+}

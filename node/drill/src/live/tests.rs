@@ -1,0 +1,231 @@
+//! The verdict and the report for the figures of a drill.
+
+use super::*;
+
+fn figures() -> Figures {
+    let client = |name: &str, waited_s, tokens| ClientFigures {
+        client: name.to_owned(),
+        waited_s,
+        tokens,
+        ..ClientFigures::default()
+    };
+    let requests = |region: &str, answered, failed| RequestFigures {
+        region: region.to_owned(),
+        class: Class::Issue,
+        answered,
+        failed,
+    };
+    Figures {
+        drill: "region-loss".to_owned(),
+        region: "eu-central".to_owned(),
+        stand_in: Some("us-east".to_owned()),
+        began_by: "login:ops-1".to_owned(),
+        began_at: UnixTime::from_seconds(1_800_000_000),
+        planned_s: 900,
+        seconds: 900.0,
+        why: "over".to_owned(),
+        back_after_s: Some(0.8),
+        clients: vec![client("orders", Some(1.5), 40), client("nightly", None, 0)],
+        requests: vec![requests("eu-central", 100, 10), requests("us-east", 400, 0)],
+        revocations_lost: Some(0),
+        view_age_s: 0.4,
+        view_age_max_s: 10,
+        every_s: 3,
+        issued: vec![[5, 4, 0, 0], [3, 0, 9, 9]],
+        gateways: vec![GatewayFigures {
+            gateway: "nginx".to_owned(),
+            allowed: 9,
+            ..GatewayFigures::default()
+        }],
+        probe: Some(ProbeFigures {
+            url: "https://api.example.com/<orders>".to_owned(),
+            calls: 900,
+            served_by_stand_in: 890,
+            calls_after_switch: 890,
+            outage_s: 2.0,
+            back_after_s: Some(1.5),
+            periods: vec![[2, 1], [3, 0]],
+            ..ProbeFigures::default()
+        }),
+        interrupted: vec![InterruptedFeature {
+            what: "introspection in other regions".to_owned(),
+            affected: vec!["https://api.example.com/orders".to_owned()],
+            requests: None,
+        }],
+        ..Figures::default()
+    }
+}
+
+fn failing(change: impl FnOnce(&mut Figures)) -> (Verdict, Vec<&'static str>) {
+    let mut figures = figures();
+    change(&mut figures);
+    let report = figures.report("acme", Some("us-east"));
+    let failed = report.criteria.iter().filter(|criterion| !criterion.ok);
+    (report.verdict, failed.map(|criterion| criterion.name).collect())
+}
+
+#[test]
+fn each_promise_has_its_criterion() {
+    assert_eq!(failing(|_| {}), (Verdict::Pass, vec![]));
+    let fails = |name| (Verdict::Fail, vec![name]);
+    assert_eq!(
+        failing(|f| f.why = "stand_in_silent".to_owned()),
+        (Verdict::Aborted, vec!["ended_as_planned"])
+    );
+    assert_eq!(failing(|f| f.clients[1].waited_s = Some(2.0)), fails("served_again_s"));
+    assert_eq!(failing(|f| f.gateways[0].lost = 1), fails("gateway_requests_lost"));
+    let probed = |change: fn(&mut ProbeFigures)| failing(|f| change(f.probe.as_mut().unwrap()));
+    assert_eq!(probed(|probe| probe.outage_s = 10.1), fails("api_outage_s"));
+    assert_eq!(probed(|probe| probe.served_by_stand_in = 0), fails("api_calls_by_stand_in"));
+    assert_eq!(probed(|probe| probe.failed_after_switch = 1), fails("api_calls_failed"));
+    assert_eq!(probed(|probe| probe.back_after_s = None), fails("api_back_s"));
+    assert_eq!(failing(|f| f.revocations_lost = Some(1)), fails("acknowledged_revocations_lost"));
+    assert_eq!(failing(|f| f.revocations_lost = None), fails("acknowledged_revocations_lost"));
+    assert_eq!(failing(|f| f.clients[0].waited_s = Some(31.0)), fails("served_again_s"));
+    assert_eq!(failing(|f| f.clients[0].observed_s = Some(31.0)), fails("served_again_s"));
+    assert_eq!(failing(|f| f.back_after_s = None), fails("back_s"));
+    assert_eq!(failing(|f| f.view_age_s = 10.1), fails("revocation_age_s"));
+}
+
+#[test]
+fn after_the_loss_of_the_leader_another_one_must_be_elected_in_time() {
+    let with = |change: fn(&mut Figures)| {
+        failing(|figures| {
+            *figures = Figures {
+                drill: LEADER_LOSS.to_owned(),
+                planned_s: 30,
+                seconds: 30.0,
+                why: "over".to_owned(),
+                back_after_s: Some(0.8),
+                elected_s: Some(1.2),
+                elected_max_s: 5.0,
+                revocations_lost: Some(0),
+                ..Figures::default()
+            };
+            change(figures);
+        })
+    };
+    assert_eq!(with(|_| {}), (Verdict::Pass, vec![]));
+    let fails = |name| (Verdict::Fail, vec![name]);
+    assert_eq!(with(|f| f.elected_s = Some(5.1)), fails("elected_s"));
+    assert_eq!(with(|f| f.elected_s = None), fails("elected_s"));
+    assert_eq!(with(|f| f.back_after_s = None), fails("back_s"));
+    assert_eq!(with(|f| f.revocations_lost = Some(1)), fails("acknowledged_revocations_lost"));
+}
+
+#[test]
+fn an_evacuated_region_must_have_introspected_and_revoked_tokens() {
+    let with = |introspections: (u64, u64), revocations: (u64, u64)| {
+        let requests = |class, (answered, failed)| RequestFigures {
+            region: "eu-central".to_owned(),
+            class,
+            answered,
+            failed,
+        };
+        failing(|figures| {
+            figures.drill = EVACUATION.to_owned();
+            figures.stand_in = None;
+            figures.requests = vec![
+                requests(Class::Issue, (7, 7)),
+                requests(Class::Introspect, introspections),
+                requests(Class::Revoke, revocations),
+            ];
+        })
+    };
+    assert_eq!(with((5, 0), (1, 0)), (Verdict::Pass, vec![]));
+    assert_eq!(with((0, 0), (1, 0)).0, Verdict::Invalid);
+    assert_eq!(with((5, 0), (0, 0)).0, Verdict::Invalid);
+    let fails = (Verdict::Fail, vec!["introspections_and_revocations_failed"]);
+    assert_eq!(with((5, 1), (1, 0)), fails);
+    assert_eq!(with((5, 0), (1, 1)), fails);
+}
+
+#[test]
+fn a_drill_without_effect_proves_nothing() {
+    assert_eq!(failing(|f| f.clients[0].tokens = 0).0, Verdict::Invalid);
+    assert_eq!(failing(|f| f.issued[1] = [3, 1, 9, 9]).0, Verdict::Invalid);
+}
+
+#[test]
+fn client_observations_are_added_and_labelled() {
+    let mut figures = figures();
+    let seen = |at: f64, served| Observation {
+        client: "orders".to_owned(),
+        at: 1_800_000_000.0 + at,
+        served,
+    };
+    // The first request was before the drill. The last one got no token.
+    let all = [seen(-5.0, false), seen(1.0, false), seen(2.0, false), seen(4.5, true)];
+    figures.add(&all);
+    assert_eq!(figures.clients[0].observed_s, Some(3.5));
+    assert_eq!(figures.clients[1].observed_s, None);
+    assert!(
+        figures.report("acme", Some("us-east")).limits.contains("logs of the clients `orders`.")
+    );
+    figures.add(&[seen(1.0, true), seen(7.0, false), seen(17.0, false)]);
+    assert_eq!(figures.clients[0].observed_s, Some(10.0));
+}
+
+#[test]
+fn the_page_says_who_did_what_in_words() {
+    let figures = figures();
+    let charts = figures.charts();
+    assert_eq!(charts.timeline.as_ref().unwrap().requests, [[4, 0, 1], [0, 9, 3]]);
+    let page = figures.report("acme", Some("us-east")).html(&charts);
+    for text in [
+        "<title>Drill region-loss of eu-central, 2027-01-15: pass</title>",
+        "<th>Federation<td>acme",
+        "<th>Operator<td>ops-1 (login on the machine)",
+        "<th>Signed by<td>us-east",
+        "2027-01-15 08:00:00 UTC",
+        "Ended as planned after 900 s.",
+        "After the drill, the region serves again within 30 s.",
+        "served by the stand-in",
+        "Clients that asked for no token: <code>nightly</code>.",
+        "exequatur audit verify report.jwt --file report.json",
+        "/&lt;orders&gt;",
+    ] {
+        assert!(page.contains(text), "{text} is missing in\n{page}");
+    }
+    assert!(!page.contains('`') && !page.contains("back_s"), "{page}");
+    let unsigned = figures.report("acme", None).html(&charts);
+    assert!(unsigned.contains("not signed") && !unsigned.contains("report.jwt"), "{unsigned}");
+}
+
+#[test]
+fn what_was_not_called_is_not_tested() {
+    let mut figures = Figures { probe: None, gateways: Vec::new(), ..figures() };
+    let (region, class) = ("eu-central".to_owned(), Class::Revoke);
+    figures.requests.push(RequestFigures { region, class, answered: 0, failed: 0 });
+    let report = figures.report("acme", None);
+    let untested = report.criteria.iter().filter(|it| !it.tested).map(|it| it.name);
+    let expected = ["acknowledged_revocations_lost", "gateway_requests_lost", "api_outage_s"];
+    assert_eq!((report.verdict, untested.collect::<Vec<_>>()), (Verdict::Pass, expected.to_vec()));
+    assert!(report.availability.iter().all(|it| it.class != class));
+    let text = report.markdown();
+    for part in
+        ["Revocations at eu-central: there were none.", "the drill called none", "| not tested |"]
+    {
+        assert!(text.contains(part), "{part} is missing in\n{text}");
+    }
+    assert_eq!(report.junit().matches("<skipped/>").count(), 3);
+}
+
+#[test]
+fn a_drill_without_figures_is_aborted() {
+    let Figures { drill, region, stand_in, .. } = figures();
+    let figures =
+        Figures { drill, region, stand_in, why: NODE_LOST.to_owned(), ..Figures::default() };
+    let report = figures.report("acme", None);
+    assert_eq!((report.verdict, report.criteria.len()), (Verdict::Aborted, 1));
+    let page = report.html(&figures.charts());
+    assert!(
+        page.contains("Aborted: the node that ran the drill stopped") && !page.contains("<svg")
+    );
+}
+
+#[test]
+fn the_figures_are_stored_as_json() {
+    let stored = serde_json::to_string(&figures()).unwrap();
+    assert_eq!(serde_json::from_str::<Figures>(&stored).unwrap(), figures());
+}

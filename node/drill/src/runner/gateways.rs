@@ -1,0 +1,105 @@
+//! Finds out whether gateways follow a region to its stand-in.
+//!
+//! The region refuses a question about a token that it does not know. A gateway that follows asks the
+//! stand-in then, or instead. So refusals that exceed the stand-in's answers stand for requests that
+//! reached no service.
+
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
+
+use exequatur_cluster::consensus::{GatewayVerdicts, ServedClient};
+
+use crate::{GatewayFigures, live::SWITCH_WITHIN};
+
+/// The maximum number of gateways in the figures.
+pub(super) const GATEWAYS_MAX: usize = 20;
+
+/// What the regions have answered to each gateway.
+#[derive(Debug, Default)]
+pub(super) struct Gateways(BTreeMap<String, Answers>);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Answers {
+    refused_at_home: u64,
+    at_stand_in: GatewayVerdicts,
+    /// The refusals of the region and of the stand-in during the switch.
+    tolerated: (u64, u64),
+}
+
+impl Gateways {
+    /// Adds the counters of the region itself, at a time since the beginning of the drill.
+    pub(super) fn note_home(&mut self, clients: &[ServedClient], at: Duration) {
+        self.note(clients, at, |known, new| {
+            known.refused_at_home = known.refused_at_home.max(new.undecided);
+        });
+    }
+
+    /// Adds those of the stand-in.
+    pub(super) fn note_stand_in(&mut self, clients: &[ServedClient], at: Duration) {
+        self.note(clients, at, |known, new| {
+            known.at_stand_in = known.at_stand_in.combine(new, u64::max)
+        });
+    }
+
+    fn note(
+        &mut self,
+        clients: &[ServedClient],
+        at: Duration,
+        add: fn(&mut Answers, GatewayVerdicts),
+    ) {
+        for client in clients.iter().filter(|it| it.verdicts != GatewayVerdicts::default()) {
+            let known = self.0.entry(client.client.clone()).or_default();
+            add(known, client.verdicts);
+            if at <= SWITCH_WITHIN {
+                known.tolerated = (known.refused_at_home, known.at_stand_in.undecided);
+            }
+        }
+    }
+
+    /// Returns the figures. Gateways with lost requests come first, so that the limit removes none.
+    pub(super) fn figures(self) -> Vec<GatewayFigures> {
+        let figures = self.0.into_iter().map(|(gateway, answers)| {
+            let Answers { refused_at_home, at_stand_in, tolerated } = answers;
+            let GatewayVerdicts { allowed, denied, undecided } = at_stand_in;
+            let answered = allowed.saturating_add(denied).saturating_add(undecided);
+            let lost = if allowed == 0 {
+                refused_at_home.max(answered)
+            } else {
+                let left_behind = (refused_at_home - tolerated.0).saturating_sub(answered);
+                left_behind.saturating_add(undecided - tolerated.1)
+            };
+            GatewayFigures { gateway, refused_at_home, allowed, denied, undecided, lost }
+        });
+        let mut all: Vec<_> = figures.collect();
+        all.sort_by_key(|gateway| Reverse(gateway.lost));
+        all.truncate(GATEWAYS_MAX);
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_are_lost_unless_the_stand_in_decides_them() {
+        // Refusals at home, and the stand-in's three kinds of answers: after 5 s, and after 60 s.
+        for (case, early, late, lost) in [
+            ("asks the region first", [5, 4, 0, 0], [60, 57, 2, 0], 0),
+            ("switches after a second", [1, 4, 0, 1], [1, 59, 0, 1], 0),
+            ("stays with the region", [5, 0, 0, 0], [60, 0, 0, 0], 60),
+            ("one of two machines stays", [10, 5, 0, 0], [120, 60, 0, 0], 50),
+            ("its clients keep their old tokens", [0, 0, 5, 0], [0, 0, 60, 0], 60),
+            ("the stand-in fails at times", [0, 5, 0, 0], [0, 57, 0, 3], 3),
+        ] {
+            let mut gateways = Gateways::default();
+            for (second, [refused, allowed, denied, undecided]) in [(5, early), (60, late)] {
+                let client = |verdicts| [ServedClient { verdicts, ..ServedClient::default() }];
+                let at_home = GatewayVerdicts { undecided: refused, ..GatewayVerdicts::default() };
+                let at = Duration::from_secs(second);
+                gateways.note_home(&client(at_home), at);
+                gateways.note_stand_in(&client(GatewayVerdicts { allowed, denied, undecided }), at);
+            }
+            assert_eq!(gateways.figures()[0].lost, lost, "{case}");
+        }
+    }
+}

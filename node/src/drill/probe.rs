@@ -1,0 +1,261 @@
+//! `exequatur drill start --probe`: calls the operator's service during a drill, as a client does.
+//!
+//! The command makes the calls, and not the node, so that a drill gives no operator a token without
+//! the client's credentials. The node counts each result.
+
+use std::{
+    path::PathBuf,
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use clap::Args;
+use exequatur_core::{
+    issuer::stand_in_issuer,
+    oauth::{GRANT_CLIENT_CREDENTIALS, GRANT_TOKEN_EXCHANGE, TokenType},
+    region::RegionId,
+};
+use exequatur_membership::LoadedConfig;
+use exequatur_operator::ManageRequest;
+use exequatur_policy::{drill::ProbeCall, url::sanitise};
+use exequatur_providers::{Egress, HttpFetcher, PostForm, RemoteUrl};
+use exequatur_server::node::egress;
+use exequatur_verify::jose::parse_object;
+use http::{HeaderValue, StatusCode};
+use serde::Serialize;
+
+use crate::{
+    CliError, Exit, Format, Output, connection::Connection, fetcher::fetcher, run::runtime,
+    token::read_token_text,
+};
+
+/// The time between the beginnings of two calls.
+const CALL_EVERY: Duration = Duration::from_secs(1);
+/// The number of results in a row that the node may miss before the command gives up.
+const UNREPORTED_MAX: u32 = 10;
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Probe")]
+pub(super) struct ProbeArguments {
+    /// Address of your service behind its gateway. During `region-loss`, the command sends it a GET
+    /// request every second, with a new token. Only a status 2xx is a success.
+    #[arg(long, value_name = "URL", value_parser = RemoteUrl::configured, requires_all = ["client", "secret_file"])]
+    probe: Option<RemoteUrl>,
+    /// The client that gets the tokens.
+    #[arg(long, value_name = "ID", requires = "probe")]
+    client: Option<String>,
+    /// File with the client's secret. The stand-in gets it too.
+    #[arg(long, value_name = "FILE", requires = "probe")]
+    secret_file: Option<PathBuf>,
+    /// File with the global token of a test user, which is read for each call and exchanged. By default
+    /// the client gets tokens for itself ("client-credentials").
+    #[arg(long, value_name = "FILE", requires = "probe")]
+    subject_token: Option<PathBuf>,
+    /// Id of the service, if the client has several.
+    #[arg(long, value_name = "RESOURCE", requires = "probe")]
+    resource: Option<String>,
+    /// Scopes to request, separated by spaces.
+    #[arg(long, value_name = "SCOPES", requires = "probe")]
+    scope: Option<String>,
+    /// PEM file of further certificate authorities, for the service and both regions.
+    #[arg(long, value_name = "FILE", requires = "probe")]
+    probe_ca_file: Option<PathBuf>,
+}
+
+/// A client of the operator's service.
+pub(super) struct Probe<'a> {
+    arguments: &'a ProbeArguments,
+    url: &'a RemoteUrl,
+    client: &'a str,
+    credentials: HeaderValue,
+    home: Issuer,
+    stand_in: Issuer,
+    fetcher: HttpFetcher,
+}
+
+/// A region with its endpoints for the drill's users.
+struct Issuer {
+    region: RegionId,
+    token: RemoteUrl,
+    in_service: RemoteUrl,
+}
+
+/// The numbers of the command's calls.
+#[derive(Debug, Default, Serialize)]
+struct CallCounts {
+    calls: u64,
+    failed: u64,
+}
+
+impl ProbeArguments {
+    pub(super) const fn is_given(&self) -> bool {
+        self.probe.is_some()
+    }
+
+    /// Returns the probe, if one was requested, once it has worked without a drill.
+    pub(super) fn prepare(
+        &self,
+        configured: &LoadedConfig,
+        stand_in: &RegionId,
+    ) -> Result<Option<Probe<'_>>, CliError> {
+        let (Some(url), Some(client), Some(file)) = (&self.probe, &self.client, &self.secret_file)
+        else {
+            return Ok(None);
+        };
+        let policy = &configured.compiled.policy;
+        let other = policy.region_issuers.get(stand_in).ok_or_else(|| {
+            CliError::new(
+                Exit::Local,
+                format_args!("--stand-in: the federation has no region `{stand_in}`"),
+            )
+        })?;
+        // RFC 6749 section 2.3.1.
+        let encode =
+            |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
+        let pair = format!("{}:{}", encode(client), encode(&read_token_text(file)?));
+        let ca_file = self.probe_ca_file.as_deref().map(std::path::absolute).transpose()?;
+        let probe = Probe {
+            arguments: self,
+            url,
+            client,
+            credentials: authorization("Basic", &STANDARD.encode(pair))
+                .map_err(|it| CliError::new(Exit::Local, it))?,
+            home: Issuer::new(&policy.region, &policy.issuer)?,
+            stand_in: Issuer::new(stand_in, &stand_in_issuer(other, &policy.region))?,
+            fetcher: fetcher(&Egress { ca_file: ca_file.as_deref(), ..egress(configured) })?,
+        };
+        runtime()?.block_on(probe.check()).map_err(|fault| {
+            CliError::new(
+                Exit::Remote,
+                format_args!("no drill was started, because the probe does not work: {fault}"),
+            )
+        })?;
+        Ok(Some(probe))
+    }
+}
+
+impl Issuer {
+    fn new(region: &RegionId, issuer: &str) -> Result<Self, CliError> {
+        let at = |path: &str| RemoteUrl::configured(&format!("{issuer}{path}"));
+        Ok(Self { region: region.clone(), token: at("/token")?, in_service: at("/in-service")? })
+    }
+}
+
+impl Probe<'_> {
+    /// Checks that the service needs a token, that it accepts the client's, and that this machine
+    /// reaches the stand-in. Otherwise the calls would prove nothing.
+    async fn check(&self) -> Result<(), String> {
+        let status = self.get(self.url, None).await?;
+        if ![StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status) {
+            return Err(format!(
+                "`{}` answers a request without a token with {status}, but 401 or 403 is expected: name an address \
+                 that the gateway protects",
+                self.url.without_query()
+            ));
+        }
+        self.get(&self.stand_in.in_service, None).await?;
+        self.call(&self.home).await
+    }
+
+    async fn get(&self, url: &RemoteUrl, token: Option<HeaderValue>) -> Result<StatusCode, String> {
+        let status = self.fetcher.get_status(url, token).await;
+        status.map_err(|error| format!("`{}`: {error}", url.authority()))
+    }
+
+    /// Gets a token from an issuer, and calls the service with it.
+    async fn call(&self, issuer: &Issuer) -> Result<(), String> {
+        let region = &issuer.region;
+        let token =
+            self.token(issuer).await.map_err(|fault| format!("no token from {region}: {fault}"))?;
+        match self.get(self.url, Some(token)).await? {
+            status if status.is_success() => Ok(()),
+            status => Err(format!("the service answered {status} to a token of {region}")),
+        }
+    }
+
+    async fn token(&self, issuer: &Issuer) -> Result<HeaderValue, String> {
+        let ProbeArguments { subject_token, resource, scope, .. } = self.arguments;
+        let mut form = form_urlencoded::Serializer::new(String::new());
+        match subject_token {
+            None => form.append_pair("grant_type", GRANT_CLIENT_CREDENTIALS),
+            Some(file) => form
+                .append_pair("grant_type", GRANT_TOKEN_EXCHANGE)
+                .append_pair("subject_token_type", TokenType::AccessToken.urn())
+                .append_pair("subject_token", &read_token_text(file).map_err(|it| it.to_string())?),
+        };
+        let options = [("resource", resource), ("scope", scope)];
+        form.extend_pairs(options.iter().filter_map(|(name, value)| Some((name, value.as_ref()?))));
+        let (authorization, body) = (Some(self.credentials.clone()), form.finish().into());
+        let sent =
+            self.fetcher.post(&issuer.token, PostForm { authorization, body, is_question: true });
+        let (status, body) = sent.await.map_err(|error| error.to_string())?;
+        let members = parse_object(&body).unwrap_or_default();
+        let text = |name| members.get(name).and_then(|value| value.as_str());
+        match (text("access_token"), text("error_id")) {
+            (Some(token), _) if status == StatusCode::OK => self::authorization("Bearer", token),
+            (_, Some(id)) => Err(format!("see `exequatur help {}`", sanitise(id))),
+            (_, None) => Err(format!("status {status}")),
+        }
+    }
+
+    /// Makes one call. The stand-in gets the credentials only while it serves.
+    async fn call_serving(&self) -> ProbeCall {
+        let is_by_stand_in =
+            self.get(&self.stand_in.in_service, None).await == Ok(StatusCode::NO_CONTENT);
+        let fault = self.call(if is_by_stand_in { &self.stand_in } else { &self.home }).await.err();
+        ProbeCall {
+            url: self.url.without_query(),
+            client: self.client.to_owned(),
+            is_by_stand_in,
+            fault,
+        }
+    }
+
+    /// Calls the service until the node has recorded the drill, and shows each change.
+    pub(super) fn follow(
+        &self,
+        node: &Connection,
+        output: &mut Output<'_>,
+    ) -> Result<(), CliError> {
+        let (began, runtime) = (Instant::now(), runtime()?);
+        let (mut counts, mut last, mut unreported) = (CallCounts::default(), None, 0);
+        loop {
+            let (started, call) = (Instant::now(), runtime.block_on(self.call_serving()));
+            match node.manage(&ManageRequest::DrillCall(call.clone())) {
+                Ok(false) => break,
+                Ok(true) => unreported = 0,
+                Err(_) if unreported < UNREPORTED_MAX => unreported += 1,
+                Err(error) => {
+                    let text = format_args!(
+                        "the probe ends, because the node does not take its results: {error}"
+                    );
+                    return Err(CliError::new(Exit::Remote, text));
+                }
+            }
+            counts.calls += 1;
+            counts.failed += u64::from(call.fault.is_some());
+            if output.format() == Format::Text && last.as_ref() != Some(&call) {
+                let region =
+                    if call.is_by_stand_in { &self.stand_in.region } else { &self.home.region };
+                let served = || format!("the service accepts a token of {region}");
+                let (at, text) =
+                    (began.elapsed().as_secs(), call.fault.clone().unwrap_or_else(served));
+                output.text(|out| writeln!(out, "{at:>5} s  {text}").and_then(|()| out.flush()))?;
+            }
+            last = Some(call);
+            sleep(CALL_EVERY.saturating_sub(started.elapsed()));
+        }
+        let CallCounts { calls, failed } = counts;
+        output.result(&counts, |out| {
+            writeln!(out, "the drill is over, and {failed} of {calls} calls failed: `exequatur drill report` has the verdict")
+        })
+    }
+}
+
+fn authorization(scheme: &str, credentials: &str) -> Result<HeaderValue, String> {
+    let value = HeaderValue::try_from(format!("{scheme} {credentials}"));
+    let mut value = value.map_err(|_| "the token is no valid value of a header".to_owned())?;
+    value.set_sensitive(true);
+    Ok(value)
+}
