@@ -46,6 +46,7 @@ mod cluster {
         mod lost_disk;
         mod machines;
         mod members;
+        mod moved;
         mod partitions;
         mod paused;
         mod policy;

@@ -5,7 +5,6 @@
 
 use std::{
     path::PathBuf,
-    thread::sleep,
     time::{Duration, Instant},
 };
 
@@ -24,6 +23,7 @@ use exequatur_server::node::egress;
 use exequatur_verify::jose::parse_object;
 use http::{HeaderValue, StatusCode};
 use serde::Serialize;
+use tokio::time::sleep;
 
 use crate::{
     CliError, Exit, Format, Output, connection::Connection, fetcher::fetcher, run::runtime,
@@ -244,7 +244,7 @@ impl Probe<'_> {
                 output.text(|out| writeln!(out, "{at:>5} s  {text}").and_then(|()| out.flush()))?;
             }
             last = Some(call);
-            sleep(CALL_EVERY.saturating_sub(started.elapsed()));
+            runtime.block_on(async { sleep(CALL_EVERY.saturating_sub(started.elapsed())).await });
         }
         let CallCounts { calls, failed } = counts;
         output.result(&counts, |out| {

@@ -23,7 +23,7 @@ const THIRD: usize = 2;
 const PATH: &str = "/for/eu-central";
 
 /// Gives a region what it takes to stand in for another: its file, and the keys that its people are known by.
-fn prepare(lab: &Lab) {
+pub(super) fn prepare(lab: &Lab) {
     lab.edit(HOME, |text| text.replacen("\n[listen]", "served_under = [\"US\"]\n\n[listen]", 1));
     std::fs::copy(lab.sites[HOME].path("region.toml"), lab.sites[OTHER].path("home.toml")).unwrap();
     let file = |node: usize, name: &str| lab.sites[node].path(name).display().to_string();
@@ -101,7 +101,7 @@ impl World {
     }
 
     /// Waits until the status of the stand-in has this text.
-    fn wait_for_status(&self, text: &str) {
+    pub(super) fn wait_for_status(&self, text: &str) {
         wait_until(text, || self.lab.sites[OTHER].exequatur(&["status"]).out.contains(text));
     }
 

@@ -9,6 +9,7 @@ use std::{
 
 use exequatur_dev::kit::{self, FEDERATION_FILE, Node, Output, Region, RegionFile};
 use exequatur_testkit::certificate::Authority;
+use rcgen::SanType;
 
 use super::{files, process::require};
 
@@ -123,6 +124,20 @@ impl Site {
     /// Gives the node a certificate for its id.
     pub(crate) fn certify(&self, authority: &Authority) {
         authority.sign(&self.uri()).write(self.directory(), "peer");
+    }
+
+    /// Gives the public listener a certificate for its address and for `REGION.id.example`, and writes
+    /// that of the authority to `ca.pem`.
+    pub(crate) fn certify_listener(&self, authority: &Authority) {
+        let certified =
+            authority.sign_after(&format!("{}.id.example", self.region().name), |params| {
+                let address = self.node.file.public.ip();
+                // HAProxy compares an address with DNS names only.
+                let name = SanType::DnsName(address.to_string().try_into().unwrap());
+                params.subject_alt_names.extend([SanType::IpAddress(address), name]);
+            });
+        certified.write(self.directory(), "tls");
+        fs::write(self.path("ca.pem"), &authority.pem).unwrap();
     }
 
     /// What a certificate calls the node, once `init` has run.

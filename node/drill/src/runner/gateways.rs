@@ -36,7 +36,7 @@ impl Gateways {
     /// Adds those of the stand-in.
     pub(super) fn note_stand_in(&mut self, clients: &[ServedClient], at: Duration) {
         self.note(clients, at, |known, new| {
-            known.at_stand_in = known.at_stand_in.combine(new, u64::max)
+            known.at_stand_in = known.at_stand_in.combine(new, u64::max);
         });
     }
 

@@ -42,13 +42,21 @@ pub(crate) struct Plan {
     pub(crate) regions: usize,
     /// Whether nodes have networks of their own, which can be cut.
     pub(crate) networks: bool,
+    /// Whether nodes serve clients over TLS, with issuers that lead to them.
+    pub(crate) tls: bool,
     /// A node whose directory is a small file system of its own, and its size.
     pub(crate) small_disk: Option<(usize, &'static str)>,
 }
 
 impl Plan {
-    pub(crate) const PRODUCT: Self =
-        Self { program: Program::Exequatur, regions: FOUNDERS, networks: false, small_disk: None };
+    pub(crate) const PRODUCT: Self = Self {
+        program: Program::Exequatur,
+        regions: FOUNDERS,
+        networks: false,
+        tls: false,
+        small_disk: None,
+    };
+    pub(crate) const TLS: Self = Self { tls: true, ..Self::PRODUCT };
     pub(crate) const DRIVEN: Self = Self { program: Program::Driven, ..Self::PRODUCT };
     pub(crate) const NETWORKS: Self = Self { networks: true, ..Self::DRIVEN };
 }
@@ -175,8 +183,14 @@ impl Lab {
         let host = network.map_or_else(|| files::loopback_host(number), |it| it.host(number));
         let mut file = files::region_file(REGIONS[region], host, &self.issuer);
         file.store = store.map_or(file.store, str::to_owned);
+        if self.plan.tls {
+            (file.tls, file.issuer) = (true, format!("https://{}", file.public));
+        }
         let mut site = Site::new(&self.directory.path().join(number.to_string()), file);
         site.node.prefix = network.map(|network| network.prefix(number)).unwrap_or_default();
+        if self.plan.tls {
+            site.certify_listener(&self.authorities[0]);
+        }
         self.sites.push(site);
         self.nodes.push(None);
         self.switchboard.add(u16::try_from(region + 1).unwrap());

@@ -1,26 +1,26 @@
 //! The configurations of `node/docs/gateways.md`: nginx, Caddy, HAProxy and Envoy each protect a
 //! service that knows nothing of tokens. They ask the region over TLS.
 
+mod failover;
+mod page;
+
 use std::{
-    fs,
     net::{SocketAddr, TcpStream},
-    path::Path,
     process::Command,
 };
 
 use exequatur_platform::net::loopback::free_port;
 use exequatur_testkit::{
-    certificate::Authority,
-    http::{HttpRequest, basic},
+    http::HttpRequest,
     jwt::{Jwt, payload_of, with},
     keys::Key,
     pages::Pages,
     wait::retry,
 };
 use exequatur_verify::jose::{base64url, sha256};
-use rcgen::SanType;
 use serde_json::{Value, json};
 
+use self::page::Page;
 use super::super::{
     lab::{
         Lab, Plan,
@@ -30,22 +30,10 @@ use super::super::{
     },
     revocation::{OF_PERSON, World},
 };
-use crate::harness::{
-    process::Process,
-    programs,
-    proxy::{self, HOST},
-    repository::root,
-};
+use crate::harness::process::Process;
 
 /// The region that the gateways ask.
 const HOME: usize = 0;
-/// The conditions on the page, and the address of the service.
-const QUERY: &str = "resource=orders&scope=orders:read";
-const SERVICE: &str = "127.0.0.1:8080";
-const ISSUER: &str = "https://eu.id.example";
-/// The host of the region on the page, and the file of certificate authorities.
-const SHOWN_HOST: &str = "eu.id.example";
-const AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
 /// The URL of the service in the requests of clients, without the query.
 const ORDERS: &str = "http://localhost/orders";
 /// What a client may send to pass for another.
@@ -59,40 +47,36 @@ const FORGED: [&str; 7] = [
     "Exequatur_Subject",
 ];
 
-/// Gives the region a certificate, lets it refuse when it is cut off, and gives its service a
-/// second scope.
+/// Lets the region refuse when it is cut off, and gives its service a second scope.
 fn configure(lab: &Lab) {
-    let (region, authority) = (Region::from_lab(lab), Authority::new("one test"));
-    // Caddy and HAProxy get an address for the region's host, because no DNS has its name. HAProxy
-    // compares it with DNS names only.
-    let certified = authority.sign_after(HOST, |params| {
-        let address = region.address.ip();
-        let name = SanType::DnsName(address.to_string().try_into().unwrap());
-        params.subject_alt_names.extend([SanType::IpAddress(address), name]);
-    });
-    certified.write(lab.sites[HOME].directory(), "tls");
-    fs::write(&region.authority, &authority.pem).unwrap();
     lab.edit(HOME, |text| {
-        let tls = "tls = { certificate = \"tls.pem\", private_key = \"tls.key\" }";
-        let text = text.replacen("plain_http = true", tls, 1);
         let scopes = "scopes = [\"orders:read\"]";
         let text = text.replacen(scopes, "scopes = [\"orders:read\", \"orders:write\"]", 1);
         format!("{text}\n[revocation]\nmax_staleness = \"3s\"\non_stale = \"refuse\"\n")
     });
 }
 
-/// The region that the gateways ask, as its clients reach it.
+/// The issuer for the users of the region, at its own node or at that of its stand-in.
 struct Region {
     address: SocketAddr,
+    /// A further name in its certificate.
+    host: String,
+    issuer: String,
     /// The file with the certificate of its authority.
     authority: String,
 }
 
 impl Region {
-    fn from_lab(lab: &Lab) -> Self {
-        let site = &lab.sites[HOME];
-        let authority = site.path("ca.pem").display().to_string();
-        Self { address: site.public().parse().unwrap(), authority }
+    fn at(lab: &Lab, node: usize) -> Self {
+        let site = &lab.sites[node];
+        let path =
+            if node == HOME { String::new() } else { format!("/for/{}", REGIONS[HOME].name) };
+        Self {
+            address: site.node.file.public,
+            host: format!("{}.id.example", site.region().name),
+            issuer: format!("{}{path}", site.node.file.issuer),
+            authority: site.path("ca.pem").display().to_string(),
+        }
     }
 
     /// Sends a form until the answer is 200. With a key, the request has a proof.
@@ -100,10 +84,12 @@ impl Region {
         let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
         let mut nonce = String::new();
         retry(path, || {
-            let arguments = ["--http1.1", "--include", "--data-raw", &form];
-            let mut curl = proxy::request(self.address, &self.authority, path, &arguments);
+            let (mut curl, url) = (Command::new("curl"), format!("{}{path}", self.issuer));
+            curl.args(["--disable", "--silent", "--show-error", "--http1.1", "--include"]);
+            curl.args(["--cacert", &self.authority, "--user", &format!("{CLIENT}:{SECRET}")]);
+            curl.args(["--data-raw", &form, &url]);
             if let Some(key) = key {
-                let proof = proof(key, &format!("https://{HOST}{path}"), &json!({"nonce": nonce}));
+                let proof = proof(key, &url, &json!({"nonce": nonce}));
                 curl.args(["--header", &format!("DPoP: {proof}")]);
             }
             let output = curl.output().unwrap();
@@ -128,135 +114,16 @@ fn proof(key: &Key, url: &str, claims: &Value) -> String {
     Jwt { header, payload }.with(claims).sign(key)
 }
 
-/// The files of the page, and what stands for the addresses in them.
-struct Page<'a> {
-    text: String,
-    directory: &'a Path,
-    region: &'a Region,
-    service: SocketAddr,
-    credentials: String,
-}
-
-impl Page<'_> {
-    /// Writes a file of the page after these replacements, and the common ones that it needs.
-    fn write(&self, name: &str, replacements: &[(&str, String)]) -> String {
-        let blocks = self.text.split("\n```").filter_map(|block| block.split_once('\n'));
-        let mut blocks = blocks.map(|(_, text)| text);
-        let titles =
-            [format!("# {name}"), format!("# /etc/nginx/conf.d/{name}"), format!("-- {name}")];
-        let is_named =
-            |text: &&str| text.lines().next().is_some_and(|t| titles.contains(&t.into()));
-        let mut text = blocks.find(is_named).unwrap().to_owned();
-        for (shown, real) in replacements {
-            assert!(text.contains(shown), "`{shown}` is not in {name}");
-            text = text.replace(shown, real);
-        }
-        let orders = format!("https://api.{}.example/orders", REGIONS[HOME].name);
-        let query = format!("resource={orders}&scope=orders:read&swap=true");
-        let text = text.replace(QUERY, &query).replace(SERVICE, &self.service.to_string());
-        let text = text.replace("Basic CREDENTIALS", &format!("Basic {}", self.credentials));
-        let file = self.directory.join(name);
-        // HAProxy requires the last line break.
-        fs::write(&file, text + "\n").unwrap();
-        file.display().to_string()
-    }
-
-    fn nginx(&self, address: SocketAddr) -> Command {
-        let region = format!("server {};", self.region.address);
-        let region = self.write("verify.conf", &[("server eu.id.example:443;", region)]);
-        self.write(
-            "verify.server",
-            &[(SHOWN_HOST, HOST.to_owned()), (AUTHORITIES, self.region.authority.clone())],
-        );
-        self.write("verify.location", &[]);
-        let server = self.write(
-            "orders.conf",
-            &[
-                ("listen 80;", format!("listen {address};")),
-                // Both files are in the folder of `nginx.conf`.
-                ("include conf.d/", "include ".to_owned()),
-            ],
-        );
-        let here = self.directory.display();
-        let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
-        let temporary = temporary.map(|name| format!("{name}_temp_path {here}/{name};")).concat();
-        let file = self.directory.join("nginx.conf");
-        // A worker would outlive a master that is killed.
-        let text = format!(
-            "daemon off; master_process off; pid {here}/nginx.pid; error_log stderr; events {{}}\n\
-             http {{ access_log off; {temporary} include {region}; include {server}; }}\n"
-        );
-        fs::write(&file, text).unwrap();
-        let mut command = Command::new("/usr/sbin/nginx");
-        command.arg("-c").arg(file);
-        command
-    }
-
-    fn caddy(&self, address: SocketAddr) -> Command {
-        let file = self.write(
-            "Caddyfile",
-            &[
-                // The host must be that of the test's requests.
-                ("orders.example.com", format!("http://localhost:{}", address.port())),
-                (ISSUER, format!("https://{}", self.region.address)),
-            ],
-        );
-        let text = fs::read_to_string(&file).unwrap();
-        fs::write(&file, format!("{{\n\tadmin off\n}}\n{text}")).unwrap();
-        let mut command = Command::new("/usr/bin/caddy");
-        command.args(["run", "--adapter", "caddyfile", "--config", &file]);
-        command.env("SSL_CERT_FILE", &self.region.authority);
-        command.env("XDG_DATA_HOME", self.directory).env("XDG_CONFIG_HOME", self.directory);
-        command
-    }
-
-    fn haproxy(&self, address: SocketAddr) -> Command {
-        self.write("exequatur.lua", &[]);
-        let authority = &self.region.authority;
-        let file = self.write(
-            "haproxy.cfg",
-            &[
-                ("bind :80", format!("bind {address}")),
-                (ISSUER, format!("https://{}", self.region.address)),
-                ("global\n", format!("global\n    httpclient.ssl.ca-file {authority}\n")),
-                ("/etc/haproxy", self.directory.display().to_string()),
-            ],
-        );
-        let mut command = Command::new("/usr/sbin/haproxy");
-        command.args(["-f", &file]);
-        command
-    }
-
-    fn envoy(&self, address: SocketAddr) -> Command {
-        let at = |address: &str| {
-            let (host, port) = address.split_once(':').unwrap();
-            format!("address: {host}, port_value: {port} ")
-        };
-        let file = self.write(
-            "envoy.yaml",
-            &[
-                ("address: 0.0.0.0, port_value: 80 ", at(&address.to_string())),
-                ("address: 127.0.0.1, port_value: 8080 ", at(&self.service.to_string())),
-                ("address: eu.id.example, port_value: 443 ", at(&self.region.address.to_string())),
-                (SHOWN_HOST, HOST.to_owned()),
-                (AUTHORITIES, self.region.authority.clone()),
-            ],
-        );
-        let mut command = Command::new(programs::envoy());
-        command.args(["-c", &file, "--concurrency", "1", "--log-level", "warn"]);
-        command.arg("--use-dynamic-base-id");
-        command
-    }
-}
-
 struct Gateway {
     name: &'static str,
     address: SocketAddr,
+    // The process ends before its files go.
     _process: Process,
+    _page: Page,
 }
 
 impl Gateway {
-    fn start(name: &'static str, page: &Page<'_>) -> Self {
+    fn start(name: &'static str, page: Page) -> Self {
         let address = free_port().unwrap();
         let mut command = match name {
             "nginx" => page.nginx(address),
@@ -264,14 +131,14 @@ impl Gateway {
             "haproxy" => page.haproxy(address),
             _ => page.envoy(address),
         };
-        command.env("GATEWAY_CREDENTIALS", &page.credentials).current_dir(page.directory);
-        let log = page.directory.join(format!("{name}.log"));
+        command.env("GATEWAY_CREDENTIALS", page::credentials()).current_dir(&page.directory);
+        let log = page.directory.path().join(format!("{name}.log"));
         let mut process = Process::start(&mut command, &log);
         wait_until(name, || {
             process.require_running();
             TcpStream::connect(address).is_ok()
         });
-        Self { name, address, _process: process }
+        Self { name, address, _process: process, _page: page }
     }
 
     /// Sends a request that also claims to be of another user.
@@ -370,21 +237,18 @@ mod interop {
     }
 }
 
-fn require_protection_by(gateways: &[&'static str]) {
-    let mut world = World::form_with(Plan::PRODUCT, configure);
+fn start_service() -> Pages {
     let service = Pages::start();
     service.put("/orders?x=1", &json!({"orders": []}));
-    let directory = tempfile::tempdir().unwrap();
-    let credentials = basic(CLIENT, SECRET).strip_prefix("Basic ").unwrap().to_owned();
-    let region = Region::from_lab(&world.lab);
-    let page = Page {
-        text: fs::read_to_string(root().join("node/docs/gateways.md")).unwrap(),
-        directory: directory.path(),
-        region: &region,
-        service: service.address,
-        credentials,
-    };
-    let gateways: Vec<_> = gateways.iter().map(|name| Gateway::start(name, &page)).collect();
+    service
+}
+
+fn require_protection_by(gateways: &[&'static str]) {
+    let mut world = World::form_with(Plan::TLS, configure);
+    let service = start_service();
+    let region = Region::at(&world.lab, HOME);
+    let start = |name: &&'static str| Gateway::start(name, Page::new(&world.lab, &service, None));
+    let gateways: Vec<_> = gateways.iter().map(start).collect();
 
     let login = |person: &str| world.sign(&world.claims(person, REGIONS[HOME].name, 60));
     let [revoked, kept] = ["ada", "grace"].map(|person| region.exchange(&login(person), None));
