@@ -2,6 +2,7 @@
 //! gateway responds otherwise.
 
 use exequatur_core::{
+    issuer::stand_in_issuer,
     oauth::ErrorCode,
     refusal::{self, Hint, Refusal, RefusalId},
     time::{Ttl, UnixTime},
@@ -217,7 +218,7 @@ fn check_binding(
     }
 }
 
-/// Returns whether a text claims to be a token of a region of this federation. A gateway exchanges
+/// Returns whether a text claims to be a token of a region of this federation, or of a stand-in. A gateway exchanges
 /// only other tokens. Nothing is verified.
 #[must_use]
 pub fn claims_regional_issuer(policy: &RegionPolicy, text: &str) -> bool {
@@ -226,7 +227,13 @@ pub fn claims_regional_issuer(policy: &RegionPolicy, text: &str) -> bool {
     }
     let Ok(jws) = UnverifiedJws::parse(text) else { return false };
     let mut known = policy.region_issuers.values().chain([&policy.issuer]);
-    jws.issuer().is_some_and(|issuer| known.any(|known| known == issuer))
+    let homes = || policy.region_issuers.keys();
+    let is_of = |known: &String, issuer: &str| {
+        known == issuer
+            || issuer.starts_with(known)
+                && homes().any(|home| stand_in_issuer(known, home) == issuer)
+    };
+    jws.issuer().is_some_and(|issuer| known.any(|known| is_of(known, issuer)))
 }
 
 /// Checks that an issuer may call a token invalid that it does not know. A region and its stand-in
