@@ -41,7 +41,7 @@ fn require(name: &str, hold: &[&str]) {
         let criterion = criteria.iter().find(|it| it["name"] == *name);
         assert_eq!(criterion.unwrap()["ok"], true, "{name}: {report:#}");
     }
-    assert!(text("report.md").contains("| criterion |"));
+    assert!(text("report.md").contains("| Requirement |"));
     assert!(text("junit.xml").contains("<testsuite name="));
     let page = text("report.html");
     assert!(page.contains("<svg") && !page.contains("src=") && !page.contains("href="), "{page}");

@@ -72,6 +72,8 @@ fn shown(text: &str) -> Vec<String> {
     }
     found.extend(sentences.split('`').skip(1).step_by(2).map(str::to_owned));
     found.retain(|code| code.starts_with("exequatur ") || code.starts_with("exequatur-dev "));
+    // These are the labels of objects in an HSM.
+    found.retain(|code| !code.starts_with("exequatur REGION "));
     found
 }
 

@@ -76,7 +76,7 @@ REGIONAL=$(sed 's/.*"access_token":"\([^"]*\)".*/\1/' $D/regional.json)
              $E audit verify --config $D/{REGION}/region.toml\n\
              $E status --config $D/{REGION}/region.toml\n\
              $E node debug entry --config $D/{REGION}/region.toml\n\
-             $E explain {}",
+             $E help {}",
             self.error_id
         )
     }

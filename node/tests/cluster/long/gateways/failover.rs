@@ -54,7 +54,8 @@ impl Scene {
             site.exequatur(&[&start(&url)[..], &["--dry-run"]].concat()).code == Some(0)
         });
         let log = site.path(&format!("probe-{}.log", gateway.address.port()));
-        let mut probe = Process::start(&mut site.command(&start(&url)), &log);
+        let lines = fs::File::options().create(true).append(true).open(&log).unwrap();
+        let mut probe = Process::spawn(site.command(&start(&url)).stdout(lines), &log);
         probe.wait_for_line(until);
         site.exequatur(&["drill", "stop"]).done();
         assert!(probe.ended().success(), "{}", probe.log());
@@ -143,7 +144,8 @@ fn require_failover_of(names: &[&'static str]) {
     scene.world.lab.settle();
     for gateway in &plain {
         wait_until("the region's answer", || gateway.ask("").status == 401);
-        assert_eq!(gateway.ask(&during).status, 503, "{}", gateway.name);
+        let answer = gateway.ask(&during);
+        assert_eq!(answer.status, 503, "{}: {answer:?}", gateway.name);
     }
     gateways.iter().for_each(|gateway| drop(gateway.serves(&during, &scene.service)));
 
