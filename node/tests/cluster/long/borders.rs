@@ -183,13 +183,12 @@ fn home_revocation_ends_tokens_across_the_border() {
     world.dies(&edsger);
     assert_eq!(world.introspected(&barbara)["active"], true);
     // An operator of the home region suspends the rule.
-    let transfer = |verb| world.lab.sites[HOME].exequatur(&["transfer", verb, RULE]);
-    transfer("suspend").done();
+    world.lab.sites[HOME].exequatur(&["revoke", "transfer", RULE]).done();
     world.dies(&barbara);
     world.dies(&ada);
     let refused = world.ask_for_grant("ada");
     assert_eq!((refused.status, refused.error_id()), (400, "transfer_suspended"), "{refused:?}");
-    transfer("resume").lifted();
+    world.lab.sites[HOME].exequatur(&["revoke", "lift", "--transfer", RULE]).lifted();
     let (_, ada) = world.cross("ada");
     assert_eq!(world.introspected(&ada)["active"], true);
     // The key for grants is stolen and revoked. Other regions refuse its grants, and issued tokens stay valid.

@@ -40,8 +40,8 @@ fn socket(address: &str) -> String {
 
 /// Returns the part of a text from `start` until after the next `end`.
 fn part<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
-    let rest = &text[text.find(start).unwrap()..];
-    &rest[..rest.find(end).unwrap() + end.len()]
+    let rest = text.split_at(text.find(start).unwrap()).1;
+    rest.split_at(rest.find(end).unwrap() + end.len()).0
 }
 
 impl Page {
